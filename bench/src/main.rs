@@ -30,6 +30,7 @@ mod pacer;
 mod poller;
 mod presets;
 mod procfs;
+mod queue;
 mod report;
 mod run;
 mod security;
@@ -67,6 +68,7 @@ fn dispatch(arguments: &Arguments) -> Result<(), error::Error> {
         Command::Fetch(options) => fetch::run(options),
         Command::Unbatched(options) => presets::unbatched(options),
         Command::Transactions(options) => transactions::run(options),
+        Command::Queue(options) => queue::run(options),
         Command::OpenLoop(options) => presets::open_loop(options),
         Command::Capacity(options) => capacity::run(options),
         Command::Idle(options) => idle::run(options),

@@ -56,6 +56,13 @@ pub(crate) struct Time(pub(crate) Duration);
 #[error("expected an integer with a unit: us, ms or s")]
 pub(crate) struct InvalidTime;
 
+/// Serializes the time as a number of seconds.
+impl Serialize for Time {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_f64(self.0.as_secs_f64())
+    }
+}
+
 impl FromStr for Time {
     type Err = InvalidTime;
 

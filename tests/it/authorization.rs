@@ -11,7 +11,7 @@ use wire::messages as m;
 
 use crate::authorization_rules::{
     ALTER, ALTER_CONFIGS, CLUSTER, CLUSTER_ACTION, CREATE, DESCRIBE, GROUP, ID, OPEN, Permission,
-    READ, Rule, TOPIC, WRITE, creation, metadata, msg, rules,
+    READ, Rule, TOPIC, WRITE, creation, group, metadata, msg, one, rules,
 };
 use crate::support::nodes::Nodes;
 use crate::support::requests::{
@@ -212,6 +212,33 @@ fn a_malformed_config_resource_is_invalid_even_without_permission() {
         let response = caller.call(&msg!(alter_configs::Request { resources }), 2);
         assert_eq!(response.responses[0].error_code, want, "{name}");
     }
+}
+
+#[test]
+fn a_share_session_needs_read_on_each_topic() {
+    let scratch = Scratch::new("acl-share");
+    let (_broker, mut caller) = restricted(scratch.path(), &[(GROUP, READ), (TOPIC, DESCRIBE)]);
+    let topic_id = caller.call(&metadata(TOPIC.2, false), 12).topics[0].topic_id;
+    let mut fetch = msg!(share_fetch::Request {
+        group_id: Some(group()),
+        member_id: Some("member".to_owned()),
+        max_records: 1,
+        topics: vec![m::share_fetch::Topic {
+            topic_id,
+            partitions: one()
+        }]
+    });
+    let fetched = &caller.call(&fetch, 2).responses[0].partitions[0];
+    assert_eq!(fetched.error_code, TOPIC.1.code());
+    fetch.topics[0].partitions[0].acknowledgement_batches = one();
+    let acknowledge = msg!(share_acknowledge::Request {
+        group_id: fetch.group_id,
+        member_id: fetch.member_id,
+        share_session_epoch: 1,
+        topics: fetch.topics
+    });
+    let acknowledged = &caller.call(&acknowledge, 2).responses[0].partitions[0];
+    assert_eq!(acknowledged.error_code, TOPIC.1.code());
 }
 
 #[test]

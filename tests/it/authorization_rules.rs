@@ -384,6 +384,77 @@ fn offset_and_group_admin_rules() -> Vec<Rule> {
     ]
 }
 
+/// ShareFetch and ShareAcknowledge name topics by ID, and `authorization.rs` checks those.
+fn share_group_rules() -> Vec<Rule> {
+    let read = &[(GROUP, READ)];
+    let described = m::describe_share_group_offsets::Group {
+        group_id: group(),
+        topics: Some(vec![m::describe_share_group_offsets::Topic {
+            topic_name: topic(),
+            partitions: one(),
+        }]),
+    };
+    vec![
+        rule(
+            1,
+            &[(GROUP, READ), (TOPIC, DESCRIBE)],
+            msg!(share_group_heartbeat::Request {
+                group_id: group(),
+                subscribed_topic_names: Some(vec![topic()])
+            }),
+        ),
+        rule(
+            1,
+            &[(GROUP, DESCRIBE)],
+            msg!(share_group_describe::Request {
+                group_ids: vec![group()]
+            }),
+        ),
+        rule(
+            2,
+            read,
+            msg!(share_fetch::Request {
+                group_id: Some(group())
+            }),
+        ),
+        rule(
+            2,
+            read,
+            msg!(share_acknowledge::Request {
+                group_id: Some(group())
+            }),
+        ),
+        rule(
+            1,
+            &[(GROUP, DESCRIBE), (TOPIC, DESCRIBE)],
+            m::describe_share_group_offsets::Request {
+                groups: vec![described],
+            },
+        ),
+        rule(
+            0,
+            &[(GROUP, READ), (TOPIC, READ)],
+            m::alter_share_group_offsets::Request {
+                group_id: group(),
+                topics: vec![m::alter_share_group_offsets::Topic {
+                    topic_name: topic(),
+                    partitions: one(),
+                }],
+            },
+        ),
+        rule(
+            0,
+            &[(GROUP, DELETE), (TOPIC, READ)],
+            m::delete_share_group_offsets::Request {
+                group_id: group(),
+                topics: vec![m::delete_share_group_offsets::Topic {
+                    topic_name: topic(),
+                }],
+            },
+        ),
+    ]
+}
+
 fn cluster_rules() -> Vec<Rule> {
     let (describe, alter) = (&[(CLUSTER, DESCRIBE)], &[(CLUSTER, ALTER)]);
     let moved = vec![m::alter_replica_log_dirs::Topic {
@@ -462,6 +533,7 @@ pub(crate) fn rules() -> Vec<Rule> {
         topic_rules(),
         group_rules(),
         offset_and_group_admin_rules(),
+        share_group_rules(),
         cluster_rules(),
         last,
     ]

@@ -199,7 +199,8 @@ fn feature_levels_are_reported_and_cannot_be_changed() {
         if version < 3 {
             continue;
         }
-        let [supported, groups, transactions] = response.supported_features.as_slice() else {
+        let [supported, groups, shares, transactions] = response.supported_features.as_slice()
+        else {
             panic!("{response:?}");
         };
         assert_eq!(supported.name, "metadata.version");
@@ -208,12 +209,16 @@ fn feature_levels_are_reported_and_cannot_be_changed() {
             ("group.version", 1)
         );
         assert_eq!(
+            (shares.name.as_str(), shares.max_version),
+            ("share.version", 1)
+        );
+        assert_eq!(
             (transactions.name.as_str(), transactions.max_version),
             ("transaction.version", 2)
         );
         // Below version 4, clients reject the whole response if a minimum level is 0 (KAFKA-17492).
         assert!(supported.min_version > 0);
-        let [finalized, _, _] = response.finalized_features.as_slice() else {
+        let [finalized, _, _, _] = response.finalized_features.as_slice() else {
             panic!("{response:?}");
         };
         assert_eq!(finalized.name, "metadata.version");
@@ -235,10 +240,13 @@ fn feature_levels_are_reported_and_cannot_be_changed() {
             "Local controller 1 only supports versions 30-30",
         ),
         (
-            ("share.version", 1, 1),
+            ("streams.version", 1, 1),
             "Local controller 1 does not support this feature.",
         ),
-        (("share.version", 0, 2), "Feature share.version not found."),
+        (
+            ("streams.version", 0, 2),
+            "Feature streams.version not found.",
+        ),
         (("", -1, 1), "A feature version cannot be less than 0."),
         (
             ("group.version", 1, 9),
@@ -521,7 +529,7 @@ fn other_resource_types_describe_their_defaults() {
     assert_eq!(describe(RESOURCE_CLIENT_METRICS, "any"), (0, vec![]));
     let (code, defaults) = describe(RESOURCE_GROUP, "any");
     let timeout = ("consumer.session.timeout.ms".to_owned(), "45000".to_owned());
-    assert_eq!((code, defaults.len()), (0, 3));
+    assert_eq!((code, defaults.len()), (0, 12));
     assert!(defaults.contains(&timeout), "{defaults:?}");
     for kind in [RESOURCE_GROUP, RESOURCE_CLIENT_METRICS] {
         assert_ne!(describe(kind, "").0, 0, "{kind}");

@@ -45,6 +45,7 @@ mod offsets_topic;
 mod operating;
 mod process;
 mod produce_fetch;
+mod queues;
 mod quotas;
 mod replication;
 mod restores;

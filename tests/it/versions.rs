@@ -167,14 +167,30 @@ fn call_remaining_apis(broker: &Broker) {
     call_all_versions(broker, |_| incremental_alter_configs::Request::default());
     call_cluster_admin_apis(broker);
     call_group_apis(broker);
+    call_share_group_apis(broker);
     // The tests of authentication cover SaslHandshake and SaslAuthenticate.
-    let covered = 57;
+    let covered = 64;
     assert_eq!(
         wire::api::table().len(),
         covered,
         "this test misses an API: {:?}",
         ApiKey::Produce
     );
+}
+
+fn call_share_group_apis(broker: &Broker) {
+    use wire::messages as m;
+    call_all_versions(broker, |_| m::share_group_heartbeat::Request::default());
+    call_all_versions(broker, |_| m::share_group_describe::Request::default());
+    call_all_versions(broker, |_| m::share_fetch::Request::default());
+    call_all_versions(broker, |_| m::share_acknowledge::Request::default());
+    call_all_versions(broker, |_| {
+        m::describe_share_group_offsets::Request::default()
+    });
+    call_all_versions(broker, |_| m::alter_share_group_offsets::Request::default());
+    call_all_versions(broker, |_| {
+        m::delete_share_group_offsets::Request::default()
+    });
 }
 
 /// Uses an empty group ID, so that no request waits for other members.

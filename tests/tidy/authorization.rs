@@ -62,6 +62,11 @@ const EXCEPTIONS: &[(&str, usize, &str)] = &[
     ),
     ("produce/handover.rs", 1, "every topic has passed the check"),
     (
+        "share/offsets.rs",
+        1,
+        "each topic is checked after its lookup",
+    ),
+    (
         "transactions/admin_apis.rs",
         2,
         "the permission is on the cluster",

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use super::groups::Groups;
+use super::groups::{Groups, Queue};
 use super::lab::{Floor, MaxRate, Report, RunWorkload, Sweep, Versus};
 use super::perf::ProducerPerf;
 use super::records::{Capacity, Cold, Fetch, Idle, OpenLoop, Produce, Transactions, Unbatched};
@@ -47,6 +47,8 @@ pub(crate) enum Command {
     Unbatched(Unbatched),
     /// Commit one transaction after the other (closed loop)
     Transactions(Transactions),
+    /// Process records with the workers of a share group
+    Queue(Queue),
     /// Produce single records at a fixed rate, measuring latency from each record's due time
     OpenLoop(OpenLoop),
     /// Find the highest rate of single records that meets a latency target

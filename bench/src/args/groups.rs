@@ -1,11 +1,12 @@
-//! Options of `groups`.
+//! Options of `groups` and `queue`.
 
 use std::num::{NonZeroU32, NonZeroUsize};
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
 use super::shared::{Run, Target};
+use crate::units::{Size, Time};
 
 /// Subcommands of `groups`.
 #[derive(Debug, Subcommand)]
@@ -59,4 +60,48 @@ pub(crate) struct Commit {
     /// The number of single-member groups, each with its own connection
     #[arg(long, value_name = "COUNT", default_value = "100")]
     pub(crate) groups: NonZeroUsize,
+}
+
+/// Options of `queue`.
+#[derive(Clone, Debug, Args, Serialize)]
+pub(crate) struct Queue {
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub(crate) run: Run,
+    /// The number of workers, each with its own thread and connections
+    #[arg(long, value_name = "COUNT", default_value = "1")]
+    pub(crate) consumers: NonZeroUsize,
+    /// The number of records that a worker asks for in one fetch
+    #[arg(long, value_name = "COUNT", default_value_t = 500, value_parser = clap::value_parser!(i32).range(1..))]
+    pub(crate) max_records: i32,
+    /// How the broker applies --max-records
+    #[arg(long, value_enum, default_value = "batch-optimized")]
+    pub(crate) mode: AcquireMode,
+    /// The size limit of a fetch
+    #[arg(long, value_name = "SIZE", default_value = "50MiB")]
+    pub(crate) max_bytes: Size,
+    /// The time that a worker sleeps for each record, such as 500us or 10ms
+    #[arg(long, value_name = "TIME")]
+    pub(crate) work: Option<Time>,
+    /// The percentage of records that are released once before they are accepted
+    #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=100))]
+    pub(crate) release_percent: u8,
+    /// The number of records that are produced before the workers start; the run ends with them
+    #[arg(long, value_name = "COUNT", default_value_t = 1_000_000)]
+    pub(crate) backlog: u64,
+    /// Produce single records at this rate instead of a backlog
+    #[arg(long, value_name = "PER_SECOND", conflicts_with = "backlog")]
+    pub(crate) rate: Option<NonZeroU32>,
+    /// Size of each record's value; at least 8 bytes, which hold its due time
+    #[arg(long, value_name = "SIZE", default_value = "100")]
+    pub(crate) record_size: Size,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum AcquireMode {
+    /// Round up to the end of a batch
+    BatchOptimized,
+    /// Exactly, which needs Kafka 4.2 or later
+    RecordLimit,
 }

@@ -8,7 +8,7 @@ mod records;
 mod shared;
 
 pub(crate) use command::{Arguments, Command, Compare};
-pub(crate) use groups::{Commit, Groups, Join, Large};
+pub(crate) use groups::{AcquireMode, Commit, Groups, Join, Large, Queue};
 pub(crate) use lab::{Floor, LoadOptions, MaxRate, Outputs, Report, RunWorkload, Sweep, Versus};
 pub(crate) use perf::ProducerPerf;
 pub(crate) use records::{

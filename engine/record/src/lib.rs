@@ -25,7 +25,7 @@
 //! | read only offsets and timestamps | [`visit_times`] |
 //! | build a batch, or change its codec | [`BatchBuilder`], [`recompress`] |
 //! | build or read a transaction marker | [`marker_batch`], [`read_marker`] |
-//! | remove records from a stored batch | [`retain`], [`without_records`] |
+//! | remove records from a stored batch | [`retain`], [`without_records`], [`slice()`] |
 //!
 //! Every field is validated before it is used as an index or an allocation size, so untrusted input
 //! cannot cause a panic.
@@ -47,6 +47,7 @@ mod mirrored;
 mod recompress;
 mod retain;
 mod rules;
+mod slice;
 mod source;
 mod stamp;
 mod times;
@@ -69,6 +70,7 @@ pub use mirrored::{Unmirrorable, put_mirrored};
 pub use recompress::{RecompressError, recompress};
 pub use retain::{RetainError, Retained, empty_batch, retain, without_records};
 pub use rules::{Keys, Rules, TimestampWindow};
+pub use slice::slice;
 pub use stamp::{Stamp, stamp, stamp_log_append_time, stamp_max_timestamp};
 pub use times::{TimesError, visit_times};
 pub use validate::{validate_owned, validate_produced, validate_produced_within};

@@ -241,12 +241,20 @@ error_codes! {
     UnsupportedEndpointType = 115, "UNSUPPORTED_ENDPOINT_TYPE", false;
     /// The producer can abort the transaction and continue.
     TransactionAbortable = 120, "TRANSACTION_ABORTABLE", false;
+    /// The member does not hold the record that it acknowledges.
+    InvalidRecordState = 121, "INVALID_RECORD_STATE", false;
+    /// The share session does not exist.
+    ShareSessionNotFound = 122, "SHARE_SESSION_NOT_FOUND", true;
+    /// The share session epoch is not the expected one.
+    InvalidShareSessionEpoch = 123, "INVALID_SHARE_SESSION_EPOCH", true;
     /// The node is already a voter.
     DuplicateVoter = 126, "DUPLICATE_VOTER", false;
     /// The node is not a voter.
     VoterNotFound = 127, "VOTER_NOT_FOUND", false;
     /// The regular expression is invalid.
     InvalidRegularExpression = 128, "INVALID_REGULAR_EXPRESSION", false;
+    /// The broker has no room for another share session.
+    ShareSessionLimitReached = 133, "SHARE_SESSION_LIMIT_REACHED", true;
 }
 
 impl ErrorCode {

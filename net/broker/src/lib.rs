@@ -24,4 +24,5 @@ mod replication;
 pub mod rpc;
 pub mod security;
 pub mod shard;
+mod share;
 mod transactions;

@@ -95,3 +95,20 @@ types::mutants! {
         LateCommitAccepted,
     }
 }
+
+/// The mutants that only workers of share groups can reveal.
+pub mod shares {
+    types::mutants! {
+        /// A deliberate bug in serving share groups.
+        pub enum Mutant {
+            /// No other fetch is woken if the first one does not come for the records.
+            WakeUpLost,
+            /// The aborted transactions of a buffer are looked up some time after its batches.
+            AbortedListReadLater,
+            /// A group with `read_committed` gets aborted records.
+            AbortedDelivered,
+            /// A response lacks a batch whose records it has acquired.
+            AcquiredBeyondResponse,
+        }
+    }
+}

@@ -20,6 +20,7 @@ pub mod producer;
 pub mod properties;
 pub mod request;
 pub mod security;
+pub mod share;
 
 pub use error::{BrokerError, Error, RecordsFault};
 pub use partitioner::{Partitioner, murmur2};

@@ -115,14 +115,17 @@ pub enum Purpose {
     Replication,
     /// RPCs between transaction coordinators and partition leaders, from shard to shard.
     Transactions,
+    /// RPCs between partition leaders and the coordinators of share groups, from shard to shard.
+    Shares,
 }
 
 impl Purpose {
-    const ALL: [(i8, Self); 4] = [
+    const ALL: [(i8, Self); 5] = [
         (0, Self::Quorum),
         (1, Self::Calls),
         (2, Self::Replication),
         (3, Self::Transactions),
+        (4, Self::Shares),
     ];
 
     fn code(self) -> i8 {

@@ -82,14 +82,14 @@ impl Account {
         match key {
             _ if length > SMALL_FRAME_MAX => Self::LargeFrames,
             Some(ApiKey::Produce | ApiKey::MirrorAppend) => Self::ProduceFrames,
-            Some(ApiKey::Fetch) => Self::FetchFrames,
+            Some(ApiKey::Fetch | ApiKey::ShareFetch) => Self::FetchFrames,
             Some(ApiKey::ListOffsets) => Self::LookupFrames,
             _ => Self::ControlFrames,
         }
     }
 
     pub(crate) fn of_response(key: ApiKey) -> Self {
-        if key == ApiKey::Fetch {
+        if matches!(key, ApiKey::Fetch | ApiKey::ShareFetch) {
             Self::FetchResponses
         } else {
             Self::ControlResponses

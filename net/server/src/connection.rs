@@ -13,7 +13,7 @@ use crate::metrics::Metrics;
 use crate::options::ServerOptions;
 use crate::report::Reports;
 use crate::reservation::ResponseBudget;
-use crate::service::Reply;
+use crate::service::{Reply, Service};
 use crate::session::Session;
 use crate::unauthenticated::{Ticket, Unauthenticated};
 use crate::window::Window;
@@ -27,6 +27,15 @@ pub(crate) struct Shared<S> {
     pub(crate) reports: Reports,
     pub(crate) unauthenticated: Unauthenticated,
     pub(crate) pacer: Pacer,
+}
+
+impl<S: Service> Shared<S> {
+    /// Tells the service that a connection has ended, if it has asked for that and does not know yet.
+    pub(crate) fn report_end(&self, session: &Session) {
+        if session.take_reports_end() {
+            self.service.connection_ended(session);
+        }
+    }
 }
 
 /// State shared by the reading and writing halves of one connection.

@@ -180,6 +180,10 @@ impl<S: Service> Server<S> {
         if let Err(error) = &served {
             self.shared.reports.note(&session, error);
         }
+        // The connection may have failed while it was about to move.
+        if !matches!(served, Ok(Served::Moves { .. })) {
+            self.shared.report_end(&session);
+        }
         served
     }
 
@@ -203,7 +207,8 @@ impl<S: Service> Server<S> {
                 None => session,
             }
         });
-        let socket = accepted.into_connection()?;
+        let socket = accepted.into_connection();
+        let socket = socket.inspect_err(|_| self.shared.report_end(&session))?;
         let connection = Rc::new(Connection {
             traffic: socket.traffic(),
             shared: Rc::clone(&self.shared),
@@ -359,6 +364,7 @@ async fn serve_connection<S: Service>(
         connection.liveness.reading.set(Reading::Ended {
             since: runtime::now(),
         });
+        connection.shared.report_end(&connection.session);
     }
     if matches!(read, Ok(ReadEnd::ByClient) | Err(Error::Io(_))) {
         connection.session.note_closed_by_client();

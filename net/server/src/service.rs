@@ -46,6 +46,10 @@ pub trait Service: 'static {
     /// state that is not on the hot path.
     fn call(&self, session: &Rc<Session>, request: Request) -> impl Future<Output = Reply>;
 
+    /// Called once when a connection whose handler has called [`Session::report_end`] sends no more
+    /// requests. Its deferred replies may still be running.
+    fn connection_ended(&self, _session: &Session) {}
+
     /// Returns what checks SASL credentials. Without it, no client of a SASL listener is served.
     fn authenticator(&self) -> Option<&dyn Authenticator> {
         None

@@ -41,6 +41,7 @@ pub struct Session {
     moves_to: Cell<Option<ShardId>>,
     moves: Cell<u32>,
     is_closing: Cell<bool>,
+    reports_end: Cell<bool>,
     rejected_batches: RefCell<RejectedBatches>,
     first_batches: RefCell<FirstBatches>,
 }
@@ -82,6 +83,7 @@ impl Session {
             moves_to: Cell::new(None),
             moves: Cell::new(0),
             is_closing: Cell::new(false),
+            reports_end: Cell::new(false),
             rejected_batches: RefCell::default(),
             first_batches: RefCell::default(),
         }
@@ -203,6 +205,16 @@ impl Session {
 
     pub(crate) fn is_closing(&self) -> bool {
         self.is_closing.get()
+    }
+
+    /// Asks for a call of [`crate::Service::connection_ended`], on the shard that then has the
+    /// connection.
+    pub fn report_end(&self) {
+        self.reports_end.set(true);
+    }
+
+    pub(crate) fn take_reports_end(&self) -> bool {
+        self.reports_end.take()
     }
 
     /// Stops reading requests until `until`. This never shortens an existing mute.

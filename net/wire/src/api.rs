@@ -184,8 +184,15 @@ apis! {
     ConsumerGroupDescribe = 69, 0 - 1, flexible 0, Control;
     ListConfigResources = 74, 0 - 1, flexible 0, Control;
     DescribeTopicPartitions = 75, 0 - 0, flexible 0, Control;
+    ShareGroupHeartbeat = 76, 1 - 1, flexible 0, Control;
+    ShareGroupDescribe = 77, 1 - 1, flexible 0, Control;
+    ShareFetch = 78, 1 - 2, flexible 0, Control;
+    ShareAcknowledge = 79, 1 - 2, flexible 0, Control;
     AddRaftVoter = 80, 0 - 1, flexible 0, Control;
     RemoveRaftVoter = 81, 0 - 0, flexible 0, Control;
+    DescribeShareGroupOffsets = 90, 0 - 1, flexible 0, Control;
+    AlterShareGroupOffsets = 91, 0 - 0, flexible 0, Control;
+    DeleteShareGroupOffsets = 92, 0 - 0, flexible 0, Control;
     MirrorAppend = 20000, 0 - 0, flexible 0, Data;
 }
 

@@ -42,7 +42,7 @@ pub use types::{BrokerEpoch, PartitionEpoch};
 pub type Configs = BTreeMap<String, String>;
 
 /// The newest metadata level that this release reads and writes.
-pub const LEVEL_NEWEST: u16 = LEVEL_MIRRORS;
+pub const LEVEL_NEWEST: u16 = LEVEL_SHARE_GROUPS;
 
 /// The feature name under which clients see and raise the metadata level.
 pub const LEVEL_FEATURE: &str = "riverrun.version";
@@ -69,6 +69,9 @@ pub const LEVEL_TERM_IDS: u16 = 6;
 
 /// The first metadata level with mirror topics. An earlier release would let producers write to one.
 pub const LEVEL_MIRRORS: u16 = 7;
+
+/// The first metadata level with share groups. An earlier release would ignore their records.
+pub const LEVEL_SHARE_GROUPS: u16 = 8;
 
 /// The highest initial leader epoch of a partition. It is half the range of an epoch, to leave room
 /// for elections.

@@ -1,8 +1,9 @@
 //! The assignors that compute a group's target assignment.
 //!
-//! Each gives every subscribed partition to exactly one subscriber, and depends only on its input.
+//! Each depends only on its input. Those of the consumer protocol give every subscribed partition
+//! to exactly one subscriber.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use types::{CollectMap, PartitionIndex, TopicId, TopicPartition};
 
@@ -21,6 +22,9 @@ pub enum Assignor {
     Uniform,
     /// Gives each member a contiguous range of each topic, so that joined topics line up.
     Range,
+    /// The assignor of share groups, which gives a partition to several members if there are more
+    /// members than partitions.
+    Simple,
 }
 
 /// A member as an assignor sees it.
@@ -33,12 +37,14 @@ pub struct Candidate<'a> {
 }
 
 impl Assignor {
+    /// The assignors that members of the consumer protocol can name.
     pub const ALL: [Self; 2] = [Self::Uniform, Self::Range];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Uniform => "uniform",
             Self::Range => "range",
+            Self::Simple => "simple",
         }
     }
 
@@ -52,6 +58,7 @@ impl Assignor {
         match self {
             Self::Uniform => uniform(members, &pools),
             Self::Range => range(members.len(), &pools),
+            Self::Simple => simple(members, &pools),
         }
     }
 }
@@ -107,6 +114,75 @@ fn range(count: usize, pools: &Pools) -> Vec<Partitions> {
         }
     }
     assigned
+}
+
+/// Balances each pool on its own, so that a member gets a partition from each of its pools.
+fn simple(members: &[Candidate<'_>], pools: &Pools) -> Vec<Partitions> {
+    let mut holders: BTreeMap<TopicPartition, Vec<usize>> = BTreeMap::new();
+    for (index, member) in members.iter().enumerate() {
+        for partition in member.previous.into_iter().flatten() {
+            holders.entry(*partition).or_default().push(index);
+        }
+    }
+    let mut assigned = vec![Partitions::new(); members.len()];
+    for (subscribers, topics) in pools {
+        let partitions: Vec<_> = topics.iter().flat_map(|it| partitions_of(*it)).collect();
+        let mut previous = vec![Vec::new(); subscribers.len()];
+        for (index, partition) in partitions.iter().enumerate() {
+            let holders = holders.get(partition).into_iter().flatten();
+            for rank in holders.filter_map(|it| subscribers.binary_search(it).ok()) {
+                previous[rank].push(index);
+            }
+        }
+        for (member, held) in subscribers.iter().zip(spread(&previous, partitions.len())) {
+            assigned[*member].extend(held.into_iter().map(|it| partitions[it]));
+        }
+    }
+    assigned
+}
+
+/// Gives each of `count` partitions the same number of members, the lowest with which every member
+/// has one. Members keep what they can of their `previous` partitions.
+fn spread(previous: &[Vec<usize>], count: usize) -> Vec<Vec<usize>> {
+    let mut held = vec![Vec::new(); previous.len()];
+    let sharers = previous.len().div_ceil(count.max(1));
+    let (least, extra) = (sharers * count / held.len(), sharers * count % held.len());
+    let mut vacancies = vec![sharers; count];
+    // Members that have no choice go first.
+    let mut order: Vec<usize> = (0..held.len()).collect();
+    order.sort_by_key(|it| previous[*it].len());
+    for (size, mut budget) in [(least, usize::MAX), (least + 1, extra)] {
+        for &member in &order {
+            let held = &mut held[member];
+            // Those before the last one that it has kept are kept or taken.
+            for &index in &previous[member] {
+                let is_next = held.last().is_none_or(|last| *last < index);
+                if is_next && held.len() < size && vacancies[index] > 0 && budget > 0 {
+                    held.push(index);
+                    (vacancies[index], budget) = (vacancies[index] - 1, budget - 1);
+                }
+            }
+        }
+    }
+    let mut vacant = (0..count).flat_map(|it| std::iter::repeat_n(it, vacancies[it]));
+    let mut short: VecDeque<usize> = (0..held.len())
+        .filter(|it| held[*it].len() < least)
+        .collect();
+    while let Some(member) = short.pop_front() {
+        held[member].extend(vacant.next());
+        short.extend((held[member].len() < least).then_some(member));
+    }
+    let mut takers: Vec<usize> = (0..held.len())
+        .filter(|it| held[*it].len() == least)
+        .collect();
+    for index in vacant {
+        // With several sharers a member has one or two partitions, and there are enough takers.
+        let rank = takers
+            .iter()
+            .rposition(|it| held[*it].first() != Some(&index));
+        held[takers.swap_remove(rank.expect("some member lacks this partition"))].push(index);
+    }
+    held
 }
 
 /// Keeps what members have, hands out the rest, and then moves partitions until none can go to a

@@ -63,6 +63,11 @@ pub trait Catalog {
     fn timing(&self, _group: &GroupId, defaults: Timing) -> Timing {
         defaults
     }
+
+    /// Like [`Self::timing`], for a share group.
+    fn share_timing(&self, _group: &GroupId, defaults: Timing) -> Timing {
+        defaults
+    }
 }
 
 /// A cluster without topics.

@@ -199,16 +199,20 @@ impl<C: Catalog> Coordinator<C> {
         std::mem::take(&mut self.events)
     }
 
-    /// Returns whether the oldest append in flight is a partial update of a group. Later records
-    /// build on it, so it must not be reported as failed if it can become durable while this
-    /// coordinator goes on writing.
+    /// Returns whether the oldest append in flight is a partial update of a group, or belongs to a
+    /// share group. Later records build on it, so it must not be reported as failed if it can
+    /// become durable while this coordinator goes on writing.
     pub fn needs_certain_outcome(&self) -> bool {
         let mut records = self
             .writes
             .front()
             .into_iter()
             .flat_map(|it| &it.write.records);
-        records.any(|record| matches!(record, Record::Consumer { .. }))
+        records.any(|record| match record {
+            Record::Consumer { .. } => true,
+            Record::Share { .. } => !mutants::is_on(Mutant::FailedDeletionStaysInLog),
+            Record::Offset { .. } | Record::Group { .. } => false,
+        })
     }
 
     /// Returns the durable state of all groups.
@@ -386,9 +390,12 @@ impl<C: Catalog> Coordinator<C> {
         deleted: &TopicsDeleted,
         actions: &mut Vec<Action>,
     ) {
-        let groups = self.persistent.groups();
-        let affected = groups
-            .filter(|(_, group)| deleted.affects(&group.offsets) || !group.pending.is_empty());
+        let affected = self.persistent.groups().filter(|(_, group)| {
+            let mut shared = group.share.iter().flat_map(|it| it.topics.keys());
+            deleted.affects(&group.offsets)
+                || !group.pending.is_empty()
+                || shared.any(|it| self.catalog.topic_name(*it).is_none())
+        });
         // Commits that are in flight or queued may also be for these topics.
         let busy = self.queues.groups();
         let ids: BTreeSet<GroupId> = affected.map(|(id, _)| id).chain(busy).cloned().collect();
@@ -400,7 +407,10 @@ impl<C: Catalog> Coordinator<C> {
     /// Runs a task now if possible, and queues it otherwise.
     fn admit(&mut self, now: Now, group: &GroupId, task: Task, actions: &mut Vec<Action>) {
         // A client sends its next commit after a timeout, so the writes would pile up.
-        let is_commit = matches!(task, Task::Request(_, Request::OffsetCommit(_)));
+        let is_commit = matches!(
+            task,
+            Task::Request(_, Request::OffsetCommit(_) | Request::ShareStore(_))
+        );
         let is_shed = is_commit && self.is_log_stalled(now);
         if !is_shed && self.queues.can_run(group, &task) {
             return self.run(now, group, task, actions);
@@ -454,6 +464,13 @@ impl<C: Catalog> Coordinator<C> {
                 self.in_scope(now, group, actions, |scope| {
                     scope.consumer_heartbeats(beats);
                 });
+            }
+            Task::Request(request_id, Request::ShareOpen(call))
+                if self.groups.get(group).is_some_and(Group::is_share) =>
+            {
+                let mut calls = vec![(request_id, call)];
+                self.queues.take_opens(group, &mut calls);
+                self.in_scope(now, group, actions, |scope| scope.open_shares(calls));
             }
             Task::Planned(plan) => {
                 self.in_scope(now, group, actions, |scope| scope.adopt(*plan));
@@ -592,7 +609,7 @@ impl<C: Catalog> Coordinator<C> {
         else {
             return;
         };
-        if group.consumer.is_some() == persistent.consumer.is_some() {
+        if group.group_type() == persistent.group_type() {
             return;
         }
         let mut outbox = Outbox::default();

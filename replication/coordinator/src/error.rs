@@ -48,8 +48,8 @@ pub enum GroupError {
     RebalanceInProgress,
     /// `GROUP_MAX_SIZE_REACHED`: the group has too many members or too much member metadata.
     #[error(
-        "the group is full: it has group.max.size or group.consumer.max.size members, 100 \
-         patterns, or subscriptions that are too large"
+        "the group is full: it has group.max.size, group.consumer.max.size or group.share.max.size \
+         members, 100 patterns, or subscriptions that are too large"
     )]
     GroupFull,
     /// `POLICY_VIOLATION`: a limit across all groups of this coordinator has been reached.

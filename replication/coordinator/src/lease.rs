@@ -88,6 +88,11 @@ fn needs_confirmation(response: &Response) -> bool {
             | Response::List(_)
             | Response::TopicsDeleted(_)
     );
+    let follows_snapshot = match response {
+        Response::ShareOpen(Ok(results)) => results.iter().any(Result::is_ok),
+        Response::ShareStore(Ok(results)) => results.iter().any(Result::is_ok),
+        _ => false,
+    };
     let asks_for_retry = matches!(
         response.error(),
         Some(
@@ -97,5 +102,5 @@ fn needs_confirmation(response: &Response) -> bool {
                 | GroupError::NotCoordinator
         )
     );
-    !is_exempt && !asks_for_retry
+    !is_exempt && !follows_snapshot && !asks_for_retry
 }

@@ -5,7 +5,8 @@
 //! partition's records: the last generation and the offsets of every group. Its *in-memory* state
 //! tracks rebalances, parked requests and sessions. That part is lost on restart, after which
 //! members rejoin. A group of the consumer protocol (KIP-848) is persistent as a whole, so its
-//! members continue without a rebalance.
+//! members continue without a rebalance. A share group (KIP-932) has the same kind of membership,
+//! and stores snapshots instead of offsets.
 //!
 //! ```text
 //! request() ─┐                       ┌─► Reply
@@ -60,6 +61,7 @@ mod request;
 mod response;
 mod rules;
 mod settings;
+mod share_state;
 mod snapshot;
 mod text;
 mod timers;
@@ -80,13 +82,15 @@ pub use record::{Record, RecordBytes};
 pub use request::{
     Claim, ConsumerHeartbeat, Heartbeat, Join, KnownMember, Leave, LeavingMember, List,
     MissingGroup, NewOffset, OffsetCommit, OffsetDelete, OffsetFetch, Producer, Protocol, Request,
-    RequestId, SkipAssignment, Stability, Sync, Wanted, WantedTopic,
+    RequestId, ShareDelete, ShareOpen, ShareReset, ShareStore, SkipAssignment, Stability, Sync,
+    Wanted, WantedTopic,
 };
 pub use response::{
     Action, AppendId, Described, DescribedConsumer, DescribedConsumerGroup, DescribedMember,
     FetchedTopic, GroupState, GroupType, JoinError, Joined, JoinedMember, Listed, MemberUpdate,
-    Now, Response, Synced,
+    Now, Response, ShareOffsets, Synced,
 };
-pub use settings::{ConsumerSettings, MigrationPolicy, Settings, Timing};
+pub use settings::{ConsumerSettings, MigrationPolicy, Settings, ShareSettings, Timing};
+pub use share_state::ShareState;
 pub use snapshot::SnapshotError;
 pub use text::{Blob, GroupId, InstanceId, MemberId, TEXT_SIZE_MAX, Text, TextTooLong};

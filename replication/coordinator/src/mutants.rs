@@ -49,5 +49,25 @@ types::mutants! {
         DroppedTopicAssigned,
         /// A heartbeat that changes nothing passes an earlier one of its member.
         AbandonedHeartbeatWins,
+        /// A Store of a share-partition passes with any token.
+        TokenNotRecorded,
+        /// A repeated Open gets the same token again.
+        LeaderChoosesToken,
+        /// An Open does not wait for the Stores in flight.
+        OpenOvertakesStore,
+        /// A leader opens a share-partition after its successor has.
+        OlderLeaderOpens,
+        /// A Store replaces one with a higher sequence number.
+        LateStoreWins,
+        /// A new coordinator does not know the sequence number of the last Store.
+        SequenceNotRecorded,
+        /// Each Open sets the start offset again, until there has been a Store.
+        LatestResolvedAgain,
+        /// A reset keeps the epoch of the old snapshot.
+        ResetKeepsEpoch,
+        /// An Open records its leader epoch as that of the snapshot.
+        OpenSetsEpoch,
+        /// A write of a share group may be reported as failed although it is in the log.
+        FailedDeletionStaysInLog,
     }
 }

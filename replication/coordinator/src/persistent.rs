@@ -12,6 +12,8 @@ use crate::consumer::ConsumerState;
 use crate::mutants::{self, Mutant};
 use crate::pending::PendingOffsets;
 use crate::record::{CommittedOffset, GroupMetadata, Offsets, Record};
+use crate::response::GroupType;
+use crate::share_state::ShareState;
 use crate::text::GroupId;
 
 /// The persistent state of one group.
@@ -24,6 +26,9 @@ pub struct PersistentGroup {
     pub metadata: Option<GroupMetadata>,
     /// Set instead of `metadata` if the group uses the consumer protocol.
     pub consumer: Option<Box<ConsumerState>>,
+    /// Set for a share group. The other fields then have at most the results of earlier writes
+    /// that were in flight or were reported as failed.
+    pub share: Option<Box<ShareState>>,
     pub offsets: Offsets,
     pub pending: PendingOffsets,
 }
@@ -31,7 +36,21 @@ pub struct PersistentGroup {
 impl PersistentGroup {
     /// Returns whether the group would vanish if its open transactions aborted.
     pub(crate) fn is_provisional(&self) -> bool {
-        self.metadata.is_none() && self.consumer.is_none() && self.offsets.is_empty()
+        self.metadata.is_none() && self.membership().is_none() && self.offsets.is_empty()
+    }
+
+    pub(crate) fn group_type(&self) -> GroupType {
+        match (&self.share, &self.consumer) {
+            (Some(_), _) => GroupType::Share,
+            (None, Some(_)) => GroupType::Consumer,
+            (None, None) => GroupType::Classic,
+        }
+    }
+
+    /// Returns the members and their assignments, unless the group is classic.
+    pub(crate) fn membership(&self) -> Option<&ConsumerState> {
+        let of_share = self.share.as_ref().map(|it| &it.membership);
+        of_share.or(self.consumer.as_deref())
     }
 
     pub fn offset_count(&self) -> usize {
@@ -114,7 +133,12 @@ impl PersistentState {
                 group: id.clone(),
                 record,
             });
-            metadata.chain(consumer).chain(offsets)
+            let share = group.share.iter().flat_map(|it| it.records());
+            let share = share.map(|record| Record::Share {
+                group: id.clone(),
+                record,
+            });
+            metadata.chain(consumer).chain(share).chain(offsets)
         })
     }
 
@@ -192,6 +216,15 @@ impl PersistentState {
                 let consumer = &mut self.groups.entry(group.clone()).or_default().consumer;
                 consumer.get_or_insert_default().apply(&record);
                 consumer.take_if(|state| state.is_deleted());
+                self.drop_if_empty(&group);
+            }
+            Record::Share { group, record } => {
+                let share = &mut self.groups.entry(group.clone()).or_default().share;
+                let state = share.get_or_insert_default();
+                self.weight -= state.weight();
+                state.apply(record);
+                self.weight += state.weight();
+                share.take_if(|state| state.is_deleted());
                 self.drop_if_empty(&group);
             }
             Record::Offset {

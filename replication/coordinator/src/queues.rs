@@ -6,8 +6,8 @@
 //! | in flight | ordinary request or timer | task that needs stable offsets |
 //! |---|---|---|
 //! | nothing | runs | runs |
-//! | offset commits | runs | waits |
-//! | a group record or a deletion | waits | waits |
+//! | offset commits or Stores | runs | waits |
+//! | a group record, an Open, a reset or a deletion | waits | waits |
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,7 +15,8 @@ use types::Monotonic;
 
 use crate::consumer::Plan;
 use crate::deleted::TopicsDeleted;
-use crate::request::{ConsumerHeartbeat, OffsetFetch, Request, RequestId, Stability};
+use crate::mutants::{self, Mutant};
+use crate::request::{ConsumerHeartbeat, OffsetFetch, Request, RequestId, ShareOpen, Stability};
 use crate::text::{GroupId, InstanceId, MemberId};
 use crate::timers::TimerKey;
 
@@ -67,10 +68,13 @@ impl Task {
     /// Returns whether the task must wait for all offset commits in flight.
     fn needs_stable_offsets(&self) -> bool {
         match self {
+            Self::Request(_, Request::ShareOpen(_)) => !mutants::is_on(Mutant::OpenOvertakesStore),
             Self::Request(_, request) => matches!(
                 request,
                 Request::OffsetDelete(_)
                     | Request::DeleteGroup(_)
+                    | Request::ShareReset(_)
+                    | Request::ShareDelete(_)
                     | Request::OffsetFetch(OffsetFetch {
                         stability: Stability::Required,
                         ..
@@ -189,6 +193,19 @@ impl GroupQueues {
         for task in self.take_shared(group, size, size_of) {
             if let Task::Request(id, Request::ConsumerHeartbeat(beat)) = task {
                 beats.push((id, beat));
+            }
+        }
+    }
+
+    /// Moves waiting Opens to `calls`, about as many as fit in one write.
+    pub(crate) fn take_opens(&mut self, group: &GroupId, calls: &mut Vec<(RequestId, ShareOpen)>) {
+        let size_of = |task: &Task| match task {
+            Task::Request(_, Request::ShareOpen(it)) => Some(64 * it.opens.len()),
+            _ => None,
+        };
+        for task in self.take_shared(group, 0, size_of) {
+            if let Task::Request(id, Request::ShareOpen(call)) = task {
+                calls.push((id, call));
             }
         }
     }

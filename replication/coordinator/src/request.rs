@@ -5,8 +5,10 @@
 
 use std::collections::BTreeSet;
 
+use share::{Open, Store};
 use types::{
-    LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicName, TopicPartition,
+    LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicName,
+    TopicPartition,
 };
 
 use crate::catalog::Subscriber;
@@ -34,10 +36,18 @@ pub enum Request {
     OffsetDelete(OffsetDelete),
     DeleteGroup(GroupId),
     Describe(GroupId),
-    /// ConsumerGroupHeartbeat.
+    /// ConsumerGroupHeartbeat or ShareGroupHeartbeat.
     ConsumerHeartbeat(Box<ConsumerHeartbeat>),
     /// ConsumerGroupDescribe for one group.
     ConsumerDescribe(GroupId),
+    /// ShareGroupDescribe for one group.
+    ShareDescribe(GroupId),
+    /// DescribeShareGroupOffsets for one group.
+    ShareOffsets(GroupId),
+    ShareOpen(ShareOpen),
+    ShareStore(ShareStore),
+    ShareReset(ShareReset),
+    ShareDelete(ShareDelete),
     /// ListGroups.
     List(List),
     /// Deletes the offsets of topics that have been deleted.
@@ -134,6 +144,41 @@ pub struct ConsumerHeartbeat {
     pub owned: Option<BTreeSet<TopicPartition>>,
     /// Whether the client also uses the heartbeat interval as the timeout of its heartbeats.
     pub is_interval_timeout: bool,
+    /// Set for ShareGroupHeartbeat, which has no epoch -2, instance, rebalance timeout, pattern,
+    /// assignor or owned partitions.
+    pub is_share: bool,
+}
+
+/// The Opens of one leader for a share group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareOpen {
+    pub group: GroupId,
+    pub opens: Vec<(TopicPartition, Open)>,
+    /// The source of the token. It must be drawn when the request arrives, and not by its sender,
+    /// or a repeated request would make old Stores valid again.
+    pub random: i64,
+}
+
+/// The Stores of one leader for a share group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareStore {
+    pub group: GroupId,
+    pub stores: Vec<(TopicPartition, Store)>,
+}
+
+/// An AlterShareGroupOffsets request. It creates a missing group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareReset {
+    pub group: GroupId,
+    /// The caller has checked that the partitions exist.
+    pub starts: Vec<(TopicPartition, Offset)>,
+}
+
+/// A DeleteShareGroupOffsets request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareDelete {
+    pub group: GroupId,
+    pub topics: Vec<TopicId>,
 }
 
 /// The producer in whose transaction offsets are committed.
@@ -251,7 +296,7 @@ pub struct OffsetDelete {
 pub struct List {
     /// State names, such as `Stable`.
     pub states: Vec<String>,
-    /// Group types: `classic` or `consumer`.
+    /// Group types: `classic`, `consumer` or `share`.
     pub types: Vec<String>,
 }
 
@@ -267,9 +312,15 @@ impl Request {
             Self::OffsetFetch(fetch) => Some(&fetch.group),
             Self::OffsetDelete(delete) => Some(&delete.group),
             Self::ConsumerHeartbeat(beat) => Some(&beat.group),
-            Self::ConsumerDescribe(group) | Self::DeleteGroup(group) | Self::Describe(group) => {
-                Some(group)
-            }
+            Self::ConsumerDescribe(group)
+            | Self::DeleteGroup(group)
+            | Self::Describe(group)
+            | Self::ShareDescribe(group)
+            | Self::ShareOffsets(group)
+            | Self::ShareOpen(ShareOpen { group, .. })
+            | Self::ShareStore(ShareStore { group, .. })
+            | Self::ShareReset(ShareReset { group, .. })
+            | Self::ShareDelete(ShareDelete { group, .. }) => Some(group),
             Self::List(_) | Self::TopicsDeleted(_) => None,
         }
     }
@@ -288,6 +339,12 @@ impl Request {
             | Self::DeleteGroup(_)
             | Self::Describe(_)
             | Self::ConsumerDescribe(_)
+            | Self::ShareDescribe(_)
+            | Self::ShareOffsets(_)
+            | Self::ShareOpen(_)
+            | Self::ShareStore(_)
+            | Self::ShareReset(_)
+            | Self::ShareDelete(_)
             | Self::List(_)
             | Self::TopicsDeleted(_) => None,
         }
@@ -307,6 +364,12 @@ impl Request {
             | Self::DeleteGroup(_)
             | Self::Describe(_)
             | Self::ConsumerDescribe(_)
+            | Self::ShareDescribe(_)
+            | Self::ShareOffsets(_)
+            | Self::ShareOpen(_)
+            | Self::ShareStore(_)
+            | Self::ShareReset(_)
+            | Self::ShareDelete(_)
             | Self::List(_)
             | Self::TopicsDeleted(_) => None,
         }

@@ -1,10 +1,12 @@
 //! The coordinator's output: actions for the caller, and responses for clients.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use share::{Opened, Refusal, Snapshot};
 pub use types::time::Now;
-use types::{PartitionIndex, TopicName};
+use types::{PartitionIndex, TopicId, TopicName};
 
 use crate::assignor::Assignor;
 use crate::error::GroupError;
@@ -55,13 +57,24 @@ pub enum Response {
     Describe(Result<Described, GroupError>),
     ConsumerHeartbeat(Result<MemberUpdate, GroupError>),
     ConsumerDescribe(Result<DescribedConsumerGroup, GroupError>),
+    ShareDescribe(Result<DescribedConsumerGroup, GroupError>),
+    /// An unknown group has no offsets, and is not an error.
+    ShareOffsets(Result<ShareOffsets, GroupError>),
+    ShareOpen(Result<Vec<Result<Opened, Refusal>>, GroupError>),
+    ShareStore(Result<Vec<Result<(), Refusal>>, GroupError>),
+    ShareReset(Result<(), GroupError>),
+    /// A top-level error, or whether the group had subscribed to each topic.
+    ShareDelete(Result<Vec<bool>, GroupError>),
     /// Sorted by group ID.
     List(Result<Vec<Listed>, GroupError>),
     /// Sent as soon as the deletions are queued. The tombstones may not be durable yet.
     TopicsDeleted(Result<(), GroupError>),
 }
 
-/// A successful ConsumerGroupHeartbeat response.
+/// The topics to which a share group has subscribed, and their partitions that have a start offset.
+pub type ShareOffsets = BTreeMap<TopicId, BTreeMap<PartitionIndex, Snapshot>>;
+
+/// A successful ConsumerGroupHeartbeat or ShareGroupHeartbeat response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberUpdate {
     pub member: MemberId,
@@ -72,7 +85,7 @@ pub struct MemberUpdate {
     pub assignment: Option<Partitions>,
 }
 
-/// A group in a ConsumerGroupDescribe response.
+/// A group in a ConsumerGroupDescribe or ShareGroupDescribe response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedConsumerGroup {
     pub state: GroupState,
@@ -83,7 +96,7 @@ pub struct DescribedConsumerGroup {
     pub members: Vec<DescribedConsumer>,
 }
 
-/// A member in a ConsumerGroupDescribe response.
+/// A member in a ConsumerGroupDescribe or ShareGroupDescribe response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedConsumer {
     pub member: MemberId,
@@ -99,6 +112,8 @@ pub enum GroupType {
     Classic,
     /// The coordinator computes the assignment (KIP-848).
     Consumer,
+    /// Members share partitions, and acknowledge single records (KIP-932).
+    Share,
 }
 
 impl GroupType {
@@ -106,6 +121,7 @@ impl GroupType {
         match self {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
+            Self::Share => "share",
         }
     }
 }
@@ -237,14 +253,21 @@ impl Response {
         match self {
             Self::Join(it) => it.as_ref().err().map(|it| it.error),
             Self::Sync(it) => it.as_ref().err().copied(),
-            Self::Heartbeat(it) | Self::DeleteGroup(it) | Self::TopicsDeleted(it) => it.err(),
+            Self::Heartbeat(it)
+            | Self::DeleteGroup(it)
+            | Self::ShareReset(it)
+            | Self::TopicsDeleted(it) => it.err(),
             Self::Leave(it) | Self::OffsetCommit(it) | Self::OffsetDelete(it) => {
                 it.as_ref().err().copied()
             }
             Self::OffsetFetch(it) => it.as_ref().err().copied(),
             Self::Describe(it) => it.as_ref().err().copied(),
             Self::ConsumerHeartbeat(it) => it.as_ref().err().copied(),
-            Self::ConsumerDescribe(it) => it.as_ref().err().copied(),
+            Self::ConsumerDescribe(it) | Self::ShareDescribe(it) => it.as_ref().err().copied(),
+            Self::ShareOffsets(it) => it.as_ref().err().copied(),
+            Self::ShareOpen(it) => it.as_ref().err().copied(),
+            Self::ShareStore(it) => it.as_ref().err().copied(),
+            Self::ShareDelete(it) => it.as_ref().err().copied(),
             Self::List(it) => it.as_ref().err().copied(),
         }
     }
@@ -263,8 +286,27 @@ impl Response {
             Request::Describe(_) => Self::Describe(Err(error)),
             Request::ConsumerHeartbeat(_) => Self::ConsumerHeartbeat(Err(error)),
             Request::ConsumerDescribe(_) => Self::ConsumerDescribe(Err(error)),
+            Request::ShareDescribe(_) => Self::ShareDescribe(Err(error)),
+            Request::ShareOffsets(_) => Self::ShareOffsets(Err(error)),
+            Request::ShareOpen(_) => Self::ShareOpen(Err(error)),
+            Request::ShareStore(_) => Self::ShareStore(Err(error)),
+            Request::ShareReset(_) => Self::ShareReset(Err(error)),
+            Request::ShareDelete(_) => Self::ShareDelete(Err(error)),
             Request::List(_) => Self::List(Err(error)),
             Request::TopicsDeleted(_) => Self::TopicsDeleted(Err(error)),
+        }
+    }
+
+    /// Returns the response to a request for a share group that does not exist.
+    pub(crate) fn without_share_group(request: &Request) -> Self {
+        match request {
+            Request::ShareOpen(it) => {
+                Self::ShareOpen(Ok(vec![Err(Refusal::NotSubscribed); it.opens.len()]))
+            }
+            Request::ShareStore(it) => {
+                Self::ShareStore(Ok(vec![Err(Refusal::Fenced); it.stores.len()]))
+            }
+            _ => Self::error_for(request, GroupError::GroupNotFound),
         }
     }
 
@@ -286,6 +328,12 @@ impl Response {
             Self::Describe(_) => Self::Describe(Err(error)),
             Self::ConsumerHeartbeat(_) => Self::ConsumerHeartbeat(Err(error)),
             Self::ConsumerDescribe(_) => Self::ConsumerDescribe(Err(error)),
+            Self::ShareDescribe(_) => Self::ShareDescribe(Err(error)),
+            Self::ShareOffsets(_) => Self::ShareOffsets(Err(error)),
+            Self::ShareOpen(_) => Self::ShareOpen(Err(error)),
+            Self::ShareStore(_) => Self::ShareStore(Err(error)),
+            Self::ShareReset(_) => Self::ShareReset(Err(error)),
+            Self::ShareDelete(_) => Self::ShareDelete(Err(error)),
             Self::List(_) => Self::List(Err(error)),
             Self::TopicsDeleted(_) => Self::TopicsDeleted(Err(error)),
         }

@@ -37,6 +37,14 @@ pub struct Settings {
     /// The maximum number of requests queued behind a group's writes.
     pub group_waiting_max: usize,
     pub consumer: ConsumerSettings,
+    pub share: ShareSettings,
+}
+
+/// The `group.share.*` settings that concern membership.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareSettings {
+    pub timing: Timing,
+    pub group_max_size: usize,
 }
 
 /// The `group.consumer.*` settings, for groups that use the consumer protocol.
@@ -82,6 +90,11 @@ impl MigrationPolicy {
 
 impl Default for Settings {
     fn default() -> Self {
+        let timing = Timing {
+            session_timeout: Duration::from_secs(45),
+            heartbeat_interval: Duration::from_secs(5),
+            assignment_interval: Duration::ZERO,
+        };
         Self {
             // Kafka has no limit by default. This one keeps a group record within one batch.
             group_max_size: 5_000,
@@ -98,15 +111,15 @@ impl Default for Settings {
             group_pending_max: 10_000,
             group_waiting_max: 20_000,
             consumer: ConsumerSettings {
-                timing: Timing {
-                    session_timeout: Duration::from_secs(45),
-                    heartbeat_interval: Duration::from_secs(5),
-                    assignment_interval: Duration::ZERO,
-                },
+                timing,
                 group_max_size: 5_000,
                 assignors: Assignor::ALL.to_vec(),
                 migration: MigrationPolicy::Bidirectional,
                 inline_work_max: 4_096,
+            },
+            share: ShareSettings {
+                timing,
+                group_max_size: 5_000,
             },
         }
     }

@@ -1,4 +1,6 @@
-//! Tests of `consume --group` and the `group` commands.
+//! Tests of `consume --group`, `consume --share-group` and the `group` commands.
+
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
@@ -170,4 +172,49 @@ fn a_reset_is_a_dry_run_without_execute() {
         fixture.run("group reset g --topic t").status.code(),
         Some(2)
     );
+}
+
+#[test]
+fn a_share_group_takes_each_record_once_and_can_be_reset() {
+    let fixture = two_partitions("cli-share-group");
+    let take = |args: &str| fixture.run_ok(&format!("consume t --share-group q {args}"));
+    // More runs than delivery attempts, so a record that is acquired without need would be lost.
+    let mut printed: String = (0..6).map(|_| take("-n 1")).collect();
+    assert_eq!(fixture.json("group lag q -o json")["lag"], 14);
+    printed += &take("--exit");
+    let lines: BTreeSet<&str> = printed.lines().collect();
+    assert_eq!((lines.len(), printed.lines().count()), (20, 20));
+    assert_eq!(committed(&fixture, "q"), [10, 10]);
+    fixture.run_ok("group reset q --topic t:1 --shift-by -2 --execute");
+    assert_eq!(take("--exit"), "1 8\n1 9\n");
+    assert_eq!(fixture.consumed("t --share-group late -o end"), b"");
+    fixture.run_ok("group delete q");
+    fixture.consumed("t --group g");
+    let output = fixture.run_failing("consume t --share-group g");
+    assert!(output.contains("g is not a share group"), "{output}");
+}
+
+#[test]
+fn an_active_share_group_lists_its_members_and_cannot_be_reset() {
+    let fixture = two_partitions("cli-share-group-active");
+    let mut consumer = spawn_consumer(&fixture, "t --share-group q");
+    for _ in 0..20 {
+        consumer.line();
+    }
+    let described = fixture.json("group describe q -o json");
+    assert_eq!(
+        (&described["type"], &described["protocol"]),
+        (&json!("share"), &json!("simple"))
+    );
+    assert_eq!(
+        described["members"][0]["partitions"]
+            .as_array()
+            .map(Vec::len),
+        Some(2)
+    );
+    let output = fixture.run_failing("group reset q --all-topics --to-earliest");
+    assert!(output.contains("riverrun at 127.0.0.1"), "{output}");
+    consumer.interrupt();
+    let lag = fixture.json("group lag q -o json");
+    assert_eq!((&lag["state"], &lag["lag"]), (&json!("Empty"), &json!(0)));
 }

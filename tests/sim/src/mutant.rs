@@ -2,11 +2,13 @@
 //! sensitive enough.
 
 use broker::mutants::Mutant as Broker;
+use broker::mutants::shares::Mutant as Serving;
 use client::mutants::Mutant as Client;
 use controller::mutants::Mutant as Controller;
 use coordinator::mutants::Mutant as Group;
 use quorum::mutants::Mutant as Quorum;
 use replica::mutants::Mutant as Replica;
+use share::mutants::Mutant as Share;
 use storage::mutants::Mutant as Storage;
 use transaction::Mutant as Transaction;
 
@@ -25,6 +27,9 @@ pub(crate) enum Mutant {
     Transaction(Transaction),
     /// A mutant of the mirror's copier or commands.
     Client(Client),
+    Share(Share),
+    /// A mutant of the broker's part of share groups.
+    Serving(Serving),
 }
 
 /// The mutants that node and storage runs catch, by name. The remaining coordinator mutants need
@@ -359,6 +364,22 @@ const TRANSACTIONS_MUTANTS: &[(&str, Mutant)] = &[
         "high-watermark-not-sent",
         Mutant::Broker(Broker::HighWatermarkNotSent),
     ),
+    (
+        "acknowledged-before-stored",
+        Mutant::Share(Share::AcknowledgedBeforeStored),
+    ),
+    (
+        "snapshot-omits-acquired",
+        Mutant::Share(Share::SnapshotOmitsAcquired),
+    ),
+    (
+        "aborted-delivered",
+        Mutant::Serving(Serving::AbortedDelivered),
+    ),
+    (
+        "acquired-beyond-response",
+        Mutant::Serving(Serving::AcquiredBeyondResponse),
+    ),
 ];
 
 /// The mutants that only mirror runs catch.
@@ -449,6 +470,8 @@ pub(crate) fn choose(mutant: Mutant, is_enabled: bool) -> bool {
         Mutant::Replica(mutant) => replica::mutants::choose(is_enabled.then_some(mutant)),
         Mutant::Controller(mutant) => controller::mutants::choose(is_enabled.then_some(mutant)),
         Mutant::Quorum(mutant) => quorum::mutants::choose(is_enabled.then_some(mutant)),
+        Mutant::Share(mutant) => share::mutants::choose(is_enabled.then_some(mutant)),
+        Mutant::Serving(mutant) => broker::mutants::shares::choose(is_enabled.then_some(mutant)),
         Mutant::Broker(mutant) => broker::mutants::choose(is_enabled.then_some(mutant)),
         Mutant::Client(mutant) => client::mutants::choose(is_enabled.then_some(mutant)),
     }

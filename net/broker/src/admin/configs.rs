@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use controller::image::{Configs, LEVEL_TRANSACTIONS};
+use controller::image::{Configs, LEVEL_SHARE_GROUPS, LEVEL_TRANSACTIONS};
 use controller::request::{ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource};
 use controller::{DecideError, Reply as Controlled, Request as Control};
 use serde_json::{Value, json};
@@ -28,7 +28,7 @@ use crate::api::{
     limit_repeats, merge, on, op, outcome, refusal_text, repeated, respond,
 };
 use crate::config::{
-    ConfigEntry, ConfigType, describe_all_brokers, describe_broker, describe_group,
+    ConfigEntry, ConfigType, SHARE_PREFIX, describe_all_brokers, describe_broker, describe_group,
     describe_loggers, describe_topic, describe_topic_keys,
 };
 use crate::controller::{
@@ -446,8 +446,8 @@ async fn execute(
             *plan = Err((code, text));
         }
         if !validate_only
-            && matches!(plan, Ok(it) if matches!(it.resource, ConfigResource::Group(_)))
-            && let Err(error) = require_level(context.shard, controller, LEVEL_TRANSACTIONS).await
+            && let Some(level) = plan.as_ref().ok().and_then(needed_level)
+            && let Err(error) = require_level(context.shard, controller, level).await
         {
             *plan = Err(error.into());
         }
@@ -481,6 +481,19 @@ fn is_promotion(alteration: &ConfigAlteration) -> bool {
         ConfigChanges::Edit(all) => all.iter().any(|(name, operation)| {
             matches!(operation, ConfigOperation::Set(value) if promotes(name, value))
         }),
+    }
+}
+
+/// Returns the metadata level that a change of a group's configs needs.
+fn needed_level(alteration: &ConfigAlteration) -> Option<u16> {
+    let is_for_shares = match &alteration.change {
+        ConfigChanges::Replace(all) => all.iter().any(|it| it.0.starts_with(SHARE_PREFIX)),
+        ConfigChanges::Edit(all) => all.iter().any(|it| it.0.starts_with(SHARE_PREFIX)),
+    };
+    match alteration.resource {
+        ConfigResource::Group(_) if is_for_shares => Some(LEVEL_SHARE_GROUPS),
+        ConfigResource::Group(_) => Some(LEVEL_TRANSACTIONS),
+        _ => None,
     }
 }
 

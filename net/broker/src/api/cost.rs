@@ -61,7 +61,9 @@ fn described_size(shard: &Shard, request: &Request) -> usize {
         | ApiKey::ListGroups
         | ApiKey::ListTransactions
         | ApiKey::ListPartitionReassignments
-        | ApiKey::OffsetFetch => STATE_SIZE,
+        | ApiKey::OffsetFetch
+        | ApiKey::ShareGroupDescribe
+        | ApiKey::DescribeShareGroupOffsets => STATE_SIZE,
         _ => 0,
     }
 }

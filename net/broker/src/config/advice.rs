@@ -114,9 +114,12 @@ const UNSUPPORTED_PREFIXES: &[(&str, &str)] = &[
         "group.consumer.",
         "the coordinator assigns partitions and resolves patterns without delay",
     ),
-    ("group.share.", "there are no share groups"),
+    ("group.share.", "share groups need no such setting"),
     ("group.streams.", "there are no streams groups"),
-    ("share.coordinator.", "there are no share groups"),
+    (
+        "share.coordinator.",
+        "the group coordinator stores the state of share groups",
+    ),
 ];
 
 /// Suggests what to write instead of `name = typed`. Returns `None` if the name is not recognized.

@@ -1,4 +1,5 @@
-//! The configs of groups that use the consumer protocol. Each overrides a node key for one group.
+//! The configs of groups. Most override a node key for one group. `share_keys.rs` interprets those
+//! of share groups.
 
 use std::time::Duration;
 
@@ -10,16 +11,31 @@ use super::describe::{ConfigEntry, dynamic_entry};
 use super::key::Key;
 use super::layers::{ConfigSource, Layer};
 use super::node::{self, NodeConfig};
+use super::share_keys::{self, GROUP_ONLY_KEYS};
 
 const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
 const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 
-pub(super) const NAMES: [&str; 3] = [ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT];
+pub(super) const NAMES: [&str; 12] = [
+    ASSIGNMENT_INTERVAL,
+    HEARTBEAT_INTERVAL,
+    SESSION_TIMEOUT,
+    share_keys::ASSIGNMENT_INTERVAL,
+    share_keys::OFFSET_RESET,
+    share_keys::DELIVERY_LIMIT,
+    share_keys::HEARTBEAT_INTERVAL,
+    share_keys::ISOLATION,
+    share_keys::LOCKS_MAX,
+    share_keys::LOCK_DURATION,
+    share_keys::RENEW,
+    share_keys::SESSION_TIMEOUT,
+];
 
-/// Returns the node key that holds the default of a group config.
+/// Returns the key that holds the default of a group config.
 pub(super) fn find(name: &str) -> Option<&'static Key> {
-    node::find(&format!("group.{name}")).filter(|_| NAMES.contains(&name))
+    let of_node = node::find(&format!("group.{name}")).filter(|_| NAMES.contains(&name));
+    of_node.or_else(|| GROUP_ONLY_KEYS.iter().find(|key| key.name == name))
 }
 
 pub(crate) fn consumer_settings(node: &NodeConfig) -> ConsumerSettings {
@@ -87,7 +103,7 @@ pub(super) fn check(
             ConfigRefusal::OutOfRange { value, min, max },
         ));
     }
-    Ok(())
+    node.share.check(configs)
 }
 
 /// Describes the configs of a group, which does not have to exist.

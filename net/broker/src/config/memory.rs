@@ -26,10 +26,11 @@ pub(crate) enum Pool {
     Transactions,
     AbortedTransactions,
     Compaction,
+    Shares,
 }
 
 impl Pool {
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::Requests,
         Self::Tail,
         Self::Indexes,
@@ -41,6 +42,7 @@ impl Pool {
         Self::Transactions,
         Self::AbortedTransactions,
         Self::Compaction,
+        Self::Shares,
     ];
 
     /// Returns the value of the `pool` label in metrics.
@@ -57,6 +59,7 @@ impl Pool {
             Self::Transactions => "transactions",
             Self::AbortedTransactions => "aborted_transactions",
             Self::Compaction => "compaction",
+            Self::Shares => "shares",
         }
     }
 
@@ -84,6 +87,7 @@ impl NodeConfig {
             Pool::AbortedTransactions => self.aborted_size_max(),
             // While the key map grows, it still holds part of its previous table.
             Pool::Compaction => ByteCount(self.compaction_keys_max.0 / u64::from(shards) / 8 * 9),
+            Pool::Shares => self.scaled(ByteCount::mib(32)),
         }
     }
 

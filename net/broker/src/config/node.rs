@@ -15,6 +15,7 @@ use super::key::Key;
 use super::kind::{Kind, Unit, Value};
 use super::listeners::ListenerAddress;
 use super::security::Security;
+use super::share_keys::{SHARE_KEYS, ShareDefaults};
 use super::topic_keys::TOPIC_KEYS;
 use super::voters::Voter;
 
@@ -83,6 +84,8 @@ macro_rules! node_keys {
             $($(#[doc = $doc])+ pub $field: $type,)+
             /// The settings of TLS and SASL.
             pub security: Security,
+            /// The values of the `group.share.*` keys.
+            pub(crate) share: ShareDefaults,
             /// The size of the memory pools after fitting them to the budget, in thousandths of
             /// their defaults.
             pub(super) pool_scale: u64,
@@ -96,6 +99,7 @@ macro_rules! node_keys {
                 Self {
                     $($field: Setting::from_value(value($name)),)+
                     security: Security::default(),
+                    share: ShareDefaults::new(|name| self::value(&given, name)),
                     pool_scale: FULL_SCALE,
                     given,
                 }
@@ -416,6 +420,7 @@ node_keys! {
 pub(super) fn keys() -> impl Iterator<Item = &'static Key> {
     NODE_KEYS
         .iter()
+        .chain(SHARE_KEYS)
         .chain(TOPIC_KEYS.iter().map(|row| &row.key))
 }
 

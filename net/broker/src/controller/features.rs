@@ -33,8 +33,8 @@ struct Feature {
 /// The Kafka features that this broker advertises.
 ///
 /// Tools use `metadata.version` to identify the release. Level 30 is Kafka 4.3, whose APIs this
-/// broker serves. The features for streams groups and share groups are omitted, because they
-/// imply APIs that are not implemented.
+/// broker serves. The feature for streams groups is omitted, because it implies APIs that are not
+/// implemented.
 const FEATURES: &[Feature] = &[
     Feature {
         name: "metadata.version",
@@ -42,6 +42,10 @@ const FEATURES: &[Feature] = &[
     },
     Feature {
         name: "group.version",
+        level: 1,
+    },
+    Feature {
+        name: "share.version",
         level: 1,
     },
     Feature {

@@ -125,7 +125,9 @@ impl<S: ReplicationSink + 'static> NodeListener<S> {
                 peer::serve_calls(connected, Rc::clone(&self.service)).await;
                 self.service.disconnected(node).await;
             }
-            Purpose::Replication | Purpose::Transactions => self.shards.adopt(admitted).await,
+            Purpose::Replication | Purpose::Transactions | Purpose::Shares => {
+                self.shards.adopt(admitted).await;
+            }
         }
         Ok(())
     }

@@ -1,7 +1,9 @@
-//! The life cycle and log access that the group and transaction coordinators share.
+//! The life cycle, log access and connections that the group and transaction coordinators share.
 
 mod driver;
 mod log;
+mod peers;
 
 pub(crate) use driver::{Driver, Drivers, Feature, State};
 pub(crate) use log::{Entry, ReplayError, batch, partition_of, replay};
+pub(crate) use peers::{ConnectionKind, Peers, Target, serve_call};

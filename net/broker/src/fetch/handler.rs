@@ -50,15 +50,11 @@ const TOPIC_ID_VERSION: i16 = 13;
 const FOLLOWER_FETCH_VERSION: i16 = 11;
 
 /// The size limit of a response, regardless of the client's `max_bytes`.
-const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(64);
+pub(crate) const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(64);
 
 /// The minimum time between two reads for a fetch with `min_bytes` above 1. Each attempt reads all
 /// available data again, and records may arrive one at a time.
 const REREAD_INTERVAL: Duration = Duration::from_millis(5);
-
-/// The longest wait of the last fetch before a connection moves. Nothing is read from the connection
-/// meanwhile, so a client that disconnects would otherwise go unnoticed.
-const MOVING_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The memory reserved per partition for planning, reading, waiting and encoding.
 const PARTITION_WORK_SIZE: usize = 400;
@@ -220,9 +216,7 @@ fn session_request(view: &RequestView, owner: Principal) -> SessionRequest {
 
 fn deadline(view: &RequestView, received: Monotonic, session: &Session) -> Deadline {
     let wait = Duration::from_millis(u64::try_from(view.max_wait_ms()).unwrap_or(0));
-    let wait_max = session.moves_to().map_or(wait, |_| MOVING_WAIT_MAX);
-    let session_left = session.expires().map_or(wait, |end| end.since(received));
-    Deadline::new(received, wait.min(wait_max).min(session_left))
+    Deadline::of(received, wait, session)
 }
 
 /// Reads until there is enough data, a partition fails, or the deadline passes. Also returns the

@@ -9,9 +9,10 @@ mod wait;
 mod wake;
 mod watchlist;
 
-pub(crate) use handler::{FetchManager, fetch};
+pub(crate) use handler::{FetchManager, RESPONSE_SIZE_MAX, fetch};
 #[cfg(test)]
 pub(crate) use metrics::FETCH_METRICS;
 pub(crate) use metrics::write_fetch_metrics;
 pub(crate) use offsets::{delete_records, list_offsets, offset_for_leader_epoch};
-pub(crate) use read::serve_read;
+pub(crate) use read::{is_unknown, serve_read};
+pub(crate) use wait::Deadline;

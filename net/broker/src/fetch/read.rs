@@ -328,7 +328,7 @@ async fn read_on_owners(
 /// Returns whether `code` means that the partition is not in the metadata. As in Kafka's
 /// `KafkaApis.handleFetchRequest`, this error does not end the wait. Otherwise a client that also
 /// reads other partitions would spin while a topic is missing.
-pub(super) fn is_unknown(code: ErrorCode) -> bool {
+pub(crate) fn is_unknown(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId

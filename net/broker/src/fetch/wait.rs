@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use runtime::{Either, race};
-use server::ResponseBudget;
+use server::{ResponseBudget, Session};
 use types::Monotonic;
 
 use super::watchlist::Watchlist;
@@ -14,22 +14,30 @@ use crate::shard::{Delivery, Shard, WaitPart};
 /// clients' default `fetch.max.wait.ms`.
 const CONTENDED_WAIT_MAX: Duration = Duration::from_millis(500);
 
+/// The longest wait of the last fetch before a connection moves. Nothing is read from the connection
+/// meanwhile, so a client that disconnects would otherwise go unnoticed.
+const MOVING_WAIT_MAX: Duration = Duration::from_secs(10);
+
 /// The time until which a fetch waits for data.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Deadline {
+pub(crate) struct Deadline {
     pub(super) requested: Monotonic,
     contended: Monotonic,
 }
 
 impl Deadline {
-    pub(super) fn new(received: Monotonic, wait: Duration) -> Self {
+    /// Shortens the client's wait if its connection is about to move or its login to expire.
+    pub(crate) fn of(received: Monotonic, wait: Duration, session: &Session) -> Self {
+        let wait_max = session.moves_to().map_or(wait, |_| MOVING_WAIT_MAX);
+        let session_left = session.expires().map_or(wait, |end| end.since(received));
+        let wait = wait.min(wait_max).min(session_left);
         Self {
             requested: received.after(wait),
             contended: received.after(wait.min(CONTENDED_WAIT_MAX)),
         }
     }
 
-    pub(super) fn has_passed(self, budget: &ResponseBudget) -> bool {
+    pub(crate) fn has_passed(self, budget: &ResponseBudget) -> bool {
         runtime::now()
             >= if budget.is_contended() {
                 self.contended
@@ -38,7 +46,7 @@ impl Deadline {
             }
     }
 
-    async fn passed(self, budget: &ResponseBudget) {
+    pub(crate) async fn passed(self, budget: &ResponseBudget) {
         runtime::sleep_until(self.contended).await;
         while !self.has_passed(budget) {
             let next = runtime::now().after(CONTENDED_WAIT_MAX);

@@ -10,7 +10,7 @@ use coordinator::{Catalog, GroupId, Subscriber, Timing, TopicShape};
 use types::{TopicId, TopicName};
 
 use crate::api::{Caller, on, op};
-use crate::config::{NodeConfig, group_timing};
+use crate::config::{NodeConfig, group_timing, share_timing};
 
 #[derive(Clone)]
 pub(crate) struct ImageCatalog<I = Rc<RefCell<Image>>> {
@@ -80,5 +80,11 @@ impl<I: ImageSource> Catalog for ImageCatalog<I> {
         let image = self.image.get();
         let configs = image.group_configs(group.as_str());
         configs.map_or(defaults, |configs| group_timing(configs, defaults))
+    }
+
+    fn share_timing(&self, group: &GroupId, defaults: Timing) -> Timing {
+        let image = self.image.get();
+        let configs = image.group_configs(group.as_str());
+        configs.map_or(defaults, |configs| share_timing(configs, defaults))
     }
 }

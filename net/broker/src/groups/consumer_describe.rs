@@ -5,11 +5,12 @@ use std::rc::Rc;
 
 use controller::Image;
 use coordinator::{
-    DescribedConsumer, DescribedConsumerGroup, GroupError, Request as GroupRequest,
+    DescribedConsumer, DescribedConsumerGroup, GroupError, GroupId, Request as GroupRequest,
     Response as GroupResponse,
 };
 use server::{Reply, Request};
 use types::{ErrorCode, TopicPartition};
+use wire::Message;
 use wire::messages::consumer_group_describe::{
     Assignment, Group, MEMBER_CLASSIC, MEMBER_CONSUMER, Member, Request as Body, Response,
     TopicPartitions,
@@ -35,13 +36,29 @@ pub(crate) async fn consumer_group_describe(
     request: &Request,
 ) -> HandlerResult {
     let body: Body = decode(request)?;
-    let version = request.version;
+    let build = |groups| Response {
+        groups,
+        ..Default::default()
+    };
+    let ask = GroupRequest::ConsumerDescribe;
+    Ok(describe_all(context, coordinators, (body, request.version), ask, build).await)
+}
+
+/// Sends the request that `ask` returns for each group, and responds with the message that `build`
+/// makes of the descriptions.
+pub(super) async fn describe_all<M: Message + Send + 'static>(
+    context: &RequestContext<'_>,
+    coordinators: &Coordinators,
+    (body, version): (Body, i16),
+    ask: fn(GroupId) -> GroupRequest,
+    build: fn(Vec<Group>) -> M,
+) -> Reply {
     let mut submitted = Vec::new();
     for id in limit_repeats(body.group_ids, String::clone) {
         let pending = match allowed_group(context, op::Describe, &id) {
             Ok(_) if id.is_empty() => Ok(PendingResponse::Rejected(GroupError::InvalidGroupId)),
             Ok(group) => {
-                let describe = GroupRequest::ConsumerDescribe((*group).clone());
+                let describe = ask((*group).clone());
                 Ok(submit(context.shard, coordinators, &group, describe).await)
             }
             Err(code) => Err(code),
@@ -49,19 +66,26 @@ pub(crate) async fn consumer_group_describe(
         submitted.push((id, pending));
     }
     let (shard, access) = (Rc::clone(context.shard), context.access.clone());
-    Ok(Reply::later(async move {
+    Reply::later(async move {
         let mut groups = Vec::with_capacity(submitted.len());
         let mut item_count = 0;
         for (group_id, pending) in submitted {
             let mut group = match pending {
                 Err(code) => failed(code.code()),
                 Ok(pending) => match pending.response().await {
-                    Ok(GroupResponse::ConsumerDescribe(Ok(it))) => {
+                    Ok(
+                        GroupResponse::ConsumerDescribe(Ok(it))
+                        | GroupResponse::ShareDescribe(Ok(it)),
+                    ) => {
                         item_count += count_items(&it);
                         let members = members(&shard, &it, item_count).await;
                         described(&access, &it, members)
                     }
-                    Ok(GroupResponse::ConsumerDescribe(Err(error))) | Err(error) => Group {
+                    Ok(
+                        GroupResponse::ConsumerDescribe(Err(error))
+                        | GroupResponse::ShareDescribe(Err(error)),
+                    )
+                    | Err(error) => Group {
                         // Kafka's tools print this message if there is no classic group either.
                         error_message: (error == GroupError::GroupNotFound)
                             .then(|| format!("Group {group_id} not found.")),
@@ -76,16 +100,13 @@ pub(crate) async fn consumer_group_describe(
             groups.push(Group { group_id, ..group });
         }
         let codes = outcome(groups.iter().map(|group| group.error_code));
-        let response = Response {
-            groups,
-            ..Default::default()
-        };
+        let response = build(groups);
         let reply = respond_later(&response, version, codes);
         if item_count > ITEMS_INLINE_MAX {
             runtime::offload(move || drop(response)).await;
         }
         reply
-    }))
+    })
 }
 
 fn count_items(group: &DescribedConsumerGroup) -> usize {

@@ -8,6 +8,7 @@ use coordinator::{
 };
 use server::{Reply, Request};
 use types::{ErrorCode, TopicId, TopicPartition};
+use wire::Message;
 use wire::messages::consumer_group_heartbeat::{
     Assignment, Request as Body, Response, TopicPartitions,
 };
@@ -24,7 +25,7 @@ use crate::controller::require_level;
 /// The first version in which the client chooses its member ID (KIP-1082).
 const OWN_ID_VERSION: i16 = 1;
 
-const JOIN_EPOCH: i32 = 0;
+pub(super) const JOIN_EPOCH: i32 = 0;
 const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// Handles ConsumerGroupHeartbeat.
@@ -33,14 +34,25 @@ pub(crate) async fn consumer_group_heartbeat(
     coordinators: &Coordinators,
     request: &Request,
 ) -> HandlerResult {
-    let shard = context.shard;
     let body: Body = decode(request)?;
-    let version = request.version;
-    let (group, beat) = match admit(context, coordinators, request, &body).await {
+    let admitted = admit(context, coordinators, request, &body).await;
+    submit_heartbeat(context, coordinators, request, admitted, |it| it).await
+}
+
+/// Submits a heartbeat if it was admitted, and responds with the message that `convert` returns.
+pub(super) async fn submit_heartbeat<M: Message + 'static>(
+    context: &RequestContext<'_>,
+    coordinators: &Coordinators,
+    request: &Request,
+    admitted: Result<(Allowed<op::Read, GroupId>, Box<ConsumerHeartbeat>), Failure>,
+    convert: fn(Response) -> M,
+) -> HandlerResult {
+    let (shard, version) = (context.shard, request.version);
+    let (group, beat) = match admitted {
         Ok(admitted) => admitted,
         Err((code, text)) => {
             return respond(
-                &rejected(code.code(), text),
+                &convert(rejected(code.code(), text)),
                 version,
                 outcome([code.code()]),
             );
@@ -59,7 +71,8 @@ pub(crate) async fn consumer_group_heartbeat(
             Ok(update) => updated(&update),
             Err(error) => rejected(code(error), error.to_string()),
         };
-        respond_later(&response, version, outcome([response.error_code]))
+        let result = outcome([response.error_code]);
+        respond_later(&convert(response), version, result)
     }))
 }
 
@@ -71,16 +84,7 @@ async fn admit(
     request: &Request,
     body: &Body,
 ) -> Result<(Allowed<op::Read, GroupId>, Box<ConsumerHeartbeat>), Failure> {
-    let explain = |code| match code {
-        ErrorCode::InvalidRequest => (code, "a string is too long".to_owned()),
-        _ => (code, refusal_text(code)),
-    };
-    let group = allowed_group(context, op::Read, &body.group_id).map_err(explain)?;
-    for topic in body.subscribed_topic_names.iter().flatten() {
-        context
-            .authorize(op::Describe, on::Topic(topic))
-            .map_err(explain)?;
-    }
+    let group = authorize(context, body)?;
     if let Some(text) = inconsistency(body, request.version) {
         return Err((ErrorCode::InvalidRequest, text.to_owned()));
     }
@@ -99,6 +103,27 @@ async fn admit(
         raised.map_err(|error| refuse(ErrorCode::CoordinatorNotAvailable, error_text(&error)))?;
     }
     Ok((group, beat))
+}
+
+/// Checks the permissions for the group and for the topics of a heartbeat.
+pub(super) fn authorize(
+    context: &RequestContext<'_>,
+    body: &Body,
+) -> Result<Allowed<op::Read, GroupId>, Failure> {
+    let group = allowed_group(context, op::Read, &body.group_id).map_err(explain)?;
+    for topic in body.subscribed_topic_names.iter().flatten() {
+        context
+            .authorize(op::Describe, on::Topic(topic))
+            .map_err(explain)?;
+    }
+    Ok(group)
+}
+
+pub(super) fn explain(code: ErrorCode) -> Failure {
+    match code {
+        ErrorCode::InvalidRequest => (code, "a string is too long".to_owned()),
+        _ => (code, refusal_text(code)),
+    }
 }
 
 /// Returns why a request is invalid in any state of the group.
@@ -131,7 +156,7 @@ fn inconsistency(body: &Body, version: i16) -> Option<&'static str> {
     })
 }
 
-fn heartbeat(
+pub(super) fn heartbeat(
     context: &RequestContext<'_>,
     request: &Request,
     body: &Body,
@@ -157,6 +182,7 @@ fn heartbeat(
         pattern: parse_optional(body.subscribed_topic_regex.as_deref())?,
         assignor: parse_optional(body.server_assignor.as_deref())?,
         owned: body.topic_partitions.as_deref().map(owned),
+        is_share: false,
         is_interval_timeout: is_librdkafka(context.session),
     })
 }

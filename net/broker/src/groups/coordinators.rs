@@ -29,7 +29,7 @@ pub(crate) struct Coordinators {
     pub(crate) drivers: Drivers<Groups>,
     pub(super) sharded: Sharded<Self>,
     pub(super) shared: Rc<Shared>,
-    pub(super) controller: Rc<ControllerClient>,
+    pub(crate) controller: Rc<ControllerClient>,
     pub(super) transactions: Rc<Transactions>,
 }
 
@@ -165,6 +165,7 @@ fn settings(config: &NodeConfig) -> Settings {
             .group_members_bytes_max
             .min(config.group_members_memory_max),
         consumer: consumer_settings(config),
+        share: config.share.membership.clone(),
         ..defaults
     }
 }

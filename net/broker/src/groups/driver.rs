@@ -21,8 +21,9 @@ use std::time::Duration;
 
 use coordinator::record::CommittedOffset;
 use coordinator::{
-    Action, AppendFailure, AppendId, CatalogChange, GroupError, GroupId, Job, Lease, Now, Producer,
-    RecordBytes, Request, RequestId, Response, Settings, TopicDeleted, TopicsDeleted,
+    Action, AppendFailure, AppendId, Catalog as _, CatalogChange, GroupError, GroupId, Job, Lease,
+    Now, Producer, RecordBytes, Request, RequestId, Response, Settings, TopicDeleted,
+    TopicsDeleted,
 };
 use record::Invalid;
 use runtime::{LocalQueue, Queue, Receiver, Sender, Watch, oneshot};
@@ -277,16 +278,41 @@ impl Driver<Groups> {
                 topic: topic.clone(),
                 partition,
                 offset,
+                window: None,
             }));
         };
         self.visit_offsets(add).await;
+        for group in self.group_ids() {
+            self.add_share_offsets(&group, all);
+            runtime::yield_if_due().await;
+        }
+    }
+
+    fn add_share_offsets(&self, group: &GroupId, all: &mut Vec<Committed>) {
+        let (coordinator, catalog) = (self.machine(), &self.feature.shared.catalog);
+        let state = coordinator
+            .as_deref()
+            .and_then(|it| it.persistent().group(group)?.share.as_ref());
+        let snapshots = state.into_iter().flat_map(|it| it.snapshots());
+        all.extend(snapshots.filter_map(|(id, snapshot)| {
+            Some(Committed {
+                group: group.clone(),
+                topic: catalog.topic_name(id.topic)?,
+                partition: id.partition,
+                offset: snapshot.start(),
+                window: Some((snapshot.end(), snapshot.unfinished())),
+            })
+        }));
+    }
+
+    fn group_ids(&self) -> Vec<GroupId> {
+        let names = |it: &Coordinator| it.persistent().groups().map(|(id, _)| id.clone()).collect();
+        self.machine().as_deref().map(names).unwrap_or_default()
     }
 
     /// Calls `visit` for each topic of each group, and yields periodically.
     async fn visit_offsets(&self, mut visit: impl FnMut(&GroupId, &TopicName, &Partitions)) {
-        let names = |it: &Coordinator| it.persistent().groups().map(|(id, _)| id.clone()).collect();
-        let groups: Option<Vec<GroupId>> = self.machine().as_deref().map(names);
-        for group in groups.unwrap_or_default() {
+        for group in self.group_ids() {
             let mut after = Bound::Unbounded;
             while let Some(topic) = self.visit_topic(&group, after, &mut visit) {
                 after = Bound::Excluded(topic);

@@ -3,7 +3,7 @@
 use coordinator::GroupError;
 use types::ErrorCode;
 
-fn group_code(error: GroupError) -> ErrorCode {
+pub(crate) fn group_code(error: GroupError) -> ErrorCode {
     match error {
         GroupError::Loading => ErrorCode::CoordinatorLoadInProgress,
         GroupError::NotAvailable | GroupError::TimedOut => ErrorCode::CoordinatorNotAvailable,

@@ -17,6 +17,9 @@ pub(crate) struct Committed {
     pub(crate) partition: PartitionIndex,
     /// The next offset to read.
     pub(crate) offset: Offset,
+    /// For a share group, the offset from which no record has been delivered, and the number of
+    /// unfinished records below it.
+    pub(crate) window: Option<(Offset, u32)>,
 }
 
 /// A group's lag on one partition.
@@ -25,7 +28,7 @@ pub(crate) struct GroupLag {
     pub(crate) committed: Committed,
     /// The first unread offset that is still in the log.
     pub(crate) next: PartitionOffset,
-    /// The number of offsets from `next` to the high watermark.
+    /// The number of offsets from `next` to the high watermark that are not finished.
     pub(crate) records: u64,
     /// The age of the first unread record, or `None` if it has not been looked up.
     pub(crate) age: Option<Duration>,
@@ -87,7 +90,9 @@ fn readable(report: &PartitionReport) -> (TopicPartition, OffsetRange) {
 
 fn lag(committed: Committed, partition: TopicPartition, log: OffsetRange) -> GroupLag {
     let next = committed.offset.max(log.start);
-    let records = log.end.since(next).unwrap_or(0);
+    let (end, unfinished) = committed.window.unwrap_or((next, 0));
+    let begun = end.since(next).unwrap_or(0).min(unfinished.into());
+    let records = begun + log.end.since(end.max(next)).unwrap_or(0);
     GroupLag {
         committed,
         next: (partition, next),
@@ -117,6 +122,7 @@ mod tests {
             topic: "t".parse().unwrap(),
             partition: PartitionIndex::new(3).unwrap(),
             offset: at(offset),
+            window: None,
         }
     }
 
@@ -146,6 +152,30 @@ mod tests {
         assert_eq!(lags, [(15, 5), (20, 0), (10, 10), (22, 0)]);
         assert_eq!(lag_at(20).age, Some(Duration::ZERO), "no unread records");
         assert_eq!(lag_at(19).age, None, "not looked up yet");
+    }
+
+    #[test]
+    fn the_lag_of_a_share_group_leaves_out_finished_records() {
+        let (partition, log) = (
+            lag_at(0).next.0,
+            OffsetRange {
+                start: at(10),
+                end: at(20),
+            },
+        );
+        let lags = [(12, 18), (3, 8)].map(|(start, end)| {
+            let window = Some((at(end), 2));
+            lag(
+                Committed {
+                    window,
+                    ..committed("g", start)
+                },
+                partition,
+                log,
+            )
+            .records
+        });
+        assert_eq!(lags, [4, 10]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::metrics::{Exposition, Family, ROWS_PER_YIELD, families};
 families! {
     GROUP_METRICS;
 
-    /// Groups that this node coordinates, by protocol (`classic` or `consumer`) and state.
+    /// Groups that this node coordinates, by protocol (`classic`, `consumer` or `share`) and state.
     GROUPS = "riverrun_groups", Gauge, ["type", "state"], "";
     /// Time that members of the consumer protocol waited for partitions that others had to give up.
     HANDOVER_TIME = "riverrun_group_handover_seconds", Histogram, [], "";

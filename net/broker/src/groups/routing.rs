@@ -22,7 +22,7 @@ use crate::shard::{Shard, ShardRequest, ShardResponse};
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pending response to a request that was submitted to a coordinator.
-pub(super) enum PendingResponse {
+pub(crate) enum PendingResponse {
     /// The coordinator is on this shard.
     Local(Receiver<Response>),
     /// The coordinator is on another shard.
@@ -45,7 +45,7 @@ impl PendingResponse {
 
     /// Like [`Self::response`], for a change of offsets. After a timeout, it may still take effect.
     /// The coordinator's own timeout can take twice as long, and heartbeats wait behind a commit.
-    pub(super) async fn committed(self) -> Result<Response, GroupError> {
+    pub(crate) async fn committed(self) -> Result<Response, GroupError> {
         let response = runtime::timeout(COMMIT_TIMEOUT, self.response()).await;
         response.unwrap_or(Err(GroupError::NotAvailable))
     }
@@ -61,7 +61,7 @@ impl PendingResponse {
 }
 
 /// Checks an operation on a group, and then parses its ID.
-pub(super) fn allowed_group<O: Op>(
+pub(crate) fn allowed_group<O: Op>(
     access: &Access,
     operation: O,
     group: &str,
@@ -72,10 +72,20 @@ pub(super) fn allowed_group<O: Op>(
 
 /// Submits a request to a group's coordinator on any shard. On return, the request is ordered after
 /// those submitted earlier.
-pub(super) async fn submit(
+pub(crate) async fn submit(
     shard: &Shard,
     coordinators: &Coordinators,
     group: &Allowed<impl Op, GroupId>,
+    request: Request,
+) -> PendingResponse {
+    submit_unchecked(shard, coordinators, group, request).await
+}
+
+/// Like [`submit`], for a request of a node, which needs no permission.
+pub(crate) async fn submit_unchecked(
+    shard: &Shard,
+    coordinators: &Coordinators,
+    group: &GroupId,
     request: Request,
 ) -> PendingResponse {
     let Some(partition) = partition_of(&shard.image(), group) else {
@@ -200,6 +210,6 @@ pub(crate) async fn report(coordinators: &Coordinators) -> GroupReport {
 }
 
 /// Returns a group's `__consumer_offsets` partition, or `None` if the topic does not exist yet.
-pub(super) fn partition_of(image: &Image, group: &GroupId) -> Option<TopicPartition> {
+pub(crate) fn partition_of(image: &Image, group: &GroupId) -> Option<TopicPartition> {
     crate::coordinators::partition_of(image, OFFSETS_TOPIC, |count| group.partition(count))
 }

@@ -15,6 +15,7 @@ use crate::shard::{
     write_log_metrics, write_partition_metrics, write_shard_metrics, write_store_metrics,
     write_topic_metrics,
 };
+use crate::share::write_share_metrics;
 use crate::transactions::{TransactionReport, write_transaction_metrics};
 
 /// Renders `/metrics`.
@@ -33,6 +34,7 @@ pub(super) async fn render(
     write_transaction_metrics(&mut page, transactions);
     write_coordinator_metrics(&mut page, groups);
     write_group_metrics(&mut page, lags).await;
+    write_share_metrics(&mut page, reports).await;
     page.finish()
 }
 

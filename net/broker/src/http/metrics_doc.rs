@@ -15,6 +15,7 @@ use crate::metrics::{Family, NodeReport, PROCESS_METRICS};
 use crate::replication::REPLICATION_METRICS;
 use crate::security::SECURITY_METRICS;
 use crate::shard::SHARD_METRICS;
+use crate::share::SHARE_METRICS;
 use crate::transactions::{TRANSACTION_METRICS, TransactionReport};
 
 const INTRODUCTION: &str = "\
@@ -118,6 +119,7 @@ fn families() -> Vec<Family> {
         REPLICATION_METRICS,
         SECURITY_METRICS,
         SHARD_METRICS,
+        SHARE_METRICS,
         TRANSACTION_METRICS,
     ]
     .concat();

@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use controller::quota::QuotaKind;
+use coordinator::GroupId;
 use runtime::{DiskSpace, ProcessUsage};
 use storage::StoreMetrics;
 use types::{ByteCount, Latencies, NodeId, Offset, PartitionIndex, ShardId, TopicId};
@@ -24,6 +25,7 @@ pub struct ShardReport {
     /// The metrics of each store, in data directory order. Empty until the stores are open.
     pub(crate) stores: Vec<StoreMetrics>,
     pub(crate) fetch_sessions: usize,
+    pub(crate) shares: ShareReport,
     pub(crate) memory: MemoryReport,
     /// The throttle times of clients that exceeded a quota.
     pub(crate) quota_waits: BTreeMap<QuotaKind, Latencies>,
@@ -47,6 +49,16 @@ impl ShardReport {
     pub(crate) fn led(&self) -> impl Iterator<Item = &PartitionReport> {
         self.partitions.iter().filter(|partition| partition.leads)
     }
+}
+
+/// The share groups of one shard.
+#[derive(Clone, Debug)]
+pub(crate) struct ShareReport {
+    pub(crate) sessions: usize,
+    /// The group, topic, partition and number of locked records of each share-partition.
+    pub(crate) locked: Vec<(GroupId, String, PartitionIndex, u32)>,
+    pub(crate) counts: Vec<(GroupId, share::Counts)>,
+    pub(crate) store_times: Latencies,
 }
 
 /// The memory pools of one shard.

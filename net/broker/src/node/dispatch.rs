@@ -10,7 +10,7 @@ use super::services::Services;
 use crate::api::{Access, Caller, HandlerResult, RequestContext, cost, is_read_only};
 use crate::mutants::{self, Mutant};
 use crate::shard::Shard;
-use crate::{admin, controller, fetch, groups, metadata, produce, security, transactions};
+use crate::{admin, controller, fetch, groups, metadata, produce, security, share, transactions};
 
 /// A node that turns clients away leaves connections of this age open, so that the commands of an
 /// operator can finish and a client with no other node does not reconnect in a loop.
@@ -51,6 +51,10 @@ impl Service for Handlers {
             context.meter.finish(reply).await
         });
         metered.await
+    }
+
+    fn connection_ended(&self, session: &Session) {
+        self.services.shares.disconnect(session);
     }
 
     fn authenticator(&self) -> Option<&dyn Authenticator> {
@@ -174,6 +178,7 @@ async fn execute(
 ) -> HandlerResult {
     let (coordinators, transactions) = (&services.coordinators, &services.transactions);
     let (controller, fenced) = (&*services.controller, &services.fenced_brokers);
+    let shares = &services.shares;
     match request.key {
         ApiKey::ApiVersions => metadata::api_versions(context, request),
         ApiKey::Metadata => metadata::metadata(context, controller, fenced, request).await,
@@ -258,6 +263,23 @@ async fn execute(
         ApiKey::DescribeGroups => groups::describe_groups(context, coordinators, request).await,
         ApiKey::ListGroups => groups::list_groups(context, coordinators, request).await,
         ApiKey::DeleteGroups => groups::delete_groups(context, coordinators, request).await,
+        ApiKey::ShareGroupHeartbeat => {
+            groups::share_group_heartbeat(context, coordinators, request).await
+        }
+        ApiKey::ShareGroupDescribe => {
+            groups::share_group_describe(context, coordinators, request).await
+        }
+        ApiKey::ShareFetch => share::share_fetch(context, shares, request).await,
+        ApiKey::ShareAcknowledge => share::share_acknowledge(context, shares, request).await,
+        ApiKey::DescribeShareGroupOffsets => {
+            share::describe_share_group_offsets(context, shares, request).await
+        }
+        ApiKey::AlterShareGroupOffsets => {
+            share::alter_share_group_offsets(context, shares, request).await
+        }
+        ApiKey::DeleteShareGroupOffsets => {
+            share::delete_share_group_offsets(context, shares, request).await
+        }
         ApiKey::Produce | ApiKey::Fetch => unreachable!("served by the data plane"),
     }
 }

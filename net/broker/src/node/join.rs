@@ -80,7 +80,7 @@ pub(super) struct BrokerStart<'a> {
     pub(super) newest_log: Option<Incarnation>,
 }
 
-/// Hands each connection for replication or transactions to the shard that it requested.
+/// Hands each connection for replication, transactions or share groups to the shard that it requested.
 struct ShardSink(Rc<Services>);
 
 impl ReplicationSink for ShardSink {
@@ -90,6 +90,9 @@ impl ReplicationSink for ShardSink {
             match (admitted.purpose, admitted.into_connected()) {
                 (peer::Purpose::Transactions, Ok(connected)) => {
                     crate::transactions::serve_peer(Rc::clone(&it.transactions), connected).await;
+                }
+                (peer::Purpose::Shares, Ok(connected)) => {
+                    crate::share::serve_peer(Rc::clone(&it.shares), connected).await;
                 }
                 (_, Ok(connected)) => Box::pin(Rc::clone(&it.replicas).serve(connected)).await,
                 (_, Err(_)) => {}

@@ -15,6 +15,7 @@ use crate::partition::Partition;
 use crate::replication::{Replicas, ThrottleSchedule};
 use crate::security::{Certificates, Logins};
 use crate::shard::{Shard, Sharded};
+use crate::share::Shares;
 use crate::transactions::Transactions;
 
 /// The services of one shard. All code outside `node` gets those that it uses as arguments.
@@ -27,6 +28,7 @@ pub(super) struct Services {
     pub(super) coordinators: Rc<Coordinators>,
     pub(super) transactions: Rc<Transactions>,
     pub(super) fetches: Rc<FetchManager>,
+    pub(super) shares: Rc<Shares>,
     pub(super) fenced_brokers: FencedBrokers,
     pub(super) logins: Rc<Logins>,
     /// Loaded only on shard 0, before it listens.
@@ -56,6 +58,8 @@ impl Services {
             let transactions = Rc::new(Transactions::new(shard, sharded, &controller, &replicas));
             let sharded = Sharded::new(mesh, |it| Rc::clone(&of(it).coordinators));
             let groups = Coordinators::new(shard, sharded, &controller, &replicas, &transactions);
+            let groups = Rc::new(groups);
+            let shares = Sharded::new(mesh, |it| Rc::clone(&of(it).shares));
             let fetches = Sharded::new(mesh, |it| Rc::clone(&of(it).fetches));
             let logins = Sharded::new(mesh, |it| Rc::clone(&of(it).logins));
             Self {
@@ -64,7 +68,8 @@ impl Services {
                 local_controller,
                 replicas,
                 throttle_schedule: Rc::new(ThrottleSchedule::new()),
-                coordinators: Rc::new(groups),
+                shares: Rc::new(Shares::new(shard, shares, &groups)),
+                coordinators: groups,
                 transactions,
                 fetches: Rc::new(FetchManager::new(shard, fetches)),
                 fenced_brokers: FencedBrokers::default(),

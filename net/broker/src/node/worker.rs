@@ -266,6 +266,7 @@ impl Worker {
             Pool::Transactions => self.services.transactions.memory(),
             Pool::AbortedTransactions => sum(|it| it.aborted_bytes),
             Pool::Compaction => sum(|it| it.compaction.keys_bytes),
+            Pool::Shares => self.services.shares.memory(),
         };
         MemoryReport {
             budget: shard.config.memory_max,
@@ -332,6 +333,7 @@ impl Worker {
             stalls: runtime::stalls(),
             expiries: (self.services.certificates.get()).map_or_else(Vec::new, |it| it.expiries()),
             fetch_sessions: self.services.fetches.sessions.borrow().count(),
+            shares: self.services.shares.report(),
             partitions: partitions.collect(),
             faults,
             mesh_requests: self.mesh_requests.get(),

@@ -281,6 +281,11 @@ impl Partition {
         self.role.get()
     }
 
+    /// Waits until this replica does not lead in the given epoch.
+    pub(crate) async fn epoch_ended(&self, epoch: LeaderEpoch) {
+        self.role.wait_until(|&it| it != Role::Leader(epoch)).await;
+    }
+
     /// Takes the role that the metadata assigns to `node`.
     pub(crate) fn follow(&self, partition: &image::Partition, node: NodeId) {
         let is_sole_replica = partition.replicas.len() == 1;

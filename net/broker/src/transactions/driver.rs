@@ -18,10 +18,9 @@ use transaction::{
 use types::{ByteCount, EpochOffset, Marker, Monotonic, PartitionIndex, TopicPartition};
 
 use super::markers;
-use super::peers::Peers;
 use crate::config::{Pool, TRANSACTIONS_TOPIC};
 use crate::controller::ProducerIds;
-use crate::coordinators::{Driver, Entry, Feature, ReplayError, State, batch, replay};
+use crate::coordinators::{Driver, Entry, Feature, Peers, ReplayError, State, batch, replay};
 use crate::partition::{Acks, AppendedBatch};
 use crate::replication::{Replicas, still_leads};
 

@@ -10,8 +10,9 @@ use transaction::{PartitionName, Partitions};
 use types::{Marker, Monotonic, NodeId, ShardId, TopicPartition};
 use wire::cluster::transactions::{LedPartition, WriteMarkers};
 
-use super::peers::{ConnectionKind, Peers, Target, marker_to_wire};
+use super::peers::marker_to_wire;
 use super::waits;
+use crate::coordinators::{ConnectionKind, Peers, Target};
 use crate::mutants::{self, Mutant};
 use crate::partition::{Acks, AppendedBatch, Partition};
 use crate::shard::Shard;

@@ -12,11 +12,11 @@ use wire::cluster::transactions as calls;
 
 use super::driver::Outcome;
 use super::error::check_remote;
-use super::peers::{ConnectionKind, location, marker_from_wire, name_to_wire};
+use super::peers::{location, marker_from_wire, name_to_wire};
 use super::service::Transactions;
 use crate::api::{Allowed, Op};
 use crate::config::TRANSACTIONS_TOPIC;
-use crate::coordinators;
+use crate::coordinators::{self, ConnectionKind};
 use crate::shard::Shard;
 
 /// Returns an ID's partition of `__transaction_state`, or `None` if the topic does not exist yet.

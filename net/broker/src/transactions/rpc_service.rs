@@ -10,16 +10,17 @@ use transaction::{
     Claim, Confirmation, Producer, Protocol, Request, Resolution, Response, TransactionError,
 };
 use types::{ErrorCode, LeaderEpoch, ProducerEpoch, ProducerId, ShardId};
-use wire::cluster::calls::{CallRejection, NodeCall, decode, encode_response, kind_of};
+use wire::cluster::calls::{NodeCall, kind_of};
 use wire::cluster::transactions as calls;
 
 use super::error::coordinator_code;
 use super::markers::write_on;
-use super::peers::{Target, marker_from_wire, marker_to_wire, name_from_wire};
+use super::peers::{marker_from_wire, marker_to_wire, name_from_wire};
 use super::routing::{partition_of, submit_to};
 use super::service::Transactions;
 use crate::api::partition_id;
 use crate::config::TRANSACTIONS_TOPIC;
+use crate::coordinators::{Target, serve_call};
 use crate::shard::Shard;
 
 /// Serves a connection until it closes.
@@ -36,35 +37,21 @@ impl peer::Service for Service {
         let (kind, body) = kind_of(&request).unwrap_or_default();
         let response = match kind {
             calls::Confirm::KIND => {
-                serve(&body, version, async |it| confirm(local, it).await).await
+                serve_call(&body, version, async |it| confirm(local, it).await).await
             }
             calls::Resolve::KIND => {
-                serve(&body, version, async |it| resolve(local, it).await).await
+                serve_call(&body, version, async |it| resolve(local, it).await).await
             }
             calls::WriteMarkers::KIND => {
-                serve(&body, version, async |it| {
+                serve_call(&body, version, async |it| {
                     write_markers(&self.0.shard, it).await
                 })
                 .await
             }
-            _ => serve(&body, version, async |_: calls::Resolve| None).await,
+            _ => serve_call(&body, version, async |_: calls::Resolve| None).await,
         };
         vec![Chunk::Memory(response)]
     }
-}
-
-/// Decodes a request and encodes its response. The handler returns `None` for an invalid request.
-async fn serve<C: NodeCall>(
-    body: &Bytes,
-    version: i16,
-    handler: impl AsyncFnOnce(C) -> Option<C::Response>,
-) -> Bytes {
-    let response = match decode(body, version) {
-        Ok((request, _)) => handler(request).await,
-        Err(_) => None,
-    };
-    let response = response.ok_or_else(|| CallRejection::Refused("invalid request".to_owned()));
-    encode_response(&response, version).unwrap_or_default()
 }
 
 async fn confirm(transactions: &Transactions, request: calls::Confirm) -> Option<calls::Confirmed> {

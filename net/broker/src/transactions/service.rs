@@ -7,10 +7,9 @@ use std::rc::Rc;
 use types::ByteCount;
 
 use super::driver::TransactionalIds;
-use super::peers::Peers;
 use super::ticket_locks::TicketLocks;
 use crate::controller::{ControllerClient, ProducerIds};
-use crate::coordinators::Drivers;
+use crate::coordinators::{Drivers, Peers};
 use crate::partition::Partition;
 use crate::replication::Replicas;
 use crate::shard::{Shard, Sharded};

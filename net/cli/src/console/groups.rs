@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use broker::http::Permission;
+use broker::http::{Permission, Relay};
 use client::admin::PartitionKey;
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
-use types::{CollectMap, Offset};
+use types::{CollectMap, NodeId, Offset};
 
+use super::share_losses::losses;
 use super::transactions::holding_back;
 use crate::failure::Failure;
 use crate::group::GroupOffsets;
@@ -17,19 +18,38 @@ use crate::permissions::{Permissions, note_missing};
 /// The maximum number of groups whose offsets are fetched. The rest are listed without lag.
 const LAG_GROUPS_MAX: usize = 1_000;
 
+/// A group's offset in each partition, and for a share group the lag that the broker reports.
+type Positions = BTreeMap<PartitionKey, (Offset, Option<u64>)>;
+
 /// Lists all groups with their total lag.
 pub(super) fn list(cluster: &mut Cluster, permissions: Permissions<'_>) -> Result<Value, Failure> {
     let groups = Admin::new(cluster).list_groups()?;
-    let mut committed: BTreeMap<&str, BTreeMap<PartitionKey, Offset>> = BTreeMap::new();
+    let mut committed: BTreeMap<&str, Positions> = BTreeMap::new();
     // Describe on the cluster lists every group, but does not show their offsets.
     let names = groups.iter().map(|it| it.id.as_str()).collect();
     let visible = permissions.filter(names, Permission::DescribeGroup);
+    let shared = groups
+        .iter()
+        .filter(|it| it.group_type.eq_ignore_ascii_case("share"));
+    let shared: BTreeSet<&str> = shared.map(|it| it.id.as_str()).collect();
     for &group in visible.iter().take(LAG_GROUPS_MAX) {
-        // This fails for groups of other types and for groups that were just deleted.
-        if let Ok(offsets) = Admin::new(cluster).committed_offsets(group) {
+        // These fail for groups of other types and for groups that were just deleted.
+        if shared.contains(group) {
+            if let Ok(offsets) = Admin::new(cluster).share_offsets(group) {
+                let known = offsets
+                    .into_iter()
+                    .filter_map(|(key, it)| Some((key, it.ok()?)));
+                committed.insert(
+                    group,
+                    known
+                        .map(|(key, it)| (key, (it.start, it.lag)))
+                        .collect_map(),
+                );
+            }
+        } else if let Ok(offsets) = Admin::new(cluster).committed_offsets(group) {
             let known = offsets
                 .into_iter()
-                .filter_map(|(key, it)| Some((key, it.ok()?.offset)));
+                .filter_map(|(key, it)| Some((key, (it.ok()?.offset, None))));
             committed.insert(group, known.collect_map());
         }
     }
@@ -40,10 +60,11 @@ pub(super) fn list(cluster: &mut Cluster, permissions: Permissions<'_>) -> Resul
     } else {
         reported_log_ends(cluster, &keys)?
     };
-    let lag = |offsets: &BTreeMap<PartitionKey, Offset>| {
-        let lags = offsets.iter().filter_map(|(key, &offset)| {
+    let lag = |offsets: &Positions| {
+        let lags = offsets.iter().filter_map(|(key, &(offset, unfinished))| {
             let range = ends.get(key)?.as_ref().ok()?;
-            Some(range.end.since(offset.max(range.start)).unwrap_or(0))
+            let unread = range.end.since(offset.max(range.start)).unwrap_or(0);
+            Some(unfinished.map_or(unread, |it| it.min(unread)))
         });
         lags.sum::<u64>()
     };
@@ -78,6 +99,7 @@ pub(super) fn describe(
     mut cluster: Cluster,
     name: &str,
     permissions: Permissions<'_>,
+    relay: Option<&Relay>,
 ) -> Result<Value, Failure> {
     let offsets = GroupOffsets::visible(&mut cluster, name, permissions)?;
     let (members, has_hidden_members) = (offsets.members()?, offsets.has_hidden_members);
@@ -87,7 +109,12 @@ pub(super) fn describe(
     let readable = permissions.filter(topics(), Permission::ReadTopic);
     let is_readable = |topic: &str| readable.binary_search(&topic).is_ok();
     let held = holding_back(&mut cluster, &unread, is_readable);
+    let nodes: Vec<NodeId> = cluster.metadata().brokers.keys().copied().collect();
+    let lost = (relay.filter(|_| offsets.is_share())).map(|it| losses(it, &nodes, name));
     let mut document = offsets.report(cluster, is_readable)?.json;
+    if let Some(lost) = lost {
+        document["lost"] = lost;
+    }
     document["members"] = members;
     document["members_hidden"] = has_hidden_members.into();
     document["held_back"] = held.largest.into();

@@ -9,6 +9,7 @@ mod outcomes;
 mod records;
 mod search;
 mod security;
+mod share_losses;
 mod topics;
 mod transactions;
 mod workers;

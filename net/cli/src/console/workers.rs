@@ -133,7 +133,7 @@ fn execute(
             nodes::counters(&mut cluster, relay.ok_or("only a node can read these")?)
         }
         ConsoleQuery::Groups => groups::list(&mut cluster, permissions),
-        ConsoleQuery::Group { name } => groups::describe(cluster, name, permissions),
+        ConsoleQuery::Group { name } => groups::describe(cluster, name, permissions, relay),
         ConsoleQuery::Transactions => transactions::list(&mut cluster),
         ConsoleQuery::Acls => security::acls(&mut cluster, permissions),
         ConsoleQuery::Users => security::users(&mut cluster),

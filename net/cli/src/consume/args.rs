@@ -37,12 +37,17 @@ With --group, the members of the group share the partitions and resume from the 
 seconds, at each rebalance and on exit. --exit stops at the end of the partitions assigned to
 this member.
 
+With --share-group, the members of the group take records from the same partitions, and each
+record is accepted once it is printed. --offset applies to partitions without a start offset,
+unless the group already has members. --exit stops when the group has no lag.
+
 Examples:
   riverrun consume logs --exit > access.log
   riverrun consume events -o end -f json | jq .value
   riverrun consume events -p 0 -o 1000 -n 10
   riverrun consume orders payments -o -5 -e -f '%t %o %k %v\\n'
-  riverrun consume events --group billing";
+  riverrun consume events --group billing
+  riverrun consume jobs --share-group workers -n 1";
 
 /// The values of `--isolation`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -97,6 +102,14 @@ pub(crate) struct Consume {
         value_parser = NonEmptyStringValueParser::new()
     )]
     pub(crate) group: Option<String>,
+    /// Join this share group and accept the printed records
+    #[arg(
+        long,
+        value_name = "NAME",
+        conflicts_with_all = ["group", "partition", "isolation"],
+        value_parser = NonEmptyStringValueParser::new()
+    )]
+    pub(crate) share_group: Option<String>,
     /// Stop after this many records
     #[arg(short = 'n', short_alias = 'c', long, aliases = ["num", "max-messages"], value_name = "N", allow_negative_numbers = true)]
     pub(crate) count: Option<u64>,

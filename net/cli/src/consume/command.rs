@@ -19,6 +19,7 @@ use super::args::Consume;
 use super::plan::Plan;
 use super::position::Position;
 use super::printer::{IDLE_WAIT, Printer};
+use super::share;
 use crate::connect::{connect, partitions_of, reach_topic, with_fault_details};
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
@@ -41,6 +42,13 @@ pub(crate) fn run(args: &Consume) -> Result<(), Failure> {
     }
     if let Some(group) = &args.group {
         return GroupReader::join((args, group), cluster, logs, stdout)?.run(&interrupt);
+    }
+    if let Some(group) = &args.share_group {
+        let mut ranges = BTreeMap::new();
+        for (topic, logs) in logs {
+            ranges.extend(logs.into_iter().map(|it| ((topic.to_owned(), it.0), it.1)));
+        }
+        return share::run((args, group), cluster, &ranges, (stdout, &interrupt));
     }
     let mut plans = BTreeMap::new();
     for (&topic, logs) in &logs {

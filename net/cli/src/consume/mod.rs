@@ -6,6 +6,7 @@ mod format;
 mod plan;
 mod position;
 mod printer;
+mod share;
 
 pub(crate) use args::Consume;
 pub(crate) use command::run;

@@ -21,7 +21,7 @@ pub(crate) struct Group {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupAction {
-    /// List consumer groups
+    /// List consumer groups and share groups
     List,
     /// Show a group's state, members and partition assignments
     Describe {

@@ -30,9 +30,14 @@ pub(super) fn report(name: &str, status: &GroupStatus) -> Result<Report, Failure
     let count = counted(group.members.len(), "member");
     let mut text = format!("{name}: {}, {count}", group.state);
     if let Some(epochs) = group.epochs {
+        let kind = if group.is_share() {
+            "share group"
+        } else {
+            "consumer protocol"
+        };
         write!(
             text,
-            ", consumer protocol, assignor {}, epoch {}",
+            ", {kind}, assignor {}, epoch {}",
             group.protocol, epochs.group
         )?;
     } else if !group.protocol.is_empty() {
@@ -53,7 +58,7 @@ pub(super) fn report(name: &str, status: &GroupStatus) -> Result<Report, Failure
         "members": members.iter().copied().map(member_json).collect::<Vec<_>>(),
     });
     if let Some(epochs) = group.epochs {
-        json["type"] = json!("consumer");
+        json["type"] = json!(group.protocol_type);
         json["epoch"] = json!(epochs.group);
         json["assignment_epoch"] = json!(epochs.assignment);
     }

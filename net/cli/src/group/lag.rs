@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use client::admin::{Committed, GroupMember, PartitionKey};
+use client::admin::{Committed, GroupMember, PartitionKey, ShareOffset};
 use client::blocking::{Admin, Cluster, Consumer, wall_clock};
 use client::consumer::{ConsumerOptions, OutOfRange, Start};
 use serde_json::{Value, json};
@@ -28,7 +28,10 @@ use crate::timestamp::age;
 /// The state of one partition. Unknown values are `None`.
 #[derive(Debug, Default)]
 struct Row {
+    /// In a share group, the start offset.
     committed: Option<Offset>,
+    /// In a share group, the unfinished records as the broker counts them.
+    unfinished: Option<u64>,
     log: Option<OffsetRange>,
     member: Option<GroupMember>,
     age: Option<Duration>,
@@ -47,7 +50,9 @@ impl Row {
         if log.start == log.end {
             return Some(0);
         }
-        Some(log.end.since(self.unread()?).unwrap_or(0))
+        let unread = log.end.since(self.unread()?).unwrap_or(0);
+        // The broker goes on counting deleted records until the group fetches again.
+        Some(self.unfinished.map_or(unread, |it| it.min(unread)))
     }
 }
 
@@ -88,16 +93,23 @@ impl<'a> GroupOffsets<'a> {
     }
 
     fn of(cluster: &mut Cluster, name: &'a str, status: GroupStatus) -> Result<Self, Failure> {
-        status.check_commits(name)?;
-        let committed = Admin::new(cluster).committed_offsets(name)?;
-        if matches!(status, GroupStatus::Absent) && committed.is_empty() {
-            return Err(no_such_group(name));
-        }
         let mut rows: BTreeMap<PartitionKey, Row> = BTreeMap::new();
-        for (key, result) in committed {
-            let refused = |refusal| format!("{} partition {}: {refusal}", key.0, key.1);
-            let Committed { offset, .. } = result.map_err(refused)?;
-            rows.entry(key).or_default().committed = Some(offset);
+        let refused =
+            |key: &PartitionKey, refusal| format!("{} partition {}: {refusal}", key.0, key.1);
+        if status.is_share() {
+            for (key, result) in Admin::new(cluster).share_offsets(name)? {
+                let ShareOffset { start, lag } = result.map_err(|it| refused(&key, it))?;
+                let row = rows.entry(key).or_default();
+                (row.committed, row.unfinished) = (Some(start), lag);
+            }
+        } else {
+            for (key, result) in Admin::new(cluster).committed_offsets(name)? {
+                let Committed { offset, .. } = result.map_err(|it| refused(&key, it))?;
+                rows.entry(key).or_default().committed = Some(offset);
+            }
+        }
+        if matches!(status, GroupStatus::Absent) && rows.is_empty() {
+            return Err(no_such_group(name));
         }
         for member in status.members() {
             for key in member.partitions() {
@@ -120,6 +132,10 @@ impl<'a> GroupOffsets<'a> {
     /// Returns the members as `riverrun group describe` prints them.
     pub(crate) fn members(&self) -> Result<Value, Failure> {
         Ok(description::report(self.name, &self.status)?.json["members"].take())
+    }
+
+    pub(crate) fn is_share(&self) -> bool {
+        self.status.is_share()
     }
 
     pub(crate) fn topics(&self) -> BTreeSet<String> {
@@ -173,7 +189,14 @@ fn report(
     let mut table = Table::new([
         ("topic", Align::Left),
         ("partition", Align::Right),
-        ("committed", Align::Right),
+        (
+            if status.is_share() {
+                "start"
+            } else {
+                "committed"
+            },
+            Align::Right,
+        ),
         ("next offset", Align::Right),
         ("lag", Align::Right),
         ("age", Align::Right),
@@ -338,6 +361,11 @@ mod tests {
             ..Row::default()
         };
         assert_eq!(gone.lag(), None);
+        let shared = |unfinished| Row {
+            unfinished: Some(unfinished),
+            ..row(3, 10, 20)
+        };
+        assert_eq!((shared(2).lag(), shared(17).lag()), (Some(2), Some(10)));
     }
 
     fn status(state: &str) -> GroupStatus {

@@ -29,9 +29,13 @@ use crate::timestamp::ago;
 pub(super) fn reset(cluster: &mut Cluster, args: &Reset) -> Result<Report, Failure> {
     let name = args.name.as_str();
     let status = GroupStatus::of(cluster, name)?;
-    status.check_commits(name)?;
     status.check_idle(name)?;
-    let committed = Admin::new(cluster).committed_offsets(name)?;
+    let committed = if status.is_share() {
+        let starts = Admin::new(cluster).share_offsets(name)?.into_iter();
+        (starts.map(|(key, it)| (key, it.map(|it| Committed::at(it.start))))).collect_map()
+    } else {
+        Admin::new(cluster).committed_offsets(name)?
+    };
     let keys = if args.scope.all_topics {
         committed.keys().cloned().collect()
     } else {
@@ -52,7 +56,7 @@ pub(super) fn reset(cluster: &mut Cluster, args: &Reset) -> Result<Report, Failu
         changes.insert(key, planned);
     }
     if args.execute {
-        execute(cluster, name, &changes)?;
+        execute(cluster, name, &status, &changes)?;
     }
     report(args, &changes)
 }
@@ -134,12 +138,16 @@ fn positions(
 fn execute(
     cluster: &mut Cluster,
     name: &str,
+    status: &GroupStatus,
     changes: &BTreeMap<PartitionKey, OffsetChange>,
 ) -> Result<(), Failure> {
-    let commit =
-        |(key, planned): (&PartitionKey, &OffsetChange)| (key.clone(), Committed::at(planned.to));
-    let commits = changes.iter().map(commit).collect_map();
-    let results = Admin::new(cluster).commit_offsets(name, &commits)?;
+    let offsets = changes.iter().map(|(key, it)| (key.clone(), it.to));
+    let results = if status.is_share() {
+        Admin::new(cluster).reset_share_offsets(name, &offsets.collect_map())?
+    } else {
+        let commits = offsets.map(|(key, it)| (key, Committed::at(it)));
+        Admin::new(cluster).commit_offsets(name, &commits.collect_map())?
+    };
     let refused = results.into_iter().find_map(|(key, result)| {
         let refusal = result.err()?;
         Some((key, refusal))

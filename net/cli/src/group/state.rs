@@ -16,7 +16,7 @@ const LISTED_MEMBERS_MAX: usize = 10;
 pub(super) enum GroupStatus {
     /// The group does not exist.
     Absent,
-    /// The group uses the classic or the consumer protocol.
+    /// A consumer group of either protocol, or a share group.
     Described(DescribedGroup),
     /// The group uses another protocol, so its members are unknown.
     Other {
@@ -33,13 +33,6 @@ pub(super) struct GroupActive {
     name: String,
     state: String,
     members: Vec<GroupMember>,
-}
-
-/// The operation requires committed offsets, which share groups do not have.
-#[derive(Debug, thiserror::Error)]
-#[error("{name} is a share group, which has no committed offsets")]
-pub(super) struct NoOffsets {
-    name: String,
 }
 
 impl GroupStatus {
@@ -81,14 +74,12 @@ impl GroupStatus {
         }
     }
 
-    /// Fails if the group is of a type that does not commit offsets.
-    pub(super) fn check_commits(&self, name: &str) -> Result<(), NoOffsets> {
+    /// Returns whether the group has start offsets instead of committed ones.
+    pub(super) fn is_share(&self) -> bool {
         match self {
-            Self::Other { kind, .. } if kind.eq_ignore_ascii_case("share") => {
-                let name = name.to_owned();
-                Err(NoOffsets { name })
-            }
-            _ => Ok(()),
+            Self::Absent => false,
+            Self::Described(group) => group.is_share(),
+            Self::Other { kind, .. } => kind.eq_ignore_ascii_case("share"),
         }
     }
 
@@ -185,17 +176,14 @@ mod tests {
     }
 
     #[test]
-    fn a_share_group_has_no_offsets_and_the_others_do() {
+    fn a_share_group_is_recognized_in_a_list() {
         let other = |kind: &str| GroupStatus::Other {
             state: "Stable".into(),
             kind: kind.into(),
         };
-        for kind in ["Share", "share"] {
-            let message = other(kind).check_commits("g").unwrap_err().to_string();
-            assert!(message.starts_with("g is a share group"), "{message}");
-        }
+        assert!(other("Share").is_share() && other("share").is_share());
         for status in [other("Consumer"), group("Stable", 1), GroupStatus::Absent] {
-            assert!(status.check_commits("g").is_ok(), "{status:?}");
+            assert!(!status.is_share(), "{status:?}");
         }
     }
 

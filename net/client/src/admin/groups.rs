@@ -5,7 +5,7 @@ use types::{ErrorCode, NodeId};
 use wire::consumer_protocol::{Assignment, TopicPartitions};
 use wire::messages::{
     consumer_group_describe, delete_groups, describe_groups, find_coordinator, leave_group,
-    list_groups,
+    list_groups, share_group_describe,
 };
 
 use super::results::{PartitionKey, assigned_partitions};
@@ -13,6 +13,9 @@ use crate::error::BrokerError;
 
 /// The state that older brokers report for an unknown group.
 const STATE_DEAD: &str = "Dead";
+
+/// The protocol type of share groups.
+const SHARE: &str = "share";
 
 /// A group in a ListGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +29,7 @@ pub struct ListedGroup {
     pub group_type: String,
 }
 
-/// A group in a DescribeGroups or ConsumerGroupDescribe response.
+/// A group in a DescribeGroups, ConsumerGroupDescribe or ShareGroupDescribe response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedGroup {
     pub state: String,
@@ -36,8 +39,14 @@ pub struct DescribedGroup {
     /// stable.
     pub protocol: String,
     pub members: Vec<GroupMember>,
-    /// Set if the group uses the consumer protocol, in which the broker assigns partitions.
+    /// Set if the broker assigns the partitions, as in the consumer protocol and in share groups.
     pub epochs: Option<GroupEpochs>,
+}
+
+impl DescribedGroup {
+    pub fn is_share(&self) -> bool {
+        self.epochs.is_some() && self.protocol_type == SHARE
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -173,18 +182,6 @@ pub(crate) fn consumer_group_described(
 ) -> Result<DescribedGroup, BrokerError> {
     let group = only(response.groups)?;
     BrokerError::check(group.error_code, group.error_message)?;
-    let encode = |assignment: consumer_group_describe::Assignment| {
-        let topics = assignment.topic_partitions.into_iter();
-        let topics = topics.map(|it| TopicPartitions {
-            topic: it.topic_name,
-            partitions: it.partitions,
-        });
-        let assignment = Assignment {
-            assigned_partitions: topics.collect(),
-            user_data: None,
-        };
-        assignment.encode(0).unwrap_or_default()
-    };
     let member = |member: consumer_group_describe::Member| GroupMember {
         id: member.member_id,
         instance_id: member.instance_id,
@@ -207,6 +204,46 @@ pub(crate) fn consumer_group_described(
             assignment: group.assignment_epoch,
         }),
     })
+}
+
+/// Parses a ShareGroupDescribe response for a single group.
+pub(crate) fn share_group_described(
+    response: share_group_describe::Response,
+) -> Result<DescribedGroup, BrokerError> {
+    let group = only(response.groups)?;
+    BrokerError::check(group.error_code, group.error_message)?;
+    let member = |member: share_group_describe::Member| GroupMember {
+        id: member.member_id,
+        instance_id: None,
+        client_id: member.client_id,
+        client_host: member.client_host,
+        assignment: encode(member.assignment),
+        target: None,
+    };
+    Ok(DescribedGroup {
+        state: group.group_state,
+        protocol_type: SHARE.to_owned(),
+        protocol: group.assignor_name,
+        members: group.members.into_iter().map(member).collect(),
+        epochs: Some(GroupEpochs {
+            group: group.group_epoch,
+            assignment: group.assignment_epoch,
+        }),
+    })
+}
+
+/// Converts an assignment to the encoding of the classic protocol.
+fn encode(assignment: consumer_group_describe::Assignment) -> Bytes {
+    let topics = assignment.topic_partitions.into_iter();
+    let topics = topics.map(|it| TopicPartitions {
+        topic: it.topic_name,
+        partitions: it.partitions,
+    });
+    let assignment = Assignment {
+        assigned_partitions: topics.collect(),
+        user_data: None,
+    };
+    assignment.encode(0).unwrap_or_default()
 }
 
 /// Builds a DeleteGroups request for one group.

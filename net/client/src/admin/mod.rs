@@ -13,6 +13,7 @@ mod quorum;
 mod quotas;
 mod reassignments;
 mod results;
+mod share_groups;
 mod topics;
 mod users;
 
@@ -29,12 +30,12 @@ pub use configs::{
     describe_configs,
 };
 pub use faults::{accept_loss, describe_faults, faults_described, loss_accepted};
-pub(crate) use groups::consumer_group_described;
 pub use groups::{
     DescribedGroup, GroupEpochs, GroupMember, LeavingMember, ListedGroup, MemberResults,
     MemberTarget, coordinator_found, delete_group, describe_group, find_coordinator, group_deleted,
     group_described, groups_listed, list_groups, members_removed, remove_members,
 };
+pub(crate) use groups::{consumer_group_described, share_group_described};
 pub use leaders::{Election, OffsetQuery, elect_leaders, leaders_elected, list_offsets, offsets};
 pub use quorum::{
     NodeListener, Quorum, QuorumMember, add_voter, describe_quorum, quorum_described, remove_voter,
@@ -48,6 +49,10 @@ pub use reassignments::{
 };
 pub use results::{PartitionKey, PartitionResults, Results};
 pub(crate) use results::{assigned_partitions, by_topic, milliseconds};
+pub use share_groups::ShareOffset;
+pub(crate) use share_groups::{
+    describe_share_offsets, reset_share_offsets, share_offsets, share_offsets_reset,
+};
 pub use topics::{
     CreatedTopic, NewTopic, create_partitions, create_topics, delete_topics, partitions_created,
     topics_created, topics_deleted,

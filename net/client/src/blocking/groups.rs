@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use types::{ErrorCode, NodeId};
+use types::{ErrorCode, NodeId, Offset};
 use wire::Call;
 use wire::api::ApiKey;
-use wire::messages::consumer_group_describe;
 use wire::messages::find_coordinator::KEY_GROUP;
+use wire::messages::{consumer_group_describe, share_group_describe};
 
 use super::admin::Admin;
 use super::cluster::{Cluster, Peer};
 use crate::admin::{
     self, Committed, DescribedGroup, LeavingMember, ListedGroup, MemberResults, NAMES_VERSION_MAX,
-    PartitionKey, PartitionResults,
+    PartitionKey, PartitionResults, ShareOffset,
 };
 use crate::error::{BrokerError, Error};
 
@@ -39,29 +39,48 @@ impl Admin<'_> {
         Ok(groups)
     }
 
-    /// Describes a group of the classic or the consumer protocol, including its members.
+    /// Describes a consumer group of either protocol or a share group, including its members.
     pub fn describe_group(&mut self, group: &str) -> Result<DescribedGroup, Error> {
         let request = admin::describe_group(group);
         let classic = self.call_coordinator(group, &request, i16::MAX, admin::group_described);
-        // Each API treats a group of the other protocol as missing.
-        match &classic {
-            Err(Error::Refused { refusal, .. })
-                if refusal.known() == Some(ErrorCode::GroupIdNotFound) => {}
-            _ => return classic,
+        if !is_of_other_type(&classic) {
+            return classic;
         }
         let request = consumer_group_describe::Request {
             group_ids: vec![group.to_owned()],
             ..Default::default()
         };
-        match self.call_coordinator(group, &request, i16::MAX, admin::consumer_group_described) {
-            Err(Error::UnsupportedApi { .. }) => classic,
-            Err(Error::Refused { refusal, .. })
-                if refusal.known() == Some(ErrorCode::UnsupportedVersion) =>
-            {
-                classic
-            }
-            described => described,
+        let consumer =
+            self.call_coordinator(group, &request, i16::MAX, admin::consumer_group_described);
+        if !is_of_other_type(&consumer) {
+            return consumer;
         }
+        let request = share_group_describe::Request {
+            group_ids: request.group_ids,
+            ..Default::default()
+        };
+        let share = self.call_coordinator(group, &request, i16::MAX, admin::share_group_described);
+        if is_of_other_type(&share) {
+            classic
+        } else {
+            share
+        }
+    }
+
+    /// Returns the start offsets and the lag of a share group. A missing group has none.
+    pub fn share_offsets(&mut self, group: &str) -> Result<PartitionResults<ShareOffset>, Error> {
+        let request = admin::describe_share_offsets(group);
+        self.call_coordinator(group, &request, i16::MAX, admin::share_offsets)
+    }
+
+    /// Sets the start offsets of a share group without members, and creates a missing group.
+    pub fn reset_share_offsets(
+        &mut self,
+        group: &str,
+        starts: &BTreeMap<PartitionKey, Offset>,
+    ) -> Result<PartitionResults<()>, Error> {
+        let request = admin::reset_share_offsets(group, starts);
+        self.call_coordinator(group, &request, i16::MAX, admin::share_offsets_reset)
     }
 
     /// Deletes an empty group and its offsets.
@@ -125,7 +144,7 @@ impl Admin<'_> {
     }
 
     /// Sends a request to the group's coordinator, in a version no higher than `version_max`.
-    fn call_coordinator<C: Call, T>(
+    pub(super) fn call_coordinator<C: Call, T>(
         &mut self,
         group: &str,
         request: &C,
@@ -180,6 +199,18 @@ impl Cluster {
             self.refresh(Some(&[]), false)?;
         }
         Ok(found)
+    }
+}
+
+/// Each API treats a group of another type as missing, and a broker may not serve the API at all.
+fn is_of_other_type(described: &Result<DescribedGroup, Error>) -> bool {
+    match described {
+        Err(Error::Refused { refusal, .. }) => matches!(
+            refusal.known(),
+            Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)
+        ),
+        Err(error) => matches!(error, Error::UnsupportedApi { .. }),
+        Ok(_) => false,
     }
 }
 

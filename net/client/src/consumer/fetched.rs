@@ -163,6 +163,28 @@ impl Fetched {
     }
 }
 
+/// Decodes the records of complete batches from an offset on, except for transaction markers.
+pub(crate) fn visit_records(
+    (topic, partition): (&Arc<str>, i32),
+    from: i64,
+    bytes: &Bytes,
+    mut visit: impl FnMut(ConsumedRecord),
+) -> Result<(), RecordsFault> {
+    let mut fetched = Fetched {
+        topic: Arc::clone(topic),
+        partition,
+        from,
+        assignment: 0,
+        bytes: bytes.clone(),
+        aborted: AbortedFilter::default(),
+        partial: None,
+    };
+    while let Some(records) = fetched.next_records(usize::MAX)? {
+        records.into_iter().for_each(&mut visit);
+    }
+    Ok(())
+}
+
 /// Returns the offset after the last record of a batch.
 fn batch_end(batch: &Batch<'_>) -> i64 {
     let header = batch.header();

@@ -29,7 +29,7 @@ mod tests;
 
 pub use aborted::AbortedFilter;
 pub use fetched::ConsumedRecord;
-pub(crate) use fetched::Fetched;
+pub(crate) use fetched::{Fetched, visit_records};
 pub use machine::Consumer;
 pub use options::{ConsumerOptions, Isolation, OutOfRange, Start};
 pub use polling::{ConsumerRequest, RequestBody};

@@ -30,6 +30,23 @@ runtime::both_backends!(
     }
 );
 
+runtime::both_backends!(
+    an_end_is_reported_once_and_before_the_last_response,
+    |_dir| async move {
+        let host = Host::start(ServerOptions::default());
+        let mut client = host.client().await;
+        let burst = [request(0, b"e"), request(1, b"l\x01")];
+        client.send(&burst).await;
+        client.finish().await;
+        let reported = &host.service.reported_ends;
+        within(reported.wait_until(|&count| count == 1)).await;
+        host.service.open(1);
+        assert_eq!(client.response().await.0, 1);
+        assert_eq!(host.ends(1).await, [Ok(())]);
+        assert_eq!(reported.get(), 1);
+    }
+);
+
 runtime::both_backends!(a_half_closed_connection_times_out, |_dir| async move {
     let write_timeout = Duration::from_millis(200);
     let host = Host::start(ServerOptions {

@@ -13,6 +13,7 @@
 //! | `s` | move to the server numbered by the next byte, and respond when gate 1 opens |
 //! | `r` | respond with the session's request count |
 //! | `a` | respond with whether all earlier requests have completed |
+//! | `e` | ask for a report of the connection's end, and send no response |
 //! | `x` | send no response |
 //! | `c`, `C` | close the connection now, or when the gate in the next byte opens |
 //! | `b` | respond with the number of bytes given in the next four |
@@ -50,6 +51,8 @@ pub(crate) struct FakeService {
     pub(crate) in_flight: Rc<Cell<u64>>,
     /// The file range for the `f` command.
     pub(crate) file: RefCell<Option<Chunk>>,
+    /// The number of reported ends of connections.
+    pub(crate) reported_ends: Watch<u64>,
 }
 
 impl FakeService {
@@ -59,6 +62,7 @@ impl FakeService {
             calls: Rc::new(Watch::new(0)),
             in_flight: Rc::default(),
             file: RefCell::new(None),
+            reported_ends: Watch::new(0),
         }
     }
 
@@ -84,6 +88,10 @@ impl Drop for Counted {
 }
 
 impl Service for FakeService {
+    fn connection_ended(&self, _: &Session) {
+        self.reported_ends.update(|count| *count += 1);
+    }
+
     async fn call(&self, session: &Rc<Session>, request: Request) -> Reply {
         self.calls.update(|calls| *calls += 1);
         let counted = Counted::new(&self.in_flight);
@@ -130,6 +138,10 @@ impl Service for FakeService {
             b'a' => Reply::Now(Response::from(Bytes::from(
                 request.is_only_in_flight.to_string(),
             ))),
+            b'e' => {
+                session.report_end();
+                Reply::None
+            }
             b'x' => Reply::None,
             b'c' => Reply::Close(Refusal::NoResponse(ErrorCode::CorruptMessage)),
             b'C' => Reply::later(async move {

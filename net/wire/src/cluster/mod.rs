@@ -6,6 +6,7 @@
 pub mod calls;
 mod handshake;
 pub mod replication;
+pub mod shares;
 pub mod transactions;
 
 pub use calls::{decode, encode};

@@ -20,7 +20,7 @@ import sys
 import zipfile
 
 SERVED = {*range(4), *range(8, 38), *range(42, 52)}
-SERVED |= {55, 57, 60, 61, 64, 65, 66, 68, 69, 74, 75, 80, 81}
+SERVED |= {55, 57, 60, 61, 64, 65, 66, 68, 69, *range(74, 82), 90, 91, 92}
 HEADERS = ["RequestHeader", "ResponseHeader"]
 EMBEDDED = ["ConsumerProtocolAssignment", "ConsumerProtocolSubscription"]
 TARGET = pathlib.Path(__file__).with_name("schema.txt")

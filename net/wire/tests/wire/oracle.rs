@@ -42,6 +42,7 @@ where
     [oracle::<R>(), oracle::<R::Response>()]
 }
 
+#[expect(clippy::too_many_lines, reason = "one arm for each API")]
 fn oracle_of(message: &Served) -> Oracle {
     let [request, response] = match message.api.key {
         ApiKey::Produce => pair::<theirs::ProduceRequest>(),
@@ -101,6 +102,13 @@ fn oracle_of(message: &Served) -> Oracle {
         ApiKey::RemoveRaftVoter => pair::<theirs::RemoveRaftVoterRequest>(),
         ApiKey::ConsumerGroupHeartbeat => pair::<theirs::ConsumerGroupHeartbeatRequest>(),
         ApiKey::ConsumerGroupDescribe => pair::<theirs::ConsumerGroupDescribeRequest>(),
+        ApiKey::ShareGroupHeartbeat => pair::<theirs::ShareGroupHeartbeatRequest>(),
+        ApiKey::ShareGroupDescribe => pair::<theirs::ShareGroupDescribeRequest>(),
+        ApiKey::ShareFetch => pair::<theirs::ShareFetchRequest>(),
+        ApiKey::ShareAcknowledge => pair::<theirs::ShareAcknowledgeRequest>(),
+        ApiKey::DescribeShareGroupOffsets => pair::<theirs::DescribeShareGroupOffsetsRequest>(),
+        ApiKey::AlterShareGroupOffsets => pair::<theirs::AlterShareGroupOffsetsRequest>(),
+        ApiKey::DeleteShareGroupOffsets => pair::<theirs::DeleteShareGroupOffsetsRequest>(),
         ApiKey::ListConfigResources => pair::<theirs::ListConfigResourcesRequest>(),
         ApiKey::DescribeTopicPartitions => pair::<theirs::DescribeTopicPartitionsRequest>(),
         ApiKey::MirrorAppend => unreachable!("not an API of Kafka"),
@@ -168,7 +176,7 @@ fn compare_values(kind: Kind, version: i16, ours: &Tree, theirs: &Tree, path: &s
 }
 
 #[test]
-fn the_oracle_supports_all_but_six_of_our_versions() {
+fn the_oracle_supports_all_but_a_few_of_our_versions() {
     let mut unknown = Vec::new();
     for message in served::all() {
         let versions = oracle_of(&message).versions;
@@ -188,6 +196,12 @@ fn the_oracle_supports_all_but_six_of_our_versions() {
         "WriteTxnMarkersResponse v2",
         "DescribeLogDirsRequest v5",
         "DescribeLogDirsResponse v5",
+        "ShareFetchRequest v2",
+        "ShareFetchResponse v2",
+        "ShareAcknowledgeRequest v2",
+        "ShareAcknowledgeResponse v2",
+        "DescribeShareGroupOffsetsRequest v1",
+        "DescribeShareGroupOffsetsResponse v1",
         "AddRaftVoterRequest v1",
         "AddRaftVoterResponse v1",
     ];

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use types::Monotonic;
+use types::{Monotonic, TopicPartition};
 
 use crate::catalog::{CatalogChange, Subscriber};
 use crate::consumer::resolution::Views;
@@ -15,6 +15,9 @@ use crate::text::{InstanceId, MemberId, Text};
 pub(crate) struct ConsumerGroup {
     /// The persistent state with the write in flight already applied.
     pub(crate) state: ConsumerState,
+    /// Set for a share group: the highest sequence number that each partition has had in a Store
+    /// since the group's last Open. This covers the Stores in flight.
+    pub(crate) sequences: Option<BTreeMap<TopicPartition, i64>>,
     /// The client behind each member with a pattern. A new coordinator learns it from a heartbeat.
     pub(crate) subscribers: BTreeMap<MemberId, Subscriber>,
     /// The result of the last job for each pattern.
@@ -47,11 +50,16 @@ pub(crate) struct Unwritten {
 }
 
 impl ConsumerGroup {
-    pub(crate) fn new(state: ConsumerState) -> Self {
+    pub(crate) fn new(state: ConsumerState, is_share: bool) -> Self {
         Self {
             state,
+            sequences: is_share.then(BTreeMap::new),
             ..Self::default()
         }
+    }
+
+    pub(crate) fn is_share(&self) -> bool {
+        self.sequences.is_some()
     }
 
     /// Returns the memory that counts against the limit.

@@ -1,6 +1,6 @@
 //! Moves a member towards its target assignment without giving any partition two owners.
 
-use types::TopicId;
+use types::{CollectMap, TopicId};
 
 use crate::consumer::state::ConsumerState;
 use crate::mutants::{self, Mutant};
@@ -79,5 +79,26 @@ pub(crate) fn reconcile(
         }
     }
     next.assigned = assigned;
+    (next != *current).then_some(next)
+}
+
+/// Like [`reconcile`], for a member of a share group, which has nothing to revoke or to wait for.
+pub(crate) fn take_target(
+    state: &ConsumerState,
+    id: &MemberId,
+    may_have: impl Fn(TopicId) -> bool,
+) -> Option<CurrentAssignment> {
+    let (current, epoch) = (state.current(id), state.assignment_epoch());
+    let target = state.targets.get(id).into_iter().flat_map(|it| it.iter());
+    let allowed = target.filter(|it| may_have(it.topic));
+    let mut next = CurrentAssignment {
+        epoch,
+        previous_epoch: current.previous_epoch,
+        assigned: allowed.map(|it| (*it, epoch)).collect_map(),
+        ..CurrentAssignment::default()
+    };
+    if epoch != current.epoch {
+        next.previous_epoch = current.epoch;
+    }
     (next != *current).then_some(next)
 }

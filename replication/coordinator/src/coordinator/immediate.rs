@@ -6,6 +6,7 @@ use crate::group::milliseconds;
 use crate::request::{OffsetFetch, Request, Stability};
 use crate::response::Response;
 use crate::rules;
+use crate::share_state::ShareState;
 use crate::text::GroupId;
 
 impl<C> Coordinator<C> {
@@ -37,6 +38,16 @@ impl<C> Coordinator<C> {
                     described.ok_or(GroupError::GroupNotFound),
                 ))
             }
+            Request::ShareDescribe(id) => {
+                let described = self.shares(id).map(rules::consumer::describe_share_group);
+                Some(Response::ShareDescribe(
+                    described.ok_or(GroupError::GroupNotFound),
+                ))
+            }
+            Request::ShareOffsets(id) => {
+                let offsets = self.shares(id).map(ShareState::offsets);
+                Some(Response::ShareOffsets(Ok(offsets.unwrap_or_default())))
+            }
             Request::List(list) => Some(Response::List(Ok(rules::list(
                 self.groups.iter(),
                 &self.persistent,
@@ -47,6 +58,8 @@ impl<C> Coordinator<C> {
             | Request::Heartbeat(_)
             | Request::ConsumerHeartbeat(_)
             | Request::Leave(_)
+            | Request::ShareReset(_)
+            | Request::ShareDelete(_)
             | Request::OffsetDelete(_) => {
                 let error = self.validate(request)?;
                 Some(Response::error_for(request, error))
@@ -54,8 +67,14 @@ impl<C> Coordinator<C> {
             Request::OffsetCommit(_)
             | Request::OffsetFetch(_)
             | Request::DeleteGroup(_)
+            | Request::ShareOpen(_)
+            | Request::ShareStore(_)
             | Request::TopicsDeleted(_) => None,
         }
+    }
+
+    fn shares(&self, id: &GroupId) -> Option<&ShareState> {
+        self.persistent.group(id)?.share.as_deref()
     }
 
     /// Runs the checks that need no group state: the group ID is not empty, and the session timeout

@@ -28,8 +28,9 @@ impl Group {
     /// Builds the in-memory group from its persistent state.
     pub(crate) fn from_persistent(persistent: &PersistentGroup) -> Self {
         let mut group = Self::unused();
-        if let Some(state) = &persistent.consumer {
-            group.consumer = Some(Box::new(ConsumerGroup::new((**state).clone())));
+        if let Some(state) = persistent.membership() {
+            let is_share = persistent.share.is_some();
+            group.consumer = Some(Box::new(ConsumerGroup::new(state.clone(), is_share)));
         } else if let Some(metadata) = &persistent.metadata {
             group.since = metadata.since;
             group.protocol_type.clone_from(&metadata.protocol_type);

@@ -10,7 +10,7 @@ use crate::error::GroupError;
 use crate::group::member::{self, Member, ProtocolCounts};
 use crate::mutants::{self, Mutant};
 use crate::request::{Claim, Join, RequestId};
-use crate::response::GroupState;
+use crate::response::{GroupState, GroupType};
 use crate::text::{Blob, InstanceId, MemberId, Text};
 
 /// The phase of a group in the rebalance protocol.
@@ -63,7 +63,7 @@ pub(crate) enum JoinWindow {
 /// 4. There are no members in [`Phase::Empty`].
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
-    /// Set if the group uses the consumer protocol. The other fields are then unused.
+    /// Set unless the group is classic. The other fields are then unused.
     pub(crate) consumer: Option<Box<ConsumerGroup>>,
     pub(crate) phase: Phase,
     pub(crate) since: Option<TimestampMs>,
@@ -106,6 +106,18 @@ impl Group {
             assigned_bytes: 0,
             topics: None,
         }
+    }
+
+    pub(crate) fn group_type(&self) -> GroupType {
+        match &self.consumer {
+            Some(it) if it.is_share() => GroupType::Share,
+            Some(_) => GroupType::Consumer,
+            None => GroupType::Classic,
+        }
+    }
+
+    pub(crate) fn is_share(&self) -> bool {
+        self.group_type() == GroupType::Share
     }
 
     pub(crate) fn state(&self) -> GroupState {

@@ -333,7 +333,7 @@ fn read_current(reader: &mut Reader<'_>) -> Result<CurrentAssignment, Malformed>
 }
 
 /// Writes sorted partitions, grouped by topic. Their epochs, if any, go into a tagged field.
-fn write_partitions(
+pub(super) fn write_partitions(
     writer: &mut Writer,
     partitions: impl Iterator<Item = (TopicPartition, Option<i32>)>,
 ) {
@@ -356,7 +356,10 @@ fn write_partitions(
 }
 
 /// Reads partitions. Those without a stored epoch get `default_epoch`.
-fn read_partitions(reader: &mut Reader<'_>, default_epoch: i32) -> Result<Owned, Malformed> {
+pub(super) fn read_partitions(
+    reader: &mut Reader<'_>,
+    default_epoch: i32,
+) -> Result<Owned, Malformed> {
     let numbers = |reader: &mut Reader<'_>| -> Result<Vec<i32>, Malformed> {
         let count = reader.count(FLEXIBLE, 1)?;
         (0..count).map(|_| Ok(reader.int32()?)).collect()
@@ -378,19 +381,19 @@ fn read_partitions(reader: &mut Reader<'_>, default_epoch: i32) -> Result<Owned,
     Ok(owned)
 }
 
-fn write_texts(writer: &mut Writer, texts: &BTreeSet<Text>) {
+pub(super) fn write_texts(writer: &mut Writer, texts: &BTreeSet<Text>) {
     writer.length(texts.len(), FLEXIBLE);
     for text in texts {
         writer.str(text.as_str(), FLEXIBLE);
     }
 }
 
-fn read_texts(reader: &mut Reader<'_>) -> Result<BTreeSet<Text>, Malformed> {
+pub(super) fn read_texts(reader: &mut Reader<'_>) -> Result<BTreeSet<Text>, Malformed> {
     let count = reader.count(FLEXIBLE, 1)?;
     let texts = (0..count).map(|_| parsed(reader.str(FLEXIBLE)?));
     texts.collect()
 }
 
-fn read_optional<T: FromStr>(reader: &mut Reader<'_>) -> Result<Option<T>, Malformed> {
+pub(super) fn read_optional<T: FromStr>(reader: &mut Reader<'_>) -> Result<Option<T>, Malformed> {
     reader.nullable_str(FLEXIBLE)?.map(parsed).transpose()
 }

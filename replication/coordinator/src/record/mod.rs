@@ -11,6 +11,7 @@ mod consumer;
 mod field;
 mod group;
 mod offset;
+mod share_group;
 mod stored;
 
 pub(crate) use consumer::text_bytes;
@@ -23,4 +24,5 @@ pub(crate) use field::parsed;
 pub use group::{GroupMetadata, MemberMetadata};
 pub use offset::{CommittedOffset, Offsets};
 pub(crate) use offset::{offset_weight, written_bytes};
+pub use share_group::{ShareRecord, StoredPartition};
 pub use stored::{DecodeError, Record, RecordBytes};

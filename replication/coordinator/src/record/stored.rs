@@ -7,6 +7,7 @@ use crate::record::consumer::{self, ConsumerRecord};
 use crate::record::field::Malformed;
 use crate::record::group::GroupMetadata;
 use crate::record::offset::CommittedOffset;
+use crate::record::share_group::{self, ShareRecord};
 use crate::text::GroupId;
 
 /// A state change. A record supersedes all earlier records with the same key.
@@ -31,6 +32,8 @@ pub enum Record {
         group: GroupId,
         record: ConsumerRecord,
     },
+    /// A part of a share group.
+    Share { group: GroupId, record: ShareRecord },
 }
 
 /// An encoded record.
@@ -81,7 +84,19 @@ impl Record {
         match self {
             Self::Offset { group, .. }
             | Self::Group { group, .. }
-            | Self::Consumer { group, .. } => group,
+            | Self::Consumer { group, .. }
+            | Self::Share { group, .. } => group,
+        }
+    }
+
+    /// Wraps a record of a group's membership.
+    pub(crate) fn of_members(group: &GroupId, is_share: bool, record: ConsumerRecord) -> Self {
+        let group = group.clone();
+        if is_share {
+            let record = ShareRecord::Membership(record);
+            Self::Share { group, record }
+        } else {
+            Self::Consumer { group, record }
         }
     }
 
@@ -106,6 +121,7 @@ impl Record {
                 value.as_ref().map(GroupMetadata::encode)
             }
             Self::Consumer { group, record } => record.encode(group, &mut key),
+            Self::Share { group, record } => record.encode(group, &mut key),
         };
         let key = key.finish();
         RecordBytes { key, value }
@@ -145,6 +161,13 @@ impl Record {
                 let record = decode_value(kind, value, |_, reader| key.with_value(reader))?;
                 let record = record.unwrap_or(key);
                 Self::Consumer { group, record }
+            }
+            _ if share_group::KINDS.contains(&kind) => {
+                let group = group_id(&mut reader).map_err(damaged)?;
+                let key = ShareRecord::decode_key(kind, &mut reader).map_err(damaged)?;
+                let record = decode_value(kind, value, |_, reader| key.with_value(reader))?;
+                let record = record.unwrap_or(key);
+                Self::Share { group, record }
             }
             _ => return Ok(None),
         };

@@ -41,7 +41,9 @@ impl Scope<'_> {
         }
         let (mut records, remaining) =
             self.tombstones(self.all_offsets().chain(self.pending_offsets()));
-        if remaining == Remaining::Some {
+        let (snapshots, has_more) = self.share_tombstones(|_| true);
+        records.extend(snapshots);
+        if remaining == Remaining::Some || has_more {
             let task = Task::Request(request_id, Request::DeleteGroup(self.id.clone()));
             return self
                 .outbox
@@ -56,6 +58,9 @@ impl Scope<'_> {
     /// Deletes the offsets of deleted topics. Offsets without a topic ID are matched by name,
     /// unless a new topic has taken that name.
     pub(crate) fn delete_topic_offsets(&mut self, deleted: &TopicsDeleted) {
+        if self.group.is_share() {
+            return self.delete_shares_of_deleted_topics();
+        }
         let affected = deleted.affected(&self.persistent.offsets);
         let gone = each_offset(affected).chain(self.pending_offsets());
         let gone = gone.filter(|it| deleted.covers(it.topic, it.committed));
@@ -74,6 +79,10 @@ impl Scope<'_> {
     ///
     /// This follows KIP-211 and Kafka's `cleanupExpiredOffsets` and `maybeDeleteGroup`.
     pub(crate) fn expire_offsets(&mut self) {
+        // Nothing of a share group expires, but a topic may have been deleted during a failover.
+        if self.group.is_share() {
+            return self.delete_shares_of_deleted_topics();
+        }
         let (mut records, mut remaining) = (Vec::new(), Remaining::None);
         if let Some(retention) = self.retention() {
             let expired = self.all_offsets().filter(|it| {
@@ -142,11 +151,12 @@ impl Scope<'_> {
     }
 
     fn group_tombstones(&self) -> Vec<Record> {
-        if self.persistent.consumer.is_some() {
-            return self.consumer_tombstones();
+        let mut records = self.consumer_tombstones();
+        if records.is_empty() || self.persistent.metadata.is_some() {
+            let group = self.id.clone();
+            records.push(Record::Group { group, value: None });
         }
-        let group = self.id.clone();
-        vec![Record::Group { group, value: None }]
+        records
     }
 
     fn pending_offsets(&self) -> impl Iterator<Item = OffsetEntry<'_>> {

@@ -3,7 +3,7 @@
 use crate::group::{CONSUMER, Group};
 use crate::persistent::PersistentState;
 use crate::request::List;
-use crate::response::{Described, DescribedMember, GroupState, GroupType, Listed};
+use crate::response::{Described, DescribedMember, GroupState, Listed};
 use crate::text::{Blob, GroupId};
 
 /// Describes a group. As in Kafka, the protocol and member metadata are included only if the group
@@ -44,15 +44,13 @@ pub(crate) fn list<'a>(
         names.len() == 0 || names.any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
     };
     let listed = groups.map(|(id, group)| {
-        let (group_type, state, protocol_type) =
-            match persistent.group(id).and_then(|it| it.consumer.as_ref()) {
-                Some(it) => (GroupType::Consumer, it.state(), CONSUMER.parse().ok()),
-                None => (
-                    GroupType::Classic,
-                    group.state(),
-                    group.protocol_type.clone(),
-                ),
-            };
+        let (stored, group_type) = (persistent.group(id), group.group_type());
+        let share = stored.and_then(|it| it.share.as_ref());
+        let (state, protocol_type) = match (share, stored.and_then(|it| it.consumer.as_ref())) {
+            (Some(it), _) => (it.state(), group_type.name().parse().ok()),
+            (None, Some(it)) => (it.state(), CONSUMER.parse().ok()),
+            (None, None) => (group.state(), group.protocol_type.clone()),
+        };
         Listed {
             group: id.clone(),
             protocol_type: protocol_type.unwrap_or_default(),

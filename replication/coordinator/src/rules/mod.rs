@@ -15,6 +15,7 @@ mod membership;
 mod offsets;
 mod rebalance;
 mod scope;
+mod share_group;
 mod sync;
 mod unknown_group;
 

@@ -102,7 +102,7 @@ pub(crate) enum Effect {
     Stabilise(BTreeMap<MemberId, Blob>),
     /// Complete the replacement of a static member, and respond unless its request has timed out.
     Replace(Box<Replacement>, Option<RequestId>),
-    /// Send the responses of a change to a group of the consumer protocol.
+    /// Send the responses of a change to a group that is not classic.
     Respond(Vec<(RequestId, Response)>),
 }
 
@@ -178,6 +178,13 @@ impl Scope<'_> {
     pub(crate) fn request(&mut self, request_id: RequestId, request: Request) {
         let is_consumer = self.group.consumer.is_some();
         match request {
+            _ if self.group.is_share() => self.share_request(request_id, request),
+            Request::ShareOpen(_)
+            | Request::ShareStore(_)
+            | Request::ShareReset(_)
+            | Request::ShareDelete(_) => {
+                self.reply(request_id, Response::without_share_group(&request));
+            }
             Request::Join(join) if is_consumer => self.join_consumer_group(request_id, join),
             Request::Sync(sync) if is_consumer => self.sync_consumer_group(request_id, &sync),
             Request::Heartbeat(it) if is_consumer => {
@@ -198,6 +205,8 @@ impl Scope<'_> {
             Request::OffsetFetch(_)
             | Request::Describe(_)
             | Request::ConsumerDescribe(_)
+            | Request::ShareDescribe(_)
+            | Request::ShareOffsets(_)
             | Request::List(_)
             | Request::TopicsDeleted(_) => unreachable!("these requests do not modify a group"),
         }

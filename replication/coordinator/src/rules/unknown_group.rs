@@ -28,15 +28,19 @@ impl UnknownGroup<'_> {
             Request::ConsumerHeartbeat(beat) if beat.epoch != 0 => {
                 Response::ConsumerHeartbeat(Err(GroupError::GroupNotFound))
             }
-            Request::ConsumerHeartbeat(_) if self.capacity.groups == 0 => {
-                Response::ConsumerHeartbeat(Err(GroupError::CoordinatorFull))
+            Request::ConsumerHeartbeat(_) | Request::ShareReset(_) if self.capacity.groups == 0 => {
+                Response::error_for(&request, GroupError::CoordinatorFull)
             }
-            Request::ConsumerHeartbeat(beat) => {
-                let records = new_group(&beat.group, 1, None);
-                let task = Task::Request(request_id, Request::ConsumerHeartbeat(beat));
-                self.outbox
-                    .write(records, LockScope::Group, Effect::Resume(task));
-                return self.outbox.reserve(1, 0);
+            Request::ConsumerHeartbeat(ref beat) => {
+                let records = new_group(&beat.group, beat.is_share, 1, None);
+                return self.create(records, Task::Request(request_id, request));
+            }
+            Request::ShareReset(ref reset) => {
+                let records = new_group(&reset.group, true, 1, None);
+                return self.create(records, Task::Request(request_id, request));
+            }
+            Request::ShareOpen(_) | Request::ShareStore(_) | Request::ShareDelete(_) => {
+                Response::without_share_group(&request)
             }
             Request::Leave(leave) => {
                 let unknown = |_| Err(GroupError::UnknownMember);
@@ -48,6 +52,8 @@ impl UnknownGroup<'_> {
             Request::DeleteGroup(_) => Response::DeleteGroup(Err(GroupError::GroupNotFound)),
             Request::Describe(_)
             | Request::ConsumerDescribe(_)
+            | Request::ShareDescribe(_)
+            | Request::ShareOffsets(_)
             | Request::List(_)
             | Request::OffsetFetch(_)
             | Request::TopicsDeleted(_) => {
@@ -73,8 +79,11 @@ impl UnknownGroup<'_> {
             group: join.group.clone(),
             value: Some(GroupMetadata::unused(self.now.wall)),
         };
-        let effect = Effect::Resume(Task::Request(request_id, Request::Join(join)));
-        self.outbox.write(vec![record], LockScope::Group, effect);
+        self.create(vec![record], Task::Request(request_id, Request::Join(join)));
+    }
+
+    fn create(&mut self, records: Vec<Record>, task: Task) {
+        (self.outbox).write(records, LockScope::Group, Effect::Resume(task));
         self.outbox.reserve(1, 0);
     }
 

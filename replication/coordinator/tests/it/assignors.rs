@@ -122,3 +122,65 @@ fn range_gives_a_member_the_same_indexes_of_topics_of_equal_size() {
     let indexes: Vec<Vec<i32>> = assigned.iter().map(indexes).collect();
     assert_eq!(indexes, [vec![0, 1, 0, 1], vec![2, 3, 2, 3], vec![4, 4]]);
 }
+
+fn share_out(topics: &[&BTreeSet<TopicShape>], previous: &[Partitions]) -> Vec<Partitions> {
+    let candidates = topics.iter().enumerate().map(|(index, topics)| Candidate {
+        topics,
+        previous: previous.get(index),
+    });
+    Assignor::Simple.assign(&candidates.collect::<Vec<_>>())
+}
+
+#[test]
+fn simple_gives_each_partition_the_same_number_of_members_and_keeps_pairs() {
+    for seed in 0..200 {
+        let mut rng = Rng::new(seed);
+        let topics = BTreeSet::from([topic(1, 1 + rng.below(6)), topic(2, 1 + rng.below(6))]);
+        let total: usize = topics.iter().map(|it| it.partition_count).sum();
+        let (mut previous, mut count) = (Vec::<Partitions>::new(), 1 + rng.below(30));
+        for _ in 0..8 {
+            let assigned = share_out(&vec![&topics; count], &previous);
+            let sharers = count.div_ceil(total);
+            let all: BTreeSet<_> = assigned.iter().flatten().collect();
+            let holders = |it| assigned.iter().filter(|held| held.contains(it)).count();
+            assert!(all.len() == total && all.iter().all(|it| holders(it) == sharers));
+            let least = sharers * total / count;
+            assert!(
+                assigned
+                    .iter()
+                    .all(|it| (least..=least + 1).contains(&it.len()))
+            );
+            assert_eq!(share_out(&vec![&topics; count], &assigned), assigned);
+            if count == previous.len() + 1 {
+                // One new member takes its own share from the others, and at most one pair more.
+                let pairs = previous.iter().zip(&assigned);
+                let lost: usize = pairs.map(|(old, new)| old.difference(new).count()).sum();
+                assert!(lost <= least + 1, "seed {seed}");
+            }
+            previous = assigned;
+            count = rng.choose(&[count + 1, count + 1, count.div_ceil(2)]);
+        }
+    }
+}
+
+#[test]
+fn simple_leaves_no_subscriber_and_no_partition_out() {
+    for seed in 0..100 {
+        let mut rng = Rng::new(seed);
+        let all = [1, 2, 3, 4].map(|it| topic(it, 1 + rng.below(5)));
+        let mut previous = Vec::new();
+        for _ in 0..4 {
+            let lists = (0..=rng.below(12)).map(|it| rng.draw(&all, 1 + it % 3));
+            let lists: Vec<BTreeSet<_>> = lists.map(BTreeSet::from_iter).collect();
+            previous = share_out(&lists.iter().collect::<Vec<_>>(), &previous);
+            let subscribed: BTreeSet<_> = lists.iter().flatten().collect();
+            let assigned: BTreeSet<_> = previous.iter().flatten().collect();
+            let count: usize = subscribed.iter().map(|it| it.partition_count).sum();
+            assert_eq!(assigned.len(), count);
+            for (held, list) in previous.iter().zip(&lists) {
+                let is_subscribed = |id| list.iter().any(|it| it.id == id);
+                assert!(!held.is_empty() && held.iter().all(|it| is_subscribed(it.topic)));
+            }
+        }
+    }
+}

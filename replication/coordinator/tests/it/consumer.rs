@@ -33,6 +33,7 @@ pub(crate) fn beat(id: &str, epoch: i32) -> ConsumerHeartbeat {
         assignor: None,
         owned: (epoch == 0).then(BTreeSet::new),
         is_interval_timeout: false,
+        is_share: false,
     }
 }
 

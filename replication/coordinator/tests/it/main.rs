@@ -21,6 +21,8 @@ mod offsets;
 mod pending;
 mod records;
 mod scale;
+mod share_groups;
+mod share_simulation;
 mod simulation;
 mod snapshots;
 mod static_members;

@@ -191,19 +191,15 @@ fn groups_of_every_other_version_are_read() {
     }
 }
 
-/// Kafka wrote these files, and riverrun must write the same bytes.
+/// Kafka wrote these files, and riverrun must write the same bytes. The exceptions are
+/// `share_partition` and `share_topic`, which follow docs/formats/coordinator_record.md.
 #[test]
-fn records_of_the_consumer_protocol_match_kafkas() {
-    for name in [
-        "epoch",
-        "member",
-        "classic_member",
-        "target_epoch",
-        "target",
-        "current",
-        "pattern",
-    ] {
-        let name = format!("consumer_{name}");
+fn records_of_consumer_and_share_groups_match_kafkas() {
+    let both = ["epoch", "member", "target_epoch", "target", "current"];
+    let of_consumer = both.iter().chain(&["classic_member", "pattern"]);
+    let of_share = both.iter().chain(&["partition", "topic"]);
+    let names = of_consumer.map(|it| format!("consumer_{it}"));
+    for name in names.chain(of_share.map(|it| format!("share_{it}"))) {
         let bytes = golden_record(&name, Some(&name));
         assert_eq!(decode(&bytes).unwrap().unwrap().encode(), bytes, "{name}");
         let value = bytes.value.as_deref().unwrap();

@@ -23,7 +23,10 @@ impl Generator {
             11 | 12 => self.describe_groups(),
             13 => self.list_groups(),
             14 => self.find_coordinator(),
-            15 => self.consumer_group_step(),
+            15 => {
+                self.consumer_group_step();
+                self.share_group_step();
+            }
             _ => self.delete_groups(),
         }
     }

@@ -15,6 +15,7 @@ mod offsets;
 mod records;
 mod routing;
 mod security;
+mod shares;
 mod state;
 mod topics;
 mod transactions;

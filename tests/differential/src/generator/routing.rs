@@ -68,11 +68,8 @@ pub(super) fn route(rng: &mut Rng, api: VersionedApi, request: &Tree, stable: &s
         ApiKey::JoinGroup if request.int_at("session_timeout_ms") != Some(TIMEOUT_MS.into()) => {
             Route::First
         }
-        key if key == ApiKey::ConsumerGroupHeartbeat
-            || request.at("group_id") == Some(&"".into()) =>
-        {
-            Route::First
-        }
+        ApiKey::ConsumerGroupHeartbeat | ApiKey::ShareGroupHeartbeat => Route::First,
+        _ if request.at("group_id") == Some(&"".into()) => Route::First,
         _ => Route::Also(connection),
     }
 }

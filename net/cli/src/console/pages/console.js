@@ -56,6 +56,20 @@ function heldBack({ held_back: partitions, held_back_partitions: total, held_bac
   ];
 }
 
+/** Warns of the records that a share group has not processed and never will. */
+function lostRecords(lost) {
+  if (!lost) return null;
+  const warn = (number, what) =>
+    number > 0 ? el("p", { class: "warn" }, `Records ${what} since the nodes started: ${count(number)}.`) : null;
+  return [
+    warn(lost.given_up, "given up at the delivery limit"),
+    warn(lost.deleted, "deleted unprocessed"),
+    lost.complete
+      ? null
+      : el("p", { class: "quiet" }, "Lost records are counted only on the nodes whose metrics you can read."),
+  ];
+}
+
 /** Formats the partitions of a transaction, such as "orders: 0, 2". */
 function partitionsOf(transaction) {
   const topics = new Map();
@@ -199,7 +213,7 @@ const pages = {
       const columns = [
         { name: "Topic", kind: "name", value: (it) => topicLink(it.topic) },
         { name: "Partition", kind: "number", value: (it) => count(it.partition) },
-        { name: "Committed", kind: "number wide", value: (it) => count(it.committed) },
+        { name: data.lost ? "Start" : "Committed", kind: "number wide", value: (it) => count(it.committed) },
         { name: "Next offset", kind: "number wide", value: (it) => count(it.next_offset) },
         { name: "To read", kind: "number", value: (it) => count(it.lag) },
         { name: "Oldest", kind: "number", value: (it) => (it.lag === 0 ? UNKNOWN : seconds(it.lag_seconds)) },
@@ -213,6 +227,7 @@ const pages = {
       return [
         el("h1", {}, view.name),
         el("p", {}, `${data.state}; ${lag}.${members}`),
+        lostRecords(data.lost),
         ifRestricted(LAG_SCOPE),
         data.members_hidden ? needs("its members", "Describe on every topic that they read") : null,
         missing(data.partitions, { lag: "the whole lag", age: "the age of unread records" }),

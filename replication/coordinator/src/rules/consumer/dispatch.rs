@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crate::catalog::CatalogChange;
-use crate::consumer::{ConsumerGroup, Plan};
+use crate::consumer::Plan;
 use crate::error::GroupError;
 use crate::event::Departure;
-use crate::group::CONSUMER;
+use crate::group::{CONSUMER, Group};
 use crate::mutants::{self, Mutant};
 use crate::queues::{LockScope, Task};
 use crate::record::{GroupMetadata, Record};
@@ -23,7 +23,7 @@ impl Scope<'_> {
     /// Handles the heartbeat that converts a classic group. It resumes once that is durable.
     pub(crate) fn heartbeat_to_classic(&mut self, id: RequestId, beat: Box<ConsumerHeartbeat>) {
         let upgraded = match beat.epoch {
-            0 => self.upgrade(),
+            0 if !beat.is_share => self.upgrade(),
             _ => Err(GroupError::GroupNotFound),
         };
         match upgraded {
@@ -170,8 +170,8 @@ impl Scope<'_> {
 
     /// Undoes the changes of a write that has failed.
     pub(crate) fn reset_consumer_group(&mut self) {
-        if let Some(state) = &self.persistent.consumer {
-            self.group.consumer = Some(Box::new(ConsumerGroup::new((**state).clone())));
+        if self.persistent.membership().is_some() {
+            *self.group = Group::from_persistent(self.persistent);
             self.draft(|draft| {
                 draft.arm_all();
                 draft.group.note_change(&CatalogChange::Everything);

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::consumer::{ConsumerGroup, is_reconciled, reconcile};
+use types::TopicId;
+
+use crate::consumer::{ConsumerGroup, is_reconciled, reconcile, take_target};
 use crate::error::GroupError;
 use crate::event::{Departure, Event};
 use crate::group::milliseconds;
@@ -34,6 +36,8 @@ pub(super) struct Draft<'d, 'a> {
     pub(super) has_new_input: bool,
     /// The members whose subscription or principal has changed in this draft.
     pub(super) resubscribed: BTreeSet<MemberId>,
+    /// The topics to which a share group subscribes for the first time in this draft.
+    pub(super) new_topics: BTreeSet<TopicId>,
     size_before: usize,
 }
 
@@ -52,6 +56,7 @@ impl Scope<'_> {
             replies: Vec::new(),
             has_new_input: false,
             resubscribed: BTreeSet::new(),
+            new_topics: BTreeSet::new(),
         };
         rule(&mut draft);
         let (records, mut replies) = (draft.records, draft.replies);
@@ -69,8 +74,8 @@ impl Scope<'_> {
 impl Draft<'_, '_> {
     pub(super) fn push(&mut self, record: ConsumerRecord) {
         self.group.state.apply(&record);
-        let group = self.scope.id.clone();
-        self.records.push(Record::Consumer { group, record });
+        let record = Record::of_members(self.scope.id, self.group.is_share(), record);
+        self.records.push(record);
     }
 
     /// Responds once the records of this draft are durable.
@@ -79,8 +84,12 @@ impl Draft<'_, '_> {
     }
 
     pub(super) fn timing(&self) -> Timing {
-        let defaults = self.scope.settings.consumer.timing;
-        self.scope.catalog.timing(self.scope.id, defaults)
+        let (settings, catalog) = (self.scope.settings, self.scope.catalog);
+        if self.group.is_share() {
+            catalog.share_timing(self.scope.id, settings.share.timing)
+        } else {
+            catalog.timing(self.scope.id, settings.consumer.timing)
+        }
     }
 
     /// Finds the sender of a request.
@@ -140,7 +149,12 @@ impl Draft<'_, '_> {
         new: &Subscription,
     ) -> Result<(), GroupError> {
         let state = &self.group.state;
-        let is_full = state.members.len() >= self.scope.settings.consumer.group_max_size;
+        let size_max = if self.group.is_share() {
+            self.scope.settings.share.group_max_size
+        } else {
+            self.scope.settings.consumer.group_max_size
+        };
+        let is_full = state.members.len() >= size_max;
         let is_new_pattern = |it: &_| !state.patterns_in_use.contains_key(it);
         let adds_pattern = new.pattern.as_ref().is_some_and(is_new_pattern);
         // Most heartbeats leave the list as it is, and must not take time for its length.
@@ -163,10 +177,20 @@ impl Draft<'_, '_> {
         let freed = old.map_or(0, Subscription::size_bytes) + replaced.unwrap_or(0);
         let added = (new.size_bytes() + unshared).saturating_sub(freed);
         let drafted = state.size_bytes().saturating_sub(self.size_before);
-        if added > self.scope.capacity.members_bytes.saturating_sub(drafted) {
+        if added > self.scope.capacity.members_bytes.saturating_sub(drafted)
+            || (self.group.is_share() && !is_same_list && !self.has_room_for_topics(new))
+        {
             return Err(GroupError::CoordinatorFull);
         }
         Ok(())
+    }
+
+    /// A share group keeps a record for each topic that it has ever subscribed to.
+    fn has_room_for_topics(&self, member: &Subscription) -> bool {
+        let (known, room) = (&self.scope.shares().topics, self.scope.share_room());
+        let shapes = (member.topics.iter()).filter_map(|it| self.scope.catalog.topic(it.as_str()));
+        member.topics.len() <= room
+            || shapes.filter(|it| !known.contains_key(&it.id)).count() <= room
     }
 
     /// Removes a member and frees its partitions.
@@ -216,10 +240,15 @@ impl Draft<'_, '_> {
             matches.is_some_and(|it| it.is_none_or(|it| it.topics.contains(name)))
                 && subscriber.is_none_or(|it| catalog.may_describe(it, name))
         };
-        reconcile(state, id, reported, |topic| {
+        let may_have = |topic| {
             let name = catalog.topic_name(topic);
             name.is_none_or(|it| member.topics.contains(it.as_str()) || is_matched(it.as_str()))
-        })
+        };
+        if self.group.is_share() {
+            take_target(state, id, may_have)
+        } else {
+            reconcile(state, id, reported, may_have)
+        }
     }
 
     /// Moves a member towards its target. Returns whether its assignment has changed in any way.

@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat.
+//! ConsumerGroupHeartbeat and ShareGroupHeartbeat.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,7 +45,9 @@ impl Draft<'_, '_> {
         // For each member that has left, the number of heartbeats that were accepted before that.
         let mut left_after = BTreeMap::new();
         for (request_id, beat) in beats {
-            let result = if beat.epoch < 0 {
+            let result = if beat.is_share != self.group.is_share() {
+                Err(GroupError::GroupNotFound)
+            } else if beat.epoch < 0 {
                 self.leave(&beat).inspect(|_| {
                     left_after.insert(beat.member.clone(), accepted.len());
                 })
@@ -84,11 +86,12 @@ impl Draft<'_, '_> {
     pub(super) fn respond_if_unchanged(&mut self, beat: &ConsumerHeartbeat) -> Option<Response> {
         let id = &beat.member;
         let member = self.member(id, beat.instance.as_ref()).ok()?;
-        if beat.epoch <= 0 || member.classic.is_some() || self.check_epoch(beat).is_err() {
+        let is_other_type = member.classic.is_some() || beat.is_share != self.group.is_share();
+        if beat.epoch <= 0 || is_other_type || self.check_epoch(beat).is_err() {
             return None;
         }
         self.arm_session(id);
-        let (state, durable) = (&self.group.state, self.scope.persistent.consumer.as_ref()?);
+        let (state, durable) = (&self.group.state, self.scope.persistent.membership()?);
         let is_durable = Arc::ptr_eq(durable.currents.get(id)?, state.currents.get(id)?)
             && Arc::ptr_eq(durable.members.get(id)?, &member);
         let is_unchanged = is_durable
@@ -154,7 +157,7 @@ impl Draft<'_, '_> {
         let missed_response = || {
             beat.epoch == current.previous_epoch
                 && beat.epoch < current.epoch
-                && (beat.owned.as_ref()).is_some_and(|owned| owned.iter().all(is_its_own))
+                && (beat.owned.as_ref()).map_or(beat.is_share, |it| it.iter().all(is_its_own))
                 && !mutants::is_on(Mutant::PreviousEpochFenced)
         };
         if beat.epoch == current.epoch || missed_response() {
@@ -167,7 +170,7 @@ impl Draft<'_, '_> {
     fn leave(&mut self, beat: &ConsumerHeartbeat) -> Result<MemberUpdate, GroupError> {
         let id = &beat.member;
         self.member(id, beat.instance.as_ref())?;
-        if beat.epoch == STATIC_LEAVE_EPOCH {
+        if beat.epoch == STATIC_LEAVE_EPOCH && !beat.is_share {
             let mut current = (*self.group.state.current(id)).clone();
             current.epoch = STATIC_LEAVE_EPOCH;
             current.revoking.clear();
@@ -205,9 +208,8 @@ impl Draft<'_, '_> {
         } else if !self.group.state.targets.contains_key(id) {
             interval = interval.min(RELAXED_INTERVAL_MIN);
         }
-        let is_full = beat.rebalance_timeout_ms.is_some()
-            && (beat.topics.is_some() || beat.pattern.is_some())
-            && beat.owned.is_some();
+        let is_full = (beat.topics.is_some() || beat.pattern.is_some())
+            && (beat.is_share || (beat.rebalance_timeout_ms.is_some() && beat.owned.is_some()));
         let is_sent = is_new || is_full || beat.epoch != current.epoch;
         MemberUpdate {
             member: id.clone(),

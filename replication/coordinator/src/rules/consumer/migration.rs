@@ -22,6 +22,7 @@ use crate::text::{GroupId, Text};
 /// The retention of its offsets counts from `emptied_at` until it gets a member.
 pub(crate) fn new_group(
     group: &GroupId,
+    is_share: bool,
     epoch: i32,
     emptied_at: Option<TimestampMs>,
 ) -> Vec<Record> {
@@ -31,12 +32,7 @@ pub(crate) fn new_group(
         ConsumerRecord::Epoch(Some(GroupEpoch { epoch, topics_hash })),
         ConsumerRecord::TargetEpoch(Some(TargetEpoch { epoch, computed_at })),
     ];
-    records.into_iter().map(|it| of_group(group, it)).collect()
-}
-
-fn of_group(group: &GroupId, record: ConsumerRecord) -> Record {
-    let group = group.clone();
-    Record::Consumer { group, record }
+    Vec::from(records.map(|it| Record::of_members(group, is_share, it)))
 }
 
 impl Scope<'_> {
@@ -47,7 +43,7 @@ impl Scope<'_> {
         if self.group.is_empty() {
             let had_members = self.group.protocol_type.is_some();
             let emptied_at = self.group.since.filter(|_| had_members);
-            records.extend(new_group(self.id, 1, emptied_at));
+            records.extend(new_group(self.id, false, 1, emptied_at));
             return Ok(records);
         }
         let settings = &self.settings.consumer;
@@ -71,7 +67,7 @@ impl Scope<'_> {
             members.push((id, member, subscribed, assigned));
         }
         let epoch = self.group.generation;
-        records.extend(new_group(self.id, epoch, None));
+        records.extend(new_group(self.id, false, epoch, None));
         for (id, member, subscribed, mut assigned) in members {
             // During a rebalance, a cooperative member owns more than its last assignment says.
             assigned.extend(subscribed.owned.iter().filter(|it| taken.insert(**it)));
@@ -99,20 +95,23 @@ impl Scope<'_> {
                 ConsumerRecord::Target(id.clone(), Some(Arc::new(assigned))),
                 ConsumerRecord::Current(id.clone(), Some(Arc::new(current))),
             ];
-            records.extend(converted.map(|it| of_group(self.id, it)));
+            records.extend(converted.map(|it| Record::of_members(self.id, false, it)));
         }
         Ok(records)
     }
 
-    /// Returns a tombstone for each key that the log has for a group of the consumer protocol.
+    /// Returns a tombstone for each key of the group's membership, unless the group is classic.
     pub(crate) fn consumer_tombstones(&self) -> Vec<Record> {
-        let state = self.persistent.consumer.as_deref();
+        let (state, is_share) = (
+            self.persistent.membership(),
+            self.persistent.share.is_some(),
+        );
         let mut records = state.map(ConsumerState::records).unwrap_or_default();
         if mutants::is_on(Mutant::ConversionForgetsTombstone) {
             records.retain(|it| !matches!(it, ConsumerRecord::Target(..)));
         }
         let tombstones = records.into_iter().rev();
-        (tombstones.map(|it| of_group(self.id, it.into_tombstone()))).collect()
+        (tombstones.map(|it| Record::of_members(self.id, is_share, it.into_tombstone()))).collect()
     }
 }
 

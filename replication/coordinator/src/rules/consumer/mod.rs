@@ -1,4 +1,4 @@
-//! The rules for groups that use the consumer protocol.
+//! The rules for groups that use the consumer protocol, and for the members of share groups.
 //!
 //! A rule collects records in a `Draft`, which applies them to the in-memory state at once. They
 //! are written as one batch, and the rule's responses wait until it is durable. If the write fails,
@@ -14,4 +14,4 @@ mod target;
 
 pub(crate) use heartbeat::validate;
 pub(crate) use migration::new_group;
-pub(crate) use queries::{check_commit, check_fetch, describe};
+pub(crate) use queries::{check_commit, check_fetch, describe, describe_share_group};

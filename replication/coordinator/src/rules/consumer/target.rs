@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::assignor::Assignor;
 use crate::consumer::{Budget, ConsumerState, Job, Plan, Unwritten};
 use crate::event::Event;
-use crate::record::{ConsumerRecord, GroupEpoch, TargetEpoch};
+use crate::record::{ConsumerRecord, GroupEpoch, Partitions, ShareRecord, TargetEpoch};
 use crate::rules::consumer::draft::Draft;
 use crate::settings::ConsumerSettings;
 use crate::timers::TimerKey;
@@ -37,7 +37,11 @@ impl Draft<'_, '_> {
         if !delay.is_zero() {
             return self.refresh_after(delay);
         }
-        let assignor = preferred_assignor(state, &scope.settings.consumer);
+        let assignor = if self.group.is_share() {
+            Assignor::Simple
+        } else {
+            preferred_assignor(state, &scope.settings.consumer)
+        };
         let free_bytes = scope.capacity.members_bytes;
         let mut job = Job::start(scope.id, self.group, assignor, free_bytes, scope.now.wall);
         let budget = &mut Budget::at_most(scope.settings.consumer.inline_work_max);
@@ -107,6 +111,11 @@ impl Draft<'_, '_> {
     fn write_plan(&mut self) -> bool {
         let mut size = self.records.len();
         while let Some(record) = self.next_planned() {
+            if let ConsumerRecord::Target(_, Some(target)) = &record
+                && self.group.is_share()
+            {
+                self.add_topics(target, &mut size);
+            }
             let added = record.size_bytes() + 64 + self.scope.id.as_str().len();
             if size > 0 && size + added > PLAN_BYTES_MAX {
                 self.refresh_after(Duration::ZERO);
@@ -125,6 +134,22 @@ impl Draft<'_, '_> {
             self.push(ConsumerRecord::TargetEpoch(Some(epoch)));
         }
         true
+    }
+
+    /// Writes the records without which a share group's partitions cannot be opened. If they do not
+    /// all fit, `size` ends above the limit, so that the target waits for a later batch.
+    fn add_topics(&mut self, target: &Partitions, size: &mut usize) {
+        for topic in target.iter().map(|it| it.topic) {
+            if *size <= PLAN_BYTES_MAX
+                && !self.scope.shares().topics.contains_key(&topic)
+                && self.new_topics.insert(topic)
+                && let Some(count) = self.scope.partition_count(topic)
+            {
+                let record = ShareRecord::Topic(topic, Some(count));
+                self.records.push(self.scope.of_share(record));
+                *size += self.scope.share_record_bytes();
+            }
+        }
     }
 
     /// Returns the last unwritten record, after dropping the targets of members that have left.

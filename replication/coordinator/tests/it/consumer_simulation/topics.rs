@@ -61,6 +61,15 @@ impl Topics {
         );
     }
 
+    /// Sets a topic's partition count, or deletes the topic.
+    pub(crate) fn resize(&self, name: &str, partition_count: Option<usize>) {
+        let mut shapes = self.shapes.borrow_mut();
+        match partition_count {
+            Some(count) => shapes.get_mut(name).unwrap().partition_count = count,
+            None => _ = shapes.remove(name),
+        }
+    }
+
     pub(crate) fn toggle_denial(&self, user: &str, topic: &str) {
         let (mut denials, denial) = (self.denials.borrow_mut(), (user.into(), topic.into()));
         if !denials.remove(&denial) {

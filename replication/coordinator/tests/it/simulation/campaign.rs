@@ -32,6 +32,7 @@ mod mutants {
 
     use coordinator::mutants::{Mutant, choose};
 
+    use crate::share_simulation::SHARE_MUTANTS;
     use crate::simulation::run::SimRun;
 
     /// Every mutant must be caught within this many runs.
@@ -54,6 +55,7 @@ mod mutants {
 
     #[test]
     fn every_mutant_is_caught() {
-        Mutant::ALL.iter().copied().for_each(assert_caught);
+        let others = Mutant::ALL.iter().filter(|it| !SHARE_MUTANTS.contains(it));
+        others.copied().for_each(assert_caught);
     }
 }

@@ -240,7 +240,10 @@ impl Invariants {
                     .filter(here)
                     .for_each(|commit| commit.expired = true);
             }
-            Record::Group { .. } | Record::Offset { .. } | Record::Consumer { .. } => {}
+            Record::Group { .. }
+            | Record::Offset { .. }
+            | Record::Consumer { .. }
+            | Record::Share { .. } => {}
         }
     }
 }

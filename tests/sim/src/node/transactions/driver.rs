@@ -12,6 +12,7 @@ use super::faults::{AFTERMATH, Cause, Faults, PROGRESS_MAX};
 use super::plan::Plan;
 use super::producer::TIMEOUT;
 use super::topics::UNREPLICATED;
+use super::workers;
 use super::workload::Workload;
 use crate::history::{Event, Fault};
 use crate::node::broker::{Broker, CLUSTER_PORT, PORT, draw_config, hosts};
@@ -118,6 +119,7 @@ fn create_nodes<'a>(simulation: &'a Simulation, count: i32, rng: &mut Rng) -> Ve
             "log.cleaner.backoff.ms=150".to_owned(),
             "log.roll.ms=1000".to_owned(),
         ];
+        settings.extend(workers::SETTINGS.map(str::to_owned));
         if count > 1 {
             settings.extend([
                 format!("quorum.voters={}", voters.join(",")),

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! Cluster and operations runs add this workload to their own. A transactions run ([`run`]) has
-//! nothing else, and records when each of its faults lasts, so it excuses much less.
+//! nothing else, and records when each of its faults lasts, so it excuses much less. Some
+//! of these runs also have a share group, whose `workers` take the copies as jobs.
 
 mod audit;
 mod batches;
@@ -20,6 +21,7 @@ mod copier;
 mod driver;
 mod faults;
 mod id;
+mod jobs;
 mod ledger;
 mod members;
 mod operator;
@@ -28,6 +30,7 @@ mod producer;
 mod reader;
 mod stable;
 mod topics;
+mod workers;
 mod workload;
 
 pub(crate) use driver::run;

@@ -33,6 +33,8 @@ pub(super) struct Plan {
     /// The share of batches that are damaged on their first way to the broker.
     pub(super) damage_percent: u64,
     pub(super) group: Option<Commits>,
+    /// Whether a share group reads the topics.
+    pub(super) has_workers: bool,
     /// The topics that transactions write to.
     pub(super) topics: Vec<&'static str>,
     /// The node that has the only replica of [`UNREPLICATED`].
@@ -58,6 +60,7 @@ impl Plan {
             linger_percent: rng.pick(&[0, 10]),
             damage_percent: 0,
             group: rng.pick(&groups),
+            has_workers: false,
             topics: vec![PLAIN, COMPACTED, PURGED],
             unreplicated_on: None,
             actions: vec![Action::DeleteRecords],
@@ -88,6 +91,8 @@ impl Plan {
             linger_percent: rng.pick(&[15, 50]),
             damage_percent: rng.clone().pick(&[0, 15]),
             group: rng.percent(25).then_some(Commits::Transactional),
+            // This draws from a copy, so that the other runs keep their choices.
+            has_workers: rng.clone().fork().percent(35),
             topics,
             unreplicated_on,
             actions,

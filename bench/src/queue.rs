@@ -1,0 +1,327 @@
+//! `queue` runs the workers of one share group, either on a backlog or on records that are produced
+//! at a fixed rate.
+
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use client::blocking::{Admin, Cluster, ClusterOptions, Producer, ShareConsumer, ShareOptions};
+use client::producer::{Outcome, ProducerOptions};
+use client::share::{Delivery, Verdict};
+use record::NewRecord;
+use serde::Serialize;
+use types::{ByteCount, CollectMap, Monotonic, Offset};
+
+use crate::args::{self, AcquireMode};
+use crate::connection::Connection;
+use crate::error::Error;
+use crate::latency::Percentiles;
+use crate::report::{Header, Since};
+use crate::run::{sampled, with_topic};
+use crate::tally::{Counts, Window};
+use crate::topic::Topic;
+use crate::units::as_f64;
+use crate::usage::{Usage, Work};
+use crate::{clock, interrupt, security};
+
+/// The longest wait of a fetch. The last acknowledgements of a backlog are confirmed only after it.
+const FETCH_WAIT: Duration = Duration::from_millis(100);
+
+/// The time allowed for all workers to get their partitions.
+const JOIN_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The default of Kafka's Java producer.
+const BATCH_SIZE: ByteCount = ByteCount::kib(16);
+
+/// The size of the due time at the start of each value.
+const DUE_SIZE: usize = 8;
+
+#[derive(Debug, Serialize)]
+struct Report {
+    #[serde(flatten)]
+    header: Header,
+    /// The time from the end of the warm-up to the last acknowledgement.
+    seconds: f64,
+    /// The records whose acceptance the broker has confirmed.
+    records: u64,
+    records_per_second: f64,
+    /// The fetches that returned records.
+    fetches: u64,
+    /// The size of the fetched batches, divided by `records`.
+    bytes_per_record: f64,
+    latency_since: Since,
+    /// With a rate, the time until a record's first delivery. Otherwise the time of a fetch.
+    latency: Percentiles,
+    /// Resource usage, where each record counts as one request.
+    #[serde(flatten)]
+    usage: Usage,
+}
+
+/// The work of one thread.
+enum Role {
+    Worker(Box<ShareConsumer>),
+    /// Has the number of records per second.
+    Producer(Box<Producer>, u32),
+}
+
+/// What the threads of a run share.
+struct Load<'a> {
+    options: &'a args::Queue,
+    topic: &'a Topic,
+    window: Window,
+    accepted: AtomicU64,
+}
+
+pub(crate) fn run(options: &args::Queue) -> Result<(), Error> {
+    let args::Run { target, topic, .. } = &options.run;
+    if options.record_size.as_usize() < DUE_SIZE {
+        return Err(Error::Usage("--record-size must be at least 8 bytes"));
+    }
+    interrupt::listen()?;
+    let report = with_topic(target, topic, "queue", |topic| {
+        let group = format!("bench-queue-{}", clock::wall().0);
+        let report = measure(options, topic, &group);
+        // After a failure, the group may still have members.
+        let deleted = Admin::new(&mut connect(options)?).delete_group(&group);
+        report.and_then(|report| Ok(deleted.map(|()| report)?))
+    })?;
+    target.print(&report)
+}
+
+fn measure(options: &args::Queue, topic: &Topic, group: &str) -> Result<Report, Error> {
+    start_at_the_end(options, topic, group)?;
+    let mut batching = ProducerOptions {
+        batch_size: BATCH_SIZE,
+        ..ProducerOptions::default()
+    };
+    if options.rate.is_some() {
+        batching.linger = Duration::ZERO;
+    }
+    let mut producer = Producer::new(connect(options)?, batching);
+    let mut roles = Vec::new();
+    if let Some(rate) = options.rate {
+        roles.push(Role::Producer(Box::new(producer), rate.get()));
+    } else {
+        let backlog = (0..options.backlog).map(|_| Monotonic::ZERO);
+        produce(&mut producer, options, topic, backlog)?;
+    }
+    roles.extend(
+        join(options, topic, group)?
+            .into_iter()
+            .map(|it| Role::Worker(Box::new(it))),
+    );
+    let (probe, length) = (options.run.target.probe(), &options.run.length);
+    let load = Load {
+        options,
+        topic,
+        window: Window::new(clock::now(), length.warm_up(), length.measured()),
+        accepted: AtomicU64::new(0),
+    };
+    let (per_thread, first, last) = sampled(probe, &load.window, roles, |it| load.play(it))?;
+    let (counts, elapsed) = Counts::sum(&load.window, &per_thread);
+    let records = counts.volume.records;
+    if records == 0 {
+        interrupt::check()?;
+        return Err(Error::Usage(
+            "no record was accepted after the warm-up; is --backlog too small?",
+        ));
+    }
+    let seconds = elapsed.as_secs_f64().max(f64::MIN_POSITIVE);
+    let work = Work {
+        requests: records,
+        bytes: 0,
+    };
+    Ok(Report {
+        header: options.run.target.header("queue", options)?,
+        seconds,
+        records,
+        records_per_second: as_f64(records) / seconds,
+        fetches: counts.requests,
+        bytes_per_record: as_f64(counts.volume.bytes) / as_f64(records),
+        latency_since: options.rate.map_or(Since::Sent, |_| Since::Due),
+        latency: counts.latencies.percentiles(),
+        usage: Usage::between(&first, &last, work),
+    })
+}
+
+fn connect(options: &args::Queue) -> Result<Cluster, Error> {
+    let cluster = ClusterOptions {
+        client_id: "riverrun-bench".to_owned(),
+        security: security::current(),
+        ..ClusterOptions::default()
+    };
+    Ok(Cluster::connect(&[&options.run.target.broker], cluster)?)
+}
+
+/// Creates the group, so that it gets exactly the records of this run.
+fn start_at_the_end(options: &args::Queue, topic: &Topic, group: &str) -> Result<(), Error> {
+    let ranges = topic.offset_ranges(&mut Connection::open(&options.run.target.broker)?)?;
+    let ends = ranges.iter();
+    let ends =
+        ends.filter_map(|it| Some(((topic.name.clone(), it.partition), Offset::new(it.end)?)));
+    let results =
+        Admin::new(&mut connect(options)?).reset_share_offsets(group, &ends.collect_map())?;
+    let refusal = results.into_values().find_map(Result::err);
+    refusal.map_or(Ok(()), |it| Err(client::Error::refused(group, it).into()))
+}
+
+fn join(options: &args::Queue, topic: &Topic, group: &str) -> Result<Vec<ShareConsumer>, Error> {
+    let share = ShareOptions {
+        group: group.to_owned(),
+        topics: vec![topic.name.clone()],
+        is_batch_optimized: options.mode == AcquireMode::BatchOptimized,
+        fetch_size: options.max_bytes.0,
+    };
+    let mut workers = Vec::new();
+    for _ in 0..options.consumers.get() {
+        workers.push(ShareConsumer::new(connect(options)?, share.clone())?);
+    }
+    let deadline = clock::now().after(JOIN_TIMEOUT);
+    while clock::now() < deadline {
+        let mut are_assigned = true;
+        for worker in &mut workers {
+            are_assigned &= worker.heartbeat()?;
+        }
+        if are_assigned || interrupt::is_set() {
+            return Ok(workers);
+        }
+        clock::sleep(FETCH_WAIT);
+    }
+    let (what, limit) = ("joining the share group", JOIN_TIMEOUT);
+    Err(client::Error::TimedOut { what, limit }.into())
+}
+
+/// Produces one record for each due time, and waits until all are acknowledged.
+fn produce(
+    producer: &mut Producer,
+    options: &args::Queue,
+    topic: &Topic,
+    times: impl Iterator<Item = Monotonic>,
+) -> Result<(), Error> {
+    let mut value = vec![b'x'; options.record_size.as_usize()];
+    let mut pending = 0;
+    for (due, partition) in times.zip((0..topic.partitions).cycle()) {
+        if interrupt::is_set() {
+            break;
+        }
+        while clock::now() < due {
+            producer.poll(due.since(clock::now()))?;
+        }
+        let nanos = u64::try_from(due.since_start().as_nanos()).unwrap_or(u64::MAX);
+        value[..DUE_SIZE].copy_from_slice(&nanos.to_be_bytes());
+        let record = NewRecord {
+            timestamp: clock::wall(),
+            key: None,
+            value: Some(&value),
+            headers: &[],
+        };
+        while (producer.offer_record((&topic.name, Some(partition)), &record)?).is_none() {
+            producer.poll(FETCH_WAIT)?;
+        }
+        if options.rate.is_some() {
+            producer.poll(Duration::ZERO)?;
+        }
+        pending = pending + 1 - take_outcomes(producer)?;
+    }
+    while pending > 0 {
+        producer.poll(FETCH_WAIT)?;
+        pending -= take_outcomes(producer)?;
+    }
+    Ok(())
+}
+
+/// Returns the number of records that were acknowledged since the last call.
+fn take_outcomes(producer: &mut Producer) -> Result<usize, Error> {
+    let outcomes = std::iter::from_fn(|| producer.next_outcome());
+    let counts = outcomes.map(|outcome| match outcome {
+        Outcome::Delivered { records, .. } => Ok(records.len()),
+        Outcome::Failed { topic, refusal, .. } => {
+            Err(client::Error::refused(&*topic, refusal).into())
+        }
+    });
+    counts.sum()
+}
+
+impl Load<'_> {
+    fn play(&self, role: Role) -> Result<Counts, Error> {
+        match role {
+            Role::Worker(worker) => self.work(*worker),
+            Role::Producer(mut producer, rate) => {
+                let start = clock::now();
+                let times = (0..).map(|it| start.after(Duration::from_secs(it) / rate));
+                let times = times.take_while(|it| *it < self.window.end);
+                produce(&mut producer, self.options, self.topic, times)?;
+                Ok(Counts::new())
+            }
+        }
+    }
+
+    fn work(&self, mut worker: ShareConsumer) -> Result<Counts, Error> {
+        let (options, mut counts) = (self.options, Counts::new());
+        let is_drained =
+            || options.rate.is_none() && self.accepted.load(Ordering::Relaxed) >= options.backlog;
+        while clock::now() < self.window.end && !is_drained() && !interrupt::is_set() {
+            let (sent_at, before) = (clock::now(), worker.totals());
+            let deliveries = worker.poll(options.max_records, FETCH_WAIT)?;
+            worker.take_ack_failure().map_or(Ok(()), Err)?;
+            let (now, after) = (clock::now(), worker.totals());
+            let accepted = after.accepted - before.accepted;
+            self.accepted.fetch_add(accepted, Ordering::Relaxed);
+            if now >= self.window.start && (accepted > 0 || !deliveries.is_empty()) {
+                counts.requests += u64::from(!deliveries.is_empty());
+                counts.volume.records += accepted;
+                counts.volume.bytes += after.bytes - before.bytes;
+                counts.last = now;
+                if options.rate.is_some() {
+                    for due in deliveries.iter().filter_map(first_due) {
+                        counts.latencies.record(now.since(due));
+                    }
+                } else if !deliveries.is_empty() {
+                    counts.latencies.record(now.since(sent_at));
+                }
+            }
+            for delivery in &deliveries {
+                if let Some(time) = options.work {
+                    clock::sleep(time.0);
+                }
+                worker.acknowledge(delivery, self.verdict(delivery));
+            }
+        }
+        worker.close()?;
+        Ok(counts)
+    }
+
+    /// Releases only first deliveries, so that no record is given up.
+    fn verdict(&self, delivery: &Delivery) -> Verdict {
+        // The factor spreads the released records over each hundred.
+        let rank = delivery.record.offset.get() % 100 * 37 % 100;
+        if delivery.count == 1 && rank < i64::from(self.options.release_percent) {
+            Verdict::Release
+        } else {
+            Verdict::Accept
+        }
+    }
+}
+
+/// Returns the due time of a record, unless it has been delivered before.
+fn first_due(delivery: &Delivery) -> Option<Monotonic> {
+    let nanos = u64::from_be_bytes(*delivery.record.value.as_ref()?.first_chunk()?);
+    (delivery.count == 1).then(|| Monotonic::from_start(Duration::from_nanos(nanos)))
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.header)?;
+        writeln!(
+            f,
+            ": {:.0} records/s, {:.0} bytes fetched per record; {} records in {} fetches and {:.2} s",
+            self.records_per_second,
+            self.bytes_per_record,
+            self.records,
+            self.fetches,
+            self.seconds
+        )?;
+        writeln!(f, "  latency    {} ({})", self.latency, self.latency_since)?;
+        write!(f, "{}", self.usage)
+    }
+}

@@ -1,0 +1,135 @@
+//! A shard's connections for the RPCs between coordinators and partition leaders.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use peer::{Caller, Purpose};
+use runtime::{Either, Semaphore};
+use types::{LeaderEpoch, NodeId, ShardId, TopicPartition};
+use wire::cluster::calls::{
+    CallRejection, NodeCall, decode, decode_response, encode_call, encode_response,
+};
+
+use crate::shard::{Router, Shard};
+
+/// Longer than a coordinator lets a request wait.
+const CALL_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// The kind of calls on a connection. Confirmations wait for markers, so they must not use up the
+/// connection that markers need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ConnectionKind {
+    Coordinator,
+    Markers,
+    Shares,
+}
+
+type Link = (NodeId, ShardId, ConnectionKind);
+
+/// A partition and the leader epoch in the sender's metadata.
+pub(crate) type Target = (TopicPartition, LeaderEpoch);
+
+#[derive(Default)]
+pub(crate) struct Peers {
+    callers: RefCell<BTreeMap<Link, Rc<Caller>>>,
+    /// Lets concurrent calls share one new connection.
+    dialing: RefCell<BTreeMap<Link, Rc<Semaphore>>>,
+    routers: RefCell<BTreeMap<NodeId, Router>>,
+}
+
+impl Peers {
+    /// Returns the shard that probably owns a partition on another node. A wrong guess costs that
+    /// node one message between shards.
+    pub(crate) fn owner(&self, node: NodeId, partition: TopicPartition) -> ShardId {
+        let router = self.routers.borrow().get(&node).copied();
+        router.map_or(ShardId(0), |router| router.owner(partition))
+    }
+
+    /// Returns `None` if there is no response, in which case the call may have been executed. Stops
+    /// waiting when the leader epoch of a target changes, since its node may never respond.
+    pub(crate) async fn call<C: NodeCall>(
+        &self,
+        shard: &Shard,
+        to: Link,
+        targets: &[Target],
+        call: &C,
+    ) -> Option<C::Response> {
+        let attempt = async {
+            let caller = self.caller(shard, to).await?;
+            let version = caller.version();
+            let response = caller.call(encode_call(call, version).ok()?).await.ok()?;
+            decode_response(&response, version).ok()?.ok()
+        };
+        let attempt = runtime::timeout(CALL_TIMEOUT, attempt);
+        let response = match runtime::race(attempt, leader_changed(shard, targets)).await {
+            Either::Left(response) => response.ok().flatten(),
+            Either::Right(()) => return None,
+        };
+        if response.is_none() {
+            // The node may come back with another address or number of shards.
+            self.callers.borrow_mut().remove(&to);
+            self.routers.borrow_mut().remove(&to.0);
+        }
+        response
+    }
+
+    async fn caller(&self, shard: &Shard, to: Link) -> Option<Rc<Caller>> {
+        let cached = || {
+            let cached = self.callers.borrow().get(&to).map(Rc::clone);
+            cached.filter(|cached| !cached.is_lost())
+        };
+        if let Some(cached) = cached() {
+            return Some(cached);
+        }
+        let one = || Rc::new(Semaphore::new(1));
+        let dialing = Rc::clone(self.dialing.borrow_mut().entry(to).or_insert_with(one));
+        let _permit = dialing.acquire(1).await;
+        if let Some(cached) = cached() {
+            return Some(cached);
+        }
+        let purpose = match to.2 {
+            ConnectionKind::Coordinator | ConnectionKind::Markers => Purpose::Transactions,
+            ConnectionKind::Shares => Purpose::Shares,
+        };
+        let dialed = shard.dialer()?.dial(to.0, purpose, to.1);
+        let connected = dialed.await.ok()?;
+        let router = Router::new(connected.peer.shards.max(1));
+        self.routers.borrow_mut().insert(to.0, router);
+        let caller = Rc::new(Caller::new(connected));
+        self.callers.borrow_mut().insert(to, Rc::clone(&caller));
+        Some(caller)
+    }
+}
+
+async fn leader_changed(shard: &Shard, targets: &[Target]) {
+    let is_current = |&(id, epoch): &Target| {
+        let image = shard.image();
+        image
+            .partition(id)
+            .is_some_and(|it| it.leader_epoch == epoch)
+    };
+    loop {
+        let changed = shard.metadata_changed();
+        if !targets.iter().all(is_current) {
+            return;
+        }
+        changed.await;
+    }
+}
+
+/// Decodes a request and encodes its response. The handler returns `None` for an invalid request.
+pub(crate) async fn serve_call<C: NodeCall>(
+    body: &Bytes,
+    version: i16,
+    handler: impl AsyncFnOnce(C) -> Option<C::Response>,
+) -> Bytes {
+    let response = match decode(body, version) {
+        Ok((request, _)) => handler(request).await,
+        Err(_) => None,
+    };
+    let response = response.ok_or_else(|| CallRejection::Refused("invalid request".to_owned()));
+    encode_response(&response, version).unwrap_or_default()
+}

@@ -1,0 +1,253 @@
+//! The task of one share-partition. It makes the calls to the coordinator, ends locks, and wakes
+//! waiting fetches.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use controller::image::LEVEL_SHARE_GROUPS;
+use runtime::{Either, Queue, Watch, race};
+use share::{Call, CallKind, Open, Opened, Refusal, Ticket};
+use types::{ErrorCode, Monotonic, Offset, TimestampMs};
+
+use super::led::{Led, isolation_of};
+use super::service::Shares;
+use crate::config::OffsetReset;
+use crate::mutants::shares::{Mutant, is_on};
+use crate::partition::{PartitionOp, PartitionOpResult};
+use crate::shard::execute_each;
+
+/// A share-partition without locks is dropped when it has had no request for this long.
+const IDLE_TIME_MAX: Duration = Duration::from_mins(1);
+
+/// The time after which the next fetch is woken if the one before has not come for the records.
+const WAKE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The pause before a failed call is repeated. It doubles up to the maximum.
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+/// The time for which fetches get the coordinator's refusal before it is asked again.
+const REFUSAL_TIME: Duration = Duration::from_millis(250);
+
+/// Adds a share-partition to its shard, until it is idle or its leader epoch ends. It replaces that
+/// of an earlier epoch.
+pub(super) fn start(shares: &Rc<Shares>, led: &Rc<Led>) {
+    let key = (led.group.clone(), led.partition.id());
+    shares.led.borrow_mut().insert(key.clone(), Rc::clone(led));
+    let (this, led) = (Rc::clone(shares), Rc::clone(led));
+    shares.shard.tasks.spawn(Queue::Latency, async move {
+        let due = Watch::new(());
+        // The end of the epoch is polled first, so that nothing runs after it.
+        let deposed = race(led.partition.epoch_ended(led.epoch), led.shard.stopping());
+        let watching = Box::pin(race(deposed, watch(&this, &led, &due)));
+        let refusal = match race(watching, Box::pin(call(&this, &led, &due))).await {
+            Either::Left(_) => None,
+            Either::Right(code) => Some(code),
+        };
+        (led.end).set(Some(refusal.unwrap_or(ErrorCode::NotLeaderOrFollower)));
+        led.called.set(());
+        this.count(&led, runtime::now());
+        while let Some(waiter) = led.readers.borrow_mut().next(|_| true) {
+            this.wake(&waiter, key.1);
+        }
+        if refusal.is_some() {
+            runtime::sleep(REFUSAL_TIME).await;
+        }
+        let mut all = this.led.borrow_mut();
+        if all.get(&key).is_some_and(|it| Rc::ptr_eq(it, &led)) {
+            all.remove(&key);
+        }
+    });
+}
+
+/// Reacts to changes, new records and deadlines. Returns once the share-partition is idle, or its
+/// log is offline. Sets `due` when a call should start.
+async fn watch(shares: &Rc<Shares>, led: &Led, due: &Watch<()>) {
+    while led.partition.is_online() {
+        let (changed, progress) = (
+            led.changed.changed(),
+            led.partition.log().progress().changed(),
+        );
+        let now = runtime::now();
+        let deadlines = [
+            expire_locks(led, now),
+            led.expire_buffers(now),
+            wake_next(shares, led, now),
+        ];
+        led.charge_records();
+        shares.count(led, now);
+        if led.machine.borrow().next_call().is_some() {
+            due.set(());
+        }
+        let has_waiters = led.readers.borrow_mut().has_waiters();
+        if now.since(led.used.get()) >= IDLE_TIME_MAX {
+            if !has_waiters && led.machine.borrow().is_idle() {
+                return;
+            }
+            led.used.set(now);
+        }
+        let idle = led.used.get().after(IDLE_TIME_MAX);
+        let next = deadlines.into_iter().flatten().fold(idle, Monotonic::min);
+        let event = race(changed, runtime::sleep_until(next));
+        if has_waiters {
+            race(event, progress).await;
+        } else {
+            event.await;
+        }
+    }
+}
+
+/// Returns the deadline of the next lock.
+fn expire_locks(led: &Led, now: Monotonic) -> Option<Monotonic> {
+    let mut machine = led.machine.borrow_mut();
+    let deadline = machine.deadline()?;
+    if deadline > now {
+        return Some(deadline);
+    }
+    machine.expire(now, &led.config().limits);
+    machine.deadline()
+}
+
+/// Wakes one fetch if there are records for it (F5). Returns when to look again.
+fn wake_next(shares: &Rc<Shares>, led: &Led, now: Monotonic) -> Option<Monotonic> {
+    let mut readers = led.readers.borrow_mut();
+    let config = readers.has_waiters().then(|| led.config())?;
+    if led.available(&config, Ticket::default()).is_none() {
+        // Nothing announces that other share-partitions have returned memory.
+        return (led.memory.room() == 0).then(|| now.after(BACKOFF_MAX));
+    }
+    if now >= led.next_wake.get() {
+        let waiter = readers.next(|barrier| led.available(&config, barrier).is_some())?;
+        shares.wake(&waiter, led.partition.id());
+        let is_lost = is_on(Mutant::WakeUpLost);
+        (led.next_wake).set(now.after(if is_lost {
+            IDLE_TIME_MAX
+        } else {
+            WAKE_INTERVAL
+        }));
+    }
+    Some(led.next_wake.get())
+}
+
+/// Makes one call after another. Returns the error for fetches if the coordinator refuses for good.
+async fn call(shares: &Shares, led: &Led, due: &Watch<()>) -> ErrorCode {
+    let mut backoff = BACKOFF_MIN;
+    loop {
+        let next = || led.machine.borrow().next_call();
+        due.wait_until(|()| next().is_some()).await;
+        let result = if next() == Some(CallKind::Open) {
+            Box::pin(open(shares, led)).await
+        } else {
+            store(shares, led).await
+        };
+        led.called.set(());
+        led.settle();
+        match result {
+            Ok(()) | Err(Refusal::Fenced) => backoff = BACKOFF_MIN,
+            Err(Refusal::StaleLeader) => return ErrorCode::NotLeaderOrFollower,
+            Err(Refusal::NotSubscribed) => return ErrorCode::UnknownTopicOrPartition,
+            Err(refusal @ (Refusal::Full | Refusal::Unavailable)) => {
+                if refusal == Refusal::Full && shares.warnings.is_due() {
+                    let group = led.group.as_str();
+                    tracing::warn!(
+                        group,
+                        "a share group cannot start: group.offsets.max is reached"
+                    );
+                }
+                runtime::sleep(backoff).await;
+                backoff = (2 * backoff).min(BACKOFF_MAX);
+            }
+        }
+    }
+}
+
+async fn store(shares: &Shares, led: &Led) -> Result<(), Refusal> {
+    let started = led.machine.borrow_mut().start_store();
+    let ((call, store), began) = (started.expect("a Store is due"), runtime::now());
+    let result = async {
+        durable(led, call).await?;
+        (shares.calls)
+            .store(&led.group, led.partition.id(), store)
+            .await
+    };
+    let result = result.await;
+    (shares.store_times.borrow_mut()).record(runtime::now().since(began));
+    let mut machine = led.machine.borrow_mut();
+    result.inspect_err(|refusal| machine.failed(call, *refusal))?;
+    machine.stored(call);
+    Ok(())
+}
+
+async fn open(shares: &Shares, led: &Led) -> Result<(), Refusal> {
+    // The coordinator may run a release that does not know the call.
+    if led.shard.image().level() < LEVEL_SHARE_GROUPS {
+        return Err(Refusal::Unavailable);
+    }
+    let start = proposed_start(led).await.ok_or(Refusal::Unavailable)?;
+    let started = led.machine.borrow_mut().start_open(start);
+    let (call, open) = started.expect("an Open is due");
+    let result = load(shares, led, call, open).await;
+    let mut machine = led.machine.borrow_mut();
+    let (opened, epoch_end) = result.inspect_err(|refusal| machine.failed(call, *refusal))?;
+    machine.opened(runtime::now(), call, &opened, epoch_end);
+    Ok(())
+}
+
+/// Returns the coordinator's response, and the end of its snapshot's epoch in this log (D8).
+async fn load(
+    shares: &Shares,
+    led: &Led,
+    call: Call,
+    open: Open,
+) -> Result<(Opened, Option<Offset>), Refusal> {
+    durable(led, call).await?;
+    let opened = (shares.calls.open(&led.group, led.partition.id(), open)).await?;
+    let mut epoch_end = None;
+    if let Some(epoch) = opened.snapshot.epoch() {
+        // The log knows where an epoch ends only once a later one has started.
+        let started = led.partition.log().start_epoch(led.epoch).await;
+        started.map_err(|_| Refusal::Unavailable)?;
+        match look_up(led, PartitionOp::EpochEnd(epoch)).await {
+            Some(PartitionOpResult::EpochEnd(Some(found))) => epoch_end = Some(found.end),
+            _ => return Err(Refusal::Unavailable),
+        }
+    }
+    if opened.snapshot.unfinished() > led.memory.room() {
+        return Err(Refusal::Unavailable);
+    }
+    Ok((opened, epoch_end))
+}
+
+/// Waits until the offsets that a call names would survive a power failure (D9).
+async fn durable(led: &Led, call: Call) -> Result<(), Refusal> {
+    let result = led.partition.log().durable_to(call.durable_first).await;
+    result.map_err(|_| Refusal::Unavailable)
+}
+
+/// Resolves `share.auto.offset.reset` (D6).
+async fn proposed_start(led: &Led) -> Option<Offset> {
+    let reset = OffsetReset::of(led.shard.image().group_configs(led.group.as_str()));
+    let isolation = isolation_of(&led.config());
+    // The end is read before the search, so that no record can arrive between the two.
+    let op = match reset {
+        OffsetReset::Earliest => PartitionOp::Start,
+        OffsetReset::Latest | OffsetReset::ByDuration(_) => PartitionOp::End(isolation),
+    };
+    let PartitionOpResult::Offset { offset, .. } = look_up(led, op).await? else {
+        return None;
+    };
+    let OffsetReset::ByDuration(age) = reset else {
+        return Some(offset);
+    };
+    let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+    let time = TimestampMs(runtime::wall_clock().0.saturating_sub(age_ms).max(0));
+    match look_up(led, PartitionOp::AtTimestamp(time, isolation)).await? {
+        PartitionOpResult::At(found) => Some(found.map_or(offset, |it| it.offset)),
+        _ => None,
+    }
+}
+
+async fn look_up(led: &Led, op: PartitionOp) -> Option<PartitionOpResult> {
+    let mut results = execute_each(&led.shard, &[(led.partition.id(), op)]).await;
+    results.pop()?.ok()
+}

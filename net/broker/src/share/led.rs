@@ -1,0 +1,218 @@
+//! A share-partition that this shard leads: its state machine, its readers and its buffers.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::GroupId;
+use runtime::{Semaphore, Watch};
+use share::{AckError, Acknowledgement, Outcome, RECORD_BYTES, SharePartition, Ticket};
+use types::{ErrorCode, LeaderEpoch, Monotonic, Offset};
+use wire::messages::share_acknowledge::AcknowledgementBatch;
+
+use super::buffer::Buffer;
+use super::memory::{Account, Charge, Memory};
+use super::readers::{Readers, Waiter};
+use super::sessions::Handle;
+use crate::config::ShareConfig;
+use crate::partition::{Isolation, Partition, Role};
+use crate::shard::Shard;
+
+/// The memory of a share-partition and its task, without its group ID.
+const LED_SIZE: usize = 4 << 10;
+
+/// One buffer is for new records and one for redeliveries, which may be far behind them.
+const BUFFERS_MAX: usize = 2;
+
+/// A buffer is dropped after this time, so that an idle queue holds no records, and compacted
+/// records are not delivered for long.
+const BUFFER_LIFETIME: Duration = Duration::from_secs(1);
+
+/// A buffer that is kept for later fetches.
+struct Kept {
+    buffer: Rc<Buffer>,
+    expires: Monotonic,
+    _charge: Charge,
+}
+
+pub(super) struct Led {
+    pub(super) shard: Rc<Shard>,
+    pub(super) group: GroupId,
+    pub(super) partition: Rc<Partition>,
+    pub(super) epoch: LeaderEpoch,
+    /// Call [`Self::settle`] after changing it.
+    pub(super) machine: RefCell<SharePartition>,
+    pub(super) readers: RefCell<Readers>,
+    /// Lets concurrent fetches share one read.
+    pub(super) reading: Semaphore,
+    /// Set after every change.
+    pub(super) changed: Watch<()>,
+    /// Set when a call has completed, and at the end.
+    pub(super) called: Watch<()>,
+    /// The time of the latest request.
+    pub(super) used: Cell<Monotonic>,
+    /// No further fetch is woken before this time, unless one has been here meanwhile.
+    pub(super) next_wake: Cell<Monotonic>,
+    /// The error for all further requests, once the driver has ended.
+    pub(super) end: Cell<Option<ErrorCode>>,
+    pub(super) memory: Rc<Memory>,
+    /// Oldest first.
+    buffers: RefCell<Vec<Kept>>,
+    records: Charge,
+    _entry: Charge,
+}
+
+impl Led {
+    /// Returns `None` if the pool is full.
+    pub(super) fn new(
+        shard: &Rc<Shard>,
+        group: &GroupId,
+        (partition, epoch): (Rc<Partition>, LeaderEpoch),
+        memory: &Rc<Memory>,
+    ) -> Option<Self> {
+        let entry = memory.charge(Account::Entries, LED_SIZE + group.as_str().len())?;
+        Some(Self {
+            shard: Rc::clone(shard),
+            group: group.clone(),
+            partition,
+            epoch,
+            machine: RefCell::new(SharePartition::new(epoch)),
+            readers: RefCell::default(),
+            reading: Semaphore::new(1),
+            changed: Watch::new(()),
+            called: Watch::new(()),
+            used: Cell::new(runtime::now()),
+            next_wake: Cell::new(Monotonic::ZERO),
+            end: Cell::new(None),
+            memory: Rc::clone(memory),
+            buffers: RefCell::default(),
+            records: memory.empty_charge(Account::Records),
+            _entry: entry,
+        })
+    }
+
+    pub(super) fn config(&self) -> ShareConfig {
+        let image = self.shard.image();
+        (self.shard.config.share).config(image.group_configs(self.group.as_str()))
+    }
+
+    /// Fails if requests must no longer be served. The driver may not have noticed it yet.
+    pub(super) fn check(&self) -> Result<(), ErrorCode> {
+        if self.partition.role() != Role::Leader(self.epoch) || self.shard.is_stopping() {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        self.end.get().map_or(Ok(()), Err)
+    }
+
+    /// Accounts for a change of the machine, and tells the driver.
+    pub(super) fn settle(&self) {
+        self.charge_records();
+        self.changed.set(());
+    }
+
+    pub(super) fn charge_records(&self) {
+        let count = self.machine.borrow().unfinished() as usize;
+        self.records.resize(count * RECORD_BYTES);
+    }
+
+    /// Returns the offset from which a reader with this barrier can acquire now.
+    pub(super) fn available(&self, config: &ShareConfig, barrier: Ticket) -> Option<Offset> {
+        let (log, now) = (self.partition.log(), runtime::now());
+        let (positions, mut machine) = (log.positions(), self.machine.borrow_mut());
+        machine.set_log_start(now, positions.start);
+        // The last stable offset is unknown until a read has loaded the transactions.
+        let end = if config.is_read_committed && !log.lacks_transactions() {
+            positions.last_stable
+        } else {
+            positions.high_watermark
+        };
+        let next = machine.next_offset(now, &config.limits, (barrier, self.memory.room()));
+        next.filter(|next| *next < end)
+    }
+
+    /// Applies a member's acknowledgements. They have succeeded once the ticket is stored.
+    pub(super) fn acknowledge(
+        &self,
+        member: &str,
+        batches: &[AcknowledgementBatch],
+    ) -> Result<Option<Ticket>, ErrorCode> {
+        self.check()?;
+        let acks = batches.iter().map(|it| Acknowledgement {
+            first: it.first_offset,
+            last: it.last_offset,
+            types: &it.acknowledge_types,
+        });
+        let acks: Vec<_> = acks.collect();
+        let (now, limits) = (runtime::now(), self.config().limits);
+        let result = (self.machine.borrow_mut()).acknowledge(now, &limits, member, &acks);
+        self.used.set(now);
+        self.settle();
+        result.map_err(|error| match error {
+            AckError::Invalid => ErrorCode::InvalidRequest,
+            AckError::NotHeld | AckError::RenewForbidden => ErrorCode::InvalidRecordState,
+        })
+    }
+
+    /// Waits until an acknowledgement is stored (D1), or can no longer be.
+    pub(super) async fn stored(&self, ticket: Ticket) -> Result<(), ErrorCode> {
+        let outcome = || self.machine.borrow().outcome(ticket);
+        let is_decided = |(): &()| outcome() != Outcome::Pending || self.end.get().is_some();
+        self.called.wait_until(is_decided).await;
+        match outcome() {
+            Outcome::Stored => Ok(()),
+            Outcome::Pending | Outcome::Lost => Err(ErrorCode::NotLeaderOrFollower),
+        }
+    }
+
+    /// Releases the records of a session that has ended (W7). Returns its fetch if that needs a
+    /// wake-up.
+    pub(super) fn release(&self, session: &Handle) -> Option<Arc<Waiter>> {
+        if self.check().is_err() || self.readers.borrow().is_replaced(session) {
+            return None;
+        }
+        let (now, limits) = (runtime::now(), self.config().limits);
+        (self.machine.borrow_mut()).end_session(now, &limits, &session.member);
+        self.settle();
+        self.readers.borrow_mut().detach(&session.member)
+    }
+
+    /// Returns the newest buffer that has an offset.
+    pub(super) fn buffer(&self, from: Offset, isolation: Isolation) -> Option<Rc<Buffer>> {
+        let buffers = self.buffers.borrow();
+        let mut all = buffers.iter().rev().map(|it| &it.buffer);
+        (all.find(|it| it.isolation == isolation && it.contains(from))).map(Rc::clone)
+    }
+
+    /// Keeps a buffer if the pool has room for it.
+    pub(super) fn keep(&self, buffer: &Rc<Buffer>) {
+        let mut buffers = self.buffers.borrow_mut();
+        if buffers.len() == BUFFERS_MAX {
+            // Records before the new buffer are finished or locked, or it would begin with them.
+            let is_passed = |it: &Kept| it.buffer.offsets.end <= buffer.offsets.start;
+            let passed = buffers.iter().position(is_passed);
+            buffers.remove(passed.unwrap_or(0));
+        }
+        let charge = self.memory.charge(Account::Buffers, buffer.memory());
+        buffers.extend(charge.map(|charge| Kept {
+            buffer: Rc::clone(buffer),
+            expires: runtime::now().after(BUFFER_LIFETIME),
+            _charge: charge,
+        }));
+    }
+
+    /// Drops old buffers, and returns when the next one is due.
+    pub(super) fn expire_buffers(&self, now: Monotonic) -> Option<Monotonic> {
+        let mut buffers = self.buffers.borrow_mut();
+        buffers.retain(|it| it.expires > now);
+        buffers.first().map(|it| it.expires)
+    }
+}
+
+pub(super) fn isolation_of(config: &ShareConfig) -> Isolation {
+    if config.is_read_committed {
+        Isolation::ReadCommitted
+    } else {
+        Isolation::ReadUncommitted
+    }
+}

@@ -1,0 +1,36 @@
+//! Share groups (KIP-932) on a partition's leader, and the APIs for their offsets. Membership is in
+//! `groups`.
+//!
+//! ```text
+//!  the connection's shard      the member's shard     the partition's shard
+//!  fetch, acknowledge ───────► sessions
+//!         └─────────────────────────────────────────► visit ─► led ─► driver ─► calls ─► coordinator
+//! ```
+//!
+//! Comments refer to the rules of docs/decisions/0049-share-groups.md by their numbers.
+
+mod acknowledge;
+mod buffer;
+mod calls;
+mod driver;
+mod fetch;
+mod led;
+mod memory;
+mod metrics;
+mod offsets;
+mod readers;
+mod rpc_service;
+mod service;
+mod sessions;
+mod visit;
+
+pub(crate) use acknowledge::share_acknowledge;
+pub(crate) use fetch::share_fetch;
+#[cfg(test)]
+pub(crate) use metrics::SHARE_METRICS;
+pub(crate) use metrics::write_share_metrics;
+pub(crate) use offsets::{
+    alter_share_group_offsets, delete_share_group_offsets, describe_share_group_offsets,
+};
+pub(crate) use rpc_service::serve_peer;
+pub(crate) use service::Shares;

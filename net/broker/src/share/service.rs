@@ -1,0 +1,162 @@
+//! A shard's state of share groups, and the messages that end sessions and wake fetches.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use coordinator::GroupId;
+use runtime::{LogRateLimiter, Queue, Sender};
+use share::Counts;
+use types::{ByteCount, Latencies, Monotonic, PartitionIndex, ShardId, TopicId, TopicPartition};
+
+use super::calls::Calls;
+use super::led::Led;
+use super::memory::Memory;
+use super::readers::Waiter;
+use super::sessions::{Handle, Sessions, connection_of};
+use crate::config::Pool;
+use crate::groups::Coordinators;
+use crate::shard::{Pending, Shard, Sharded};
+
+/// The number of groups whose records a shard counts. The one that has been idle longest is dropped.
+const COUNTED_GROUPS_MAX: usize = 1_000;
+
+pub(crate) struct Shares {
+    pub(super) shard: Rc<Shard>,
+    pub(super) sharded: Sharded<Self>,
+    pub(super) calls: Rc<Calls>,
+    pub(super) memory: Rc<Memory>,
+    pub(super) sessions: RefCell<Sessions>,
+    pub(super) led: RefCell<BTreeMap<(GroupId, TopicPartition), Rc<Led>>>,
+    /// The waiting fetches of this shard's connections. Each gets the partition that has woken it.
+    pub(super) parked: RefCell<BTreeMap<u64, Sender<TopicPartition>>>,
+    pub(super) fetch_count: Cell<u64>,
+    /// The counts of each group, and the time of their last change.
+    pub(super) counts: RefCell<BTreeMap<GroupId, (Counts, Monotonic)>>,
+    pub(super) store_times: RefCell<Latencies>,
+    pub(super) warnings: LogRateLimiter,
+}
+
+impl Shares {
+    pub(crate) fn new(
+        shard: &Rc<Shard>,
+        sharded: Sharded<Self>,
+        coordinators: &Rc<Coordinators>,
+    ) -> Self {
+        let shards = shard.mesh.shards();
+        let memory = Memory::new(shard.config.pool_size(Pool::Shares, shards));
+        let sessions_max = shard.config.share.sessions_max.div_ceil(shards.into());
+        Self {
+            shard: Rc::clone(shard),
+            sharded,
+            calls: Rc::new(Calls::new(shard, coordinators)),
+            sessions: RefCell::new(Sessions::new(sessions_max, Rc::clone(&memory))),
+            memory,
+            led: RefCell::default(),
+            parked: RefCell::default(),
+            fetch_count: Cell::new(0),
+            counts: RefCell::default(),
+            store_times: RefCell::default(),
+            warnings: LogRateLimiter::default(),
+        }
+    }
+
+    pub(crate) fn memory(&self) -> ByteCount {
+        ByteCount::from(self.memory.used())
+    }
+
+    /// Returns the shard that has a member's session.
+    pub(super) fn home(&self, member: &str) -> ShardId {
+        let add = |hash: u16, byte| hash.wrapping_mul(31).wrapping_add(u16::from(byte));
+        ShardId(member.bytes().fold(0, add) % self.shard.router.shards())
+    }
+
+    pub(super) fn find(&self, group: &GroupId, id: TopicPartition) -> Option<Rc<Led>> {
+        self.led.borrow().get(&(group.clone(), id)).map(Rc::clone)
+    }
+
+    /// Ends the sessions that a connection has opened. A node that stops releases nothing, because
+    /// that would count as a failed attempt (W7).
+    pub(crate) fn disconnect(self: &Rc<Self>, session: &server::Session) {
+        if self.shard.is_stopping() {
+            return;
+        }
+        let (this, connection) = (Rc::clone(self), connection_of(session));
+        self.shard.tasks.spawn(Queue::Latency, async move {
+            let end = move |_, it: Rc<Self>| {
+                std::future::ready(it.sessions.borrow_mut().disconnect(connection))
+            };
+            for ended in this.sharded.run_on_all(Queue::Latency, end).await {
+                for session in ended.await.unwrap_or_default() {
+                    drop(this.release(session).await);
+                }
+            }
+        });
+    }
+
+    /// Tells every shard to release the records of a session that has ended. Call this on the
+    /// connection's shard, so that the acknowledgements which it has sent come first.
+    pub(super) async fn release(&self, session: Arc<Handle>) -> Vec<Pending<()>> {
+        let release = move |_, it: Rc<Self>| {
+            it.release_here(&session);
+            async {}
+        };
+        self.sharded.run_on_all(Queue::Latency, release).await
+    }
+
+    fn release_here(self: &Rc<Self>, session: &Handle) {
+        let first = TopicPartition {
+            topic: TopicId::ZERO,
+            partition: PartitionIndex::ZERO,
+        };
+        let all = self.led.borrow();
+        let from = all.range((session.group.clone(), first)..);
+        for ((_, id), led) in from.take_while(|((group, _), _)| *group == session.group) {
+            if let Some(waiter) = led.release(session) {
+                self.wake(&waiter, *id);
+            }
+        }
+    }
+
+    /// Wakes a fetch whose bell has asked for it.
+    pub(super) fn wake(self: &Rc<Self>, waiter: &Waiter, partition: TopicPartition) {
+        let (to, number) = (waiter.shard, waiter.number);
+        if to == self.shard.id() {
+            return self.unpark(number, partition);
+        }
+        let this = Rc::clone(self);
+        // Each wake-up has its own task, because the queue to a hung shard may be full.
+        self.shard.tasks.spawn(Queue::Latency, async move {
+            let unpark = move |_, it: Rc<Self>| {
+                it.unpark(number, partition);
+                async {}
+            };
+            drop(this.sharded.run_on(to, Queue::Latency, unpark).await);
+        });
+    }
+
+    fn unpark(&self, number: u64, partition: TopicPartition) {
+        let parked = self.parked.borrow_mut().remove(&number);
+        let _gone = parked.map(|it| it.send(partition));
+    }
+
+    /// Moves the counts of a share-partition to its group, where they outlast it.
+    pub(super) fn count(&self, led: &Led, now: Monotonic) {
+        let new = led.machine.borrow_mut().take_counts();
+        if new == Counts::default() {
+            return;
+        }
+        let mut all = self.counts.borrow_mut();
+        if all.len() >= COUNTED_GROUPS_MAX
+            && !all.contains_key(&led.group)
+            && let Some(oldest) = all.iter().min_by_key(|it| it.1.1).map(|it| it.0.clone())
+        {
+            all.remove(&oldest);
+        }
+        let empty = (Counts::default(), now);
+        let (counts, changed) = all.entry(led.group.clone()).or_insert(empty);
+        *counts += new;
+        *changed = now;
+    }
+}

@@ -1,0 +1,328 @@
+//! The members of share groups, and the administration of their snapshots.
+
+use coordinator::{
+    Assignor, CatalogChange, ConsumerHeartbeat, GroupError, GroupState, GroupType, List,
+    MemberUpdate, Request, Response, Settings, ShareDelete, ShareOffsets, ShareOpen, ShareReset,
+    ShareStore,
+};
+use share::{Open, Opened, Refusal, Snapshot, Store};
+use types::{LeaderEpoch, Offset, TopicId, TopicPartition};
+
+use crate::consumer;
+use crate::support::{Harness, commit, deleted, group, legacy_join, non_member, partition};
+
+/// Builds a heartbeat. With epoch 0 it subscribes to the topic `t`.
+pub(crate) fn beat(id: &str, epoch: i32) -> Request {
+    Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
+        rebalance_timeout_ms: None,
+        owned: None,
+        is_share: true,
+        ..consumer::beat(id, epoch)
+    }))
+}
+
+/// Returns a partition of the first topic that a test creates.
+pub(crate) fn jobs(index: i32) -> TopicPartition {
+    TopicPartition {
+        topic: TopicId(1_u128.to_be_bytes()),
+        partition: partition(index),
+    }
+}
+
+fn offset(offset: i64) -> Offset {
+    Offset::new(offset).unwrap()
+}
+
+fn with_member(settings: Settings, partition_count: usize) -> Harness {
+    let mut harness = Harness::with(settings);
+    harness.topics.create("t", partition_count);
+    let update = heartbeat(&mut harness, "a", 0).unwrap();
+    assert_eq!(update.assignment.unwrap().len(), partition_count);
+    harness
+}
+
+fn heartbeat(harness: &mut Harness, id: &str, epoch: i32) -> Result<MemberUpdate, GroupError> {
+    match harness.call(beat(id, epoch)) {
+        Response::ConsumerHeartbeat(result) => result,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Builds Opens that propose the start offset 10.
+fn opens(indexes: impl IntoIterator<Item = i32>) -> Request {
+    let open = Open {
+        leader_epoch: LeaderEpoch::ZERO,
+        start: offset(10),
+    };
+    Request::ShareOpen(ShareOpen {
+        group: group(),
+        opens: indexes.into_iter().map(|it| (jobs(it), open)).collect(),
+        random: 0,
+    })
+}
+
+fn open(harness: &mut Harness, index: i32) -> Result<Opened, Refusal> {
+    match harness.call(opens([index])) {
+        Response::ShareOpen(Ok(mut results)) => results.remove(0),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn store(opened: &Opened, sequence: i64) -> Request {
+    let store = Store {
+        token: opened.token,
+        sequence,
+        snapshot: Snapshot::starting_at(offset(20 + sequence), None),
+    };
+    Request::ShareStore(ShareStore {
+        group: group(),
+        stores: vec![(jobs(0), store)],
+    })
+}
+
+fn reset(start: i64) -> Request {
+    Request::ShareReset(ShareReset {
+        group: group(),
+        starts: vec![(jobs(0), offset(start))],
+    })
+}
+
+fn delete() -> Request {
+    Request::ShareDelete(ShareDelete {
+        group: group(),
+        topics: vec![jobs(0).topic, TopicId::ZERO],
+    })
+}
+
+fn offsets(harness: &mut Harness) -> ShareOffsets {
+    match harness.call(Request::ShareOffsets(group())) {
+        Response::ShareOffsets(Ok(offsets)) => offsets,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn starts(harness: &mut Harness) -> Vec<i64> {
+    let snapshots = offsets(harness).into_values().flatten();
+    snapshots.map(|it| it.1.start().get()).collect()
+}
+
+#[test]
+fn members_take_their_targets_at_once_and_keep_them_through_a_restart() {
+    let mut harness = with_member(Settings::default(), 2);
+    let second = heartbeat(&mut harness, "b", 0).unwrap();
+    assert_eq!((second.epoch, second.assignment.unwrap().len()), (3, 1));
+    let first = heartbeat(&mut harness, "a", 2).unwrap();
+    assert_eq!(
+        (first.epoch, first.assignment.as_ref().unwrap().len()),
+        (3, 1)
+    );
+    let before = harness.coordinator.persistent().clone();
+    harness.restart_from_compacted_log();
+    harness.advance(1);
+    assert_eq!(*harness.coordinator.persistent(), before);
+    assert_eq!(heartbeat(&mut harness, "a", 2), Ok(first));
+    assert_eq!(heartbeat(&mut harness, "a", 3).unwrap().assignment, None);
+    assert_eq!(
+        heartbeat(&mut harness, "a", 1),
+        Err(GroupError::FencedMemberEpoch)
+    );
+    assert_eq!(
+        heartbeat(&mut harness, "c", 3),
+        Err(GroupError::UnknownMember)
+    );
+    harness.advance(30_000);
+    heartbeat(&mut harness, "a", 3).unwrap();
+    harness.advance(30_000);
+    assert_eq!(
+        heartbeat(&mut harness, "a", 3)
+            .unwrap()
+            .assignment
+            .unwrap()
+            .len(),
+        2
+    );
+    let Response::ShareDescribe(Ok(described)) = harness.call(Request::ShareDescribe(group()))
+    else {
+        panic!("the group exists");
+    };
+    assert_eq!(
+        (described.state, described.assignor, described.members.len()),
+        (GroupState::Stable, Assignor::Simple, 1)
+    );
+}
+
+#[test]
+fn group_types_do_not_mix() {
+    let mut harness = with_member(Settings::default(), 1);
+    let of_consumer = |epoch| Request::ConsumerHeartbeat(Box::new(consumer::beat("a", epoch)));
+    let of_simple = Request::OffsetCommit(commit(non_member(), "t", 0, 1));
+    for request in [
+        of_consumer(0),
+        of_consumer(2),
+        of_simple.clone(),
+        Request::Describe(group()),
+        Request::ConsumerDescribe(group()),
+    ] {
+        assert_eq!(
+            harness.call(request).error(),
+            Some(GroupError::GroupNotFound)
+        );
+    }
+    let joined = harness.join_error(legacy_join("c"));
+    assert_eq!(joined, GroupError::InconsistentProtocol);
+    let Response::List(Ok(listed)) = harness.call(Request::List(List::default())) else {
+        panic!("groups can be listed");
+    };
+    assert_eq!(
+        (listed[0].group_type, listed[0].protocol_type.as_str()),
+        (GroupType::Share, "share")
+    );
+    for creation in [of_consumer(0), of_simple] {
+        let mut harness = Harness::new();
+        harness.call(creation);
+        for request in [
+            beat("a", 0),
+            beat("a", 2),
+            reset(0),
+            delete(),
+            Request::ShareDescribe(group()),
+        ] {
+            assert_eq!(
+                harness.call(request).error(),
+                Some(GroupError::GroupNotFound)
+            );
+        }
+        assert_eq!(open(&mut harness, 0), Err(Refusal::NotSubscribed));
+    }
+}
+
+#[test]
+fn a_share_group_that_is_created_beside_a_commit_can_be_deleted() {
+    let mut harness = Harness::new();
+    harness.topics.create("t", 1);
+    harness.send(Request::OffsetCommit(commit(non_member(), "t", 0, 1)));
+    heartbeat(&mut harness, "a", 0).unwrap();
+    open(&mut harness, 0).unwrap();
+    heartbeat(&mut harness, "a", -1).unwrap();
+    assert_eq!(harness.call(Request::DeleteGroup(group())).error(), None);
+    assert_eq!(harness.coordinator.persistent().group_count(), 0);
+}
+
+#[test]
+fn a_partition_that_is_added_later_starts_at_its_beginning() {
+    let mut harness = with_member(Settings::default(), 1);
+    harness.topics.resize("t", Some(2));
+    let now = harness.now();
+    harness
+        .coordinator
+        .catalog_changed(now, &CatalogChange::Everything);
+    harness.advance(1);
+    assert_eq!(
+        heartbeat(&mut harness, "a", 2)
+            .unwrap()
+            .assignment
+            .unwrap()
+            .len(),
+        2
+    );
+    harness.call(opens([0, 1]));
+    assert_eq!(starts(&mut harness), [10, 0]);
+}
+
+#[test]
+fn stores_overlap_and_waiting_opens_share_one_write() {
+    let mut harness = with_member(Settings::default(), 100);
+    let opened = open(&mut harness, 0).unwrap();
+    let [_, _, late] = [1, 3, 2].map(|it| harness.send(store(&opened, it)));
+    let refused = Response::ShareStore(Ok(vec![Err(Refusal::Unavailable)]));
+    assert_eq!(
+        (harness.take_response(late), harness.appends.len()),
+        (refused, 2)
+    );
+    for index in 0..100 {
+        harness.send(opens([index]));
+    }
+    assert!(harness.sync_one() && harness.sync_one() && harness.sync_one() && !harness.sync_one());
+    let starts = starts(&mut harness);
+    assert_eq!((starts[0], starts.len()), (23, 100));
+}
+
+#[test]
+fn only_an_empty_group_is_reset_or_deleted() {
+    let mut harness = with_member(Settings::default(), 1);
+    let opened = open(&mut harness, 0).unwrap();
+    for request in [reset(3), delete(), Request::DeleteGroup(group())] {
+        assert_eq!(
+            harness.call(request).error(),
+            Some(GroupError::GroupNotEmpty)
+        );
+    }
+    heartbeat(&mut harness, "a", -1).unwrap();
+    harness.advance(30 * 24 * 3_600_000);
+    assert_eq!(starts(&mut harness), [10], "nothing expires");
+    assert_eq!(harness.call(reset(3)).error(), None);
+    let fenced = Response::ShareStore(Ok(vec![Err(Refusal::Fenced)]));
+    assert_eq!(harness.call(store(&opened, 1)), fenced);
+    assert_eq!(starts(&mut harness), [3]);
+    assert_eq!(
+        harness.call(delete()),
+        Response::ShareDelete(Ok(vec![true, false]))
+    );
+    assert_eq!(open(&mut harness, 0), Err(Refusal::NotSubscribed));
+    heartbeat(&mut harness, "a", 0).unwrap();
+    assert_eq!(open(&mut harness, 0).unwrap().snapshot.start(), offset(10));
+}
+
+#[test]
+fn a_large_group_is_opened_and_deleted_in_several_writes() {
+    let mut harness = with_member(Settings::default(), 1);
+    harness.call(opens(0..12_000));
+    let count = starts(&mut harness).len();
+    assert!((5_000..12_000).contains(&count));
+    harness.call(opens(count.try_into().unwrap()..12_000));
+    assert_eq!(starts(&mut harness).len(), 12_000);
+    heartbeat(&mut harness, "a", -1).unwrap();
+    harness.send(Request::DeleteGroup(group()));
+    assert!(harness.sync_one() && harness.sync_one() && !harness.sync_one());
+    assert_eq!(harness.coordinator.persistent().group_count(), 0);
+}
+
+#[test]
+fn the_snapshots_of_a_deleted_topic_go_even_if_no_coordinator_is_told() {
+    for is_told in [true, false] {
+        let mut harness = with_member(Settings::default(), 1);
+        open(&mut harness, 0).unwrap();
+        harness.topics.resize("t", None);
+        if is_told {
+            harness.call(deleted("t", jobs(0).topic, false));
+        } else {
+            harness.restart();
+            harness.advance(600_000);
+        }
+        assert_eq!(offsets(&mut harness), ShareOffsets::new());
+    }
+}
+
+#[test]
+fn a_full_coordinator_refuses_new_snapshots_and_topics_but_no_update() {
+    let settings = Settings {
+        offsets_max: 2,
+        ..Settings::default()
+    };
+    let mut harness = with_member(settings, 2);
+    open(&mut harness, 0).unwrap();
+    assert_eq!(open(&mut harness, 1), Err(Refusal::Full));
+    let opened = open(&mut harness, 0).unwrap();
+    assert_eq!(
+        harness.call(store(&opened, 1)),
+        Response::ShareStore(Ok(vec![Ok(())]))
+    );
+    heartbeat(&mut harness, "b", 0).unwrap();
+    harness.topics.create("u", 1);
+    let Request::ConsumerHeartbeat(mut other) = beat("c", 0) else {
+        unreachable!("this is a heartbeat");
+    };
+    other.topics = Some(["u".parse().unwrap()].into());
+    let response = harness.call(Request::ConsumerHeartbeat(other));
+    assert_eq!(response.error(), Some(GroupError::CoordinatorFull));
+}

@@ -1,0 +1,107 @@
+//! Checks a member's acknowledgements, and turns them into changes of the window (W3).
+
+use types::{Monotonic, Offset, OffsetRange};
+
+use crate::window::{Change, Changes, Limits, Window};
+
+const GAP: i8 = 0;
+const ACCEPT: i8 = 1;
+const RELEASE: i8 = 2;
+const REJECT: i8 = 3;
+const RENEW: i8 = 4;
+
+/// An acknowledgement batch as a client has sent it.
+#[derive(Clone, Copy, Debug)]
+pub struct Acknowledgement<'a> {
+    pub first: i64,
+    pub last: i64,
+    /// One type for all offsets, or one for each.
+    pub types: &'a [i8],
+}
+
+/// The reason why none of a partition's acknowledgements has taken effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AckError {
+    /// A range is reversed, out of order or past the end offset, or has the wrong types.
+    Invalid,
+    /// The member does not hold one of the records.
+    NotHeld,
+    RenewForbidden,
+}
+
+/// Returns whether the acknowledgements have nothing that must be stored.
+pub(crate) fn only_renew(acks: &[Acknowledgement<'_>]) -> bool {
+    acks.iter().flat_map(|it| it.types).all(|it| *it == RENEW)
+}
+
+/// Runs the checks that need no window.
+pub(crate) fn validate(acks: &[Acknowledgement<'_>], limits: &Limits) -> Result<(), AckError> {
+    let mut previous = -1;
+    for ack in acks {
+        let is_ordered = previous < ack.first && ack.first <= ack.last;
+        let count = ack.types.len() as u64;
+        let has_types = count == 1 || (count > 1 && ack.last.abs_diff(ack.first) == count - 1);
+        let are_known = ack.types.iter().all(|it| (GAP..=RENEW).contains(it));
+        if !(is_ordered && has_types && are_known) {
+            return Err(AckError::Invalid);
+        }
+        previous = ack.last;
+    }
+    if !limits.may_renew && acks.iter().any(|it| it.types.contains(&RENEW)) {
+        return Err(AckError::RenewForbidden);
+    }
+    Ok(())
+}
+
+/// Adds the changes for validated acknowledgements, and stops at the first that is refused.
+pub(crate) fn plan(
+    window: &Window,
+    (now, limits): (Monotonic, &Limits),
+    member: &str,
+    acks: &[Acknowledgement<'_>],
+    changes: &mut Changes<'_>,
+) -> Result<(), AckError> {
+    if acks.last().is_some_and(|it| it.last >= window.end().get()) {
+        return Err(AckError::Invalid);
+    }
+    let offset = |it| Offset::new(it).ok_or(AckError::Invalid);
+    for ack in acks {
+        let mut next = offset(ack.first)?;
+        for same in ack.types.chunk_by(|left, right| left == right) {
+            let start = next.max(window.start());
+            next = match ack.types {
+                [_] => offset(ack.last + 1)?,
+                _ => next.advance(u32::try_from(same.len()).map_err(|_| AckError::Invalid)?),
+            };
+            if start >= next {
+                continue;
+            }
+            let offsets = OffsetRange { start, end: next };
+            if !holds(window, member, offsets) {
+                return Err(AckError::NotHeld);
+            }
+            let change = match same[0] {
+                ACCEPT => Change::Accept,
+                RELEASE => Change::Release(limits.delivery_limit),
+                REJECT => Change::Reject,
+                RENEW => Change::Renew(now.after(limits.lock_duration)),
+                _ => Change::Skip,
+            };
+            changes.push((offsets, change));
+        }
+    }
+    Ok(())
+}
+
+fn holds(window: &Window, member: &str, offsets: OffsetRange) -> bool {
+    let mut next = offsets.start;
+    let first = window.runs().partition_point(|it| it.offsets.end <= next);
+    for run in &window.runs()[first..] {
+        let is_holder = run.lock.as_ref().is_some_and(|it| *it.member == *member);
+        if next >= offsets.end || run.offsets.start > next || !is_holder {
+            break;
+        }
+        next = run.offsets.end;
+    }
+    next >= offsets.end
+}

@@ -1,0 +1,373 @@
+//! A window together with the calls that load and store it.
+
+use std::time::Duration;
+
+use types::{LeaderEpoch, Monotonic, Offset, OffsetRange};
+
+use crate::acknowledge::{self, AckError, Acknowledgement};
+use crate::acquire::{self, Acquired, Plan, Read, Want};
+use crate::call::{Open, Opened, Refusal, Store, Token};
+use crate::mutants::{self, Mutant};
+use crate::snapshot::length;
+use crate::window::{Change, Changes, Counts, Limits, Lock, Run, Window};
+
+/// Nothing is acquired while a change has waited longer than this for its Store, which bounds the
+/// work that a crash repeats.
+pub const STORE_WAIT_MAX: Duration = Duration::from_secs(4);
+
+/// A point in the history of a share-partition. The default is before everything.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket(u64);
+
+/// What has become of an acknowledgement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Pending,
+    Stored,
+    /// Its window was dropped. It may or may not have been stored.
+    Lost,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallKind {
+    Open,
+    Store,
+}
+
+/// Identifies a call of one [`SharePartition`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Call {
+    id: u64,
+    /// The call may be sent only once the partition's log is durable up to this offset (D9).
+    pub durable_first: Offset,
+}
+
+/// One group's view of one partition, during one leader epoch.
+///
+/// Changes apply at once and are never undone. Each takes a new [`Ticket`], and a successful call
+/// covers the tickets that were taken before it started.
+///
+/// Most methods take time linear in the number of runs, which is at most the number of unfinished
+/// records. While the partition is not open, they treat it as having no records.
+#[derive(Debug)]
+pub struct SharePartition {
+    leader_epoch: LeaderEpoch,
+    state: Option<State>,
+    latest: Ticket,
+    stored: Ticket,
+    /// The latest ticket of a window that was dropped.
+    lost: Option<Ticket>,
+    /// The call in flight, and the latest ticket that it covers.
+    in_flight: Option<(Call, Ticket)>,
+    call_count: u64,
+    /// The time of the oldest change that is not stored.
+    unstored_since: Option<Monotonic>,
+    /// The time of the oldest change since the last call started.
+    unsent_since: Option<Monotonic>,
+    counts: Counts,
+}
+
+/// The state of a partition that is open.
+#[derive(Debug)]
+struct State {
+    window: Window,
+    token: Token,
+    sequence: i64,
+}
+
+impl SharePartition {
+    pub fn new(leader_epoch: LeaderEpoch) -> Self {
+        Self {
+            leader_epoch,
+            state: None,
+            latest: Ticket::default(),
+            stored: Ticket::default(),
+            lost: None,
+            in_flight: None,
+            call_count: 0,
+            unstored_since: None,
+            unsent_since: None,
+            counts: Counts::default(),
+        }
+    }
+
+    /// Returns the call that should start now. The caller decides how soon to repeat a failed one.
+    pub fn next_call(&self) -> Option<CallKind> {
+        match (&self.in_flight, &self.state) {
+            (Some(_), _) => None,
+            (None, None) => Some(CallKind::Open),
+            (None, Some(_)) => (self.stored < self.latest).then_some(CallKind::Store),
+        }
+    }
+
+    /// Starts an Open if one is due. It proposes `start`, which must not be past the log end.
+    pub fn start_open(&mut self, start: Offset) -> Option<(Call, Open)> {
+        let leader_epoch = self.leader_epoch;
+        let open = Open {
+            leader_epoch,
+            start,
+        };
+        (self.next_call() == Some(CallKind::Open)).then(|| (self.start_call(start), open))
+    }
+
+    /// Starts a Store of the present window if one is due (D2).
+    pub fn start_store(&mut self) -> Option<(Call, Store)> {
+        self.next_call()?;
+        let state = self.state.as_mut()?;
+        state.sequence += 1;
+        let store = Store {
+            token: state.token,
+            sequence: state.sequence,
+            snapshot: state.window.snapshot(),
+        };
+        // An end offset that no leader has set can be past the end of the log.
+        let own_end = state.window.epoch.map(|_| state.window.end());
+        Some((self.start_call(own_end.unwrap_or(Offset::ZERO)), store))
+    }
+
+    fn start_call(&mut self, mut durable_first: Offset) -> Call {
+        if mutants::is_on(Mutant::StoredBeforeDurable) {
+            durable_first = Offset::ZERO;
+        }
+        self.call_count += 1;
+        let id = self.call_count;
+        let call = Call { id, durable_first };
+        (self.in_flight, self.unsent_since) = (Some((call, self.latest)), None);
+        call
+    }
+
+    /// Reports a successful Open. `epoch_end` is where the snapshot's epoch ends in this log. The
+    /// records from there on are new, whatever the snapshot says about their offsets (D8).
+    pub fn opened(
+        &mut self,
+        now: Monotonic,
+        call: Call,
+        opened: &Opened,
+        epoch_end: Option<Offset>,
+    ) {
+        if !self.complete(call) {
+            return;
+        }
+        let mut window = Window::new(&opened.snapshot);
+        let cut = epoch_end.filter(|it| *it < window.end() && window.epoch.is_some());
+        if let Some(end) = cut.filter(|_| !mutants::is_on(Mutant::TruncationIgnored)) {
+            window.cut(end, self.leader_epoch);
+            self.note_change(now);
+        }
+        self.state = Some(State {
+            window,
+            token: opened.token,
+            sequence: 0,
+        });
+    }
+
+    /// Reports a successful Store.
+    pub fn stored(&mut self, call: Call) {
+        if self.complete(call) && mutants::is_on(Mutant::ChangeJoinsStoreInFlight) {
+            (self.stored, self.unstored_since) = (self.latest, None);
+        }
+    }
+
+    /// Returns `false` for a call that was given up.
+    fn complete(&mut self, call: Call) -> bool {
+        let Some((_, covered)) = self.in_flight.take_if(|it| it.0 == call) else {
+            return false;
+        };
+        (self.stored, self.unstored_since) = (covered, self.unsent_since);
+        true
+    }
+
+    /// Reports that a call has failed, or gives it up. A refused token drops the window (D5).
+    pub fn failed(&mut self, call: Call, refusal: Refusal) {
+        if self.in_flight.take_if(|it| it.0 == call).is_none() {
+            return;
+        }
+        if refusal == Refusal::Fenced {
+            (self.state, self.lost) = (None, Some(self.latest));
+        } else if let Some(state) = &mut self.state
+            && mutants::is_on(Mutant::RepeatKeepsSequence)
+        {
+            state.sequence -= 1;
+        }
+    }
+
+    /// Returns a ticket that passes once a later call has succeeded. A session that adds the
+    /// partition waits for it, so that it never sees a window from before a reset (D7).
+    pub fn barrier(&mut self, now: Monotonic) -> Ticket {
+        if mutants::is_on(Mutant::WindowSurvivesReset) {
+            return Ticket::default();
+        }
+        self.note_change(now)
+    }
+
+    fn note_change(&mut self, now: Monotonic) -> Ticket {
+        self.unstored_since.get_or_insert(now);
+        self.unsent_since.get_or_insert(now);
+        self.latest.0 += 1;
+        self.latest
+    }
+
+    pub fn outcome(&self, ticket: Ticket) -> Outcome {
+        if Some(ticket) <= self.lost {
+            Outcome::Lost
+        } else if ticket <= self.stored || mutants::is_on(Mutant::AcknowledgedBeforeStored) {
+            Outcome::Stored
+        } else {
+            Outcome::Pending
+        }
+    }
+
+    /// Returns the offset from which a fetch should read, or `None` if it must wait.
+    ///
+    /// `barrier` is the session's, and `room` the number of new records for which there is memory.
+    pub fn next_offset(
+        &self,
+        now: Monotonic,
+        limits: &Limits,
+        (barrier, room): (Ticket, u32),
+    ) -> Option<Offset> {
+        let is_overdue = (self.unstored_since).is_some_and(|it| now.since(it) > STORE_WAIT_MAX);
+        let window = self
+            .window()
+            .filter(|_| barrier <= self.stored && !is_overdue)?;
+        acquire::next_offset(window, limits, room)
+    }
+
+    /// Locks records for a fetch, and finishes the gaps and skipped batches that it passes. Does
+    /// nothing unless the read includes [`Self::next_offset`], which may have changed meanwhile.
+    pub fn acquire(
+        &mut self,
+        now: Monotonic,
+        limits: &Limits,
+        (barrier, room): (Ticket, u32),
+        want: &mut Want,
+        read: &Read<'_>,
+    ) -> Acquired {
+        let is_read =
+            |it| read.offsets.start <= it || mutants::is_on(Mutant::AcquiredAfterStaleRead);
+        let is_ready = (self.next_offset(now, limits, (barrier, room))).is_some_and(is_read);
+        let Some(State { window, .. }) = self.state.as_mut().filter(|_| is_ready) else {
+            return Acquired::default();
+        };
+        let lock = Lock {
+            member: want.member.clone(),
+            deadline: now.after(limits.lock_duration),
+        };
+        let mut plan = Plan {
+            read,
+            lock: &lock,
+            want,
+            changes: Vec::new(),
+            acquired: Acquired::default(),
+        };
+        plan.fill(window, limits, room);
+        window.apply(&plan.changes, self.leader_epoch, &mut self.counts);
+        if mutants::is_on(Mutant::RedeliverySetsEpoch)
+            && plan.acquired.deliveries.iter().any(|it| it.count > 1)
+        {
+            window.epoch = LeaderEpoch::new(self.leader_epoch.get() - 1);
+        }
+        // Locks are not stored (D3), but finished offsets are, or they would count as lag.
+        if plan.changes.iter().any(|it| it.1 == Change::Skip) {
+            self.note_change(now);
+        }
+        plan.acquired
+    }
+
+    /// Applies all of a member's acknowledgements or none. They have succeeded once the ticket is
+    /// stored (D1), or at once if there is none, because they only renew locks.
+    pub fn acknowledge(
+        &mut self,
+        now: Monotonic,
+        limits: &Limits,
+        member: &str,
+        acks: &[Acknowledgement<'_>],
+    ) -> Result<Option<Ticket>, AckError> {
+        acknowledge::validate(acks, limits)?;
+        let window = &mut self.state.as_mut().ok_or(AckError::NotHeld)?.window;
+        let mut changes = Vec::new();
+        let planned = acknowledge::plan(window, (now, limits), member, acks, &mut changes);
+        if planned.is_ok() || mutants::is_on(Mutant::PartialAcknowledgement) {
+            window.apply(&changes, self.leader_epoch, &mut self.counts);
+        }
+        planned?;
+        // One that changes nothing may repeat one that is not stored yet.
+        let is_skipped = changes.is_empty() && mutants::is_on(Mutant::RepeatSkipsStore);
+        Ok((!acknowledge::only_renew(acks) && !is_skipped).then(|| self.note_change(now)))
+    }
+
+    /// Releases a member's records as a failed attempt (W7).
+    pub fn end_session(&mut self, now: Monotonic, limits: &Limits, member: &str) {
+        let change = Change::Release(limits.delivery_limit);
+        self.unlock(now, change, |it| *it.member == *member);
+    }
+
+    /// Ends the locks whose deadlines have been reached.
+    pub fn expire(&mut self, now: Monotonic, limits: &Limits) {
+        let change = Change::Expire(limits.delivery_limit);
+        self.unlock(now, change, |it| it.deadline <= now);
+    }
+
+    fn unlock(&mut self, now: Monotonic, change: Change<'_>, is_ended: impl Fn(&Lock) -> bool) {
+        let ended = self.locks().filter(|it| is_ended(it.1));
+        let changes: Changes<'_> = ended.map(|it| (it.0, change)).collect();
+        self.apply(now, &changes);
+    }
+
+    /// Finishes the records below the log start offset (W8).
+    pub fn set_log_start(&mut self, now: Monotonic, log_start: Offset) {
+        if let Some(start) = self
+            .window()
+            .map(Window::start)
+            .filter(|it| *it < log_start)
+        {
+            let end = log_start;
+            self.apply(now, &[(OffsetRange { start, end }, Change::Delete)]);
+        }
+    }
+
+    fn apply(&mut self, now: Monotonic, changes: &[(OffsetRange, Change<'_>)]) {
+        if let Some(state) = self.state.as_mut().filter(|_| !changes.is_empty()) {
+            (state.window).apply(changes, self.leader_epoch, &mut self.counts);
+            self.note_change(now);
+        }
+    }
+
+    /// Returns the time at which [`Self::expire`] must be called next.
+    pub fn deadline(&self) -> Option<Monotonic> {
+        self.locks().map(|it| it.1.deadline).min()
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.state.is_some()
+    }
+
+    /// Returns whether dropping this would lose neither a lock nor a change.
+    pub fn is_idle(&self) -> bool {
+        !self.is_open() || (self.stored == self.latest && self.locks().next().is_none())
+    }
+
+    pub fn unfinished(&self) -> u32 {
+        self.window().map_or(0, Window::unfinished)
+    }
+
+    /// Returns the number of records that members hold.
+    pub fn locked(&self) -> u32 {
+        let count: u64 = self.locks().map(|it| length(it.0)).sum();
+        u32::try_from(count).expect("locked records are unfinished")
+    }
+
+    /// Returns the counts since the last call.
+    pub fn take_counts(&mut self) -> Counts {
+        std::mem::take(&mut self.counts)
+    }
+
+    fn window(&self) -> Option<&Window> {
+        self.state.as_ref().map(|it| &it.window)
+    }
+
+    fn locks(&self) -> impl Iterator<Item = (OffsetRange, &Lock)> {
+        let runs: &[Run] = self.window().map_or(&[], Window::runs);
+        (runs.iter()).filter_map(|it| Some((it.offsets, it.lock.as_ref()?)))
+    }
+}

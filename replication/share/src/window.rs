@@ -1,0 +1,251 @@
+//! The unfinished records of a share-partition, and the one function that changes them.
+
+use std::ops::AddAssign;
+use std::sync::Arc;
+use std::time::Duration;
+
+use types::{LeaderEpoch, Monotonic, Offset, OffsetRange};
+
+use crate::mutants::{self, Mutant};
+use crate::snapshot::{Snapshot, UNFINISHED_MAX, length};
+
+/// The memory of an unfinished record that is a run of its own, including its part of a snapshot.
+pub const RECORD_BYTES: usize = 64;
+
+const _: () = assert!(size_of::<Run>() + 8 <= RECORD_BYTES);
+
+/// A member ID.
+pub type Member = Arc<str>;
+
+/// A group's `share.*` configs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    pub lock_duration: Duration,
+    /// The number of failed attempts after which a record is given up.
+    pub delivery_limit: u8,
+    /// The number of unfinished records at which no new ones are acquired.
+    pub locks_max: u32,
+    pub may_renew: bool,
+}
+
+/// Numbers of records, for metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    pub accepted: u64,
+    /// Released by their holder, or by the end of its session.
+    pub released: u64,
+    pub rejected: u64,
+    pub expired: u64,
+    /// Finished because they have reached the delivery limit.
+    pub given_up: u64,
+    /// Deleted from the log before they were finished.
+    pub deleted: u64,
+}
+
+impl AddAssign for Counts {
+    fn add_assign(&mut self, other: Self) {
+        self.accepted += other.accepted;
+        self.released += other.released;
+        self.rejected += other.rejected;
+        self.expired += other.expired;
+        self.given_up += other.given_up;
+        self.deleted += other.deleted;
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Lock {
+    pub(crate) member: Member,
+    pub(crate) deadline: Monotonic,
+}
+
+/// Consecutive unfinished records that have the same state.
+#[derive(Clone, Debug)]
+pub(crate) struct Run {
+    pub(crate) offsets: OffsetRange,
+    pub(crate) failed: u8,
+    pub(crate) lock: Option<Lock>,
+}
+
+/// What happens to a range of records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Change<'a> {
+    Acquire(&'a Lock),
+    /// Has the new deadline.
+    Renew(Monotonic),
+    Accept,
+    Reject,
+    /// The offsets have no records that could be delivered.
+    Skip,
+    Delete,
+    /// Has the delivery limit, as has `Expire`.
+    Release(u8),
+    Expire(u8),
+}
+
+/// Ascending ranges that do not overlap, and what happens to each.
+pub(crate) type Changes<'a> = Vec<(OffsetRange, Change<'a>)>;
+
+/// An end offset and the unfinished runs below it. All other records below the end are finished.
+///
+/// Invariants:
+/// 1. The runs ascend, and adjacent ones differ in their failed attempts or their lock.
+/// 2. `unfinished` is the number of their records, and at most [`UNFINISHED_MAX`].
+#[derive(Debug)]
+pub(crate) struct Window {
+    pub(crate) epoch: Option<LeaderEpoch>,
+    end: Offset,
+    runs: Vec<Run>,
+    unfinished: u32,
+}
+
+impl Window {
+    pub(crate) fn new(snapshot: &Snapshot) -> Self {
+        let run = |(offsets, failed)| Run {
+            offsets,
+            failed,
+            lock: None,
+        };
+        Self {
+            epoch: snapshot.epoch(),
+            end: snapshot.end(),
+            runs: snapshot.runs().into_iter().map(run).collect(),
+            unfinished: snapshot.unfinished(),
+        }
+    }
+
+    pub(crate) fn snapshot(&self) -> Snapshot {
+        let mut runs: Vec<(OffsetRange, u8)> = Vec::with_capacity(self.runs.len());
+        for run in &self.runs {
+            match runs.last_mut() {
+                _ if run.lock.is_some() && mutants::is_on(Mutant::SnapshotOmitsAcquired) => {}
+                Some((last, failed)) if (last.end, *failed) == (run.offsets.start, run.failed) => {
+                    last.end = run.offsets.end;
+                }
+                _ => runs.push((run.offsets, run.failed)),
+            }
+        }
+        Snapshot::new(self.epoch, self.end, &runs)
+    }
+
+    pub(crate) fn start(&self) -> Offset {
+        self.runs.first().map_or(self.end, |it| it.offsets.start)
+    }
+
+    pub(crate) fn end(&self) -> Offset {
+        self.end
+    }
+
+    pub(crate) fn runs(&self) -> &[Run] {
+        &self.runs
+    }
+
+    pub(crate) fn unfinished(&self) -> u32 {
+        self.unfinished
+    }
+
+    /// Forgets the records from `end` on, which the log has lost.
+    pub(crate) fn cut(&mut self, end: Offset, epoch: LeaderEpoch) {
+        let lost = OffsetRange {
+            start: end,
+            end: self.end,
+        };
+        self.apply(&[(lost, Change::Skip)], epoch, &mut Counts::default());
+        (self.end, self.epoch) = (end, Some(epoch));
+    }
+
+    /// Applies [`Changes`] in one pass over the runs. Offsets that are finished stay so.
+    ///
+    /// Changes past the end move it, and must leave out no offset there. `epoch` is the leader's.
+    pub(crate) fn apply(
+        &mut self,
+        changes: &[(OffsetRange, Change<'_>)],
+        epoch: LeaderEpoch,
+        counts: &mut Counts,
+    ) {
+        let Some(end) = changes.last().map(|it| it.0.end) else {
+            return;
+        };
+        if end > self.end {
+            let start = std::mem::replace(&mut self.end, end);
+            self.epoch = Some(epoch);
+            self.runs.push(Run {
+                offsets: OffsetRange { start, end },
+                failed: 0,
+                lock: None,
+            });
+        }
+        let capacity = self.runs.len() + changes.len();
+        let mut old = std::mem::replace(&mut self.runs, Vec::with_capacity(capacity)).into_iter();
+        let (mut changes, mut rest) = (changes.iter().peekable(), None);
+        while let Some(mut run) = rest.take().or_else(|| old.next()) {
+            let OffsetRange { start, end } = run.offsets;
+            while changes.next_if(|it| it.0.end <= start).is_some() {}
+            let (split, change) = match changes.peek() {
+                Some((range, change)) if range.start <= start => (range.end, Some(*change)),
+                Some((range, _)) => (range.start, None),
+                None => (end, None),
+            };
+            if split < end {
+                rest.insert(run.clone()).offsets.start = split;
+                run.offsets.end = split;
+            }
+            if change.is_none_or(|it| run.change(it, counts)) {
+                self.push(run);
+            }
+        }
+        self.runs.shrink_to_fit();
+        let unfinished: u64 = self.runs.iter().map(|it| length(it.offsets)).sum();
+        self.unfinished = u32::try_from(unfinished).unwrap_or(u32::MAX);
+        assert!(self.unfinished <= UNFINISHED_MAX); // invariant 2
+    }
+
+    fn push(&mut self, run: Run) {
+        match self.runs.last_mut() {
+            Some(last)
+                if last.offsets.end == run.offsets.start
+                    && (last.failed, &last.lock) == (run.failed, &run.lock) =>
+            {
+                last.offsets.end = run.offsets.end;
+            }
+            _ => self.runs.push(run),
+        }
+    }
+}
+
+impl Run {
+    /// Returns whether the run is still unfinished (W2). Every record that is rejected or given up
+    /// passes through here.
+    fn change(&mut self, change: Change<'_>, counts: &mut Counts) -> bool {
+        let count = length(self.offsets);
+        match change {
+            Change::Acquire(lock) => {
+                let earlier = self.lock.replace(lock.clone());
+                assert!(earlier.is_none(), "a record has at most one holder");
+                return true;
+            }
+            Change::Renew(_) if mutants::is_on(Mutant::OldDeadlineEndsNewLock) => return true,
+            Change::Renew(deadline) => {
+                let lock = self.lock.as_mut().expect("only a holder can renew");
+                lock.deadline = deadline;
+                return true;
+            }
+            Change::Release(limit) | Change::Expire(limit) => {
+                match change {
+                    Change::Release(_) => counts.released += count,
+                    _ => counts.expired += count,
+                }
+                (self.failed, self.lock) = (self.failed.saturating_add(1), None);
+                if self.failed < limit {
+                    return true;
+                }
+                counts.given_up += count;
+            }
+            Change::Reject => counts.rejected += count,
+            Change::Accept => counts.accepted += count,
+            Change::Delete => counts.deleted += count,
+            Change::Skip => {}
+        }
+        false
+    }
+}

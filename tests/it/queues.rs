@@ -1,0 +1,300 @@
+//! Share groups (KIP-932), with plain requests.
+
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use types::{ErrorCode, TopicId};
+use wire::Call;
+use wire::messages as m;
+use wire::messages::share_acknowledge::{
+    ACCEPT, AcknowledgementBatch, Partition, REJECT, RELEASE, Topic,
+};
+
+use crate::authorization_rules::{creation, metadata, msg};
+use crate::support::librdkafka::TIMEOUT;
+use crate::support::nodes::Nodes;
+use crate::support::requests::{await_coordinators, produce_request};
+use crate::support::{Broker, Caller, Port, Scratch};
+
+const TOPIC: &str = "jobs";
+const GROUP: &str = "workers";
+
+/// The offset and the delivery count of each acquired record.
+type Records = Vec<(i64, i16)>;
+
+/// Sends a request to one node after another, until `accept` returns something for its response.
+fn ask<C: Call, T>(
+    addresses: &[SocketAddr],
+    request: &C,
+    version: i16,
+    accept: impl Fn(C::Response) -> Option<T>,
+) -> T {
+    let deadline = Instant::now() + TIMEOUT;
+    let attempt = |&address| {
+        assert!(Instant::now() < deadline, "no node accepts {}", C::KEY);
+        accept(Caller::try_new(address, "test")?.try_call(request, version)?)
+    };
+    addresses.iter().cycle().find_map(attempt).unwrap()
+}
+
+fn produce(addresses: &[SocketAddr], count: usize) {
+    let mut request = produce_request(TOPIC, b"job");
+    request.acks = -1;
+    for _ in 0..count {
+        ask(addresses, &request, 9, |it| {
+            (it.responses[0].partition_responses[0].error_code == 0).then_some(())
+        });
+    }
+}
+
+/// Creates the group with start offset 0.
+fn create_group(addresses: &[SocketAddr]) {
+    let find = msg!(find_coordinator::Request {
+        key: GROUP.to_owned()
+    });
+    ask(addresses, &find, 2, |it| (it.error_code == 0).then_some(()));
+    let reset = m::alter_share_group_offsets::Request {
+        group_id: GROUP.to_owned(),
+        topics: vec![m::alter_share_group_offsets::Topic {
+            topic_name: TOPIC.to_owned(),
+            partitions: vec![m::alter_share_group_offsets::Partition::default()],
+        }],
+    };
+    ask(addresses, &reset, 0, |it| {
+        (it.responses.first()?.partitions[0].error_code == 0).then_some(())
+    });
+}
+
+/// Waits for the group's start offset and lag.
+fn await_offsets(addresses: &[SocketAddr], want: (i64, i64)) {
+    let groups = vec![m::describe_share_group_offsets::Group {
+        group_id: GROUP.to_owned(),
+        topics: None,
+    }];
+    let request = m::describe_share_group_offsets::Request { groups };
+    ask(addresses, &request, 1, |it| {
+        let partition = &it.groups[0].topics.first()?.partitions[0];
+        ((partition.start_offset, partition.lag) == want).then_some(())
+    });
+}
+
+/// A share session for partition 0.
+struct Worker {
+    caller: Caller,
+    member: &'static str,
+    topic: TopicId,
+    epoch: i32,
+}
+
+impl Worker {
+    /// Connects to the partition's leader.
+    fn new(addresses: &[SocketAddr], member: &'static str) -> Self {
+        let (topic, caller) = ask(addresses, &metadata(TOPIC, false), 12, |it| {
+            let leader = it.topics[0].partitions.first()?.leader_id;
+            let address = addresses[usize::try_from(leader - 1).ok()?];
+            Some((it.topics[0].topic_id, Caller::try_new(address, "worker")?))
+        });
+        Self {
+            caller,
+            member,
+            topic,
+            epoch: -1,
+        }
+    }
+
+    fn topics(&self, acks: &[(i64, i8)]) -> Vec<Topic> {
+        let batch = |&(offset, kind): &(i64, i8)| AcknowledgementBatch {
+            first_offset: offset,
+            last_offset: offset,
+            acknowledge_types: vec![kind],
+        };
+        let partitions = vec![Partition {
+            partition_index: 0,
+            acknowledgement_batches: acks.iter().map(batch).collect(),
+        }];
+        vec![Topic {
+            topic_id: self.topic,
+            partitions,
+        }]
+    }
+
+    /// Sends a fetch that waits for longer than a test may take.
+    fn send_fetch(&mut self, max_records: i32) {
+        self.epoch += 1;
+        let request = msg!(share_fetch::Request {
+            group_id: Some(GROUP.to_owned()),
+            member_id: Some(self.member.to_owned()),
+            share_session_epoch: self.epoch,
+            max_wait_ms: i32::MAX,
+            max_records,
+            share_acquire_mode: m::share_fetch::RECORD_LIMIT,
+            topics: self.topics(&[]),
+        });
+        self.caller.send(&request, 2);
+    }
+
+    fn receive_fetch(&mut self) -> Result<Records, i16> {
+        let response = self.caller.receive::<m::share_fetch::Request>(2);
+        assert_eq!(response.error_code, 0);
+        let partition = &response.responses[0].partitions[0];
+        let ranges = partition.acquired_records.iter();
+        let records = ranges.flat_map(|it| {
+            (it.first_offset..=it.last_offset).map(|offset| (offset, it.delivery_count))
+        });
+        match partition.error_code {
+            0 => Ok(records.collect()),
+            code => Err(code),
+        }
+    }
+
+    /// Fetches until the worker has `count` records. A new leader may refuse the first attempts.
+    fn take(&mut self, count: usize) -> Records {
+        let (mut records, deadline) = (Records::new(), Instant::now() + TIMEOUT);
+        while records.len() < count {
+            assert!(Instant::now() < deadline, "{records:?}");
+            self.send_fetch((count - records.len()).try_into().unwrap());
+            records.extend(self.receive_fetch().unwrap_or_default());
+        }
+        records
+    }
+
+    /// Returns the error of the request, or else that of the partition.
+    fn acknowledge(&mut self, acks: &[(i64, i8)]) -> ErrorCode {
+        self.epoch += 1;
+        let request = msg!(share_acknowledge::Request {
+            group_id: Some(GROUP.to_owned()),
+            member_id: Some(self.member.to_owned()),
+            share_session_epoch: self.epoch,
+            topics: self.topics(acks),
+        });
+        let response = self.caller.call(&request, 2);
+        let topic = response.responses.first();
+        let code = topic.map_or(response.error_code, |it| it.partitions[0].error_code);
+        ErrorCode::from_wire(code).unwrap()
+    }
+}
+
+fn start(port: &Port, scratch: &Scratch) -> Broker {
+    let arguments = ["--cores", "3", "--admin", "127.0.0.1:0"];
+    let broker = Broker::start_at(port, scratch.path(), &arguments);
+    await_coordinators(&mut Caller::new(broker.address(), "test"));
+    broker
+}
+
+/// Starts a node with a group and a topic of `count` records.
+fn queue(port: &Port, scratch: &Scratch, count: usize) -> (Broker, [SocketAddr; 1]) {
+    let broker = start(port, scratch);
+    let addresses = [broker.address()];
+    let created = Caller::new(addresses[0], "test").call(&creation(TOPIC), 5);
+    assert_eq!(created.topics[0].error_code, 0);
+    produce(&addresses, count);
+    create_group(&addresses);
+    (broker, addresses)
+}
+
+#[test]
+fn only_unfinished_records_return_after_a_crash() {
+    let (port, scratch) = (Port::reserve(), Scratch::new("queue-crash"));
+    let (broker, addresses) = queue(&port, &scratch, 5);
+    let mut worker = Worker::new(&addresses, "a");
+    assert_eq!(worker.take(4), [(0, 1), (1, 1), (2, 1), (3, 1)]);
+    let acks = [(0, ACCEPT), (1, RELEASE), (3, REJECT)];
+    assert_eq!(worker.acknowledge(&acks), ErrorCode::None);
+    broker.kill();
+
+    let _broker = start(&port, &scratch);
+    await_offsets(&addresses, (1, 3));
+    let mut worker = Worker::new(&addresses, "a");
+    assert_eq!(worker.take(3), [(1, 2), (2, 1), (4, 1)]);
+}
+
+#[test]
+fn a_new_record_a_release_and_a_lost_connection_each_wake_a_waiting_fetch() {
+    let (port, scratch) = (Port::reserve(), Scratch::new("queue-wake"));
+    let (broker, addresses) = queue(&port, &scratch, 0);
+    let [mut first, mut second] = ["a", "b"].map(|it| Worker::new(&addresses, it));
+    first.send_fetch(1);
+    produce(&addresses, 1);
+    assert_eq!(first.receive_fetch(), Ok(vec![(0, 1)]));
+
+    second.send_fetch(1);
+    assert_eq!(first.acknowledge(&[(0, RELEASE)]), ErrorCode::None);
+    assert_eq!(second.receive_fetch(), Ok(vec![(0, 2)]));
+    assert_eq!(
+        first.acknowledge(&[(0, ACCEPT)]),
+        ErrorCode::InvalidRecordState
+    );
+
+    // The session ends although it has a fetch that waits.
+    second.send_fetch(1);
+    drop(second);
+    assert_eq!(first.take(1), [(0, 3)]);
+    let (_, page) = crate::admin::get(broker.admin(), "/metrics");
+    for sample in [
+        r#"riverrun_share_records_total{group="workers",outcome="released"} 2"#,
+        r#"riverrun_share_locked_records{group="workers",topic="jobs",partition="0"} 1"#,
+        r#"riverrun_group_lag_records{group="workers",topic="jobs",partition="0"} 1"#,
+    ] {
+        assert!(page.lines().any(|line| line == sample), "{sample}: {page}");
+    }
+}
+
+#[test]
+fn a_node_that_stops_adds_no_attempt() {
+    let (port, scratch) = (Port::reserve(), Scratch::new("queue-stop"));
+    let (broker, addresses) = queue(&port, &scratch, 1);
+    let mut worker = Worker::new(&addresses, "a");
+    assert_eq!(worker.take(1), [(0, 1)]);
+    assert!(broker.terminate().0.success());
+    let _broker = start(&port, &scratch);
+    assert_eq!(Worker::new(&addresses, "b").take(1), [(0, 1)]);
+}
+
+#[test]
+fn acknowledgements_survive_the_loss_of_the_coordinator_and_of_the_leader() {
+    let mut nodes = Nodes::reserve("queue-cluster", 3);
+    let settings = ["offsets.topic.num.partitions=1".to_owned()];
+    for id in 1..=3 {
+        nodes.spawn(id, &settings);
+    }
+    for id in 1..=3 {
+        nodes.await_log(id, " ready");
+    }
+    nodes.await_health();
+    let addresses = [1, 2, 3].map(|id| nodes.client_port(id).address());
+    await_coordinators(&mut Caller::new(addresses[0], "test"));
+    let coordinator = nodes.partition("__consumer_offsets")["leader"].as_u64();
+    let coordinator = i32::try_from(coordinator.unwrap()).unwrap();
+    let replicas = [0, 1, 2].map(|step| (coordinator + step) % 3 + 1);
+    let mut create = creation(TOPIC);
+    let topic = &mut create.topics[0];
+    (topic.num_partitions, topic.replication_factor) = (-1, -1);
+    topic.assignments = vec![m::create_topics::Assignment {
+        partition_index: 0,
+        broker_ids: replicas.into(),
+    }];
+    create.timeout_ms = 30_000;
+    let created = Caller::new(addresses[0], "test").call(&create, 5);
+    assert_eq!(created.topics[0].error_code, 0);
+    produce(&addresses, 4);
+    create_group(&addresses);
+    let mut worker = Worker::new(&addresses, "a");
+    assert_eq!(worker.take(3), [(0, 1), (1, 1), (2, 1)]);
+    assert_eq!(
+        worker.acknowledge(&[(0, ACCEPT), (1, RELEASE)]),
+        ErrorCode::None
+    );
+    await_offsets(&addresses, (1, 3));
+
+    let [leader, _, coordinator] = replicas.map(|it| usize::try_from(it).unwrap());
+    nodes.kill(coordinator);
+    await_offsets(&addresses, (1, 3));
+    nodes.spawn(coordinator, &settings);
+    nodes.await_log(coordinator, " ready");
+    nodes.await_health();
+    // The worker has kept its lock.
+    assert_eq!(worker.acknowledge(&[(2, ACCEPT)]), ErrorCode::None);
+
+    nodes.kill(leader);
+    assert_eq!(Worker::new(&addresses, "b").take(2), [(1, 2), (3, 1)]);
+}
