@@ -101,7 +101,7 @@ pub mod shares {
     types::mutants! {
         /// A deliberate bug in serving share groups.
         pub enum Mutant {
-            /// No other fetch is woken if the first one does not come for the records.
+            /// A fetch that leaves records does not wake the next one.
             WakeUpLost,
             /// The aborted transactions of a buffer are looked up some time after its batches.
             AbortedListReadLater,

@@ -100,6 +100,9 @@ struct Arguments {
     /// Simulate transactional clients on one or three nodes
     #[arg(long)]
     transactions: bool,
+    /// Simulate share groups beside transactional clients
+    #[arg(long)]
+    queues: bool,
     /// Simulate two clusters, and two copiers that mirror one in the other
     #[arg(long)]
     mirror: bool,
@@ -140,6 +143,7 @@ impl Arguments {
             (self.cluster, Kind::Cluster),
             (self.operations, Kind::Operations),
             (self.transactions, Kind::Transactions),
+            (self.queues, Kind::Queues),
             (self.mirror, Kind::Mirror),
         ];
         let selected = flags.into_iter().filter(|(is_set, _)| *is_set);

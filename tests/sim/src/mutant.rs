@@ -364,6 +364,33 @@ const TRANSACTIONS_MUTANTS: &[(&str, Mutant)] = &[
         "high-watermark-not-sent",
         Mutant::Broker(Broker::HighWatermarkNotSent),
     ),
+];
+
+/// The mutants that queues runs catch. The simulation of the coordinator catches all those of the
+/// share crate, and those here show that whole nodes would reveal them too.
+const QUEUES_MUTANTS: &[(&str, Mutant)] = &[
+    (
+        "window-survives-reset",
+        Mutant::Share(Share::WindowSurvivesReset),
+    ),
+    (
+        "truncation-ignored",
+        Mutant::Share(Share::TruncationIgnored),
+    ),
+    (
+        "stored-before-durable",
+        Mutant::Share(Share::StoredBeforeDurable),
+    ),
+    (
+        "old-deadline-ends-new-lock",
+        Mutant::Share(Share::OldDeadlineEndsNewLock),
+    ),
+    ("open-sets-epoch", Mutant::Group(Group::OpenSetsEpoch)),
+    ("wake-up-lost", Mutant::Serving(Serving::WakeUpLost)),
+    (
+        "aborted-list-read-later",
+        Mutant::Serving(Serving::AbortedListReadLater),
+    ),
     (
         "acknowledged-before-stored",
         Mutant::Share(Share::AcknowledgedBeforeStored),
@@ -424,6 +451,7 @@ fn all() -> impl Iterator<Item = &'static (&'static str, Mutant)> {
         .chain(CLUSTER_MUTANTS)
         .chain(OPERATIONS_MUTANTS)
         .chain(TRANSACTIONS_MUTANTS)
+        .chain(QUEUES_MUTANTS)
         .chain(MIRROR_MUTANTS)
 }
 
@@ -446,6 +474,7 @@ pub(crate) fn kinds(mutant: Mutant) -> Option<Vec<Kind>> {
         (CLUSTER_MUTANTS, Kind::Cluster),
         (OPERATIONS_MUTANTS, Kind::Operations),
         (TRANSACTIONS_MUTANTS, Kind::Transactions),
+        (QUEUES_MUTANTS, Kind::Queues),
         (MIRROR_MUTANTS, Kind::Mirror),
     ];
     let has_it = |(table, _): &(&[(&str, Mutant)], Kind)| table.iter().any(|(_, it)| *it == mutant);
@@ -511,6 +540,8 @@ mod tests {
         assert_eq!(storage.count() + of_transactions.len(), Storage::ALL.len());
         let broker = all().filter(|(_, it)| matches!(it, Mutant::Broker(_)));
         assert_eq!(broker.count(), Broker::ALL.len());
+        let serving = all().filter(|(_, it)| matches!(it, Mutant::Serving(_)));
+        assert_eq!(serving.count(), Serving::ALL.len());
         let client = all().filter(|(_, it)| matches!(it, Mutant::Client(_)));
         assert_eq!(client.count(), Client::ALL.len());
     }

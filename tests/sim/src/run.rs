@@ -26,17 +26,20 @@ pub(crate) enum Kind {
     Operations,
     /// One or three nodes with transactional clients.
     Transactions,
+    /// A transactions run with share groups and partial faults.
+    Queues,
     /// Two clusters, one of which mirrors the other.
     Mirror,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Node,
         Self::Storage,
         Self::Cluster,
         Self::Operations,
         Self::Transactions,
+        Self::Queues,
         Self::Mirror,
     ];
 
@@ -52,6 +55,7 @@ impl fmt::Display for Kind {
             Self::Cluster => "cluster",
             Self::Operations => "operations",
             Self::Transactions => "transactions",
+            Self::Queues => "queues",
             Self::Mirror => "mirror",
         })
     }
@@ -90,6 +94,7 @@ impl SimRun {
             Kind::Cluster => node::run_cluster(self.seed, verbosity),
             Kind::Operations => node::run_operations(self.seed, verbosity),
             Kind::Transactions => node::run_transactions(self.seed, verbosity),
+            Kind::Queues => node::run_queues(self.seed, verbosity),
             Kind::Mirror => node::run_mirror(self.seed, verbosity),
         }));
         result.unwrap_or_else(|_| Outcome {

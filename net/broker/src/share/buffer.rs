@@ -43,8 +43,8 @@ impl Buffer {
         let marks = partition.empty_read().await?;
         let until = isolation.end(marks.high_watermark, marks.last_stable);
         let (read, mut aborted) = read_log(&partition, from, until, isolation).await?;
-        if is_on(Mutant::AbortedListReadLater) {
-            runtime::sleep(Duration::from_millis(500)).await;
+        if is_on(Mutant::AbortedListReadLater) && !aborted.is_empty() {
+            runtime::sleep(Duration::from_millis(200)).await;
             aborted = read_log(&partition, from, until, isolation).await?.1;
         }
         let end = match read.end {

@@ -12,7 +12,6 @@ use types::{ErrorCode, Monotonic, Offset, TimestampMs};
 use super::led::{Led, isolation_of};
 use super::service::Shares;
 use crate::config::OffsetReset;
-use crate::mutants::shares::{Mutant, is_on};
 use crate::partition::{PartitionOp, PartitionOpResult};
 use crate::shard::execute_each;
 
@@ -119,12 +118,7 @@ fn wake_next(shares: &Rc<Shares>, led: &Led, now: Monotonic) -> Option<Monotonic
     if now >= led.next_wake.get() {
         let waiter = readers.next(|barrier| led.available(&config, barrier).is_some())?;
         shares.wake(&waiter, led.partition.id());
-        let is_lost = is_on(Mutant::WakeUpLost);
-        (led.next_wake).set(now.after(if is_lost {
-            IDLE_TIME_MAX
-        } else {
-            WAKE_INTERVAL
-        }));
+        led.next_wake.set(now.after(WAKE_INTERVAL));
     }
     Some(led.next_wake.get())
 }

@@ -15,6 +15,7 @@ use super::service::Shares;
 use super::sessions::Handle;
 use crate::api::{error_text, partition_error_code};
 use crate::config::ShareConfig;
+use crate::mutants::shares::{Mutant, is_on};
 use crate::partition::{Partition, PartitionError, Role};
 use crate::shard::{READ_TIME_MAX, Shard};
 
@@ -147,6 +148,9 @@ async fn visit(
         }
     }
     led.next_wake.set(Monotonic::ZERO);
+    if is_on(Mutant::WakeUpLost) && led.available(&config, barrier).is_some() {
+        (led.next_wake).set(runtime::now().after(config.limits.lock_duration));
+    }
     led.settle();
     if records.deliveries.is_empty() {
         // A fetch that was queued after the driver's end would not be woken.

@@ -48,4 +48,4 @@ pub(crate) use cluster::run as run_cluster;
 pub(crate) use driver::run as run_single;
 pub(crate) use mirror::run_mirror;
 pub(crate) use operations::run_operations;
-pub(crate) use transactions::run as run_transactions;
+pub(crate) use transactions::{run as run_transactions, run_with_queues as run_queues};

@@ -235,3 +235,16 @@ pub(super) fn tenants(rng: &mut Rng) -> Vec<TenantPlan> {
     }
     tenants
 }
+
+/// Returns a disk on which every sync below a path takes this long.
+pub(super) fn slow_syncs(path: &str, time: Duration) -> DiskPlan {
+    let slow = |operation| DiskFault {
+        path_contains: path.to_owned(),
+        times: u64::MAX,
+        ..DiskFault::once(operation, 0, DiskError::Delay(time))
+    };
+    DiskPlan {
+        faults: vec![slow(Operation::Sync), slow(Operation::SyncDir)],
+        ..DiskPlan::default()
+    }
+}

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use broker::shard::Shard;
 use runtime::Mesh;
-use runtime::sim::{Crash, DiskError, DiskFault, DiskPlan, NodeHandle, Operation, Simulation};
+use runtime::sim::{Crash, DiskPlan, NodeHandle, Simulation};
 use types::{ErrorCode, LeaderEpoch, Monotonic, NodeId, ShardId, TopicId};
 use wire::messages::create_topics;
 
@@ -20,7 +20,7 @@ use crate::history::Event;
 use crate::node::admin::Admin;
 use crate::node::broker::{Broker, CLUSTER_PORT, PORT, draw_config, hosts};
 use crate::node::context::ClientContext;
-use crate::node::script::{Directories, FIRST_DIRECTORY};
+use crate::node::script::{Directories, FIRST_DIRECTORY, slow_syncs};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
 
@@ -471,17 +471,5 @@ impl Run<'_> {
         if let Some(what) = lost {
             self.violate("acknowledged", &what);
         }
-    }
-}
-
-fn slow_syncs(path: &str, time: Duration) -> DiskPlan {
-    let slow = |operation| DiskFault {
-        path_contains: path.to_owned(),
-        times: u64::MAX,
-        ..DiskFault::once(operation, 0, DiskError::Delay(time))
-    };
-    DiskPlan {
-        faults: vec![slow(Operation::Sync), slow(Operation::SyncDir)],
-        ..DiskPlan::default()
     }
 }

@@ -8,7 +8,6 @@ use super::ledger::{Ledger, RecordNumber};
 use super::producer::TIMEOUT;
 use super::reader;
 use super::topics::{COMPACTED, PURGED, Partition, RECREATED};
-use super::workers::{self, Worker};
 use crate::node::link::pause;
 
 /// The time that a healthy cluster has to end a transaction after its timeout.
@@ -28,10 +27,6 @@ struct Replica {
 pub(super) async fn audit(mut caller: Caller) {
     // The timeout of the last transaction may still be running, and a commit may lack its markers.
     runtime::sleep(TIMEOUT + Duration::from_secs(1)).await;
-    if caller.shared.plan.has_workers {
-        let last = Caller::new(&caller.shared, caller.rng.fork());
-        Box::pin(Worker::new(last, workers::COUNT).drain()).await;
-    }
     let mut replicas = Vec::new();
     for partition in caller.shared.plan.partitions() {
         let described = loop {
@@ -69,8 +64,6 @@ pub(super) async fn audit(mut caller: Caller) {
     }
     for all in replicas.chunk_by(|one, other| one.partition == other.partition) {
         results.extend(all[1..].iter().map(|it| compare(&ledger, &all[0], it)));
-        let offsets = all[0].visible.keys().copied();
-        results.push((caller.shared.jobs.borrow()).check_settled(all[0].partition, offsets));
     }
     let check_position = |(source, position)| ledger.check_position(source, position);
     results.extend(positions.into_iter().map(check_position));

@@ -13,7 +13,6 @@ use wire::messages::{find_coordinator, metadata, offset_fetch};
 
 use super::clients::Failure;
 use super::faults::{Cause, Faults};
-use super::jobs::Jobs;
 use super::ledger::{Ledger, Source};
 use super::plan::Plan;
 use super::stable::StableOffsets;
@@ -57,7 +56,6 @@ pub(super) struct Shared {
     pub(super) plan: Plan,
     pub(super) faults: RefCell<Faults>,
     pub(super) ledger: RefCell<Ledger>,
-    pub(super) jobs: RefCell<Jobs>,
     pub(super) stable: RefCell<BTreeMap<Partition, StableOffsets>>,
     /// The latency of the slowest link between nodes.
     pub(super) latency: Cell<Duration>,

@@ -1,25 +1,27 @@
 //! A transactions run: one or three nodes that soon forget their producers, under faults whose
-//! beginning and end are recorded.
+//! beginning and end are recorded. A queues run adds share groups and partial faults.
 
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::sim::{Crash, DiskPlan, NodeHandle, Simulation};
-use wire::messages::metadata;
+use types::ShardId;
+use wire::messages::{elect_leaders, metadata};
 
 use super::caller::{Caller, NAMES_VERSION_MAX, Target};
 use super::faults::{AFTERMATH, Cause, Faults, PROGRESS_MAX};
 use super::plan::Plan;
 use super::producer::TIMEOUT;
-use super::topics::UNREPLICATED;
-use super::workers;
+use super::queues::{self, Queues};
+use super::topics::{self, LOSSY_JOBS};
 use super::workload::Workload;
 use crate::history::{Event, Fault};
 use crate::node::broker::{Broker, CLUSTER_PORT, PORT, draw_config, hosts};
 use crate::node::context::ClientContext;
-use crate::node::script::{Directories, InjectedFault};
+use crate::node::script::{Directories, InjectedFault, slow_syncs};
 use crate::outcome::{Outcome, Verbosity};
-use crate::rng::Rng;
+use crate::rng::{Rng, mix};
 
 /// The timeout for the cluster to recover, and for the clients to finish their pending work.
 const HEALING_TIMEOUT: Duration = Duration::from_secs(30);
@@ -42,6 +44,19 @@ enum Step {
     SlowDisk,
     /// A node and some of the others cannot reach each other. Clients can still reach every node.
     Partition,
+    Partial(Partial),
+    /// A node that has missed records takes over from one that has them.
+    UncleanElection,
+}
+
+/// A fault that leaves most of a node working.
+#[derive(Clone, Copy, Debug)]
+enum Partial {
+    HungDisk,
+    SlowSyncs,
+    HungShard,
+    /// The other nodes cannot connect to it.
+    BlockedPort,
 }
 
 const STEPS: [Step; 9] = [
@@ -56,30 +71,49 @@ const STEPS: [Step; 9] = [
     Step::Partition,
 ];
 
+/// The further steps of a queues run.
+const QUEUES_STEPS: [Step; 6] = [
+    Step::Crash(Crash::Power),
+    Step::Partial(Partial::HungDisk),
+    Step::Partial(Partial::SlowSyncs),
+    Step::Partial(Partial::HungShard),
+    Step::Partial(Partial::BlockedPort),
+    Step::UncleanElection,
+];
+
 struct Driver<'a> {
     simulation: &'a Simulation,
     /// The node with the ID 1 comes first.
     nodes: Vec<Broker<'a>>,
     workload: Workload,
-    clients: Option<NodeHandle>,
+    clients: Vec<NodeHandle>,
     rng: Rng,
 }
 
 /// Executes a transactions run.
 pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
+    execute(seed, Plan::for_nodes, verbosity)
+}
+
+/// Executes a queues run.
+pub(crate) fn run_with_queues(seed: u64, verbosity: Verbosity) -> Outcome {
+    execute(mix(seed), Plan::with_queues, verbosity)
+}
+
+fn execute(seed: u64, draw_plan: fn(i32, &mut Rng) -> Plan, verbosity: Verbosity) -> Outcome {
     let simulation = Simulation::new(seed);
     let mut rng = Rng::new(seed);
     let count = rng.pick(&[1, 3, 3, 3, 3]);
     let nodes = create_nodes(&simulation, count, &mut rng);
     let brokers = nodes.iter().map(|it| it.node.address(PORT)).collect();
     let context = Rc::new(ClientContext::for_cluster(brokers));
-    let plan = Plan::for_nodes(count, &mut rng);
+    let plan = draw_plan(count, &mut rng);
     let workload = Workload::new(&context, plan, Faults::default(), rng.fork());
     let mut driver = Driver {
         simulation: &simulation,
         nodes,
         workload,
-        clients: None,
+        clients: Vec::new(),
         rng,
     };
     if let Err(what) = driver.run() {
@@ -119,7 +153,7 @@ fn create_nodes<'a>(simulation: &'a Simulation, count: i32, rng: &mut Rng) -> Ve
             "log.cleaner.backoff.ms=150".to_owned(),
             "log.roll.ms=1000".to_owned(),
         ];
-        settings.extend(workers::SETTINGS.map(str::to_owned));
+        settings.extend(queues::SETTINGS.map(str::to_owned));
         if count > 1 {
             settings.extend([
                 format!("quorum.voters={}", voters.join(",")),
@@ -149,9 +183,11 @@ impl Driver<'_> {
         }
         self.heal()?;
         self.begin(Cause::Failure);
-        self.clients = Some(self.workload.spawn(self.simulation));
+        self.clients.push(self.workload.spawn(self.simulation));
         let shared = Rc::clone(&self.workload.shared);
         self.wait_until("the topics are not created", |_| shared.has_topics.get())?;
+        let queues = (shared.plan.has_queues).then(|| Queues::draw(&shared, self.rng.fork()));
+        (self.clients).extend(queues.as_ref().map(|it| it.spawn(self.simulation)));
         self.heal()?;
         let count = self.rng.between(1, 4);
         let outage_at = self.rng.between(1, count);
@@ -172,14 +208,23 @@ impl Driver<'_> {
             shared.context.is_idle()
         })?;
         self.heal()?;
-        let audit = runtime::timeout(AUDIT_TIMEOUT, self.workload.audit());
+        let audit = runtime::timeout(AUDIT_TIMEOUT, async {
+            self.workload.audit().await;
+            if let Some(queues) = queues {
+                Box::pin(queues.audit()).await;
+            }
+        });
         let audited = self.simulation.block_on(Box::pin(audit));
         audited.map_err(|_| "the audit does not finish in a healthy cluster".to_owned())
     }
 
     fn step(&mut self) -> Result<(), String> {
         let all = self.ids();
-        let (step, node) = (self.rng.pick(&STEPS), self.rng.pick(&all));
+        let mut steps = STEPS.to_vec();
+        if self.workload.shared.plan.has_queues {
+            steps.extend(QUEUES_STEPS);
+        }
+        let (step, node) = (self.rng.pick(&steps), self.rng.pick(&all));
         self.trace(&format!("{step:?}, node {node}"));
         self.begin(Cause::Failure);
         let host = self.node(node).node.clone();
@@ -221,8 +266,67 @@ impl Driver<'_> {
                 host.set_disk(DiskPlan::default());
             }
             Step::Partition => self.partition(node),
+            Step::Partial(fault) => self.fail_partially(node, fault),
+            Step::UncleanElection => self.elect_uncleanly(node)?,
         }
         Ok(())
+    }
+
+    fn fail_partially(&mut self, node: i32, fault: Partial) {
+        self.begin(Cause::Disconnect(node));
+        let (host, root) = (self.node(node).node.clone(), Path::new("/"));
+        match fault {
+            Partial::HungDisk => host.hang_directory(root),
+            Partial::SlowSyncs => {
+                let time = Duration::from_millis(self.rng.pick(&[200, 700, 3_000]));
+                host.set_disk(slow_syncs("/", time));
+            }
+            Partial::HungShard => {
+                let count = self.node(node).shards().map_or(1, |it| it.len());
+                let shard = u16::try_from(self.rng.index(count)).expect("a node has few shards");
+                self.simulation.pause_shard(&host, ShardId(shard));
+            }
+            Partial::BlockedPort => self.simulation.block_port(&host, CLUSTER_PORT),
+        }
+        self.wait(7_000);
+        host.resume_directory(root);
+        host.set_disk(DiskPlan::default());
+        self.simulation.resume(&host);
+        self.simulation.unblock_port(&host, CLUSTER_PORT);
+    }
+
+    /// Lets a node fall behind, and elects it for the partitions of [`LOSSY_JOBS`] that it shares
+    /// with another node, which is down by then.
+    fn elect_uncleanly(&mut self, stale: i32) -> Result<(), String> {
+        let mut others = self.ids();
+        others.retain(|&it| it != stale);
+        if others.is_empty() {
+            return Ok(());
+        }
+        let leader = self.rng.pick(&others);
+        self.crash(stale, Crash::Process);
+        self.simulation.run_for(Duration::from_secs(2));
+        self.wait(1_000);
+        self.trace(&format!("node {leader} makes way for node {stale}"));
+        self.crash(leader, Crash::Process);
+        self.start(stale);
+        let request = elect_leaders::Request {
+            election_type: 1,
+            topic_partitions: Some(vec![elect_leaders::Topic {
+                topic: LOSSY_JOBS.to_owned(),
+                partitions: topics::partitions(LOSSY_JOBS).map(|it| it.1).collect(),
+            }]),
+            timeout_ms: 1_000,
+        };
+        let mut caller = Caller::new(&self.workload.shared, self.rng.fork());
+        for _ in 0..6 {
+            self.simulation.run_for(Duration::from_millis(500));
+            let elect = caller.call_once(Target::Node(stale), &request, i16::MAX);
+            let _any_result = self.simulation.block_on(Box::pin(elect));
+        }
+        self.start(leader);
+        // A second election must not bring back the records that this one has lost.
+        self.heal()
     }
 
     fn partition(&mut self, node: i32) {
@@ -327,7 +431,8 @@ impl Driver<'_> {
     }
 
     fn start(&mut self, node: i32) {
-        let shards = self.rng.pick(&[1, 1, 2]);
+        let has_queues = self.workload.shared.plan.has_queues;
+        let shards = (self.rng).pick(if has_queues { &[1, 2, 3] } else { &[1, 1, 2] });
         self.nodes[index_of(node)].start(shards);
     }
 
@@ -377,7 +482,8 @@ fn index_of(node: i32) -> usize {
 fn shows_healthy(response: &metadata::Response, up: &[i32]) -> bool {
     let is_healthy = |topic: &metadata::Topic, partition: &metadata::Partition| {
         let (replicas, isr) = (&partition.replica_nodes, &partition.isr_nodes);
-        let is_offline = topic.name.as_deref() == Some(UNREPLICATED) && !up.contains(&replicas[0]);
+        let is_unreplicated = topic.name.as_deref().is_some_and(topics::is_unreplicated);
+        let is_offline = is_unreplicated && !up.contains(&replicas[0]);
         is_offline
             || (up.contains(&partition.leader_id)
                 && replicas

@@ -76,6 +76,12 @@ impl Faults {
         self.is_unknown || self.periods.iter().any(is_recent)
     }
 
+    /// Returns the last time up to `now` at which any cause had effects.
+    pub(super) fn last_active(&self, now: Monotonic) -> Monotonic {
+        let ends = self.periods.iter().map(|it| it.until.unwrap_or(now));
+        ends.max().unwrap_or_default().min(now)
+    }
+
     /// Returns the lengths of the stretches between two times in which nothing excused a delay. The
     /// last one ends at `now`.
     fn calms(&self, [from, now]: [Monotonic; 2], needs_all_nodes: bool) -> Vec<Duration> {

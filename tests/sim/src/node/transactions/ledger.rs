@@ -151,6 +151,11 @@ impl Ledger {
         Some(self.records[*self.by_offset.get(&(partition, offset))?].transaction)
     }
 
+    /// Returns whether `read_committed` has shown a record's transaction.
+    pub(super) fn is_visible(&self, number: RecordNumber) -> bool {
+        self.transactions[self.records[number].transaction].is_visible()
+    }
+
     pub(super) fn sources(&self) -> BTreeSet<Source> {
         let inputs = self.transactions.iter().filter_map(|it| it.inputs.as_ref());
         inputs.map(|(source, _)| *source).collect()

@@ -10,8 +10,8 @@
 //! ```
 //!
 //! Cluster and operations runs add this workload to their own. A transactions run ([`run`]) has
-//! nothing else, and records when each of its faults lasts, so it excuses much less. Some
-//! of these runs also have a share group, whose `workers` take the copies as jobs.
+//! nothing else, and records when each of its faults lasts, so it excuses much less. A queues run
+//! is a transactions run with the share groups of [`queues`].
 
 mod audit;
 mod batches;
@@ -21,19 +21,18 @@ mod copier;
 mod driver;
 mod faults;
 mod id;
-mod jobs;
 mod ledger;
 mod members;
 mod operator;
 mod plan;
 mod producer;
+mod queues;
 mod reader;
 mod stable;
 mod topics;
-mod workers;
 mod workload;
 
-pub(crate) use driver::run;
+pub(crate) use driver::{run, run_with_queues};
 pub(super) use members::group_timeout_ms;
 pub(super) use topics::TOPICS;
 pub(super) use workload::Workload;

@@ -13,7 +13,9 @@ use super::caller::{Caller, Target};
 use super::faults::Cause;
 use super::plan::Action;
 use super::reader;
-use super::topics::{self, COMPACTED, PLAIN, PURGED, Partition, RECREATED, UNREPLICATED};
+use super::topics::{
+    self, COMPACTED, COMPACTED_JOBS, LOSSY_JOBS, PLAIN, PURGED, Partition, RECREATED, SOLE_JOBS,
+};
 use crate::node::link::pause;
 
 const TRANSACTIONS: &str = "__transaction_state";
@@ -76,7 +78,7 @@ impl Operator {
                 ("segment.ms", rng.pick(&["100", "1000", "600000"])),
                 ("durability", rng.pick(&["group", "group", "os"])),
             ],
-            COMPACTED => vec![
+            COMPACTED | COMPACTED_JOBS => vec![
                 ("segment.ms", "100"),
                 ("cleanup.policy", "compact"),
                 ("min.cleanable.dirty.ratio", "0.01"),
@@ -86,13 +88,15 @@ impl Operator {
                 ("segment.ms", rng.pick(&["100", "1000"])),
                 ("retention.ms", rng.pick(&["200", "-1"])),
             ],
+            SOLE_JOBS | LOSSY_JOBS => vec![("durability", "os")],
             _ => Vec::new(),
         };
         let config = |(name, value): (&str, &str)| create_topics::Config {
             name: name.to_owned(),
             value: Some(value.to_owned()),
         };
-        let node = (self.caller.shared.plan.unreplicated_on).filter(|_| topic == UNREPLICATED);
+        let node = self.caller.shared.plan.unreplicated_on.unwrap_or(1);
+        let node = topics::is_unreplicated(topic).then_some(node);
         let assign = |node| create_topics::Assignment {
             partition_index: 0,
             broker_ids: vec![node],
@@ -138,8 +142,9 @@ impl Operator {
         if action == Action::Recreate {
             self.create(RECREATED).await;
         } else if action == Action::MovePartition {
-            let mut partitions = self.caller.shared.plan.partitions();
-            partitions.retain(|it| it.0 != UNREPLICATED);
+            let mut movable = self.caller.shared.plan.all_topics();
+            movable.retain(|it| !topics::is_unreplicated(it));
+            let partitions: Vec<_> = movable.into_iter().flat_map(topics::partitions).collect();
             let partition = self.caller.rng.pick(&partitions);
             self.move_to_new_leader(partition).await;
         } else if action == Action::Drain {

@@ -1,7 +1,9 @@
 //! The choices that hold for a whole run. Each seed enables a random subset of the operator's
 //! actions, so that rare combinations are common in some runs.
 
-use super::topics::{self, COMPACTED, PLAIN, PURGED, Partition, RECREATED, UNREPLICATED};
+use super::topics::{
+    self, COMPACTED, JOB_TOPICS, PLAIN, PURGED, Partition, RECREATED, UNREPLICATED,
+};
 use crate::rng::Rng;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,10 +35,10 @@ pub(super) struct Plan {
     /// The share of batches that are damaged on their first way to the broker.
     pub(super) damage_percent: u64,
     pub(super) group: Option<Commits>,
-    /// Whether a share group reads the topics.
-    pub(super) has_workers: bool,
     /// The topics that transactions write to.
     pub(super) topics: Vec<&'static str>,
+    /// Whether the run has share groups, and their topics.
+    pub(super) has_queues: bool,
     /// The node that has the only replica of [`UNREPLICATED`].
     pub(super) unreplicated_on: Option<i32>,
     pub(super) actions: Vec<Action>,
@@ -60,8 +62,8 @@ impl Plan {
             linger_percent: rng.pick(&[0, 10]),
             damage_percent: 0,
             group: rng.pick(&groups),
-            has_workers: false,
             topics: vec![PLAIN, COMPACTED, PURGED],
+            has_queues: false,
             unreplicated_on: None,
             actions: vec![Action::DeleteRecords],
             request_timeouts_ms: &[1_500],
@@ -91,9 +93,8 @@ impl Plan {
             linger_percent: rng.pick(&[15, 50]),
             damage_percent: rng.clone().pick(&[0, 15]),
             group: rng.percent(25).then_some(Commits::Transactional),
-            // This draws from a copy, so that the other runs keep their choices.
-            has_workers: rng.clone().fork().percent(35),
             topics,
+            has_queues: false,
             unreplicated_on,
             actions,
             // The second is longer than a request waits in the coordinator, as in real clients.
@@ -101,6 +102,22 @@ impl Plan {
         }
     }
 
+    /// Like [`Self::for_nodes`], for a queues run. It spends less time on transactions.
+    pub(super) fn with_queues(nodes: i32, rng: &mut Rng) -> Self {
+        Self {
+            copiers: rng.pick(&[1, 2]),
+            group: None,
+            has_queues: true,
+            ..Self::for_nodes(nodes, rng)
+        }
+    }
+
+    pub(super) fn all_topics(&self) -> Vec<&'static str> {
+        let jobs = JOB_TOPICS.into_iter().filter(|_| self.has_queues);
+        self.topics.iter().copied().chain(jobs).collect()
+    }
+
+    /// Returns the partitions that transactions write to.
     pub(super) fn partitions(&self) -> Vec<Partition> {
         let topics = self.topics.iter().copied();
         topics.flat_map(topics::partitions).collect()

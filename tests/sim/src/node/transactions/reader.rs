@@ -102,7 +102,7 @@ pub(super) async fn read(
     reads
 }
 
-fn request(wanted: &[(Partition, i64)], size: i32) -> fetch::Request {
+pub(super) fn request(wanted: &[(Partition, i64)], size: i32) -> fetch::Request {
     let partition = |&((_, partition), fetch_offset): &(Partition, i64)| fetch::Partition {
         partition,
         fetch_offset,

@@ -20,18 +20,36 @@ pub(super) const SHARED: &str = "shared";
 pub(in crate::node) const TOPICS: [&str; 6] =
     [PLAIN, COMPACTED, PURGED, RECREATED, UNREPLICATED, SHARED];
 
+/// Gets plain batches for share groups, as do the following topics.
+pub(super) const JOBS: &str = "jobs";
+
+pub(super) const COMPACTED_JOBS: &str = "latest-jobs";
+
+/// Has a single replica with `durability=os`, so it loses records with its power.
+pub(super) const SOLE_JOBS: &str = "sole-jobs";
+
+/// Loses records in unclean elections.
+pub(super) const LOSSY_JOBS: &str = "lossy-jobs";
+
+pub(super) const JOB_TOPICS: [&str; 4] = [JOBS, COMPACTED_JOBS, SOLE_JOBS, LOSSY_JOBS];
+
 pub(super) type Partition = (&'static str, i32);
 
 pub(super) fn partition_count(topic: &str) -> i32 {
     match topic {
-        PLAIN | PURGED => 2,
-        SHARED => 3,
+        PLAIN | PURGED | JOBS => 2,
+        SHARED | LOSSY_JOBS => 3,
         _ => 1,
     }
 }
 
 pub(super) fn partitions(topic: &'static str) -> impl Iterator<Item = Partition> {
     (0..partition_count(topic)).map(move |index| (topic, index))
+}
+
+/// Returns whether a topic has a single replica, which never moves.
+pub(super) fn is_unreplicated(topic: &str) -> bool {
+    matches!(topic, UNREPLICATED | SOLE_JOBS)
 }
 
 /// Returns whether a topic can lose the batches of a transaction that is still open.

@@ -12,9 +12,8 @@ use super::faults::Faults;
 use super::operator::Operator;
 use super::plan::{Commits, Plan};
 use super::producer::Producer;
-use super::topics::{RECREATED, SHARED};
-use super::workers::Worker;
-use super::{audit, copier, members, reader, workers};
+use super::topics::SHARED;
+use super::{audit, copier, members, reader};
 use crate::node::context::ClientContext;
 use crate::rng::{Rng, mix};
 
@@ -47,7 +46,6 @@ impl Workload {
             plan,
             faults: RefCell::new(faults),
             ledger: RefCell::default(),
-            jobs: RefCell::default(),
             stable: RefCell::default(),
             latency: Cell::default(),
             has_topics: Cell::new(false),
@@ -91,18 +89,8 @@ impl Workload {
         let (plan, mut rng) = (&self.shared.plan, self.rng.clone());
         let mut caller = || Caller::new(&self.shared, rng.fork());
         let (mut operator, clients) = (Operator::new(caller()), TaskGroup::new());
-        for topic in &plan.topics {
-            let id = Box::pin(operator.create(topic)).await;
-            if plan.has_workers && *topic != RECREATED {
-                self.shared.jobs.borrow_mut().topics.insert(topic, id);
-            }
-        }
-        if plan.has_workers {
-            Box::pin(workers::configure(caller())).await;
-            for number in 0..workers::COUNT {
-                let worker = Worker::new(caller(), number);
-                clients.spawn(Queue::Latency, Box::pin(worker.run()));
-            }
+        for topic in plan.all_topics() {
+            Box::pin(operator.create(topic)).await;
         }
         for number in 0..plan.copiers {
             let history = Rc::default();
