@@ -79,7 +79,7 @@ where
 
 /// Returns the request and the response of every supported API.
 pub(crate) fn all() -> Vec<Served> {
-    let all: Vec<Served> = [
+    let pairs = [
         pair::<messages::produce::Request>(),
         pair::<messages::fetch::Request>(),
         pair::<messages::list_offsets::Request>(),
@@ -144,10 +144,8 @@ pub(crate) fn all() -> Vec<Served> {
         pair::<messages::add_raft_voter::Request>(),
         pair::<messages::remove_raft_voter::Request>(),
         pair::<messages::describe_topic_partitions::Request>(),
-    ]
-    .into_iter()
-    .flatten()
-    .collect();
+    ];
+    let all: Vec<Served> = pairs.into_iter().flatten().collect();
     assert_eq!(all.len(), 2 * api::table().len(), "every row of the table");
     all
 }
