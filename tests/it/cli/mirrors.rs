@@ -193,6 +193,18 @@ fn a_group_that_would_skip_records_stops_a_promotion() {
 }
 
 #[test]
+fn a_share_group_with_unfinished_records_stops_a_promotion() {
+    let clusters = Clusters::new("mirror-queue");
+    let Clusters { source, target } = &clusters;
+    clusters.copier("").await_copy();
+    source.run_ok("consume t --share-group q --offset beginning -n 1");
+    clusters.await_refusal("share group q has unfinished records in t partition 0");
+    source.run_ok("consume t --share-group q --exit");
+    let line = clusters.line("promote --quiet-for 200ms -o json");
+    assert_eq!(target.json(&line)["promoted"], json!(["t"]));
+}
+
+#[test]
 fn swapped_addresses_are_refused() {
     let clusters = Clusters::new("mirror-swapped");
     let Clusters { source, target } = &clusters;

@@ -295,10 +295,12 @@ fn count(copier: &Copier, place: &Place, chunk: &Chunk, end: i64) {
     counters.copied_offsets += u64::try_from(end.saturating_sub(next)).unwrap_or(0);
     if 0 < first && first < next {
         let ((topic, index), last) = (&place.key, next - 1);
-        copier.clusters.io.warn(format!(
+        let text = format!(
             "{topic} partition {index}: the source deleted the offsets {first} to {last} before \
              they were copied"
-        ));
+        );
+        // Streams trims its repartition topics every few seconds.
+        (copier.clusters.io).warn_of(format!("{topic} trimmed"), text);
     }
 }
 

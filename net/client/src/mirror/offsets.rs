@@ -42,6 +42,8 @@ pub(super) struct Groups {
     pub(super) coordinators: BTreeMap<Name, NodeId>,
     /// The groups that have members, by coordinator. Only [`list`] finds them.
     pub(super) active: BTreeMap<NodeId, Vec<list_groups::Group>>,
+    /// The share groups and their coordinators. Their progress is not copied.
+    pub(super) shared: Vec<(String, NodeId)>,
     /// The first reason that a group is missing.
     pub(super) problem: Option<Problem>,
     /// Set if the source lists only some of them to this user.
@@ -102,11 +104,16 @@ impl Groups {
                 }
             }
         }
-        if let Some(error) = error {
-            let action = format!("read the offsets of group {}", result.group_id);
-            self.fail(remote.refusal(&action, &error));
-        } else {
-            self.offsets.insert(result.group_id.into(), offsets);
+        let group = result.group_id;
+        match error {
+            None => drop(self.offsets.insert(group.into(), offsets)),
+            Some(error) if error.known() == Some(ErrorCode::UnstableOffsetCommit) => {
+                let text = format!("group {group} commits offsets in a transaction on the source");
+                self.fail(Problem(text));
+            }
+            Some(error) => {
+                self.fail(remote.refusal(&format!("read the offsets of group {group}"), &error));
+            }
         }
     }
 }
@@ -148,7 +155,10 @@ pub(super) async fn list(remote: &Remote, chosen: &Filter) -> Groups {
             groups.fail(remote.refusal("list its groups", &error));
         }
         for group in listed.groups {
-            if group.group_type == "share" || !chosen.matches(&group.group_id) {
+            if !chosen.matches(&group.group_id) {
+                continue;
+            } else if group.group_type == "share" {
+                groups.shared.push((group.group_id, node));
                 continue;
             }
             groups.coordinators.insert((*group.group_id).into(), node);

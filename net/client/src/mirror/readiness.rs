@@ -14,7 +14,7 @@ use super::remote::{Clusters, Key, Name, Place, Remote};
 use super::report::Problem;
 use super::survey::{self, AllBounds};
 use super::topics::Pair;
-use crate::admin::assigned_partitions;
+use crate::admin::{assigned_partitions, describe_share_offsets, share_offsets};
 use crate::mutants::{Mutant, is_on};
 
 /// The chosen topics on the source at one moment.
@@ -96,7 +96,7 @@ impl Snapshot {
         self.groups.offsets.len()
     }
 
-    /// Fails if a transaction is open or a group reads the topics.
+    /// Fails if a transaction is open, or a group reads the topics or has unfinished records in them.
     pub(super) async fn check_unused(&self, source: &Remote) -> Result<(), Problem> {
         if let Some(((topic, index), bounds)) =
             self.bounds.iter().find(|(_, it)| it.stable < it.end)
@@ -120,6 +120,29 @@ impl Snapshot {
                             "group {group} reads {topic} on the source"
                         )));
                     }
+                }
+            }
+        }
+        self.check_queues(source).await
+    }
+
+    /// Fails if a share group has work left, because it would skip that on the target.
+    async fn check_queues(&self, source: &Remote) -> Result<(), Problem> {
+        for (group, node) in &self.groups.shared {
+            let action = format!("read the offsets of share group {group}");
+            let response = source.call(*node, describe_share_offsets(group)).await?;
+            let all = share_offsets(response).map_err(|it| source.refusal(&action, &it))?;
+            for ((topic, index), result) in all {
+                let Some(bounds) = self.bounds.get(&((*topic).into(), index)) else {
+                    continue;
+                };
+                let offset = result.map_err(|it| source.refusal(&action, &it))?;
+                // Kafka 4.1 reports no lag.
+                if offset.lag != Some(0) && offset.start.get() < bounds.end {
+                    return Err(Problem(format!(
+                        "share group {group} has unfinished records in {topic} partition {index}, \
+                         and its progress is not copied; let it finish them, or delete it"
+                    )));
                 }
             }
         }
