@@ -69,6 +69,7 @@ macro_rules! allowed {
 
 allowed! {
     any "error_message" Ignored "riverrun has its own messages, and more of them";
+    any "acknowledge_error_message" Ignored "riverrun has its own messages, and more of them";
     any "batch_index_error_message" Ignored "riverrun has its own messages, and more of them";
     any "throttle_time_ms" Ignored "depends on the load";
     any "cluster_id" Named "generated with the cluster";
@@ -163,6 +164,11 @@ allowed! {
     AlterUserScramCredentials "results" AnyOrder "Kafka's order is that of a hash map";
     DescribeUserScramCredentials "results.credential_infos" AnyOrder "Kafka's order is that of a hash map";
     DescribeUserScramCredentials "results" AnyOrder "Kafka's order is that of a hash map";
+    ShareFetch "responses.partitions.current_leader.leader_id" Instead(Number(0), Number(-1)) "Kafka sends 0 if it names no leader";
+    ShareFetch "responses.partitions.current_leader.leader_epoch" Instead(Number(0), Number(-1)) "Kafka sends 0 if it names no leader";
+    ShareAcknowledge "responses.partitions.current_leader.leader_id" Instead(Number(0), Number(-1)) "Kafka sends 0 if it names no leader";
+    ShareAcknowledge "responses.partitions.current_leader.leader_epoch" Instead(Number(0), Number(-1)) "Kafka sends 0 if it names no leader";
+    DescribeShareGroupOffsets "groups.topics.partitions.leader_epoch" Instead(Number(0), Number(-1)) "Kafka sends 0 until a leader has served the group";
 }
 
 /// Returns whether a rule allows Kafka to return `left` where riverrun returns `right`.

@@ -68,7 +68,11 @@ pub(super) fn route(rng: &mut Rng, api: VersionedApi, request: &Tree, stable: &s
         ApiKey::JoinGroup if request.int_at("session_timeout_ms") != Some(TIMEOUT_MS.into()) => {
             Route::First
         }
-        ApiKey::ConsumerGroupHeartbeat | ApiKey::ShareGroupHeartbeat => Route::First,
+        // A copy of a share session's request would start a session on the other node.
+        ApiKey::ConsumerGroupHeartbeat
+        | ApiKey::ShareGroupHeartbeat
+        | ApiKey::ShareFetch
+        | ApiKey::ShareAcknowledge => Route::First,
         _ if request.at("group_id") == Some(&"".into()) => Route::First,
         _ => Route::Also(connection),
     }
