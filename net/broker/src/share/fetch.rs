@@ -109,7 +109,8 @@ pub(crate) async fn share_fetch(
         epoch,
         deadline: Deadline::of(request.received, wait, context.session),
         mode,
-        records_max,
+        // As in Kafka, a fetch that asks for no bytes does not even get a first batch.
+        records_max: if limits[2] > 0 { records_max } else { 0 },
         size_min: ByteCount(size_min.into()).min(size_max).as_usize(),
         size_max,
     };
