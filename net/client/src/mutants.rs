@@ -11,6 +11,8 @@ types::mutants! {
         SourceIdIgnored,
         /// Group offsets are committed before the records below them are copied.
         OffsetsBeforeRecords,
+        /// Group offsets wait only for the records below the source's high watermarks.
+        OffsetsBeforeReplication,
         /// A mirror is promoted although it lacks records of the source.
         PromotedWhileBehind,
         /// A promotion ignores the source's records above its high watermark.

@@ -76,6 +76,8 @@ fn access_adds_only_with_execute_and_removes_only_with_prune() {
             .status
             .success()
     );
+    let added = target.run_with_input("user add bob", b"secret");
+    assert!(added.status.success());
     target.run_ok("acl add --principal bob --operation write --topic b");
     target.run_ok("quota set --default-client-id consumer_byte_rate=5000");
     let rules =
@@ -88,6 +90,7 @@ fn access_adds_only_with_execute_and_removes_only_with_prune() {
         "to add: Deny User:alice",
         "to remove: Allow User:bob",
         "missing user: alice",
+        "extra user: bob",
     ] {
         assert!(preview.contains(want), "{preview}");
     }

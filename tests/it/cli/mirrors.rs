@@ -3,12 +3,15 @@
 use std::io::{BufRead as _, BufReader, Lines, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::{Child, ChildStdout};
+use std::time::Instant;
 
 use serde_json::{Value, json};
 
 use super::fixture::{Fixture, signal, stderr, wait_for_exit};
 use crate::authorization::AUTHORIZER;
 use crate::mirror_topics::requests::{Mirror, TOPIC};
+use crate::replication::{self, caller, code, record};
+use crate::support::librdkafka::TIMEOUT;
 use crate::support::{Broker, Port, Scratch};
 
 /// The most events that a test reads while it waits for one. A copier prints one per second.
@@ -34,11 +37,7 @@ impl Clusters {
     }
 
     fn copier(&self, args: &str) -> Copier {
-        let line = self.line(&format!("run --interval 100ms -o json {args}"));
-        let mut child = self.target.command(&line).spawn().unwrap();
-        let events = BufReader::new(child.stdout.take().unwrap()).lines();
-        let child = Some(child);
-        Copier { child, events }
+        Copier::start(&self.source.broker.bootstrap(), &self.target, args)
     }
 
     fn status(&self) -> Value {
@@ -69,6 +68,14 @@ struct Copier {
 }
 
 impl Copier {
+    fn start(source: &str, target: &Fixture, args: &str) -> Self {
+        let line = format!("mirror run --source {source} --interval 100ms -o json {args}");
+        let mut child = target.command(&line).spawn().unwrap();
+        let events = BufReader::new(child.stdout.take().unwrap()).lines();
+        let child = Some(child);
+        Self { child, events }
+    }
+
     fn await_event(&mut self, is_wanted: impl Fn(&Value) -> bool) {
         let mut seen = Vec::new();
         for line in self.events.by_ref().take(EVENTS_MAX) {
@@ -78,6 +85,10 @@ impl Copier {
             }
         }
         panic!("{seen:#?}");
+    }
+
+    fn await_warning(&mut self, text: &str) {
+        self.await_event(|it| it.to_string().contains(text));
     }
 
     fn await_copy(&mut self) {
@@ -185,11 +196,37 @@ fn a_group_that_would_skip_records_stops_a_promotion() {
     copier.await_copy();
     copier.stop();
     target.run_ok("group reset g --topic t --to-latest --execute");
-    clusters.await_refusal("group g has offsets on the target");
+    clusters.await_refusal("would skip records: g;");
     source.run_ok("group reset g --topic t --to-earliest --execute");
-    clusters.await_refusal("group g has offsets on the target");
+    clusters.await_refusal("would skip records: g;");
+    target.run_ok("group reset h --topic t --to-latest --execute");
+    clusters.await_refusal("would skip records: g, h;");
     let line = clusters.line("promote --keep-groups-ahead --quiet-for 200ms -o json");
-    assert_eq!(target.json(&line)["groups_ahead"], json!(["g"]));
+    assert_eq!(target.json(&line)["groups_ahead"], json!(["g", "h"]));
+}
+
+#[test]
+fn a_record_that_the_source_has_not_replicated_is_not_taken_for_copied() {
+    let mut nodes = replication::start("mirror-acks", &[1, 3], "broker.session.timeout.ms=3000");
+    let target = Fixture::new("mirror-acks-target");
+    let source = nodes.client_port(1).address().to_string();
+    nodes.run_ok("config set --topic t min.insync.replicas=2", b"");
+    nodes.run_ok("group reset g --topic t --to-earliest --execute", b"");
+    let mut copier = Copier::start(&source, &target, "");
+    copier.await_copy();
+    nodes.kill(3);
+    nodes.await_partition("t", |it| it["in_sync"] == json!([1]));
+    assert_eq!(code(&caller(&nodes, 1).call(&record(1, 30_000), 9)), None);
+    nodes.run_ok("group reset g --topic t --to-latest --execute", b"");
+
+    copier.await_warning("t partition 0 is replicated and copied up to offset 2");
+    let status = target.json(&format!("mirror status --source {source} -o json"));
+    assert_eq!(status["lag"], 1);
+    assert_eq!(status["groups"][0]["behind"], 1, "{status}");
+    let error = target.run_failing(&format!("mirror verify --source {source} --wait 0s"));
+    assert!(error.contains("has not replicated offset 1"), "{error}");
+    let forced = target.json(&format!("mirror promote --force --source {source} -o json"));
+    assert_eq!(forced["lost"][0]["lag"], 1, "{forced}");
 }
 
 #[test]
@@ -220,6 +257,46 @@ fn swapped_addresses_are_refused() {
         assert!(stderr(&output).contains("swapped"), "{}", stderr(&output));
     }
     source.run_ok(&swapped("access --execute --force"));
+}
+
+#[test]
+fn a_mirror_is_not_copied_back_to_the_cluster_that_has_deleted_its_topic() {
+    let clusters = Clusters::new("mirror-back");
+    let Clusters { source, target } = &clusters;
+    clusters.copier("").await_copy();
+    source.run_ok("topic delete t");
+    let mut reverse = Copier::start(&target.broker.bootstrap(), source, "");
+    reverse.await_warning("a mirror of one that the target has deleted");
+    source.run_ok("topic create t");
+}
+
+#[test]
+fn an_unrelated_topic_is_not_taken_for_a_promoted_one_after_compaction() {
+    let scratch = Scratch::new("mirror-compacted-target");
+    let broker = Broker::start_with(scratch.path(), &["--set", "log.cleaner.backoff.ms=50"]);
+    let clusters = Clusters {
+        source: Fixture::new("mirror-compacted-source"),
+        target: Fixture { scratch, broker },
+    };
+    let Clusters { source, target } = &clusters;
+    let create = "topic create t --partitions 1 --config cleanup.policy=compact";
+    source.run_ok(create);
+    source.produce("t -f json", br#"{"key": "a", "value": "1"}"#);
+    target.run_ok(&format!(
+        "{create} --config segment.ms=100 --config min.cleanable.dirty.ratio=0"
+    ));
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        target.produce("t -f json", br#"{"key": "b", "value": "2"}"#);
+        if target.records("t")[0]["offset"] != 0 {
+            break;
+        }
+        assert!(Instant::now() < deadline, "nothing is compacted");
+    }
+    let reason = clusters.status()["reason"].to_string();
+    assert!(reason.contains("nothing was compared"), "{reason}");
+    let refusal = clusters.refusal();
+    assert!(refusal.contains("has no value for its key"), "{refusal}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! `riverrun mirror access`: copies ACLs and quotas, and lists the SCRAM users that are missing.
+//! `riverrun mirror access`: copies ACLs and quotas, and lists the SCRAM users that differ.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -53,6 +53,8 @@ struct Plan {
     missing_quotas: Vec<Quota>,
     extra_quotas: Vec<Quota>,
     missing_users: BTreeMap<String, Vec<&'static str>>,
+    /// These are never removed, because their passwords could not be restored.
+    extra_users: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -83,10 +85,11 @@ pub(super) fn run(clusters: &Clusters, command: &Access) -> Result<(), Failure> 
         );
     }
     if command.execute {
+        // This comes first, because the `--force` that the next error advises would skip it.
+        check_direction(&mut pair, command)?;
         if plan.loses_a_deny() && !command.force {
             return Err("nothing was changed, because the target would allow what the source denies; see --force".into());
         }
-        check_direction(&mut pair, command)?;
         pair.on(Side::Target, |target| plan.execute(target, command.prune))?;
     }
     let report = Report {
@@ -188,6 +191,8 @@ impl Plan {
                 mechanisms.push(Mechanism::Scram(hash).name());
             }
         }
+        plan.extra_users.extend(target.users.keys().cloned());
+        plan.extra_users.retain(|it| !source.users.contains_key(it));
         Ok(plan)
     }
 
@@ -249,9 +254,17 @@ impl Plan {
         if !self.missing_users.is_empty() {
             text.push_str("passwords cannot be copied; set each one: riverrun user add NAME\n");
         }
+        for user in &self.extra_users {
+            writeln!(text, "extra user: {}", escape_control(user))?;
+        }
+        if !self.extra_users.is_empty() {
+            text.push_str(
+                "extra users can still log in; to remove one: riverrun user remove NAME\n",
+            );
+        }
         let [missing, extra] = counts;
         if extra > 0 && !prune {
-            text.push_str("--prune removes what is only on the target\n");
+            text.push_str("--prune removes the ACLs and quotas that are only on the target\n");
         }
         let is_done = execute || (missing == 0 && (extra == 0 || !prune));
         text.push_str(match (is_done, extra > 0 && !prune) {
@@ -275,6 +288,7 @@ impl Plan {
             "missing_quotas": quotas(&self.missing_quotas),
             "extra_quotas": quotas(&self.extra_quotas),
             "missing_users": self.missing_users.iter().map(user).collect::<Value>(),
+            "extra_users": self.extra_users,
         })
     }
 }

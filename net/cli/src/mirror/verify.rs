@@ -77,8 +77,8 @@ pub(super) fn run(clusters: &Clusters, command: &Verify) -> Result<(), Failure> 
     first_problem(&verdicts)
 }
 
-/// Verifies the compacted mirrors, in which no other check finds a missed tombstone. Prints no
-/// report, and the error names the first difference.
+/// Verifies the compacted topics, in which no other check finds a missed tombstone, or that the
+/// target's topic was never a mirror. Prints no report, and the error names the first difference.
 pub(super) fn check_compacted(
     clusters: &Clusters,
     selection: &Selection,
@@ -87,7 +87,9 @@ pub(super) fn check_compacted(
     let mut pair = Pair::connect(clusters)?;
     let topics = chosen(&mut pair, selection)?;
     let mut verdicts = describe(&mut pair, &topics)?;
-    verdicts.retain(|_, it| it.is_undescribed || (it.is_compacted && it.is_mirror));
+    // The promotion itself waits for a missing topic, and refuses one with too few partitions.
+    let has_copy = |it: &Verdict| it.is_mirror || it.problem.is_none();
+    verdicts.retain(|_, it| it.is_undescribed || (it.is_compacted && has_copy(it)));
     first_problem(&verify(&mut pair, verdicts, wait)?)
 }
 
@@ -120,9 +122,16 @@ fn chosen(pair: &mut Pair, selection: &Selection) -> Result<Vec<String>, Failure
 
 fn verify(pair: &mut Pair, mut verdicts: Verdicts, wait: Duration) -> Result<Verdicts, Failure> {
     let keys = partitions(&verdicts);
-    let ends = pair.on(Side::Source, |source| list(source, &keys, OffsetQuery::End))?;
+    // Records above the high watermark may have been acknowledged with `acks=1`.
+    let ends = pair.on(Side::Source, |it| list(it, &keys, OffsetQuery::LogEnd))?;
     let stable = pair.on(Side::Source, |source| {
-        await_stable(source, &ends, |_| true, wait, "open transactions in")
+        await_stable(
+            source,
+            &ends,
+            |_| true,
+            wait,
+            "followers or open transactions in",
+        )
     })?;
     let reached = pair.on(Side::Target, |target| {
         let is_mirror = |topic: &str| verdicts[topic].is_mirror;
@@ -308,7 +317,7 @@ fn await_stable(
 struct Partition {
     source: OffsetRange,
     copy: OffsetRange,
-    /// The source's end when the command began.
+    /// The source's log end when the command began.
     wanted: Offset,
     /// The last stable offsets, up to `wanted`.
     source_stable: Offset,
@@ -337,6 +346,11 @@ impl Partition {
             format!(
                 "the copy starts at offset {}, after the source's start at {}",
                 copy.start, source.start
+            )
+        } else if source.end < self.wanted {
+            format!(
+                "the source has not replicated offset {} yet; raise --wait",
+                source.end
             )
         } else if stable < self.wanted {
             format!("a transaction is still open at offset {stable} on the source; raise --wait")
@@ -455,6 +469,8 @@ mod tests {
     fn records_that_cannot_be_compared_are_not_called_equal() {
         let open = fault([0, 5, 20], [0, 5, 20], true).unwrap();
         assert!(open.contains("still open at offset 5"), "{open}");
+        let behind = fault([0, 15, 15], [0, 15, 15], true).unwrap();
+        assert!(behind.contains("not replicated offset 15"), "{behind}");
         let trimmed = fault([10, 20, 20], [20, 20, 50], false).unwrap();
         assert!(
             trimmed.contains("none of the source's records"),

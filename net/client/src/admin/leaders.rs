@@ -23,6 +23,8 @@ pub enum OffsetQuery {
     Beginning,
     /// The offset after the last readable record.
     End,
+    /// The end of the leader's log, which is above the high watermark while followers lag.
+    LogEnd,
     /// The last stable offset, at which `read_committed` consumers stop.
     StableEnd,
     /// The offset of the first record whose timestamp is at or after this time.
@@ -69,7 +71,7 @@ pub fn leaders_elected(
 pub fn list_offsets(keys: &[PartitionKey], query: OffsetQuery) -> list_offsets::Request {
     let timestamp = match query {
         OffsetQuery::Beginning => list_offsets::EARLIEST,
-        OffsetQuery::End | OffsetQuery::StableEnd => list_offsets::LATEST,
+        OffsetQuery::End | OffsetQuery::LogEnd | OffsetQuery::StableEnd => list_offsets::LATEST,
         OffsetQuery::Since(time) => time.0.max(0),
     };
     let partition = |partition_index| list_offsets::Partition {
@@ -82,7 +84,10 @@ pub fn list_offsets(keys: &[PartitionKey], query: OffsetQuery) -> list_offsets::
         partitions: partitions.into_iter().map(partition).collect(),
     };
     list_offsets::Request {
-        replica_id: -1,
+        replica_id: match query {
+            OffsetQuery::LogEnd => list_offsets::DEBUGGING_REPLICA_ID,
+            _ => -1,
+        },
         isolation_level: i8::from(query == OffsetQuery::StableEnd),
         topics: by_topic(keys).into_iter().map(topic).collect(),
         ..Default::default()

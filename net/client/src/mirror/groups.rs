@@ -1,6 +1,6 @@
 //! Copies the offsets of groups, but only after the records that were written before them.
 //!
-//! A round reads the offsets and then the ends of all partitions. It commits once every copy is
+//! A round reads the offsets and then the log ends of all partitions. It commits once every copy is
 //! stable up to that end. A processor that starts from these offsets after a failover may repeat
 //! work, but finds its input and the output of all earlier work.
 
@@ -66,7 +66,12 @@ async fn round(copier: &Copier, seen: &mut Seen) -> Result<(), Problem> {
     }
     let places = clusters.source.census().await?.into_values();
     let places: Vec<Place> = places.filter(|it| is_expected(copier, it)).collect();
-    let ends = reads::ends(&clusters.source, &places).await;
+    // With `acks=1`, a group's output may still be above the high watermark.
+    let ends = if is_on(Mutant::OffsetsBeforeReplication) {
+        reads::high_watermarks(&clusters.source, &places).await
+    } else {
+        reads::log_ends(&clusters.source, &places).await
+    };
     let ends = ends.into_iter().collect::<Result<Vec<i64>, Problem>>()?;
     let ends: Vec<(Place, i64)> = places.into_iter().zip(ends).collect();
     if !is_on(Mutant::OffsetsBeforeRecords) {
@@ -133,13 +138,13 @@ async fn await_records(copier: &Copier, ends: &[(Place, i64)]) -> Result<(), Pro
             if copier.now() >= warn_at {
                 warn_at = copier.now().after(patience);
                 clusters.io.warn(format!(
-                    "group offsets wait until {topic} partition {index} is copied up to offset \
-                     {end}, and its transactions before that have ended"
+                    "group offsets wait until {topic} partition {index} is replicated and copied up \
+                     to offset {end}, and its transactions before that have ended"
                 ));
                 // The source may have lost the records or the whole topic.
                 let current = clusters.source.census().await?.remove(&place.key);
                 let current = current.filter(|it| it.id == place.id);
-                let ends = reads::ends(&clusters.source, current.as_slice()).await;
+                let ends = reads::log_ends(&clusters.source, current.as_slice()).await;
                 if !matches!(ends[..], [Ok(now)] if now >= *end) {
                     let text =
                         format!("the source does not have {topic} partition {index} as before");

@@ -293,7 +293,8 @@ pub fn force(options: Options, wait: Duration) -> Machine<Result<Promotion, Prom
         let finished = clusters.retry(wait, async || {
             let (mut places, mut result) = (places_of(target, &names).await?, Ok(()));
             places.retain(|it| !ends.contains_key(&it.key));
-            for (place, end) in places.iter().zip(reads::ends(target, &places).await) {
+            let found = reads::high_watermarks(target, &places).await;
+            for (place, end) in places.iter().zip(found) {
                 match end {
                     Ok(end) => ends.extend([(place.key.clone(), end)]),
                     Err(problem) => result = Err(problem),

@@ -203,15 +203,17 @@ impl Snapshot {
             }
         }
         let ahead = groups_ahead(&self.groups, &ours, ends);
-        for group in &ahead {
-            let mut active = listed.active.values().flatten();
-            if !options.keeps_groups_ahead && !active.any(|it| it.group_id == *group) {
-                return Err(Problem(format!(
-                    "group {group} has offsets on the target that are above the source's or only \
-                     there, so it would skip records; reset or delete it on the target, or add \
-                     --keep-groups-ahead"
-                )));
-            }
+        let active = || listed.active.values().flatten();
+        let mut idle: Vec<&str> = ahead.iter().map(String::as_str).collect();
+        idle.retain(|&group| !active().any(|it| it.group_id == group));
+        if !options.keeps_groups_ahead && !idle.is_empty() {
+            // The flag accepts all of them, so all are named.
+            return Err(Problem(format!(
+                "these groups have offsets on the target that are above the source's or only \
+                 there, so they would skip records: {}; reset or delete them on the target, or \
+                 accept them all with --keep-groups-ahead",
+                idle.join(", ")
+            )));
         }
         Ok(ahead)
     }

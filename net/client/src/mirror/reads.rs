@@ -67,8 +67,11 @@ pub(super) async fn bounds(remote: &Remote, places: &[Place]) -> Vec<Result<Boun
     .await
 }
 
-/// Returns the high watermarks.
-pub(super) async fn ends(remote: &Remote, places: &[Place]) -> Vec<Result<i64, Problem>> {
+/// Returns the high watermarks. Records that were acknowledged with `acks=1` may lie above them.
+pub(super) async fn high_watermarks(
+    remote: &Remote,
+    places: &[Place],
+) -> Vec<Result<i64, Problem>> {
     ask_leaders(remote, places, async |node, places| {
         list(remote, node, places, Query::End).await
     })

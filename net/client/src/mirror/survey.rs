@@ -1,6 +1,6 @@
 //! Finds the state of each topic by reading both clusters, without a copier.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -98,6 +98,17 @@ pub(super) async fn bounds_of<'a>(
     all
 }
 
+/// The ends of the leaders' logs, or the reasons that they are not known.
+type LogEnds = BTreeMap<Key, Result<i64, Problem>>;
+
+async fn log_ends_of<'a>(remote: &Remote, topics: impl Iterator<Item = &'a Topic>) -> LogEnds {
+    let places: Vec<Place> = topics.flat_map(|it| &it.partitions).cloned().collect();
+    let results = reads::log_ends(remote, &places).await;
+    let mut all = LogEnds::new();
+    all.extend(places.into_iter().map(|it| it.key).zip(results));
+    all
+}
+
 /// A partition whose records decide the state of its topic.
 struct Check<'a> {
     /// The position of the topic.
@@ -133,20 +144,28 @@ pub(super) async fn inspect(
         .iter()
         .filter(is_related)
         .filter_map(|it| it.source.as_deref());
+    // In this order, only records that wait for a follower end up above the high watermark.
+    let written = log_ends_of(&clusters.source, sources.clone()).await;
     let theirs = bounds_of(&clusters.source, sources).await;
 
     let (mut statuses, mut checks) = (Vec::new(), Vec::new());
     for (position, pair) in pairs.iter().enumerate() {
         let mut status = pair.status();
         if is_related(&pair) {
-            checks.extend(measure((position, pair), (&theirs, &ours), &mut status));
+            let offsets = (&written, &theirs, &ours);
+            checks.extend(measure((position, pair), offsets, &mut status));
         }
         statuses.push(status);
     }
-    for (check, stop) in run_checks(clusters, &checks).await {
+    let (stops, compared) = run_checks(clusters, &checks).await;
+    for (check, stop) in stops {
         statuses[check.topic].stop(stop.in_partition(check.source.key.1));
     }
-    for (pair, status) in pairs.iter().zip(&mut statuses) {
+    for (position, (pair, status)) in pairs.iter().zip(&mut statuses).enumerate() {
+        if status.state == State::Promoted && !compared.contains(&position) {
+            let reason = "the last records are gone, so nothing was compared; run verify";
+            status.reason.get_or_insert_with(|| reason.to_owned());
+        }
         let is_fault = matches!(status.state, State::Diverged | State::OldFormat);
         if pair.relation == Relation::Ordinary && is_fault {
             let reason = status.reason.take().unwrap_or_default();
@@ -163,7 +182,7 @@ pub(super) async fn inspect(
 /// Sets what follows from a topic's bounds, and returns the partitions whose records must be read.
 fn measure<'a>(
     (topic, pair): (usize, &'a Pair),
-    (theirs, ours): (&AllBounds, &AllBounds),
+    (written, theirs, ours): (&LogEnds, &AllBounds, &AllBounds),
     status: &mut TopicStatus,
 ) -> Vec<Check<'a>> {
     let mut checks = Vec::new();
@@ -174,21 +193,27 @@ fn measure<'a>(
     for source in pair.source.iter().flat_map(|it| &it.partitions) {
         let (copy, index) = (copies.next(), source.key.1);
         let of = |all: &AllBounds| all.get(&source.key).cloned().transpose();
-        let (their, our) = match (of(theirs), of(ours)) {
-            (Ok(their), Ok(our)) => (their.unwrap_or_default(), our.unwrap_or_default()),
-            (Err(problem), _) | (_, Err(problem)) => {
+        let (log_end, their, our) = match (written[&source.key].clone(), of(theirs), of(ours)) {
+            (Ok(end), Ok(their), Ok(our)) => {
+                (end, their.unwrap_or_default(), our.unwrap_or_default())
+            }
+            (Err(problem), _, _) | (_, Err(problem), _) | (_, _, Err(problem)) => {
                 status.lag = None;
                 status.stop(problem.into());
                 continue;
             }
         };
-        status.lag = status
-            .lag
-            .map(|it| it.saturating_add(their.beyond(our.end)));
+        // Records above the high watermark may have been acknowledged with `acks=1`.
+        let end = their.end.max(log_end);
+        let lag = Bounds { end, ..their }.beyond(our.end);
+        status.lag = status.lag.map(|it| it.saturating_add(lag));
         if is_mirror && their.end < our.end {
             status.stop(batches::shorter(their.end, our.end).in_partition(index));
-        } else if !is_mirror && (copy.is_none() || our.end < their.end) {
-            let reason = format!("it does not reach the source's end at offset {}", their.end);
+        } else if !is_mirror && (copy.is_none() || our.end < end) {
+            let reason = format!("it does not reach the source's end at offset {end}");
+            status.stop(Stop::diverged(reason).in_partition(index));
+        } else if !is_mirror && their.end < end {
+            let reason = format!("the source has not replicated offset {} yet", their.end);
             status.stop(Stop::diverged(reason).in_partition(index));
         } else if let Some(copy) = copy {
             let (end, start) = (our.end.min(their.end), their.start);
@@ -220,12 +245,13 @@ fn measure<'a>(
     checks
 }
 
-/// Finds what would stop a copier in each partition.
+/// Finds what would stop a copier in each partition. Also returns the positions of the topics in
+/// which some records were equal.
 async fn run_checks<'a>(
     clusters: &Clusters,
     checks: &'a [Check<'a>],
-) -> Vec<(&'a Check<'a>, Stop)> {
-    let mut stops = Vec::new();
+) -> (Vec<(&'a Check<'a>, Stop)>, BTreeSet<usize>) {
+    let (mut stops, mut compared) = (Vec::new(), BTreeSet::new());
     let wants: Vec<_> = checks.iter().map(|it| (it.source, it.offset)).collect();
     let mut sampler = Sampler::new(&clusters.source, &wants);
     while let Some(samples) = sampler.next().await {
@@ -243,12 +269,14 @@ async fn run_checks<'a>(
             for (position, bytes) in samples {
                 let (check, last) = &lasts[position];
                 let bytes = bytes.map_err(Stop::from);
-                let compared = bytes.and_then(|bytes| batches::compare(last, &bytes));
-                stops.extend(compared.err().map(|stop| (*check, stop)));
+                match bytes.and_then(|bytes| batches::compare(last, &bytes)) {
+                    Ok(has_records) => compared.extend(has_records.then_some(check.topic)),
+                    Err(stop) => stops.push((*check, stop)),
+                }
             }
         }
     }
-    stops
+    (stops, compared)
 }
 
 /// Checks that the source's bytes can continue the copy, and returns the batch that both should

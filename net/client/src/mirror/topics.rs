@@ -28,7 +28,7 @@ pub(super) enum Relation {
     Gone(String),
     /// A cluster did not describe the topic this time.
     Unknown(Problem),
-    /// A cluster refuses to describe or create the topic.
+    /// A cluster refuses to describe or create the topic, or it must not be copied.
     Refused(State, Problem),
 }
 
@@ -152,6 +152,11 @@ pub(super) async fn discover(clusters: &Clusters) -> Result<Vec<Pair>, Problem> 
                 (Ok(theirs), Ok(ours)) => pair.relate(theirs.as_ref(), ours.as_ref()),
                 (Err(relation), _) | (_, Err(relation)) => relation,
             };
+            if pair.is_reversed && pair.relation == Relation::Missing {
+                // A copy would bring the deleted records back, in a topic that is read-only.
+                let text = "the source's topic is a mirror of one that the target has deleted";
+                pair.relation = Relation::Refused(State::Missing, Problem(text.into()));
+            }
             let is_local = matches!(pair.relation, Relation::Ordinary | Relation::Refused(..));
             if topic.is_some() || !is_local {
                 pairs.push(pair);
