@@ -436,6 +436,10 @@ const MIRROR_MUTANTS: &[(&str, Mutant)] = &[
         Mutant::Client(Client::OffsetsBeforeRecords),
     ),
     (
+        "offsets-before-replication",
+        Mutant::Client(Client::OffsetsBeforeReplication),
+    ),
+    (
         "promoted-while-behind",
         Mutant::Client(Client::PromotedWhileBehind),
     ),

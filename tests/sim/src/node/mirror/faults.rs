@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use client::admin::{self, Election, PartitionKey};
+use client::admin::{self, ConfigChange, ConfigResource, Election, PartitionKey};
 use client::mirror::Side;
 use runtime::sim::{Crash, DiskPlan, NodeHandle};
 use types::NodeId;
@@ -177,8 +177,9 @@ impl Run<'_> {
         }
     }
 
-    /// Keeps the follower of a source partition from replicating while something else happens. It
-    /// still serves clients, and may stay in the ISR, so that the high watermark stands still.
+    /// Keeps the follower of a source partition from replicating while something else happens, so
+    /// that the high watermark stands still. The follower either stays in the ISR for a while, or
+    /// leaves it too small. Returns once the source has committed its logs again.
     pub(super) fn stall_follower(
         &mut self,
         key: &PartitionKey,
@@ -194,12 +195,16 @@ impl Run<'_> {
         let leader = self.state.source.leadership(key).map(|it| NodeId(it.0));
         nodes.sort_by_key(|&it| Some(it) != leader);
         self.trace(&format!("node {} stalls as a follower", nodes[1].0));
-        let [leader, follower] = [nodes[0], nodes[1]].map(|it| {
-            let index = usize::try_from(it.0 - 1).expect("node IDs start at 1");
-            self.cluster(Side::Source).nodes[index].node.clone()
-        });
+        let indexes = [nodes[0], nodes[1]];
+        let indexes = indexes.map(|it| usize::try_from(it.0 - 1).expect("node IDs start at 1"));
+        let [leader, follower] =
+            indexes.map(|it| self.cluster(Side::Source).nodes[it].node.clone());
         let mut links = Vec::new();
-        if self.rng.percent(70) {
+        if self.rng.percent(50) {
+            self.require_both_replicas(&key.0)?;
+            self.crash(Side::Source, indexes[1], Crash::Process);
+            self.until(Duration::from_millis(1_500), |_| false)?;
+        } else if self.rng.percent(70) {
             self.simulation.cut_link(&leader, &follower);
             links.push((leader, follower.clone()));
         } else {
@@ -212,7 +217,26 @@ impl Run<'_> {
         meanwhile(self)?;
         self.restore(&links);
         follower.set_disk(DiskPlan::default());
-        Ok(())
+        self.heal(Side::Source)?;
+        self.expect("the source does not commit its log", |it| {
+            it.is_stable(Side::Source)
+        })
+    }
+
+    fn require_both_replicas(&mut self, topic: &str) -> Checked {
+        const KEY: &str = "min.insync.replicas";
+        let change = ConfigChange {
+            name: KEY.to_owned(),
+            value: Some("2".to_owned()),
+        };
+        let request = admin::alter_configs(&ConfigResource::Topic(topic.to_owned()), &[change]);
+        let mut caller = self.caller(Side::Source);
+        self.finish("a change of a config", async {
+            while caller.site().config(topic, KEY).is_none() {
+                caller.call_any(&request).await;
+                pause(&mut caller.rng, 10, 50).await;
+            }
+        })
     }
 
     pub(super) fn crash(&self, side: Side, index: usize, crash: Crash) {

@@ -99,6 +99,9 @@ pub(super) struct Ledger {
     pub(super) restarted: BTreeSet<String>,
     /// The mirrors that had an open transaction when the source's log start passed their end.
     pub(super) overtaken: BTreeSet<TopicId>,
+    /// The outputs that the source has acknowledged with `acks=1`, with the leader and the epoch
+    /// that each was sent to. That is `None` after an election, which may have lost the output.
+    pub(super) unreplicated: BTreeMap<(PartitionKey, i64), Option<(i32, i32)>>,
     /// The number of each record that the target has acknowledged.
     pub(super) acknowledged: BTreeMap<(Log, i64), usize>,
     /// What the source has shown to the copiers, with each leader epoch in which it was written.
@@ -257,8 +260,10 @@ impl Ledger {
     }
 
     /// Returns whether a mirror is not stable at an offset, although nothing may have stopped it.
-    fn lacks(&self, (name, index): &PartitionKey, offset: i64) -> bool {
-        if self.lossy.contains(name) || self.restarted.contains(name) {
+    fn lacks(&self, key: &PartitionKey, offset: i64) -> bool {
+        let (name, index) = key;
+        let may_be_lost = self.unreplicated.get(&(key.clone(), offset)) == Some(&None);
+        if may_be_lost || self.lossy.contains(name) || self.restarted.contains(name) {
             return false;
         }
         let mirror = self.mirrors.iter().find(|(_, it)| it.name == *name);

@@ -37,9 +37,16 @@ impl Run<'_> {
             return Ok(true);
         }
         self.settle()?;
-        if self.state.plan.source_nodes > 1 && self.is_stable(Side::Source) && self.rng.percent(60)
-        {
-            if self.promote_unreplicated()? {
+        if self.rng.percent(40) {
+            self.commit_unreplicated()?;
+        }
+        if self.is_stable(Side::Source) && self.rng.percent(70) {
+            let is_promoted = if self.state.plan.source_nodes > 1 {
+                self.promote_unreplicated()?
+            } else {
+                self.promote_behind()?
+            };
+            if is_promoted {
                 return Ok(true);
             }
             self.settle()?;
@@ -93,9 +100,20 @@ impl Run<'_> {
             result = Some(run.await_command(&command)?);
             Ok(())
         })?;
-        self.heal(Side::Source)?;
-        self.expect("the source does not commit its log", |it| {
-            it.is_stable(Side::Source)
+        let result = result.expect("the command has finished");
+        let ends = self.source_ends();
+        self.check_attempt(&result, &ends, true)
+    }
+
+    /// Tries to promote a copy that lacks nothing but one batch.
+    fn promote_behind(&mut self) -> Checked<bool> {
+        let (key, mut result) = ((PLAIN.to_owned(), 0), None);
+        self.disturb_copiers(|run| {
+            let mut writer = Writer::new(run.caller(Side::Source), Kind::Plain, None);
+            run.finish("a last write", writer.write(&key, None))?;
+            let command = run.start_promote(1_500, true);
+            result = Some(run.await_command(&command)?);
+            Ok(())
         })?;
         let result = result.expect("the command has finished");
         let ends = self.source_ends();

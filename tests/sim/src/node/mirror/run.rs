@@ -154,6 +154,9 @@ impl<'a> Run<'a> {
                 }
             }
         }
+        for ((key, _), leadership) in &mut ledger.unreplicated {
+            leadership.take_if(|it| state.source.leadership(key) != Some(*it));
+        }
         if self.target.publish(&state.target) {
             self.note_mirrors(&mut ledger);
         }

@@ -66,7 +66,7 @@ impl Run<'_> {
         }
         self.wait(1_500)?;
         match plan.ending {
-            Ending::Standby => return self.settle(),
+            Ending::Standby => return self.settle().and_then(|()| self.commit_unreplicated()),
             Ending::Promote if !self.promote()? => return Ok(()),
             Ending::Promote => {}
             Ending::Force => self.force()?,
@@ -118,6 +118,26 @@ impl Run<'_> {
             }
             tasks.join_all().await;
         });
+    }
+
+    /// Lets a group commit after output that the source has acknowledged with `acks=1` but cannot
+    /// replicate. The copy must be settled, because an open transaction would delay the offset too.
+    pub(super) fn commit_unreplicated(&mut self) -> Checked {
+        if self.state.plan.source_nodes == 1 || !self.is_stable(Side::Source) {
+            return Ok(());
+        }
+        let key = (PLAIN.to_owned(), 0);
+        self.stall_follower(&key, |run| {
+            let mut writer = Writer::new(run.caller(Side::Source), Kind::Plain, None);
+            writer.acks = 1;
+            run.finish("a commit after a write with acks=1", async {
+                Box::pin(writer.write(&key, None)).await?;
+                Box::pin(writer.commit_offset(GROUPS[1])).await
+            })?;
+            let time = Duration::from_millis(500) + 2 * run.state.plan.interval;
+            run.until(time, |_| false).map(drop)
+        })?;
+        self.settle()
     }
 
     /// Kills the copiers while a copied transaction is open, for longer than the target would

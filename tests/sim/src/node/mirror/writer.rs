@@ -156,11 +156,16 @@ impl Writer {
         };
         let version_max = if self.is_v1 { 11 } else { 12 };
         for _ in 0..self.identity.map_or(1, |_| ATTEMPTS_MAX) {
+            let leadership = self.caller.site().leadership(key);
             let response = self.caller.call_leader(key, &request, version_max).await;
             let topics = response.into_iter().flat_map(|it| it.responses);
             let mut results = topics.flat_map(|it| it.partition_responses);
             if let Some(result) = results.find(|it| it.error_code == 0) {
                 self.acknowledge(key, result.base_offset, numbers);
+                if let Some(&offset) = self.outputs.get(key).filter(|_| self.acks == 1) {
+                    let unreplicated = &mut self.caller.state.ledger.borrow_mut().unreplicated;
+                    unreplicated.insert((key.clone(), offset), leadership);
+                }
                 return Some(());
             }
             pause(&mut self.caller.rng, 5, 100).await;
@@ -244,7 +249,7 @@ impl Writer {
     }
 
     /// Commits an offset near the end of a partition. Some offsets go back, and some lie beyond it.
-    async fn commit_offset(&mut self, group: &'static str) -> Option<()> {
+    pub(super) async fn commit_offset(&mut self, group: &'static str) -> Option<()> {
         let key = self.caller.pick(&self.caller.site().partitions())?;
         let site = self.caller.site();
         let (log, (_, leader_epoch)) = (site.log(&key)?, site.leadership(&key)?);
