@@ -157,7 +157,8 @@ pub(super) async fn list(remote: &Remote, chosen: &Filter) -> Groups {
         for group in listed.groups {
             if !chosen.matches(&group.group_id) {
                 continue;
-            } else if group.group_type == "share" {
+            }
+            if group.group_type == "share" {
                 groups.shared.push((group.group_id, node));
                 continue;
             }
