@@ -2,6 +2,7 @@
 //! at a fixed rate.
 
 use std::fmt;
+use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -57,13 +58,6 @@ struct Report {
     usage: Usage,
 }
 
-/// The work of one thread.
-enum Role {
-    Worker(Box<ShareConsumer>),
-    /// Has the number of records per second.
-    Producer(Box<Producer>, u32),
-}
-
 /// What the threads of a run share.
 struct Load<'a> {
     options: &'a args::Queue,
@@ -90,26 +84,12 @@ pub(crate) fn run(options: &args::Queue) -> Result<(), Error> {
 
 fn measure(options: &args::Queue, topic: &Topic, group: &str) -> Result<Report, Error> {
     start_at_the_end(options, topic, group)?;
-    let mut batching = ProducerOptions {
-        batch_size: BATCH_SIZE,
-        ..ProducerOptions::default()
-    };
-    if options.rate.is_some() {
-        batching.linger = Duration::ZERO;
-    }
-    let mut producer = Producer::new(connect(options)?, batching);
-    let mut roles = Vec::new();
-    if let Some(rate) = options.rate {
-        roles.push(Role::Producer(Box::new(producer), rate.get()));
-    } else {
+    if options.rate.is_none() {
         let backlog = (0..options.backlog).map(|_| Monotonic::ZERO);
-        produce(&mut producer, options, topic, backlog)?;
+        produce(options, topic, backlog)?;
     }
-    roles.extend(
-        join(options, topic, group)?
-            .into_iter()
-            .map(|it| Role::Worker(Box::new(it))),
-    );
+    let workers = join(options, topic, group)?.into_iter().map(Some);
+    let roles: Vec<_> = workers.chain(options.rate.map(|_| None)).collect();
     let (probe, length) = (options.run.target.probe(), &options.run.length);
     let load = Load {
         options,
@@ -193,11 +173,18 @@ fn join(options: &args::Queue, topic: &Topic, group: &str) -> Result<Vec<ShareCo
 
 /// Produces one record for each due time, and waits until all are acknowledged.
 fn produce(
-    producer: &mut Producer,
     options: &args::Queue,
     topic: &Topic,
     times: impl Iterator<Item = Monotonic>,
 ) -> Result<(), Error> {
+    let mut batching = ProducerOptions {
+        batch_size: BATCH_SIZE,
+        ..ProducerOptions::default()
+    };
+    if options.rate.is_some() {
+        batching.linger = Duration::ZERO;
+    }
+    let producer = &mut Producer::new(connect(options)?, batching);
     let mut value = vec![b'x'; options.record_size.as_usize()];
     let mut pending = 0;
     for (due, partition) in times.zip((0..topic.partitions).cycle()) {
@@ -243,17 +230,18 @@ fn take_outcomes(producer: &mut Producer) -> Result<usize, Error> {
 }
 
 impl Load<'_> {
-    fn play(&self, role: Role) -> Result<Counts, Error> {
-        match role {
-            Role::Worker(worker) => self.work(*worker),
-            Role::Producer(mut producer, rate) => {
-                let start = clock::now();
-                let times = (0..).map(|it| start.after(Duration::from_secs(it) / rate));
-                let times = times.take_while(|it| *it < self.window.end);
-                produce(&mut producer, self.options, self.topic, times)?;
-                Ok(Counts::new())
-            }
+    /// With a rate, the thread that has no worker produces.
+    fn play(&self, worker: Option<ShareConsumer>) -> Result<Counts, Error> {
+        if let Some(worker) = worker {
+            return self.work(worker);
         }
+        let rate = self.options.rate.map_or(1, NonZeroU32::get);
+        // The first time is taken once the producer has connected.
+        let mut start = None;
+        let due =
+            |it| (*start.get_or_insert_with(clock::now)).after(Duration::from_secs(it) / rate);
+        let times = (0..).map(due).take_while(|it| *it < self.window.end);
+        produce(self.options, self.topic, times).map(|()| Counts::new())
     }
 
     fn work(&self, mut worker: ShareConsumer) -> Result<Counts, Error> {

@@ -10,10 +10,12 @@ use wire::messages::share_acknowledge::{
     ACCEPT, AcknowledgementBatch, Partition, REJECT, RELEASE, Topic,
 };
 
+use wire::primitive::Float64;
+
 use crate::authorization_rules::{creation, metadata, msg};
 use crate::support::librdkafka::TIMEOUT;
 use crate::support::nodes::Nodes;
-use crate::support::requests::{await_coordinators, produce_request};
+use crate::support::requests::{await_coordinators, create_topic, produce_request};
 use crate::support::{Broker, Caller, Port, Scratch};
 
 const TOPIC: &str = "jobs";
@@ -38,8 +40,13 @@ fn ask<C: Call, T>(
 }
 
 fn produce(addresses: &[SocketAddr], count: usize) {
-    let mut request = produce_request(TOPIC, b"job");
+    produce_to(addresses, 0, b"job", count);
+}
+
+fn produce_to(addresses: &[SocketAddr], partition: i32, value: &[u8], count: usize) {
+    let mut request = produce_request(TOPIC, value);
     request.acks = -1;
+    request.topic_data[0].partition_data[0].index = partition;
     for _ in 0..count {
         ask(addresses, &request, 9, |it| {
             (it.responses[0].partition_responses[0].error_code == 0).then_some(())
@@ -47,17 +54,18 @@ fn produce(addresses: &[SocketAddr], count: usize) {
     }
 }
 
-/// Creates the group with start offset 0.
-fn create_group(addresses: &[SocketAddr]) {
+/// Creates a group with start offset 0 in the first `count` partitions.
+fn create_group(addresses: &[SocketAddr], group: &str, count: i32) {
     let find = msg!(find_coordinator::Request {
-        key: GROUP.to_owned()
+        key: group.to_owned()
     });
     ask(addresses, &find, 2, |it| (it.error_code == 0).then_some(()));
+    let start = |partition_index| msg!(alter_share_group_offsets::Partition { partition_index });
     let reset = m::alter_share_group_offsets::Request {
-        group_id: GROUP.to_owned(),
+        group_id: group.to_owned(),
         topics: vec![m::alter_share_group_offsets::Topic {
             topic_name: TOPIC.to_owned(),
-            partitions: vec![m::alter_share_group_offsets::Partition::default()],
+            partitions: (0..count).map(start).collect(),
         }],
     };
     ask(addresses, &reset, 0, |it| {
@@ -84,6 +92,8 @@ struct Worker {
     member: &'static str,
     topic: TopicId,
     epoch: i32,
+    /// The limits of its fetches, and further partitions for them.
+    template: m::share_fetch::Request,
 }
 
 impl Worker {
@@ -99,6 +109,10 @@ impl Worker {
             member,
             topic,
             epoch: -1,
+            template: msg!(share_fetch::Request {
+                max_wait_ms: i32::MAX,
+                share_acquire_mode: m::share_fetch::RECORD_LIMIT,
+            }),
         }
     }
 
@@ -118,25 +132,37 @@ impl Worker {
         }]
     }
 
-    /// Sends a fetch that waits for longer than a test may take.
+    fn add_partition(&mut self, topic_id: TopicId, partition_index: i32) {
+        let partitions = vec![msg!(share_fetch::Partition { partition_index })];
+        self.template.topics.push(Topic {
+            topic_id,
+            partitions,
+        });
+    }
+
+    /// Sends a fetch that by default waits for longer than a test may take.
     fn send_fetch(&mut self, max_records: i32) {
         self.epoch += 1;
-        let request = msg!(share_fetch::Request {
+        let request = m::share_fetch::Request {
             group_id: Some(GROUP.to_owned()),
             member_id: Some(self.member.to_owned()),
             share_session_epoch: self.epoch,
-            max_wait_ms: i32::MAX,
             max_records,
-            share_acquire_mode: m::share_fetch::RECORD_LIMIT,
-            topics: self.topics(&[]),
-        });
+            topics: [self.topics(&[]), self.template.topics.clone()].concat(),
+            ..self.template.clone()
+        };
         self.caller.send(&request, 2);
     }
 
+    /// Returns the records of partition 0.
     fn receive_fetch(&mut self) -> Result<Records, i16> {
         let response = self.caller.receive::<m::share_fetch::Request>(2);
         assert_eq!(response.error_code, 0);
-        let partition = &response.responses[0].partitions[0];
+        let own = (response.responses.iter()).filter(|it| it.topic_id == self.topic);
+        let mut partitions = own.flat_map(|it| &it.partitions);
+        let Some(partition) = partitions.find(|it| it.partition_index == 0) else {
+            return Ok(Records::new());
+        };
         let ranges = partition.acquired_records.iter();
         let records = ranges.flat_map(|it| {
             (it.first_offset..=it.last_offset).map(|offset| (offset, it.delivery_count))
@@ -188,7 +214,7 @@ fn queue(port: &Port, scratch: &Scratch, count: usize) -> (Broker, [SocketAddr; 
     let created = Caller::new(addresses[0], "test").call(&creation(TOPIC), 5);
     assert_eq!(created.topics[0].error_code, 0);
     produce(&addresses, count);
-    create_group(&addresses);
+    create_group(&addresses, GROUP, 1);
     (broker, addresses)
 }
 
@@ -251,6 +277,90 @@ fn a_node_that_stops_adds_no_attempt() {
 }
 
 #[test]
+fn a_large_batch_is_served_while_another_partition_has_a_backlog() {
+    let (port, scratch) = (Port::reserve(), Scratch::new("queue-large"));
+    let broker = start(&port, &scratch);
+    let addresses = [broker.address()];
+    create_topic(&mut Caller::new(addresses[0], "test"), TOPIC, 2);
+    create_group(&addresses, GROUP, 2);
+    let mut worker = Worker::new(&addresses, "a");
+    worker.add_partition(worker.topic, 1);
+    worker.template.max_bytes = 1_000;
+    produce(&addresses, 1);
+    assert_eq!(worker.take(1), [(0, 1)]);
+    produce_to(&addresses, 0, &vec![0; 400_000], 1);
+    produce_to(&addresses, 1, b"job", 20);
+    let fetches = (0..15).map(|_| {
+        worker.send_fetch(1);
+        worker.receive_fetch().unwrap()
+    });
+    assert_eq!(fetches.flatten().collect::<Records>(), [(1, 1)]);
+}
+
+#[test]
+fn a_client_that_is_over_its_quota_acquires_nothing() {
+    let (port, scratch) = (Port::reserve(), Scratch::new("queue-quota"));
+    let (_broker, addresses) = queue(&port, &scratch, 0);
+    let entry = m::alter_client_quotas::Entry {
+        entity: vec![m::alter_client_quotas::EntityPart {
+            entity_type: "client-id".to_owned(),
+            entity_name: Some("worker".to_owned()),
+        }],
+        ops: vec![msg!(alter_client_quotas::Change {
+            key: "consumer_byte_rate".to_owned(),
+            value: Float64(100.0),
+        })],
+    };
+    let quota = msg!(alter_client_quotas::Request {
+        entries: vec![entry]
+    });
+    let response = Caller::new(addresses[0], "test").call(&quota, 1);
+    assert_eq!(response.entries[0].error_code, 0);
+    produce(&addresses, 2);
+    produce_to(&addresses, 0, &vec![0; 100_000], 2);
+    let [mut first, mut second] = ["a", "b"].map(|it| Worker::new(&addresses, it));
+    // One second of the quota has room for one small batch.
+    for offset in 0..3 {
+        first.send_fetch(10);
+        assert_eq!(first.receive_fetch(), Ok(vec![(offset, 1)]));
+    }
+    second.send_fetch(10);
+    assert_eq!(second.receive_fetch(), Ok(Records::new()));
+}
+
+#[test]
+fn a_group_starts_where_it_first_fetched_although_its_start_is_stored_later() {
+    let scratch = Scratch::new("queue-latest");
+    let limits = ["group.offsets.max=3", "offsets.topic.num.partitions=1"];
+    let broker = Broker::start_with(scratch.path(), &limits.map(|it| ["--set", it]).concat());
+    let (addresses, mut caller) = ([broker.address()], Caller::new(broker.address(), "test"));
+    await_coordinators(&mut caller);
+    create_topic(&mut caller, TOPIC, 1);
+    // With this group and the subscription of the other, the coordinator is full.
+    create_group(&addresses, "filler", 1);
+    let join = msg!(share_group_heartbeat::Request {
+        group_id: GROUP.to_owned(),
+        member_id: "a".to_owned(),
+        subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
+    });
+    assert_eq!(caller.call(&join, 1).error_code, 0);
+    produce(&addresses, 1);
+    let mut worker = Worker::new(&addresses, "a");
+    worker.template.max_wait_ms = 0;
+    for count in [0, 2, 0] {
+        worker.send_fetch(1);
+        assert_eq!(worker.receive_fetch(), Ok(Records::new()));
+        produce(&addresses, count);
+    }
+    let deletion = m::delete_groups::Request {
+        groups_names: vec!["filler".to_owned()],
+    };
+    assert_eq!(caller.call(&deletion, 2).results[0].error_code, 0);
+    worker.template.max_wait_ms = 1_000;
+    assert_eq!(worker.take(2), [(1, 1), (2, 1)]);
+}
+
+#[test]
 fn acknowledgements_survive_the_loss_of_the_coordinator_and_of_the_leader() {
     let mut nodes = Nodes::reserve("queue-cluster", 3);
     let settings = ["offsets.topic.num.partitions=1".to_owned()];
@@ -277,8 +387,13 @@ fn acknowledgements_survive_the_loss_of_the_coordinator_and_of_the_leader() {
     let created = Caller::new(addresses[0], "test").call(&create, 5);
     assert_eq!(created.topics[0].error_code, 0);
     produce(&addresses, 4);
-    create_group(&addresses);
+    create_group(&addresses, GROUP, 1);
     let mut worker = Worker::new(&addresses, "a");
+    // The lasting error of a partition on another node must not keep back the records.
+    let foreign =
+        Caller::new(addresses[0], "test").call(&metadata("__consumer_offsets", false), 12);
+    worker.add_partition(foreign.topics[0].topic_id, 0);
+    worker.template.min_bytes = 2;
     assert_eq!(worker.take(3), [(0, 1), (1, 1), (2, 1)]);
     assert_eq!(
         worker.acknowledge(&[(0, ACCEPT), (1, RELEASE)]),

@@ -25,6 +25,7 @@
 //! | read only offsets and timestamps | [`visit_times`] |
 //! | build a batch, or change its codec | [`BatchBuilder`], [`recompress`] |
 //! | build or read a transaction marker | [`marker_batch`], [`read_marker`] |
+//! | leave out aborted transactions | [`AbortedFilter`] |
 //! | remove records from a stored batch | [`retain`], [`without_records`], [`slice()`] |
 //!
 //! Every field is validated before it is used as an index or an allocation size, so untrusted input
@@ -32,6 +33,7 @@
 
 #![deny(clippy::indexing_slicing)]
 
+mod aborted;
 mod builder;
 mod checked;
 mod checksum;
@@ -56,6 +58,7 @@ mod validator;
 mod varint;
 mod view;
 
+pub use aborted::AbortedFilter;
 pub use builder::{BatchBuilder, BuildError, NewRecord};
 pub use checked::{CheckedBatch, OwnedBatch, Producer, StreamingCheck, check_stored};
 pub use checksum::{combine as crc_combine, crc_append_batch};

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use types::TopicId;
 use wire::messages::share_acknowledge::{
-    ACCEPT, AcknowledgementBatch, GAP, Partition, REJECT, RELEASE, Topic,
+    ACCEPT, AcknowledgementBatch, GAP, Partition, RELEASE, Topic,
 };
 use wire::messages::share_fetch::PartitionResponse;
+use wire::messages::topic::by_topic;
 
 use crate::consumer::{ConsumedRecord, visit_records};
 use crate::error::Error;
@@ -31,7 +32,6 @@ pub enum Verdict {
     Accept,
     /// The record is delivered again, unless it has reached the group's delivery limit.
     Release,
-    Reject,
 }
 
 /// The acknowledgements for one request: ranges of offsets, each with its type.
@@ -47,7 +47,6 @@ impl Acknowledgements {
         let kind = match verdict {
             Verdict::Accept => ACCEPT,
             Verdict::Release => RELEASE,
-            Verdict::Reject => REJECT,
         };
         let offset = delivery.record.offset.get();
         let id = (delivery.topic_id, delivery.record.partition);
@@ -113,21 +112,17 @@ impl Acknowledgements {
         let mut all = BTreeMap::new();
         all.extend(added.map(|id| (id, Vec::new())));
         all.extend(self.0.iter().map(|(id, it)| (*id, batches(it.clone()))));
-        let mut topics: Vec<Topic> = Vec::new();
-        for ((topic_id, partition_index), acknowledgement_batches) in all {
+        let partitions = all.into_iter().map(|(id, acknowledgement_batches)| {
             let partition = Partition {
-                partition_index,
+                partition_index: id.1,
                 acknowledgement_batches,
             };
-            match topics.last_mut().filter(|it| it.topic_id == topic_id) {
-                Some(topic) => topic.partitions.push(partition),
-                None => topics.push(Topic {
-                    topic_id,
-                    partitions: vec![partition],
-                }),
-            }
-        }
-        topics
+            (id.0, partition)
+        });
+        by_topic(partitions, |topic_id, partitions| Topic {
+            topic_id,
+            partitions,
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use types::{Principal, TopicId, TopicName};
 
 use crate::assignor::TopicShape;
+use crate::response::GroupType;
 use crate::settings::Timing;
 use crate::text::GroupId;
 
@@ -60,12 +61,7 @@ pub trait Catalog {
     }
 
     /// Returns `defaults` with the group's own configs applied.
-    fn timing(&self, _group: &GroupId, defaults: Timing) -> Timing {
-        defaults
-    }
-
-    /// Like [`Self::timing`], for a share group.
-    fn share_timing(&self, _group: &GroupId, defaults: Timing) -> Timing {
+    fn timing(&self, _group: &GroupId, _kind: GroupType, defaults: Timing) -> Timing {
         defaults
     }
 }

@@ -82,17 +82,14 @@ fn needs_confirmation(response: &Response) -> bool {
         // These follow their own records.
         Response::OffsetCommit(Ok(_))
             | Response::DeleteGroup(Ok(()))
+            | Response::ShareOpen(Ok(Ok(_)))
             // Offsets need a check that begins after the read, which the caller makes.
             | Response::OffsetFetch(Ok(_))
             // Clients merge the lists of all brokers.
             | Response::List(_)
             | Response::TopicsDeleted(_)
     );
-    let follows_snapshot = match response {
-        Response::ShareOpen(Ok(results)) => results.iter().any(Result::is_ok),
-        Response::ShareStore(Ok(results)) => results.iter().any(Result::is_ok),
-        _ => false,
-    };
+    let follows_snapshot = matches!(response, Response::ShareStore(Ok(it)) if it.contains(&Ok(())));
     let asks_for_retry = matches!(
         response.error(),
         Some(

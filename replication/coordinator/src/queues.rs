@@ -199,10 +199,8 @@ impl GroupQueues {
 
     /// Moves waiting Opens to `calls`, about as many as fit in one write.
     pub(crate) fn take_opens(&mut self, group: &GroupId, calls: &mut Vec<(RequestId, ShareOpen)>) {
-        let size_of = |task: &Task| match task {
-            Task::Request(_, Request::ShareOpen(it)) => Some(64 * it.opens.len()),
-            _ => None,
-        };
+        let size_of =
+            |it: &Task| matches!(it, Task::Request(_, Request::ShareOpen(_))).then_some(64);
         for task in self.take_shared(group, 0, size_of) {
             if let Task::Request(id, Request::ShareOpen(call)) = task {
                 calls.push((id, call));

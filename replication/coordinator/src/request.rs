@@ -40,7 +40,7 @@ pub enum Request {
     ConsumerHeartbeat(Box<ConsumerHeartbeat>),
     /// ConsumerGroupDescribe for one group.
     ConsumerDescribe(GroupId),
-    /// ShareGroupDescribe for one group.
+    /// ShareGroupDescribe for one group. Its response is a `ConsumerDescribe`.
     ShareDescribe(GroupId),
     /// DescribeShareGroupOffsets for one group.
     ShareOffsets(GroupId),
@@ -149,11 +149,12 @@ pub struct ConsumerHeartbeat {
     pub is_share: bool,
 }
 
-/// The Opens of one leader for a share group.
+/// A leader's Open of one share-partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareOpen {
     pub group: GroupId,
-    pub opens: Vec<(TopicPartition, Open)>,
+    pub partition: TopicPartition,
+    pub open: Open,
     /// The source of the token. It must be drawn when the request arrives, and not by its sender,
     /// or a repeated request would make old Stores valid again.
     pub random: i64,

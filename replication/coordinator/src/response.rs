@@ -57,10 +57,9 @@ pub enum Response {
     Describe(Result<Described, GroupError>),
     ConsumerHeartbeat(Result<MemberUpdate, GroupError>),
     ConsumerDescribe(Result<DescribedConsumerGroup, GroupError>),
-    ShareDescribe(Result<DescribedConsumerGroup, GroupError>),
     /// An unknown group has no offsets, and is not an error.
     ShareOffsets(Result<ShareOffsets, GroupError>),
-    ShareOpen(Result<Vec<Result<Opened, Refusal>>, GroupError>),
+    ShareOpen(Result<Result<Opened, Refusal>, GroupError>),
     ShareStore(Result<Vec<Result<(), Refusal>>, GroupError>),
     ShareReset(Result<(), GroupError>),
     /// A top-level error, or whether the group had subscribed to each topic.
@@ -263,7 +262,7 @@ impl Response {
             Self::OffsetFetch(it) => it.as_ref().err().copied(),
             Self::Describe(it) => it.as_ref().err().copied(),
             Self::ConsumerHeartbeat(it) => it.as_ref().err().copied(),
-            Self::ConsumerDescribe(it) | Self::ShareDescribe(it) => it.as_ref().err().copied(),
+            Self::ConsumerDescribe(it) => it.as_ref().err().copied(),
             Self::ShareOffsets(it) => it.as_ref().err().copied(),
             Self::ShareOpen(it) => it.as_ref().err().copied(),
             Self::ShareStore(it) => it.as_ref().err().copied(),
@@ -285,8 +284,9 @@ impl Response {
             Request::DeleteGroup(_) => Self::DeleteGroup(Err(error)),
             Request::Describe(_) => Self::Describe(Err(error)),
             Request::ConsumerHeartbeat(_) => Self::ConsumerHeartbeat(Err(error)),
-            Request::ConsumerDescribe(_) => Self::ConsumerDescribe(Err(error)),
-            Request::ShareDescribe(_) => Self::ShareDescribe(Err(error)),
+            Request::ConsumerDescribe(_) | Request::ShareDescribe(_) => {
+                Self::ConsumerDescribe(Err(error))
+            }
             Request::ShareOffsets(_) => Self::ShareOffsets(Err(error)),
             Request::ShareOpen(_) => Self::ShareOpen(Err(error)),
             Request::ShareStore(_) => Self::ShareStore(Err(error)),
@@ -300,9 +300,7 @@ impl Response {
     /// Returns the response to a request for a share group that does not exist.
     pub(crate) fn without_share_group(request: &Request) -> Self {
         match request {
-            Request::ShareOpen(it) => {
-                Self::ShareOpen(Ok(vec![Err(Refusal::NotSubscribed); it.opens.len()]))
-            }
+            Request::ShareOpen(_) => Self::ShareOpen(Ok(Err(Refusal::NotSubscribed))),
             Request::ShareStore(it) => {
                 Self::ShareStore(Ok(vec![Err(Refusal::Fenced); it.stores.len()]))
             }
@@ -328,7 +326,6 @@ impl Response {
             Self::Describe(_) => Self::Describe(Err(error)),
             Self::ConsumerHeartbeat(_) => Self::ConsumerHeartbeat(Err(error)),
             Self::ConsumerDescribe(_) => Self::ConsumerDescribe(Err(error)),
-            Self::ShareDescribe(_) => Self::ShareDescribe(Err(error)),
             Self::ShareOffsets(_) => Self::ShareOffsets(Err(error)),
             Self::ShareOpen(_) => Self::ShareOpen(Err(error)),
             Self::ShareStore(_) => Self::ShareStore(Err(error)),

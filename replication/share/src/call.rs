@@ -31,17 +31,17 @@ pub struct Store {
     pub snapshot: Snapshot,
 }
 
-/// The reason why a call has failed.
+/// The reason why a call has failed. The values are its codes between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// The token of a Store is not valid, because of another Open, a reset or a deletion.
-    Fenced,
+    Fenced = 2,
     /// A leader with a later epoch has opened the partition.
-    StaleLeader,
+    StaleLeader = 3,
     /// The share group does not exist, or has never subscribed to the topic.
-    NotSubscribed,
+    NotSubscribed = 4,
     /// The coordinator has no room for another snapshot.
-    Full,
+    Full = 5,
     /// Any other failure. The call may have taken effect, and may be repeated.
-    Unavailable,
+    Unavailable = 1,
 }

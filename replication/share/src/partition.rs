@@ -28,28 +28,15 @@ pub enum Outcome {
     Lost,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CallKind {
-    Open,
-    Store,
-}
-
-/// Identifies a call of one [`SharePartition`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Call {
-    id: u64,
-    /// The call may be sent only once the partition's log is durable up to this offset (D9).
-    pub durable_first: Offset,
-}
-
 /// One group's view of one partition, during one leader epoch.
 ///
 /// Changes apply at once and are never undone. Each takes a new [`Ticket`], and a successful call
-/// covers the tickets that were taken before it started.
+/// covers the tickets that were taken before it started. The caller reports one result for each
+/// call, and ignores the response to one that it has reported as failed.
 ///
 /// Most methods take time linear in the number of runs, which is at most the number of unfinished
 /// records. While the partition is not open, they treat it as having no records.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct SharePartition {
     leader_epoch: LeaderEpoch,
     state: Option<State>,
@@ -57,9 +44,8 @@ pub struct SharePartition {
     stored: Ticket,
     /// The latest ticket of a window that was dropped.
     lost: Option<Ticket>,
-    /// The call in flight, and the latest ticket that it covers.
-    in_flight: Option<(Call, Ticket)>,
-    call_count: u64,
+    /// The latest ticket that the call in flight covers.
+    in_flight: Option<Ticket>,
     /// The time of the oldest change that is not stored.
     unstored_since: Option<Monotonic>,
     /// The time of the oldest change since the last call started.
@@ -79,41 +65,31 @@ impl SharePartition {
     pub fn new(leader_epoch: LeaderEpoch) -> Self {
         Self {
             leader_epoch,
-            state: None,
-            latest: Ticket::default(),
-            stored: Ticket::default(),
-            lost: None,
-            in_flight: None,
-            call_count: 0,
-            unstored_since: None,
-            unsent_since: None,
-            counts: Counts::default(),
+            ..Self::default()
         }
     }
 
-    /// Returns the call that should start now. The caller decides how soon to repeat a failed one.
-    pub fn next_call(&self) -> Option<CallKind> {
-        match (&self.in_flight, &self.state) {
-            (Some(_), _) => None,
-            (None, None) => Some(CallKind::Open),
-            (None, Some(_)) => (self.stored < self.latest).then_some(CallKind::Store),
-        }
+    /// Returns whether a call should start now: a Store if the partition is open, and else an Open.
+    /// The caller decides how soon to repeat a failed one.
+    pub fn is_call_due(&self) -> bool {
+        self.in_flight.is_none() && (!self.is_open() || self.stored < self.latest)
     }
 
     /// Starts an Open if one is due. It proposes `start`, which must not be past the log end.
-    pub fn start_open(&mut self, start: Offset) -> Option<(Call, Open)> {
+    /// A call may be sent only once the log is durable up to the offset that comes with it (D9).
+    pub fn start_open(&mut self, start: Offset) -> Option<(Offset, Open)> {
         let leader_epoch = self.leader_epoch;
         let open = Open {
             leader_epoch,
             start,
         };
-        (self.next_call() == Some(CallKind::Open)).then(|| (self.start_call(start), open))
+        (self.is_call_due() && !self.is_open()).then(|| (self.start_call(start), open))
     }
 
     /// Starts a Store of the present window if one is due (D2).
-    pub fn start_store(&mut self) -> Option<(Call, Store)> {
-        self.next_call()?;
-        let state = self.state.as_mut()?;
+    pub fn start_store(&mut self) -> Option<(Offset, Store)> {
+        let is_due = self.is_call_due();
+        let state = self.state.as_mut().filter(|_| is_due)?;
         state.sequence += 1;
         let store = Store {
             token: state.token,
@@ -125,29 +101,18 @@ impl SharePartition {
         Some((self.start_call(own_end.unwrap_or(Offset::ZERO)), store))
     }
 
-    fn start_call(&mut self, mut durable_first: Offset) -> Call {
+    fn start_call(&mut self, durable_first: Offset) -> Offset {
+        (self.in_flight, self.unsent_since) = (Some(self.latest), None);
         if mutants::is_on(Mutant::StoredBeforeDurable) {
-            durable_first = Offset::ZERO;
+            return Offset::ZERO;
         }
-        self.call_count += 1;
-        let id = self.call_count;
-        let call = Call { id, durable_first };
-        (self.in_flight, self.unsent_since) = (Some((call, self.latest)), None);
-        call
+        durable_first
     }
 
     /// Reports a successful Open. `epoch_end` is where the snapshot's epoch ends in this log. The
     /// records from there on are new, whatever the snapshot says about their offsets (D8).
-    pub fn opened(
-        &mut self,
-        now: Monotonic,
-        call: Call,
-        opened: &Opened,
-        epoch_end: Option<Offset>,
-    ) {
-        if !self.complete(call) {
-            return;
-        }
+    pub fn opened(&mut self, now: Monotonic, opened: &Opened, epoch_end: Option<Offset>) {
+        self.complete();
         let mut window = Window::new(&opened.snapshot);
         let cut = epoch_end.filter(|it| *it < window.end() && window.epoch.is_some());
         if let Some(end) = cut.filter(|_| !mutants::is_on(Mutant::TruncationIgnored)) {
@@ -162,26 +127,21 @@ impl SharePartition {
     }
 
     /// Reports a successful Store.
-    pub fn stored(&mut self, call: Call) {
-        if self.complete(call) && mutants::is_on(Mutant::ChangeJoinsStoreInFlight) {
+    pub fn stored(&mut self) {
+        self.complete();
+        if mutants::is_on(Mutant::ChangeJoinsStoreInFlight) {
             (self.stored, self.unstored_since) = (self.latest, None);
         }
     }
 
-    /// Returns `false` for a call that was given up.
-    fn complete(&mut self, call: Call) -> bool {
-        let Some((_, covered)) = self.in_flight.take_if(|it| it.0 == call) else {
-            return false;
-        };
+    fn complete(&mut self) {
+        let covered = self.in_flight.take().expect("a call is in flight");
         (self.stored, self.unstored_since) = (covered, self.unsent_since);
-        true
     }
 
     /// Reports that a call has failed, or gives it up. A refused token drops the window (D5).
-    pub fn failed(&mut self, call: Call, refusal: Refusal) {
-        if self.in_flight.take_if(|it| it.0 == call).is_none() {
-            return;
-        }
+    pub fn failed(&mut self, refusal: Refusal) {
+        self.in_flight = None;
         if refusal == Refusal::Fenced {
             (self.state, self.lost) = (None, Some(self.latest));
         } else if let Some(state) = &mut self.state
@@ -314,14 +274,10 @@ impl SharePartition {
         self.apply(now, &changes);
     }
 
-    /// Finishes the records below the log start offset (W8).
-    pub fn set_log_start(&mut self, now: Monotonic, log_start: Offset) {
-        if let Some(start) = self
-            .window()
-            .map(Window::start)
-            .filter(|it| *it < log_start)
-        {
-            let end = log_start;
+    /// Finishes the records below `end`, the log start offset (W8).
+    pub fn set_log_start(&mut self, now: Monotonic, end: Offset) {
+        let start = self.window().map_or(end, Window::start);
+        if start < end {
             self.apply(now, &[(OffsetRange { start, end }, Change::Delete)]);
         }
     }

@@ -177,6 +177,7 @@ fn a_reset_is_a_dry_run_without_execute() {
 #[test]
 fn a_share_group_takes_each_record_once_and_can_be_reset() {
     let fixture = two_partitions("cli-share-group");
+    fixture.run_ok("config set --group q share.auto.offset.reset=earliest");
     let take = |args: &str| fixture.run_ok(&format!("consume t --share-group q {args}"));
     // More runs than delivery attempts, so a record that is acquired without need would be lost.
     let mut printed: String = (0..6).map(|_| take("-n 1")).collect();
@@ -187,7 +188,7 @@ fn a_share_group_takes_each_record_once_and_can_be_reset() {
     assert_eq!(committed(&fixture, "q"), [10, 10]);
     fixture.run_ok("group reset q --topic t:1 --shift-by -2 --execute");
     assert_eq!(take("--exit"), "1 8\n1 9\n");
-    assert_eq!(fixture.consumed("t --share-group late -o end"), b"");
+    assert_eq!(fixture.consumed("t --share-group late"), b"");
     fixture.run_ok("group delete q");
     fixture.consumed("t --group g");
     let output = fixture.run_failing("consume t --share-group g");
@@ -197,6 +198,7 @@ fn a_share_group_takes_each_record_once_and_can_be_reset() {
 #[test]
 fn an_active_share_group_lists_its_members_and_cannot_be_reset() {
     let fixture = two_partitions("cli-share-group-active");
+    fixture.run_ok("config set --group q share.auto.offset.reset=earliest");
     let mut consumer = spawn_consumer(&fixture, "t --share-group q");
     for _ in 0..20 {
         consumer.line();

@@ -234,7 +234,8 @@ fn a_share_group_with_unfinished_records_stops_a_promotion() {
     let clusters = Clusters::new("mirror-queue");
     let Clusters { source, target } = &clusters;
     clusters.copier("").await_copy();
-    source.run_ok("consume t --share-group q --offset beginning -n 1");
+    source.run_ok("config set --group q share.auto.offset.reset=earliest");
+    source.run_ok("consume t --share-group q -n 1");
     clusters.await_refusal("share group q has unfinished records in t partition 0");
     source.run_ok("consume t --share-group q --exit");
     let line = clusters.line("promote --quiet-for 200ms -o json");

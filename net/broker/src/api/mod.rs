@@ -31,6 +31,6 @@ pub(crate) use partitions::{
     ByOwner, Group, PlannedOp, check_epoch, check_leader, execute_all, find_partition,
     partition_id, resolve,
 };
-pub(crate) use quota::{Usage, throttle_ms};
+pub(crate) use quota::{Meter, Usage, throttle_ms};
 pub(crate) use read_only::is_read_only;
 pub(crate) use software::is_librdkafka;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use controller::ConfigRefusal;
 use controller::image::Configs;
-use coordinator::{Assignor, ConsumerSettings, MigrationPolicy, Timing};
+use coordinator::{Assignor, ConsumerSettings, GroupType, MigrationPolicy, Timing};
 
 use super::describe::{ConfigEntry, dynamic_entry};
 use super::key::Key;
@@ -59,12 +59,15 @@ pub(crate) fn consumer_settings(node: &NodeConfig) -> ConsumerSettings {
 }
 
 /// Applies a group's configs to the node's defaults.
-pub(crate) fn group_timing(configs: &Configs, defaults: Timing) -> Timing {
-    let get = |name: &str| configs.get(name)?.parse().ok().map(Duration::from_millis);
+pub(crate) fn group_timing(configs: &Configs, kind: GroupType, defaults: Timing) -> Timing {
+    let get = |name: &str, default| {
+        let value = configs.get(&format!("{}.{name}.ms", kind.name()));
+        (value.and_then(|it| it.parse().ok())).map_or(default, Duration::from_millis)
+    };
     Timing {
-        session_timeout: get(SESSION_TIMEOUT).unwrap_or(defaults.session_timeout),
-        heartbeat_interval: get(HEARTBEAT_INTERVAL).unwrap_or(defaults.heartbeat_interval),
-        assignment_interval: get(ASSIGNMENT_INTERVAL).unwrap_or(defaults.assignment_interval),
+        session_timeout: get("session.timeout", defaults.session_timeout),
+        heartbeat_interval: get("heartbeat.interval", defaults.heartbeat_interval),
+        assignment_interval: get("assignment.interval", defaults.assignment_interval),
     }
 }
 
@@ -74,7 +77,7 @@ pub(super) fn check(
     node: &NodeConfig,
     configs: &Configs,
 ) -> Result<(), (&'static str, ConfigRefusal)> {
-    let timing = group_timing(configs, consumer_settings(node).timing);
+    let timing = group_timing(configs, GroupType::Consumer, consumer_settings(node).timing);
     let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
     let (session, heartbeat) = (ms(timing.session_timeout), ms(timing.heartbeat_interval));
     for (name, value, min, max) in [
@@ -96,14 +99,16 @@ pub(super) fn check(
             return Err((name, ConfigRefusal::OutOfRange { value, min, max }));
         }
     }
-    if heartbeat >= session {
-        let (value, min, max) = (heartbeat, 1, session - 1);
-        return Err((
-            HEARTBEAT_INTERVAL,
-            ConfigRefusal::OutOfRange { value, min, max },
-        ));
+    node.share.check(configs)?;
+    let of_share = group_timing(configs, GroupType::Share, node.share.membership.timing);
+    let names = [HEARTBEAT_INTERVAL, share_keys::HEARTBEAT_INTERVAL];
+    for (name, it) in names.into_iter().zip([timing, of_share]) {
+        let (value, min, max) = (ms(it.heartbeat_interval), 1, ms(it.session_timeout) - 1);
+        if value > max {
+            return Err((name, ConfigRefusal::OutOfRange { value, min, max }));
+        }
     }
-    node.share.check(configs)
+    Ok(())
 }
 
 /// Describes the configs of a group, which does not have to exist.

@@ -67,7 +67,7 @@ pub use node::{ConsoleAccess, LogFormat, NodeConfig};
 pub use paths::InvalidPaths;
 pub(crate) use schema::Schema;
 pub use security::{ListenerSecurity, Protocol, Scope, Security};
-pub(crate) use share_keys::{OffsetReset, SHARE_PREFIX, ShareConfig, share_timing};
+pub(crate) use share_keys::{OffsetReset, SHARE_PREFIX, ShareConfig};
 pub use sources::ConfigText;
 pub use topic::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 pub(crate) use topic::{TopicConfig, is_internal};

@@ -364,12 +364,13 @@ node_keys! {
     /// protocol. `upgrade` is from classic to consumer.
     consumer_migration: &'static str = "group.consumer.migration.policy",
         Kind::Choice(&["bidirectional", "upgrade", "downgrade", "disabled"]), None, Some("bidirectional");
-    /// The maximum number of consumer groups per partition of `__consumer_offsets`.
+    /// The maximum number of consumer groups and share groups per partition of
+    /// `__consumer_offsets`. Share groups never expire.
     groups_max: usize = "groups.max",
         Kind::Integer { min: 1, max: COUNT_MAX }, None, Some("10000");
     /// The maximum number of committed offsets per partition of `__consumer_offsets`, summed over
-    /// all groups. Every 256 bytes of offset metadata count as one more offset. One group can use
-    /// about four fifths of what the others leave.
+    /// all groups. Every 256 bytes of offset metadata count as one more offset. The progress of
+    /// share groups counts too. One group can use about four fifths of what the others leave.
     group_offsets_max: usize = "group.offsets.max",
         Kind::Integer { min: 1, max: COUNT_MAX }, None, Some("1000000");
     /// The maximum memory for the subscription metadata and assignments of group members, per

@@ -82,7 +82,8 @@ pub(super) const SHARE_KEYS: &[Key] = integer_keys! {
     /// The maximum number of members in a share group.
     "group.share.max.size", 1..=INT_MAX, None, "5000";
     /// The maximum number of share sessions, divided evenly among the shards. A member has one on
-    /// each broker from which it fetches.
+    /// each broker from which it fetches. One group can use about four fifths of what the others
+    /// leave.
     "group.share.max.share.sessions", 1..=INT_MAX, None, "10000";
 };
 
@@ -183,8 +184,7 @@ impl ShareDefaults {
         }
     }
 
-    /// Checks a group's configs against the bounds, and that heartbeats come more often than
-    /// sessions expire.
+    /// Checks a group's configs against the bounds.
     pub(super) fn check(&self, configs: &Configs) -> Result<(), (&'static str, ConfigRefusal)> {
         for (name, (min, max)) in BOUNDED.into_iter().zip(self.bounds) {
             let value: Option<i64> = parsed(Some(configs), name);
@@ -192,31 +192,11 @@ impl ShareDefaults {
                 return Err((name, ConfigRefusal::OutOfRange { value, min, max }));
             }
         }
-        let timing = share_timing(configs, self.membership.timing);
-        let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
-        let (value, max) = (
-            ms(timing.heartbeat_interval),
-            ms(timing.session_timeout) - 1,
-        );
-        if value > max {
-            let refusal = ConfigRefusal::OutOfRange { value, min: 1, max };
-            return Err((HEARTBEAT_INTERVAL, refusal));
-        }
         if (configs.get(OFFSET_RESET)).is_some_and(|it| OffsetReset::parse(it).is_none()) {
             let allowed = &["earliest", "latest", "by_duration:PnDTnHnMnS"];
             return Err((OFFSET_RESET, ConfigRefusal::NotOneOf { allowed }));
         }
         Ok(())
-    }
-}
-
-/// Applies a share group's configs to the node's defaults.
-pub(crate) fn share_timing(configs: &Configs, defaults: Timing) -> Timing {
-    let get = |name| parsed(Some(configs), name).map(Duration::from_millis);
-    Timing {
-        session_timeout: get(SESSION_TIMEOUT).unwrap_or(defaults.session_timeout),
-        heartbeat_interval: get(HEARTBEAT_INTERVAL).unwrap_or(defaults.heartbeat_interval),
-        assignment_interval: get(ASSIGNMENT_INTERVAL).unwrap_or(defaults.assignment_interval),
     }
 }
 

@@ -46,7 +46,6 @@ const EVICTABLE_AFTER: Duration = Duration::from_secs(30);
 pub(crate) struct Watchlists {
     /// Those that no fetch is using, by client address, each with the time of its last use.
     idle: RefCell<BTreeMap<SocketAddr, (Watchlist, Monotonic)>>,
-    created: Cell<u64>,
     size: Rc<Cell<usize>>,
     size_max: usize,
     next_eviction: Cell<Monotonic>,
@@ -56,7 +55,6 @@ impl Watchlists {
     pub(super) fn new(size_max: ByteCount) -> Self {
         Self {
             idle: RefCell::default(),
-            created: Cell::new(0),
             size: Rc::default(),
             size_max: size_max.as_usize(),
             next_eviction: Cell::new(Monotonic::ZERO),
@@ -85,7 +83,7 @@ impl Watchlists {
         }
         let id = WatchlistId {
             shard: shard.id(),
-            number: self.created.replace(self.created.get() + 1),
+            number: shard.parked.new_number(),
         };
         let bell = Bell::default();
         Watchlist {

@@ -6,11 +6,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use controller::Image;
-use coordinator::{Catalog, GroupId, Subscriber, Timing, TopicShape};
+use coordinator::{Catalog, GroupId, GroupType, Subscriber, Timing, TopicShape};
 use types::{TopicId, TopicName};
 
 use crate::api::{Caller, on, op};
-use crate::config::{NodeConfig, group_timing, share_timing};
+use crate::config::{NodeConfig, group_timing};
 
 #[derive(Clone)]
 pub(crate) struct ImageCatalog<I = Rc<RefCell<Image>>> {
@@ -76,15 +76,9 @@ impl<I: ImageSource> Catalog for ImageCatalog<I> {
         caller.permits(&self.image.get(), op::Describe, on::Topic(topic))
     }
 
-    fn timing(&self, group: &GroupId, defaults: Timing) -> Timing {
+    fn timing(&self, group: &GroupId, kind: GroupType, defaults: Timing) -> Timing {
         let image = self.image.get();
         let configs = image.group_configs(group.as_str());
-        configs.map_or(defaults, |configs| group_timing(configs, defaults))
-    }
-
-    fn share_timing(&self, group: &GroupId, defaults: Timing) -> Timing {
-        let image = self.image.get();
-        let configs = image.group_configs(group.as_str());
-        configs.map_or(defaults, |configs| share_timing(configs, defaults))
+        configs.map_or(defaults, |configs| group_timing(configs, kind, defaults))
     }
 }

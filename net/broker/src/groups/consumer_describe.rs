@@ -1,5 +1,5 @@
-//! ConsumerGroupDescribe (69). It treats a classic group as missing, which tells tools to use
-//! DescribeGroups.
+//! ConsumerGroupDescribe (69) and ShareGroupDescribe (77). Each treats a group of another type as
+//! missing, which tells tools to use another API.
 
 use std::rc::Rc;
 
@@ -15,8 +15,9 @@ use wire::messages::consumer_group_describe::{
     Assignment, Group, MEMBER_CLASSIC, MEMBER_CONSUMER, Member, Request as Body, Response,
     TopicPartitions,
 };
+use wire::messages::share_group_describe;
+use wire::messages::topic::by_topic;
 
-use super::consumer_heartbeat::by_topic;
 use super::coordinators::Coordinators;
 use super::error::code;
 use super::routing::{PendingResponse, allowed_group, submit};
@@ -35,24 +36,61 @@ pub(crate) async fn consumer_group_describe(
     coordinators: &Coordinators,
     request: &Request,
 ) -> HandlerResult {
-    let body: Body = decode(request)?;
     let build = |groups| Response {
         groups,
         ..Default::default()
     };
     let ask = GroupRequest::ConsumerDescribe;
-    Ok(describe_all(context, coordinators, (body, request.version), ask, build).await)
+    describe_all(context, coordinators, request, ask, build).await
+}
+
+/// Handles ShareGroupDescribe, whose request has the same bytes.
+pub(crate) async fn share_group_describe(
+    context: &RequestContext<'_>,
+    coordinators: &Coordinators,
+    request: &Request,
+) -> HandlerResult {
+    let build = |groups: Vec<Group>| share_group_describe::Response {
+        groups: groups.into_iter().map(share_group).collect(),
+        ..Default::default()
+    };
+    let ask = GroupRequest::ShareDescribe;
+    describe_all(context, coordinators, request, ask, build).await
+}
+
+fn share_group(group: Group) -> share_group_describe::Group {
+    let member = |it: Member| share_group_describe::Member {
+        member_id: it.member_id,
+        rack_id: it.rack_id,
+        member_epoch: it.member_epoch,
+        client_id: it.client_id,
+        client_host: it.client_host,
+        subscribed_topic_names: it.subscribed_topic_names,
+        assignment: it.assignment,
+    };
+    share_group_describe::Group {
+        error_code: group.error_code,
+        error_message: group.error_message,
+        group_id: group.group_id,
+        group_state: group.group_state,
+        group_epoch: group.group_epoch,
+        assignment_epoch: group.assignment_epoch,
+        assignor_name: group.assignor_name,
+        members: group.members.into_iter().map(member).collect(),
+        authorized_operations: group.authorized_operations,
+    }
 }
 
 /// Sends the request that `ask` returns for each group, and responds with the message that `build`
 /// makes of the descriptions.
-pub(super) async fn describe_all<M: Message + Send + 'static>(
+async fn describe_all<M: Message + Send + 'static>(
     context: &RequestContext<'_>,
     coordinators: &Coordinators,
-    (body, version): (Body, i16),
+    request: &Request,
     ask: fn(GroupId) -> GroupRequest,
     build: fn(Vec<Group>) -> M,
-) -> Reply {
+) -> HandlerResult {
+    let (body, version): (Body, _) = (decode(request)?, request.version);
     let mut submitted = Vec::new();
     for id in limit_repeats(body.group_ids, String::clone) {
         let pending = match allowed_group(context, op::Describe, &id) {
@@ -66,26 +104,19 @@ pub(super) async fn describe_all<M: Message + Send + 'static>(
         submitted.push((id, pending));
     }
     let (shard, access) = (Rc::clone(context.shard), context.access.clone());
-    Reply::later(async move {
+    Ok(Reply::later(async move {
         let mut groups = Vec::with_capacity(submitted.len());
         let mut item_count = 0;
         for (group_id, pending) in submitted {
             let mut group = match pending {
                 Err(code) => failed(code.code()),
                 Ok(pending) => match pending.response().await {
-                    Ok(
-                        GroupResponse::ConsumerDescribe(Ok(it))
-                        | GroupResponse::ShareDescribe(Ok(it)),
-                    ) => {
+                    Ok(GroupResponse::ConsumerDescribe(Ok(it))) => {
                         item_count += count_items(&it);
                         let members = members(&shard, &it, item_count).await;
                         described(&access, &it, members)
                     }
-                    Ok(
-                        GroupResponse::ConsumerDescribe(Err(error))
-                        | GroupResponse::ShareDescribe(Err(error)),
-                    )
-                    | Err(error) => Group {
+                    Ok(GroupResponse::ConsumerDescribe(Err(error))) | Err(error) => Group {
                         // Kafka's tools print this message if there is no classic group either.
                         error_message: (error == GroupError::GroupNotFound)
                             .then(|| format!("Group {group_id} not found.")),
@@ -106,7 +137,7 @@ pub(super) async fn describe_all<M: Message + Send + 'static>(
             runtime::offload(move || drop(response)).await;
         }
         reply
-    })
+    }))
 }
 
 fn count_items(group: &DescribedConsumerGroup) -> usize {
@@ -182,14 +213,15 @@ fn assignment<'a>(
     image: &Image,
     partitions: impl Iterator<Item = &'a TopicPartition>,
 ) -> Assignment {
-    let named = |(topic_id, partitions)| {
+    let named = |topic_id, partitions| {
         Some(TopicPartitions {
             topic_id,
             topic_name: image.topic(topic_id)?.name.to_string(),
             partitions,
         })
     };
+    let topics = by_topic(partitions.map(|it| (it.topic, it.partition.get())), named);
     Assignment {
-        topic_partitions: by_topic(partitions).into_iter().filter_map(named).collect(),
+        topic_partitions: topics.into_iter().flatten().collect(),
     }
 }

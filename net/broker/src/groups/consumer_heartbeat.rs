@@ -1,6 +1,7 @@
-//! ConsumerGroupHeartbeat (68), the only membership request of the consumer protocol.
+//! ConsumerGroupHeartbeat (68), the only membership request of the consumer protocol, and
+//! ShareGroupHeartbeat (76). That has a subset of its fields, and a response with the same bytes.
 
-use controller::image::LEVEL_TRANSACTIONS;
+use controller::image::{LEVEL_SHARE_GROUPS, LEVEL_TRANSACTIONS};
 use coordinator::record::Partitions;
 use coordinator::{
     ConsumerHeartbeat, GroupError, GroupId, MemberUpdate, Request as GroupRequest,
@@ -8,10 +9,12 @@ use coordinator::{
 };
 use server::{Reply, Request};
 use types::{ErrorCode, TopicId, TopicPartition};
-use wire::Message;
+use wire::api::ApiKey;
 use wire::messages::consumer_group_heartbeat::{
     Assignment, Request as Body, Response, TopicPartitions,
 };
+use wire::messages::share_group_heartbeat;
+use wire::messages::topic::by_topic;
 
 use super::coordinators::Coordinators;
 use super::error::{code, parse, parse_optional};
@@ -25,34 +28,34 @@ use crate::controller::require_level;
 /// The first version in which the client chooses its member ID (KIP-1082).
 const OWN_ID_VERSION: i16 = 1;
 
-pub(super) const JOIN_EPOCH: i32 = 0;
+const JOIN_EPOCH: i32 = 0;
 const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// Handles ConsumerGroupHeartbeat.
+/// Handles both heartbeats.
 pub(crate) async fn consumer_group_heartbeat(
     context: &RequestContext<'_>,
     coordinators: &Coordinators,
     request: &Request,
 ) -> HandlerResult {
-    let body: Body = decode(request)?;
-    let admitted = admit(context, coordinators, request, &body).await;
-    submit_heartbeat(context, coordinators, request, admitted, |it| it).await
-}
-
-/// Submits a heartbeat if it was admitted, and responds with the message that `convert` returns.
-pub(super) async fn submit_heartbeat<M: Message + 'static>(
-    context: &RequestContext<'_>,
-    coordinators: &Coordinators,
-    request: &Request,
-    admitted: Result<(Allowed<op::Read, GroupId>, Box<ConsumerHeartbeat>), Failure>,
-    convert: fn(Response) -> M,
-) -> HandlerResult {
+    let body: Body = if is_share(request) {
+        let body: share_group_heartbeat::Request = decode(request)?;
+        Body {
+            group_id: body.group_id,
+            member_id: body.member_id,
+            member_epoch: body.member_epoch,
+            rack_id: body.rack_id,
+            subscribed_topic_names: body.subscribed_topic_names,
+            ..Default::default()
+        }
+    } else {
+        decode(request)?
+    };
     let (shard, version) = (context.shard, request.version);
-    let (group, beat) = match admitted {
+    let (group, beat) = match admit(context, coordinators, request, &body).await {
         Ok(admitted) => admitted,
         Err((code, text)) => {
             return respond(
-                &convert(rejected(code.code(), text)),
+                &rejected(code.code(), text),
                 version,
                 outcome([code.code()]),
             );
@@ -71,9 +74,12 @@ pub(super) async fn submit_heartbeat<M: Message + 'static>(
             Ok(update) => updated(&update),
             Err(error) => rejected(code(error), error.to_string()),
         };
-        let result = outcome([response.error_code]);
-        respond_later(&convert(response), version, result)
+        respond_later(&response, version, outcome([response.error_code]))
     }))
+}
+
+fn is_share(request: &Request) -> bool {
+    request.key == ApiKey::ShareGroupHeartbeat
 }
 
 /// Authorizes and validates a heartbeat. A member's first use of the protocol raises the metadata
@@ -84,8 +90,17 @@ async fn admit(
     request: &Request,
     body: &Body,
 ) -> Result<(Allowed<op::Read, GroupId>, Box<ConsumerHeartbeat>), Failure> {
-    let group = authorize(context, body)?;
-    if let Some(text) = inconsistency(body, request.version) {
+    let explain = |code| match code {
+        ErrorCode::InvalidRequest => (code, "a string is too long".to_owned()),
+        _ => (code, refusal_text(code)),
+    };
+    let group = allowed_group(context, op::Read, &body.group_id).map_err(explain)?;
+    for topic in body.subscribed_topic_names.iter().flatten() {
+        context
+            .authorize(op::Describe, on::Topic(topic))
+            .map_err(explain)?;
+    }
+    if let Some(text) = inconsistency(body, request) {
         return Err((ErrorCode::InvalidRequest, text.to_owned()));
     }
     let beat = Box::new(heartbeat(context, request, body).map_err(explain)?);
@@ -98,39 +113,22 @@ async fn admit(
         checked.map_err(|error| refuse(ErrorCode::InvalidRegularExpression, error.to_string()))?;
     }
     if beat.epoch == JOIN_EPOCH {
-        let raised =
-            require_level(context.shard, &coordinators.controller, LEVEL_TRANSACTIONS).await;
+        let level = if beat.is_share {
+            LEVEL_SHARE_GROUPS
+        } else {
+            LEVEL_TRANSACTIONS
+        };
+        let raised = require_level(context.shard, &coordinators.controller, level).await;
         raised.map_err(|error| refuse(ErrorCode::CoordinatorNotAvailable, error_text(&error)))?;
     }
     Ok((group, beat))
 }
 
-/// Checks the permissions for the group and for the topics of a heartbeat.
-pub(super) fn authorize(
-    context: &RequestContext<'_>,
-    body: &Body,
-) -> Result<Allowed<op::Read, GroupId>, Failure> {
-    let group = allowed_group(context, op::Read, &body.group_id).map_err(explain)?;
-    for topic in body.subscribed_topic_names.iter().flatten() {
-        context
-            .authorize(op::Describe, on::Topic(topic))
-            .map_err(explain)?;
-    }
-    Ok(group)
-}
-
-pub(super) fn explain(code: ErrorCode) -> Failure {
-    match code {
-        ErrorCode::InvalidRequest => (code, "a string is too long".to_owned()),
-        _ => (code, refusal_text(code)),
-    }
-}
-
 /// Returns why a request is invalid in any state of the group.
-fn inconsistency(body: &Body, version: i16) -> Option<&'static str> {
+fn inconsistency(body: &Body, request: &Request) -> Option<&'static str> {
     let is_blank = |text: &String| text.trim().is_empty();
     let is_joining = body.member_epoch == JOIN_EPOCH;
-    let may_lack_id = is_joining && version < OWN_ID_VERSION;
+    let may_lack_id = is_joining && request.version < OWN_ID_VERSION;
     let has_subscription =
         body.subscribed_topic_names.is_some() || body.subscribed_topic_regex.is_some();
     Some(if is_blank(&body.member_id) && !may_lack_id {
@@ -141,6 +139,9 @@ fn inconsistency(body: &Body, version: i16) -> Option<&'static str> {
         "the instance ID is empty"
     } else if body.rack_id.as_ref().is_some_and(is_blank) {
         "the rack ID is empty"
+    } else if is_joining && is_share(request) {
+        let lacks_topics = (body.subscribed_topic_names.as_ref()).is_none_or(Vec::is_empty);
+        return lacks_topics.then_some("a joining member must send topic names");
     } else if is_joining && body.rebalance_timeout_ms == -1 {
         "a joining member must send its rebalance timeout"
     } else if is_joining && !body.topic_partitions.as_ref().is_some_and(Vec::is_empty) {
@@ -156,7 +157,7 @@ fn inconsistency(body: &Body, version: i16) -> Option<&'static str> {
     })
 }
 
-pub(super) fn heartbeat(
+fn heartbeat(
     context: &RequestContext<'_>,
     request: &Request,
     body: &Body,
@@ -182,7 +183,7 @@ pub(super) fn heartbeat(
         pattern: parse_optional(body.subscribed_topic_regex.as_deref())?,
         assignor: parse_optional(body.server_assignor.as_deref())?,
         owned: body.topic_partitions.as_deref().map(owned),
-        is_share: false,
+        is_share: is_share(request),
         is_interval_timeout: is_librdkafka(context.session),
     })
 }
@@ -209,7 +210,8 @@ fn owned(topics: &[TopicPartitions]) -> Partitions {
 }
 
 fn updated(update: &MemberUpdate) -> Response {
-    let topic = |(topic_id, partitions)| TopicPartitions {
+    let pair = |it: &TopicPartition| (it.topic, it.partition.get());
+    let topic = |topic_id, partitions| TopicPartitions {
         topic_id,
         partitions,
     };
@@ -218,7 +220,7 @@ fn updated(update: &MemberUpdate) -> Response {
         member_epoch: update.epoch,
         heartbeat_interval_ms: i32::try_from(update.interval.as_millis()).unwrap_or(i32::MAX),
         assignment: update.assignment.as_ref().map(|assigned| Assignment {
-            topic_partitions: by_topic(assigned.iter()).into_iter().map(topic).collect(),
+            topic_partitions: by_topic(assigned.iter().map(pair), topic),
         }),
         ..Default::default()
     }
@@ -230,18 +232,4 @@ fn rejected(error_code: i16, text: String) -> Response {
         error_message: Some(text),
         ..Default::default()
     }
-}
-
-/// Groups sorted partitions by topic.
-pub(super) fn by_topic<'a>(
-    partitions: impl Iterator<Item = &'a TopicPartition>,
-) -> Vec<(TopicId, Vec<i32>)> {
-    let mut topics: Vec<(TopicId, Vec<i32>)> = Vec::new();
-    for id in partitions {
-        match topics.last_mut() {
-            Some((topic, indexes)) if *topic == id.topic => indexes.push(id.partition.get()),
-            _ => topics.push((id.topic, vec![id.partition.get()])),
-        }
-    }
-    topics
 }

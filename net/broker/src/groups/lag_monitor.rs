@@ -10,6 +10,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
+use std::rc::Rc;
 use std::time::Duration;
 
 use types::{
@@ -22,10 +23,10 @@ use wire::messages::list_offsets::{self, EARLIEST, LATEST};
 use super::coordinators::Coordinators;
 use super::lag::{Committed, GroupLag, RemoteLog, lags};
 use super::routing::committed;
-use crate::api::Caller;
-use crate::controller::BrokerLifecycle;
+use crate::api::{Caller, execute_all};
+use crate::controller::{BrokerLifecycle, ControllerClient};
 use crate::metrics::{ROWS_PER_YIELD, ShardReport};
-use crate::partition::PartitionOffset;
+use crate::partition::{Isolation, PartitionOffset, PartitionOp, PartitionOpResult};
 use crate::shard::{Shard, timestamps_of_all};
 
 /// The limit on timestamp lookups per scrape.
@@ -174,7 +175,7 @@ async fn remote_logs(
     let read = committed.iter().map(|it| (it.topic.as_str(), it.partition));
     let missing: BTreeSet<_> = read.filter(|position| !local.contains(position)).collect();
     let mut logs = Vec::new();
-    for (leader, requested) in by_leader(shard, &missing) {
+    for (leader, requested) in by_leader(shard, missing) {
         let starts = offsets(broker, leader, &requested, EARLIEST).await;
         let ends = offsets(broker, leader, &requested, LATEST).await;
         for ((topic, partition), end) in ends {
@@ -194,6 +195,32 @@ async fn remote_logs(
         }
     }
     logs
+}
+
+/// Returns the high watermarks of partitions, which come with the names of their topics. Skips
+/// partitions whose leader does not respond.
+pub(crate) async fn high_watermarks(
+    shard: &Rc<Shard>,
+    controller: &ControllerClient,
+    partitions: BTreeMap<TopicPartition, &str>,
+) -> BTreeMap<(String, PartitionIndex), Offset> {
+    let named = partitions.iter().map(|(id, topic)| (*topic, id.partition));
+    let remote = by_leader(shard, named);
+    let found = controller.on_shard_zero(move |_, local| async move {
+        let broker = local.lifecycle()?;
+        let calls = (remote.iter()).map(|(leader, it)| offsets(&broker, *leader, it, LATEST));
+        Some(runtime::join_all(calls.collect()).await)
+    });
+    let found = found.await.ok().flatten().unwrap_or_default();
+    let mut ends = found.into_iter().flatten().collect_map();
+    let op = PartitionOp::End(Isolation::ReadUncommitted);
+    let planned = partitions.keys().map(|&id| Ok((id, op))).collect();
+    for ((id, topic), result) in partitions.iter().zip(execute_all(shard, planned).await) {
+        if let Ok(PartitionOpResult::Offset { offset, .. }) = result {
+            ends.insert(((*topic).to_owned(), id.partition), offset);
+        }
+    }
+    ends
 }
 
 /// Requests the timestamp of the first record at or after each position from its leader. Skips
@@ -232,13 +259,13 @@ fn positions_by_leader(
     leaders
 }
 
-fn by_leader(
+fn by_leader<'a>(
     shard: &Shard,
-    positions: &BTreeSet<(&str, PartitionIndex)>,
+    positions: impl IntoIterator<Item = (&'a str, PartitionIndex)>,
 ) -> BTreeMap<NodeId, PartitionsByTopic> {
     let image = shard.image();
     let mut leaders: BTreeMap<NodeId, PartitionsByTopic> = BTreeMap::new();
-    for &(topic, partition) in positions {
+    for (topic, partition) in positions {
         let entry = image
             .topic_named(topic)
             .and_then(|it| it.partition(partition));

@@ -25,17 +25,16 @@ mod metrics;
 mod offset_commit;
 mod offset_fetch;
 mod routing;
-mod share_membership;
 mod txn_offset_commit;
 
 pub(crate) use admin::{delete_groups, describe_groups, list_groups};
-pub(crate) use consumer_describe::consumer_group_describe;
+pub(crate) use consumer_describe::{consumer_group_describe, share_group_describe};
 pub(crate) use consumer_heartbeat::consumer_group_heartbeat;
 pub(crate) use coordinators::Coordinators;
 pub(crate) use error::group_code;
 pub(crate) use find_coordinator::find_coordinator;
 pub(crate) use lag::GroupLag;
-pub(crate) use lag_monitor::LagMonitor;
+pub(crate) use lag_monitor::{LagMonitor, high_watermarks};
 pub(crate) use membership::{heartbeat, join_group, leave_group, sync_group};
 #[cfg(test)]
 pub(crate) use metrics::GROUP_METRICS;
@@ -45,5 +44,4 @@ pub(crate) use offset_fetch::offset_fetch;
 pub(crate) use routing::{
     allowed_group, partition_of, report, serve_request, submit, submit_unchecked,
 };
-pub(crate) use share_membership::{share_group_describe, share_group_heartbeat};
 pub(crate) use txn_offset_commit::txn_offset_commit;

@@ -249,7 +249,7 @@ async fn execute(
         ApiKey::JoinGroup => groups::join_group(context, coordinators, request).await,
         ApiKey::SyncGroup => groups::sync_group(context, coordinators, request).await,
         ApiKey::Heartbeat => groups::heartbeat(context, coordinators, request).await,
-        ApiKey::ConsumerGroupHeartbeat => {
+        ApiKey::ConsumerGroupHeartbeat | ApiKey::ShareGroupHeartbeat => {
             groups::consumer_group_heartbeat(context, coordinators, request).await
         }
         ApiKey::ConsumerGroupDescribe => {
@@ -263,9 +263,6 @@ async fn execute(
         ApiKey::DescribeGroups => groups::describe_groups(context, coordinators, request).await,
         ApiKey::ListGroups => groups::list_groups(context, coordinators, request).await,
         ApiKey::DeleteGroups => groups::delete_groups(context, coordinators, request).await,
-        ApiKey::ShareGroupHeartbeat => {
-            groups::share_group_heartbeat(context, coordinators, request).await
-        }
         ApiKey::ShareGroupDescribe => {
             groups::share_group_describe(context, coordinators, request).await
         }

@@ -17,6 +17,8 @@ pub struct PartitionData {
     /// Whole batches in offset order.
     pub(crate) chunks: Vec<Chunk>,
     pub(crate) size: ByteCount,
+    /// The offset after the last batch that was read.
+    pub(crate) end: Option<Offset>,
     pub(crate) high_watermark: Offset,
     pub(crate) last_stable: Offset,
     /// The aborted transactions among the batches, for a `read_committed` consumer.
@@ -36,6 +38,7 @@ impl PartitionData {
         Self {
             chunks: Vec::new(),
             size: ByteCount::ZERO,
+            end: None,
             high_watermark,
             last_stable,
             aborted: Vec::new(),
@@ -158,6 +161,7 @@ impl Partition {
             chunks: read.chunks,
             aborted,
             size: read.size,
+            end: read.end,
             checked: read.checked,
             needs_memory: read.needs_memory,
             ..empty

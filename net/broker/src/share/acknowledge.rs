@@ -6,19 +6,18 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use controller::Image;
 use coordinator::GroupId;
-use runtime::{Either, Queue, race};
+use runtime::Queue;
 use server::{Reply, Request};
 use share::STORE_WAIT_MAX;
 use types::limits::CLUSTER_PARTITIONS_MAX;
-use types::{ErrorCode, Monotonic, TopicId, TopicPartition};
+use types::{ErrorCode, Monotonic, TopicPartition};
 use wire::messages::leader::LeaderIdAndEpoch;
 use wire::messages::share_acknowledge::{
     AcknowledgementBatch, EPOCH_CLOSE, EPOCH_OPEN, PartitionResponse, RENEW, Request as Body,
     Response, TopicResponse,
 };
-use wire::messages::topic::TopicRef;
+use wire::messages::topic::{TopicRef, by_topic};
 
 use super::service::Shares;
 use super::sessions::{Handle, Step, Stepped, WirePartition, connection_of};
@@ -86,18 +85,17 @@ pub(crate) async fn share_acknowledge(
                 partition_index: partition.1,
                 error_code: code.code(),
                 error_message: None,
-                current_leader: hint(&mut leaders, partition, [code]),
+                current_leader: hint(&mut leaders, partition, &[code.code()]),
             };
             (partition.0, response)
         });
-        let topics = by_topic(partitions).into_iter();
-        let topics = topics.map(|(topic_id, partitions)| TopicResponse {
+        let responses = by_topic(partitions, |topic_id, partitions| TopicResponse {
             topic_id,
             partitions,
         });
         let response = Response {
             acquisition_lock_timeout_ms: lock_duration_ms(&shard, &group),
-            responses: topics.collect(),
+            responses,
             node_endpoints: leaders.endpoints(&shard, &session),
             ..Default::default()
         };
@@ -145,14 +143,8 @@ pub(super) async fn begin(
         forgotten: forgotten.unwrap_or_default(),
     };
     let stepped = advance(shares, step).await?;
-    let mut applied = apply(
-        context,
-        shares,
-        &stepped.handle,
-        partitions,
-        body.is_renew_ack,
-    )
-    .await;
+    let (session, may_renew) = (&stepped.handle, body.is_renew_ack);
+    let mut applied = apply(context, shares, session, partitions, may_renew).await;
     if epoch == EPOCH_CLOSE {
         applied.released = shares.release(Arc::clone(&stepped.handle)).await;
     }
@@ -161,10 +153,11 @@ pub(super) async fn begin(
 
 async fn advance(shares: &Shares, step: Step) -> Result<Stepped, ErrorCode> {
     let home = shares.home(&step.member);
+    let step = move |it: &Shares| it.sessions.borrow_mut().step(&step, &it.memory);
     if home == shares.shard.id() {
-        return shares.sessions.borrow_mut().step(&step);
+        return step(shares);
     }
-    let work = move |_, it: Rc<Shares>| std::future::ready(it.sessions.borrow_mut().step(&step));
+    let work = move |_, it: Rc<Shares>| std::future::ready(step(&it));
     let pending = shares.sharded.run_on(home, Queue::Latency, work).await;
     (pending.await).unwrap_or(Err(ErrorCode::ShareSessionNotFound))
 }
@@ -221,12 +214,7 @@ fn apply_here(
         let mut codes = Vec::with_capacity(results.len());
         for result in results {
             let result = match result {
-                Ok(Some((led, ticket))) => {
-                    match race(led.stored(ticket), runtime::sleep_until(deadline)).await {
-                        Either::Left(stored) => stored,
-                        Either::Right(()) => Err(ErrorCode::RequestTimedOut),
-                    }
-                }
+                Ok(Some((led, ticket))) => led.stored(ticket, deadline).await,
                 other => other.map(drop),
             };
             codes.push(result.err().unwrap_or(ErrorCode::None));
@@ -241,19 +229,19 @@ pub(super) fn check_partition(
     shard: &Shard,
     (topic, index): WirePartition,
 ) -> Result<TopicPartition, ErrorCode> {
-    let image: &Image = &shard.image();
-    let topic = access.topic(op::Read, image, &TopicRef::Id(topic))?;
+    let image = shard.image();
+    let topic = access.topic(op::Read, &image, &TopicRef::Id(topic))?;
     let (id, entry) = find_partition(topic.into_inner(), index)?;
     check_leader(entry, shard.node(), -1).map(|()| id)
 }
 
 /// Returns a partition's leader if one of its errors calls for that.
-pub(super) fn hint<const N: usize>(
+pub(super) fn hint(
     leaders: &mut LeaderHints<'_>,
     (topic, index): WirePartition,
-    codes: [ErrorCode; N],
+    codes: &[i16],
 ) -> LeaderIdAndEpoch {
-    if codes.iter().any(|it| is_stale_leader_error(it.code())) {
+    if codes.iter().any(|it| is_stale_leader_error(*it)) {
         leaders.of(&TopicRef::Id(topic), index)
     } else {
         LeaderIdAndEpoch::default()
@@ -263,18 +251,4 @@ pub(super) fn hint<const N: usize>(
 pub(super) fn lock_duration_ms(shard: &Shard, group: &GroupId) -> i32 {
     let config = (shard.config.share).config(shard.image().group_configs(group.as_str()));
     i32::try_from(config.limits.lock_duration.as_millis()).unwrap_or(i32::MAX)
-}
-
-/// Groups partitions that are sorted by topic.
-pub(super) fn by_topic<T>(
-    partitions: impl Iterator<Item = (TopicId, T)>,
-) -> Vec<(TopicId, Vec<T>)> {
-    let mut topics: Vec<(TopicId, Vec<T>)> = Vec::new();
-    for (topic, partition) in partitions {
-        match topics.last_mut() {
-            Some((last, all)) if *last == topic => all.push(partition),
-            _ => topics.push((topic, vec![partition])),
-        }
-    }
-    topics
 }

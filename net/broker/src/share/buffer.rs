@@ -1,17 +1,16 @@
 //! Batches that were read ahead for a share-partition, with what a fetch must know of them (F6 to
 //! F8).
 
-use std::collections::BTreeSet;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use record::{Batch, check_stored, read_marker};
+use record::{AbortedFilter, Batch, check_stored};
 use share::{Acquired, Delivery, Read};
-use storage::{AbortedTransaction, FirstBatch, ReadError, ReadLimits, ReadResult};
+use storage::ReadError;
 use types::limits::FRAME_SIZE_MAX;
-use types::{ByteCount, Offset, OffsetRange, TransactionResult};
+use types::{ByteCount, Offset, OffsetRange};
 
 use crate::mutants::shares::{Mutant, is_on};
 use crate::partition::{Isolation, Partition, PartitionError};
@@ -40,12 +39,12 @@ impl Buffer {
         from: Offset,
         isolation: Isolation,
     ) -> Result<Option<Self>, PartitionError> {
-        let marks = partition.empty_read().await?;
-        let until = isolation.end(marks.high_watermark, marks.last_stable);
-        let (read, mut aborted) = read_log(&partition, from, until, isolation).await?;
-        if is_on(Mutant::AbortedListReadLater) && !aborted.is_empty() {
+        let peek = || partition.peek((from, isolation), READ_SIZE, FRAME_SIZE_MAX);
+        let mut read = peek().await?;
+        let until = isolation.end(read.high_watermark, read.last_stable);
+        if is_on(Mutant::AbortedListReadLater) && !read.aborted.is_empty() {
             runtime::sleep(Duration::from_millis(200)).await;
-            aborted = read_log(&partition, from, until, isolation).await?.1;
+            read.aborted = Box::pin(peek()).await?.aborted;
         }
         let end = match read.end {
             Some(end) => end,
@@ -61,13 +60,18 @@ impl Buffer {
             batches: Vec::new(),
             contents: Vec::new(),
         };
-        let mut filter = Filter::new(aborted);
+        let aborted = read.aborted.iter().map(|it| (it.first.get(), it.producer));
+        let mut filter = AbortedFilter::new(aborted.filter(|_| !is_on(Mutant::AbortedDelivered)));
         for chunk in read.chunks {
             let bytes = chunk.read().await.map_err(ReadError::Io)?;
-            buffer.add(&bytes, end, &mut filter).ok_or_else(|| {
+            if buffer.add(&bytes, end, &mut filter).is_none() {
+                // The batches before the damage are served, and the read that follows them fails.
                 let text = format!("a batch between offsets {from} and {end} is damaged");
-                ReadError::Io(io::Error::new(io::ErrorKind::InvalidData, text))
-            })?;
+                let error = ReadError::Io(io::Error::new(io::ErrorKind::InvalidData, text));
+                let last = buffer.batches.last().filter(|it| it.offsets.end > from);
+                buffer.offsets.end = last.ok_or(error)?.offsets.end.min(until);
+                break;
+            }
         }
         // Deleted records would be taken for a gap, and so would not be counted.
         let is_valid = from < buffer.offsets.end && !partition.log().is_deleted(from);
@@ -75,7 +79,7 @@ impl Buffer {
     }
 
     /// Adds whole batches that end at or before `end`. Returns `None` if one is damaged.
-    fn add(&mut self, bytes: &Bytes, end: Offset, filter: &mut Filter) -> Option<()> {
+    fn add(&mut self, bytes: &Bytes, end: Offset, filter: &mut AbortedFilter) -> Option<()> {
         let mut rest = &bytes[..];
         while !rest.is_empty() {
             let (batch, after) = Batch::split_first(rest).ok()?;
@@ -83,13 +87,15 @@ impl Buffer {
             // The CRC does not cover the base offset, and a wrong one would look like a gap.
             let is_ordered = (self.batches.last()).is_none_or(|it| it.offsets.end <= start);
             if !is_ordered || end.since(start)? < u64::from(checked.offset_count()) {
+                // The wrong offset may be that of the batch before.
+                self.batches.pop();
                 return None;
             }
             let end = checked.end_offset();
             self.batches.push(share::Batch {
                 offsets: OffsetRange { start, end },
                 size: batch.bytes().len(),
-                is_skipped: filter.skips(&batch),
+                is_skipped: !filter.admits(&batch) || batch.header().record_count() == 0,
             });
             self.contents.push(bytes.slice_ref(batch.bytes()));
             rest = after;
@@ -106,8 +112,11 @@ impl Buffer {
         self.batches.iter().map(|it| it.size + entry).sum()
     }
 
-    /// Returns the size of the batches from an offset on.
+    /// Returns the size of the batches from an offset on. It is unlimited if the log has more.
     pub(super) fn size_from(&self, from: Offset) -> usize {
+        if self.offsets.end < self.until {
+            return usize::MAX;
+        }
         let later = self.batches.iter().filter(|it| it.offsets.end > from);
         later.map(|it| it.size).sum()
     }
@@ -140,34 +149,15 @@ impl Buffer {
     }
 }
 
-async fn read_log(
-    partition: &Partition,
-    from: Offset,
-    until: Offset,
-    isolation: Isolation,
-) -> Result<(ReadResult, Vec<AbortedTransaction>), ReadError> {
-    let log = partition.log();
-    let limits = ReadLimits {
-        size_max: READ_SIZE,
-        until,
-        first_batch: FirstBatch::Whole,
-    };
-    if isolation == Isolation::ReadCommitted && log.has_transactions() {
-        Box::pin(log.read_committed(from, limits, FRAME_SIZE_MAX)).await
-    } else {
-        let read = log.read_within(from, limits, FRAME_SIZE_MAX).await?;
-        Ok((read, Vec::new()))
-    }
-}
-
 /// Returns the end of the gap at `from`, or `from` if there is none. An empty read of committed
 /// records does not show it, because that also stops before damage.
 async fn end_of_gap(
     partition: &Partition,
     from: Offset,
     until: Offset,
-) -> Result<Offset, ReadError> {
-    let (read, _) = Box::pin(read_log(partition, from, until, Isolation::ReadUncommitted)).await?;
+) -> Result<Offset, PartitionError> {
+    let uncommitted = (from, Isolation::ReadUncommitted);
+    let read = Box::pin(partition.peek(uncommitted, READ_SIZE, FRAME_SIZE_MAX)).await?;
     let Some(first) = read.chunks.into_iter().next() else {
         let is_complete = read.needs_memory == ByteCount::ZERO;
         return Ok(if is_complete { until } else { from });
@@ -192,34 +182,48 @@ fn cut(whole: &[u8], offsets: OffsetRange, deliveries: &[Delivery]) -> Option<By
     record::slice(&batch, OffsetRange { start, end })
 }
 
-/// Finds the batches that are not delivered, as a consumer does. It must see all of them in order.
-struct Filter {
-    /// The aborted transactions that have not begun yet, latest first.
-    later: Vec<AbortedTransaction>,
-    /// The producers whose open transaction is aborted.
-    aborting: BTreeSet<i64>,
-}
+#[cfg(test)]
+mod tests {
+    use record::{BatchBuilder, Compression, NewRecord, stamp};
+    use types::{LeaderEpoch, TimestampMs};
 
-impl Filter {
-    fn new(mut later: Vec<AbortedTransaction>) -> Self {
-        later.sort_by_key(|it| std::cmp::Reverse(it.first));
-        let aborting = BTreeSet::new();
-        Self { later, aborting }
+    use super::*;
+
+    fn batch(offset: u32) -> Vec<u8> {
+        let mut builder = BatchBuilder::new(Compression::None);
+        let record = NewRecord {
+            timestamp: TimestampMs(1),
+            key: None,
+            value: Some(b"job"),
+            headers: &[],
+        };
+        builder.push(&record).unwrap();
+        let mut bytes = builder.build().unwrap().to_vec();
+        stamp(&mut bytes, Offset::ZERO.advance(offset), LeaderEpoch::ZERO);
+        bytes
     }
 
-    fn skips(&mut self, batch: &Batch<'_>) -> bool {
-        let header = batch.header();
-        let last = header.base_offset().get() + i64::from(header.last_offset_delta());
-        while let Some(begun) = self.later.pop_if(|it| it.first.get() <= last) {
-            self.aborting.insert(begun.producer.0);
-        }
-        if let Some(marker) = read_marker(batch).filter(|it| it.result == TransactionResult::Abort)
-        {
-            self.aborting.remove(&marker.producer.0);
-        }
-        let is_aborted = header.attributes().is_transactional()
-            && (header.producer_id()).is_some_and(|it| self.aborting.contains(&it.0))
-            && !is_on(Mutant::AbortedDelivered);
-        is_aborted || header.attributes().is_control() || header.record_count() == 0
+    /// Returns the offsets of the batches that are kept of a damaged read.
+    fn intact(batches: &[Vec<u8>]) -> Vec<i64> {
+        let (start, end) = (Offset::ZERO, Offset::ZERO.advance(4));
+        let mut buffer = Buffer {
+            offsets: OffsetRange { start, end },
+            isolation: Isolation::ReadUncommitted,
+            until: end,
+            batches: Vec::new(),
+            contents: Vec::new(),
+        };
+        let added = buffer.add(&batches.concat().into(), end, &mut AbortedFilter::default());
+        assert_eq!(added, None);
+        (buffer.batches.iter().map(|it| it.offsets.start.get())).collect()
+    }
+
+    #[test]
+    fn the_batches_before_damage_are_kept_unless_their_offset_is_in_doubt() {
+        let mut flipped = [0, 1, 2, 3].map(batch);
+        *flipped[2].last_mut().unwrap() ^= 1;
+        assert_eq!(intact(&flipped), [0, 1]);
+        // Keeping the second batch would finish offsets 1 and 2 as a gap.
+        assert_eq!(intact(&[0, 3, 2, 3].map(batch)), [0]);
     }
 }

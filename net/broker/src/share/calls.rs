@@ -1,105 +1,47 @@
-//! Sends Open and Store to a group's coordinator, on any shard or node.
+//! Sends Open and Store to a group's coordinator on any shard or node, and serves those of other
+//! nodes.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use coordinator::{GroupId, Request, Response, ShareOpen, ShareStore};
-use runtime::{Queue, Sender, oneshot};
+use peer::{Connected, Identity};
+use runtime::{Chunk, Queue, Sender, oneshot};
 use share::{Open, Opened, Refusal, Snapshot, Store, Token};
-use types::{NodeId, TopicPartition};
-use wire::cluster::calls::NodeCall;
+use types::{LeaderEpoch, Offset, TopicPartition};
+use wire::cluster::calls::{NodeCall, kind_of};
 use wire::cluster::shares as calls;
 
-use crate::coordinators::{ConnectionKind, Peers};
-use crate::groups::{Coordinators, partition_of, submit_unchecked};
-use crate::shard::Shard;
+use super::service::Shares;
+use crate::api::partition_id;
+use crate::coordinators::{ConnectionKind, serve_call};
+use crate::groups::{partition_of, submit_unchecked};
 
-/// The size of the snapshots in one call, which must fit in one batch of the coordinator's log.
-const CALL_SIZE_MAX: usize = 512 << 10;
+/// The Stores of one group that leave in the same call, each with the sender for its code. There is
+/// at most one for each share-partition, so the pool limits their size.
+pub(super) type Gathered = Vec<(calls::Snapshot, Sender<i8>)>;
 
-/// The size of a snapshot's record without the snapshot and the group ID.
-const RECORD_OVERHEAD: usize = 96;
-
-/// The codes of the refusals between nodes. Zero is success.
-const REFUSALS: [(i8, Refusal); 5] = [
-    (1, Refusal::Unavailable),
-    (2, Refusal::Fenced),
-    (3, Refusal::StaleLeader),
-    (4, Refusal::NotSubscribed),
-    (5, Refusal::Full),
-];
-
-type Stores = Vec<(TopicPartition, Store)>;
-
-/// The Stores of one group that leave in the same call.
-#[derive(Default)]
-struct Gathered {
-    stores: Stores,
-    senders: Vec<Sender<Result<(), Refusal>>>,
-    size: usize,
-}
-
-pub(super) struct Calls {
-    pub(super) shard: Rc<Shard>,
-    pub(super) coordinators: Rc<Coordinators>,
-    peers: Peers,
-    /// Each share-partition has at most one Store here.
-    gathered: RefCell<BTreeMap<GroupId, Rc<RefCell<Gathered>>>>,
-}
-
-impl Calls {
-    pub(super) fn new(shard: &Rc<Shard>, coordinators: &Rc<Coordinators>) -> Self {
-        Self {
-            shard: Rc::clone(shard),
-            coordinators: Rc::clone(coordinators),
-            peers: Peers::default(),
-            gathered: RefCell::default(),
-        }
-    }
-
+impl Shares {
     pub(super) async fn open(
         &self,
         group: &GroupId,
         id: TopicPartition,
         open: Open,
     ) -> Result<Opened, Refusal> {
-        let Some(coordinator) = self.remote_coordinator(group) else {
-            return self.open_here(group, id, open).await;
-        };
         let request = calls::Open {
             group: group.as_str().to_owned(),
-            partition: partition_to_wire(id),
+            topic_id: id.topic,
+            partition: id.partition.get(),
             leader_epoch: open.leader_epoch.get(),
             start: open.start.get(),
         };
-        let response = self.call_leader(coordinator, &request).await;
-        let response = response.ok_or(Refusal::Unavailable)?;
+        let response = self.send(group, request, async |it| self.open_here(it).await);
+        let response = response.await.ok_or(Refusal::Unavailable)?;
         check_refusal(response.refusal)?;
         Ok(Opened {
             token: Token(response.token),
             snapshot: Snapshot::from_bytes(&response.snapshot).or(Err(Refusal::Unavailable))?,
         })
-    }
-
-    /// Submits an Open to a coordinator on this node, which draws the token (D4).
-    pub(super) async fn open_here(
-        &self,
-        group: &GroupId,
-        id: TopicPartition,
-        open: Open,
-    ) -> Result<Opened, Refusal> {
-        let request = Request::ShareOpen(ShareOpen {
-            group: group.clone(),
-            opens: vec![(id, open)],
-            random: i64::from_be_bytes(runtime::random_bytes()),
-        });
-        let pending = submit_unchecked(&self.shard, &self.coordinators, group, request).await;
-        match pending.committed().await {
-            Ok(Response::ShareOpen(Ok(mut all))) => all.pop().unwrap_or(Err(Refusal::Unavailable)),
-            _ => Err(Refusal::Unavailable),
-        }
     }
 
     /// Sends a Store together with those of the group's other partitions that are ready now (D2).
@@ -109,114 +51,130 @@ impl Calls {
         id: TopicPartition,
         store: Store,
     ) -> Result<(), Refusal> {
-        let size = RECORD_OVERHEAD + group.as_str().len() + store.snapshot.as_bytes().len();
-        let (sender, receiver) = oneshot();
-        {
-            let open = self.gathered.borrow().get(group).map(Rc::clone);
-            let open = open.filter(|it| it.borrow().size + size <= CALL_SIZE_MAX);
-            let shared = open.unwrap_or_else(|| self.gather(group));
-            let mut gathered = shared.borrow_mut();
-            gathered.stores.push((id, store));
-            gathered.senders.push(sender);
-            gathered.size += size;
-        }
-        receiver.await.unwrap_or(Err(Refusal::Unavailable))
-    }
-
-    /// Begins a call. Its task runs after those that are ready now, which may add their Stores.
-    fn gather(self: &Rc<Self>, group: &GroupId) -> Rc<RefCell<Gathered>> {
-        let gathered: Rc<RefCell<Gathered>> = Rc::default();
-        (self.gathered.borrow_mut()).insert(group.clone(), Rc::clone(&gathered));
-        let (this, group, own) = (Rc::clone(self), group.clone(), Rc::clone(&gathered));
-        self.shard.tasks.spawn(Queue::Latency, async move {
-            this.gathered.borrow_mut().remove(&group);
-            let gathered = own.take();
-            let results = match this.remote_coordinator(&group) {
-                Some(to) => Box::pin(this.store_at(to, &group, &gathered.stores)).await,
-                None => this.store_here(&group, gathered.stores).await,
-            };
-            for (sender, result) in gathered.senders.into_iter().zip(results) {
-                let _gone = sender.send(result);
-            }
-        });
-        gathered
-    }
-
-    /// Returns one result for each Store, or none if the outcome is unknown.
-    pub(super) async fn store_here(
-        &self,
-        group: &GroupId,
-        stores: Stores,
-    ) -> Vec<Result<(), Refusal>> {
-        let request = Request::ShareStore(ShareStore {
-            group: group.clone(),
-            stores,
-        });
-        let pending = submit_unchecked(&self.shard, &self.coordinators, group, request).await;
-        match pending.committed().await {
-            Ok(Response::ShareStore(Ok(results))) => results,
-            _ => Vec::new(),
-        }
-    }
-
-    /// Like [`Self::store_here`], for a coordinator on another node.
-    async fn store_at(
-        &self,
-        coordinator: (NodeId, TopicPartition),
-        group: &GroupId,
-        stores: &[(TopicPartition, Store)],
-    ) -> Vec<Result<(), Refusal>> {
-        let snapshots = stores.iter().map(|(id, store)| calls::Snapshot {
-            partition: partition_to_wire(*id),
+        let snapshot = calls::Snapshot {
+            topic_id: id.topic,
+            partition: id.partition.get(),
             token: store.token.0,
             sequence: store.sequence,
             bytes: Bytes::copy_from_slice(store.snapshot.as_bytes()),
-        });
+        };
+        if !self.gathered.borrow().contains_key(group) {
+            // The task runs after those that are ready now, which may add their Stores.
+            let sending = Rc::clone(self).send_gathered(group.clone());
+            self.shard.tasks.spawn(Queue::Latency, sending);
+        }
+        let (sender, code) = oneshot();
+        (self.gathered.borrow_mut().entry(group.clone()).or_default()).push((snapshot, sender));
+        check_refusal(code.await.or(Err(Refusal::Unavailable))?)
+    }
+
+    async fn send_gathered(self: Rc<Self>, group: GroupId) {
+        let gathered = self.gathered.borrow_mut().remove(&group);
+        let (snapshots, senders): (_, Vec<_>) = gathered.into_iter().flatten().unzip();
         let request = calls::Store {
             group: group.as_str().to_owned(),
-            snapshots: snapshots.collect(),
+            snapshots,
         };
-        let response = self.call_leader(coordinator, &request).await;
-        let refusals = response.unwrap_or_default().refusals;
-        refusals.into_iter().map(check_refusal).collect()
+        let response = self.send(&group, request, async |it| self.store_here(it).await);
+        let codes = response.await.unwrap_or_default().refusals;
+        for (sender, code) in senders.into_iter().zip(codes) {
+            let _gone = sender.send(code);
+        }
     }
 
-    /// Returns a group's coordinator and its partition, if it is on another node.
-    fn remote_coordinator(&self, group: &GroupId) -> Option<(NodeId, TopicPartition)> {
-        let image = self.shard.image();
-        let id = partition_of(&image, group)?;
-        let leader = image.partition(id)?.leader?;
-        (leader != self.shard.node()).then_some((leader, id))
-    }
-
-    /// Calls the leader of a partition. Gives up when its leader epoch changes.
-    pub(super) async fn call_leader<C: NodeCall>(
+    /// Calls a group's coordinator, through `here` if it is on this node.
+    async fn send<C: NodeCall>(
         &self,
-        (node, id): (NodeId, TopicPartition),
-        request: &C,
+        group: &GroupId,
+        request: C,
+        here: impl AsyncFnOnce(C) -> Option<C::Response>,
     ) -> Option<C::Response> {
-        let epoch = self.shard.image().partition(id)?.leader_epoch;
+        let id = partition_of(&self.shard.image(), group)?;
+        let leader = (self.shard.image().partition(id)).map(|it| (it.leader, it.leader_epoch));
+        let (node, epoch) = (leader?.0?, leader?.1);
+        if node == self.shard.node() {
+            return here(request).await;
+        }
         let to = (node, self.peers.owner(node, id), ConnectionKind::Shares);
-        Box::pin(self.peers.call(&self.shard, to, &[(id, epoch)], request)).await
+        Box::pin(self.peers.call(&self.shard, to, &[(id, epoch)], &request)).await
+    }
+
+    /// Draws the token, which must happen on the coordinator's node (D4).
+    async fn open_here(&self, call: calls::Open) -> Option<calls::Opened> {
+        let request = Request::ShareOpen(ShareOpen {
+            group: call.group.parse().ok()?,
+            partition: partition_id(call.topic_id, call.partition)?,
+            open: Open {
+                leader_epoch: LeaderEpoch::new(call.leader_epoch)?,
+                start: Offset::new(call.start)?,
+            },
+            random: i64::from_be_bytes(runtime::random_bytes()),
+        });
+        let mut response = calls::Opened::default();
+        match self.submit(request).await {
+            Some(Response::ShareOpen(Ok(Ok(opened)))) => {
+                response.token = opened.token.0;
+                response.snapshot = Bytes::copy_from_slice(opened.snapshot.as_bytes());
+            }
+            Some(Response::ShareOpen(Ok(Err(refusal)))) => response.refusal = refusal as i8,
+            _ => response.refusal = Refusal::Unavailable as i8,
+        }
+        Some(response)
+    }
+
+    async fn store_here(&self, call: calls::Store) -> Option<calls::Stored> {
+        let stores = call.snapshots.iter().map(|it| {
+            let store = Store {
+                token: Token(it.token),
+                sequence: it.sequence,
+                snapshot: Snapshot::from_bytes(&it.bytes).ok()?,
+            };
+            Some((partition_id(it.topic_id, it.partition)?, store))
+        });
+        let (group, stores) = (call.group.parse().ok()?, stores.collect::<Option<_>>()?);
+        let request = Request::ShareStore(ShareStore { group, stores });
+        let Some(Response::ShareStore(Ok(results))) = self.submit(request).await else {
+            return Some(calls::Stored::default());
+        };
+        let code = |it: Result<(), Refusal>| it.err().map_or(0, |refusal| refusal as i8);
+        let refusals = results.into_iter().map(code).collect();
+        Some(calls::Stored { refusals })
+    }
+
+    async fn submit(&self, request: Request) -> Option<Response> {
+        let group = request.group()?.clone();
+        let pending = submit_unchecked(&self.shard, &self.coordinators, &group, request).await;
+        pending.committed().await.ok()
     }
 }
 
-pub(super) fn partition_to_wire(id: TopicPartition) -> calls::Partition {
-    calls::Partition {
-        topic_id: id.topic,
-        index: id.partition.get(),
-    }
+/// Serves the calls of another node until its connection closes.
+pub(crate) async fn serve_peer(shares: Rc<Shares>, connected: Connected) {
+    shares.shard.ready().await;
+    peer::serve_calls(connected, shares).await;
 }
 
-pub(super) fn refusal_code(refusal: Refusal) -> i8 {
-    let row = REFUSALS.iter().find(|it| it.1 == refusal);
-    row.map_or(REFUSALS[0].0, |it| it.0)
+impl peer::Service for Shares {
+    async fn call(&self, _: &Identity, version: i16, request: Bytes) -> Vec<Chunk> {
+        let (kind, body) = kind_of(&request).unwrap_or_default();
+        let response = match kind {
+            calls::Open::KIND => {
+                serve_call(&body, version, async |it| self.open_here(it).await).await
+            }
+            calls::Store::KIND => {
+                serve_call(&body, version, async |it| self.store_here(it).await).await
+            }
+            _ => serve_call(&body, version, async |_: calls::Open| None).await,
+        };
+        vec![Chunk::Memory(response)]
+    }
 }
 
 fn check_refusal(code: i8) -> Result<(), Refusal> {
-    if code == 0 {
-        return Ok(());
+    use Refusal::{Fenced, Full, NotSubscribed, StaleLeader, Unavailable};
+    let mut known = [Fenced, StaleLeader, NotSubscribed, Full].into_iter();
+    match code {
+        0 => Ok(()),
+        _ => Err(known.find(|it| *it as i8 == code).unwrap_or(Unavailable)),
     }
-    let row = REFUSALS.iter().find(|it| it.0 == code);
-    Err(row.map_or(Refusal::Unavailable, |it| it.1))
 }

@@ -5,11 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use controller::image::LEVEL_SHARE_GROUPS;
-use runtime::{Either, Queue, Watch, race};
-use share::{Call, CallKind, Open, Opened, Refusal, Ticket};
+use runtime::{Either, Queue, race};
+use share::{Refusal, Ticket};
 use types::{ErrorCode, Monotonic, Offset, TimestampMs};
 
 use super::led::{Led, isolation_of};
+use super::memory::Account;
 use super::service::Shares;
 use crate::config::OffsetReset;
 use crate::partition::{PartitionOp, PartitionOpResult};
@@ -35,11 +36,10 @@ pub(super) fn start(shares: &Rc<Shares>, led: &Rc<Led>) {
     shares.led.borrow_mut().insert(key.clone(), Rc::clone(led));
     let (this, led) = (Rc::clone(shares), Rc::clone(led));
     shares.shard.tasks.spawn(Queue::Latency, async move {
-        let due = Watch::new(());
         // The end of the epoch is polled first, so that nothing runs after it.
         let deposed = race(led.partition.epoch_ended(led.epoch), led.shard.stopping());
-        let watching = Box::pin(race(deposed, watch(&this, &led, &due)));
-        let refusal = match race(watching, Box::pin(call(&this, &led, &due))).await {
+        let watching = Box::pin(race(deposed, watch(&this, &led)));
+        let refusal = match race(watching, Box::pin(call(&this, &led))).await {
             Either::Left(_) => None,
             Either::Right(code) => Some(code),
         };
@@ -47,7 +47,7 @@ pub(super) fn start(shares: &Rc<Shares>, led: &Rc<Led>) {
         led.called.set(());
         this.count(&led, runtime::now());
         while let Some(waiter) = led.readers.borrow_mut().next(|_| true) {
-            this.wake(&waiter, key.1);
+            waiter.wake(&led.shard, key.1);
         }
         if refusal.is_some() {
             runtime::sleep(REFUSAL_TIME).await;
@@ -60,8 +60,8 @@ pub(super) fn start(shares: &Rc<Shares>, led: &Rc<Led>) {
 }
 
 /// Reacts to changes, new records and deadlines. Returns once the share-partition is idle, or its
-/// log is offline. Sets `due` when a call should start.
-async fn watch(shares: &Rc<Shares>, led: &Led, due: &Watch<()>) {
+/// log is offline.
+async fn watch(shares: &Shares, led: &Led) {
     while led.partition.is_online() {
         let (changed, progress) = (
             led.changed.changed(),
@@ -71,13 +71,10 @@ async fn watch(shares: &Rc<Shares>, led: &Led, due: &Watch<()>) {
         let deadlines = [
             expire_locks(led, now),
             led.expire_buffers(now),
-            wake_next(shares, led, now),
+            wake_next(led, now),
         ];
         led.charge_records();
         shares.count(led, now);
-        if led.machine.borrow().next_call().is_some() {
-            due.set(());
-        }
         let has_waiters = led.readers.borrow_mut().has_waiters();
         if now.since(led.used.get()) >= IDLE_TIME_MAX {
             if !has_waiters && led.machine.borrow().is_idle() {
@@ -108,7 +105,7 @@ fn expire_locks(led: &Led, now: Monotonic) -> Option<Monotonic> {
 }
 
 /// Wakes one fetch if there are records for it (F5). Returns when to look again.
-fn wake_next(shares: &Rc<Shares>, led: &Led, now: Monotonic) -> Option<Monotonic> {
+fn wake_next(led: &Led, now: Monotonic) -> Option<Monotonic> {
     let mut readers = led.readers.borrow_mut();
     let config = readers.has_waiters().then(|| led.config())?;
     if led.available(&config, Ticket::default()).is_none() {
@@ -117,85 +114,69 @@ fn wake_next(shares: &Rc<Shares>, led: &Led, now: Monotonic) -> Option<Monotonic
     }
     if now >= led.next_wake.get() {
         let waiter = readers.next(|barrier| led.available(&config, barrier).is_some())?;
-        shares.wake(&waiter, led.partition.id());
+        waiter.wake(&led.shard, led.partition.id());
         led.next_wake.set(now.after(WAKE_INTERVAL));
     }
     Some(led.next_wake.get())
 }
 
 /// Makes one call after another. Returns the error for fetches if the coordinator refuses for good.
-async fn call(shares: &Shares, led: &Led, due: &Watch<()>) -> ErrorCode {
-    let mut backoff = BACKOFF_MIN;
+async fn call(shares: &Rc<Shares>, led: &Led) -> ErrorCode {
+    let (mut backoff, mut proposed) = (BACKOFF_MIN, None);
     loop {
-        let next = || led.machine.borrow().next_call();
-        due.wait_until(|()| next().is_some()).await;
-        let result = if next() == Some(CallKind::Open) {
-            Box::pin(open(shares, led)).await
-        } else {
+        // This also sees the changes that `watch` makes, because the task polls that first.
+        let is_due = |(): &()| led.machine.borrow().is_call_due();
+        led.changed.wait_until(is_due).await;
+        let result = if led.machine.borrow().is_open() {
             store(shares, led).await
+        } else {
+            Box::pin(open(shares, led, &mut proposed)).await
         };
+        if let Err(refusal) = result {
+            led.machine.borrow_mut().failed(refusal);
+        }
         led.called.set(());
         led.settle();
-        match result {
-            Ok(()) | Err(Refusal::Fenced) => backoff = BACKOFF_MIN,
+        let reason = match result {
+            Ok(()) | Err(Refusal::Fenced) => {
+                (backoff, proposed) = (BACKOFF_MIN, None);
+                continue;
+            }
             Err(Refusal::StaleLeader) => return ErrorCode::NotLeaderOrFollower,
             Err(Refusal::NotSubscribed) => return ErrorCode::UnknownTopicOrPartition,
-            Err(refusal @ (Refusal::Full | Refusal::Unavailable)) => {
-                if refusal == Refusal::Full && shares.warnings.is_due() {
-                    let group = led.group.as_str();
-                    tracing::warn!(
-                        group,
-                        "a share group cannot start: group.offsets.max is reached"
-                    );
-                }
-                runtime::sleep(backoff).await;
-                backoff = (2 * backoff).min(BACKOFF_MAX);
-            }
+            Err(Refusal::Full) => "group.offsets.max is reached",
+            Err(Refusal::Unavailable) => "its coordinator or the partition's log is unavailable",
+        };
+        if backoff == BACKOFF_MAX && shares.warnings.is_due() {
+            led.warn("a share group cannot load or store its state", reason);
         }
+        runtime::sleep(backoff).await;
+        backoff = (2 * backoff).min(BACKOFF_MAX);
     }
 }
 
-async fn store(shares: &Shares, led: &Led) -> Result<(), Refusal> {
+async fn store(shares: &Rc<Shares>, led: &Led) -> Result<(), Refusal> {
     let started = led.machine.borrow_mut().start_store();
-    let ((call, store), began) = (started.expect("a Store is due"), runtime::now());
-    let result = async {
-        durable(led, call).await?;
-        (shares.calls)
-            .store(&led.group, led.partition.id(), store)
-            .await
-    };
-    let result = result.await;
+    let ((end, store), began) = (started.expect("a Store is due"), runtime::now());
+    durable(led, end).await?;
+    let result = shares.store(&led.group, led.partition.id(), store).await;
     (shares.store_times.borrow_mut()).record(runtime::now().since(began));
-    let mut machine = led.machine.borrow_mut();
-    result.inspect_err(|refusal| machine.failed(call, *refusal))?;
-    machine.stored(call);
-    Ok(())
+    result.map(|()| led.machine.borrow_mut().stored())
 }
 
-async fn open(shares: &Shares, led: &Led) -> Result<(), Refusal> {
-    // The coordinator may run a release that does not know the call.
-    if led.shard.image().level() < LEVEL_SHARE_GROUPS {
-        return Err(Refusal::Unavailable);
+/// A repeated Open proposes the same start, or it would skip what was produced meanwhile (D6).
+async fn open(shares: &Shares, led: &Led, proposed: &mut Option<Offset>) -> Result<(), Refusal> {
+    if proposed.is_none() {
+        *proposed = proposed_start(led).await;
     }
-    let start = proposed_start(led).await.ok_or(Refusal::Unavailable)?;
+    // The coordinator may run a release that does not know the call.
+    let is_known = led.shard.image().level() >= LEVEL_SHARE_GROUPS;
+    let start = proposed.filter(|_| is_known).ok_or(Refusal::Unavailable)?;
     let started = led.machine.borrow_mut().start_open(start);
-    let (call, open) = started.expect("an Open is due");
-    let result = load(shares, led, call, open).await;
-    let mut machine = led.machine.borrow_mut();
-    let (opened, epoch_end) = result.inspect_err(|refusal| machine.failed(call, *refusal))?;
-    machine.opened(runtime::now(), call, &opened, epoch_end);
-    Ok(())
-}
-
-/// Returns the coordinator's response, and the end of its snapshot's epoch in this log (D8).
-async fn load(
-    shares: &Shares,
-    led: &Led,
-    call: Call,
-    open: Open,
-) -> Result<(Opened, Option<Offset>), Refusal> {
-    durable(led, call).await?;
-    let opened = (shares.calls.open(&led.group, led.partition.id(), open)).await?;
+    let (end, open) = started.expect("an Open is due");
+    durable(led, end).await?;
+    let opened = shares.open(&led.group, led.partition.id(), open).await?;
+    // The window is cut where the snapshot's epoch ends in this log (D8).
     let mut epoch_end = None;
     if let Some(epoch) = opened.snapshot.epoch() {
         // The log knows where an epoch ends only once a later one has started.
@@ -206,15 +187,21 @@ async fn load(
             _ => return Err(Refusal::Unavailable),
         }
     }
-    if opened.snapshot.unfinished() > led.memory.room() {
-        return Err(Refusal::Unavailable);
+    if epoch_end.is_some_and(|it| it < opened.snapshot.end()) {
+        let reason = "the log has lost records that the group had read";
+        led.warn("a share group goes back to an earlier offset", reason);
     }
-    Ok((opened, epoch_end))
+    // Open partitions take all room that appears, so there may never be enough for a whole snapshot.
+    while opened.snapshot.unfinished() > 0 && led.memory.left(Account::Records) < 0 {
+        runtime::sleep(BACKOFF_MAX).await;
+    }
+    (led.machine.borrow_mut()).opened(runtime::now(), &opened, epoch_end);
+    Ok(())
 }
 
 /// Waits until the offsets that a call names would survive a power failure (D9).
-async fn durable(led: &Led, call: Call) -> Result<(), Refusal> {
-    let result = led.partition.log().durable_to(call.durable_first).await;
+async fn durable(led: &Led, end: Offset) -> Result<(), Refusal> {
+    let result = led.partition.log().durable_to(end).await;
     result.map_err(|_| Refusal::Unavailable)
 }
 

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use runtime::{Either, Queue, oneshot, race};
+use runtime::{Queue, race};
 use server::{DeferredReply, Refusal, Reply, Request, Reservation, ResponseBudget, Session};
 use share::{AcquireMode, Delivery, Want};
 use types::{ByteCount, ErrorCode, TopicPartition};
@@ -22,19 +22,20 @@ use wire::messages::share_fetch::{
     AcquiredRecords, BATCH_OPTIMIZED, PartitionResponse, RECORD_LIMIT, Request as Body, Response,
     TopicResponse,
 };
+use wire::messages::topic::by_topic;
 
-use super::acknowledge::{begin, by_topic, check_partition, hint, lock_duration_ms};
+use super::acknowledge::{Applied, begin, check_partition, hint, lock_duration_ms};
 use super::buffer::READ_SIZE;
 use super::readers::Waiter;
 use super::service::Shares;
 use super::sessions::{Stepped, WirePartition};
 use super::visit::{Records, Round, visit_all};
 use crate::api::{
-    Access, ByOwner, HandlerResult, LeaderHints, RequestContext, affinity, decode, on, op, outcome,
-    respond, throttle_ms,
+    Access, ByOwner, HandlerResult, LeaderHints, Meter, RequestContext, affinity, decode, on, op,
+    outcome, respond, throttle_ms,
 };
 use crate::fetch::{Deadline, RESPONSE_SIZE_MAX, is_unknown};
-use crate::partition::{Bell, Wants};
+use crate::partition::Wants;
 
 /// The pause between two rounds while a partition has records that the fetch has not taken, as when
 /// they are fewer than `min_bytes`.
@@ -42,6 +43,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The memory reserved per partition for planning and encoding.
 const PARTITION_WORK_SIZE: usize = 256;
+
+/// A fetch may take this fraction of what a quota allows at once, which is one second of it. Members
+/// share the quota, and a long throttle would outlast their locks (F9).
+const QUOTA_PARTS: u64 = 10;
 
 /// The partitions that have records or an error.
 type Results = BTreeMap<WirePartition, Result<Records, ErrorCode>>;
@@ -51,6 +56,7 @@ struct Fetch {
     shares: Rc<Shares>,
     connection: Rc<Session>,
     access: Access,
+    meter: Meter,
     budget: ResponseBudget,
     session: Stepped,
     epoch: i32,
@@ -88,22 +94,30 @@ pub(crate) async fn share_fetch(
         _ => return refuse(ErrorCode::InvalidRequest),
     };
     let epoch = body.share_session_epoch;
-    let (acks, forgotten) = first_stage(body);
+    let acks = share_acknowledge::Request {
+        group_id: body.group_id,
+        member_id: body.member_id,
+        share_session_epoch: epoch,
+        is_renew_ack: body.is_renew_ack,
+        topics: body.topics,
+    };
+    let topics = body.forgotten_topics_data.iter();
+    let forgotten = topics.flat_map(|it| it.partitions.iter().map(|&index| (it.topic_id, index)));
+    let forgotten = forgotten.collect();
     let (session, applied) = match begin(context, shares, acks, Some(forgotten)).await {
         Ok(begun) => begun,
         Err(code) => return refuse(code),
     };
     let [wait_ms, size_min, size_max, records_max] = limits.map(|it| it.max(0).unsigned_abs());
-    let meter = context.meter.clone();
-    let allowed = meter.fetch_size_max().unwrap_or(RESPONSE_SIZE_MAX);
-    let size_max = ByteCount(size_max.into())
-        .min(allowed)
-        .min(RESPONSE_SIZE_MAX);
+    let allowed = context.meter.fetch_size_max();
+    let allowed = allowed.map_or(u64::MAX, |it| it.0 / QUOTA_PARTS);
+    let size_max = ByteCount(allowed.min(size_max.into())).min(RESPONSE_SIZE_MAX);
     let wait = Duration::from_millis(wait_ms.into());
     let fetch = Fetch {
         shares: Rc::clone(shares),
         connection: Rc::clone(context.session),
         access: context.access.clone(),
+        meter: context.meter.clone(),
         budget: request.budget.clone(),
         session,
         epoch,
@@ -114,68 +128,67 @@ pub(crate) async fn share_fetch(
         size_min: ByteCount(size_min.into()).min(size_max).as_usize(),
         size_max,
     };
-    Ok(Reply::later(async move {
-        let acks = applied.codes().await;
-        let work = (fetch.session.partitions.len() + acks.len()) * PARTITION_WORK_SIZE;
-        let _work = fetch.budget.for_fetch_work(ByteCount::from(work)).await;
-        let (results, _memory) = fetch.gather().await;
-        let size: usize = results.values().flatten().map(|it| it.bytes.len()).sum();
-        // A throttled response keeps its records, since they are locked (F9).
-        let wait = meter.fetched(ByteCount::from(size)).await;
-        let wait = wait.max(meter.time().await);
-        encode(&fetch.response(acks, results, wait), version)
-    }))
-}
-
-/// Returns the part of a fetch that is like ShareAcknowledge, and the partitions that it forgets.
-fn first_stage(body: Body) -> (share_acknowledge::Request, Vec<WirePartition>) {
-    let forgotten = body.forgotten_topics_data.iter();
-    let forgotten =
-        forgotten.flat_map(|it| it.partitions.iter().map(|&index| (it.topic_id, index)));
-    let forgotten = forgotten.collect();
-    let acks = share_acknowledge::Request {
-        group_id: body.group_id,
-        member_id: body.member_id,
-        share_session_epoch: body.share_session_epoch,
-        is_renew_ack: body.is_renew_ack,
-        topics: body.topics,
-    };
-    (acks, forgotten)
+    Ok(Reply::later(fetch.finish(applied, version)))
 }
 
 impl Fetch {
+    async fn finish(self, applied: Applied, version: i16) -> DeferredReply {
+        let acks = applied.codes().await;
+        let work = (self.session.partition_count + acks.len()) * PARTITION_WORK_SIZE;
+        let _work = self.budget.for_fetch_work(ByteCount::from(work)).await;
+        let (results, _memory) = self.gather().await;
+        let size: usize = results.values().flatten().map(|it| it.bytes.len()).sum();
+        // A throttled response keeps its records, since they are locked (F9).
+        let wait = self.meter.fetched(ByteCount::from(size)).await;
+        let wait = wait.max(self.meter.time().await);
+        encode(&self.response(acks, results, wait), version)
+    }
+
     /// Makes rounds until there are records, a partition fails, or the deadline passes. Also returns
     /// the memory that is reserved for the response.
     async fn gather(&self) -> (Results, Option<Reservation>) {
-        let shard = &self.shares.shard;
-        let waiter = Arc::new(Waiter {
-            shard: shard.id(),
-            number: self.shares.fetch_count.get(),
-            bell: Bell::default(),
-        });
-        self.shares.fetch_count.update(|count| count + 1);
+        let waiter = Waiter::new(&self.shares.shard);
         let (mut first, mut needed, mut is_short) = (None, ByteCount::ZERO, self.size_min > 1);
         loop {
             let optional = self.size_max.max(READ_SIZE);
             let memory = self.budget.for_fetch_response(needed, optional).await;
+            let is_over_quota = !self.meter.fetched(ByteCount::ZERO).await.is_zero();
             if !self.may_acquire() {
                 return (Results::new(), None);
             }
-            let is_last = self.deadline.has_passed(&self.budget) || self.records_max == 0;
+            let records = if is_over_quota { 0 } else { self.records_max };
+            let is_last = self.deadline.has_passed(&self.budget) || records == 0;
             waiter.bell.clear();
-            let round = self.new_round(&waiter, memory.size().max(needed), is_short && !is_last);
+            let memory_max = memory.size().max(needed).as_usize();
+            let round = Round {
+                session: Arc::clone(&self.session.handle),
+                waiter: Arc::downgrade(&waiter),
+                want: Want {
+                    member: Arc::clone(&self.session.handle.member),
+                    mode: self.mode,
+                    records,
+                    bytes: self.size_max.as_usize().min(memory_max),
+                    is_empty: true,
+                },
+                memory: memory_max,
+                needs_memory: 0,
+                measured: (is_short && !is_last).then_some(0),
+                should_retry: false,
+            };
             let (round, results) = self.run(round, first).await;
-            let is_urgent = |it: &Result<Records, _>| !matches!(it, Err(code) if is_unknown(*code));
-            let Some(round) = round.filter(|_| !results.values().any(is_urgent)) else {
+            let Some(round) = round.filter(|it| it.want.is_empty) else {
                 return (results, Some(memory));
             };
+            // An error ends the wait, but must not keep back the records of other partitions.
+            let is_urgent = |it: &Result<Records, _>| !matches!(it, Err(code) if is_unknown(*code));
+            let has_failed = results.values().any(is_urgent);
             if round.needs_memory > 0 {
                 needed = ByteCount::from(round.needs_memory);
                 continue;
-            } else if round.measured.is_some_and(|size| size >= self.size_min) {
+            } else if (round.measured).is_some_and(|size| has_failed || size >= self.size_min) {
                 is_short = false;
                 continue;
-            } else if is_last {
+            } else if is_last || has_failed {
                 return (results, None);
             }
             drop(memory);
@@ -189,32 +202,12 @@ impl Fetch {
 
     /// The client chooses how long it waits, and may have lost its permission meanwhile.
     fn may_acquire(&self) -> bool {
-        let Stepped {
-            handle, partitions, ..
-        } = &self.session;
+        let (handle, count) = (&self.session.handle, self.session.partition_count);
         let group = on::Group(handle.group.as_str());
         (self.records_max > 0 || self.session.has_added)
-            && !(partitions.is_empty() || handle.is_ended() || self.connection.has_expired())
+            && !(count == 0 || handle.is_ended() || self.connection.has_expired())
             && !self.shares.shard.is_stopping()
             && self.access.authorize(op::Read, group).is_ok()
-    }
-
-    fn new_round(&self, waiter: &Arc<Waiter>, memory: ByteCount, measures: bool) -> Round {
-        Round {
-            session: Arc::clone(&self.session.handle),
-            waiter: Arc::downgrade(waiter),
-            want: Want {
-                member: Arc::clone(&self.session.handle.member),
-                mode: self.mode,
-                records: self.records_max,
-                bytes: self.size_max.min(memory).as_usize(),
-                is_empty: true,
-            },
-            memory: memory.as_usize(),
-            needs_memory: 0,
-            measured: measures.then_some(0),
-            should_retry: false,
-        }
     }
 
     /// Visits one shard after another, beginning at `first`, or else at a different partition in each
@@ -225,8 +218,8 @@ impl Fetch {
         first: Option<TopicPartition>,
     ) -> (Option<Round>, Results) {
         let (shard, mut results) = (&self.shares.shard, Results::new());
-        let mut valid = Vec::with_capacity(self.session.partitions.len());
-        for (&partition, &added) in self.session.partitions.iter() {
+        let mut valid = Vec::with_capacity(self.session.partition_count);
+        for (partition, added) in self.session.partitions() {
             match check_partition(&self.access, shard, partition) {
                 Ok(id) => valid.push((id, added)),
                 Err(code) => results.extend([(partition, Err(code))]),
@@ -262,27 +255,19 @@ impl Fetch {
 
     /// Waits for a wake-up or the deadline. Returns the partition that has woken the fetch, if known.
     async fn wait(&self, waiter: &Waiter, is_brief: bool) -> Option<TopicPartition> {
-        // There is no `await` between this and the insertion, so no wake-up can come first.
+        // There is no `await` between this and the first poll of `park`, so no wake-up can come first.
         if !waiter.bell.park(Wants::Wakeup) {
             return None;
         }
-        let (sender, woken) = oneshot();
-        (self.shares.parked.borrow_mut()).insert(waiter.number, sender);
-        let _parked = Parked(&self.shares, waiter.number);
-        let ended = race(
-            self.deadline.passed(&self.budget),
-            self.shares.shard.stopping(),
-        );
-        let waiting = race(woken, ended);
-        let event = if is_brief {
-            runtime::timeout(RETRY_INTERVAL, waiting).await.ok()?
+        let shard = &self.shares.shard;
+        let ended = race(self.deadline.passed(&self.budget), shard.stopping());
+        let waiting = race(shard.parked.park(waiter.number, Vec::new()), ended);
+        if is_brief {
+            let _elapsed = runtime::timeout(RETRY_INTERVAL, waiting).await;
         } else {
-            waiting.await
-        };
-        match event {
-            Either::Left(partition) => partition.ok(),
-            Either::Right(_) => None,
+            waiting.await;
         }
+        waiter.woken_by().take()
     }
 
     /// Only the first response of a session lists the partitions that have nothing to report.
@@ -292,74 +277,48 @@ impl Fetch {
         results: Results,
         wait: Duration,
     ) -> Response {
-        let mut all: BTreeMap<WirePartition, Entry> = BTreeMap::new();
+        let mut all: BTreeMap<WirePartition, PartitionResponse> = BTreeMap::new();
         if self.epoch == EPOCH_OPEN {
-            all.extend((self.session.partitions.keys()).map(|&it| (it, Entry::default())));
+            let partitions = self.session.partitions().into_iter();
+            all.extend(partitions.map(|it| (it.0, PartitionResponse::default())));
         }
         for (partition, code) in acks {
-            all.entry(partition).or_default().acknowledged = Some(code);
+            all.entry(partition).or_default().acknowledge_error_code = code.code();
         }
         for (partition, result) in results {
-            all.entry(partition).or_default().fetched = Some(result);
+            let entry = all.entry(partition).or_default();
+            entry.error_code = result.as_ref().err().map_or(0, |code| code.code());
+            let records = result.unwrap_or_default();
+            entry.acquired_records = records.deliveries.iter().map(acquired).collect();
+            entry.records = records.bytes.into();
         }
         let shard = &self.shares.shard;
         let image = shard.image();
         let mut leaders = LeaderHints::new(shard, &image);
-        let partitions = all.into_iter();
-        let partitions = partitions.map(|(id, entry)| (id.0, entry.on_wire(id, &mut leaders)));
-        let topics = by_topic(partitions).into_iter();
-        let topics = topics.map(|(topic_id, partitions)| TopicResponse {
+        let partitions = all.into_iter().map(|(id, mut it)| {
+            let codes = [it.error_code, it.acknowledge_error_code];
+            (it.partition_index, it.current_leader) = (id.1, hint(&mut leaders, id, &codes));
+            (id.0, it)
+        });
+        let responses = by_topic(partitions, |topic_id, partitions| TopicResponse {
             topic_id,
             partitions,
         });
         Response {
             throttle_time_ms: throttle_ms(wait),
             acquisition_lock_timeout_ms: lock_duration_ms(shard, &self.session.handle.group),
-            responses: topics.collect(),
+            responses,
             node_endpoints: leaders.endpoints(shard, &self.connection),
             ..Default::default()
         }
     }
 }
 
-/// Removes a fetch from the parked ones, even if its connection is aborted.
-struct Parked<'a>(&'a Shares, u64);
-
-impl Drop for Parked<'_> {
-    fn drop(&mut self) {
-        self.0.parked.borrow_mut().remove(&self.1);
-    }
-}
-
-/// What a response says about one partition.
-#[derive(Default)]
-struct Entry {
-    acknowledged: Option<ErrorCode>,
-    fetched: Option<Result<Records, ErrorCode>>,
-}
-
-impl Entry {
-    fn on_wire(self, partition: WirePartition, leaders: &mut LeaderHints<'_>) -> PartitionResponse {
-        let acknowledged = self.acknowledged.unwrap_or(ErrorCode::None);
-        let (records, fetched) = match self.fetched {
-            Some(Ok(records)) => (records, ErrorCode::None),
-            Some(Err(code)) => (Records::default(), code),
-            None => (Records::default(), ErrorCode::None),
-        };
-        let acquired = |it: &Delivery| AcquiredRecords {
-            first_offset: it.offsets.start.get(),
-            last_offset: it.offsets.end.get() - 1,
-            delivery_count: it.count.into(),
-        };
-        PartitionResponse {
-            partition_index: partition.1,
-            error_code: fetched.code(),
-            acknowledge_error_code: acknowledged.code(),
-            current_leader: hint(leaders, partition, [fetched, acknowledged]),
-            acquired_records: records.deliveries.iter().map(acquired).collect(),
-            records: records.bytes.into(),
-            ..Default::default()
-        }
+fn acquired(delivery: &Delivery) -> AcquiredRecords {
+    AcquiredRecords {
+        first_offset: delivery.offsets.start.get(),
+        last_offset: delivery.offsets.end.get() - 1,
+        delivery_count: delivery.count.into(),
     }
 }
 

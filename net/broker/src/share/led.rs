@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::GroupId;
-use runtime::{Semaphore, Watch};
+use runtime::{Either, Semaphore, Watch, race};
 use share::{AckError, Acknowledgement, Outcome, RECORD_BYTES, SharePartition, Ticket};
 use types::{ErrorCode, LeaderEpoch, Monotonic, Offset};
 use wire::messages::share_acknowledge::AcknowledgementBatch;
 
 use super::buffer::Buffer;
-use super::memory::{Account, Charge, Memory};
+use super::memory::{Account, Allowance, Charge};
 use super::readers::{Readers, Waiter};
 use super::sessions::Handle;
 use crate::config::ShareConfig;
@@ -56,7 +56,8 @@ pub(super) struct Led {
     pub(super) next_wake: Cell<Monotonic>,
     /// The error for all further requests, once the driver has ended.
     pub(super) end: Cell<Option<ErrorCode>>,
-    pub(super) memory: Rc<Memory>,
+    /// Charges the group, and the user whose fetch came first.
+    pub(super) memory: Allowance,
     /// Oldest first.
     buffers: RefCell<Vec<Kept>>,
     records: Charge,
@@ -69,7 +70,7 @@ impl Led {
         shard: &Rc<Shard>,
         group: &GroupId,
         (partition, epoch): (Rc<Partition>, LeaderEpoch),
-        memory: &Rc<Memory>,
+        memory: &Allowance,
     ) -> Option<Self> {
         let entry = memory.charge(Account::Entries, LED_SIZE + group.as_str().len())?;
         Some(Self {
@@ -85,7 +86,7 @@ impl Led {
             used: Cell::new(runtime::now()),
             next_wake: Cell::new(Monotonic::ZERO),
             end: Cell::new(None),
-            memory: Rc::clone(memory),
+            memory: memory.clone(),
             buffers: RefCell::default(),
             records: memory.empty_charge(Account::Records),
             _entry: entry,
@@ -95,6 +96,12 @@ impl Led {
     pub(super) fn config(&self) -> ShareConfig {
         let image = self.shard.image();
         (self.shard.config.share).config(image.group_configs(self.group.as_str()))
+    }
+
+    pub(super) fn warn(&self, text: &str, reason: &str) {
+        let (group, id) = (self.group.as_str(), self.partition.id());
+        let topic = self.shard.topic_name(id.topic);
+        tracing::warn!(group, topic, partition = %id.partition, reason, "{text}");
     }
 
     /// Fails if requests must no longer be served. The driver may not have noticed it yet.
@@ -154,13 +161,18 @@ impl Led {
         })
     }
 
-    /// Waits until an acknowledgement is stored (D1), or can no longer be.
-    pub(super) async fn stored(&self, ticket: Ticket) -> Result<(), ErrorCode> {
+    /// Waits until an acknowledgement is stored (D1) or can no longer be, but not beyond `end`.
+    pub(super) async fn stored(&self, ticket: Ticket, end: Monotonic) -> Result<(), ErrorCode> {
         let outcome = || self.machine.borrow().outcome(ticket);
         let is_decided = |(): &()| outcome() != Outcome::Pending || self.end.get().is_some();
-        self.called.wait_until(is_decided).await;
+        let decided = race(
+            self.called.wait_until(is_decided),
+            runtime::sleep_until(end),
+        );
+        let is_late = matches!(decided.await, Either::Right(()));
         match outcome() {
             Outcome::Stored => Ok(()),
+            Outcome::Pending if is_late => Err(ErrorCode::RequestTimedOut),
             Outcome::Pending | Outcome::Lost => Err(ErrorCode::NotLeaderOrFollower),
         }
     }

@@ -29,12 +29,8 @@ impl Shares {
         let open = led.iter().filter(|it| it.1.machine.borrow().is_open());
         let locked = open.map(|((group, id), led)| {
             let topic = self.shard.topic_name(id.topic);
-            (
-                group.clone(),
-                topic,
-                id.partition,
-                led.machine.borrow().locked(),
-            )
+            let count = led.machine.borrow().locked();
+            (group.clone(), topic, id.partition, count)
         });
         ShareReport {
             sessions: self.sessions.borrow().count(),

@@ -19,12 +19,12 @@ mod memory;
 mod metrics;
 mod offsets;
 mod readers;
-mod rpc_service;
 mod service;
 mod sessions;
 mod visit;
 
 pub(crate) use acknowledge::share_acknowledge;
+pub(crate) use calls::serve_peer;
 pub(crate) use fetch::share_fetch;
 #[cfg(test)]
 pub(crate) use metrics::SHARE_METRICS;
@@ -32,5 +32,4 @@ pub(crate) use metrics::write_share_metrics;
 pub(crate) use offsets::{
     alter_share_group_offsets, delete_share_group_offsets, describe_share_group_offsets,
 };
-pub(crate) use rpc_service::serve_peer;
 pub(crate) use service::Shares;

@@ -1,7 +1,7 @@
 //! The offsets of share groups: DescribeShareGroupOffsets (90), AlterShareGroupOffsets (91) and
 //! DeleteShareGroupOffsets (92).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use controller::Image;
@@ -11,15 +11,12 @@ use coordinator::{
     ShareOffsets, ShareReset,
 };
 use server::Request;
-use types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicId, TopicPartition};
-use wire::cluster::shares::ReadHighWatermarks;
+use types::{ErrorCode, LeaderEpoch, Offset, TopicId, TopicPartition};
 use wire::messages::{
     alter_share_group_offsets as alter, delete_share_group_offsets as delete,
     describe_share_group_offsets as describe,
 };
 
-use super::calls::{Calls, partition_to_wire};
-use super::rpc_service::high_watermarks;
 use super::service::Shares;
 use crate::api::{
     Access, Allowed, Budget, HandlerResult, Op, RequestContext, decode, distinct, error_text,
@@ -27,7 +24,7 @@ use crate::api::{
     respond,
 };
 use crate::controller::{default_deadline, require_level};
-use crate::groups::{allowed_group, group_code, submit};
+use crate::groups::{allowed_group, group_code, high_watermarks, submit};
 
 /// Handles DescribeShareGroupOffsets.
 pub(crate) async fn describe_share_group_offsets(
@@ -41,7 +38,7 @@ pub(crate) async fn describe_share_group_offsets(
         let topics = group.topics.iter_mut().flatten();
         let lists = topics.map(|it| (it.topic_name.clone(), &mut it.partitions));
         limit_repeated_partitions(lists, &mut repeats);
-        let result = describe_group(context, &shares.calls, &group.group_id, group.topics).await;
+        let result = describe_group(context, shares, &group.group_id, group.topics).await;
         response.groups.push(describe::GroupResponse {
             group_id: group.group_id,
             error_code: code_of(&result),
@@ -55,18 +52,17 @@ pub(crate) async fn describe_share_group_offsets(
 
 async fn describe_group(
     access: &Access,
-    calls: &Calls,
+    shares: &Shares,
     name: &str,
     named: Option<Vec<describe::Topic>>,
 ) -> Result<Vec<describe::TopicResponse>, ErrorCode> {
     let group = named_group(access, op::Describe, name)?;
     let request = GroupRequest::ShareOffsets(GroupId::clone(&group));
-    let GroupResponse::ShareOffsets(offsets) = ask(calls, &group, request).await? else {
+    let GroupResponse::ShareOffsets(Ok(offsets)) = ask(shares, &group, request).await? else {
         return Err(ErrorCode::UnknownServerError);
     };
-    let offsets = offsets.map_err(group_code)?;
     let mut topics: Vec<_> = {
-        let image = calls.shard.image();
+        let image = shares.shard.image();
         let named = named.unwrap_or_else(|| subscribed(access, &image, &offsets));
         (named.into_iter().map(|it| unstarted(access, &image, it))).collect()
     };
@@ -74,16 +70,19 @@ async fn describe_group(
         let id = partition_id(topic, index)?;
         Some((id, offsets.get(&topic)?.get(&id.partition)?))
     };
-    let mut started = BTreeSet::new();
+    let mut started = BTreeMap::new();
     for topic in &topics {
         let indexes = topic.partitions.iter().map(|it| it.partition_index);
-        started.extend(indexes.filter_map(|index| Some(snapshot(topic.topic_id, index)?.0)));
+        let ids = indexes.filter_map(|index| snapshot(topic.topic_id, index));
+        started.extend(ids.map(|(id, _)| (id, topic.topic_name.as_str())));
     }
-    let ends = Box::pin(ends_of(calls, started)).await;
+    let controller = &shares.coordinators.controller;
+    let ends = Box::pin(high_watermarks(&shares.shard, controller, started)).await;
     for topic in &mut topics {
         for partition in &mut topic.partitions {
             if let Some((id, snapshot)) = snapshot(topic.topic_id, partition.partition_index) {
-                let lag = ends.get(&id).map(|&end| snapshot.lag(end));
+                let end = ends.get(&(topic.topic_name.clone(), id.partition));
+                let lag = end.map(|&end| snapshot.lag(end));
                 partition.start_offset = snapshot.start().get();
                 partition.leader_epoch = snapshot.epoch().map_or(-1, LeaderEpoch::get);
                 partition.lag = lag.and_then(|it| i64::try_from(it).ok()).unwrap_or(-1);
@@ -124,31 +123,6 @@ fn unstarted(access: &Access, image: &Image, topic: describe::Topic) -> describe
     }
 }
 
-/// Asks the leaders of partitions for their high watermarks. Omits those that do not respond.
-async fn ends_of(calls: &Calls, ids: BTreeSet<TopicPartition>) -> BTreeMap<TopicPartition, Offset> {
-    let mut by_leader: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
-    for id in ids {
-        if let Some(leader) = calls.shard.image().partition(id).and_then(|it| it.leader) {
-            by_leader.entry(leader).or_default().push(id);
-        }
-    }
-    let read = |(leader, ids): (NodeId, Vec<TopicPartition>)| async move {
-        if leader == calls.shard.node() {
-            return (high_watermarks(&calls.shard, &ids).await, ids);
-        }
-        let partitions = ids.iter().copied().map(partition_to_wire).collect();
-        let request = ReadHighWatermarks { partitions };
-        let response = calls.call_leader((leader, ids[0]), &request).await;
-        (response.unwrap_or_default().offsets, ids)
-    };
-    let mut ends = BTreeMap::new();
-    for (offsets, ids) in runtime::join_all(by_leader.into_iter().map(read).collect()).await {
-        let pairs = ids.into_iter().zip(offsets);
-        ends.extend(pairs.filter_map(|(id, offset)| Some((id, Offset::new(offset)?))));
-    }
-    ends
-}
-
 /// Handles AlterShareGroupOffsets.
 pub(crate) async fn alter_share_group_offsets(
     context: &RequestContext<'_>,
@@ -156,10 +130,10 @@ pub(crate) async fn alter_share_group_offsets(
     request: &Request,
 ) -> HandlerResult {
     let body: alter::Request = decode(request)?;
-    let (calls, mut response) = (&shares.calls, alter::Response::default());
+    let mut response = alter::Response::default();
     let result = async {
         let group = named_group(context, op::Read, &body.group_id)?;
-        let controller = &calls.coordinators.controller;
+        let controller = &shares.coordinators.controller;
         if let Err(error) = require_level(context.shard, controller, LEVEL_SHARE_GROUPS).await {
             response.error_message = Some(error_text(&error));
             return Err(ErrorCode::CoordinatorNotAvailable);
@@ -168,16 +142,12 @@ pub(crate) async fn alter_share_group_offsets(
         let topics = body.topics.into_iter();
         let topics = topics.map(|it| plan_reset(context, it, &mut starts));
         let topics: Vec<_> = topics.collect();
-        let text = format!(
-            "reset {} start offsets of group {}",
-            starts.len(),
-            body.group_id
-        );
+        let text = format!("reset {} start offsets", starts.len());
         let reset = GroupRequest::ShareReset(ShareReset {
             group: GroupId::clone(&group),
             starts: starts.into_iter().collect(),
         });
-        change(context, calls, request, (op::Read, &group), reset, text).await?;
+        change(context, shares, request, (op::Read, &group), reset, &text).await?;
         Ok(topics)
     };
     let result: Result<_, ErrorCode> = result.await;
@@ -226,7 +196,7 @@ pub(crate) async fn delete_share_group_offsets(
     request: &Request,
 ) -> HandlerResult {
     let body: delete::Request = decode(request)?;
-    let result = delete_offsets(context, &shares.calls, request, body).await;
+    let result = delete_offsets(context, shares, request, body).await;
     let response = delete::Response {
         error_code: code_of(&result),
         responses: result.unwrap_or_default(),
@@ -239,7 +209,7 @@ pub(crate) async fn delete_share_group_offsets(
 
 async fn delete_offsets(
     context: &RequestContext<'_>,
-    calls: &Calls,
+    shares: &Shares,
     request: &Request,
     body: delete::Request,
 ) -> Result<Vec<delete::TopicResponse>, ErrorCode> {
@@ -258,24 +228,13 @@ async fn delete_offsets(
     let mut topics: Vec<_> = named.into_iter().map(plan).collect();
     let valid = topics.iter().filter(|it| it.error_code == 0);
     let ids: Vec<_> = valid.map(|it| it.topic_id).collect();
-    let text = format!(
-        "deleted the offsets of {} topics of group {}",
-        ids.len(),
-        body.group_id
-    );
+    let text = format!("deleted the offsets of {} topics", ids.len());
     let deletion = GroupRequest::ShareDelete(ShareDelete {
         group: GroupId::clone(&group),
         topics: ids,
     });
-    let response = change(
-        context,
-        calls,
-        request,
-        (op::Delete, &group),
-        deletion,
-        text,
-    )
-    .await?;
+    let allowed = (op::Delete, &group);
+    let response = change(context, shares, request, allowed, deletion, &text).await?;
     let GroupResponse::ShareDelete(Ok(were_subscribed)) = response else {
         return Err(ErrorCode::UnknownServerError);
     };
@@ -290,20 +249,16 @@ async fn delete_offsets(
 /// Submits a change of offsets, and writes its audit line. Fails if the coordinator refuses it.
 async fn change<O: Op>(
     access: &Access,
-    calls: &Calls,
+    shares: &Shares,
     request: &Request,
     (operation, group): (O, &Allowed<O, GroupId>),
     change: GroupRequest,
-    text: String,
+    what: &str,
 ) -> Result<GroupResponse, ErrorCode> {
+    let text = format!("{what} of group {}", group.as_str());
     let pending = access.begin_change(default_deadline(request), || text.clone());
     let pending = pending.await.or(Err(ErrorCode::RequestTimedOut))?;
-    let result = match ask(calls, group, change).await {
-        Ok(GroupResponse::ShareReset(Err(error)) | GroupResponse::ShareDelete(Err(error))) => {
-            Err(group_code(error))
-        }
-        other => other,
-    };
+    let result = ask(shares, group, change).await;
     pending.finish(code_of(&result));
     if result.is_ok() {
         access.audit_change(operation, on::Group(group.as_str()), format_args!("{text}"));
@@ -312,12 +267,13 @@ async fn change<O: Op>(
 }
 
 async fn ask(
-    calls: &Calls,
+    shares: &Shares,
     group: &Allowed<impl Op, GroupId>,
     request: GroupRequest,
 ) -> Result<GroupResponse, ErrorCode> {
-    let pending = submit(&calls.shard, &calls.coordinators, group, request).await;
-    pending.committed().await.map_err(group_code)
+    let pending = submit(&shares.shard, &shares.coordinators, group, request).await;
+    let response = pending.committed().await.map_err(group_code)?;
+    (response.error().map_or(Ok(response), Err)).map_err(group_code)
 }
 
 fn named_group<O: Op>(

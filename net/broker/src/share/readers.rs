@@ -1,15 +1,17 @@
 //! The sessions that read one share-partition, and the queue of their waiting fetches (D7 and F5).
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::rc::Rc;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use runtime::Queue;
 use share::{Member, Ticket};
-use types::ShardId;
+use types::{ShardId, TopicPartition};
 
-use super::memory::{Account, Charge, Memory};
+use super::memory::{Account, Allowance, Charge};
 use super::sessions::Handle;
 use crate::partition::Bell;
+use crate::shard::{Shard, ShardRequest};
 
 /// The memory of one reader and its place in the queue, without its member ID.
 const READER_SIZE: usize = 256;
@@ -17,20 +19,58 @@ const READER_SIZE: usize = 256;
 /// A fetch that may wait. It owns this, so a queue can tell that it has gone.
 #[derive(Debug)]
 pub(super) struct Waiter {
-    pub(super) shard: ShardId,
-    /// Unique within its shard.
+    shard: ShardId,
+    /// Its key among the parked fetches of its shard.
     pub(super) number: u64,
     pub(super) bell: Bell,
+    woken_by: Mutex<Option<TopicPartition>>,
 }
 
+impl Waiter {
+    pub(super) fn new(shard: &Shard) -> Arc<Self> {
+        Arc::new(Self {
+            shard: shard.id(),
+            number: shard.parked.new_number(),
+            bell: Bell::default(),
+            woken_by: Mutex::default(),
+        })
+    }
+
+    pub(super) fn woken_by(&self) -> MutexGuard<'_, Option<TopicPartition>> {
+        self.woken_by.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Wakes a fetch whose bell has asked for it. `shard` is that of the partition.
+    pub(super) fn wake(&self, shard: &Rc<Shard>, partition: TopicPartition) {
+        *self.woken_by() = Some(partition);
+        let (to, watchlist, delivery) = (self.shard, self.number, None);
+        if to == shard.id() {
+            return shard.parked.wake(watchlist, delivery);
+        }
+        let (own, ready) = (
+            Rc::clone(shard),
+            ShardRequest::Ready {
+                watchlist,
+                delivery,
+            },
+        );
+        // Each wake-up has its own task, because the queue to a hung shard may be full.
+        (shard.tasks).spawn(
+            Queue::Latency,
+            async move { own.mesh.notify(to, ready).await },
+        );
+    }
+}
+
+#[derive(Default)]
 struct Reader {
     session: u64,
-    /// The partition's number in the session.
+    /// The partition's number in the session, which is never 0.
     added: u64,
     barrier: Ticket,
     /// The key of its latest entry in the queue, which may have left it.
     place: u64,
-    _charge: Charge,
+    _charge: Option<Charge>,
 }
 
 #[derive(Default)]
@@ -47,27 +87,20 @@ impl Readers {
     pub(super) fn attach(
         &mut self,
         (session, added): (&Handle, u64),
-        memory: &Rc<Memory>,
+        memory: &Allowance,
         new_barrier: impl FnOnce() -> Ticket,
     ) -> Option<Ticket> {
-        if let Some(reader) = self.all.get_mut(&session.member) {
-            if reader.added != added {
-                (reader.session, reader.added) = (session.number, added);
-                reader.barrier = new_barrier();
-            }
-            return Some(reader.barrier);
-        }
-        let charge = memory.charge(Account::Entries, READER_SIZE + session.member.len())?;
-        let barrier = new_barrier();
-        let reader = Reader {
-            session: session.number,
-            added,
-            barrier,
-            place: 0,
-            _charge: charge,
+        let reader = match self.all.entry(Arc::clone(&session.member)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(Reader {
+                _charge: Some(memory.charge(Account::Entries, READER_SIZE + session.member.len())?),
+                ..Reader::default()
+            }),
         };
-        self.all.insert(Arc::clone(&session.member), reader);
-        Some(barrier)
+        if reader.added != added {
+            (reader.session, reader.added, reader.barrier) = (session.number, added, new_barrier());
+        }
+        Some(reader.barrier)
     }
 
     /// Returns whether a later session of the member has taken over its records.

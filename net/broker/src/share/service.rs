@@ -1,21 +1,21 @@
-//! A shard's state of share groups, and the messages that end sessions and wake fetches.
+//! A shard's state of share groups, and the messages that end sessions.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use coordinator::GroupId;
-use runtime::{LogRateLimiter, Queue, Sender};
+use runtime::{LogRateLimiter, Queue};
 use share::Counts;
 use types::{ByteCount, Latencies, Monotonic, PartitionIndex, ShardId, TopicId, TopicPartition};
 
-use super::calls::Calls;
+use super::calls::Gathered;
 use super::led::Led;
 use super::memory::Memory;
-use super::readers::Waiter;
 use super::sessions::{Handle, Sessions, connection_of};
 use crate::config::Pool;
+use crate::coordinators::Peers;
 use crate::groups::Coordinators;
 use crate::shard::{Pending, Shard, Sharded};
 
@@ -25,13 +25,12 @@ const COUNTED_GROUPS_MAX: usize = 1_000;
 pub(crate) struct Shares {
     pub(super) shard: Rc<Shard>,
     pub(super) sharded: Sharded<Self>,
-    pub(super) calls: Rc<Calls>,
+    pub(super) coordinators: Rc<Coordinators>,
+    pub(super) peers: Peers,
+    pub(super) gathered: RefCell<BTreeMap<GroupId, Gathered>>,
     pub(super) memory: Rc<Memory>,
     pub(super) sessions: RefCell<Sessions>,
     pub(super) led: RefCell<BTreeMap<(GroupId, TopicPartition), Rc<Led>>>,
-    /// The waiting fetches of this shard's connections. Each gets the partition that has woken it.
-    pub(super) parked: RefCell<BTreeMap<u64, Sender<TopicPartition>>>,
-    pub(super) fetch_count: Cell<u64>,
     /// The counts of each group, and the time of their last change.
     pub(super) counts: RefCell<BTreeMap<GroupId, (Counts, Monotonic)>>,
     pub(super) store_times: RefCell<Latencies>,
@@ -45,17 +44,17 @@ impl Shares {
         coordinators: &Rc<Coordinators>,
     ) -> Self {
         let shards = shard.mesh.shards();
-        let memory = Memory::new(shard.config.pool_size(Pool::Shares, shards));
+        let size = shard.config.pool_size(Pool::Shares, shards);
         let sessions_max = shard.config.share.sessions_max.div_ceil(shards.into());
         Self {
             shard: Rc::clone(shard),
             sharded,
-            calls: Rc::new(Calls::new(shard, coordinators)),
-            sessions: RefCell::new(Sessions::new(sessions_max, Rc::clone(&memory))),
-            memory,
+            coordinators: Rc::clone(coordinators),
+            peers: Peers::default(),
+            gathered: RefCell::default(),
+            memory: Memory::new(size, sessions_max),
+            sessions: RefCell::default(),
             led: RefCell::default(),
-            parked: RefCell::default(),
-            fetch_count: Cell::new(0),
             counts: RefCell::default(),
             store_times: RefCell::default(),
             warnings: LogRateLimiter::default(),
@@ -105,7 +104,7 @@ impl Shares {
         self.sharded.run_on_all(Queue::Latency, release).await
     }
 
-    fn release_here(self: &Rc<Self>, session: &Handle) {
+    fn release_here(&self, session: &Handle) {
         let first = TopicPartition {
             topic: TopicId::ZERO,
             partition: PartitionIndex::ZERO,
@@ -114,31 +113,9 @@ impl Shares {
         let from = all.range((session.group.clone(), first)..);
         for ((_, id), led) in from.take_while(|((group, _), _)| *group == session.group) {
             if let Some(waiter) = led.release(session) {
-                self.wake(&waiter, *id);
+                waiter.wake(&self.shard, *id);
             }
         }
-    }
-
-    /// Wakes a fetch whose bell has asked for it.
-    pub(super) fn wake(self: &Rc<Self>, waiter: &Waiter, partition: TopicPartition) {
-        let (to, number) = (waiter.shard, waiter.number);
-        if to == self.shard.id() {
-            return self.unpark(number, partition);
-        }
-        let this = Rc::clone(self);
-        // Each wake-up has its own task, because the queue to a hung shard may be full.
-        self.shard.tasks.spawn(Queue::Latency, async move {
-            let unpark = move |_, it: Rc<Self>| {
-                it.unpark(number, partition);
-                async {}
-            };
-            drop(this.sharded.run_on(to, Queue::Latency, unpark).await);
-        });
-    }
-
-    fn unpark(&self, number: u64, partition: TopicPartition) {
-        let parked = self.parked.borrow_mut().remove(&number);
-        let _gone = parked.map(|it| it.send(partition));
     }
 
     /// Moves the counts of a share-partition to its group, where they outlast it.

@@ -7,7 +7,7 @@ use share::{Delivery, Ticket, Want};
 use storage::ReadError;
 use types::{ErrorCode, LeaderEpoch, Monotonic, Offset, TopicPartition};
 
-use super::buffer::Buffer;
+use super::buffer::{Buffer, READ_SIZE};
 use super::driver;
 use super::led::{Led, isolation_of};
 use super::readers::Waiter;
@@ -39,7 +39,9 @@ pub(super) struct Round {
 
 impl Round {
     pub(super) fn is_full(&self) -> bool {
-        self.want.records == 0 || (self.want.bytes == 0 && !self.want.is_empty)
+        // A first batch that lacks memory ends the round, or smaller ones would always pass it.
+        let is_blocked = self.want.is_empty && self.needs_memory > 0;
+        self.want.records == 0 || is_blocked || (self.want.bytes == 0 && !self.want.is_empty)
     }
 }
 
@@ -105,13 +107,9 @@ fn attach(
     let (partition, epoch) = leader(&shares.shard, id)?;
     let found = shares.find(&session.group, id);
     let found = found.filter(|it| it.epoch == epoch && Rc::ptr_eq(&it.partition, &partition));
+    let memory = shares.memory.allowance(&session.group, &session.principal);
     let led = found.or_else(|| {
-        let new = Led::new(
-            &shares.shard,
-            &session.group,
-            (partition, epoch),
-            &shares.memory,
-        );
+        let new = Led::new(&shares.shard, &session.group, (partition, epoch), &memory);
         new.map(Rc::new).inspect(|new| driver::start(shares, new))
     });
     let mut attached = None;
@@ -119,14 +117,15 @@ fn attach(
         led.check()?;
         let now = runtime::now();
         led.used.set(now);
-        let barrier = (led.readers.borrow_mut()).attach((session, added), &shares.memory, || {
+        let barrier = (led.readers.borrow_mut()).attach((session, added), &memory, || {
             led.changed.set(());
             led.machine.borrow_mut().barrier(now)
         });
         attached = barrier.map(|barrier| (led, barrier));
     }
     if attached.is_none() && shares.warnings.is_due() {
-        tracing::warn!("some members of share groups get no records: the memory pool is full");
+        let group = session.group.as_str();
+        tracing::warn!(group, "a share group lacks memory for some partitions");
     }
     Ok(attached)
 }
@@ -154,7 +153,7 @@ async fn visit(
     led.settle();
     if records.deliveries.is_empty() {
         // A fetch that was queued after the driver's end would not be woken.
-        result.and_then(|()| led.check())?;
+        led.check().and(result)?;
     }
     // Locked records must reach the client (F10). The next fetch meets the error again.
     (led.partition.delivered()).add(records.bytes.len() as u64);
@@ -182,13 +181,7 @@ async fn acquire(
         if round.session.is_ended() {
             break;
         } else if let Some(measured) = &mut round.measured {
-            let has_more = buffer.offsets.end < buffer.until;
-            let size = if has_more {
-                usize::MAX
-            } else {
-                buffer.size_from(from)
-            };
-            *measured = measured.saturating_add(size);
+            *measured = measured.saturating_add(buffer.size_from(from));
             break;
         }
         // Other fetches may have run during the read.
@@ -225,7 +218,7 @@ async fn load(
     shares: &Shares,
     led: &Led,
     (config, from): (&ShareConfig, Offset),
-    round: &Round,
+    round: &mut Round,
 ) -> Result<Option<Rc<Buffer>>, ErrorCode> {
     let (partition, isolation) = (&led.partition, isolation_of(config));
     let kept = || {
@@ -239,6 +232,9 @@ async fn load(
     }
     let is_in_memory = partition.is_in_memory(from) && !partition.log().lacks_transactions();
     if !is_in_memory && !round.want.is_empty {
+        return Ok(None);
+    } else if !is_in_memory && round.memory < READ_SIZE.as_usize() {
+        round.needs_memory = READ_SIZE.as_usize();
         return Ok(None);
     }
     let deadline = runtime::coarse_now().after(READ_TIME_MAX);
@@ -264,9 +260,7 @@ async fn load(
     let buffer = result.map_err(|error| {
         let code = partition_error_code(&error);
         if code != ErrorCode::NotLeaderOrFollower && shares.warnings.is_due() {
-            let (id, reason) = (partition.id(), error_text(&error));
-            let topic = led.shard.topic_name(id.topic);
-            tracing::warn!(topic, partition = %id.partition, reason, "a share group cannot read");
+            led.warn("a share group cannot read", &error_text(&error));
         }
         code
     })?;

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use broker::http::{Permission, Relay};
-use client::admin::PartitionKey;
+use client::admin::{GroupOffset, PartitionKey};
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
-use types::{CollectMap, NodeId, Offset};
+use types::{CollectMap, NodeId};
 
 use super::share_losses::losses;
 use super::transactions::holding_back;
@@ -18,13 +18,10 @@ use crate::permissions::{Permissions, note_missing};
 /// The maximum number of groups whose offsets are fetched. The rest are listed without lag.
 const LAG_GROUPS_MAX: usize = 1_000;
 
-/// A group's offset in each partition, and for a share group the lag that the broker reports.
-type Positions = BTreeMap<PartitionKey, (Offset, Option<u64>)>;
-
 /// Lists all groups with their total lag.
 pub(super) fn list(cluster: &mut Cluster, permissions: Permissions<'_>) -> Result<Value, Failure> {
     let groups = Admin::new(cluster).list_groups()?;
-    let mut committed: BTreeMap<&str, Positions> = BTreeMap::new();
+    let mut committed: BTreeMap<&str, BTreeMap<PartitionKey, GroupOffset>> = BTreeMap::new();
     // Describe on the cluster lists every group, but does not show their offsets.
     let names = groups.iter().map(|it| it.id.as_str()).collect();
     let visible = permissions.filter(names, Permission::DescribeGroup);
@@ -33,23 +30,11 @@ pub(super) fn list(cluster: &mut Cluster, permissions: Permissions<'_>) -> Resul
         .filter(|it| it.group_type.eq_ignore_ascii_case("share"));
     let shared: BTreeSet<&str> = shared.map(|it| it.id.as_str()).collect();
     for &group in visible.iter().take(LAG_GROUPS_MAX) {
-        // These fail for groups of other types and for groups that were just deleted.
-        if shared.contains(group) {
-            if let Ok(offsets) = Admin::new(cluster).share_offsets(group) {
-                let known = offsets
-                    .into_iter()
-                    .filter_map(|(key, it)| Some((key, it.ok()?)));
-                committed.insert(
-                    group,
-                    known
-                        .map(|(key, it)| (key, (it.start, it.lag)))
-                        .collect_map(),
-                );
-            }
-        } else if let Ok(offsets) = Admin::new(cluster).committed_offsets(group) {
+        // This fails for groups of other types and for groups that were just deleted.
+        if let Ok(offsets) = Admin::new(cluster).group_offsets(group, shared.contains(group)) {
             let known = offsets
                 .into_iter()
-                .filter_map(|(key, it)| Some((key, (it.ok()?.offset, None))));
+                .filter_map(|(key, it)| Some((key, it.ok()?)));
             committed.insert(group, known.collect_map());
         }
     }
@@ -60,11 +45,11 @@ pub(super) fn list(cluster: &mut Cluster, permissions: Permissions<'_>) -> Resul
     } else {
         reported_log_ends(cluster, &keys)?
     };
-    let lag = |offsets: &Positions| {
-        let lags = offsets.iter().filter_map(|(key, &(offset, unfinished))| {
+    let lag = |offsets: &BTreeMap<PartitionKey, GroupOffset>| {
+        let lags = offsets.iter().filter_map(|(key, offset)| {
             let range = ends.get(key)?.as_ref().ok()?;
-            let unread = range.end.since(offset.max(range.start)).unwrap_or(0);
-            Some(unfinished.map_or(unread, |it| it.min(unread)))
+            let unread = range.end.since(offset.start.max(range.start)).unwrap_or(0);
+            Some(offset.lag.map_or(unread, |it| it.min(unread)))
         });
         lags.sum::<u64>()
     };

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use client::admin::PartitionKey;
 use client::blocking::{Admin, Cluster, Peer};
-use client::consumer::{AbortedFilter, ConsumedRecord, Isolation};
+use client::consumer::{ConsumedRecord, Isolation, aborted_filter};
 use record::{Batches, read_marker};
 use types::{Monotonic, Offset, ProducerId, TransactionResult};
 use wire::messages::fetch;
@@ -119,7 +119,7 @@ impl Outcomes {
             let Some(response) = fetch(cluster, key, from, isolation) else {
                 return;
             };
-            let mut filter = AbortedFilter::new(response.aborted_transactions.unwrap_or_default());
+            let mut filter = aborted_filter(response.aborted_transactions);
             let bytes = response.records.unwrap_or_default();
             for batch in Batches::new(&bytes).map_while(Result::ok) {
                 let header = batch.header();

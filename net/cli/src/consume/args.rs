@@ -38,8 +38,9 @@ seconds, at each rebalance and on exit. --exit stops at the end of the partition
 this member.
 
 With --share-group, the members of the group take records from the same partitions, and each
-record is accepted once it is printed. --offset applies to partitions without a start offset,
-unless the group already has members. --exit stops when the group has no lag.
+record is accepted once it is printed. A new group starts at the end, unless you first run
+`riverrun config set --group NAME share.auto.offset.reset=earliest`. --exit stops when the
+group has no lag.
 
 Examples:
   riverrun consume logs --exit > access.log
@@ -106,7 +107,7 @@ pub(crate) struct Consume {
     #[arg(
         long,
         value_name = "NAME",
-        conflicts_with_all = ["group", "partition", "isolation"],
+        conflicts_with_all = ["group", "partition", "isolation", "offset", "from_beginning"],
         value_parser = NonEmptyStringValueParser::new()
     )]
     pub(crate) share_group: Option<String>,

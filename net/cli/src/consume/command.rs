@@ -44,11 +44,7 @@ pub(crate) fn run(args: &Consume) -> Result<(), Failure> {
         return GroupReader::join((args, group), cluster, logs, stdout)?.run(&interrupt);
     }
     if let Some(group) = &args.share_group {
-        let mut ranges = BTreeMap::new();
-        for (topic, logs) in logs {
-            ranges.extend(logs.into_iter().map(|it| ((topic.to_owned(), it.0), it.1)));
-        }
-        return share::run((args, group), cluster, &ranges, (stdout, &interrupt));
+        return share::run((args, group), cluster, stdout, &interrupt);
     }
     let mut plans = BTreeMap::new();
     for (&topic, logs) in &logs {

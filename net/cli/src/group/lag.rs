@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use client::admin::{Committed, GroupMember, PartitionKey, ShareOffset};
+use client::admin::{GroupMember, GroupOffset, PartitionKey};
 use client::blocking::{Admin, Cluster, Consumer, wall_clock};
 use client::consumer::{ConsumerOptions, OutOfRange, Start};
 use serde_json::{Value, json};
@@ -94,19 +94,11 @@ impl<'a> GroupOffsets<'a> {
 
     fn of(cluster: &mut Cluster, name: &'a str, status: GroupStatus) -> Result<Self, Failure> {
         let mut rows: BTreeMap<PartitionKey, Row> = BTreeMap::new();
-        let refused =
-            |key: &PartitionKey, refusal| format!("{} partition {}: {refusal}", key.0, key.1);
-        if status.is_share() {
-            for (key, result) in Admin::new(cluster).share_offsets(name)? {
-                let ShareOffset { start, lag } = result.map_err(|it| refused(&key, it))?;
-                let row = rows.entry(key).or_default();
-                (row.committed, row.unfinished) = (Some(start), lag);
-            }
-        } else {
-            for (key, result) in Admin::new(cluster).committed_offsets(name)? {
-                let Committed { offset, .. } = result.map_err(|it| refused(&key, it))?;
-                rows.entry(key).or_default().committed = Some(offset);
-            }
+        for (key, result) in Admin::new(cluster).group_offsets(name, status.is_share())? {
+            let refused = |refusal| format!("{} partition {}: {refusal}", key.0, key.1);
+            let GroupOffset { start, lag } = result.map_err(refused)?;
+            let row = rows.entry(key).or_default();
+            (row.committed, row.unfinished) = (Some(start), lag);
         }
         if matches!(status, GroupStatus::Absent) && rows.is_empty() {
             return Err(no_such_group(name));

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use client::admin::{Committed, OffsetQuery, PartitionKey, PartitionResults};
+use client::admin::{Committed, GroupOffset, OffsetQuery, PartitionKey, PartitionResults};
 use client::blocking::{Admin, Cluster};
 use serde_json::json;
 use types::{CollectMap, Offset, OffsetRange, TimestampMs};
@@ -30,12 +30,7 @@ pub(super) fn reset(cluster: &mut Cluster, args: &Reset) -> Result<Report, Failu
     let name = args.name.as_str();
     let status = GroupStatus::of(cluster, name)?;
     status.check_idle(name)?;
-    let committed = if status.is_share() {
-        let starts = Admin::new(cluster).share_offsets(name)?.into_iter();
-        (starts.map(|(key, it)| (key, it.map(|it| Committed::at(it.start))))).collect_map()
-    } else {
-        Admin::new(cluster).committed_offsets(name)?
-    };
+    let committed = Admin::new(cluster).group_offsets(name, status.is_share())?;
     let keys = if args.scope.all_topics {
         committed.keys().cloned().collect()
     } else {
@@ -109,7 +104,7 @@ fn target(args: &ResetTarget) -> Target {
 fn positions(
     cluster: &mut Cluster,
     keys: &[PartitionKey],
-    committed: &PartitionResults<Committed>,
+    committed: &PartitionResults<GroupOffset>,
     target: Target,
 ) -> Result<BTreeMap<PartitionKey, Position>, Failure> {
     let mut since = match target {
@@ -122,7 +117,7 @@ fn positions(
         let log = log.map_err(refused)?;
         let since = since.remove(&key).transpose().map_err(refused)?.flatten();
         let committed = committed.get(&key).cloned().transpose();
-        let committed = committed.map_err(refused)?.map(|it| it.offset);
+        let committed = committed.map_err(refused)?.map(|it| it.start);
         positions.insert(
             key,
             Position {

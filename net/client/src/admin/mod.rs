@@ -49,7 +49,7 @@ pub use reassignments::{
 };
 pub use results::{PartitionKey, PartitionResults, Results};
 pub(crate) use results::{assigned_partitions, by_topic, milliseconds};
-pub use share_groups::ShareOffset;
+pub use share_groups::GroupOffset;
 pub(crate) use share_groups::{
     describe_share_offsets, reset_share_offsets, share_offsets, share_offsets_reset,
 };

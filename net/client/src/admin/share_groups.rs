@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use types::Offset;
+use wire::messages::topic::by_topic;
 use wire::messages::{
     alter_share_group_offsets as alter, describe_share_group_offsets as describe,
 };
@@ -10,12 +11,12 @@ use wire::messages::{
 use super::results::{PartitionKey, PartitionResults};
 use crate::error::BrokerError;
 
-/// A share group's progress in one partition.
+/// A group's progress in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ShareOffset {
-    /// The first offset that is not finished.
+pub struct GroupOffset {
+    /// The first offset that is not finished. In a consumer group, this is the committed offset.
     pub start: Offset,
-    /// The number of unfinished records, if the broker reports it.
+    /// The number of unfinished records, if the broker reports it for a share group.
     pub lag: Option<u64>,
 }
 
@@ -31,14 +32,14 @@ pub(crate) fn describe_share_offsets(group: &str) -> describe::Request {
 /// Parses the response for a single group. Partitions without a start offset are omitted.
 pub(crate) fn share_offsets(
     response: describe::Response,
-) -> Result<PartitionResults<ShareOffset>, BrokerError> {
+) -> Result<PartitionResults<GroupOffset>, BrokerError> {
     let mut results = PartitionResults::new();
     for group in response.groups {
         BrokerError::check(group.error_code, group.error_message)?;
         for topic in group.topics {
             for it in topic.partitions {
                 let lag = u64::try_from(it.lag).ok();
-                let offset = Offset::new(it.start_offset).map(|start| ShareOffset { start, lag });
+                let offset = Offset::new(it.start_offset).map(|start| GroupOffset { start, lag });
                 let result = BrokerError::check(it.error_code, it.error_message).map(|()| offset);
                 let key = (topic.topic_name.clone(), it.partition_index);
                 results.extend(result.transpose().map(|result| (key, result)));
@@ -53,20 +54,17 @@ pub(crate) fn reset_share_offsets(
     group: &str,
     starts: &BTreeMap<PartitionKey, Offset>,
 ) -> alter::Request {
-    let mut topics: Vec<alter::Topic> = Vec::new();
-    for ((topic, partition_index), start) in starts {
+    let partitions = starts.iter().map(|((topic, index), start)| {
         let partition = alter::Partition {
-            partition_index: *partition_index,
+            partition_index: *index,
             start_offset: start.get(),
         };
-        match topics.last_mut().filter(|last| last.topic_name == *topic) {
-            Some(last) => last.partitions.push(partition),
-            None => topics.push(alter::Topic {
-                topic_name: topic.clone(),
-                partitions: vec![partition],
-            }),
-        }
-    }
+        (topic, partition)
+    });
+    let topics = by_topic(partitions, |topic, partitions| alter::Topic {
+        topic_name: topic.clone(),
+        partitions,
+    });
     let group_id = group.to_owned();
     alter::Request { group_id, topics }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{ErrorCode, NodeId, Offset};
+use types::{CollectMap, ErrorCode, NodeId, Offset};
 use wire::Call;
 use wire::api::ApiKey;
 use wire::messages::find_coordinator::KEY_GROUP;
@@ -11,8 +11,8 @@ use wire::messages::{consumer_group_describe, share_group_describe};
 use super::admin::Admin;
 use super::cluster::{Cluster, Peer};
 use crate::admin::{
-    self, Committed, DescribedGroup, LeavingMember, ListedGroup, MemberResults, NAMES_VERSION_MAX,
-    PartitionKey, PartitionResults, ShareOffset,
+    self, Committed, DescribedGroup, GroupOffset, LeavingMember, ListedGroup, MemberResults,
+    NAMES_VERSION_MAX, PartitionKey, PartitionResults,
 };
 use crate::error::{BrokerError, Error};
 
@@ -67,10 +67,19 @@ impl Admin<'_> {
         }
     }
 
-    /// Returns the start offsets and the lag of a share group. A missing group has none.
-    pub fn share_offsets(&mut self, group: &str) -> Result<PartitionResults<ShareOffset>, Error> {
-        let request = admin::describe_share_offsets(group);
-        self.call_coordinator(group, &request, i16::MAX, admin::share_offsets)
+    /// Returns the progress of a consumer group or of a share group. A missing group has none.
+    pub fn group_offsets(
+        &mut self,
+        group: &str,
+        is_share: bool,
+    ) -> Result<PartitionResults<GroupOffset>, Error> {
+        if is_share {
+            let request = admin::describe_share_offsets(group);
+            return self.call_coordinator(group, &request, i16::MAX, admin::share_offsets);
+        }
+        let at = |start| GroupOffset { start, lag: None };
+        let all = self.committed_offsets(group)?.into_iter();
+        Ok((all.map(|(key, it)| (key, it.map(|it| at(it.offset))))).collect_map())
     }
 
     /// Sets the start offsets of a share group without members, and creates a missing group.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use types::{ByteCount, ErrorCode, Monotonic, NodeId, TopicId};
 use wire::api::ApiKey;
 use wire::messages::share_acknowledge::{EPOCH_CLOSE, EPOCH_OPEN};
-use wire::messages::{share_acknowledge, share_fetch, share_group_heartbeat};
+use wire::messages::{share_fetch, share_group_heartbeat};
 
 use super::admin::Admin;
 use super::cluster::{Cluster, Peer};
@@ -135,9 +135,10 @@ impl ShareConsumer {
         {
             self.send_acks(last, false);
         }
-        let mut unused: Vec<NodeId> = self.sessions.keys().copied().collect();
-        unused.retain(|it| !leaders.contains_key(it));
-        for node in unused {
+        // A session keeps its partitions, and is replaced when they change.
+        let outdated =
+            (self.sessions.iter()).filter(|it| leaders.get(it.0) != Some(&it.1.partitions));
+        for node in outdated.map(|it| *it.0).collect::<Vec<_>>() {
             self.send_acks(node, true);
         }
         let count = u32::try_from(leaders.len()).unwrap_or(u32::MAX);
@@ -231,11 +232,10 @@ impl ShareConsumer {
     ) -> Result<Vec<Delivery>, Error> {
         // The session is put back only after a success, so a failure starts a new one.
         let session = self.sessions.remove(&node).unwrap_or_default();
-        let mut acks = std::mem::take(&mut self.acks);
-        let forgotten = |id: &PartitionId| share_fetch::ForgottenTopic {
-            topic_id: id.0,
-            partitions: vec![id.1],
-        };
+        let mut acks = Acknowledgements::default();
+        if self.last == Some(node) {
+            std::mem::swap(&mut acks, &mut self.acks);
+        }
         let request = share_fetch::Request {
             group_id: Some(self.options.group.clone()),
             member_id: Some(self.member.clone()),
@@ -246,13 +246,8 @@ impl ShareConsumer {
             max_records: records_max,
             batch_size: records_max,
             share_acquire_mode: i8::from(!self.options.is_batch_optimized),
-            is_renew_ack: false,
             topics: acks.topics(partitions.difference(&session.partitions).copied()),
-            forgotten_topics_data: session
-                .partitions
-                .difference(&partitions)
-                .map(forgotten)
-                .collect(),
+            ..Default::default()
         };
         let response = self.cluster.call(Peer::Node(node), &request);
         let response = response.and_then(|it| {
@@ -260,14 +255,16 @@ impl ShareConsumer {
                 .map(|()| it)
         });
         let response = match response {
-            Err(error) if may_pass(&error) && !acks.is_empty() => {
+            Err(error) if (may_pass(&error) || records_max == 0) && !acks.is_empty() => {
                 (self.ack_failure, self.is_metadata_stale) = (Some(error), true);
                 return Ok(Vec::new());
             }
             response => response?,
         };
-        let epoch = next_epoch(session.epoch);
-        self.sessions.insert(node, Session { epoch, partitions });
+        if session.epoch != EPOCH_CLOSE {
+            let epoch = session.epoch.checked_add(1).unwrap_or(EPOCH_OPEN + 1);
+            self.sessions.insert(node, Session { epoch, partitions });
+        }
         let (mut deliveries, mut failure) = (Vec::new(), None);
         for topic in response.responses {
             let id = topic.topic_id;
@@ -295,39 +292,13 @@ impl ShareConsumer {
         failure.map_or(Ok(deliveries), Err)
     }
 
-    /// Sends the acknowledgements for a broker without fetching, and closes its session if asked.
+    /// Sends a broker's acknowledgements in a fetch for no records, and closes its session if asked.
     fn send_acks(&mut self, node: NodeId, closes: bool) {
-        let mut acks = Acknowledgements::default();
-        if self.last == Some(node) {
-            std::mem::swap(&mut acks, &mut self.acks);
-        }
-        let Some(mut session) = self.sessions.remove(&node) else {
-            return;
-        };
-        let request = share_acknowledge::Request {
-            group_id: Some(self.options.group.clone()),
-            member_id: Some(self.member.clone()),
-            share_session_epoch: if closes { EPOCH_CLOSE } else { session.epoch },
-            is_renew_ack: false,
-            topics: acks.topics(std::iter::empty()),
-        };
-        let response = self.cluster.call(Peer::Node(node), &request);
-        match response.and_then(|it| {
-            self.check(it.error_code, it.error_message)
-                .map(|()| it.responses)
-        }) {
-            Ok(topics) => {
-                for topic in topics {
-                    for it in topic.partitions {
-                        let accepted = acks.take_accepted((topic.topic_id, it.partition_index));
-                        self.confirm(accepted, it.error_code);
-                    }
-                }
-                session.epoch = next_epoch(session.epoch);
-                self.sessions.extend((!closes).then_some((node, session)));
-            }
-            Err(error) if !acks.is_empty() => self.ack_failure = Some(error),
-            Err(_) => {}
+        if let Some(session) = self.sessions.get_mut(&node) {
+            session.epoch = if closes { EPOCH_CLOSE } else { session.epoch };
+            let partitions = session.partitions.clone();
+            // A failure that concerns acknowledgements is left in `ack_failure`.
+            drop(self.fetch(node, partitions, 0, Duration::ZERO));
         }
     }
 
@@ -346,7 +317,7 @@ impl ShareConsumer {
 
     /// Sends the last acknowledgements, releases the other records and leaves the group. Fails if
     /// an acknowledgement has failed.
-    pub fn close(mut self) -> Result<ShareTotals, Error> {
+    pub fn close(mut self) -> Result<(), Error> {
         let nodes: Vec<NodeId> = self.sessions.keys().copied().collect();
         for node in nodes {
             self.send_acks(node, true);
@@ -355,12 +326,8 @@ impl ShareConsumer {
             // Otherwise the coordinator removes the member after its session timeout.
             drop(self.send_heartbeat(-1));
         }
-        self.ack_failure.map_or(Ok(self.totals), Err)
+        self.ack_failure.map_or(Ok(()), Err)
     }
-}
-
-fn next_epoch(epoch: i32) -> i32 {
-    epoch.checked_add(1).unwrap_or(EPOCH_OPEN + 1)
 }
 
 /// Returns whether the coordinator has forgotten the member.

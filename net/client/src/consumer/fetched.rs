@@ -5,11 +5,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use record::{Batch, BatchHeader, Batches, DECOMPRESSED_SIZE_MAX, Record, Records, decompress};
+use record::{
+    AbortedFilter, Batch, BatchHeader, Batches, DECOMPRESSED_SIZE_MAX, Record, Records, decompress,
+};
 use types::{Offset, ProducerId, TimestampMs};
 use wire::messages::fetch;
 
-use super::aborted::AbortedFilter;
 use crate::error::RecordsFault;
 
 /// The maximum number of records decoded at once. A decoded record takes far more memory than the
@@ -65,7 +66,7 @@ impl Fetched {
             from,
             assignment: 0,
             bytes: response.records.unwrap_or_default(),
-            aborted: AbortedFilter::new(response.aborted_transactions.unwrap_or_default()),
+            aborted: aborted_filter(response.aborted_transactions),
             partial: None,
         }
     }
@@ -161,6 +162,12 @@ impl Fetched {
             transactional_producer: header.producer_id().filter(|_| is_transactional),
         }
     }
+}
+
+/// Builds the filter for one partition of a Fetch response.
+pub fn aborted_filter(aborted: Option<Vec<fetch::AbortedTransaction>>) -> AbortedFilter {
+    let aborted = aborted.into_iter().flatten();
+    AbortedFilter::new(aborted.map(|it| (it.first_offset, ProducerId(it.producer_id))))
 }
 
 /// Decodes the records of complete batches from an offset on, except for transaction markers.

@@ -18,7 +18,6 @@
 //! 2. A partition is in at most one request at a time.
 //! 3. No fetch is issued while more than `buffer_max` bytes are buffered.
 
-mod aborted;
 mod fetched;
 mod machine;
 mod options;
@@ -27,8 +26,7 @@ mod responses;
 #[cfg(test)]
 mod tests;
 
-pub use aborted::AbortedFilter;
-pub use fetched::ConsumedRecord;
+pub use fetched::{ConsumedRecord, aborted_filter};
 pub(crate) use fetched::{Fetched, visit_records};
 pub use machine::Consumer;
 pub use options::{ConsumerOptions, Isolation, OutOfRange, Start};

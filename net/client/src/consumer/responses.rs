@@ -6,8 +6,7 @@ use std::time::Duration;
 use types::{ErrorCode, Monotonic};
 use wire::messages::{fetch, list_offsets};
 
-use super::aborted::AbortedFilter;
-use super::fetched::Fetched;
+use super::fetched::{Fetched, aborted_filter};
 use super::machine::{Consumer, FetchState, length};
 use super::options::{Isolation, OutOfRange};
 use crate::error::{BrokerError, Error, RecordsFault};
@@ -143,7 +142,7 @@ impl Consumer {
         self.buffered += length(&bytes);
         self.fetched.push_back(Fetched {
             partial: None,
-            aborted: AbortedFilter::new(response.aborted_transactions.unwrap_or_default()),
+            aborted: aborted_filter(response.aborted_transactions),
             topic: key.0.clone(),
             partition: key.1,
             from,

@@ -18,23 +18,12 @@ impl NodeCall for Store {
     type Response = Stored;
 }
 
-impl NodeCall for ReadHighWatermarks {
-    const KIND: i8 = 82;
-    type Response = HighWatermarks;
-}
-
-message! {
-    pub struct Partition {
-        pub topic_id: TopicId [0+] default (TopicId::ZERO),
-        pub index: i32 [0+],
-    }
-}
-
 message! {
     /// Asks for a group's snapshot of a partition, and for a token with which to replace it.
     pub struct Open {
         pub group: String [0+],
-        pub partition: Partition [0+],
+        pub topic_id: TopicId [0+] default (TopicId::ZERO),
+        pub partition: i32 [0+],
         pub leader_epoch: i32 [0+],
         /// The offset at which the group starts if it has no snapshot.
         pub start: i64 [0+],
@@ -60,7 +49,8 @@ message! {
 
 message! {
     pub struct Snapshot {
-        pub partition: Partition [0+],
+        pub topic_id: TopicId [0+] default (TopicId::ZERO),
+        pub partition: i32 [0+],
         pub token: i64 [0+],
         pub sequence: i64 [0+],
         pub bytes: Bytes [0+],
@@ -70,20 +60,7 @@ message! {
 message! {
     pub struct Stored {
         /// One code for each snapshot, in request order. Zero means that it is committed.
+        /// There are none if the outcome is unknown.
         pub refusals: Vec<i8> [0+],
-    }
-}
-
-message! {
-    /// Asks a leader where its partitions end, from which a coordinator computes the lag.
-    pub struct ReadHighWatermarks {
-        pub partitions: Vec<Partition> [0+],
-    }
-}
-
-message! {
-    pub struct HighWatermarks {
-        /// One for each partition, in request order, or -1 if it is not known.
-        pub offsets: Vec<i64> [0+],
     }
 }

@@ -214,3 +214,18 @@ impl<P: PartitionEntry> Iterator for Partitions<'_, P> {
 }
 
 impl<P: PartitionEntry> ExactSizeIterator for Partitions<'_, P> {}
+
+/// Builds the topics of a message from its partitions. Neighbours of the same topic share an entry.
+pub fn by_topic<K: PartialEq, P, T>(
+    partitions: impl Iterator<Item = (K, P)>,
+    topic: impl Fn(K, Vec<P>) -> T,
+) -> Vec<T> {
+    let mut runs: Vec<(K, Vec<P>)> = Vec::new();
+    for (key, partition) in partitions {
+        match runs.last_mut() {
+            Some((last, run)) if *last == key => run.push(partition),
+            _ => runs.push((key, vec![partition])),
+        }
+    }
+    runs.into_iter().map(|(key, run)| topic(key, run)).collect()
+}

@@ -47,6 +47,8 @@ pub(crate) struct Unwritten {
     pub(crate) targets: Vec<(MemberId, Option<InstanceId>, Arc<Partitions>)>,
     /// The assignment epoch, which is written last.
     pub(crate) epoch: Option<i32>,
+    /// Whether only topics have changed, so that any new one is younger than its subscription.
+    pub(crate) is_for_topics: bool,
 }
 
 impl ConsumerGroup {

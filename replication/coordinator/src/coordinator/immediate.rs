@@ -1,10 +1,11 @@
 //! The requests that the coordinator responds to without changing a group.
 
 use super::Coordinator;
+use crate::assignor::Assignor;
 use crate::error::GroupError;
 use crate::group::milliseconds;
 use crate::request::{OffsetFetch, Request, Stability};
-use crate::response::Response;
+use crate::response::{DescribedConsumerGroup, Response};
 use crate::rules;
 use crate::share_state::ShareState;
 use crate::text::GroupId;
@@ -39,10 +40,13 @@ impl<C> Coordinator<C> {
                 ))
             }
             Request::ShareDescribe(id) => {
-                let described = self.shares(id).map(rules::consumer::describe_share_group);
-                Some(Response::ShareDescribe(
-                    described.ok_or(GroupError::GroupNotFound),
-                ))
+                let described = self.shares(id).map(|it| DescribedConsumerGroup {
+                    state: it.state(),
+                    assignor: Assignor::Simple,
+                    ..rules::consumer::describe(&it.membership, &self.settings.consumer)
+                });
+                let described = described.ok_or(GroupError::GroupNotFound);
+                Some(Response::ConsumerDescribe(described))
             }
             Request::ShareOffsets(id) => {
                 let offsets = self.shares(id).map(ShareState::offsets);

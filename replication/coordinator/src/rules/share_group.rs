@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use share::{Open, Opened, Refusal, Snapshot, Store, Token};
+use share::{Opened, Refusal, Snapshot, Store, Token};
 use types::limits::INTERNAL_BATCH_SIZE_MAX;
 use types::{Offset, TopicId, TopicPartition};
 
@@ -63,10 +63,8 @@ impl<'a> Scope<'a> {
         self.sequences().clear();
         let (mut batch, mut replies) = (Batch::default(), Vec::new());
         for (request_id, call) in calls {
-            let token = Token(call.random | 1);
-            let opens = call.opens.iter();
-            let results = opens.map(|(id, open)| self.open_share(*id, *open, token, &mut batch));
-            replies.push((request_id, Response::ShareOpen(Ok(results.collect()))));
+            let result = self.open_share(&call, &mut batch);
+            replies.push((request_id, Response::ShareOpen(Ok(result))));
         }
         if batch.partitions.is_empty() {
             return self.outbox.replies.append(&mut replies);
@@ -74,13 +72,8 @@ impl<'a> Scope<'a> {
         self.write_batch(batch, LockScope::Group, Effect::Respond(replies));
     }
 
-    fn open_share(
-        &self,
-        id: TopicPartition,
-        open: Open,
-        mut token: Token,
-        batch: &mut Batch,
-    ) -> Result<Opened, Refusal> {
+    fn open_share(&self, call: &ShareOpen, batch: &mut Batch) -> Result<Opened, Refusal> {
+        let (id, open, mut token) = (call.partition, call.open, Token(call.random | 1));
         let state = self.shares();
         let first_count = state.topics.get(&id.topic).ok_or(Refusal::NotSubscribed)?;
         let leader_epoch = Some(open.leader_epoch);

@@ -48,24 +48,33 @@ fn heartbeat(harness: &mut Harness, id: &str, epoch: i32) -> Result<MemberUpdate
     }
 }
 
-/// Builds Opens that propose the start offset 10.
-fn opens(indexes: impl IntoIterator<Item = i32>) -> Request {
+/// Builds an Open that proposes the start offset 10.
+fn opening(index: i32) -> Request {
     let open = Open {
         leader_epoch: LeaderEpoch::ZERO,
         start: offset(10),
     };
     Request::ShareOpen(ShareOpen {
         group: group(),
-        opens: indexes.into_iter().map(|it| (jobs(it), open)).collect(),
+        partition: jobs(index),
+        open,
         random: 0,
     })
 }
 
 fn open(harness: &mut Harness, index: i32) -> Result<Opened, Refusal> {
-    match harness.call(opens([index])) {
-        Response::ShareOpen(Ok(mut results)) => results.remove(0),
+    match harness.call(opening(index)) {
+        Response::ShareOpen(Ok(result)) => result,
         other => panic!("{other:?}"),
     }
+}
+
+/// Sends all Opens before any write completes, so that they share writes.
+fn open_all(harness: &mut Harness, indexes: std::ops::Range<i32>) {
+    for index in indexes {
+        harness.send(opening(index));
+    }
+    while harness.sync_one() {}
 }
 
 fn store(opened: &Opened, sequence: i64) -> Request {
@@ -141,7 +150,7 @@ fn members_take_their_targets_at_once_and_keep_them_through_a_restart() {
             .len(),
         2
     );
-    let Response::ShareDescribe(Ok(described)) = harness.call(Request::ShareDescribe(group()))
+    let Response::ConsumerDescribe(Ok(described)) = harness.call(Request::ShareDescribe(group()))
     else {
         panic!("the group exists");
     };
@@ -225,8 +234,20 @@ fn a_partition_that_is_added_later_starts_at_its_beginning() {
             .len(),
         2
     );
-    harness.call(opens([0, 1]));
+    open_all(&mut harness, 0..2);
     assert_eq!(starts(&mut harness), [10, 0]);
+}
+
+#[test]
+fn a_topic_that_is_created_after_the_subscription_starts_at_its_beginning() {
+    let mut harness = Harness::new();
+    heartbeat(&mut harness, "a", 0).unwrap();
+    harness.topics.create("t", 2);
+    let now = harness.now();
+    (harness.coordinator).catalog_changed(now, &CatalogChange::Everything);
+    harness.advance(1);
+    open_all(&mut harness, 0..2);
+    assert_eq!(starts(&mut harness), [0, 0]);
 }
 
 #[test]
@@ -240,7 +261,7 @@ fn stores_overlap_and_waiting_opens_share_one_write() {
         (refused, 2)
     );
     for index in 0..100 {
-        harness.send(opens([index]));
+        harness.send(opening(index));
     }
     assert!(harness.sync_one() && harness.sync_one() && harness.sync_one() && !harness.sync_one());
     let starts = starts(&mut harness);
@@ -276,15 +297,36 @@ fn only_an_empty_group_is_reset_or_deleted() {
 #[test]
 fn a_large_group_is_opened_and_deleted_in_several_writes() {
     let mut harness = with_member(Settings::default(), 1);
-    harness.call(opens(0..12_000));
-    let count = starts(&mut harness).len();
-    assert!((5_000..12_000).contains(&count));
-    harness.call(opens(count.try_into().unwrap()..12_000));
+    open_all(&mut harness, 0..12_000);
     assert_eq!(starts(&mut harness).len(), 12_000);
     heartbeat(&mut harness, "a", -1).unwrap();
     harness.send(Request::DeleteGroup(group()));
     assert!(harness.sync_one() && harness.sync_one() && !harness.sync_one());
     assert_eq!(harness.coordinator.persistent().group_count(), 0);
+}
+
+#[test]
+fn stores_beyond_the_size_of_one_write_are_refused_so_that_they_are_repeated() {
+    let mut harness = with_member(Settings::default(), 1);
+    open_all(&mut harness, 0..12_000);
+    let store = Store {
+        token: open(&mut harness, 0).unwrap().token,
+        sequence: 1,
+        snapshot: Snapshot::starting_at(offset(11), None),
+    };
+    let request = Request::ShareStore(ShareStore {
+        group: group(),
+        stores: (0..12_000).map(|it| (jobs(it), store.clone())).collect(),
+    });
+    let Response::ShareStore(Ok(results)) = harness.call(request) else {
+        panic!("the group exists");
+    };
+    let count = starts(&mut harness).iter().filter(|it| **it == 11).count();
+    assert!((5_000..12_000).contains(&count));
+    assert_eq!(
+        results[count - 1..=count],
+        [Ok(()), Err(Refusal::Unavailable)]
+    );
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use share::AcquireMode::{BatchOptimized, RecordLimit};
 use share::{
-    AckError, Acknowledgement, Batch, CallKind, Limits, Outcome, Read, Refusal, STORE_WAIT_MAX,
+    AckError, Acknowledgement, Batch, Limits, Outcome, Read, Refusal, STORE_WAIT_MAX,
     SharePartition, Snapshot, Ticket, Want,
 };
 use types::{Monotonic, Offset, OffsetRange};
@@ -142,28 +142,27 @@ fn later_changes_share_a_store_and_an_overdue_one_stops_deliveries() {
         want("a", RecordLimit, 3),
         batch(0, 9),
     );
-    assert_eq!(partition.next_call(), None);
+    assert!(!partition.is_call_due());
     let first = settle(&mut partition, "a", range(0, 1), ACCEPT);
-    let (call, _) = partition.start_store().unwrap();
+    partition.start_store().unwrap();
     let later = [1, 2].map(|it| settle(&mut partition, "a", range(it, it + 1), ACCEPT));
-    assert_eq!(partition.next_call(), None);
-    partition.stored(call);
+    assert!(!partition.is_call_due());
+    partition.stored();
     let outcomes = |it: &SharePartition| [first, later[0], later[1]].map(|at| it.outcome(at));
     assert_eq!(
         outcomes(&partition),
         [Outcome::Stored, Outcome::Pending, Outcome::Pending]
     );
-    let (given_up, _) = partition.start_store().unwrap();
-    partition.failed(given_up, Refusal::Unavailable);
-    let (call, store) = partition.start_store().unwrap();
-    partition.stored(given_up);
+    partition.start_store().unwrap();
+    partition.failed(Refusal::Unavailable);
+    let (_, store) = partition.start_store().unwrap();
     let late = NOW.after(STORE_WAIT_MAX + Duration::from_millis(1));
     let next = |it: &SharePartition, now| it.next_offset(now, &LIMITS, (Ticket::default(), 1));
     assert_eq!(
         (next(&partition, NOW), next(&partition, late)),
         (Some(offset(3)), None)
     );
-    partition.stored(call);
+    partition.stored();
     assert_eq!(
         (store.sequence, outcomes(&partition)),
         (3, [Outcome::Stored; 3])
@@ -181,11 +180,15 @@ fn a_refused_token_drops_the_window() {
         batch(0, 9),
     );
     let ticket = settle(&mut partition, "a", range(0, 1), ACCEPT);
-    let (call, _) = partition.start_store().unwrap();
-    partition.failed(call, Refusal::Fenced);
+    partition.start_store().unwrap();
+    partition.failed(Refusal::Fenced);
     assert_eq!(partition.outcome(ticket), Outcome::Lost);
     assert_eq!(
-        (partition.next_call(), partition.locked()),
-        (Some(CallKind::Open), 0)
+        (
+            partition.is_call_due(),
+            partition.is_open(),
+            partition.locked()
+        ),
+        (true, false, 0)
     );
 }

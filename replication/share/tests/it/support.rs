@@ -47,16 +47,16 @@ pub(crate) fn want(member: &str, mode: AcquireMode, records: u32) -> Want {
 
 pub(crate) fn open(snapshot: Snapshot) -> SharePartition {
     let mut partition = SharePartition::new(LeaderEpoch::new(7).unwrap());
-    let (call, _) = partition.start_open(Offset::ZERO).unwrap();
+    partition.start_open(Offset::ZERO).unwrap();
     let token = Token(1);
-    partition.opened(Monotonic::ZERO, call, &Opened { token, snapshot }, None);
+    partition.opened(Monotonic::ZERO, &Opened { token, snapshot }, None);
     partition
 }
 
 /// Completes a Store, and returns its snapshot.
 pub(crate) fn store(partition: &mut SharePartition, now: Monotonic) -> Snapshot {
     partition.barrier(now);
-    let (call, store) = partition.start_store().unwrap();
-    partition.stored(call);
+    let (_, store) = partition.start_store().unwrap();
+    partition.stored();
     store.snapshot
 }

@@ -15,7 +15,7 @@ use crate::record::{
     ConsumerRecord, CurrentAssignment, MemberState, Partitions, Record, Subscription, text_bytes,
 };
 use crate::request::RequestId;
-use crate::response::Response;
+use crate::response::{GroupType, Response};
 use crate::rules::scope::{Effect, Scope};
 use crate::settings::Timing;
 use crate::text::{InstanceId, MemberId};
@@ -86,9 +86,9 @@ impl Draft<'_, '_> {
     pub(super) fn timing(&self) -> Timing {
         let (settings, catalog) = (self.scope.settings, self.scope.catalog);
         if self.group.is_share() {
-            catalog.share_timing(self.scope.id, settings.share.timing)
+            catalog.timing(self.scope.id, GroupType::Share, settings.share.timing)
         } else {
-            catalog.timing(self.scope.id, settings.consumer.timing)
+            catalog.timing(self.scope.id, GroupType::Consumer, settings.consumer.timing)
         }
     }
 

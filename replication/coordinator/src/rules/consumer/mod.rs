@@ -14,4 +14,4 @@ mod target;
 
 pub(crate) use heartbeat::validate;
 pub(crate) use migration::new_group;
-pub(crate) use queries::{check_commit, check_fetch, describe, describe_share_group};
+pub(crate) use queries::{check_commit, check_fetch, describe};

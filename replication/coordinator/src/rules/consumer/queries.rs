@@ -2,31 +2,17 @@
 
 use types::TopicPartition;
 
-use crate::assignor::Assignor;
 use crate::consumer::ConsumerState;
 use crate::error::GroupError;
 use crate::mutants::{self, Mutant};
 use crate::request::{Claim, MissingGroup, NewOffset, OffsetCommit};
-use crate::response::{DescribedConsumer, DescribedConsumerGroup, GroupState};
+use crate::response::{DescribedConsumer, DescribedConsumerGroup};
 use crate::rules::consumer::target::preferred_assignor;
 use crate::settings::ConsumerSettings;
-use crate::share_state::ShareState;
 
 pub(crate) fn describe(
     state: &ConsumerState,
     settings: &ConsumerSettings,
-) -> DescribedConsumerGroup {
-    describe_as(state, state.state(), preferred_assignor(state, settings))
-}
-
-pub(crate) fn describe_share_group(share: &ShareState) -> DescribedConsumerGroup {
-    describe_as(&share.membership, share.state(), Assignor::Simple)
-}
-
-fn describe_as(
-    state: &ConsumerState,
-    group_state: GroupState,
-    assignor: Assignor,
 ) -> DescribedConsumerGroup {
     let members = state.members.iter().map(|(id, member)| DescribedConsumer {
         member: id.clone(),
@@ -35,10 +21,10 @@ fn describe_as(
         target: state.targets.get(id).cloned().unwrap_or_default(),
     });
     DescribedConsumerGroup {
-        state: group_state,
+        state: state.state(),
         epoch: state.group_epoch(),
         assignment_epoch: state.assignment_epoch(),
-        assignor,
+        assignor: preferred_assignor(state, settings),
         members: members.collect(),
     }
 }

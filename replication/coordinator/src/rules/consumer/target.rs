@@ -101,6 +101,7 @@ impl Draft<'_, '_> {
             patterns: plan.patterns,
             targets,
             epoch,
+            is_for_topics: state.assignment_epoch() >= plan.epoch,
         };
         if let Some(epoch) = epoch {
             self.set_epoch(epoch.max(latest), plan.topics_hash);
@@ -145,7 +146,9 @@ impl Draft<'_, '_> {
                 && self.new_topics.insert(topic)
                 && let Some(count) = self.scope.partition_count(topic)
             {
-                let record = ShareRecord::Topic(topic, Some(count));
+                // All partitions of a new topic were added after the subscription (D6).
+                let is_new = self.group.unwritten.is_for_topics;
+                let record = ShareRecord::Topic(topic, Some(if is_new { 0 } else { count }));
                 self.records.push(self.scope.of_share(record));
                 *size += self.scope.share_record_bytes();
             }

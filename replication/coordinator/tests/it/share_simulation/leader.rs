@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rng::Rng;
 use share::{
-    Acknowledgement, AcquireMode, Batch, Call, Limits, Open, Opened, Outcome, Read, Refusal,
+    Acknowledgement, AcquireMode, Batch, Limits, Open, Opened, Outcome, Read, Refusal,
     SharePartition, Store, Ticket, Want,
 };
 use types::{LeaderEpoch, Monotonic, Offset, OffsetRange};
@@ -36,6 +36,9 @@ pub(super) struct Replica {
     pub(super) durable: usize,
 }
 
+/// Identifies a call of one leader.
+pub(super) type Call = u64;
+
 #[derive(Clone)]
 pub(super) enum Body {
     Open(Open),
@@ -49,7 +52,8 @@ pub(super) struct Leader {
     pub(super) partition: SharePartition,
     era: usize,
     /// The call that waits for the log to be durable.
-    unsent: Option<(Call, Body)>,
+    unsent: Option<(Offset, Body)>,
+    call_count: Call,
     sent: Option<(Call, Monotonic)>,
     sessions: BTreeMap<&'static str, Session>,
     /// The holder, deadline and delivery count of each locked offset.
@@ -86,6 +90,7 @@ impl Leader {
             replica,
             era: 0,
             unsent: None,
+            call_count: 0,
             sent: None,
             sessions: BTreeMap::new(),
             locks: BTreeMap::new(),
@@ -98,25 +103,29 @@ impl Leader {
         self.partition.expire(now, &LIMITS);
         self.locks.retain(|_, it| it.1 > now);
         (self.partition).set_log_start(now, offset(self.replica.start));
-        if let Some((call, _)) = self.sent.take_if(|it| now.since(it.1) > CALL_TIMEOUT) {
-            self.partition.failed(call, Refusal::Unavailable);
+        if self
+            .sent
+            .take_if(|it| now.since(it.1) > CALL_TIMEOUT)
+            .is_some()
+        {
+            self.partition.failed(Refusal::Unavailable);
         }
         let start = if is_latest {
             self.replica.entries.len()
         } else {
             self.replica.start
         };
-        if let Some((call, store)) = self.partition.start_store() {
-            self.unsent = Some((call, Body::Store(store)));
+        if let Some((end, store)) = self.partition.start_store() {
+            self.unsent = Some((end, Body::Store(store)));
         } else if !self.sessions.is_empty()
-            && let Some((call, open)) = self.partition.start_open(offset(start))
+            && let Some((end, open)) = self.partition.start_open(offset(start))
         {
-            self.unsent = Some((call, Body::Open(open)));
+            self.unsent = Some((end, Body::Open(open)));
         }
-        let (call, body) =
-            (self.unsent).take_if(|it| index(it.0.durable_first) <= self.replica.durable)?;
-        self.sent = Some((call, now));
-        Some((call, body))
+        let (_, body) = (self.unsent).take_if(|it| index(it.0) <= self.replica.durable)?;
+        self.call_count += 1;
+        self.sent = Some((self.call_count, now));
+        Some((self.call_count, body))
     }
 
     /// Handles a response that the coordinator has sent in `era`.
@@ -127,6 +136,10 @@ impl Leader {
         result: Result<Option<Opened>, Refusal>,
         checks: &mut Checks,
     ) {
+        // The call may have been given up, or the network may have repeated the response.
+        if self.sent.take_if(|it| it.0 == call).is_none() {
+            return;
+        }
         let was_open = self.partition.is_open();
         match result {
             Ok(Some(opened)) => {
@@ -135,10 +148,10 @@ impl Leader {
                 let epoch_end = opened.snapshot.epoch().map(end_of);
                 let is_cut = epoch_end.is_some_and(|it| it < opened.snapshot.end());
                 assert!(!is_cut || checks.has_lost_records); // guarantee 6
-                self.partition.opened(now, call, &opened, epoch_end);
+                self.partition.opened(now, &opened, epoch_end);
             }
-            Ok(None) => self.partition.stored(call),
-            Err(refusal) => self.partition.failed(call, refusal),
+            Ok(None) => self.partition.stored(),
+            Err(refusal) => self.partition.failed(refusal),
         }
         self.confirm(checks);
         if self.partition.is_open() != was_open {

@@ -7,11 +7,11 @@ use coordinator::{
     AppendFailure, Request, RequestId, Response, ShareDelete, ShareOpen, ShareReset, ShareStore,
 };
 use rng::Rng;
-use share::{Call, Opened, Refusal};
+use share::{Opened, Refusal};
 use types::Monotonic;
 
 use super::checks::{Checks, Entry};
-use super::leader::{ACCEPT, ANY_TYPE, Body, Leader, Replica, WORKERS, offset};
+use super::leader::{ACCEPT, ANY_TYPE, Body, Call, Leader, Replica, WORKERS, offset};
 use crate::share_groups::{beat, jobs};
 use crate::support::{Harness, group};
 
@@ -162,7 +162,8 @@ impl World {
         let request = match payload {
             Payload::Call(Body::Open(open)) => Request::ShareOpen(ShareOpen {
                 group: group(),
-                opens: vec![(jobs(0), open)],
+                partition: jobs(0),
+                open,
                 random: self.rng.bits().cast_signed(),
             }),
             Payload::Call(Body::Store(store)) => Request::ShareStore(ShareStore {
@@ -184,7 +185,7 @@ impl World {
     fn collect_responses(&mut self) {
         for (request_id, response) in std::mem::take(&mut self.harness.responses) {
             let result = match response {
-                Response::ShareOpen(Ok(mut results)) => results.remove(0).map(Some),
+                Response::ShareOpen(Ok(result)) => result.map(Some),
                 Response::ShareStore(Ok(results)) => results[0].map(|()| None),
                 _ => Err(Refusal::Unavailable),
             };

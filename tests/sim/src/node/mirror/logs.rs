@@ -1,6 +1,6 @@
 //! Decodes fetched batches into entries that can be compared between the clusters.
 
-use client::consumer::AbortedFilter;
+use client::consumer::aborted_filter;
 use record::{Batches, DECOMPRESSED_SIZE_MAX, Records, check_stored, decompress, read_marker};
 use types::{TopicId, TransactionResult};
 use wire::messages::fetch;
@@ -52,7 +52,7 @@ pub(super) fn decode(
     response: &fetch::PartitionResponse,
     is_read_committed: bool,
 ) -> Result<(Vec<Found>, Option<i64>), String> {
-    let mut filter = AbortedFilter::new(response.aborted_transactions.clone().unwrap_or_default());
+    let mut filter = aborted_filter(response.aborted_transactions.clone());
     let (mut found, mut end) = (Vec::new(), None);
     for batch in Batches::new(response.records.as_deref().unwrap_or_default()) {
         let batch = batch.map_err(|error| error.to_string())?;

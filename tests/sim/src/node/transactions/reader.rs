@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::consumer::AbortedFilter;
+use client::consumer::aborted_filter;
 use record::{Batches, Records};
 use types::ErrorCode;
 use wire::messages::{fetch, list_offsets};
@@ -199,7 +199,7 @@ fn decode(
         next: from,
         offsets,
     };
-    let mut filter = AbortedFilter::new(response.aborted_transactions.unwrap_or_default());
+    let mut filter = aborted_filter(response.aborted_transactions);
     for batch in Batches::new(&response.records.unwrap_or_default()) {
         let batch = batch.map_err(|error| error.to_string())?;
         let (header, is_visible) = (batch.header(), filter.admits(&batch));

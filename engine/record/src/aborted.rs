@@ -1,26 +1,29 @@
-//! Identifies the batches of aborted transactions in a Fetch response.
+//! Identifies the batches of aborted transactions among those that were read from a log.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use record::{Batch, read_marker};
 use types::{ProducerId, TransactionResult};
-use wire::messages::fetch::AbortedTransaction;
 
-/// Follows the batches of one partition in one response. A transaction's batches are those of its
+use crate::marker::read_marker;
+use crate::view::Batch;
+
+/// Follows the batches of one partition in one read. A transaction's batches are those of its
 /// producer from its first offset up to the next abort marker.
 #[derive(Debug, Default)]
 pub struct AbortedFilter {
     /// The transactions that have not been reached yet, latest first.
-    ahead: Vec<AbortedTransaction>,
+    ahead: Vec<(i64, ProducerId)>,
     aborting: BTreeSet<ProducerId>,
 }
 
 impl AbortedFilter {
-    pub fn new(mut aborted: Vec<AbortedTransaction>) -> Self {
-        aborted.sort_by_key(|it| Reverse(it.first_offset));
+    /// Takes the first offset and the producer of each aborted transaction.
+    pub fn new(aborted: impl Iterator<Item = (i64, ProducerId)>) -> Self {
+        let mut ahead: Vec<_> = aborted.collect();
+        ahead.sort_by_key(|it| Reverse(it.0));
         Self {
-            ahead: aborted,
+            ahead,
             aborting: BTreeSet::new(),
         }
     }
@@ -31,8 +34,8 @@ impl AbortedFilter {
         let header = batch.header();
         let base_offset = header.base_offset().get();
         let last_offset = base_offset.saturating_add(header.last_offset_delta().into());
-        while let Some(reached) = self.ahead.pop_if(|it| it.first_offset <= last_offset) {
-            self.aborting.insert(ProducerId(reached.producer_id));
+        while let Some(reached) = self.ahead.pop_if(|it| it.0 <= last_offset) {
+            self.aborting.insert(reached.1);
         }
         if let Some(marker) = read_marker(batch).filter(|it| it.result == TransactionResult::Abort)
         {
@@ -48,10 +51,10 @@ impl AbortedFilter {
 
 #[cfg(test)]
 mod tests {
-    use record::{BatchBuilder, Compression, NewRecord, Producer, marker_batch, stamp};
     use types::{LeaderEpoch, Marker, Offset, ProducerEpoch, Sequence, TimestampMs};
 
     use super::*;
+    use crate::{BatchBuilder, Compression, NewRecord, Producer, marker_batch, stamp};
 
     fn batch(id: i64, result: Option<TransactionResult>) -> Vec<u8> {
         let (producer, epoch, timestamp) = (ProducerId(id), ProducerEpoch(0), TimestampMs(1));
@@ -98,10 +101,7 @@ mod tests {
             (1, abort),
             (1, None),
         ];
-        let mut filter = AbortedFilter::new(vec![AbortedTransaction {
-            producer_id: 1,
-            first_offset: 2,
-        }]);
+        let mut filter = AbortedFilter::new([(2, ProducerId(1))].into_iter());
         let mut admitted = Vec::new();
         for ((id, result), offset) in log.into_iter().zip(0..) {
             let mut bytes = batch(id, result);
