@@ -66,7 +66,7 @@ const SHARED_CONFIGS: &[&str] = &[
 ];
 
 /// The features that both brokers support.
-const SHARED_FEATURES: &[&str] = &["metadata.version", "share.version"];
+const SHARED_FEATURES: &[&str] = &["metadata.version"];
 
 /// Normalizes the responses of one run.
 #[derive(Debug)]
