@@ -298,7 +298,7 @@ fn a_large_batch_is_served_while_another_partition_has_a_backlog() {
 }
 
 #[test]
-fn a_client_that_is_over_its_quota_acquires_nothing() {
+fn a_client_that_is_over_its_quota_is_throttled_once_without_records() {
     let (port, scratch) = (Port::reserve(), Scratch::new("queue-quota"));
     let (_broker, addresses) = queue(&port, &scratch, 0);
     let entry = m::alter_client_quotas::Entry {
@@ -326,6 +326,11 @@ fn a_client_that_is_over_its_quota_acquires_nothing() {
     }
     second.send_fetch(10);
     assert_eq!(second.receive_fetch(), Ok(Records::new()));
+    // A response with records has not muted its connection.
+    assert_eq!(first.acknowledge(&[(2, ACCEPT)]), ErrorCode::None);
+    // The debt lasts, as if other consumers kept it up. A new connection stands in for the wait.
+    let _opener = std::mem::replace(&mut second.caller, Caller::new(addresses[0], "worker"));
+    assert_eq!(second.take(1), [(3, 1)]);
 }
 
 #[test]

@@ -172,6 +172,16 @@ impl Log {
         offset < self.core.state.borrow().offsets.start()
     }
 
+    /// Returns whether an offset within the log may be in no batch, as after compaction.
+    pub fn has_gaps(&self) -> bool {
+        self.core.state.borrow().staged_end.has_gaps
+    }
+
+    /// Makes reads from disk validate their batches again, because a caller has found damage.
+    pub fn forget_verified(&self) {
+        self.core.state.borrow_mut().verified.clear();
+    }
+
     /// Rolls a new segment at the durable end if everything before it is to be deleted.
     ///
     /// On a full disk, accepted batches may be waiting for space in the old segment. They are not

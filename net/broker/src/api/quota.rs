@@ -93,6 +93,13 @@ impl Meter {
         }
     }
 
+    /// Charges fetched bytes, and leaves the throttle to a later response.
+    pub(crate) async fn fetched_on_credit(&self, size: ByteCount) {
+        if let Some(metered) = &self.0 {
+            metered.record(metered.fetched.as_ref(), units(size)).await;
+        }
+    }
+
     /// Returns the largest fetch that the quota allows, so that a single fetch cannot cause hours
     /// of throttling. This matches Kafka's `ClientQuotaManager.maxValueInQuotaWindow`.
     pub(crate) fn fetch_size_max(&self) -> Option<ByteCount> {
@@ -166,8 +173,17 @@ fn with_throttle_time(mut response: Response, wait: Duration) -> Response {
 }
 
 impl Metered {
-    /// Charges the shard that owns the quota entity, and mutes the connection if it is throttled.
+    /// Records usage, and mutes the connection if it is throttled.
     async fn charge(&self, quota: Option<&EffectiveQuota>, amount: f64) -> Duration {
+        let wait = self.record(quota, amount).await;
+        if wait > Duration::ZERO {
+            self.session.mute(runtime::now().after(wait));
+        }
+        wait
+    }
+
+    /// Charges the shard that owns the quota entity, and returns the throttle time.
+    async fn record(&self, quota: Option<&EffectiveQuota>, amount: f64) -> Duration {
         let Some(quota) = quota else {
             return Duration::ZERO;
         };
@@ -178,7 +194,7 @@ impl Metered {
             amount,
         };
         let owner = self.shard.router.quota_owner(&charge.entity);
-        let wait = if owner == self.shard.id() {
+        if owner == self.shard.id() {
             self.usage.charge(charge)
         } else {
             let reply = self
@@ -191,11 +207,7 @@ impl Metered {
                 // The node is stopping, so quotas no longer matter.
                 Ok(_) | Err(_) => Duration::ZERO,
             }
-        };
-        if wait > Duration::ZERO {
-            self.session.mute(runtime::now().after(wait));
         }
-        wait
     }
 }
 

@@ -61,6 +61,8 @@ enum Stage {
 /// Manages this broker's registration and sends its requests to the controller. Runs on shard 0.
 pub(crate) struct BrokerLifecycle {
     calls: Rc<RpcClient>,
+    /// Carries clients' requests to leaders, so that a burst of them cannot delay heartbeats.
+    leader_calls: RpcClient,
     service: Rc<NodeService>,
     controller: Rc<ControllerDriver>,
     epoch: Cell<Option<BrokerEpoch>>,
@@ -84,6 +86,7 @@ impl BrokerLifecycle {
         let own_calls = RpcClient::new(Rc::clone(calls.dialer()));
         Self {
             forwarder: Forwarder::new(own_calls, Rc::clone(&service), Rc::clone(&controller)),
+            leader_calls: RpcClient::new(Rc::clone(calls.dialer())),
             client_lock: Semaphore::new(1),
             stage: Watch::new(Stage::Running),
             calls,
@@ -374,7 +377,7 @@ impl BrokerLifecycle {
         request: Forward,
     ) -> Result<Bytes, CallError> {
         let call = ForwardToLeader { request };
-        let response = self.calls.call(node, &call, RPC_TIMEOUT).await;
+        let response = self.leader_calls.call(node, &call, RPC_TIMEOUT).await;
         response.map(|response| response.body)
     }
 

@@ -46,9 +46,11 @@ impl Buffer {
             runtime::sleep(Duration::from_millis(200)).await;
             read.aborted = Box::pin(peek()).await?.aborted;
         }
+        let log = partition.log();
+        let (has_gaps, mut is_intact) = (log.has_gaps(), true);
         let end = match read.end {
-            Some(end) => end,
-            None => end_of_gap(&partition, from, until).await?,
+            None if has_gaps => end_of_gap(&partition, from, until).await?,
+            end => end.unwrap_or(from),
         };
         let mut buffer = Self {
             offsets: OffsetRange {
@@ -64,29 +66,43 @@ impl Buffer {
         let mut filter = AbortedFilter::new(aborted.filter(|_| !is_on(Mutant::AbortedDelivered)));
         for chunk in read.chunks {
             let bytes = chunk.read().await.map_err(ReadError::Io)?;
-            if buffer.add(&bytes, end, &mut filter).is_none() {
-                // The batches before the damage are served, and the read that follows them fails.
-                let text = format!("a batch between offsets {from} and {end} is damaged");
-                let error = ReadError::Io(io::Error::new(io::ErrorKind::InvalidData, text));
-                let last = buffer.batches.last().filter(|it| it.offsets.end > from);
-                buffer.offsets.end = last.ok_or(error)?.offsets.end.min(until);
+            is_intact = buffer.add(&bytes, (end, has_gaps), &mut filter).is_some();
+            if !is_intact {
+                // The log's own next read then finds the damage, and starts a repair.
+                log.forget_verified();
                 break;
             }
         }
+        if from < buffer.offsets.end && !(is_intact && has_gaps) {
+            // The batches before any damage are served, and the read that follows them fails.
+            let last = buffer.batches.last().ok_or_else(|| {
+                let text = format!("a batch between offsets {from} and {end} is damaged");
+                ReadError::Io(io::Error::new(io::ErrorKind::InvalidData, text))
+            });
+            buffer.offsets.end = last?.offsets.end.min(until);
+        }
         // Deleted records would be taken for a gap, and so would not be counted.
-        let is_valid = from < buffer.offsets.end && !partition.log().is_deleted(from);
+        let is_valid = from < buffer.offsets.end && !log.is_deleted(from);
         Ok(is_valid.then_some(buffer))
     }
 
     /// Adds whole batches that end at or before `end`. Returns `None` if one is damaged.
-    fn add(&mut self, bytes: &Bytes, end: Offset, filter: &mut AbortedFilter) -> Option<()> {
+    fn add(
+        &mut self,
+        bytes: &Bytes,
+        (end, has_gaps): (Offset, bool),
+        filter: &mut AbortedFilter,
+    ) -> Option<()> {
         let mut rest = &bytes[..];
         while !rest.is_empty() {
             let (batch, after) = Batch::split_first(rest).ok()?;
             let (checked, start) = (check_stored(batch).ok()?, batch.header().base_offset());
             // The CRC does not cover the base offset, and a wrong one would look like a gap.
-            let is_ordered = (self.batches.last()).is_none_or(|it| it.offsets.end <= start);
-            if !is_ordered || end.since(start)? < u64::from(checked.offset_count()) {
+            let fits = end.since(start) >= Some(checked.offset_count().into());
+            let last = self.batches.last().map(|it| it.offsets.end);
+            let next = last.unwrap_or(self.offsets.start);
+            let follows = fits && checked.end_offset() > next && last <= Some(start);
+            if !follows || (start > next && !has_gaps) {
                 // The wrong offset may be that of the batch before.
                 self.batches.pop();
                 return None;
@@ -204,8 +220,8 @@ mod tests {
     }
 
     /// Returns the offsets of the batches that are kept of a damaged read.
-    fn intact(batches: &[Vec<u8>]) -> Vec<i64> {
-        let (start, end) = (Offset::ZERO, Offset::ZERO.advance(4));
+    fn intact(from: u32, batches: &[Vec<u8>], has_gaps: bool) -> Vec<i64> {
+        let (start, end) = (Offset::ZERO.advance(from), Offset::ZERO.advance(4));
         let mut buffer = Buffer {
             offsets: OffsetRange { start, end },
             isolation: Isolation::ReadUncommitted,
@@ -213,7 +229,8 @@ mod tests {
             batches: Vec::new(),
             contents: Vec::new(),
         };
-        let added = buffer.add(&batches.concat().into(), end, &mut AbortedFilter::default());
+        let (bytes, mut filter) = (batches.concat().into(), AbortedFilter::default());
+        let added = buffer.add(&bytes, (end, has_gaps), &mut filter);
         assert_eq!(added, None);
         (buffer.batches.iter().map(|it| it.offsets.start.get())).collect()
     }
@@ -222,8 +239,15 @@ mod tests {
     fn the_batches_before_damage_are_kept_unless_their_offset_is_in_doubt() {
         let mut flipped = [0, 1, 2, 3].map(batch);
         *flipped[2].last_mut().unwrap() ^= 1;
-        assert_eq!(intact(&flipped), [0, 1]);
+        assert_eq!(intact(0, &flipped, true), [0, 1]);
         // Keeping the second batch would finish offsets 1 and 2 as a gap.
-        assert_eq!(intact(&[0, 3, 2, 3].map(batch)), [0]);
+        assert_eq!(intact(0, &[0, 3, 2, 3].map(batch), true), [0]);
+    }
+
+    #[test]
+    fn a_damaged_base_offset_is_not_taken_for_a_gap() {
+        assert_eq!(intact(2, &[0, 3].map(batch), true), [0; 0]);
+        assert_eq!(intact(2, &[3].map(batch), false), [0; 0]);
+        assert_eq!(intact(0, &[0, 1, 3].map(batch), false), [0]);
     }
 }

@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use runtime::{Queue, race};
@@ -138,8 +139,15 @@ impl Fetch {
         let _work = self.budget.for_fetch_work(ByteCount::from(work)).await;
         let (results, _memory) = self.gather().await;
         let size: usize = results.values().flatten().map(|it| it.bytes.len()).sum();
-        // A throttled response keeps its records, since they are locked (F9).
-        let wait = self.meter.fetched(ByteCount::from(size)).await;
+        // Only a response without locks is throttled, or its acknowledgements would wait too (F9).
+        let (was_throttled, mut wait) = (&self.session.handle.was_throttled, Duration::ZERO);
+        if size > 0 {
+            self.meter.fetched_on_credit(ByteCount::from(size)).await;
+            was_throttled.store(false, Relaxed);
+        } else {
+            wait = self.meter.fetched(ByteCount::ZERO).await;
+            was_throttled.fetch_or(!wait.is_zero(), Relaxed);
+        }
         let wait = wait.max(self.meter.time().await);
         encode(&self.response(acks, results, wait), version)
     }
@@ -152,7 +160,8 @@ impl Fetch {
         loop {
             let optional = self.size_max.max(READ_SIZE);
             let memory = self.budget.for_fetch_response(needed, optional).await;
-            let is_over_quota = !self.meter.fetched(ByteCount::ZERO).await.is_zero();
+            let is_over_quota = !self.session.handle.was_throttled.load(Relaxed)
+                && !self.meter.fetched(ByteCount::ZERO).await.is_zero();
             if !self.may_acquire() {
                 return (Results::new(), None);
             }

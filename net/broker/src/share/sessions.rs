@@ -42,6 +42,8 @@ pub(super) struct Handle {
     pub(super) principal: Principal,
     /// It is higher for each later session of the member.
     pub(super) number: u64,
+    /// Whether it has been throttled since it last got records. Others may keep the quota in debt.
+    pub(super) was_throttled: AtomicBool,
     is_ended: AtomicBool,
     /// Fetches share this, because a copy for each queued one would be charged to nobody.
     partitions: Mutex<Partitions>,
@@ -154,6 +156,7 @@ impl Sessions {
                 member: Arc::clone(&step.member),
                 principal: step.principal.clone(),
                 number: self.step_count,
+                was_throttled: AtomicBool::new(false),
                 is_ended: AtomicBool::new(false),
                 partitions: Mutex::default(),
             }),
