@@ -167,21 +167,26 @@ def flink(kafka, nodes, tools):
 
 def franz_go(kafka, nodes, _):
     """franz-go's own tests of chains of transactional and plain consumer groups."""
-    binary = kafka.scratch / "kgo.test"
-    package = "github.com/twmb/franz-go/pkg/kgo"
-    subprocess.run(["go", "test", "-c", "-vet=off", "-o", binary, package], cwd=HERE.parent / "clients", check=True)
-    settings = {"KGO_SEEDS": nodes.bootstrap, "KGO_TEST_RF": str(nodes.count), "KGO_TEST_RECORDS": "5000"}
-    log = kafka.scratch / "kgo.log"
-    with open(log, "wb") as file:
-        command = [binary, "-test.v", "-test.run", "TestTxnEtl|TestGroupETL", "-test.timeout", "10m"]
-        environment = os.environ | settings | {"KGO_LOG_LEVEL": "none"}
-        tests = Running("kgo", subprocess.Popen(command, stdout=file, stderr=file, env=environment), log)
+    tests = franz_go_tests(kafka, nodes, "TestTxnEtl|TestGroupETL", records=5_000)
     try:
         tests.until(lambda: json.loads(nodes.run_ok("txn", "list", "--open", "-o", "json")), "a transaction is open")
         nodes.crash()
         expect(tests.process.wait() == 0 and "--- PASS: TestTxnEtl" in tests.text(), tests.text()[-3000:])
     finally:
         kill(tests)
+
+
+def franz_go_tests(kafka, nodes, pattern, records):
+    """Starts those of franz-go's tests whose names match a pattern."""
+    binary = kafka.scratch / "kgo.test"
+    package = "github.com/twmb/franz-go/pkg/kgo"
+    subprocess.run(["go", "test", "-c", "-vet=off", "-o", binary, package], cwd=HERE.parent / "clients", check=True)
+    settings = {"KGO_SEEDS": nodes.bootstrap, "KGO_TEST_RF": str(nodes.count), "KGO_TEST_RECORDS": str(records)}
+    log = kafka.scratch / "kgo.log"
+    with open(log, "wb") as file:
+        command = [binary, "-test.v", "-test.run", pattern, "-test.timeout", "10m"]
+        environment = os.environ | settings | {"KGO_LOG_LEVEL": "none"}
+        return Running("kgo", subprocess.Popen(command, stdout=file, stderr=file, env=environment), log)
 
 
 def group_protocols(kafka, nodes, tools):

@@ -9,6 +9,7 @@ import traceback
 from pathlib import Path
 
 import checks
+import queues
 import upgrades
 from harness.bench import text_lines
 from kafka import Kafka
@@ -22,11 +23,14 @@ CHECKS = {
     "franz-go": checks.franz_go,
     "flink": checks.flink,
     "streams": checks.streams,
+    "queue-console": queues.console,
+    "queue-franz-go": queues.franz_go,
+    "queue-librdkafka": queues.librdkafka,
 }
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="tests/exactly_once/run", description="Exactly-once programs of others.")
+    parser = argparse.ArgumentParser(prog="tests/exactly_once/run", description="Programs of others, with crashes.")
     parser.add_argument("--tools", type=Path, required=True, help=argparse.SUPPRESS)
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=1, help="number of nodes (1)")
     parser.add_argument("--only", nargs="+", choices=CHECKS, default=list(CHECKS), help="the checks to run (all)")
@@ -57,7 +61,7 @@ def run(name, options):
             outcome = f"FAILED: {traceback.format_exc()}{nodes.run('txn', 'list').stdout}"
         finally:
             nodes.stop()
-    print(f"  {name:10} {options.nodes} node(s) {time.monotonic() - began:5.1f} s  {outcome}", flush=True)
+    print(f"  {name:16} {options.nodes} node(s) {time.monotonic() - began:5.1f} s  {outcome}", flush=True)
     return outcome == "yes"
 
 

@@ -15,6 +15,7 @@ import connect
 import consumer_groups
 import programs
 import registry
+import share_groups
 import traffic
 from harness import page
 from harness.bench import text_lines
@@ -28,6 +29,7 @@ ROOT = Path(__file__).resolve().parents[2]
 CHECKS = {
     "Streams smoke test, at-least-once": programs.streams,
     "kafka-consumer-groups, kafka-groups": consumer_groups.consumer_groups,
+    "kafka-share-groups, kafka-console-share-consumer": share_groups.share_groups,
     "kafka-producer-perf-test, kafka-consumer-perf-test": traffic.perf,
     "Connect standalone, file source and sink": programs.connect,
     "Connect distributed, state in compacted topics": connect.distributed,

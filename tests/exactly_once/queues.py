@@ -1,0 +1,116 @@
+"""The checks of share groups, which deliver each record at least once."""
+
+import os
+import subprocess
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+
+from checks import franz_go_tests, kill, numbers, text
+from harness.bench import same
+from harness.driver import expect
+from nodes import until
+from share_groups import CONSUMER, GROUPS, lag
+
+FRANZ_GO_TESTS = ("TestShareGroup", "TestShareGroupAckOnClose", "TestShareGroupETL", "TestShareGroupOffsetsAdmin")
+# Confluent's client for Node includes the sources of librdkafka 2.15.1, with their tests.
+LIBRDKAFKA_SOURCES = "@confluentinc/kafka-javascript@1.10.1"
+# Tests 0182, 0183 and 0186 use only librdkafka's mock cluster.
+LIBRDKAFKA_TESTS = [f"{number:04}" for number in (*range(170, 182), 184, 185)]
+# The last assertion of test 0172 expects both consumers to get some of 400 records. The first heartbeat already has an
+# assignment, so one consumer can take them all before the other has joined.
+UNEVEN_SPLIT = '"explicit_cnt > 0": Explicit consumer received no records'
+
+
+def console(kafka, nodes, _):
+    """Two console share consumers get every record, and none again once the group has had no lag."""
+    topic, group, written, finished = nodes.topic("jobs", 3), "workers", [], Counter()
+    nodes.run_ok("config", "set", "--group", group, "share.auto.offset.reset=earliest")
+    workers = [kafka.start(CONSUMER, "--topic", topic, "--group", group) for _ in range(2)]
+
+    def delivered():
+        return Counter(line for worker in workers for line in worker.text().splitlines() if line.isdigit())
+
+    def produce():
+        lines = numbers(1_000, len(written))
+        nodes.run_ok("produce", topic, given=text(lines))
+        written.extend(lines)
+
+    try:
+        for _ in range(3):
+            produce()
+            workers[0].until(lambda: len(delivered()) > len(finished), "the new records begin to arrive")
+            nodes.crash()
+            produce()
+            workers[0].until(lambda: len(delivered()) >= len(written), "all records arrive")
+            workers[1].until(lambda: lag(kafka, group) == 0, "the group has no lag")
+            before, finished = finished, delivered()
+            same(written, sorted(finished, key=int), "delivered")
+            expect(all(finished[line] == before[line] for line in before), "a finished record was delivered again")
+    finally:
+        for worker in workers:
+            worker.stop()
+    kafka(GROUPS, "--reset-offsets", "--group", group, "--topic", topic, "--to-earliest", "--execute").expect_output()
+    nodes.crash()
+    until(lambda: lag(kafka, group) == len(written), "the reset has outlasted a crash")
+
+
+def franz_go(kafka, nodes, _):
+    """franz-go's own tests of share groups. A node is killed while the longest one runs."""
+    tests = franz_go_tests(kafka, nodes, "^TestShareGroup", records=50_000)
+    try:
+        tests.until(lambda: tests.text().count("--- PASS") >= len(FRANZ_GO_TESTS) - 1, "the short tests pass")
+        expect(tests.process.poll() is None, "the tests have ended before the crash")
+        nodes.crash()
+        has_passed = tests.process.wait() == 0 and all(f"--- PASS: {it} " in tests.text() for it in FRANZ_GO_TESTS)
+        expect(has_passed, tests.text()[-3000:])
+    finally:
+        kill(tests)
+
+
+def librdkafka(kafka, nodes, tools):
+    """librdkafka's own tests of share consumers. No node is killed, because a refused connection fails them."""
+    runner = build_librdkafka_tests(kafka.scratch, tools)
+    # These are the settings of librdkafka's own test cluster.
+    nodes.settings += ["group.share.min.record.lock.duration.ms=1000", "num.partitions=4"]
+    for node in nodes.addresses:
+        nodes.restart(node)
+        nodes.await_health()
+    config = kafka.file([("bootstrap.servers", nodes.bootstrap)])
+    environment = os.environ | {"RDKAFKA_TEST_CONF": str(config), "TEST_KAFKA_VERSION": "4.3.0", "CI": "true"}
+
+    def failure(test):
+        # The other cases of 0174 write one record at a time, for half an hour.
+        selection = {"TESTS": test, "SUBTESTS": "chaos" if test == "0174" else ""}
+        ran = subprocess.run(
+            [runner, "-L", "-S", "-p1"],
+            env=environment | selection,
+            cwd=kafka.scratch,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            errors="replace",
+        )
+        has_passed = ran.returncode == 0 and ": PASS (" in ran.stdout
+        is_excused = test == "0172" and UNEVEN_SPLIT in ran.stdout
+        return "" if has_passed or is_excused else f"test {test}: {ran.stdout[-3000:]}\n"
+
+    # Test 0179 expects a response with only one of two partitions, which is certain only if their leaders differ.
+    tests = [test for test in LIBRDKAFKA_TESTS if test != "0179" or nodes.count > 1]
+    with ThreadPoolExecutor(len(tests)) as pool:
+        failures = "".join(pool.map(failure, tests))
+    expect(not failures, failures)
+
+
+def build_librdkafka_tests(scratch, tools):
+    """Links the tests of share consumers with the librdkafka of the Python client, and returns their runner."""
+    subprocess.run(["npm", "pack", "--silent", LIBRDKAFKA_SOURCES], cwd=scratch, stdout=subprocess.DEVNULL, check=True)
+    subprocess.run(["tar", "-xf", *scratch.glob("*.tgz"), "-C", scratch], check=True)
+    root = scratch / "package/deps/librdkafka"
+    subprocess.run(["bash", "configure"], cwd=root, stdout=subprocess.DEVNULL, check=True)
+    (library,) = tools.glob("python/lib/*/site-packages/confluent_kafka.libs/librdkafka*")
+    sources = [f"tests/{name}.c" for name in ("test", "rusage", "sockem", "sockem_ctrl")]
+    sources += [f"src/{name}.c" for name in ("rdlist", "tinycthread", "tinycthread_extra")]
+    # The runner skips the tests that are not linked, because their addresses are then null.
+    linking = [library, f"-Wl,-rpath,{library.parent}", "-no-pie", "-Wl,--unresolved-symbols=ignore-in-object-files"]
+    command = ["cc", "-w", "-Isrc", "-o", "runner", *sources, *root.glob("tests/01[78]?-share*.c"), *linking, "-lm"]
+    subprocess.run(command, cwd=root, check=True)
+    return root / "runner"
