@@ -47,6 +47,8 @@ enum Step {
     Partial(Partial),
     /// A node that has missed records takes over from one that has them.
     UncleanElection,
+    /// The sole replica with `durability=os` loses power just after a write.
+    LostWrite,
 }
 
 /// A fault that leaves most of a node working.
@@ -72,8 +74,9 @@ const STEPS: [Step; 9] = [
 ];
 
 /// The further steps of a queues run.
-const QUEUES_STEPS: [Step; 6] = [
-    Step::Crash(Crash::Power),
+const QUEUES_STEPS: [Step; 7] = [
+    Step::LostWrite,
+    Step::LostWrite,
     Step::Partial(Partial::HungDisk),
     Step::Partial(Partial::SlowSyncs),
     Step::Partial(Partial::HungShard),
@@ -86,6 +89,7 @@ struct Driver<'a> {
     /// The node with the ID 1 comes first.
     nodes: Vec<Broker<'a>>,
     workload: Workload,
+    queues: Option<Queues>,
     clients: Vec<NodeHandle>,
     rng: Rng,
 }
@@ -113,6 +117,7 @@ fn execute(seed: u64, draw_plan: fn(i32, &mut Rng) -> Plan, verbosity: Verbosity
         simulation: &simulation,
         nodes,
         workload,
+        queues: None,
         clients: Vec::new(),
         rng,
     };
@@ -186,13 +191,15 @@ impl Driver<'_> {
         self.clients.push(self.workload.spawn(self.simulation));
         let shared = Rc::clone(&self.workload.shared);
         self.wait_until("the topics are not created", |_| shared.has_topics.get())?;
-        let queues = (shared.plan.has_queues).then(|| Queues::draw(&shared, self.rng.fork()));
-        (self.clients).extend(queues.as_ref().map(|it| it.spawn(self.simulation)));
+        self.queues = (shared.plan.has_queues).then(|| Queues::draw(&shared, self.rng.fork()));
+        (self.clients).extend(self.queues.as_ref().map(|it| it.spawn(self.simulation)));
         self.heal()?;
         let count = self.rng.between(1, 4);
         let outage_at = self.rng.between(1, count);
+        // Locks and waiting fetches are checked only after the aftermath of a fault.
+        let calm_max_ms = if self.queues.is_some() { 4_500 } else { 2_500 };
         for index in 1..=count {
-            self.wait(2_500);
+            self.wait(calm_max_ms);
             match shared.plan.unreplicated_on {
                 Some(node) if index == outage_at => self.outage(node)?,
                 _ => self.step()?,
@@ -202,7 +209,7 @@ impl Driver<'_> {
             }
         }
         self.heal()?;
-        self.wait(2_500);
+        self.wait(calm_max_ms);
         shared.context.finish();
         self.wait_until("clients do not finish in a healthy cluster", |_| {
             shared.context.is_idle()
@@ -210,7 +217,7 @@ impl Driver<'_> {
         self.heal()?;
         let audit = runtime::timeout(AUDIT_TIMEOUT, async {
             self.workload.audit().await;
-            if let Some(queues) = queues {
+            if let Some(queues) = &self.queues {
                 Box::pin(queues.audit()).await;
             }
         });
@@ -221,7 +228,7 @@ impl Driver<'_> {
     fn step(&mut self) -> Result<(), String> {
         let all = self.ids();
         let mut steps = STEPS.to_vec();
-        if self.workload.shared.plan.has_queues {
+        if self.queues.is_some() {
             steps.extend(QUEUES_STEPS);
         }
         let (step, node) = (self.rng.pick(&steps), self.rng.pick(&all));
@@ -268,6 +275,7 @@ impl Driver<'_> {
             Step::Partition => self.partition(node),
             Step::Partial(fault) => self.fail_partially(node, fault),
             Step::UncleanElection => self.elect_uncleanly(node)?,
+            Step::LostWrite => self.lose_write(),
         }
         Ok(())
     }
@@ -293,6 +301,17 @@ impl Driver<'_> {
         host.set_disk(DiskPlan::default());
         self.simulation.resume(&host);
         self.simulation.unblock_port(&host, CLUSTER_PORT);
+    }
+
+    fn lose_write(&mut self) {
+        let count = || self.queues.as_ref().map(Queues::sole_job_count);
+        let (before, node) = (count(), self.workload.shared.plan.sole_node());
+        let _timed_out = (self.simulation).run_until(Duration::from_secs(2), || count() > before);
+        self.wait(50);
+        self.trace(&format!("node {node} loses power"));
+        self.crash(node, Crash::Power);
+        self.wait(500);
+        self.start(node);
     }
 
     /// Lets a node fall behind, and elects it for the partitions of [`LOSSY_JOBS`] that it shares

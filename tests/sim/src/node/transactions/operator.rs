@@ -95,7 +95,7 @@ impl Operator {
             name: name.to_owned(),
             value: Some(value.to_owned()),
         };
-        let node = self.caller.shared.plan.unreplicated_on.unwrap_or(1);
+        let node = self.caller.shared.plan.sole_node();
         let node = topics::is_unreplicated(topic).then_some(node);
         let assign = |node| create_topics::Assignment {
             partition_index: 0,

@@ -112,6 +112,11 @@ impl Plan {
         }
     }
 
+    /// Returns the node that has the topics with a single replica.
+    pub(super) fn sole_node(&self) -> i32 {
+        self.unreplicated_on.unwrap_or(1)
+    }
+
     pub(super) fn all_topics(&self) -> Vec<&'static str> {
         let jobs = JOB_TOPICS.into_iter().filter(|_| self.has_queues);
         self.topics.iter().copied().chain(jobs).collect()

@@ -1,6 +1,6 @@
 //! Writes plain batches of many records. It never repeats one, so each record has one offset.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use record::{BatchBuilder, Compression, NewRecord};
@@ -8,13 +8,18 @@ use types::Monotonic;
 use wire::messages::produce;
 
 use super::super::caller::{Caller, NAMES_VERSION_MAX, Target};
-use super::super::topics::{self, Partition};
+use super::super::topics::{self, Partition, SOLE_JOBS};
 use crate::node::link::pause;
 
 const KEYS: [u8; 12] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11];
 
-/// The records by their number.
-pub(super) type Fed = RefCell<Vec<Written>>;
+#[derive(Debug, Default)]
+pub(super) struct Fed {
+    /// The records by their number.
+    pub(super) records: RefCell<Vec<Written>>,
+    /// The number of those that are for [`SOLE_JOBS`].
+    pub(super) sole_count: Cell<usize>,
+}
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Written {
@@ -53,9 +58,12 @@ async fn write(caller: &mut Caller, partition: Partition, fed: &Fed) -> Option<(
     ];
     let (count, words) = rng.pick(&sizes);
     let compression = rng.pick(&[Compression::None, Compression::None, Compression::Lz4]);
-    let (mut builder, first) = (BatchBuilder::new(compression), fed.borrow().len());
+    let (mut builder, first) = (BatchBuilder::new(compression), fed.records.borrow().len());
+    if partition.0 == SOLE_JOBS {
+        fed.sole_count.update(|it| it + count);
+    }
     for number in first..first + count {
-        fed.borrow_mut().push(Written {
+        fed.records.borrow_mut().push(Written {
             partition,
             acknowledged: None,
         });
@@ -84,7 +92,7 @@ async fn write(caller: &mut Caller, partition: Partition, fed: &Fed) -> Option<(
     let topics = response.await.ok()?.responses.into_iter();
     let mut results = topics.flat_map(|it| it.partition_responses);
     let base_offset = results.find(|it| it.error_code == 0)?.base_offset;
-    for (written, offset) in fed.borrow_mut()[first..first + count]
+    for (written, offset) in fed.records.borrow_mut()[first..first + count]
         .iter_mut()
         .zip(base_offset..)
     {

@@ -25,6 +25,8 @@ pub(in super::super) const SETTINGS: [&str; 5] = [
 pub(super) struct Choices {
     pub(super) number: u32,
     pub(super) topics: Vec<&'static str>,
+    /// The partition at which every second session begins.
+    pub(super) favorite: Partition,
     pub(super) is_read_committed: bool,
     pub(super) starts_at_latest: bool,
     /// A high limit leaves no doubt that a record was skipped rather than given up.
@@ -56,6 +58,7 @@ impl Group {
         let choices = Choices {
             number,
             topics,
+            favorite: (certain, 0),
             is_read_committed: rng.percent(60),
             starts_at_latest: rng.percent(30),
             delivery_limit: rng.pick(&[2, 3, 6, 25, 25, 25]),

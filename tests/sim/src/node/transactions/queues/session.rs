@@ -285,7 +285,7 @@ impl Session {
             };
         }
         ledger.reads += 1;
-        let written = group.fed.borrow().get(number).copied();
+        let written = group.fed.records.borrow().get(number).copied();
         let written = written.filter(|it| it.partition == partition);
         match written.ok_or("it was never written")?.acknowledged {
             Some((other, _)) if other != offset => Err(format!("it was written at {other}")),

@@ -48,7 +48,9 @@ impl Worker {
     /// Works until the run finishes.
     pub(super) async fn run(mut self) {
         while !self.caller.is_finishing() {
+            // The workers of a group compete most for one partition.
             let first = self.rng.pick(&self.group.partitions());
+            let first = self.rng.pick(&[first, self.group.choices.favorite]);
             if let Some(mut session) = Box::pin(self.connect(first)).await {
                 let end = Box::pin(self.work(&mut session, first)).await;
                 self.disconnect(&session, end.err().unwrap_or(End::Left));
@@ -143,8 +145,9 @@ impl Worker {
         session.epoch = EPOCH_OPEN;
         session.added.clear();
         session.unwanted.clear();
-        let mut partitions = self.group.partitions();
-        partitions.retain(|&it| it == first || self.rng.percent(70));
+        // The records of a second partition would hide a lost wake-up.
+        let (mut partitions, percent) = (self.group.partitions(), self.rng.pick(&[0, 70]));
+        partitions.retain(|&it| it == first || self.rng.percent(percent));
         self.fetch(session, &partitions).await
     }
 

@@ -10,7 +10,7 @@ use wire::messages::{fetch, list_offsets};
 
 use super::super::caller::{Caller, NAMES_VERSION_MAX, Shared, Target};
 use super::super::reader;
-use super::super::topics::{COMPACTED, COMPACTED_JOBS, JOB_TOPICS, Partition};
+use super::super::topics::{COMPACTED, COMPACTED_JOBS, JOB_TOPICS, Partition, SOLE_JOBS};
 use super::admin::Admin;
 use super::feeder;
 use super::group::Group;
@@ -43,6 +43,11 @@ impl Queues {
             fed,
             rng,
         }
+    }
+
+    /// Returns the number of records that were sent to [`SOLE_JOBS`].
+    pub(in super::super) fn sole_job_count(&self) -> usize {
+        self.fed.sole_count.get()
     }
 
     /// Starts a host that runs the clients until the run finishes. The topics must exist.
