@@ -11,6 +11,7 @@ use super::super::caller::{Caller, Target};
 use super::super::clients::Failure;
 use super::super::topics::Partition;
 use super::group::Group;
+use super::jobs::LOCK_DURATION;
 use super::session::{Acks, Session, may_pass};
 use crate::node::context::error_name;
 use crate::node::link::pause;
@@ -127,14 +128,31 @@ impl Worker {
                 14..=16 if session.added.contains_key(&partition) => {
                     session.unwanted.insert(partition);
                 }
-                17..=50 if !session.held.is_empty() => self.acknowledge(session).await?,
+                17..=20 => self.renew_for_long(session).await?,
+                21..=50 if !session.held.is_empty() => {
+                    let acks = self.draw_acks(session);
+                    self.acknowledge(session, acks).await?;
+                }
                 _ => self.fetch(session, &[]).await?,
             }
         }
         session.epoch = EPOCH_CLOSE;
         session.end(false);
-        self.acknowledge(session).await?;
+        let acks = self.draw_acks(session);
+        self.acknowledge(session, acks).await?;
         session.end(true);
+        Ok(())
+    }
+
+    /// Keeps all held records for longer than one lock lasts.
+    async fn renew_for_long(&mut self, session: &mut Session) -> Result<(), End> {
+        let end = runtime::now().after(LOCK_DURATION);
+        while !session.held.is_empty() && runtime::now() < end {
+            let held = std::mem::take(&mut session.held).into_iter();
+            let acks = held.map(|(place, it)| (place, (RENEW, it))).collect();
+            self.acknowledge(session, acks).await?;
+            pause(&mut self.rng, 400, 600).await;
+        }
         Ok(())
     }
 
@@ -170,8 +188,7 @@ impl Worker {
         acks
     }
 
-    async fn acknowledge(&mut self, session: &mut Session) -> Result<(), End> {
-        let mut acks = self.draw_acks(session);
+    async fn acknowledge(&mut self, session: &mut Session, mut acks: Acks) -> Result<(), End> {
         let request = session.acknowledge(&mut acks, &[]);
         self.trace_acks(session, &acks);
         let caller = if self.rng.percent(50) {
