@@ -101,7 +101,7 @@ pub mod shares {
     types::mutants! {
         /// A deliberate bug in serving share groups.
         pub enum Mutant {
-            /// A fetch that leaves records does not wake the next one.
+            /// No fetch is woken after an acknowledgement, or after a fetch that leaves records.
             WakeUpLost,
             /// The aborted transactions of a buffer are looked up some time after its batches.
             AbortedListReadLater,

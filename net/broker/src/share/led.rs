@@ -16,6 +16,7 @@ use super::memory::{Account, Allowance, Charge};
 use super::readers::{Readers, Waiter};
 use super::sessions::Handle;
 use crate::config::ShareConfig;
+use crate::mutants::shares::{Mutant, is_on};
 use crate::partition::{Isolation, Partition, Role};
 use crate::shard::Shard;
 
@@ -154,6 +155,9 @@ impl Led {
         let (now, limits) = (runtime::now(), self.config().limits);
         let result = (self.machine.borrow_mut()).acknowledge(now, &limits, member, &acks);
         self.used.set(now);
+        if is_on(Mutant::WakeUpLost) {
+            self.next_wake.set(now.after(limits.lock_duration));
+        }
         self.settle();
         result.map_err(|error| match error {
             AckError::Invalid => ErrorCode::InvalidRequest,

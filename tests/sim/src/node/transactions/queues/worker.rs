@@ -117,7 +117,7 @@ impl Worker {
     async fn work(&mut self, session: &mut Session, first: Partition) -> Result<(), End> {
         self.open(session, first).await?;
         while !self.caller.is_finishing() && session.unwanted.len() < session.added.len() {
-            let pause_max_ms = self.rng.pick(&[2, 20, 20, 20, 100, 100, 100, 400, 1_500]);
+            let pause_max_ms = self.rng.pick(&[2, 20, 20, 20, 100, 100, 700, 700, 1_500]);
             pause(&mut self.rng, 0, pause_max_ms).await;
             let partition = self.rng.pick(&self.group.partitions());
             match self.rng.between(1, 100) {
