@@ -62,6 +62,11 @@ const EXCEPTIONS: &[(&str, usize, &str)] = &[
     ),
     ("produce/handover.rs", 1, "every topic has passed the check"),
     (
+        "produce/mirror.rs",
+        1,
+        "it follows ClusterAction on the cluster",
+    ),
+    (
         "share/offsets.rs",
         1,
         "each topic is checked after its lookup",

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use types::{Principal, TopicId, TopicName};
 
 use crate::assignor::TopicShape;
-use crate::response::GroupType;
-use crate::settings::Timing;
+use crate::settings::{GroupType, Timing};
 use crate::text::GroupId;
 
 /// The number of changed topics above which all of them are checked instead.

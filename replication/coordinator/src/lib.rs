@@ -87,10 +87,10 @@ pub use request::{
 };
 pub use response::{
     Action, AppendId, Described, DescribedConsumer, DescribedConsumerGroup, DescribedMember,
-    FetchedTopic, GroupState, GroupType, JoinError, Joined, JoinedMember, Listed, MemberUpdate,
-    Now, Response, ShareOffsets, Synced,
+    FetchedTopic, GroupState, JoinError, Joined, JoinedMember, Listed, MemberUpdate, Now, Response,
+    ShareOffsets, Synced,
 };
-pub use settings::{ConsumerSettings, MigrationPolicy, Settings, ShareSettings, Timing};
+pub use settings::{ConsumerSettings, GroupType, MigrationPolicy, Settings, ShareSettings, Timing};
 pub use share_state::ShareState;
 pub use snapshot::SnapshotError;
 pub use text::{Blob, GroupId, InstanceId, MemberId, TEXT_SIZE_MAX, Text, TextTooLong};

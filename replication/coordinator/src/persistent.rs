@@ -12,7 +12,7 @@ use crate::consumer::ConsumerState;
 use crate::mutants::{self, Mutant};
 use crate::pending::PendingOffsets;
 use crate::record::{CommittedOffset, GroupMetadata, Offsets, Record};
-use crate::response::GroupType;
+use crate::settings::GroupType;
 use crate::share_state::ShareState;
 use crate::text::GroupId;
 

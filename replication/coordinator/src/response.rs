@@ -12,6 +12,7 @@ use crate::assignor::Assignor;
 use crate::error::GroupError;
 use crate::record::{CommittedOffset, CurrentAssignment, Partitions, RecordBytes, Subscription};
 use crate::request::{Producer, Request, RequestId};
+use crate::settings::GroupType;
 use crate::text::{Blob, GroupId, InstanceId, MemberId, Text};
 
 /// Identifies an append until it succeeds or fails. IDs increase with each append.
@@ -102,27 +103,6 @@ pub struct DescribedConsumer {
     pub subscription: Arc<Subscription>,
     pub current: Arc<CurrentAssignment>,
     pub target: Arc<Partitions>,
-}
-
-/// The protocol of a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum GroupType {
-    /// A member computes the assignment.
-    Classic,
-    /// The coordinator computes the assignment (KIP-848).
-    Consumer,
-    /// Members share partitions, and acknowledge single records (KIP-932).
-    Share,
-}
-
-impl GroupType {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Classic => "classic",
-            Self::Consumer => "consumer",
-            Self::Share => "share",
-        }
-    }
 }
 
 /// A successful JoinGroup response.

@@ -6,6 +6,27 @@ use types::ByteCount;
 
 use crate::assignor::Assignor;
 
+/// The protocol of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GroupType {
+    /// A member computes the assignment.
+    Classic,
+    /// The coordinator computes the assignment (KIP-848).
+    Consumer,
+    /// Members share partitions, and acknowledge single records (KIP-932).
+    Share,
+}
+
+impl GroupType {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
+            Self::Share => "share",
+        }
+    }
+}
+
 /// The timeouts and limits of one coordinator. They do not affect replay, so they may change across
 /// restarts.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use coordinator::{GroupId, Request, Response, ShareOpen, ShareStore};
 use peer::{Connected, Identity};
-use runtime::{Chunk, Queue, Sender, oneshot};
+use runtime::{Chunk, Queue, oneshot};
 use share::{Open, Opened, Refusal, Snapshot, Store, Token};
 use types::{LeaderEpoch, Offset, TopicPartition};
 use wire::cluster::calls::{NodeCall, kind_of};
@@ -16,10 +16,6 @@ use super::service::Shares;
 use crate::api::partition_id;
 use crate::coordinators::{ConnectionKind, serve_call};
 use crate::groups::{partition_of, submit_unchecked};
-
-/// The Stores of one group that leave in the same call, each with the sender for its code. There is
-/// at most one for each share-partition, so the pool limits their size.
-pub(super) type Gathered = Vec<(calls::Snapshot, Sender<i8>)>;
 
 impl Shares {
     pub(super) async fn open(

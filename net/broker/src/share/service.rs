@@ -6,11 +6,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use coordinator::GroupId;
-use runtime::{LogRateLimiter, Queue};
+use runtime::{LogRateLimiter, Queue, Sender};
 use share::Counts;
 use types::{ByteCount, Latencies, Monotonic, PartitionIndex, ShardId, TopicId, TopicPartition};
+use wire::cluster::shares::Snapshot;
 
-use super::calls::Gathered;
 use super::led::Led;
 use super::memory::Memory;
 use super::sessions::{Handle, Sessions, connection_of};
@@ -21,6 +21,10 @@ use crate::shard::{Pending, Shard, Sharded};
 
 /// The number of groups whose records a shard counts. The one that has been idle longest is dropped.
 const COUNTED_GROUPS_MAX: usize = 1_000;
+
+/// The Stores of one group that leave in the same call, each with the sender for its code. There is
+/// at most one for each share-partition, so the pool limits their size.
+type Gathered = Vec<(Snapshot, Sender<i8>)>;
 
 pub(crate) struct Shares {
     pub(super) shard: Rc<Shard>,

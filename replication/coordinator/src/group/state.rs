@@ -10,7 +10,8 @@ use crate::error::GroupError;
 use crate::group::member::{self, Member, ProtocolCounts};
 use crate::mutants::{self, Mutant};
 use crate::request::{Claim, Join, RequestId};
-use crate::response::{GroupState, GroupType};
+use crate::response::GroupState;
+use crate::settings::GroupType;
 use crate::text::{Blob, InstanceId, MemberId, Text};
 
 /// The phase of a group in the rebalance protocol.

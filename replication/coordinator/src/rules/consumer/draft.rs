@@ -15,8 +15,9 @@ use crate::record::{
     ConsumerRecord, CurrentAssignment, MemberState, Partitions, Record, Subscription, text_bytes,
 };
 use crate::request::RequestId;
-use crate::response::{GroupType, Response};
+use crate::response::Response;
 use crate::rules::scope::{Effect, Scope};
+use crate::settings::GroupType;
 use crate::settings::Timing;
 use crate::text::{InstanceId, MemberId};
 use crate::timers::TimerKey;
