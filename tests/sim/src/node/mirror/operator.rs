@@ -109,7 +109,7 @@ pub(super) async fn delete(caller: &mut Caller, name: &str, topic_id: TopicId) {
 
 /// Deletes records up to the last stable offset as Kafka Streams does, up to the end, or up to some
 /// offset that may lie inside a batch or a transaction.
-async fn delete_records(caller: &mut Caller) -> Option<()> {
+pub(super) async fn delete_records(caller: &mut Caller) -> Option<()> {
     let key = (TRIMMED.to_owned(), 0);
     let bounds = caller
         .state

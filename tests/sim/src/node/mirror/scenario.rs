@@ -66,7 +66,11 @@ impl Run<'_> {
         }
         self.wait(1_500)?;
         match plan.ending {
-            Ending::Standby => return self.settle().and_then(|()| self.commit_unreplicated()),
+            Ending::Standby => {
+                self.settle()?;
+                self.commit_unreplicated()?;
+                return self.delete_marker();
+            }
             Ending::Promote if !self.promote()? => return Ok(()),
             Ending::Promote => {}
             Ending::Force => self.force()?,
@@ -137,6 +141,23 @@ impl Run<'_> {
             let time = Duration::from_millis(500) + 2 * run.state.plan.interval;
             run.until(time, |_| false).map(drop)
         })?;
+        self.settle()
+    }
+
+    /// Lets the source delete the marker of a copied transaction while no copier runs. The copy must
+    /// be settled, because a later marker of the same producer would end the transaction too.
+    fn delete_marker(&mut self) -> Checked {
+        let key = (TRIMMED.to_owned(), 0);
+        let mut writer = Writer::new(self.caller(Side::Source), Kind::Transactional("last"), None);
+        self.finish("a write in a transaction", writer.write_first(&key))?;
+        self.until(Duration::from_secs(1), |it| !it.is_stable(Side::Target))?;
+        for index in COPIERS {
+            self.kill_copier(index);
+        }
+        self.finish("an abort", writer.end(false))?;
+        self.until(Duration::from_secs(1), |it| it.is_stable(Side::Source))?;
+        let mut caller = self.caller(Side::Source);
+        self.finish("a trim", operator::delete_records(&mut caller))?;
         self.settle()
     }
 

@@ -79,11 +79,7 @@ impl Writer {
             self.initialize().await?;
         }
         let state = self.caller.state.clone();
-        let transaction = self.transactional_id().map(|_| {
-            let may_commit = &mut state.ledger.borrow_mut().may_commit;
-            may_commit.push(false);
-            may_commit.len() - 1
-        });
+        let transaction = self.next_transaction();
         for _ in 0..self.caller.rng.between(1, 4) {
             let key = self.caller.pick(&self.caller.site().partitions())?;
             Box::pin(self.write(&key, transaction)).await?;
@@ -102,6 +98,20 @@ impl Writer {
         let commits = self.caller.rng.percent(70);
         state.ledger.borrow_mut().may_commit[transaction] = commits;
         self.end(commits).await
+    }
+
+    /// Starts a new instance, which writes one batch and leaves its transaction open.
+    pub(super) async fn write_first(&mut self, key: &PartitionKey) -> Option<()> {
+        self.initialize().await?;
+        let transaction = self.next_transaction();
+        Box::pin(self.write(key, transaction)).await
+    }
+
+    fn next_transaction(&self) -> Option<usize> {
+        self.transactional_id()?;
+        let may_commit = &mut self.caller.state.ledger.borrow_mut().may_commit;
+        may_commit.push(false);
+        Some(may_commit.len() - 1)
     }
 
     fn transactional_id(&self) -> Option<&'static str> {
@@ -327,7 +337,7 @@ impl Writer {
         sent.await.map(drop)
     }
 
-    async fn end(&mut self, committed: bool) -> Option<()> {
+    pub(super) async fn end(&mut self, committed: bool) -> Option<()> {
         let (id, (producer_id, producer_epoch)) = (self.transactional_id()?, self.identity?);
         let request = end_txn::Request {
             transactional_id: id.to_owned(),
