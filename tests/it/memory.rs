@@ -11,6 +11,10 @@ const TOPIC: &str = "events";
 
 /// Starts a one-shard node with the minimum request memory, and creates a topic with one record.
 fn start(name: &str) -> (Scratch, Broker, Caller) {
+    start_with(name, &[])
+}
+
+fn start_with(name: &str, further: &[&str]) -> (Scratch, Broker, Caller) {
     let scratch = Scratch::new(name);
     let arguments = [
         ["--cores", "1"],
@@ -18,7 +22,10 @@ fn start(name: &str) -> (Scratch, Broker, Caller) {
         ["--set", "memory.max.bytes=256MiB"],
         ["--set", "request.memory.max.bytes=4MiB"],
     ];
-    let broker = Broker::start_with(scratch.path(), arguments.as_flattened());
+    let broker = Broker::start_with(
+        scratch.path(),
+        &[arguments.as_flattened(), further].concat(),
+    );
     let mut caller = Caller::new(broker.address(), "client");
     create_topic(&mut caller, TOPIC, 1);
     produce(&mut caller, b"value");
@@ -102,7 +109,9 @@ fn fetches_that_wait_for_data_make_room_for_others() {
 
 #[test]
 fn a_batch_larger_than_the_share_of_a_response_is_sent_whole() {
-    let (_scratch, _broker, mut caller) = start("memory-first-batch");
+    // Both batches must stay in memory, because a range of a file takes none of the share.
+    let tail = ["--set", "tail.memory.max.bytes=16MiB"];
+    let (_scratch, _broker, mut caller) = start_with("memory-first-batch", &tail);
     produce(&mut caller, &vec![7; 1_000_000]);
     produce(&mut caller, &vec![8; 1_000_000]);
     let size = record_bytes(&caller.call(&wide_fetch(1, 1), 4));

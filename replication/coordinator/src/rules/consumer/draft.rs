@@ -17,8 +17,7 @@ use crate::record::{
 use crate::request::RequestId;
 use crate::response::Response;
 use crate::rules::scope::{Effect, Scope};
-use crate::settings::GroupType;
-use crate::settings::Timing;
+use crate::settings::{GroupType, Timing};
 use crate::text::{InstanceId, MemberId};
 use crate::timers::TimerKey;
 
