@@ -10,7 +10,7 @@ use wire::messages::{fetch, list_offsets};
 
 use super::super::caller::{Caller, NAMES_VERSION_MAX, Shared, Target};
 use super::super::reader;
-use super::super::topics::{COMPACTED, COMPACTED_JOBS, JOB_TOPICS, Partition, SOLE_JOBS};
+use super::super::topics::{COMPACTED, COMPACTED_JOBS, JOB_TOPICS, Partition};
 use super::admin::Admin;
 use super::feeder;
 use super::group::Group;
