@@ -41,7 +41,7 @@ list the API. `net/wire/src/messages` defines them all.
 
 | extension | meaning |
 |---|---|
-| MirrorAppend, key 20000 | stores another cluster's batches in a mirror, if its log ends at a given offset |
+| MirrorAppend, key 20000 | stores another cluster's batches in a mirror, if its log ends at a given offset, and raises its log start |
 | tag 20000 of OffsetCommit and CreatePartitions | if true, topics that are not mirrors fail with `POLICY_VIOLATION` |
 
 ## Invalid requests

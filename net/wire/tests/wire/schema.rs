@@ -45,6 +45,15 @@ fn compare(fields: &[Field], definition: &Definition, served: Versions) {
     write_ours(fields, served, "", &mut our_lines);
     let mut their_lines = Vec::new();
     write_theirs(&definition.fields, served, "", &mut their_lines);
+    if definition.line.starts_with("Share") {
+        // Kafka's default of 0 would name a real broker as the leader. Fetch has -1 there.
+        for line in their_lines
+            .iter_mut()
+            .filter(|it| it.contains(".currentleader."))
+        {
+            *line = line.replace("default= ", "default=-1 ");
+        }
+    }
     assert_eq!(our_lines, their_lines, "{}", definition.line);
 }
 
