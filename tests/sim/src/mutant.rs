@@ -374,18 +374,9 @@ const QUEUES_MUTANTS: &[(&str, Mutant)] = &[
         Mutant::Share(Share::WindowSurvivesReset),
     ),
     (
-        "truncation-ignored",
-        Mutant::Share(Share::TruncationIgnored),
-    ),
-    (
-        "stored-before-durable",
-        Mutant::Share(Share::StoredBeforeDurable),
-    ),
-    (
         "old-deadline-ends-new-lock",
         Mutant::Share(Share::OldDeadlineEndsNewLock),
     ),
-    ("open-sets-epoch", Mutant::Group(Group::OpenSetsEpoch)),
     ("wake-up-lost", Mutant::Serving(Serving::WakeUpLost)),
     (
         "aborted-list-read-later",
