@@ -20,6 +20,7 @@ use crate::support::{Broker, Caller, Port, Scratch};
 
 const TOPIC: &str = "jobs";
 const GROUP: &str = "workers";
+const ONE_COORDINATOR: &str = "offsets.topic.num.partitions=1";
 
 /// The offset and the delivery count of each acquired record.
 type Records = Vec<(i64, i16)>;
@@ -365,12 +366,12 @@ fn a_group_starts_where_it_first_fetched_although_its_start_is_stored_later() {
     assert_eq!(worker.take(2), [(1, 1), (2, 1)]);
 }
 
-#[test]
-fn acknowledgements_survive_the_loss_of_the_coordinator_and_of_the_leader() {
-    let mut nodes = Nodes::reserve("queue-cluster", 3);
-    let settings = ["offsets.topic.num.partitions=1".to_owned()];
+/// Starts three nodes and creates the topic. Also returns its leader, its next replica and the
+/// group's coordinator.
+fn cluster(name: &str, replica_count: usize) -> (Nodes, [SocketAddr; 3], [usize; 3]) {
+    let mut nodes = Nodes::reserve(name, 3);
     for id in 1..=3 {
-        nodes.spawn(id, &settings);
+        nodes.spawn(id, &[ONE_COORDINATOR.to_owned()]);
     }
     for id in 1..=3 {
         nodes.await_log(id, " ready");
@@ -386,11 +387,41 @@ fn acknowledgements_survive_the_loss_of_the_coordinator_and_of_the_leader() {
     (topic.num_partitions, topic.replication_factor) = (-1, -1);
     topic.assignments = vec![m::create_topics::Assignment {
         partition_index: 0,
-        broker_ids: replicas.into(),
+        broker_ids: replicas[..replica_count].into(),
     }];
     create.timeout_ms = 30_000;
     let created = Caller::new(addresses[0], "test").call(&create, 5);
     assert_eq!(created.topics[0].error_code, 0);
+    (nodes, addresses, replicas.map(|it| it.try_into().unwrap()))
+}
+
+#[test]
+fn records_that_replace_lost_ones_after_an_unclean_election_are_delivered() {
+    let (mut nodes, addresses, [leader, follower, _]) = cluster("queue-unclean", 2);
+    let configs = "min.insync.replicas=1 unclean.leader.election.enable=true";
+    nodes.run_ok(&format!("config set --topic {TOPIC} {configs}"), b"");
+    produce(&addresses, 1);
+    create_group(&addresses, GROUP, 1);
+    nodes.kill(follower);
+    produce(&addresses, 2);
+    let mut worker = Worker::new(&addresses, "a");
+    assert_eq!(worker.take(3), [(0, 1), (1, 1), (2, 1)]);
+    let acks = [0, 1, 2].map(|offset| (offset, ACCEPT));
+    assert_eq!(worker.acknowledge(&acks), ErrorCode::None);
+
+    nodes.kill(leader);
+    nodes.spawn(follower, &[ONE_COORDINATOR.to_owned()]);
+    nodes.await_log(follower, " ready");
+    produce(&addresses, 3);
+    assert_eq!(
+        Worker::new(&addresses, "b").take(3),
+        [(1, 1), (2, 1), (3, 1)]
+    );
+}
+
+#[test]
+fn acknowledgements_survive_the_loss_of_the_coordinator_and_of_the_leader() {
+    let (mut nodes, addresses, [leader, _, coordinator]) = cluster("queue-cluster", 3);
     produce(&addresses, 4);
     create_group(&addresses, GROUP, 1);
     let mut worker = Worker::new(&addresses, "a");
@@ -406,10 +437,9 @@ fn acknowledgements_survive_the_loss_of_the_coordinator_and_of_the_leader() {
     );
     await_offsets(&addresses, (1, 3));
 
-    let [leader, _, coordinator] = replicas.map(|it| usize::try_from(it).unwrap());
     nodes.kill(coordinator);
     await_offsets(&addresses, (1, 3));
-    nodes.spawn(coordinator, &settings);
+    nodes.spawn(coordinator, &[ONE_COORDINATOR.to_owned()]);
     nodes.await_log(coordinator, " ready");
     nodes.await_health();
     // The worker has kept its lock.
