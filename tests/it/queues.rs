@@ -267,6 +267,21 @@ fn a_new_record_a_release_and_a_lost_connection_each_wake_a_waiting_fetch() {
 }
 
 #[test]
+fn the_console_reports_a_record_that_was_given_up() {
+    let (port, scratch) = (Port::reserve(), Scratch::new("queue-console"));
+    let (broker, addresses) = queue(&port, &scratch, 1);
+    let mut worker = Worker::new(&addresses, "a");
+    for attempt in 1..=5 {
+        assert_eq!(worker.take(1), [(0, attempt)]);
+        assert_eq!(worker.acknowledge(&[(0, RELEASE)]), ErrorCode::None);
+    }
+    let (_, page) = crate::admin::get(broker.admin(), "/api/group?name=workers");
+    let group: serde_json::Value = serde_json::from_str(&page).unwrap();
+    let lost = ["given_up", "deleted"].map(|it| group["lost"][it].as_f64());
+    assert_eq!(lost, [Some(1.0), Some(0.0)], "{page}");
+}
+
+#[test]
 fn a_node_that_stops_adds_no_attempt() {
     let (port, scratch) = (Port::reserve(), Scratch::new("queue-stop"));
     let (broker, addresses) = queue(&port, &scratch, 1);

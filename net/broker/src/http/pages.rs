@@ -34,6 +34,7 @@ use crate::groups::{self, Coordinators, GroupLag, LagMonitor};
 use crate::metrics::{ClusterReport, NodeReport, ShardReport};
 use crate::security::Logins;
 use crate::shard::{Cause, Shard, hung_shard_reason};
+use crate::share::write_share_metrics;
 use crate::transactions::{TransactionReport, Transactions};
 
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -235,7 +236,7 @@ impl Pages {
     }
 
     /// Returns some of this node's metrics to the user of a console, if `/metrics` would. It omits
-    /// those of partitions, groups and transactions, which are costly to collect.
+    /// those of partitions, consumer groups and transactions, which are costly to collect.
     pub(crate) async fn read_metrics(&self, call: ReadMetrics) -> FoundMetrics {
         let (shard, config) = (&self.shard, &self.shard.config);
         let caller = Caller::of_forwarded(config, &call.request);
@@ -250,8 +251,11 @@ impl Pages {
         }
         let _permit = self.chart_builds.acquire(1).await;
         let (reports, node) = (self.reports().await, self.report().await);
-        let page = totals(&node, &reports, self.acceptor.metrics()).finish();
-        let page = select(&page, &call.names).await.into();
+        let mut page = totals(&node, &reports, self.acceptor.metrics());
+        if (call.names.iter()).any(|it| it.starts_with("riverrun_share_")) {
+            write_share_metrics(&mut page, &reports).await;
+        }
+        let page = select(&page.finish(), &call.names).await.into();
         FoundMetrics { is_allowed, page }
     }
 
