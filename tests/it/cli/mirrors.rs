@@ -238,6 +238,11 @@ fn a_share_group_with_unfinished_records_stops_a_promotion() {
     source.run_ok("consume t --share-group q -n 1");
     clusters.await_refusal("share group q has unfinished records in t partition 0");
     source.run_ok("consume t --share-group q --exit");
+    // A group whose unfinished records are deleted has none.
+    source.run_ok("config set --group idle share.auto.offset.reset=earliest");
+    source.run_ok("consume t --share-group idle -n 1");
+    source.run_ok("topic trim t --partitions 0 --before 4 --execute");
+    let _copier = clusters.copier("");
     let line = clusters.line("promote --quiet-for 200ms -o json");
     assert_eq!(target.json(&line)["promoted"], json!(["t"]));
 }

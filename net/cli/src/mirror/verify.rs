@@ -90,7 +90,12 @@ pub(super) fn check_compacted(
     // The promotion itself waits for a missing topic, and refuses one with too few partitions.
     let has_copy = |it: &Verdict| it.is_mirror || it.problem.is_none();
     verdicts.retain(|_, it| it.is_undescribed || (it.is_compacted && has_copy(it)));
-    first_problem(&verify(&mut pair, verdicts, wait)?)
+    let mut verdicts = verify(&mut pair, verdicts, wait)?;
+    let others = (verdicts.values_mut()).filter(|it| !it.is_mirror && !it.is_undescribed);
+    for problem in others.filter_map(|it| it.problem.as_mut()) {
+        problem.push_str("; it is not a mirror, so if it was promoted earlier, exclude it");
+    }
+    first_problem(&verdicts)
 }
 
 /// Returns the selected topics of the source, and the selected mirrors of the target, whose source

@@ -138,7 +138,7 @@ impl Snapshot {
                 };
                 let offset = result.map_err(|it| source.refusal(&action, &it))?;
                 // Kafka 4.1 reports no lag.
-                if offset.lag != Some(0) && offset.start.get() < bounds.end {
+                if offset.lag != Some(0) && offset.start.get().max(bounds.start) < bounds.end {
                     return Err(Problem(format!(
                         "share group {group} has unfinished records in {topic} partition {index}, \
                          and its progress is not copied; let it finish them, or delete it"
@@ -225,7 +225,8 @@ fn check_named(chosen: &Filter, groups: &Groups, limit: &Problem) -> Result<(), 
         let text = format!("{limit}; grant it, or name each group with --groups");
         return Err(Problem(text));
     }
-    let names: Vec<&str> = groups.coordinators.keys().map(|it| &**it).collect();
+    let mut names: Vec<&str> = groups.coordinators.keys().map(|it| &**it).collect();
+    names.extend(groups.shared.iter().map(|it| it.0.as_str()));
     match chosen.unmatched(&names) {
         Some(pattern) => Err(Problem(format!("{limit}, and none matches {pattern}"))),
         None => Ok(()),
@@ -359,13 +360,14 @@ mod tests {
     fn a_user_who_cannot_list_all_groups_must_see_one_for_each_pattern() {
         let mut groups = Groups::default();
         groups.coordinators.insert("seen".into(), NodeId(1));
+        groups.shared.push(("queue".into(), NodeId(1)));
         let check = |names: &[&'static str]| {
             let patterns = names
                 .iter()
                 .map(|&name| (name.to_owned(), move |it: &str| it == name));
             check_named(&Filter::any_of(patterns), &groups, &Problem("few".into()))
         };
-        assert_eq!(check(&["seen"]), Ok(()));
+        assert_eq!(check(&["seen", "queue"]), Ok(()));
         assert!(check(&[]).is_err());
         let refusal = Problem("few, and none matches hidden".into());
         assert_eq!(check(&["seen", "hidden"]), Err(refusal));
