@@ -413,8 +413,7 @@ fn cluster(name: &str, replica_count: usize) -> (Nodes, [SocketAddr; 3], [usize;
 #[test]
 fn records_that_replace_lost_ones_after_an_unclean_election_are_delivered() {
     let (mut nodes, addresses, [leader, follower, _]) = cluster("queue-unclean", 2);
-    let configs = "min.insync.replicas=1 unclean.leader.election.enable=true";
-    nodes.run_ok(&format!("config set --topic {TOPIC} {configs}"), b"");
+    nodes.run_ok("config set --topic jobs min.insync.replicas=1", b"");
     produce(&addresses, 1);
     create_group(&addresses, GROUP, 1);
     nodes.kill(follower);
@@ -427,6 +426,22 @@ fn records_that_replace_lost_ones_after_an_unclean_election_are_delivered() {
     nodes.kill(leader);
     nodes.spawn(follower, &[ONE_COORDINATOR.to_owned()]);
     nodes.await_log(follower, " ready");
+    let election = m::elect_leaders::Request {
+        election_type: m::elect_leaders::ELECTION_UNCLEAN,
+        topic_partitions: Some(vec![m::elect_leaders::Topic {
+            topic: TOPIC.to_owned(),
+            partitions: vec![0],
+        }]),
+        timeout_ms: 30_000,
+    };
+    ask(&addresses, &election, 2, |it| {
+        let result = it
+            .replica_election_results
+            .first()?
+            .partition_result
+            .first()?;
+        (result.error_code == 0).then_some(())
+    });
     produce(&addresses, 3);
     assert_eq!(
         Worker::new(&addresses, "b").take(3),

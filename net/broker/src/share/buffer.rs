@@ -68,10 +68,12 @@ impl Buffer {
             let bytes = chunk.read().await.map_err(ReadError::Io)?;
             is_intact = buffer.add(&bytes, (end, has_gaps), &mut filter).is_some();
             if !is_intact {
-                // The log's own next read then finds the damage, and starts a repair.
-                log.forget_verified();
                 break;
             }
+        }
+        if !(is_intact && (has_gaps || buffer.check_end(end))) {
+            // The log's own next read then finds the damage, and starts a repair.
+            log.forget_verified();
         }
         if from < buffer.offsets.end && !(is_intact && has_gaps) {
             // The batches before any damage are served, and the read that follows them fails.
@@ -117,6 +119,12 @@ impl Buffer {
             rest = after;
         }
         Some(())
+    }
+
+    /// Drops a last batch that does not end where a log without gaps says, since its base offset is
+    /// damaged. Returns whether it was intact.
+    fn check_end(&mut self, end: Offset) -> bool {
+        self.batches.pop_if(|it| it.offsets.end != end).is_none()
     }
 
     pub(super) fn contains(&self, offset: Offset) -> bool {
@@ -219,7 +227,7 @@ mod tests {
         bytes
     }
 
-    /// Returns the offsets of the batches that are kept of a damaged read.
+    /// Returns the offsets of the batches that are kept of a damaged read, which ends at offset 4.
     fn intact(from: u32, batches: &[Vec<u8>], has_gaps: bool) -> Vec<i64> {
         let (start, end) = (Offset::ZERO.advance(from), Offset::ZERO.advance(4));
         let mut buffer = Buffer {
@@ -231,7 +239,7 @@ mod tests {
         };
         let (bytes, mut filter) = (batches.concat().into(), AbortedFilter::default());
         let added = buffer.add(&bytes, (end, has_gaps), &mut filter);
-        assert_eq!(added, None);
+        assert!(added.is_none() || !buffer.check_end(end));
         (buffer.batches.iter().map(|it| it.offsets.start.get())).collect()
     }
 
@@ -249,5 +257,6 @@ mod tests {
         assert_eq!(intact(2, &[0, 3].map(batch), true), [0; 0]);
         assert_eq!(intact(2, &[3].map(batch), false), [0; 0]);
         assert_eq!(intact(0, &[0, 1, 3].map(batch), false), [0]);
+        assert_eq!(intact(2, &[2].map(batch), false), [0; 0]);
     }
 }

@@ -144,7 +144,7 @@ impl Fetch {
         if size > 0 {
             self.meter.fetched_on_credit(ByteCount::from(size)).await;
             was_throttled.store(false, Relaxed);
-        } else {
+        } else if self.records_max > 0 {
             wait = self.meter.fetched(ByteCount::ZERO).await;
             was_throttled.fetch_or(!wait.is_zero(), Relaxed);
         }
