@@ -83,15 +83,17 @@ pub(super) fn adjust_errors<'a>(
                 continue;
             };
             let held_back = first_batches.record_result(&topic.topic, requested.index, code);
-            if let Ok(topic) = id
-                && let Some(partition) = PartitionIndex::new(requested.index)
-            {
-                let adjusted = rejected.record_result(TopicPartition { topic, partition }, code);
-                let adjusted = held_back.filter(|_| adjusted == code).unwrap_or(adjusted);
-                if adjusted != code {
-                    outcome.error_code = adjusted.code();
-                    outcome.error_message = None;
+            let adjusted = match (id, PartitionIndex::new(requested.index)) {
+                (Ok(topic), Some(partition)) => {
+                    rejected.record_result(TopicPartition { topic, partition }, code)
                 }
+                // The topic may have been deleted since the batch was held back.
+                _ => code,
+            };
+            let adjusted = held_back.filter(|_| adjusted == code).unwrap_or(adjusted);
+            if adjusted != code {
+                outcome.error_code = adjusted.code();
+                outcome.error_message = None;
             }
         }
     }
