@@ -283,11 +283,12 @@ impl Driver<'_> {
     fn fail_partially(&mut self, node: i32, fault: Partial) {
         self.begin(Cause::Disconnect(node));
         let (host, root) = (self.node(node).node.clone(), Path::new("/"));
+        let mut sync_time = Duration::ZERO;
         match fault {
             Partial::HungDisk => host.hang_directory(root),
             Partial::SlowSyncs => {
-                let time = Duration::from_millis(self.rng.pick(&[200, 700, 3_000]));
-                host.set_disk(slow_syncs("/", time));
+                sync_time = Duration::from_millis(self.rng.pick(&[200, 700, 3_000]));
+                host.set_disk(slow_syncs("/", sync_time));
             }
             Partial::HungShard => {
                 let count = self.node(node).shards().map_or(1, |it| it.len());
@@ -301,6 +302,10 @@ impl Driver<'_> {
         host.set_disk(DiskPlan::default());
         self.simulation.resume(&host);
         self.simulation.unblock_port(&host, CLUSTER_PORT);
+        // A sync that has begun stays slow, and can get the node fenced after it looked healthy.
+        let synced = self.simulation.now().after(sync_time);
+        (self.workload.shared.faults.borrow_mut()).end(Cause::Failure, synced);
+        self.begin(Cause::Failure);
     }
 
     fn lose_write(&mut self) {
