@@ -89,6 +89,9 @@ pub(super) struct Jobs {
     lowest: Option<i64>,
     start: i64,
     records: BTreeMap<Job, Record>,
+    /// How often each offset was acquired without its record. An older buffer or another replica
+    /// may still have a record that compaction has removed.
+    gaps: BTreeMap<i64, i16>,
     /// The number of fetches without a response so far. Each may have acquired any record.
     unanswered: i16,
     /// The fetches that return as soon as there is a record, and when they have ended.
@@ -108,6 +111,7 @@ impl Jobs {
     pub(super) fn end_era(&mut self) {
         (self.era_began, self.lowest, self.start) = (None, None, 0);
         self.records.clear();
+        self.gaps.clear();
     }
 
     pub(super) fn begin_era(&mut self, first: Option<i64>, now: Monotonic) {
@@ -137,6 +141,10 @@ impl Jobs {
         });
     }
 
+    pub(super) fn deliver_gap(&mut self, offset: i64) {
+        *self.gaps.entry(offset).or_default() += 1;
+    }
+
     /// Checks a delivery. `offered` is the time since which the record could be delivered for the
     /// first time, if that is known.
     pub(super) fn deliver(
@@ -148,6 +156,7 @@ impl Jobs {
     ) -> Result<(), String> {
         // A session that is older than the era may be served from an older window.
         let is_current = self.is_current(request.added);
+        let as_gap = self.gaps.get(&job.0).copied().unwrap_or(0);
         let record = self.records.entry(job).or_default();
         let (seen, previous) = (record.count_max, record.hold.take());
         record.count_max = seen.max(count);
@@ -167,7 +176,7 @@ impl Jobs {
             return Err(format!("the limit is {}", self.delivery_limit));
         } else if !is_current {
             return Ok(());
-        } else if count > seen + self.unanswered {
+        } else if count > seen + as_gap + self.unanswered {
             return Err(format!("it has had only {seen} attempts"));
         } else if let Some(first) = (self.first).filter(|it| job.0 < *it && !self.may_lose_records)
         {

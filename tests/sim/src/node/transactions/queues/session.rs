@@ -262,6 +262,7 @@ impl Session {
         };
         self.held.insert((partition, offset), held);
         let Some(number) = number else {
+            self.group.with_jobs(partition, |it| it.deliver_gap(offset));
             return Ok(());
         };
         let offered = self.check_record((partition, offset), number)?;
