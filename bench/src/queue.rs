@@ -58,7 +58,7 @@ struct Report {
     usage: Usage,
 }
 
-/// What the threads of a run share.
+/// The state that the threads of a run share.
 struct Load<'a> {
     options: &'a args::Queue,
     topic: &'a Topic,

@@ -1,4 +1,4 @@
-//! What the broker and the copier of a mirror topic agree on.
+//! Definitions for mirror topics that the broker and the copier share.
 
 use std::fmt;
 use std::str::FromStr;

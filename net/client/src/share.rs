@@ -1,4 +1,4 @@
-//! What a member of a share group (KIP-932) receives and acknowledges, without any I/O. See
+//! The deliveries and acknowledgements of a share group's member, without any I/O. See
 //! [`crate::blocking::ShareConsumer`].
 
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ pub struct Delivery {
     topic_id: TopicId,
 }
 
-/// What a member has done with a record.
+/// A member's verdict on a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Accept,

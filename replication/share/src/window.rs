@@ -67,7 +67,7 @@ pub(crate) struct Run {
     pub(crate) lock: Option<Lock>,
 }
 
-/// What happens to a range of records.
+/// A change to a range of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change<'a> {
     Acquire(&'a Lock),

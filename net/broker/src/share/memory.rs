@@ -39,7 +39,7 @@ pub(super) struct Memory {
     size: usize,
     sessions_max: usize,
     used: [Cell<usize>; 4],
-    /// What each owner has of each account. An owner without charges has no entry.
+    /// Each owner's use of each account. An owner without charges has no entry.
     owned: RefCell<BTreeMap<Owner, [usize; 4]>>,
 }
 

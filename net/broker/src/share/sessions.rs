@@ -61,7 +61,7 @@ impl Handle {
     }
 }
 
-/// What one request does to its session.
+/// The change that one request makes to its session.
 pub(super) struct Step {
     pub(super) group: GroupId,
     pub(super) member: Member,

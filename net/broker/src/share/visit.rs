@@ -1,4 +1,4 @@
-//! What a fetch does on the shard that owns some of its partitions (F4 to F7 and F10).
+//! The part of a fetch that runs on the shard of its partitions (F4 to F7 and F10).
 
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
@@ -45,7 +45,7 @@ impl Round {
     }
 }
 
-/// What a fetch has acquired from one partition.
+/// The records that a fetch has acquired from one partition.
 #[derive(Default)]
 pub(super) struct Records {
     pub(super) bytes: Vec<u8>,

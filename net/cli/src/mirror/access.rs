@@ -45,7 +45,7 @@ struct Rules {
     users: Users,
 }
 
-/// What it takes to give the target the source's rules.
+/// The changes that give the target the source's rules.
 #[derive(Debug, Default)]
 struct Plan {
     missing_acls: Vec<Acl>,

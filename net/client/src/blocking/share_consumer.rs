@@ -29,7 +29,7 @@ pub struct ShareOptions {
     pub fetch_size: ByteCount,
 }
 
-/// What a [`ShareConsumer`] has done so far.
+/// The totals of a [`ShareConsumer`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShareTotals {
     /// The records whose acceptance a broker has confirmed.

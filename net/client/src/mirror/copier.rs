@@ -23,7 +23,7 @@ const QUICK_ROUNDS_MAX: u32 = 20;
 /// The number of intervals between comparisons of the topics that are not mirrors.
 const ORDINARY_INTERVALS: u32 = 12;
 
-/// What each partition adds to the pause between lookups of the leaders.
+/// The time that each partition adds to the pause between lookups of the leaders.
 const LOOKUP_PAUSE_PER_PARTITION: Duration = Duration::from_micros(100);
 
 /// Copies topics, configs and group offsets, and retries forever.

@@ -1,4 +1,4 @@
-//! What to mirror, from where to where, and how fast.
+//! The options of a mirror: its topics, clusters and rate.
 
 use std::fmt;
 use std::sync::Arc;

@@ -84,7 +84,7 @@ pub(super) struct Partition {
     /// The time before which the target is not asked for a new cursor.
     pub(super) retry_at: Monotonic,
     pub(super) source_bounds: Option<Bounds>,
-    /// What the target has committed.
+    /// The offsets that the target has committed.
     pub(super) copy_bounds: Option<Bounds>,
     /// The number of the last fetch that brought records. The lowest goes first.
     pub(super) served: u64,

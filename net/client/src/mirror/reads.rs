@@ -43,7 +43,7 @@ impl Bounds {
     }
 }
 
-/// What one node said about each of its partitions, by topic name and index.
+/// One node's result for each of its partitions, by topic name and index.
 type Answers<T> = BTreeMap<String, BTreeMap<i32, Result<T, BrokerError>>>;
 
 pub(super) async fn bounds(remote: &Remote, places: &[Place]) -> Vec<Result<Bounds, Problem>> {

@@ -55,7 +55,7 @@ pub(super) struct Topic {
     pub(super) partitions: Vec<Place>,
 }
 
-/// What one broker reported about its cluster.
+/// The metadata that one broker reported.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct View {
     pub(super) cluster_id: String,

@@ -1,4 +1,4 @@
-//! What the machines tell their caller.
+//! The results that the state machines report to their caller.
 
 use std::fmt::Write as _;
 use std::time::Duration;

@@ -17,7 +17,7 @@ use crate::mutants::{Mutant, is_on};
 /// The most partitions that one request creates, so that it ends well before its timeout.
 const CREATED_PARTITIONS_MAX: usize = 1_000;
 
-/// What the metadata and the configs tell about a topic name.
+/// A topic's state according to the metadata and the configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Relation {
     /// Only the source has the topic.

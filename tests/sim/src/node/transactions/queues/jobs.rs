@@ -1,4 +1,4 @@
-//! What the clients know of one share-partition, against which each delivery is checked.
+//! The clients' view of one share-partition, against which each delivery is checked.
 //!
 //! An *era* lasts from one reset or deletion to the next. Within an era:
 //!

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use record::{Batches, DECOMPRESSED_SIZE_MAX, Records, decompress};
 
-/// What the batches of a response have at one offset.
+/// The content of a response at one offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Entry {
     /// Each value begins with the record's number.
