@@ -116,6 +116,6 @@ pub use shard::{
     allowed_cpus, check_data_dir, io_backend, launch, preflight, register_memory_barrier, stalls,
 };
 pub use supervisor::{Supervisor, supervise};
-pub use task::{Task, offload, sleep, sleep_until, spawn, yield_if_due};
+pub use task::{Task, in_background, offload, sleep, sleep_until, spawn, yield_if_due};
 pub use tcp::{Accepted, ChunkWriter, Connection, Listener, Traffic, bind_retrying, connect};
 pub use watch::Watch;

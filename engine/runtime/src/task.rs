@@ -71,8 +71,6 @@ pub async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stati
 
 /// Runs a computation on the shard's low-priority thread and returns its result. Like offloaded
 /// work, it must not use this crate. Dropping the future cancels it unless it has started.
-pub(crate) async fn in_background<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> T {
+pub async fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     dispatch!(in_background(work).await)
 }

@@ -57,6 +57,7 @@ mod log_id;
 mod metadata_log;
 mod metrics;
 pub mod mutants;
+mod object;
 mod producers;
 mod recovery;
 mod scheduling;
@@ -74,12 +75,13 @@ pub use disk::{Layout, UNKNOWN_LOGS};
 pub use error::{AppendError, CopyError, Error, Offline, ReadError};
 pub use format::LogEnd;
 pub use log::{
-    AppendContext, Appended, CompactionPause, Duplicate, Log, ProducerTransactions, ReadLimits,
-    ReadResult, TimestampOffset,
+    AppendContext, Appended, CompactionPause, Duplicate, Log, ObjectLimits, ProducerTransactions,
+    ReadLimits, ReadResult, TimeSearch, TimestampOffset, search_block,
 };
 pub use log_id::{Identity, LogId};
 pub use metadata_log::{MetadataLog, join_records, split_records};
 pub use metrics::{CompactionMetrics, StoreMetrics};
+pub use object::{Block, FOOTER_READ_SIZE, Footer, FooterError, LastBatch, NewObject, Section};
 pub use producers::{ActiveProducer, FirstSequence};
 pub use recovery::{KnownLogs, Replayed, Shutdown, replay_journals};
 pub use segment::FirstBatch;

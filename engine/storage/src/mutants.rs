@@ -70,5 +70,15 @@ types::mutants! {
         CopiedTransactionReopened,
         /// A producer's last batch before a gap in the offsets determines its next sequence.
         GapKeepsSequences,
+        /// An object includes records at or above the last stable offset.
+        UploadAboveStable,
+        /// The checksums of an object's batches are not verified.
+        UploadUnchecked,
+        /// An object lists only the aborted transactions whose markers it contains.
+        AbortsByMarkerOnly,
+        /// An object's state has the aborted transactions that are still open at its end.
+        StateKeepsOpenTransactions,
+        /// A log that restarts at the tiered end does not install the producers.
+        RestartDropsProducers,
     }
 }

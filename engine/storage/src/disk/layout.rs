@@ -127,6 +127,9 @@ pub(crate) fn journal_index(name: &str) -> Option<u64> {
     (journal_name(index) == name).then_some(index)
 }
 
+/// The snapshot with which a log restarted at its tiered end.
+pub(crate) const START_SNAPSHOT_NAME: &str = "snapshot-start";
+
 /// Returns the file name for a snapshot. Two names are used alternately.
 pub(crate) fn snapshot_name(sequence: u64) -> &'static str {
     if sequence.is_multiple_of(2) {

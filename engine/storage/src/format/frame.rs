@@ -89,6 +89,16 @@ impl Extent {
     }
 }
 
+/// What a log inherits from its tier when it is reset. Such a log counts as having producers, so that
+/// loading it reads its snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Inherited {
+    /// The latest epoch.
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) epoch_start: Offset,
+    pub(crate) has_transactions: bool,
+}
+
 /// The change that a frame makes to its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
@@ -119,6 +129,7 @@ pub(crate) enum Entry {
         first: Offset,
         /// As for [`Entry::Truncate`].
         truncations: u32,
+        inherited: Option<Inherited>,
     },
     /// The log start offset moves to `first`, and the segments below `segment` are deleted.
     Start {
@@ -218,6 +229,18 @@ impl RawFrame {
         (extent.first < extent.next && extent.size > 0).then_some(extent)
     }
 
+    fn set_begin(&mut self, first: Offset, truncations: u32, inherited: Option<Inherited>) {
+        self.kind = KIND_BEGIN;
+        self.first = first.get().into();
+        self.truncations = truncations.into();
+        if let Some(inherited) = inherited {
+            self.flags =
+                FLAG_PRODUCERS | (u8::from(inherited.has_transactions) * FLAG_TRANSACTIONS);
+            self.epoch = inherited.epoch.get().into();
+            self.next = inherited.epoch_start.get().into();
+        }
+    }
+
     /// Returns the size of the payload that follows the header.
     fn payload_size(&self) -> usize {
         if self.kind == KIND_DATA {
@@ -258,11 +281,11 @@ impl Frame {
                 raw.epoch = epoch.get().into();
                 raw.truncations = truncations.into();
             }
-            Entry::Begin { first, truncations } => {
-                raw.kind = KIND_BEGIN;
-                raw.first = first.get().into();
-                raw.truncations = truncations.into();
-            }
+            Entry::Begin {
+                first,
+                truncations,
+                inherited,
+            } => raw.set_begin(first, truncations, inherited),
             Entry::Start { segment, first } => {
                 raw.kind = KIND_START;
                 raw.segment = segment.get().into();
@@ -319,6 +342,11 @@ impl Frame {
             KIND_BEGIN => Entry::Begin {
                 first,
                 truncations: raw.truncations.get(),
+                inherited: (raw.flags & FLAG_PRODUCERS != 0).then_some(Inherited {
+                    epoch,
+                    epoch_start: Offset::new(raw.next.get())?,
+                    has_transactions: raw.flags & FLAG_TRANSACTIONS != 0,
+                }),
             },
             KIND_START => Entry::Start {
                 segment: Offset::new(raw.segment.get())?,

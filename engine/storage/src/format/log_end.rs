@@ -117,13 +117,20 @@ impl LogEnd {
                 self.tombstones_removed = self.tombstones_removed.min(next);
                 self.truncations = truncations;
             }
-            Entry::Begin { first, truncations } => {
+            Entry::Begin {
+                first,
+                truncations,
+                inherited,
+            } => {
                 *self = Self {
                     start: first,
                     first_segment: first,
                     segment: first,
                     next: first,
-                    epoch_start: first,
+                    epoch: inherited.map_or(LeaderEpoch::ZERO, |it| it.epoch),
+                    epoch_start: inherited.map_or(first, |it| it.epoch_start),
+                    has_producers: inherited.is_some(),
+                    has_transactions: inherited.is_some_and(|it| it.has_transactions),
                     truncations,
                     replicated_watermark: self.replicated_watermark.map(|_| first),
                     ..Self::empty(self.incarnation)

@@ -6,6 +6,6 @@ mod log_end;
 mod run;
 
 pub(crate) use checksum::checksum;
-pub(crate) use frame::{Entry, Extent, Frame, frame_padding, frame_size};
+pub(crate) use frame::{Entry, Extent, Frame, Inherited, frame_padding, frame_size};
 pub use log_end::LogEnd;
 pub(crate) use run::{Run, Secret, Sequence};

@@ -180,6 +180,7 @@ mod tests {
             Entry::Begin {
                 first: offset(200),
                 truncations: 3,
+                inherited: None,
             },
             Entry::Tombstones {
                 removed: offset(34),

@@ -5,6 +5,7 @@
 //!
 //! - retention by age or size, which the broker checks periodically ([`Log::apply_retention`]);
 //! - a DeleteRecords request;
+//! - local retention of a tiered partition, which starts from [`Log::retention_point`];
 //! - a follower that adopts its leader's log start offset.
 //!
 //! Otherwise, a segment's file disappears only if its records are truncated (`truncate.rs`,
@@ -20,7 +21,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use runtime::{Either, File, OpenMode, race};
-use types::{Offset, TimestampMs};
+use types::{ByteCount, Offset, TimestampMs};
 
 use super::handle::Log;
 use super::load::load;
@@ -42,9 +43,10 @@ impl Log {
     /// Deletes the oldest segments according to the retention settings, but none that extends
     /// beyond the last stable offset. Fails like [`Log::delete_prefix`].
     pub async fn apply_retention(&self, now: TimestampMs) -> Result<(), Error> {
-        load(&self.shared, &self.core).await?;
-        let by_age = self.first_not_expired(now).await?;
-        let to = by_age.max(self.first_within_size());
+        let config = self.config();
+        let to = self
+            .retention_point(now, config.retention_age, config.retention_size)
+            .await?;
         let is_due = {
             let state = self.core.state.borrow();
             // Earlier releases may have left segments below the log start offset.
@@ -57,14 +59,41 @@ impl Log {
         Ok(())
     }
 
+    /// Returns the log start offset that these limits lead to, without deleting anything.
+    pub async fn retention_point(
+        &self,
+        now: TimestampMs,
+        age: Option<Duration>,
+        size: Option<ByteCount>,
+    ) -> Result<Offset, ReadError> {
+        load(&self.shared, &self.core).await?;
+        let by_age = self.first_not_expired(now, age).await?;
+        Ok(by_age.max(self.first_within_size(size)))
+    }
+
+    /// Returns the highest log start offset that deletes only whole segments and nothing at or above
+    /// `offset`. It is not below the current one.
+    pub async fn segment_start(&self, offset: Offset) -> Result<Offset, ReadError> {
+        self.load().await?;
+        let state = self.core.state.borrow();
+        if offset >= state.offsets.end() {
+            return Ok(state.offsets.end());
+        }
+        Ok(first_kept(&state, offset).max(state.offsets.start()))
+    }
+
     /// Returns the base offset of the first segment that has an unexpired record. A segment without
     /// timestamps expires only together with a later one.
-    async fn first_not_expired(&self, now: TimestampMs) -> Result<Offset, ReadError> {
+    async fn first_not_expired(
+        &self,
+        now: TimestampMs,
+        age: Option<Duration>,
+    ) -> Result<Offset, ReadError> {
         let (start, last_stable) = {
             let state = self.core.state.borrow();
             (state.offsets.start(), state.last_stable())
         };
-        let Some(age) = self.config().retention_age else {
+        let Some(age) = age else {
             return Ok(start);
         };
         let oldest = before(now, age);
@@ -111,9 +140,9 @@ impl Log {
 
     /// Returns the base offset of the first segment whose deletion would make the log smaller than
     /// the retention size.
-    fn first_within_size(&self) -> Offset {
+    fn first_within_size(&self, size_max: Option<ByteCount>) -> Offset {
         let state = self.core.state.borrow();
-        let Some(size_max) = state.config.retention_size else {
+        let Some(size_max) = size_max else {
             return state.offsets.start();
         };
         let segments = segments(&state);

@@ -9,7 +9,7 @@ use types::limits::PRODUCER_BATCHES_MAX;
 use types::{ByteCount, LeaderEpoch, Offset};
 
 use crate::damage::Hole;
-use crate::disk::{fs, snapshot_name};
+use crate::disk::{START_SNAPSHOT_NAME, fs, snapshot_name};
 use crate::error::ReadError;
 use crate::format::LogEnd;
 use crate::index::{Entry, IndexKey, IndexTail};
@@ -210,7 +210,7 @@ fn resume_point(
     (at, snapshot.next, snapshot.epochs.latest().0)
 }
 
-/// Reads both snapshot files, and returns the newer one among those that are valid for this log.
+/// Reads the snapshot files, and returns the newest one among those that are valid for this log.
 async fn newest_snapshot(
     shared: &Shared,
     core: &LogCore,
@@ -221,8 +221,12 @@ async fn newest_snapshot(
         // The index has the epochs, and there is no producer state.
         return Ok(newest);
     }
-    for slot in 0..2 {
-        let path = shared.layout.log(&core.id).join(snapshot_name(slot));
+    for name in [snapshot_name(0), snapshot_name(1), START_SNAPSHOT_NAME] {
+        let is_start = name == START_SNAPSHOT_NAME;
+        if is_start && (newest.is_some() || end.truncations == 0) {
+            break;
+        }
+        let path = shared.layout.log(&core.id).join(name);
         let Some(bytes) = fs::read_if_there(&path, SNAPSHOT_SIZE_MAX).await? else {
             continue;
         };
@@ -232,6 +236,8 @@ async fn newest_snapshot(
                 && (snapshot.segment, snapshot.position) <= (end.segment, end.position)
                 && snapshot.next <= end.next
                 && !may_miss_marker(snapshot, end)
+                // A crash may have prevented the restart, and a truncation then reached its count.
+                && (!is_start || snapshot.segment == end.first_segment)
         };
         let Some(found) = Snapshot::from_bytes(&bytes).filter(is_valid) else {
             continue;

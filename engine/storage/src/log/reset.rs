@@ -3,15 +3,21 @@
 //! Retention may have deleted the records that the follower needs next, or compaction may have
 //! removed tombstones that it has not seen. As with truncation, the commit point is the sync of a
 //! journal entry, so a crash leaves either the old log or the empty one.
+//!
+//! A replica of a tiered partition restarts at the tiered end, with the epochs and producers that
+//! the newest object has.
 
-use types::Offset;
+use types::{LeaderEpoch, Offset};
 
 use super::handle::Log;
+use crate::disk::START_SNAPSHOT_NAME;
 use crate::error::{Error, Offline};
-use crate::format::{Entry, LogEnd};
+use crate::format::{Entry, Inherited, LogEnd};
+use crate::mutants::{self, Mutant};
+use crate::producers::Producers;
 use crate::segment::remove_segments;
 use crate::shared::health;
-use crate::state::{Appends, EXCLUSIVE_PERMITS, LoadState, LogState, Offsets};
+use crate::state::{Appends, EXCLUSIVE_PERMITS, LoadState, LogState, Offsets, Snapshot};
 
 impl Log {
     /// Durably removes all records and restarts the log at `first`, which may be any offset.
@@ -22,29 +28,100 @@ impl Log {
     /// The leader's log start offset may be inside a batch, and batches are copied whole. In that
     /// case, reset the log to the batch's base offset and then call [`Log::delete_prefix`].
     pub async fn truncate_fully_and_start_at(&self, first: Offset) -> Result<(), Error> {
+        self.reset(first, None).await
+    }
+
+    /// Like [`Log::truncate_fully_and_start_at`], but the log then knows the leader epochs,
+    /// producers and markers in the [state](crate::Footer::state) of an object, unless that is
+    /// empty. If the object ends below `first`, its epochs are dropped, and its producers may
+    /// continue at any later sequence.
+    ///
+    /// The state is durable when this returns, unless the disk is full.
+    pub async fn restart_with_state(&self, first: Offset, state: &[u8]) -> Result<(), Error> {
+        if state.is_empty() {
+            return self.reset(first, None).await;
+        }
+        let state = state.to_vec();
+        let snapshot = runtime::in_background(move || {
+            let mut snapshot = Box::new(Snapshot::from_bytes(&state)?);
+            if snapshot.next != first {
+                snapshot.move_to(first);
+            }
+            if mutants::is_on(Mutant::RestartDropsProducers) {
+                snapshot.producers = Producers::default();
+            }
+            Some(snapshot)
+        });
+        let snapshot = snapshot.await.ok_or_else(|| Error::Damaged {
+            path: self
+                .shared
+                .layout
+                .log(&self.core.id)
+                .join(START_SNAPSHOT_NAME),
+            position: 0,
+        })?;
+        self.reset(first, Some(snapshot)).await
+    }
+
+    async fn reset(&self, first: Offset, mut snapshot: Option<Box<Snapshot>>) -> Result<(), Error> {
         // Wait for deletion, truncation and compaction, which must not touch the new log's files.
         let segments_lock = self.core.segments_lock.acquire(EXCLUSIVE_PERMITS).await;
         let mut guard = self.block_appends().await?;
         let (end, truncations) = {
             let state = self.core.state.borrow();
-            if state.is_blank_at(first) {
+            if state.is_blank_at(first) && snapshot.is_none() {
                 return Ok(());
             }
             (state.offsets.end(), state.truncations + 1)
         };
         // Drain the log, so that no round or pending batch refers to the old content.
         self.durable_to(end).await?;
+        let mut inherited = None;
+        if let Some(snapshot) = &mut snapshot {
+            snapshot.truncations = truncations;
+            Box::pin(self.write_start_snapshot(snapshot)).await?;
+            let latest = snapshot.epochs.iter().last();
+            let (epoch, epoch_start) = latest.unwrap_or((LeaderEpoch::ZERO, first));
+            inherited = Some(Inherited {
+                epoch,
+                epoch_start,
+                has_transactions: snapshot.transactions.first().is_some(),
+            });
+        }
         guard.commit();
-        self.commit_entry(Entry::Begin { first, truncations })
-            .await?;
-        self.apply_reset().await?;
+        self.commit_entry(Entry::Begin {
+            first,
+            truncations,
+            inherited,
+        })
+        .await?;
+        self.apply_reset(snapshot).await?;
         guard.finish();
         drop(segments_lock);
         Ok(())
     }
 
+    /// Durably writes the snapshot that the reset will make valid. It has a file of its own, because
+    /// the old log needs its snapshots until then.
+    ///
+    /// This does not wait for free space, which the reset itself may have to provide.
+    async fn write_start_snapshot(&self, snapshot: &Snapshot) -> Result<(), Offline> {
+        // The directory of a removed log must not be created again.
+        let _io = self.core.io.acquire(1).await;
+        self.core.check_online()?;
+        let directory = self.shared.layout.log(&self.core.id);
+        let (path, bytes) = (directory.join(START_SNAPSHOT_NAME), snapshot.to_bytes());
+        let write = async || {
+            runtime::create_dir_all(&directory).await?;
+            runtime::write_file_durably(&path, &bytes).await
+        };
+        let written = self.shared.write_optional(write).await;
+        written.map_err(|error| self.shared.fail("snapshot write", &error))?;
+        Ok(())
+    }
+
     /// Applies the committed reset to memory and files.
-    async fn apply_reset(&self) -> Result<(), Offline> {
+    async fn apply_reset(&self, snapshot: Option<Box<Snapshot>>) -> Result<(), Offline> {
         let (shared, core) = (&self.shared, &self.core);
         // A concurrent load would install the old log's state.
         let loading = core.loading.acquire(1).await;
@@ -54,6 +131,9 @@ impl Log {
             let state = &mut *core.state.borrow_mut();
             let released = state.tail.truncate(Offset::ZERO);
             reset_state(state);
+            if let Some(snapshot) = snapshot {
+                inherit(state, *snapshot);
+            }
             released
         };
         shared.release_tail(released);
@@ -100,4 +180,15 @@ fn reset_state(state: &mut LogState) {
         has_unapplied_change: true,
         ..new
     };
+}
+
+/// Adds the state of the batches before a log that has just been reset.
+fn inherit(state: &mut LogState, snapshot: Snapshot) {
+    if snapshot.epochs.iter().next().is_some() {
+        state.epochs = snapshot.epochs;
+    }
+    state.producers = snapshot.producers;
+    state.set_transactions(snapshot.transactions);
+    // A full disk may have prevented the first snapshot.
+    state.snapshots.expire();
 }

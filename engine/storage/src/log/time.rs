@@ -4,19 +4,23 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use record::{
-    Batch, CheckedBatch, DECOMPRESSED_SIZE_MAX, DecompressError, TimesError, visit_times,
+    Batch, Batches, CheckedBatch, DECOMPRESSED_SIZE_MAX, DecompressError, TimesError, visit_times,
 };
 use types::limits::DECOMPRESSED_IN_PLACE_MAX;
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::handle::Log;
 use super::load::load;
+use super::read::ReadLimits;
 use crate::disk::ReadKind;
 use crate::error::ReadError;
 use crate::segment::{
-    OpenSegment, WALK_PIECE_SIZE, index_at, is_on_disk, length_at, open_at, version,
+    FirstBatch, OpenSegment, WALK_PIECE_SIZE, index_at, is_on_disk, length_at, open_at, version,
 };
 use crate::state::TailBatch;
+
+/// The size of each read in a scan for the largest timestamp.
+const SCAN_SIZE: ByteCount = ByteCount::mib(1);
 
 /// The result of a lookup by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +29,15 @@ pub struct TimestampOffset {
     pub offset: Offset,
     /// The leader epoch of the record's batch.
     pub leader_epoch: LeaderEpoch,
+}
+
+/// The record that [`search_block`] looks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimeSearch {
+    /// The first one with at least this timestamp.
+    AtLeast(TimestampMs),
+    /// The first one with the largest timestamp.
+    Largest,
 }
 
 /// The records to look for: for each offset, the first record at or after it whose timestamp is at
@@ -46,8 +59,19 @@ impl Log {
         timestamp: TimestampMs,
         until: Offset,
     ) -> Result<Option<TimestampOffset>, ReadError> {
+        self.offset_for_timestamp_from(Offset::ZERO, timestamp, until)
+            .await
+    }
+
+    /// Like [`Self::offset_for_timestamp`], but ignores the records below `from`.
+    pub async fn offset_for_timestamp_from(
+        &self,
+        from: Offset,
+        timestamp: TimestampMs,
+        until: Offset,
+    ) -> Result<Option<TimestampOffset>, ReadError> {
         let query = Query {
-            offsets: vec![self.positions().start],
+            offsets: vec![from.max(self.positions().start)],
             timestamp,
         };
         let found = self.find(&query, until).await;
@@ -80,9 +104,71 @@ impl Log {
     /// As in Kafka's `UnifiedLog.fetchOffsetByTimestamp`, a record below the log start offset
     /// counts until its segment is deleted.
     pub async fn max_timestamp(&self, until: Offset) -> Result<Option<TimestampOffset>, ReadError> {
+        self.max_timestamp_of_segments(Offset::ZERO, until).await
+    }
+
+    /// Like [`Self::max_timestamp`], but ignores the records below `from` or the log start offset.
+    ///
+    /// If one of them has the largest timestamp, this reads the rest of the segment after `from`.
+    pub async fn max_timestamp_from(
+        &self,
+        from: Offset,
+        until: Offset,
+    ) -> Result<Option<TimestampOffset>, ReadError> {
+        let mut from = from.max(self.positions().start);
+        let first = self.segment_start(from).await?;
+        let found = self.max_timestamp_of_segments(first, until).await?;
+        if found.is_none_or(|it| it.offset >= from) {
+            return Ok(found);
+        }
+        let next_segment = {
+            let state = self.core.state.borrow();
+            let bases = state.closed.keys().chain(state.indexes.keys());
+            bases.copied().filter(|&base| base > from).min()
+        };
+        let limits = ReadLimits {
+            size_max: SCAN_SIZE,
+            until: next_segment.map_or(until, |base| base.min(until)),
+            first_batch: FirstBatch::Whole,
+        };
+        let mut best = None;
+        while from < limits.until {
+            let read = self.read(from, limits).await?;
+            let end = read.end.unwrap_or(limits.until);
+            let pieces = self.pieces_of(read).await?;
+            let search = move || search_block(&pieces.concat(), from, TimeSearch::Largest);
+            let found = self.shared.blocking_work.run(search).await;
+            let (segment, position) = (first, 0);
+            best = later(
+                best,
+                found.map_err(|_| ReadError::Corrupt { segment, position })?,
+            );
+            from = end;
+        }
+        if let Some(base) = next_segment {
+            best = later(best, self.max_timestamp_of_segments(base, until).await?);
+        }
+        Ok(best)
+    }
+
+    /// Implements [`Self::max_timestamp`] for the segments from `first` on, or for all of them if
+    /// that is not above the log start offset.
+    async fn max_timestamp_of_segments(
+        &self,
+        first: Offset,
+        until: Offset,
+    ) -> Result<Option<TimestampOffset>, ReadError> {
         load(&self.shared, &self.core).await?;
+        let first = || {
+            let offsets = &self.core.state.borrow().offsets;
+            if first > offsets.start() {
+                first
+            } else {
+                offsets.first_segment()
+            }
+        };
         let mut largest = TimestampMs::NONE;
-        let mut from = self.core.state.borrow().offsets.first_segment();
+        let mut from = first();
         while is_on_disk(&self.core.state.borrow(), from) {
             let index = index_at(&self.shared, &self.core, from).await?;
             let of_segment = match index.max_timestamp() {
@@ -94,17 +180,14 @@ impl Log {
         }
         {
             let state = self.core.state.borrow();
-            let timestamps = state
-                .tail
-                .from(state.offsets.first_segment())
-                .map(|batch| batch.max_timestamp);
+            let timestamps = state.tail.from(first()).map(|batch| batch.max_timestamp);
             largest = timestamps.fold(largest, Ord::max);
         }
         if largest == TimestampMs::NONE {
             return Ok(None);
         }
         let query = Query {
-            offsets: vec![self.core.state.borrow().offsets.first_segment()],
+            offsets: vec![first()],
             timestamp: largest,
         };
         let found = self.find(&query, until).await;
@@ -254,6 +337,55 @@ impl Log {
             }
         }
     }
+}
+
+/// Searches the records at or after `from` in whole batches whose checksums have been verified.
+///
+/// This may decompress every batch, so it belongs on a helper thread.
+pub fn search_block(
+    bytes: &[u8],
+    from: Offset,
+    search: TimeSearch,
+) -> Result<Option<TimestampOffset>, TimesError> {
+    let is_better = |timestamp, best: Option<TimestampOffset>| match search {
+        TimeSearch::AtLeast(least) => best.is_none() && timestamp >= least,
+        TimeSearch::Largest => timestamp > best.map_or(TimestampMs::NONE, |it| it.timestamp),
+    };
+    let mut best = None;
+    for batch in Batches::new(bytes).flatten() {
+        let header = batch.header();
+        let last = header
+            .base_offset()
+            .get()
+            .saturating_add(header.last_offset_delta().into());
+        if last < from.get() || !is_better(header.max_timestamp(), best) {
+            continue;
+        }
+        let leader_epoch = header.leader_epoch().unwrap_or(LeaderEpoch::ZERO);
+        visit_times(&batch, DECOMPRESSED_SIZE_MAX, |offset, timestamp| {
+            if offset >= from && is_better(timestamp, best) {
+                best = Some(TimestampOffset {
+                    timestamp,
+                    offset,
+                    leader_epoch,
+                });
+            }
+            if is_better(header.max_timestamp(), best) {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })?;
+    }
+    Ok(best)
+}
+
+/// Returns the record with the later timestamp, or the first if they have the same.
+fn later(
+    first: Option<TimestampOffset>,
+    second: Option<TimestampOffset>,
+) -> Option<TimestampOffset> {
+    std::cmp::max_by_key(second, first, |found| found.map(|it| it.timestamp))
 }
 
 /// The reason why a batch could not be searched.

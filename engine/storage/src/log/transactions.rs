@@ -185,7 +185,7 @@ impl Log {
     }
 
     /// Returns whether the transaction state may lack repaired batches at or after `from`.
-    fn is_unscanned_from(&self, from: Offset) -> bool {
+    pub(super) fn is_unscanned_from(&self, from: Offset) -> bool {
         let unscanned = &self.core.state.borrow().summaries.unscanned;
         unscanned.as_ref().is_some_and(|it| from < it.end)
     }

@@ -6,6 +6,7 @@
 //!        00000000000000000000.aborted  only in a log with transactions
 //!        00000000000000004711.log    active: batches, then preallocated zeros
 //!        snapshot-0  snapshot-1      epochs and producers, written alternately
+//!        snapshot-start              those from before a restart at the tiered end
 //! ```
 //!
 //! Batches are written here lazily, in large aligned pieces, after they are durable in the journal.
@@ -33,7 +34,9 @@ pub(crate) use flush::{
 };
 pub(crate) use gaps::list_closed;
 pub(crate) use missing::{open_written, put_placeholder, restore_closed, restore_written};
-pub(crate) use open::{OpenSegment, index_at, is_on_disk, length_at, open_at, read_index, version};
+pub(crate) use open::{
+    OpenSegment, index_at, is_on_disk, length_at, open_at, read_index, segment_of, version,
+};
 pub(crate) use placeholder::Marker;
 pub use read::FirstBatch;
 pub(crate) use read::{

@@ -106,6 +106,25 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
+    /// Keeps what a log that starts empty at `first` needs to know about the batches before it.
+    ///
+    /// No transaction stays open. Each was decided before its batches were tiered, and one whose
+    /// marker is lost would hold back the last stable offset forever.
+    pub(crate) fn move_to(&mut self, first: Offset) {
+        if self.next < first {
+            // The batches in between may have had other epochs and later sequences.
+            self.epochs = Epochs::default();
+            self.producers.record_gap(first);
+        }
+        self.epochs.drop_empty(first);
+        self.producers.truncate(first);
+        let old = std::mem::take(&mut self.transactions);
+        if old.first().is_some() {
+            self.transactions.inherit(&old, first, first);
+        }
+        (self.segment, self.position, self.next) = (first, 0, first);
+    }
+
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let body = self.body();
         let transactions = StoredTransactions::of(&self.transactions);

@@ -66,6 +66,8 @@ mod segment_age;
 #[cfg(test)]
 mod support;
 #[cfg(test)]
+mod tiering;
+#[cfg(test)]
 mod tombstones;
 #[cfg(test)]
 mod transactions;

@@ -1,0 +1,294 @@
+//! Reads a log into an object for tiered storage, and compares the log with its tier.
+
+use bytes::Bytes;
+use record::{Batch, check_stored, crc_append_batch};
+use types::{ByteCount, LeaderEpoch, Offset, ProducerEpoch, TimestampMs};
+
+use super::handle::Log;
+use super::read::{ReadLimits, ReadResult};
+use crate::damage::Hole;
+use crate::error::ReadError;
+use crate::mutants::{self, Mutant};
+use crate::object::{LastBatch, NewBlock, NewObject};
+use crate::segment::{
+    Continuity, FirstBatch, is_on_disk, segment_of, segments_version, truncation_point,
+};
+use crate::state::{LogState, Snapshot, TailBatch};
+use crate::transactions::{Aborted, Event};
+
+/// The limits of an object. A larger batch gets a block or an object of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ObjectLimits {
+    /// The maximum size of the batches.
+    pub size_max: ByteCount,
+    pub block_size_max: ByteCount,
+}
+
+impl Log {
+    /// Copies the batches from the one that contains `from` on, up to `until` or the last stable
+    /// offset. The object is empty if there are none.
+    ///
+    /// Every batch is verified, even if this run has written it, because the object will replace
+    /// all replicas. Damage becomes the log's fault, as for a read. Fails with
+    /// [`ReadError::OutOfRange`] if the batches are deleted or truncated meanwhile.
+    pub async fn read_object(
+        &self,
+        from: Offset,
+        mut until: Offset,
+        limits: ObjectLimits,
+    ) -> Result<NewObject, ReadError> {
+        self.load().await?;
+        let truncations = self.core.state.borrow().truncations;
+        if !mutants::is_on(Mutant::UploadAboveStable) {
+            until = until.min(self.positions().last_stable);
+        }
+        self.durable_to(until).await?;
+        let mut object = NewObject::empty(from, Bytes::new());
+        while object.end < until
+            && let Some(block) = self.next_block(&object, until, limits).await?
+        {
+            object.push(block);
+        }
+        let aborted = self.aborted_between(from, object.end).await?;
+        let snapshot = {
+            let state = self.core.state.borrow();
+            let (start, end) = (state.offsets.start(), state.offsets.end());
+            let is_there = start <= from && object.end <= end;
+            if !is_there || !state.is_untruncated_below(object.end, truncations) {
+                let offset = from;
+                return Err(ReadError::OutOfRange { offset, start, end });
+            }
+            if let Some(hole) = state.open_holes().find(|_| state.lacks_producers()) {
+                return Err(hole.error());
+            }
+            state_at(&state, object.end, &aborted)
+        };
+        for aborted in &aborted {
+            if aborted.marker < object.end || !mutants::is_on(Mutant::AbortsByMarkerOnly) {
+                object.push_aborted(aborted);
+            }
+        }
+        object.state = runtime::in_background(move || snapshot.to_bytes().into()).await;
+        Ok(object)
+    }
+
+    /// Reads and verifies the block that continues `object`, if there is one and it fits.
+    async fn next_block(
+        &self,
+        object: &NewObject,
+        until: Offset,
+        limits: ObjectLimits,
+    ) -> Result<Option<NewBlock>, ReadError> {
+        let (from, previous) = (object.end, object.last_batch);
+        let room = ByteCount(limits.size_max.0.saturating_sub(object.size().0));
+        let limits = ReadLimits {
+            size_max: limits.block_size_max.min(room),
+            until,
+            first_batch: FirstBatch::Whole,
+        };
+        let mut is_repeated = false;
+        loop {
+            let before = segments_version(&self.core);
+            let read = self.read(from, limits).await?;
+            let Some(end) = read.end.filter(|_| read.size <= room || object.is_empty()) else {
+                return Ok(None);
+            };
+            let continuity = Continuity::below(end, self.core.state.borrow().staged_end.has_gaps);
+            let pieces = self.pieces_of(read).await?;
+            let check = move || check_block(pieces.concat(), (from, end), previous, continuity);
+            let block = runtime::in_background(check).await;
+            let segment = {
+                let state = &mut *self.core.state.borrow_mut();
+                // No checksum covers the epoch, and replicas compare their logs with it.
+                let has_epoch = |it: &NewBlock| {
+                    state.epochs.of_last_record(it.end) == Some(it.last_batch.epoch)
+                };
+                if let Some(block) = block.filter(has_epoch) {
+                    return Ok(Some(block));
+                }
+                // The next read then checks the files, and finds the position of the damage.
+                let segment = segment_of(state, from);
+                state.verified.retain(|&base, _| base < segment);
+                segment
+            };
+            if segments_version(&self.core) == before && std::mem::replace(&mut is_repeated, true) {
+                let position = 0;
+                return Err(self.record_error(ReadError::Corrupt { segment, position }));
+            }
+        }
+    }
+
+    /// Returns the bytes of a read.
+    pub(super) async fn pieces_of(&self, read: ReadResult) -> Result<Vec<Bytes>, ReadError> {
+        let mut pieces = Vec::with_capacity(read.chunks.len());
+        for chunk in read.chunks {
+            let piece = chunk.read().await;
+            pieces.push(piece.map_err(|error| self.record_error(error.into()))?);
+        }
+        Ok(pieces)
+    }
+
+    /// Lists the aborted transactions that overlap a range. Fails if damage may hide a marker.
+    async fn aborted_between(&self, from: Offset, end: Offset) -> Result<Vec<Aborted>, ReadError> {
+        while from < end && self.has_transactions() {
+            while self.is_unscanned_from(from) {
+                Box::pin(self.rescan_transactions()).await?;
+            }
+            let before = segments_version(&self.core);
+            let found = Box::pin(self.overlapping(from, end)).await;
+            if segments_version(&self.core) == before {
+                let found =
+                    found.and_then(|it| it.doubt.map_or(Ok(it.aborted), |it| Err(it.error())));
+                return found.map_err(|error| self.record_error(error));
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// Returns the size of the batches from the one that contains `offset` on.
+    ///
+    /// This reads up to one index interval, unless a recent read or call ended at `offset`.
+    pub async fn size_from(&self, offset: Offset) -> Result<ByteCount, ReadError> {
+        self.load().await?;
+        loop {
+            let before = segments_version(&self.core);
+            let (offset, cursor) = {
+                let state = self.core.state.borrow();
+                let offset = offset.max(state.offsets.start());
+                if offset >= state.offsets.written() {
+                    return Ok(ByteCount(
+                        state.tail.from(offset).map(TailBatch::size).sum(),
+                    ));
+                }
+                (offset, state.cursor(offset))
+            };
+            let found = match cursor {
+                Some(at) => Ok((at, offset)),
+                None => Box::pin(truncation_point(&self.shared, &self.core, offset)).await,
+            };
+            if segments_version(&self.core) != before {
+                continue;
+            }
+            let (at, first) = found.map_err(|error| self.record_error(error))?;
+            let state = &mut *self.core.state.borrow_mut();
+            if first == offset && is_on_disk(state, offset) {
+                state.save_cursor(offset, at);
+            }
+            let closed: u64 = state.closed.range(at.segment..).map(|(_, size)| size).sum();
+            let size = closed + state.written_at.position + state.tail.size();
+            return Ok(ByteCount(size.saturating_sub(at.position)));
+        }
+    }
+
+    /// Returns the leader epoch of the last record below `offset`, unless it has been forgotten.
+    ///
+    /// Fails with [`ReadError::Corrupt`] if it depends on damaged batches.
+    pub async fn epoch_before(&self, offset: Offset) -> Result<Option<LeaderEpoch>, ReadError> {
+        self.load().await?;
+        let state = self.core.state.borrow();
+        // The last epoch and its start are known from the journal.
+        let hides =
+            |hole: &&Hole| hole.first < offset && offset <= hole.next.min(state.opened.epoch_start);
+        let hole = state.holes.iter().find(hides);
+        hole.map_or(
+            Ok(state.epochs.of_last_record(offset)),
+            |it| Err(it.error()),
+        )
+    }
+
+    /// Reads the batch that ends exactly at `offset`, if the log has one.
+    pub async fn batch_before(&self, offset: Offset) -> Result<Option<LastBatch>, ReadError> {
+        let positions = self.positions();
+        let is_there = |last: &Offset| (positions.start..positions.end).contains(last);
+        let Some(last) = Offset::new(offset.get() - 1).filter(is_there) else {
+            return Ok(None);
+        };
+        let limits = ReadLimits {
+            size_max: ByteCount(1),
+            until: offset,
+            first_batch: FirstBatch::Whole,
+        };
+        let pieces = self.pieces_of(self.read(last, limits).await?).await?;
+        Ok(pieces.first().and_then(|piece| {
+            let (batch, _) = Batch::split_first(piece).ok()?;
+            (end_of(&batch)? == offset).then_some(identity(&batch)?)
+        }))
+    }
+
+    /// Returns whether the log's disk is full.
+    pub fn is_disk_full(&self) -> bool {
+        self.shared.space.is_full()
+    }
+}
+
+/// Returns the state with which another replica can start at `end`.
+fn state_at(state: &LogState, end: Offset, aborted: &[Aborted]) -> Snapshot {
+    let mut snapshot = Snapshot {
+        sequence: 0,
+        truncations: 0,
+        segment: end,
+        position: 0,
+        next: end,
+        epochs: state.epochs.clone(),
+        producers: state.producers.clone(),
+        transactions: state.transactions.clone(),
+    };
+    snapshot.move_to(end);
+    if mutants::is_on(Mutant::StateKeepsOpenTransactions) {
+        for open in aborted.iter().filter(|it| it.marker >= end) {
+            let event = Event::Data(open.producer, ProducerEpoch(0));
+            let transactions = &mut snapshot.transactions;
+            transactions.record(event, open.first, TimestampMs::NONE, end);
+        }
+    }
+    snapshot
+}
+
+/// Returns a block if the batches are valid, follow `previous` and cover the given offsets.
+fn check_block(
+    bytes: Vec<u8>,
+    (mut next, end): (Offset, Offset),
+    mut previous: Option<LastBatch>,
+    continuity: Continuity,
+) -> Option<NewBlock> {
+    let (mut rest, mut crc, mut max_timestamp) = (bytes.as_slice(), 0, TimestampMs::NONE);
+    while !rest.is_empty() {
+        let batch;
+        (batch, rest) = Batch::split_first(rest).ok()?;
+        let (first, after) = (batch.header().base_offset(), end_of(&batch)?);
+        let own = identity(&batch)?;
+        // An object may begin at a log start offset that is inside a batch.
+        let expected = previous.map_or(next.min(first), |_| next);
+        let is_valid = (check_stored(batch).is_ok() || mutants::is_on(Mutant::UploadUnchecked))
+            && continuity.allows(expected, first, after)
+            && next < after
+            && previous.is_none_or(|it| it.epoch <= own.epoch);
+        if !is_valid {
+            return None;
+        }
+        if batch.header().record_count() > 0 {
+            max_timestamp = max_timestamp.max(batch.header().max_timestamp());
+        }
+        (next, previous, crc) = (after, Some(own), crc_append_batch(crc, batch.bytes()));
+    }
+    continuity.reaches(next, end).then_some(NewBlock {
+        bytes: bytes.into(),
+        crc,
+        end: next,
+        max_timestamp,
+        last_batch: previous?,
+    })
+}
+
+/// Returns the end offset in a header that may be damaged.
+fn end_of(batch: &Batch<'_>) -> Option<Offset> {
+    let count = i64::from(batch.header().last_offset_delta()) + 1;
+    Offset::new(batch.header().base_offset().get().checked_add(count)?)
+}
+
+fn identity(batch: &Batch<'_>) -> Option<LastBatch> {
+    Some(LastBatch {
+        epoch: batch.header().leader_epoch()?,
+        crc: batch.header().crc(),
+    })
+}
