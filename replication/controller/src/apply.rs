@@ -6,6 +6,7 @@
 mod cluster;
 mod error;
 mod security;
+mod tiers;
 
 use std::collections::BTreeSet;
 use std::collections::btree_map::Entry;
@@ -54,6 +55,9 @@ impl Image {
             Record::AclsDeleted(acls) => self.delete_acls(acls),
             Record::CredentialChanged(change) => self.change_credential(change),
             Record::GroupConfigsChanged(record) => self.change_group_configs(record),
+            Record::TierChanged { topic, tier } => self.change_tier(*topic, *tier),
+            Record::TiersAdvanced(tiers) => self.advance_tiers(tiers),
+            Record::ClaimChanged { number } => self.change_claim(*number),
         }
         self.revision += 1;
         // A counter that went back would hand out a number twice (invariant 3 of the crate).
@@ -106,6 +110,9 @@ impl Image {
             Record::AclsDeleted(acls) => self.check_acls(acls, true),
             Record::CredentialChanged(change) => self.check_credential(change),
             Record::GroupConfigsChanged(record) => check_order(&record.changes),
+            Record::TierChanged { topic, tier } => self.check_tier(*topic, *tier),
+            Record::TiersAdvanced(tiers) => self.check_advances(tiers),
+            Record::ClaimChanged { number } => self.check_claim(*number),
         }
     }
 
@@ -243,6 +250,7 @@ impl Image {
         if let Some(key) = collision_key(&topic.name) {
             assert_eq!(self.collision_keys.remove(&key), Some(id));
         }
+        self.remove_tier(id);
         self.partition_count -= topic.partitions.len();
         for partition in &topic.partitions {
             self.loads.remove(partition);
@@ -321,7 +329,7 @@ fn is_valid_assignment(nodes: &[NodeId]) -> bool {
     (1..=BROKERS_MAX).contains(&nodes.len()) && distinct.len() == nodes.len()
 }
 
-fn change(configs: &mut Configs, changes: &[(String, Option<String>)]) {
+pub(crate) fn change(configs: &mut Configs, changes: &[(String, Option<String>)]) {
     for (name, value) in changes {
         match value {
             Some(value) => configs.insert(name.clone(), value.clone()),

@@ -4,6 +4,7 @@
 pub(crate) mod broker;
 pub(crate) mod partition;
 pub(crate) mod security;
+pub(crate) mod tiers;
 
 use rkyv::api::high::{HighDeserializer, HighSerializer, HighValidator};
 use rkyv::bytecheck::CheckBytes;

@@ -3,9 +3,9 @@
 use types::TimestampMs;
 
 use crate::apply::ApplyError;
-use crate::decide::{self, Context, security};
+use crate::decide::{self, Context, security, tiers};
 use crate::error::DecideError;
-use crate::image::{Image, LEVEL_CLUSTER, LEVEL_SECURITY};
+use crate::image::{Image, LEVEL_CLUSTER, LEVEL_SECURITY, LEVEL_TIERS};
 use crate::record::Record;
 use crate::request::{Decision, Request};
 use crate::schema::ConfigSchema;
@@ -43,6 +43,7 @@ impl Controller {
     /// The caller must commit and apply the records before it responds or decides the next request.
     /// An error rejects the whole request and leaves nothing to write. Errors for individual items
     /// are in the reply.
+    #[expect(clippy::too_many_lines, reason = "one table")]
     pub fn decide(&self, now: TimestampMs, request: &Request) -> Result<Decision, DecideError> {
         self.check_level(request)?;
         let context = self.context(now);
@@ -109,6 +110,14 @@ impl Controller {
             Request::DeleteAcls(filters) => security::delete_acls(&context, filters),
             Request::AlterCredentials(all) => security::alter_credentials(&context, all),
             Request::BootstrapCredentials(all) => security::bootstrap_credentials(&context, all),
+            Request::AdvanceTiers {
+                node,
+                epoch,
+                commits,
+            } => tiers::advance(&context, (*node, *epoch), commits),
+            Request::ChangeClaim { previous, number } => {
+                Ok(tiers::change_claim(&context, *previous, *number))
+            }
         }
     }
 
@@ -153,6 +162,7 @@ fn level_of(request: &Request) -> u16 {
         | Request::AlterPartitions { .. }
         | Request::Resign { .. } => LEVEL_CLUSTER,
         Request::CreateAcls(_) | Request::AlterCredentials(_) | Request::BootstrapCredentials(_) => LEVEL_SECURITY,
+        Request::AdvanceTiers { .. } | Request::ChangeClaim { .. } => LEVEL_TIERS,
         Request::CreateTopics { .. }
         | Request::DeleteTopics(_)
         | Request::CreatePartitions { .. }

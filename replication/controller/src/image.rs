@@ -13,16 +13,19 @@
 //! 6. Skipped incarnations are below `next_incarnation`, and no partition uses one.
 //! 7. `first_leader_epoch` never decreases and is at most [`FIRST_LEADER_EPOCH_MAX`].
 //! 8. Every user in `credentials` has a credential, and every group in `group_configs` a config.
+//! 9. Every tier belongs to an existing partition, and has the allocated ID of its topic's tier.
 
 mod broker;
 mod effective_quota;
 mod partition;
 pub(crate) mod shared_map;
+mod tiers;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use tier::{Claim, Tier};
 use types::{
     Incarnation, LeaderEpoch, NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName,
     TopicPartition,
@@ -42,7 +45,7 @@ pub use types::{BrokerEpoch, PartitionEpoch};
 pub type Configs = BTreeMap<String, String>;
 
 /// The newest metadata level that this release reads and writes.
-pub const LEVEL_NEWEST: u16 = LEVEL_SHARE_GROUPS;
+pub const LEVEL_NEWEST: u16 = LEVEL_TIERS;
 
 /// The feature name under which clients see and raise the metadata level.
 pub const LEVEL_FEATURE: &str = "riverrun.version";
@@ -73,6 +76,9 @@ pub const LEVEL_MIRRORS: u16 = 7;
 /// The first metadata level with share groups. An earlier release would ignore their records.
 pub const LEVEL_SHARE_GROUPS: u16 = 8;
 
+/// The first metadata level with tiered topics.
+pub const LEVEL_TIERS: u16 = 9;
+
 /// The highest initial leader epoch of a partition. It is half the range of an epoch, to leave room
 /// for elections.
 pub const FIRST_LEADER_EPOCH_MAX: LeaderEpoch =
@@ -80,6 +86,9 @@ pub const FIRST_LEADER_EPOCH_MAX: LeaderEpoch =
 
 /// The config that [`Image::min_insync_replicas`] reads.
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+
+/// The topic config that gives a topic a tier.
+pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 
 /// The broker config that [`Image::is_drained`] reads.
 pub const DRAINED: &str = "broker.drained";
@@ -149,6 +158,12 @@ pub struct Image {
         SharedMap<String, [Option<Arc<ScramCredential>>; ScramMechanism::ALL.len()]>,
     pub(crate) has_had_credentials: bool,
     pub(crate) group_configs: SharedMap<String, Configs>,
+    /// For each tiered topic, the tier of its partitions that have had no commit.
+    pub(crate) tiered_topics: SharedMap<TopicId, Tier>,
+    /// The tiers of the other partitions. They are apart from the topics, so that a commit does not
+    /// copy its topic.
+    pub(crate) tiers: SharedMap<TopicPartition, Tier>,
+    pub(crate) claim: Claim,
 }
 
 impl Image {

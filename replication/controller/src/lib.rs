@@ -1,5 +1,5 @@
 //! The controller, which manages the cluster's metadata: brokers, topics, replica assignments,
-//! leaders, configs, quotas and producer IDs.
+//! leaders, configs, quotas, producer IDs and tiers.
 //!
 //! It is a log-backed state machine without I/O, clocks or randomness. [`Controller::decide`]
 //! validates a request against the current [`Image`] and returns records. The caller commits them

@@ -3,15 +3,17 @@
 //! The lost voters may have committed more records than the surviving image contains. Brokers and
 //! clients still hold epochs, IDs and incarnations from that lost history, so every counter jumps
 //! past them. The ISRs may be outdated as well, so no replica is trusted until the logs have been
-//! compared.
+//! compared. Nor is any tier, until its objects have been listed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tier::Claim;
 use types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch, TimestampMs, TopicId};
 
 use crate::image::{
-    FIRST_LEADER_EPOCH_MAX, Image, LEVEL_CLUSTER, LEVEL_EPOCHS, Partition, Replica, ReplicaState,
+    FIRST_LEADER_EPOCH_MAX, Image, LEVEL_CLUSTER, LEVEL_EPOCHS, LEVEL_TIERS, Partition, Replica,
+    ReplicaState,
 };
 
 /// 2026-01-01T00:00:00Z, from which [`RecoveryTime`] counts.
@@ -86,6 +88,9 @@ impl Image {
             Arc::make_mut(broker).epoch = BrokerEpoch(self.next_broker_epoch);
             self.next_broker_epoch += 1;
         }
+        if self.level >= LEVEL_TIERS {
+            self.distrust_tiers();
+        }
         if self.level < LEVEL_CLUSTER {
             return self;
         }
@@ -111,6 +116,19 @@ impl Image {
             self.first_leader_epoch = newest_epoch.min(FIRST_LEADER_EPOCH_MAX);
         }
         self
+    }
+
+    /// Makes leaders look for objects whose commits were lost. That includes partitions that are
+    /// added later, because the lost history may have had them.
+    fn distrust_tiers(&mut self) {
+        self.claim = Claim {
+            number: self.revision,
+            is_committed: false,
+        };
+        let initial = self.tiered_topics.values_mut();
+        for tier in initial.chain(self.tiers.values_mut()) {
+            *tier = tier.recovered();
+        }
     }
 }
 

@@ -8,6 +8,7 @@ mod cluster;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tier::{Claim, Commit, Refusal};
 use types::{Incarnation, NodeId, ProducerId, TopicId, TopicName, TopicPartition};
 
 use crate::acl::{Acl, AclFilter};
@@ -122,6 +123,18 @@ pub enum Request {
     AlterCredentials(Vec<CredentialChange>),
     /// Stores all of the credentials if the cluster has never had one, and otherwise none.
     BootstrapCredentials(Vec<CredentialChange>),
+    /// Commits the objects and log start offsets of tiered partitions.
+    AdvanceTiers {
+        /// The leader of the partitions.
+        node: NodeId,
+        epoch: BrokerEpoch,
+        commits: Vec<(TopicPartition, Commit)>,
+    },
+    /// Commits a claim that is in the object store, if the current one is still `previous`.
+    ChangeClaim {
+        previous: Claim,
+        number: u64,
+    },
 }
 
 /// The reply to a [`Request`]. Per-item results are in the order of the request.
@@ -158,6 +171,9 @@ pub enum Reply {
     AlterCredentials(Vec<Result<(), DecideError>>),
     /// Whether the credentials were stored.
     BootstrapCredentials(bool),
+    AdvanceTiers(Vec<Result<(), Refusal>>),
+    /// Whether the claim was committed.
+    ChangeClaim(bool),
 }
 
 /// The outcome of a request: the records to commit and the reply to send.

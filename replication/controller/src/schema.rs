@@ -31,6 +31,11 @@ pub trait ConfigSchema {
         configs: &Configs,
     ) -> Result<(), (&'static str, ConfigRefusal)>;
 
+    /// Returns whether the brokers keep their own state in a topic.
+    fn is_internal(&self, _topic: &str) -> bool {
+        false
+    }
+
     /// Returns the default of a comma-separated list config, or `None` if `name` is not a list.
     fn list_default(&self, kind: ResourceKind, name: &str) -> Option<&str>;
 
@@ -87,6 +92,9 @@ pub enum ConfigRefusal {
         "it can only be set when a topic is created; to make a mirror writable, run `riverrun mirror promote`"
     )]
     MirrorSourceFixed,
+    /// The value does not fit the resource or its other configs.
+    #[error("{reason}")]
+    Conflict { reason: &'static str },
     #[error("the value is empty")]
     Empty,
     #[error("the value has {length} bytes; the maximum is {max}")]

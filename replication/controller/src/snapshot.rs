@@ -9,26 +9,29 @@ mod stored;
 
 use std::sync::Arc;
 
+use tier::{Claim, Tier, TierId};
 use types::limits::TOPIC_PARTITIONS_MAX;
 use types::{CollectMap, Incarnation, LeaderEpoch, NodeId, TimestampMs, TopicId};
 
 use crate::archive::broker::BrokerV2;
 use crate::archive::partition::PartitionV2;
 use crate::archive::security::{self, CredentialChangeV1};
-use crate::archive::{self, FieldError, QuotaEntityV1, ensure};
+use crate::archive::{self, FieldError, QuotaEntityV1, ensure, tiers};
 use crate::credential::CredentialChange;
 use crate::image::{
     Broker, COUNTER_MAX, Configs, FIRST_LEADER_EPOCH_MAX, Image, LEVEL_CLUSTER, LEVEL_EPOCHS,
-    LEVEL_NEWEST, LEVEL_SECURITY, LEVEL_TRANSACTIONS, Partition, Topic, collision_key,
+    LEVEL_NEWEST, LEVEL_SECURITY, LEVEL_TIERS, LEVEL_TRANSACTIONS, Partition, Topic, collision_key,
 };
 use crate::quota::{QuotaEntity, Quotas};
 use crate::snapshot::stored::{
-    ImageV1, ImageV2, ImageV3, ImageV4, ImageV5, ImageV6, QuotasV1, TopicV2,
+    ImageV1, ImageV2, ImageV3, ImageV4, ImageV5, ImageV6, ImageV7, QuotasV1, TopicV2,
 };
 
 const MAGIC: [u8; 8] = *b"rr-image";
-/// The snapshot version for metadata level 4 and above.
-const VERSION: u32 = 6;
+/// The snapshot version for metadata level 9 and above.
+const VERSION: u32 = 7;
+/// The snapshot version for metadata levels 4 to 8.
+const VERSION_SECURITY: u32 = 6;
 /// The snapshot version for metadata level 3.
 const VERSION_EPOCHS: u32 = 5;
 /// The snapshot version for metadata level 2.
@@ -75,8 +78,12 @@ pub fn encode(image: &Image) -> Vec<u8> {
         };
         if image.level < LEVEL_SECURITY {
             (VERSION_EPOCHS, archive::write(&stored))
+        } else if image.level < LEVEL_TIERS {
+            let stored = with_security(stored, image);
+            (VERSION_SECURITY, archive::write(&stored))
         } else {
-            (VERSION, archive::write(&with_security(stored, image)))
+            let stored = with_security(stored, image);
+            (VERSION, archive::write(&with_tiers(stored, image)))
         }
     };
     let mut bytes = Vec::with_capacity(HEADER_SIZE + archived.len());
@@ -105,6 +112,10 @@ pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
         2 => archive::read::<ImageV2>(bytes).map(ImageV3::from),
         VERSION_SINGLE_BROKER => archive::read::<ImageV3>(bytes),
         VERSION => {
+            let stored = archive::read::<ImageV7>(bytes).map_err(SnapshotError::Damaged)?;
+            return image_with_tiers(stored);
+        }
+        VERSION_SECURITY => {
             let stored = archive::read::<ImageV6>(bytes).map_err(SnapshotError::Damaged)?;
             return image_with_security(stored);
         }
@@ -121,6 +132,45 @@ pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
     };
     let stored = stored.map_err(SnapshotError::Damaged)?;
     image(ImageV4::try_from(stored)?)
+}
+
+fn with_tiers(base: ImageV6, image: &Image) -> ImageV7 {
+    let topics = image.tiered_topics.iter();
+    ImageV7 {
+        base,
+        tiered_topics: topics
+            .map(|(topic, initial)| (topic.0, initial.id.0, initial.is_verified))
+            .collect(),
+        tiers: tiers::stored_tiers(image.tiers.iter()),
+        claim: image.claim.number,
+        is_claim_committed: image.claim.is_committed,
+    }
+}
+
+fn image_with_tiers(stored: ImageV7) -> Result<Image, SnapshotError> {
+    let mut image = image_with_security(stored.base)?;
+    ensure(image.level >= LEVEL_TIERS, "level")?;
+    // Image invariant 9.
+    for (topic, id, is_verified) in stored.tiered_topics {
+        let (topic, id) = (TopicId(topic), TierId(id));
+        let initial = Tier {
+            is_verified,
+            ..Tier::new(id)
+        };
+        let is_valid = image.topic(topic).is_some() && image.was_allocated(id);
+        let is_new = image.tiered_topics.insert(topic, initial).is_none();
+        ensure(is_valid && is_new, "tiered_topics")?;
+    }
+    for (id, tier) in tiers::tiers(stored.tiers)? {
+        let is_valid = image.tier(id).is_some_and(|it| it.id == tier.id);
+        ensure(is_valid && image.tiers.insert(id, tier).is_none(), "tiers")?;
+    }
+    ensure(stored.claim <= image.revision, "claim")?;
+    image.claim = Claim {
+        number: stored.claim,
+        is_committed: stored.is_claim_committed,
+    };
+    Ok(image)
 }
 
 fn with_security(base: ImageV5, image: &Image) -> ImageV6 {

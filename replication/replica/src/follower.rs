@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use types::{LeaderEpoch, Monotonic, NodeId, Offset};
 
-use crate::model::{Durability, EpochEnd, EpochStart, Fetch, LeaderMarks, LogMarks, Partition};
+use crate::model::{
+    Durability, EpochEnd, EpochStart, Fetch, LeaderMarks, LogMarks, Partition, TierMarks,
+};
 use crate::mutants::{self, Mutant};
 
 /// The maximum backoff after a failed fetch, and the backoff after an inconsistent response.
@@ -39,7 +41,8 @@ pub enum Step {
         /// save a copy of the truncated data.
         keeps_copy: bool,
     },
-    /// Delete all records and restart the log at `at`.
+    /// Delete all records and restart the log at `at`. In a tiered partition, that is the tiered
+    /// end, and the log takes its producers and epochs from the newest object.
     Restart { at: Offset, keeps_copy: bool },
 }
 
@@ -86,12 +89,15 @@ enum State {
 /// 4. A matching log is emptied only if it lacks committed records or nothing depends on it.
 ///    Nothing does if the replica is not electable and has reported no progress that could add it
 ///    to the ISR.
+/// 5. In a tiered partition, records below the leader's log start offset are kept only if the
+///    leader or the tier has confirmed the last of them.
 #[derive(Debug)]
 pub struct Follower {
     epoch: LeaderEpoch,
     leader: Option<NodeId>,
     durability: Durability,
     unclean_epoch: Option<LeaderEpoch>,
+    tier: Option<TierMarks>,
     log: LogMarks,
     high_watermark: Offset,
     /// The leader's latest offsets. `None` until the log has matched in this epoch.
@@ -126,6 +132,7 @@ impl Follower {
             leader: partition.leader,
             durability: partition.durability,
             unclean_epoch: partition.unclean_epoch,
+            tier: partition.tier,
             log,
             high_watermark: high_watermark.min(log.end).max(log.start),
             leader_marks: None,
@@ -151,6 +158,7 @@ impl Follower {
         );
         self.durability = partition.durability;
         self.unclean_epoch = partition.unclean_epoch;
+        self.tier = partition.tier;
         self.is_electable = partition.is_electable;
         self.is_eligible = partition.is_eligible;
         if partition.leader_epoch == self.epoch {
@@ -225,9 +233,17 @@ impl Follower {
         if is_first && !fetch.wants_records {
             return None;
         }
-        let marks = self.leader_marks.get_or_insert(*leader);
+        if is_first && self.is_unconfirmed(fetch, leader) {
+            return self.restart_at_tier(fetch, leader, now);
+        }
+        // Each replica of a tiered partition decides for itself what it keeps.
+        let log_start = self.tier.map_or(leader.log_start, |_| Offset::ZERO);
+        let marks = self.leader_marks.get_or_insert(LeaderMarks {
+            log_start,
+            ..*leader
+        });
         marks.high_watermark = marks.high_watermark.max(leader.high_watermark);
-        marks.log_start = marks.log_start.max(leader.log_start);
+        marks.log_start = marks.log_start.max(log_start);
         marks.tombstones_removed_to = marks
             .tombstones_removed_to
             .max(leader.tombstones_removed_to);
@@ -246,8 +262,8 @@ impl Follower {
         let step = if truncates_blindly && self.high_watermark < self.log.end {
             let (to, keeps_copy) = (self.high_watermark, false);
             Step::Truncate { to, keeps_copy }
-        } else if self.is_outdated(leader) {
-            let (at, keeps_copy) = (leader.log_start, false);
+        } else if self.is_outdated(leader) || (is_first && self.may_skip_tiered()) {
+            let (at, keeps_copy) = (self.restart_offset(leader), false);
             Step::Restart { at, keeps_copy }
         } else {
             self.copied_with = Some(leader.tombstones_removed_to);
@@ -255,6 +271,50 @@ impl Follower {
         };
         self.state = State::Writing;
         Some(step)
+    }
+
+    /// Returns whether a match proves nothing about the log (invariant 5). The leader may have
+    /// forgotten the epochs of its deleted records, and then confirms any older one.
+    fn is_unconfirmed(&self, fetch: &Fetch, leader: &LeaderMarks) -> bool {
+        let Some(tier) = self.tier else {
+            return false;
+        };
+        let is_in_tier = tier.end == self.log.end
+            && (tier.last_epoch.is_none() || tier.last_epoch == self.log.record_epoch);
+        let is_confirmed = fetch.offset > leader.log_start || self.log.is_empty() || is_in_tier;
+        !is_confirmed && !mutants::is_on(Mutant::FollowerTrustsLeader)
+    }
+
+    /// Restarts a log that ends at or below the leader's log start offset, once the tiered end has
+    /// reached that offset. Until then, this node's metadata is behind the leader's.
+    fn restart_at_tier(
+        &mut self,
+        fetch: &Fetch,
+        leader: &LeaderMarks,
+        now: Monotonic,
+    ) -> Option<Step> {
+        if !self.is_latest(fetch) {
+            return None;
+        }
+        let at = self.restart_offset(leader);
+        if at < leader.log_start {
+            self.state = State::Idle(now.after(BACKOFF_MAX));
+            return None;
+        }
+        self.state = State::Writing;
+        // A log that reaches the tiered end is here only because it diverges.
+        let keeps_copy = !self.log.is_empty() && (at == self.log.end || self.is_new_loss());
+        Some(Step::Restart { at, keeps_copy })
+    }
+
+    fn restart_offset(&self, leader: &LeaderMarks) -> Offset {
+        self.tier.map_or(leader.log_start, |tier| tier.end)
+    }
+
+    /// Returns whether the log is empty and would copy tiered records. It skips them only once in an
+    /// epoch, because uploads could outrun its restarts.
+    fn may_skip_tiered(&self) -> bool {
+        self.log.is_empty() && self.tier.is_some_and(|tier| self.log.end < tier.end)
     }
 
     /// Handles a new high watermark that the leader sends without completing `fetch`.
@@ -281,7 +341,8 @@ impl Follower {
         if self.log.is_empty() {
             let may_restart =
                 self.may_restart_lower() || mutants::is_on(Mutant::ElectableFollowerEmptied);
-            return may_restart && self.log.start > leader.log_start;
+            let lowest = self.restart_offset(leader).max(leader.log_start);
+            return may_restart && self.log.start > lowest;
         }
         let removed_to = leader.tombstones_removed_to;
         let is_new = self.copied_with.is_none_or(|known| {
@@ -327,7 +388,7 @@ impl Follower {
             return Ok(None);
         }
         let truncates_committed = to < self.high_watermark;
-        let is_new_loss = self.log.position().last_epoch < self.unclean_epoch;
+        let is_new_loss = self.is_new_loss();
         if truncates_committed && !is_new_loss && self.durability == Durability::Synced {
             self.state = State::Halted;
             let high_watermark = self.high_watermark;
@@ -338,11 +399,16 @@ impl Follower {
         // offset.
         let keeps_copy = is_new_loss || self.has_skipped_epochs();
         Ok(Some(if to < self.log.start {
-            let at = leader.log_start;
+            let at = self.restart_offset(leader);
             Step::Restart { at, keeps_copy }
         } else {
             Step::Truncate { to, keeps_copy }
         }))
+    }
+
+    /// Returns whether an unclean election has happened since the log's last epoch.
+    fn is_new_loss(&self) -> bool {
+        self.log.position().last_epoch < self.unclean_epoch
     }
 
     fn has_skipped_epochs(&self) -> bool {
@@ -369,6 +435,9 @@ impl Follower {
         if at <= self.log.end {
             self.state = State::Idle(now.after(BACKOFF_MAX));
             return None;
+        }
+        if self.tier.is_some() {
+            return self.restart_at_tier(fetch, leader, now);
         }
         self.state = State::Writing;
         let keeps_copy = false;

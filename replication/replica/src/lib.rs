@@ -23,7 +23,7 @@
 //! it registers. It acts only on metadata from its registration onwards.
 //!
 //! **Role.** Build a [`Partition`] whenever a committed record changes the partition, its
-//! configuration or the registration of one of its brokers. If this node is the leader in a new
+//! tier, its configuration or a registration of its brokers. If this node is the leader in a new
 //! epoch, create a [`Leader`] and write [`Leader::epoch_start`] to the log before the first append.
 //! Otherwise call `update_metadata`. Do not change the role while a [`Step`] is in progress.
 //!
@@ -60,7 +60,7 @@ pub use isr::LeadershipCheck;
 pub use leader::{Acknowledgement, Error, Leader};
 pub use model::{
     Broker, Durability, EpochEnd, EpochStart, Fetch, FetchResponse, LeaderMarks, LogMarks,
-    LogPosition, Partition, Proposal, Relation, Replica,
+    LogPosition, Partition, Proposal, Relation, Replica, TierMarks,
 };
 pub use recovery::{Loss, Recovered, Shutdown, check_recovered_log};
 pub use types::{BrokerEpoch, PartitionEpoch};

@@ -163,6 +163,18 @@ pub struct Partition<'a> {
     /// comparison of logs.
     pub is_eligible: bool,
     pub replicas: &'a [Replica],
+    /// `None` if the topic is not tiered. A partition whose tier is unverified has no leader or
+    /// follower yet.
+    pub tier: Option<TierMarks>,
+}
+
+/// The committed part of a tiered partition that is in the object store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TierMarks {
+    /// The tiered end, which is zero before the first commit.
+    pub end: Offset,
+    /// The epoch of the record before `end`, or `None` if all tiered records are deleted.
+    pub last_epoch: Option<LeaderEpoch>,
 }
 
 /// One replica of a partition.

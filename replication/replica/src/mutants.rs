@@ -45,5 +45,7 @@ types::mutants! {
         ElectableFollowerEmptied,
         /// A follower checks for missed tombstones only with the first response of a leader epoch.
         MissedTombstoneIgnored,
+        /// A follower of a tiered partition keeps records that its leader cannot vouch for.
+        FollowerTrustsLeader,
     }
 }

@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use controller::image::{Configs, LEVEL_SHARE_GROUPS, LEVEL_TRANSACTIONS};
+use controller::image::{
+    Configs, LEVEL_SHARE_GROUPS, LEVEL_TIERS, LEVEL_TRANSACTIONS, REMOTE_STORAGE_ENABLE,
+};
 use controller::request::{ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource};
 use controller::{DecideError, Reply as Controlled, Request as Control};
 use serde_json::{Value, json};
@@ -447,6 +449,7 @@ async fn execute(
         }
         if !validate_only
             && let Some(level) = plan.as_ref().ok().and_then(needed_level)
+            && (level != LEVEL_TIERS || context.shard.config.remote.is_enabled)
             && let Err(error) = require_level(context.shard, controller, level).await
         {
             *plan = Err(error.into());
@@ -476,15 +479,23 @@ async fn execute(
 /// A promotion ends the copy for good, so it is not left to those who may alter the topic's configs.
 fn is_promotion(alteration: &ConfigAlteration) -> bool {
     let promotes = |name: &str, value: &str| name == SOURCE_KEY && value.trim().is_empty();
+    sets_any(alteration, promotes)
+}
+
+fn sets_any(alteration: &ConfigAlteration, is_wanted: impl Fn(&str, &str) -> bool) -> bool {
     match &alteration.change {
-        ConfigChanges::Replace(all) => all.iter().any(|(name, value)| promotes(name, value)),
+        ConfigChanges::Replace(all) => all.iter().any(|(name, value)| is_wanted(name, value)),
         ConfigChanges::Edit(all) => all.iter().any(|(name, operation)| {
-            matches!(operation, ConfigOperation::Set(value) if promotes(name, value))
+            matches!(operation, ConfigOperation::Set(value) if is_wanted(name, value))
         }),
     }
 }
 
-/// Returns the metadata level that a change of a group's configs needs.
+pub(super) fn enables_tiering(name: &str, value: &str) -> bool {
+    name == REMOTE_STORAGE_ENABLE && value.trim().eq_ignore_ascii_case("true")
+}
+
+/// Returns the metadata level that a change of configs needs.
 fn needed_level(alteration: &ConfigAlteration) -> Option<u16> {
     let is_for_shares = match &alteration.change {
         ConfigChanges::Replace(all) => all.iter().any(|it| it.0.starts_with(SHARE_PREFIX)),
@@ -493,6 +504,7 @@ fn needed_level(alteration: &ConfigAlteration) -> Option<u16> {
     match alteration.resource {
         ConfigResource::Group(_) if is_for_shares => Some(LEVEL_SHARE_GROUPS),
         ConfigResource::Group(_) => Some(LEVEL_TRANSACTIONS),
+        ConfigResource::Topic(_) if sets_any(alteration, enables_tiering) => Some(LEVEL_TIERS),
         _ => None,
     }
 }

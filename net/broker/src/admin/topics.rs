@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use controller::image::LEVEL_MIRRORS;
+use controller::image::{LEVEL_MIRRORS, LEVEL_TIERS, REMOTE_STORAGE_ENABLE};
 use controller::request::{CreatedTopic, NewPartitions, NewTopic, TopicReference};
 use controller::{Reply as Controlled, Request as Control};
 use server::Request;
@@ -86,8 +86,10 @@ pub(super) async fn create(
         check_mirror(access, &new).map(|()| new)
     };
     let mut parsed: Vec<Result<NewTopic, Failure>> = body.topics.iter().map(parse).collect();
-    if parsed.iter().flatten().any(is_mirror) {
-        admit_mirrors(shard, controller, body.validate_only, &mut parsed).await;
+    admit_all(shard, controller, &MIRRORS, body.validate_only, &mut parsed).await;
+    // Otherwise the controller refuses the config, and the cluster can still be downgraded.
+    if shard.config.remote.is_enabled {
+        admit_all(shard, controller, &TIERS, body.validate_only, &mut parsed).await;
     }
     let control = Control::CreateTopics {
         topics: parsed.iter().flatten().cloned().collect(),
@@ -117,32 +119,60 @@ pub(super) async fn create(
     }
 }
 
-/// Raises the metadata level for the mirrors among `parsed`, or fails them. A validation must not
-/// raise it, so the controller then checks them as ordinary topics.
-async fn admit_mirrors(
+/// A kind of topic that needs a metadata level, and the config that selects it.
+struct Feature {
+    level: u16,
+    config: &'static str,
+    is_used: fn(&NewTopic) -> bool,
+}
+
+const MIRRORS: Feature = Feature {
+    level: LEVEL_MIRRORS,
+    config: SOURCE_KEY,
+    is_used: is_mirror,
+};
+
+const TIERS: Feature = Feature {
+    level: LEVEL_TIERS,
+    config: REMOTE_STORAGE_ENABLE,
+    is_used: |topic| (topic.configs.iter()).any(|it| configs::enables_tiering(&it.0, &it.1)),
+};
+
+/// Raises the metadata level for the topics among `parsed` that use a feature, or fails them. A
+/// validation must not raise it, so the controller then checks them as ordinary topics.
+async fn admit_all(
     shard: &Shard,
     controller: &ControllerClient,
+    feature: &Feature,
     validate_only: bool,
     parsed: &mut [Result<NewTopic, Failure>],
 ) {
+    if !parsed.iter().flatten().any(feature.is_used) {
+        return;
+    }
     let admitted = if validate_only {
-        check_level_in_reach(shard, LEVEL_MIRRORS)
+        check_level_in_reach(shard, feature.level)
     } else {
-        require_level(shard, controller, LEVEL_MIRRORS).await
+        require_level(shard, controller, feature.level).await
     };
-    let is_trial = validate_only && shard.image().level() < LEVEL_MIRRORS;
+    let is_trial = validate_only && shard.image().level() < feature.level;
     for new in parsed {
-        admit(new, admitted.clone(), is_trial);
+        admit(feature, new, admitted.clone(), is_trial);
     }
 }
 
 /// Applies the check of the level to one topic. In a trial, the level is not raised yet.
-fn admit(new: &mut Result<NewTopic, Failure>, admitted: Result<(), LevelError>, is_trial: bool) {
-    let Some(topic) = new.as_mut().ok().filter(|it| is_mirror(it)) else {
+fn admit(
+    feature: &Feature,
+    new: &mut Result<NewTopic, Failure>,
+    admitted: Result<(), LevelError>,
+    is_trial: bool,
+) {
+    let Some(topic) = new.as_mut().ok().filter(|it| (feature.is_used)(it)) else {
         return;
     };
     match admitted {
-        Ok(()) if is_trial => topic.configs.retain(|(name, _)| name != SOURCE_KEY),
+        Ok(()) if is_trial => topic.configs.retain(|(name, _)| name != feature.config),
         Ok(()) => {}
         Err(error) => {
             let (code, text): (ErrorCode, String) = error.into();
@@ -493,7 +523,7 @@ mod tests {
                 assignments: Vec::new(),
                 configs: vec![(SOURCE_KEY.to_owned(), source.to_owned())],
             });
-            admit(&mut new, admitted, is_trial);
+            admit(&MIRRORS, &mut new, admitted, is_trial);
             new.ok().map(|it| it.configs.len())
         };
         let source = format!("cluster/{}", TopicId::ZERO);

@@ -83,6 +83,10 @@ impl ConfigSchema for Schema {
         }
     }
 
+    fn is_internal(&self, topic: &str) -> bool {
+        super::topic::is_internal(topic)
+    }
+
     fn list_default(&self, kind: ResourceKind, name: &str) -> Option<&str> {
         let key = find(kind, name)?;
         let is_list = matches!(key.kind, Kind::List(_) | Kind::Replicas);

@@ -7,7 +7,7 @@ use controller::request::Mode;
 use controller::{Reply, Request};
 use quorum::Status;
 use runtime::{PeerGone, Queue};
-use types::{Monotonic, ShardId};
+use types::{BrokerEpoch, Monotonic, ShardId, TopicPartition};
 
 use super::driver::ControllerDriver;
 use super::error::{ControlError, control_code};
@@ -87,6 +87,32 @@ impl ControllerClient {
             driver.execute(&request).await
         });
         executed.await.unwrap_or(Err(ControlError::Stopping))
+    }
+
+    /// Sends commits to the controller, wherever it runs. After a success, every shard's image shows
+    /// which of them were accepted. After a failure, they may still take effect.
+    pub(crate) async fn advance_tiers(
+        &self,
+        commits: Vec<(TopicPartition, tier::Commit)>,
+        deadline: Monotonic,
+    ) -> Result<(), ControlError> {
+        let advanced = self.on_shard_zero(move |shard, local| async move {
+            shard.ready().await;
+            if let Some(lifecycle) = local.lifecycle() {
+                return lifecycle.advance_tiers(commits, deadline).await;
+            }
+            let driver = local.driver().ok_or(ControlError::Stopping)?;
+            // No other process registers with the controller of a standalone node.
+            let node = shard.node();
+            let epoch = shard.image().broker(node).map(|it| it.epoch);
+            let request = Request::AdvanceTiers {
+                node,
+                epoch: epoch.unwrap_or(BrokerEpoch(-1)),
+                commits,
+            };
+            driver.execute(&request).await.map(drop)
+        });
+        advanced.await.unwrap_or(Err(ControlError::Stopping))
     }
 
     /// Returns this node's view of the controller quorum, or `None` if the node is stopping.

@@ -14,9 +14,9 @@ use types::{
     BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, ProducerId, TimestampMs, TopicPartition,
 };
 use wire::cluster::calls::{
-    AllocateProducerIds, AlterPartitions, Forward, ForwardToLeader, Heartbeat, HeartbeatResponse,
-    LogEnd, Proposal, QueryLeader, ReadTimestamps, RecordOffset, RegisterBroker, ReportLogEnds,
-    Resign, ResignedPartition, TakeOffline,
+    AdvanceTiers, AllocateProducerIds, AlterPartitions, Forward, ForwardToLeader, Heartbeat,
+    HeartbeatResponse, LogEnd, Proposal, QueryLeader, ReadTimestamps, RecordOffset, RegisterBroker,
+    ReportLogEnds, Resign, ResignedPartition, TakeOffline, TierCommit,
 };
 
 use super::driver::{CONTROLLER_WAIT, ControllerDriver};
@@ -340,6 +340,32 @@ impl BrokerLifecycle {
             tracing::debug!(reason, "could not report a resignation to the controller");
         });
         u64::try_from(applied.ok()?.revision).ok()
+    }
+
+    /// Sends commits to the controller once, and waits until this node has applied the outcome.
+    pub(super) async fn advance_tiers(
+        &self,
+        commits: Vec<(TopicPartition, tier::Commit)>,
+        deadline: Monotonic,
+    ) -> Result<(), ControlError> {
+        let commit = |(id, commit): (TopicPartition, tier::Commit)| TierCommit {
+            topic_id: id.topic,
+            partition: id.partition.get(),
+            commit: commit.to_bytes().into(),
+        };
+        let call = AdvanceTiers {
+            broker_epoch: self.epoch.get().map_or(-1, |epoch| epoch.0),
+            commits: commits.into_iter().map(commit).collect(),
+        };
+        let applied = self.with_deadline(deadline, Box::pin(self.call_controller(&call)));
+        let applied = applied.await?.map_err(|error| {
+            let reason = with_causes(&error);
+            tracing::debug!(reason, "could not commit tiered records");
+            ControlError::Unavailable
+        })?;
+        let revision = u64::try_from(applied.revision).unwrap_or(0);
+        let applied = self.controller.wait_for_revision(revision);
+        self.with_deadline(deadline, applied).await.map(drop)
     }
 
     /// Reports the log ends of leaderless partitions to the controller.

@@ -222,6 +222,21 @@ impl RpcHandler for calls::Resign {
     }
 }
 
+impl RpcHandler for calls::AdvanceTiers {
+    async fn serve(self, service: &NodeService, from: NodeId) -> Served<Self> {
+        let commit = |it: calls::TierCommit| {
+            let id = partition_id(it.topic_id, it.partition)?;
+            Some((id, tier::Commit::from_bytes(&it.commit).ok()?))
+        };
+        let request = Request::AdvanceTiers {
+            node: from,
+            epoch: BrokerEpoch(self.broker_epoch),
+            commits: self.commits.into_iter().filter_map(commit).collect(),
+        };
+        execute(service, &request).await
+    }
+}
+
 impl RpcHandler for calls::ReportLogEnds {
     async fn serve(self, service: &NodeService, _from: NodeId) -> Served<Self> {
         let broker_epoch = BrokerEpoch(self.broker_epoch);

@@ -150,6 +150,7 @@ impl NodeService {
             QueryLeader,
             ReportLogEnds,
             Resign,
+            AdvanceTiers,
             ForwardToLeader,
             NodeStatus
         ))

@@ -167,6 +167,7 @@ node_calls! {
     12 ReadTimestamps => FoundTimestamps,
     13 QueryLeader => KnownLeader,
     14 ReadMetrics => FoundMetrics,
+    15 AdvanceTiers => Applied,
 }
 
 message! {
@@ -526,6 +527,23 @@ message! {
         pub clock: i64 [0+],
         /// The riverrun release that the sender runs.
         pub release: String [0+],
+    }
+}
+
+message! {
+    /// Commits objects and log start offsets. It is sent only at a metadata level with tiers.
+    pub struct AdvanceTiers {
+        pub broker_epoch: i64 [0+],
+        pub commits: Vec<TierCommit> [0+],
+    }
+}
+
+message! {
+    pub struct TierCommit {
+        pub topic_id: TopicId [0+] default (TopicId::ZERO),
+        pub partition: i32 [0+],
+        /// The commit, as `replication/tier` encodes it.
+        pub commit: Bytes [0+],
     }
 }
 

@@ -85,6 +85,10 @@ pub enum ApplyError {
     Acls,
     #[error("a credential is invalid, or is deleted although it does not exist")]
     Credential,
+    #[error("a tier is created or removed twice, or does not follow the current one")]
+    Tier,
+    #[error("claim {number} does not follow the current one")]
+    Claim { number: u64 },
     /// A counter would overflow.
     #[error("a counter of the image is exhausted")]
     Exhausted,

@@ -1,16 +1,17 @@
 //! Alters topic, broker and group configs. Names and values are validated by the schema.
 //!
 //! The changes to one resource are atomic, and those that have no effect are not written. Deletion
-//! is allowed, so that a config unknown to this release can be removed. `mirrors.rs` has the one
-//! exception.
+//! is allowed, so that a config unknown to this release can be removed. `mirrors.rs` and `tiers.rs`
+//! have the exceptions.
 
 use types::limits::CONFIG_VALUE_LENGTH_MAX;
 use types::properties::split_list;
 use types::{NodeId, TopicId};
 
+use crate::apply::change;
 use crate::decide::changes::Changes;
 use crate::decide::draft::{Context, Draft, duplicates};
-use crate::decide::mirrors;
+use crate::decide::{mirrors, tiers};
 use crate::error::DecideError;
 use crate::image::{Configs, Image, LEVEL_TRANSACTIONS, MIN_INSYNC_REPLICAS};
 use crate::record::{ConfigScope, ConfigsChanged, GroupConfigsChanged, Record};
@@ -115,9 +116,17 @@ fn alter_one(
     if changes.is_empty() {
         return Ok(());
     }
-    match resource.owner {
-        Owner::Scope(scope) => push_changes(context, draft, scope, changes),
-        Owner::Group(group) => push_group_changes(draft, group, changes),
+    match (resource.owner, &item.resource) {
+        (Owner::Scope(scope @ ConfigScope::Topic(id)), ConfigResource::Topic(name)) => {
+            let mut configs = resource.configs.clone();
+            change(&mut configs, &changes);
+            let tiering = tiers::check_configs(context, name, &configs)?;
+            push_changes(context, draft, scope, changes)?;
+            tiers::push_change(draft, id, tiering);
+            Ok(())
+        }
+        (Owner::Scope(scope), _) => push_changes(context, draft, scope, changes),
+        (Owner::Group(group), _) => push_group_changes(draft, group, changes),
     }
 }
 

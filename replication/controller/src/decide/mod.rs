@@ -20,6 +20,7 @@ pub(crate) mod rollback;
 #[cfg(test)]
 mod scaling_tests;
 pub(crate) mod security;
+pub(crate) mod tiers;
 pub(crate) mod topics;
 
 pub(crate) use draft::Context;

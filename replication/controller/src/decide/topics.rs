@@ -11,6 +11,7 @@ use crate::decide::draft::{Context, Draft, duplicates};
 use crate::decide::mirrors;
 use crate::decide::placement;
 use crate::decide::placer::Placer;
+use crate::decide::tiers;
 use crate::error::DecideError;
 use crate::image::{FIRST_LEADER_EPOCH_MAX, Image, LEVEL_EPOCHS, Topic};
 use crate::mutants::{self, Mutant};
@@ -37,7 +38,7 @@ pub(crate) fn create(
         } else {
             create_one(context, draft.image(), &mut placer, topic)
         };
-        results.push(result.map(|record| {
+        results.push(result.map(|(record, tiering)| {
             let created = CreatedTopic {
                 id: record.topic,
                 partition_count: record.assignments.len(),
@@ -46,6 +47,7 @@ pub(crate) fn create(
             let (topic, assignments) = (record.topic, record.assignments.clone());
             draft.push(Record::TopicCreated(record));
             placement::reconcile(&mut draft, topic, &assignments);
+            tiers::push_change(&mut draft, topic, tiering);
             created
         }));
     }
@@ -65,18 +67,20 @@ fn check_request_size(context: &Context<'_>, topics: &[NewTopic]) -> Result<(), 
     context.check_request_size(topics.iter().map(count).fold(0, usize::saturating_add))
 }
 
+/// Returns the record of a new topic, and the result of [`tiers::check_configs`].
 fn create_one(
     context: &Context<'_>,
     image: &Image,
     placer: &mut Placer,
     topic: &NewTopic,
-) -> Result<TopicCreated, DecideError> {
+) -> Result<(TopicCreated, Option<bool>), DecideError> {
     check_name(image, &topic.name)?;
     if topic.id.is_zero() || image.topic(topic.id).is_some() {
         return Err(DecideError::TopicIdTaken { id: topic.id });
     }
     let mut configs = configs::for_creation(context, ResourceKind::Topic, &topic.configs)?;
     mirrors::check_creation(image, &mut configs)?;
+    let tiering = tiers::check_configs(context, &topic.name, &configs)?;
     let assignments = if topic.assignments.is_empty() {
         place(context, placer, topic)?
     } else {
@@ -92,14 +96,15 @@ fn create_one(
     if image.topic_count() >= max {
         return Err(DecideError::TooManyTopics { max });
     }
-    Ok(TopicCreated {
+    let record = TopicCreated {
         topic: topic.id,
         name: topic.name.clone(),
         created_at: context.now,
         first_incarnation: image.next_incarnation(),
         assignments,
         configs: configs.into_iter().collect(),
-    })
+    };
+    Ok((record, tiering))
 }
 
 fn check_name(image: &Image, name: &TopicName) -> Result<(), DecideError> {

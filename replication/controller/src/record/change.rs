@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tier::{Tier, TierId};
 use types::mirror::SOURCE_KEY;
 use types::{
     Incarnation, LeaderEpoch, NodeId, ProducerId, TimestampMs, TopicId, TopicName, TopicPartition,
@@ -10,7 +11,7 @@ use types::{
 use crate::acl::Acl;
 use crate::credential::CredentialChange;
 use crate::image::{
-    Broker, BrokerEpoch, LEVEL_CLUSTER, LEVEL_EPOCHS, LEVEL_MIRRORS, LEVEL_SECURITY,
+    Broker, BrokerEpoch, LEVEL_CLUSTER, LEVEL_EPOCHS, LEVEL_MIRRORS, LEVEL_SECURITY, LEVEL_TIERS,
     LEVEL_TRANSACTIONS, Partition,
 };
 use crate::quota::{QuotaEntity, QuotaKind, QuotaValue};
@@ -63,6 +64,17 @@ pub enum Record {
     AclsDeleted(Vec<Arc<Acl>>),
     CredentialChanged(CredentialChange),
     GroupConfigsChanged(GroupConfigsChanged),
+    /// A topic got a tier with the next incarnation as its ID, or lost its tier.
+    TierChanged {
+        topic: TopicId,
+        tier: Option<TierId>,
+    },
+    /// The complete new tiers of some partitions, in ascending order.
+    TiersAdvanced(Vec<(TopicPartition, Tier)>),
+    /// The claim with this number is in the object store.
+    ClaimChanged {
+        number: u64,
+    },
 }
 
 impl Record {
@@ -78,6 +90,9 @@ impl Record {
                 LEVEL_SECURITY
             }
             Self::GroupConfigsChanged(_) => LEVEL_TRANSACTIONS,
+            Self::TierChanged { .. } | Self::TiersAdvanced(_) | Self::ClaimChanged { .. } => {
+                LEVEL_TIERS
+            }
             Self::TopicCreated(it) if it.configs.iter().any(|(name, _)| name == SOURCE_KEY) => {
                 LEVEL_MIRRORS
             }

@@ -1,11 +1,12 @@
 //! Encodes and decodes a record as its kind, its version and an archive.
 
+use tier::TierId;
 use types::limits::METADATA_RECORD_SIZE_MAX;
 use types::{Incarnation, LeaderEpoch, TopicId};
 
 use crate::archive::broker::BrokerV1;
 use crate::archive::security::{self, CredentialChangeV1};
-use crate::archive::{self, FieldError};
+use crate::archive::{self, FieldError, tiers};
 use crate::image::LEVEL_CLUSTER;
 use crate::record::change::Record;
 use crate::record::stored;
@@ -59,6 +60,9 @@ mod kind {
     pub(super) const ACLS_DELETED: u16 = 15;
     pub(super) const CREDENTIAL_CHANGED: u16 = 16;
     pub(super) const GROUP_CONFIGS_CHANGED: u16 = 17;
+    pub(super) const TIER_CHANGED: u16 = 18;
+    pub(super) const TIERS_ADVANCED: u16 = 19;
+    pub(super) const CLAIM_CHANGED: u16 = 20;
 }
 
 impl Record {
@@ -114,6 +118,12 @@ impl Record {
             Self::GroupConfigsChanged(record) => {
                 archive::write(&stored::GroupConfigsChangedV1::from(record))
             }
+            Self::TierChanged { topic, tier } => archive::write(&stored::TierChangedV1 {
+                topic: topic.0,
+                tier: tier.map(|id| id.0),
+            }),
+            Self::TiersAdvanced(advanced) => archive::write(&tiers::stored_tiers(advanced)),
+            Self::ClaimChanged { number } => archive::write(number),
         };
         let mut bytes = Vec::with_capacity(ENVELOPE_SIZE + archive.len());
         bytes.extend_from_slice(&kind.to_le_bytes());
@@ -146,6 +156,9 @@ impl Record {
             Self::AclsDeleted(_) => (kind::ACLS_DELETED, 1),
             Self::CredentialChanged(_) => (kind::CREDENTIAL_CHANGED, 1),
             Self::GroupConfigsChanged(_) => (kind::GROUP_CONFIGS_CHANGED, 1),
+            Self::TierChanged { .. } => (kind::TIER_CHANGED, 1),
+            Self::TiersAdvanced(_) => (kind::TIERS_ADVANCED, 1),
+            Self::ClaimChanged { .. } => (kind::CLAIM_CHANGED, 1),
         }
     }
 
@@ -231,6 +244,15 @@ impl Record {
             (kind::GROUP_CONFIGS_CHANGED, 1) => Self::GroupConfigsChanged(
                 archive::read::<stored::GroupConfigsChangedV1>(bytes)?.into(),
             ),
+            (kind::TIER_CHANGED, 1) => {
+                let stored = archive::read::<stored::TierChangedV1>(bytes)?;
+                let (topic, tier) = (TopicId(stored.topic), stored.tier.map(TierId));
+                Self::TierChanged { topic, tier }
+            }
+            (kind::TIERS_ADVANCED, 1) => Self::TiersAdvanced(tiers::tiers(archive::read(bytes)?)?),
+            (kind::CLAIM_CHANGED, 1) => Self::ClaimChanged {
+                number: archive::read(bytes)?,
+            },
             _ => return Err(ArchiveError::UnknownKind),
         })
     }

@@ -112,6 +112,12 @@ pub(crate) struct GroupConfigsChangedV1 {
 }
 
 #[derive(Archive, Serialize, Deserialize)]
+pub(crate) struct TierChangedV1 {
+    pub(crate) topic: [u8; 16],
+    pub(crate) tier: Option<u64>,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct ProducerIdsAllocatedV1 {
     pub(crate) node: i32,
     pub(crate) first: i64,

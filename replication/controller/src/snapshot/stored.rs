@@ -7,11 +7,22 @@ use rkyv::{Archive, Deserialize, Serialize};
 use crate::archive::broker::{BrokerV1, BrokerV2};
 use crate::archive::partition::{PartitionV2, ReassignmentV1, ReplicaStateV1, ReplicaV1};
 use crate::archive::security::{AclV1, CredentialChangeV1};
+use crate::archive::tiers::TierV1;
 use crate::archive::{FieldError, QuotaEntityV1};
 use crate::image::Broker;
 
 /// Config names and values, sorted by name.
 pub(super) type ConfigsV1 = Vec<(String, String)>;
+
+#[derive(Archive, Serialize, Deserialize)]
+pub(super) struct ImageV7 {
+    pub(super) base: ImageV6,
+    /// Each topic's tier ID, and whether its partitions without a commit are verified.
+    pub(super) tiered_topics: Vec<([u8; 16], u64, bool)>,
+    pub(super) tiers: Vec<TierV1>,
+    pub(super) claim: u64,
+    pub(super) is_claim_committed: bool,
+}
 
 #[derive(Archive, Serialize, Deserialize)]
 pub(super) struct ImageV6 {

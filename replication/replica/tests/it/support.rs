@@ -39,6 +39,7 @@ pub(crate) struct Committed {
     pub(crate) unclean_epoch: Option<LeaderEpoch>,
     pub(crate) is_electable: bool,
     pub(crate) is_eligible: bool,
+    pub(crate) tier: Option<replica::TierMarks>,
     pub(crate) replicas: Vec<Replica>,
 }
 
@@ -61,6 +62,7 @@ impl Committed {
             unclean_epoch: None,
             is_electable: false,
             is_eligible: false,
+            tier: None,
             replicas: (0..count).map(replica).collect(),
         }
     }
@@ -84,6 +86,7 @@ impl Committed {
             unclean_epoch: self.unclean_epoch,
             is_electable: self.is_electable,
             is_eligible: self.is_eligible,
+            tier: self.tier,
             replicas: &self.replicas,
         }
     }

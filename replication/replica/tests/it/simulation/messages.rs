@@ -56,6 +56,7 @@ impl Metadata {
             // This keeps followers from restarting an empty log at a lower offset.
             is_electable: true,
             is_eligible: true,
+            tier: None,
             replicas: &replicas[..count],
         })
     }
