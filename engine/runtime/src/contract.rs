@@ -11,6 +11,7 @@
 //! | `yield_if_due` | `async fn()` |
 //! | `sleep_until` | `async fn(Monotonic)`. Returns immediately if the deadline has passed. |
 //! | `offload`, `in_background` | `async fn<T: Send + 'static>(impl FnOnce() -> T + Send + 'static) -> T` |
+//! | `BackgroundThreads` | Like the public type. |
 //! | `now`, `coarse_now` | `fn() -> Monotonic` |
 //! | `busy_time` | `fn() -> Duration` |
 //! | `wall_clock` | `fn() -> TimestampMs` |

@@ -41,6 +41,7 @@ compile_error!("the runtime needs at least one backend: feature `uring` or `sim`
 #[macro_use]
 mod backend;
 
+mod background;
 mod blocking_work;
 mod buffer;
 mod chunk;
@@ -78,6 +79,7 @@ pub mod sim;
 #[cfg(feature = "uring")]
 mod uring;
 
+pub use background::BackgroundThreads;
 pub use blocking_work::BlockingWork;
 pub use buffer::{AlignedBuffer, ReadBuffer};
 pub use chunk::Chunk;

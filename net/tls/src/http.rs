@@ -1,4 +1,4 @@
-//! A blocking HTTP client for identity providers. It follows no redirects and uses no proxy.
+//! A blocking HTTP client for identity providers and object stores. It follows no redirects and uses no proxy.
 
 use std::io::{self, Read as _, Write as _};
 use std::path::PathBuf;
@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use types::Secret;
+use ureq::config::ConfigBuilder;
 use ureq::http::Response;
+use ureq::typestate::AgentScope;
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, TcpConnector,
@@ -44,6 +46,29 @@ fn has_scheme(url: &str, scheme: &str) -> bool {
     (url.get(..scheme.len())).is_some_and(|start| start.eq_ignore_ascii_case(scheme))
 }
 
+/// Creates an agent that returns responses of every status. It speaks HTTPS only if it has settings,
+/// whose stores are read now. The host name is always verified.
+pub fn http_agent(
+    config: ConfigBuilder<AgentScope>,
+    settings: Option<&Settings>,
+) -> Result<Agent, Error> {
+    let tls = settings.map(|settings| {
+        let mut settings = settings.clone();
+        settings.verifies_host = true;
+        ClientTls::new(&settings)
+    });
+    let connector = TcpConnector::default().chain(TlsConnector(tls.transpose()?));
+    let config = config
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .proxy(None);
+    Ok(Agent::with_parts(
+        config.build(),
+        connector,
+        DefaultResolver::default(),
+    ))
+}
+
 /// A client for one URL. It is cheap to clone.
 #[derive(Clone)]
 pub struct HttpClient {
@@ -55,18 +80,11 @@ impl HttpClient {
     /// For HTTPS, this reads the trust store, or the system's authorities if there is none. The
     /// host name is always verified.
     pub fn new(url: &str, settings: &Settings) -> Result<Self, Error> {
-        let mut settings = settings.clone();
-        settings.verifies_host = true;
-        let tls = has_scheme(url, "https://").then(|| ClientTls::new(&settings));
-        let connector = TcpConnector::default().chain(TlsConnector(tls.transpose()?));
         let config = Agent::config_builder()
             .timeout_global(Some(TIMEOUT))
-            .max_redirects(0)
-            .max_idle_connections(0)
-            .http_status_as_error(false)
-            .proxy(None);
+            .max_idle_connections(0);
         Ok(Self {
-            agent: Agent::with_parts(config.build(), connector, DefaultResolver::default()),
+            agent: http_agent(config, has_scheme(url, "https://").then_some(settings))?,
             url: url.into(),
         })
     }
@@ -115,7 +133,7 @@ impl<T: Transport> Connector<T> for TlsConnector {
         socket: Option<T>,
     ) -> Result<Option<Self::Out>, ureq::Error> {
         let socket = socket.ok_or(ureq::Error::ConnectionFailed)?;
-        let Some(tls) = &self.0 else {
+        let Some(tls) = self.0.as_ref().filter(|_| details.needs_tls()) else {
             return Ok(Some(Either::A(socket)));
         };
         let mut socket = TransportAdapter::new(socket.boxed(), Arc::clone(&details.current_time));

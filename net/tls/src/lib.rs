@@ -32,7 +32,7 @@ pub use authority::{Authority, Issued};
 pub use certificate::{Certificate, format_time, now};
 pub use client::{ClientStream, ClientTls};
 pub use error::{Error, explain};
-pub use http::{HttpClient, file_of_url, is_http_url};
+pub use http::{HttpClient, file_of_url, http_agent, is_http_url};
 pub use mapping::MappingRules;
 pub use node::NodeKey;
 pub use rustls;

@@ -52,4 +52,6 @@ pub(crate) use network::stream::{Accepted, Listener, ReadHalf, Traffic, WriteHal
 pub(crate) use node::{boot_id, io_backend, next_signal, shortages, stalls};
 pub(crate) use pool::{Lease, Pool};
 pub(crate) use supervisor::Supervisor;
-pub(crate) use task::{Task, fill_random, in_background, offload, spawn, yield_if_due};
+pub(crate) use task::{
+    BackgroundThreads, Task, fill_random, in_background, offload, spawn, yield_if_due,
+};

@@ -129,6 +129,22 @@ pub(crate) async fn in_background<T: Send + 'static>(
     std::future::ready(work()).await
 }
 
+/// Runs work like [`offload`].
+pub(crate) struct BackgroundThreads;
+
+impl BackgroundThreads {
+    pub(crate) fn new(_name: &'static str, _count_max: usize) -> Self {
+        Self
+    }
+
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> std::io::Result<T> {
+        Ok(offload(work).await)
+    }
+}
+
 /// Fills a buffer from the seeded generator.
 pub(crate) fn fill_random(bytes: &mut [u8]) {
     Context::with(|context| context.world.executor.draw(|rng| rng.fill(bytes)));

@@ -77,7 +77,7 @@ mod watchdog;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use background::in_background;
+pub(crate) use background::{BackgroundThreads, in_background};
 pub(crate) use buffer::{AlignedBuffer, ReadBuffer};
 pub(crate) use cgroup::memory_limit;
 pub(crate) use clock::{boot_id, fill_random, now, wall_clock};

@@ -106,9 +106,6 @@ impl Log {
     ///
     /// This does not wait for free space, which the reset itself may have to provide.
     async fn write_start_snapshot(&self, snapshot: &Snapshot) -> Result<(), Offline> {
-        // The directory of a removed log must not be created again.
-        let _io = self.core.io.acquire(1).await;
-        self.core.check_online()?;
         let directory = self.shared.layout.log(&self.core.id);
         let (path, bytes) = (directory.join(START_SNAPSHOT_NAME), snapshot.to_bytes());
         let write = async || {

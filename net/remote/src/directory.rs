@@ -1,0 +1,174 @@
+//! A directory as a store. Each key is the path of a file.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Once;
+use std::time::Duration;
+
+use bytes::Bytes;
+use types::ByteCount;
+
+use crate::error::{Cause, Error};
+use crate::request::{Listing, Page, Range, Request, Response, random_name};
+
+/// As in S3.
+const PAGE_LENGTH_MAX: usize = if cfg!(test) { 3 } else { 1_000 };
+
+/// Files are written in the root under this prefix, and then renamed.
+const TEMPORARY_PREFIX: &str = ".upload-";
+
+/// A temporary file of this age was left by a crash. A younger one may belong to another node.
+const TEMPORARY_AGE_MAX: Duration = Duration::from_hours(1);
+
+pub(crate) struct Directory {
+    root: PathBuf,
+    cleanup: Once,
+}
+
+impl Directory {
+    pub(crate) fn new(root: &Path) -> Self {
+        Self {
+            root: root.to_owned(),
+            cleanup: Once::new(),
+        }
+    }
+
+    pub(crate) fn execute(&self, request: &Request) -> Result<Response, Error> {
+        let path = self.root.join(request.name());
+        let result = match request {
+            Request::Put { parts, .. } => self.put(&path, parts).map(|()| Response::Done),
+            Request::Get { range, .. } => match get(&path, *range) {
+                Err(error) if error.kind() == ErrorKind::NotFound => return Err(Error::Missing),
+                result => result.map(Response::Bytes),
+            },
+            Request::List {
+                prefix,
+                listing,
+                token,
+            } => {
+                let mut names = Vec::new();
+                let listed =
+                    self.list(prefix, *listing, token.as_deref().unwrap_or(""), &mut names);
+                let next = names
+                    .last()
+                    .filter(|_| names.len() == PAGE_LENGTH_MAX)
+                    .cloned();
+                listed.map(|()| Response::Page(Page { names, next }))
+            }
+            Request::Delete { .. } => self.delete(&path).map(|()| Response::Done),
+        };
+        result.map_err(|error| {
+            Error::failed(Cause::Directory, format!("{}: {error}", path.display()))
+        })
+    }
+
+    fn put(&self, path: &Path, parts: &[Bytes]) -> io::Result<()> {
+        // The root's parent is not created, because a missing one is probably not mounted.
+        match fs::create_dir(&self.root) {
+            Ok(()) => sync(&self.root.join(".."))?,
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            Err(error) => return Err(error),
+        }
+        self.cleanup.call_once(|| self.remove_abandoned());
+        let temporary = self
+            .root
+            .join(format!("{TEMPORARY_PREFIX}{}", random_name()));
+        let mut file = File::create_new(&temporary)?;
+        let written = (parts.iter().try_for_each(|part| file.write_all(part)))
+            .and_then(|()| file.sync_data())
+            .and_then(|()| path.parent().map_or(Ok(()), fs::create_dir_all))
+            .and_then(|()| fs::rename(&temporary, path));
+        if written.is_err() {
+            fs::remove_file(&temporary).ok();
+        }
+        written?;
+        // Whoever has created one of these directories may not have synced its parent yet.
+        self.parents(path).chain([&*self.root]).try_for_each(sync)
+    }
+
+    fn remove_abandoned(&self) {
+        for entry in fs::read_dir(&self.root).into_iter().flatten().flatten() {
+            let modified = entry.metadata().and_then(|it| it.modified());
+            let is_old =
+                modified.is_ok_and(|it| it.elapsed().is_ok_and(|age| age > TEMPORARY_AGE_MAX));
+            if is_old
+                && entry
+                    .file_name()
+                    .to_string_lossy()
+                    .starts_with(TEMPORARY_PREFIX)
+            {
+                fs::remove_file(entry.path()).ok();
+            }
+        }
+    }
+
+    /// Adds the names that follow `after` in order, until the page is full.
+    fn list(
+        &self,
+        prefix: &str,
+        listing: Listing,
+        after: &str,
+        page: &mut Vec<String>,
+    ) -> io::Result<()> {
+        let entries = match fs::read_dir(self.root.join(prefix)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            entries => entries?,
+        };
+        let mut names = Vec::new();
+        for entry in entries {
+            let entry = entry?;
+            let slash = if entry.file_type()?.is_dir() { "/" } else { "" };
+            names.extend(
+                entry
+                    .file_name()
+                    .to_str()
+                    .map(|name| format!("{prefix}{name}{slash}")),
+            );
+        }
+        names.sort_unstable();
+        for name in names {
+            let (is_directory, follows) = (name.ends_with('/'), *name > *after);
+            match listing {
+                _ if page.len() == PAGE_LENGTH_MAX => break,
+                Listing::Keys if is_directory && (follows || after.starts_with(&name)) => {
+                    self.list(&name, listing, after, page)?;
+                }
+                _ if follows && is_directory == (listing == Listing::Prefixes) => page.push(name),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes a file, and the directories that this leaves empty.
+    fn delete(&self, path: &Path) -> io::Result<()> {
+        let removed = fs::remove_file(path).and_then(|()| path.parent().map_or(Ok(()), sync));
+        match removed {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            _ => {
+                self.parents(path).try_for_each(fs::remove_dir).ok();
+                Ok(())
+            }
+        }
+    }
+
+    /// Iterates over the directories between a file and the root, from the inside out.
+    fn parents<'a>(&'a self, path: &'a Path) -> impl Iterator<Item = &'a Path> {
+        let parents = path.ancestors().skip(1);
+        parents.take_while(|&it| it != self.root && it.starts_with(&self.root))
+    }
+}
+
+fn get(path: &Path, range: Range) -> io::Result<Bytes> {
+    let file = File::open(path)?;
+    let range = range.within(file.metadata()?.len());
+    let mut bytes = vec![0; ByteCount(range.end - range.start).as_usize()];
+    file.read_exact_at(&mut bytes, range.start)?;
+    Ok(bytes.into())
+}
+
+fn sync(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
+}

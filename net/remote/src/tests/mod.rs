@@ -1,0 +1,8 @@
+//! Tests of the crate. They connect only to servers of their own on the loopback interface.
+
+mod credentials;
+mod directory;
+mod s3;
+#[cfg(feature = "sim")]
+mod store;
+mod support;
