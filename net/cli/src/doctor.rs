@@ -33,7 +33,7 @@ use crate::shard::on_shard;
 /// Arguments of `riverrun doctor`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Doctor {
-    /// Check the data directories and the other voters listed in this configuration file
+    /// Check the data directories, the remote store and the other voters listed in this configuration file
     #[arg(long, value_name = "FILE", conflicts_with = "data")]
     pub(crate) config: Option<PathBuf>,
     /// The data directories to check, separated by commas
@@ -123,6 +123,7 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
         let notice = unknown_logs_notice(path).map(Outcome::ok);
         checks.extend(notice.map(|it| Check::new("unknown logs", it)));
     }
+    checks.extend(check_remote_store(&config));
     if can_start {
         checks.extend(check_nodes(&config)?);
     }
@@ -192,6 +193,36 @@ fn check_ownership(path: &Path) -> Check {
     let what = format!("{}{others}", with_causes(first));
     let fix = format!("as root: chown -R {} {}", first.user, path.display());
     failed(NAME, what, &fix)
+}
+
+/// Writes, reads, lists and deletes an object, if tiered storage is enabled. The default store needs
+/// no check, because it is in a data directory.
+fn check_remote_store(config: &NodeConfig) -> Option<Check> {
+    const NAME: &str = "remote store";
+    config.given("remote.storage.url")?;
+    let store = config.remote_store()?;
+    let new_directory = match &store {
+        remote::Settings::Directory(root) if !root.exists() => Some(root.clone()),
+        _ => None,
+    };
+    // The node may run as another user, who must create the directory itself.
+    let _scratch = ScratchDirectory {
+        created: Vec::from_iter(new_directory),
+    };
+    Some(match remote::probe(&store) {
+        Ok(()) => {
+            let detail = format!("wrote, read, listed and deleted an object in {store}");
+            Check::new(NAME, Outcome::ok(detail))
+        }
+        Err((operation, error)) => {
+            let what = format!("cannot {} in {store}: {error}", operation.name());
+            failed(
+                NAME,
+                what,
+                error.cause().unwrap_or(remote::Cause::Unavailable).hint(),
+            )
+        }
+    })
 }
 
 fn measurement_failed(error: &dyn std::error::Error) -> Check {

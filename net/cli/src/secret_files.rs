@@ -33,6 +33,11 @@ fn warnings(config: &NodeConfig) -> impl Iterator<Item = String> {
     let users = security.node().text("sasl.scram.bootstrap.file");
     let mut paths: BTreeSet<&Path> = keystores.chain(users).map(Path::new).collect();
     paths.extend(config.cluster_secret_file.as_deref());
+    paths.extend(
+        config
+            .given("remote.storage.credentials.file")
+            .map(Path::new),
+    );
     let is_exposed = |path: &&Path| fs::metadata(path).is_ok_and(|it| it.mode() & OTHERS_READ != 0);
     paths.into_iter().filter(is_exposed).map(|path| {
         let path = path.display();

@@ -79,9 +79,6 @@ pub enum ConfigRefusal {
     NotAFraction,
     #[error("the value must be true or false")]
     NotABoolean,
-    /// The value would enable a feature that riverrun does not have.
-    #[error("riverrun does not support {missing}")]
-    Unsupported { missing: &'static str },
     #[error("the value must be * or a list of replicas: partition:broker,partition:broker")]
     NotReplicas,
     #[error("the value must be one of: {}", .allowed.join(", "))]

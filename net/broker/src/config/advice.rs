@@ -115,6 +115,12 @@ const UNSUPPORTED_PREFIXES: &[(&str, &str)] = &[
         "the coordinator assigns partitions and resolves patterns without delay",
     ),
     ("group.share.", "share groups need no such setting"),
+    ("remote.log.", "tiered storage needs no such setting"),
+    ("rsm.config.", "`remote.storage.url` names the store"),
+    (
+        "rlmm.config.",
+        "the controller keeps the metadata of tiered storage",
+    ),
     ("group.streams.", "there are no streams groups"),
     (
         "share.coordinator.",

@@ -13,6 +13,7 @@ use super::kept_keys::is_topic_only;
 use super::key::{ConfigType, Key, TopicKey};
 use super::layers::{ConfigSource, Layer, layers};
 use super::node::{self, NodeConfig};
+use super::remote_keys::{RATE_KEYS, find_rate};
 use super::security::{self, SecurityKey};
 use super::topic_keys::{self, TOPIC_KEYS};
 
@@ -71,7 +72,9 @@ pub(crate) fn describe_topic_keys(
 
 /// Describes every config of this node, followed by the Kafka names that tools look for.
 pub(crate) fn describe_broker(node: &NodeConfig, image: &Image, shards: u16) -> Vec<ConfigEntry> {
-    let describe = |key: &'static Key| match topic_keys::find_by_key(key.name) {
+    let describe = |key: &'static Key| match topic_keys::find_by_key(key.name)
+        .or_else(|| find_rate(key.name))
+    {
         Some(row) => dynamic_entry(key.name, key, &layers(row, None, node, image)),
         None => static_entry(key, node),
     };
@@ -150,7 +153,10 @@ pub(crate) fn describe_all_brokers(image: &Image) -> Vec<ConfigEntry> {
             }],
         ))
     };
-    let rows = TOPIC_KEYS.iter().chain(broker_keys::rows());
+    let rows = TOPIC_KEYS
+        .iter()
+        .chain(RATE_KEYS)
+        .chain(broker_keys::rows());
     rows.filter_map(describe).collect()
 }
 

@@ -1,7 +1,7 @@
 //! Formats the descriptions of keys for `riverrun config explain`.
 
 use super::key::{Key, UnknownKey, nearest, normalized};
-use super::{advice, broker_keys, node, security, topic_keys};
+use super::{advice, broker_keys, node, remote_keys, security, topic_keys};
 
 /// Explains a node key, topic config or broker config. Fails if the name is unknown.
 pub fn explain(name: &str) -> Result<String, UnknownKey> {
@@ -43,14 +43,15 @@ pub fn explain_all() -> String {
 }
 
 fn explain_key(key: &Key) -> String {
+    const DYNAMIC: &str = "at a restart, or at once through AlterConfigs on a broker";
     match topic_keys::find_by_key(key.name) {
+        None if remote_keys::find_rate(key.name).is_some() => {
+            format!("{}\n", key.name) + &details(key, DYNAMIC)
+        }
         None => format!("{}\n", key.name) + &details(key, "at a restart"),
         Some(row) => {
             let lead = format!("{} (default of the topic config {})\n", key.name, row.name);
-            lead + &details(
-                key,
-                "at a restart, or at once through AlterConfigs on a broker",
-            )
+            lead + &details(key, DYNAMIC)
         }
     }
 }

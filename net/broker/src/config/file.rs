@@ -109,6 +109,7 @@ impl NodeConfig {
                 known: known.join(", "),
             });
         }
+        config.check_remote_store()?;
         Ok(config)
     }
 }

@@ -92,12 +92,6 @@ pub(super) const KAFKA_NAMES: &[KafkaName] = &[
         "Topics can always be deleted.",
     ),
     fixed(
-        "remote.log.storage.system.enable",
-        ConfigType::Boolean,
-        "false",
-        "There is no tiered storage.",
-    ),
-    fixed(
         "group.coordinator.rebalance.protocols",
         ConfigType::List,
         "classic,consumer",

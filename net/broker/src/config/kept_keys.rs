@@ -11,12 +11,6 @@ const ANY_TIME: Kind = Kind::Integer {
     min: 0,
     max: i64::MAX,
 };
-/// `-2` means that `retention.ms` or `retention.bytes` applies.
-const LOCAL_RETENTION: Kind = Kind::Integer {
-    min: -2,
-    max: i64::MAX,
-};
-const NO_TIERS: &str = "No effect: there is no tiered storage.";
 const NO_UNCLEAN_ELECTION: &str =
     "No effect: a replica that may lack committed records is never elected automatically.";
 const LEADERS_THROTTLED: &str = "The replicas that are throttled as leaders: they read from disk for out-of-sync followers \
@@ -117,43 +111,6 @@ pub(super) const KEPT_KEYS: &[TopicKey] = &[
         Unit::None,
         "",
         NO_THROTTLE,
-    ),
-    kept(
-        ["remote.storage.enable"; 2],
-        Kind::Off {
-            missing: "tiered storage",
-        },
-        Unit::None,
-        "false",
-        "No effect: there is no tiered storage, and `true` is rejected.",
-    ),
-    kept(
-        ["remote.log.copy.disable"; 2],
-        Kind::Boolean,
-        Unit::None,
-        "false",
-        NO_TIERS,
-    ),
-    kept(
-        ["remote.log.delete.on.disable"; 2],
-        Kind::Boolean,
-        Unit::None,
-        "false",
-        NO_TIERS,
-    ),
-    kept(
-        ["local.retention.ms", "log.local.retention.ms"],
-        LOCAL_RETENTION,
-        Unit::Milliseconds,
-        "-2",
-        NO_TIERS,
-    ),
-    kept(
-        ["local.retention.bytes", "log.local.retention.bytes"],
-        LOCAL_RETENTION,
-        Unit::Bytes,
-        "-2",
-        NO_TIERS,
     ),
 ];
 

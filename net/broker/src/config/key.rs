@@ -116,7 +116,7 @@ impl ConfigType {
             Kind::Integer { .. } if kind.is_wide() => Self::Long,
             Kind::Integer { .. } | Kind::IntegerOr { .. } => Self::Int,
             Kind::Fraction => Self::Double,
-            Kind::Boolean | Kind::Off { .. } => Self::Boolean,
+            Kind::Boolean => Self::Boolean,
             Kind::List(_) | Kind::Replicas | Kind::Paths { .. } | Kind::Voters => Self::List,
             Kind::Choice(_)
             | Kind::Address(_)

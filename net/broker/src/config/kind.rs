@@ -44,11 +44,6 @@ pub(crate) enum Kind {
     Fraction,
     /// `true` or `false`.
     Boolean,
-    /// A switch for an unsupported feature. Only `false` is accepted.
-    Off {
-        /// The name of the feature.
-        missing: &'static str,
-    },
     /// One of these words.
     Choice(&'static [&'static str]),
     /// A comma-separated list of these words, possibly empty. Duplicates are dropped.
@@ -91,7 +86,6 @@ pub(crate) enum Value {
     /// A value of [`Kind::Integer`] or [`Kind::IntegerOr`].
     Integer(i64),
     Fraction(f64),
-    /// A value of [`Kind::Boolean`] or [`Kind::Off`].
     Boolean(bool),
     Choice(&'static str),
     List(Vec<&'static str>),
@@ -148,10 +142,6 @@ impl Kind {
                 Ok(Value::Fraction(number.ok_or(ConfigRefusal::NotAFraction)?))
             }
             Self::Boolean => Ok(Value::Boolean(boolean(text)?)),
-            Self::Off { missing } if boolean(text)? => {
-                Err(ConfigRefusal::Unsupported { missing }.into())
-            }
-            Self::Off { .. } => Ok(Value::Boolean(false)),
             Self::Choice(allowed) => Ok(Value::Choice(word(text, allowed)?)),
             Self::List(allowed) => Ok(Value::List(list(text, allowed)?)),
             Self::Replicas => Ok(Value::Text(replicas(text)?)),
@@ -197,7 +187,6 @@ impl Kind {
             Self::IntegerOr { other, min, max } => format!("{min} to {max}, or {other}"),
             Self::Fraction => "0 to 1".to_owned(),
             Self::Boolean => "true, false".to_owned(),
-            Self::Off { .. } => "false".to_owned(),
             Self::Choice([word, ""]) => format!("{word}, or empty"),
             Self::Choice(allowed) => allowed.join(", "),
             Self::List(allowed) => format!("a list of: {}; or empty", allowed.join(", ")),

@@ -27,10 +27,11 @@ pub(crate) enum Pool {
     AbortedTransactions,
     Compaction,
     Shares,
+    Remote,
 }
 
 impl Pool {
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::Requests,
         Self::Tail,
         Self::Indexes,
@@ -43,6 +44,7 @@ impl Pool {
         Self::AbortedTransactions,
         Self::Compaction,
         Self::Shares,
+        Self::Remote,
     ];
 
     /// Returns the value of the `pool` label in metrics.
@@ -60,6 +62,7 @@ impl Pool {
             Self::AbortedTransactions => "aborted_transactions",
             Self::Compaction => "compaction",
             Self::Shares => "shares",
+            Self::Remote => "remote",
         }
     }
 
@@ -88,6 +91,8 @@ impl NodeConfig {
             // While the key map grows, it still holds part of its previous table.
             Pool::Compaction => ByteCount(self.compaction_keys_max.0 / u64::from(shards) / 8 * 9),
             Pool::Shares => self.scaled(ByteCount::mib(32)),
+            Pool::Remote if self.remote.is_enabled => self.scaled(ByteCount::mib(128)),
+            Pool::Remote => ByteCount::ZERO,
         }
     }
 

@@ -30,6 +30,8 @@ mod paths;
 mod placeholders;
 #[cfg(test)]
 mod reference_doc;
+mod remote_keys;
+mod remote_store;
 mod schema;
 mod secrets;
 mod security;
@@ -65,6 +67,9 @@ pub(crate) use memory::Pool;
 pub(crate) use misplaced::missing_safeguards;
 pub use node::{ConsoleAccess, LogFormat, NodeConfig};
 pub use paths::InvalidPaths;
+pub use remote_keys::RemoteConfig;
+pub use remote_store::DEFAULT_REMOTE_DIRECTORY;
+pub(crate) use remote_store::remote_rates;
 pub(crate) use schema::Schema;
 pub use security::{ListenerSecurity, Protocol, Scope, Security};
 pub(crate) use share_keys::{OffsetReset, SHARE_PREFIX, ShareConfig};

@@ -14,6 +14,7 @@ use super::address::{Address, AddressUse};
 use super::key::Key;
 use super::kind::{Kind, Unit, Value};
 use super::listeners::ListenerAddress;
+use super::remote_keys::{RATE_KEYS, REMOTE_KEYS, RemoteConfig};
 use super::security::Security;
 use super::share_keys::{SHARE_KEYS, ShareDefaults};
 use super::topic_keys::TOPIC_KEYS;
@@ -86,6 +87,7 @@ macro_rules! node_keys {
             pub security: Security,
             /// The values of the `group.share.*` keys.
             pub(crate) share: ShareDefaults,
+            pub remote: RemoteConfig,
             /// The size of the memory pools after fitting them to the budget, in thousandths of
             /// their defaults.
             pub(super) pool_scale: u64,
@@ -100,6 +102,7 @@ macro_rules! node_keys {
                     $($field: Setting::from_value(value($name)),)+
                     security: Security::default(),
                     share: ShareDefaults::new(|name| self::value(&given, name)),
+                    remote: RemoteConfig::new(|name| self::value(&given, name)),
                     pool_scale: FULL_SCALE,
                     given,
                 }
@@ -422,7 +425,8 @@ pub(super) fn keys() -> impl Iterator<Item = &'static Key> {
     NODE_KEYS
         .iter()
         .chain(SHARE_KEYS)
-        .chain(TOPIC_KEYS.iter().map(|row| &row.key))
+        .chain(REMOTE_KEYS)
+        .chain(RATE_KEYS.iter().chain(TOPIC_KEYS).map(|row| &row.key))
 }
 
 pub(super) fn find(name: &str) -> Option<&'static Key> {

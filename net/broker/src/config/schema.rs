@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use controller::image::{Configs, Topic};
+use controller::image::{Configs, REMOTE_STORAGE_ENABLE, Topic};
 use controller::record::ConfigScope;
 use controller::{ConfigRefusal, ConfigSchema, Image, ResourceKind};
 use storage::Durability;
@@ -14,7 +14,7 @@ use super::node::{self, NodeConfig};
 use super::security::is_security_name;
 use super::topic::TopicConfig;
 use super::topic_keys::{self, TOPIC_KEYS};
-use super::{broker_keys, group_keys, kafka_names};
+use super::{broker_keys, group_keys, kafka_names, remote_keys};
 
 /// The controller's view of the tables of keys.
 #[derive(Clone, Debug)]
@@ -33,6 +33,12 @@ impl ConfigSchema for Schema {
     fn check(&self, kind: ResourceKind, name: &str, value: &str) -> Result<String, ConfigRefusal> {
         let key = find(kind, name).ok_or_else(|| refusal(kind, name))?;
         match key.parse(value) {
+            Ok(Value::Boolean(true))
+                if name == REMOTE_STORAGE_ENABLE && !self.node.remote.is_enabled =>
+            {
+                let reason = "tiered storage is disabled; set remote.log.storage.system.enable on every node";
+                Err(ConfigRefusal::Conflict { reason })
+            }
             Ok(value) => Ok(value.to_string()),
             Err(InvalidValue::Config(refusal)) => Err(refusal),
             // Addresses and paths cannot change while the node runs.
@@ -66,19 +72,19 @@ impl ConfigSchema for Schema {
         if kind == ResourceKind::Group {
             return group_keys::check(&self.node, configs);
         }
-        let number = |name| {
+        let value = |name: &str| {
             let row = topic_keys::find(name).expect("the config is in the table");
             let layers = layers(row, Some(configs), &self.node, image);
-            match row.key.parse(layers.first()?.value) {
-                Ok(Value::Integer(number)) => Some(number),
-                _ => None,
-            }
+            row.key.parse(layers.first()?.value).ok()
         };
         let (min_name, other) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
-        match (kind, number(min_name), number(other)) {
-            (ResourceKind::Topic, Some(value), Some(max)) if value > max => {
+        match (kind, value(min_name), value(other)) {
+            (ResourceKind::Topic, Some(Value::Integer(value)), Some(Value::Integer(max)))
+                if value > max =>
+            {
                 Err((min_name, ConfigRefusal::MoreThan { value, other, max }))
             }
+            (ResourceKind::Topic, ..) => remote_keys::check_topic(value),
             _ => Ok(()),
         }
     }
@@ -103,7 +109,9 @@ impl ConfigSchema for Schema {
 fn find(kind: ResourceKind, name: &str) -> Option<&'static Key> {
     let row = match kind {
         ResourceKind::Topic => topic_keys::find(name),
-        ResourceKind::Broker => topic_keys::find_by_key(name).or_else(|| broker_keys::find(name)),
+        ResourceKind::Broker => topic_keys::find_by_key(name)
+            .or_else(|| broker_keys::find(name))
+            .or_else(|| remote_keys::find_rate(name)),
         ResourceKind::Group => return group_keys::find(name),
     };
     row.map(|row| &row.key)

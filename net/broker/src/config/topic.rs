@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use controller::Image;
-use controller::image::Topic;
+use controller::image::{REMOTE_STORAGE_ENABLE, Topic};
 use record::{Compression, Keys, TimestampType};
 use storage::{Compaction, Durability};
 use types::ByteCount;
@@ -13,6 +13,7 @@ use types::ByteCount;
 use super::kind::Value;
 use super::layers::layers;
 use super::node::NodeConfig;
+use super::remote_keys::{AS_RETENTION, COPY_DISABLE};
 use super::topic_keys;
 
 /// The effective configuration of one topic.
@@ -23,6 +24,9 @@ use super::topic_keys;
 pub(crate) struct TopicConfig {
     retention_age: Option<Duration>,
     retention_size: Option<ByteCount>,
+    local_retention_age: Option<Duration>,
+    local_retention_size: Option<ByteCount>,
+    is_copy_disabled: bool,
     segment_size_max: ByteCount,
     segment_age_max: Duration,
     segment_jitter_max: Duration,
@@ -47,7 +51,11 @@ impl TopicConfig {
     pub(crate) fn effective(node: &NodeConfig, image: &Image, topic: &Topic) -> Self {
         let sources = Sources { node, image, topic };
         let is_internal = is_internal(topic.name.as_str());
-        let policies = sources.list("cleanup.policy");
+        let mut policies = sources.list("cleanup.policy");
+        if sources.is_on(REMOTE_STORAGE_ENABLE) {
+            // The broker's default may have changed since the topic's configs were checked.
+            policies.retain(|&policy| policy != "compact");
+        }
         // The log start offset of a mirror follows that of its source.
         let is_mirror = topic.is_mirror();
         let deletes = policies.contains(&"delete") && !is_internal && !is_mirror;
@@ -57,6 +65,13 @@ impl TopicConfig {
         Self {
             retention_age: retained("retention.ms").map(Duration::from_millis),
             retention_size: retained("retention.bytes").map(ByteCount),
+            local_retention_age: sources
+                .local("local.retention.ms", "retention.ms")
+                .map(Duration::from_millis),
+            local_retention_size: sources
+                .local("local.retention.bytes", "retention.bytes")
+                .map(ByteCount),
+            is_copy_disabled: sources.is_on(COPY_DISABLE),
             segment_size_max: sources.bytes("segment.bytes"),
             segment_age_max: sources.duration("segment.ms"),
             segment_jitter_max: sources.duration("segment.jitter.ms"),
@@ -93,13 +108,29 @@ impl TopicConfig {
     }
 
     /// Returns the age of its newest record at which a segment is deleted, or `None` for no limit.
-    pub(super) fn retention_age(&self) -> Option<Duration> {
+    pub(crate) fn retention_age(&self) -> Option<Duration> {
         self.retention_age
     }
 
     /// Returns the size that retention keeps per partition, or `None` for no limit.
-    pub(super) fn retention_size(&self) -> Option<ByteCount> {
+    pub(crate) fn retention_size(&self) -> Option<ByteCount> {
         self.retention_size
+    }
+
+    /// Returns [`Self::retention_age`] for the segments that are in the store. It also applies to a
+    /// topic that keeps its records forever, such as a mirror.
+    pub(crate) fn local_retention_age(&self) -> Option<Duration> {
+        self.local_retention_age
+    }
+
+    /// Like [`Self::local_retention_age`], for the size.
+    pub(crate) fn local_retention_size(&self) -> Option<ByteCount> {
+        self.local_retention_size
+    }
+
+    /// Returns whether a tiered topic has stopped uploading.
+    pub(crate) fn is_copy_disabled(&self) -> bool {
+        self.is_copy_disabled
     }
 
     pub(super) fn segment_size_max(&self) -> ByteCount {
@@ -197,6 +228,16 @@ impl Sources<'_> {
             Value::Integer(number) => u64::try_from(number).ok(),
             _ => None,
         }
+    }
+
+    /// Returns a limit of local retention, which may refer to the total one.
+    fn local(&self, name: &str, total: &str) -> Option<u64> {
+        let is_total = self.value(name) == Value::Integer(AS_RETENTION);
+        self.unsigned(if is_total { total } else { name })
+    }
+
+    fn is_on(&self, name: &str) -> bool {
+        self.value(name) == Value::Boolean(true)
     }
 
     fn milliseconds(&self, name: &str) -> u64 {

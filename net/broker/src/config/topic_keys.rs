@@ -10,10 +10,12 @@ use types::mirror::SOURCE_KEY;
 use super::kept_keys::KEPT_KEYS;
 use super::key::{INT_MAX, Key, TopicKey};
 use super::kind::{Kind, Unit};
+use super::remote_keys::{AS_RETENTION, SWITCHES};
 
 /// Returns every topic config, starting with those that have a node key.
 pub(super) fn rows() -> impl Iterator<Item = &'static TopicKey> {
-    TOPIC_KEYS.iter().chain([&MIRROR_SOURCE]).chain(KEPT_KEYS)
+    let own = TOPIC_KEYS.iter().chain(SWITCHES);
+    own.chain([&MIRROR_SOURCE]).chain(KEPT_KEYS)
 }
 
 /// Finds a topic config by name.
@@ -31,6 +33,10 @@ const SEGMENT_BYTES_MIN: i64 = 1 << 20;
 const BATCH_BYTES_MAX: i64 = BATCH_SIZE_MAX.0.cast_signed();
 const ANY_TIME: Kind = Kind::Integer {
     min: 0,
+    max: i64::MAX,
+};
+const LOCAL_RETENTION: Kind = Kind::Integer {
+    min: AS_RETENTION,
     max: i64::MAX,
 };
 const COMPRESSIONS: &[&str] = &["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"];
@@ -81,6 +87,28 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             default: Some("-1"),
             doc: "The oldest segments of a partition are deleted as long as the remaining ones \
                   still total this size. A negative value disables deletion by size.",
+        },
+    },
+    TopicKey {
+        name: "local.retention.ms",
+        key: Key {
+            name: "log.local.retention.ms",
+            kind: LOCAL_RETENTION,
+            unit: Unit::Milliseconds,
+            default: Some("-2"),
+            doc: "Like `retention.ms`, for the local segments of a tiered topic. They are deleted \
+                  only once they are in the store. -2 means the value of `retention.ms`.",
+        },
+    },
+    TopicKey {
+        name: "local.retention.bytes",
+        key: Key {
+            name: "log.local.retention.bytes",
+            kind: LOCAL_RETENTION,
+            unit: Unit::Bytes,
+            default: Some("-2"),
+            doc: "Like `retention.bytes`, for the local segments of a tiered topic. They are deleted \
+                  only once they are in the store. -2 means the value of `retention.bytes`.",
         },
     },
     TopicKey {

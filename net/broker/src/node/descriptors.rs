@@ -18,6 +18,10 @@ use crate::http;
 /// while it switches files.
 const NODE_DESCRIPTORS: u64 = 48;
 
+/// Descriptors for a shard's twelve requests to the remote store, each of which has a connection and
+/// an eventfd.
+const REMOTE_DESCRIPTORS: u64 = 24;
+
 /// A node does not start if it cannot open this many segment files per shard and
 /// [`CONNECTIONS_MIN`] connections.
 const SEGMENT_FILES_MIN: u64 = 16;
@@ -75,7 +79,8 @@ impl DescriptorBudget {
             open_files_max: 0,
             ..config.store_options()
         };
-        let per_shard = SHARD_DESCRIPTORS + directories * per_store.descriptors_max();
+        let remote = u64::from(config.remote.is_enabled) * REMOTE_DESCRIPTORS;
+        let per_shard = SHARD_DESCRIPTORS + remote + directories * per_store.descriptors_max();
         let fixed = NODE_DESCRIPTORS + http::CONNECTIONS_MAX + shard_count * per_shard;
 
         let per_file = shard_count * FILE_DESCRIPTORS;

@@ -101,9 +101,10 @@ pub(crate) fn load(path: Option<&Path>, set: &[String]) -> Result<Loaded, Failur
 }
 
 /// Loads the configuration of `riverrun dev`, to which the `KAFKA_*` variables of a developer's
-/// shell do not apply.
+/// shell do not apply. Tiered storage is enabled unless a setting says otherwise.
 pub(crate) fn load_for_dev(set: &[String]) -> Result<Loaded, Failure> {
-    let (config, ignored) = NodeConfig::load(ConfigText::Toml(b""), &environment(), set)?;
+    let defaults = ConfigText::Toml(b"remote.log.storage.system.enable = true");
+    let (config, ignored) = NodeConfig::load(defaults, &environment(), set)?;
     Ok(Loaded { config, ignored })
 }
 

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! DIR/cluster.toml, DIR/cluster.secret     shared by all nodes
+//! DIR/remote/                              the store of tiered topics
 //! DIR/N/                                   the data of node N, and its process ID in `pid`
 //! ```
 //!
@@ -18,7 +19,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::{fs, thread};
 
-use broker::config::{ListenerAddress, NodeConfig};
+use broker::config::{DEFAULT_REMOTE_DIRECTORY, ListenerAddress, NodeConfig};
 use rustix::process::{Pid, Signal, kill_process};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::low_level;
@@ -208,6 +209,18 @@ fn data_setting(base: &Path, number: u16) -> io::Result<String> {
     Ok(format!("data.dir={}", data.display()))
 }
 
+/// Returns the store that the nodes share, which is node 1's if that has tiered records on its own.
+fn remote_url(base: &Path) -> io::Result<String> {
+    let base = fs::canonicalize(base)?;
+    let earlier = data_dir(&base, 1).join(DEFAULT_REMOTE_DIRECTORY);
+    let store = if earlier.exists() {
+        earlier
+    } else {
+        base.join(DEFAULT_REMOTE_DIRECTORY)
+    };
+    Ok(format!("file://{}", store.display()))
+}
+
 fn pid_file(base: &Path, number: u16) -> PathBuf {
     data_dir(base, number).join("pid")
 }
@@ -256,6 +269,11 @@ fn start(
     let (ready, socket) = ready_socket(number)?;
     let mut command = Command::new(std::env::current_exe()?);
     command.arg("serve").arg("--config").arg(config);
+    command.env("RIVERRUN_FALLBACK_REMOTE_LOG_STORAGE_SYSTEM_ENABLE", "true");
+    command.env(
+        "RIVERRUN_FALLBACK_REMOTE_STORAGE_URL",
+        remote_url(base(args))?,
+    );
     for setting in &settings {
         command.args(["--set", setting]);
     }

@@ -136,9 +136,8 @@ fn the_minimum_compaction_lag_cannot_exceed_the_maximum() {
 }
 
 #[test]
-fn tiered_storage_cannot_be_switched_on() {
+fn a_topic_cannot_be_tiered_unless_the_node_allows_it() {
     let check = |value| schema().check(ResourceKind::Topic, "remote.storage.enable", value);
-    let missing = "tiered storage";
-    assert_eq!(check("true"), Err(ConfigRefusal::Unsupported { missing }));
+    assert!(matches!(check("true"), Err(ConfigRefusal::Conflict { .. })));
     assert_eq!(check("false").as_deref(), Ok("false"));
 }

@@ -4,4 +4,5 @@ mod compose;
 mod kafka;
 mod precedence;
 mod reading;
+mod remote;
 mod secrets;

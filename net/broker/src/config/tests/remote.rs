@@ -1,0 +1,92 @@
+//! The keys and topic configs of tiered storage.
+
+use std::sync::Arc;
+
+use controller::{ConfigSchema as _, Image, ResourceKind};
+use remote::Settings;
+use types::ByteCount;
+
+use crate::config::schema::Schema;
+use crate::config::{ConfigText, NodeConfig, Pool, remote_rates};
+
+const ON: &str = "remote.log.storage.system.enable=true";
+
+#[test]
+fn topic_configs_are_combined_as_in_kafka() {
+    let schema = Schema::new(Arc::new(NodeConfig::parse("", &[ON]).unwrap()));
+    let enable = schema.check(ResourceKind::Topic, "remote.storage.enable", " TRUE ");
+    assert_eq!(enable.as_deref(), Ok("true"));
+    for (configs, refused) in [
+        ("cleanup.policy=", None),
+        ("cleanup.policy=compact,delete", Some("cleanup.policy")),
+        ("retention.ms=9 local.retention.ms=9", None),
+        (
+            "retention.ms=9 local.retention.ms=10",
+            Some("local.retention.ms"),
+        ),
+        ("local.retention.ms=-1", Some("local.retention.ms")),
+        (
+            "retention.bytes=9 local.retention.bytes=-1",
+            Some("local.retention.bytes"),
+        ),
+        ("local.retention.bytes=10", None),
+        ("remote.log.copy.disable=true", None),
+        (
+            "remote.log.copy.disable=true local.retention.bytes=10",
+            Some("local.retention.bytes"),
+        ),
+    ] {
+        for (is_tiered, refused) in [("true", refused), ("false", None)] {
+            let pairs = configs.split(' ').filter_map(|it| it.split_once('='));
+            let pairs = pairs.chain([("remote.storage.enable", is_tiered)]);
+            let set = pairs
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect();
+            let checked = schema.check_together(&Image::empty(), ResourceKind::Topic, &set);
+            assert_eq!(checked.err().map(|it| it.0), refused, "{configs}");
+        }
+    }
+}
+
+#[test]
+fn only_a_standalone_node_has_a_default_store() {
+    let disabled = NodeConfig::default();
+    assert_eq!(disabled.remote_store(), None);
+    assert_eq!(disabled.pool_size(Pool::Remote, 1), ByteCount::ZERO);
+    let alone = NodeConfig::parse("", &[ON, "data.dir=/a,/b"]).unwrap();
+    assert_eq!(
+        alone.remote_store(),
+        Some(Settings::Directory("/a/remote".into()))
+    );
+    for wrong in ["quorum.voters=1@host:1", "remote.storage.url=bucket"] {
+        let error = NodeConfig::parse("", &[ON, wrong]).unwrap_err();
+        assert!(
+            error.to_string().starts_with("remote.storage.url must "),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn a_plugin_stops_the_start_unless_a_store_replaces_it() {
+    let file = ConfigText::Properties(b"rsm.config.storage.s3.secret=hunter2");
+    let load = |settings: &[&str]| NodeConfig::load(file, &[], settings);
+    let error = load(&[ON]).unwrap_err().to_string();
+    assert!(
+        error.contains("remote.storage.url") && !error.contains("hunter2"),
+        "{error}"
+    );
+    for settings in [&[ON, "remote.storage.url=file:///mnt"][..], &[]] {
+        assert_eq!(load(settings).unwrap().1.len(), 1);
+    }
+}
+
+#[test]
+fn a_rate_can_be_set_in_the_file_and_at_runtime() {
+    let key = "remote.log.manager.copy.max.bytes.per.second";
+    let node = NodeConfig::parse(&format!("{key} = 5MB"), &[ON]).unwrap();
+    let rates = remote_rates(&node, &Image::empty());
+    assert_eq!((rates.copy, rates.fetch), (Some(5_000_000), None));
+    let checked = Schema::new(Arc::new(node)).check(ResourceKind::Broker, key, "7");
+    assert_eq!(checked.as_deref(), Ok("7"));
+}
