@@ -46,6 +46,8 @@ def admission(plane: ControlPlane) -> None:
             "nodes": [{"advertised": f"$(HOST_IP):{port}", "nodePort": port} for port in range(30094, 30100)],
         },
         "podSecurityContext": dict.fromkeys(("runAsUser", "runAsGroup", "fsGroup")),
+        "tieredStorage": {"url": "s3://b/p", "region": "r", "secretName": "keys", "caSecretName": "authority"},
+        "serviceAccountName": "default",
         "replicas": 5,
         "voters": 5,
     }
@@ -54,6 +56,11 @@ def admission(plane: ControlPlane) -> None:
         last = f"{api}/pods/{name}-riverrun-{values.get('replicas', 3) - 1}"
         pod = until("the last pod", lambda last=last: plane.find(last))
         assert pod["spec"]["containers"][0]["image"] == f"riverrun:{version}", "Chart.yaml has another version"
+    [container] = pod["spec"]["containers"]
+    variables = {it["name"]: it.get("value") for it in container["env"]}
+    mounts = {it["mountPath"] for it in container["volumeMounts"]}
+    for key in ("CREDENTIALS_FILE", "TRUSTSTORE_LOCATION"):
+        assert os.path.dirname(variables[f"RIVERRUN_REMOTE_STORAGE_{key}"]) in mounts, f"{key} is not mounted"
     unconfined = {"metadata": {"name": "unconfined"}, "spec": copy.deepcopy(pod["spec"])}
     unconfined["spec"]["securityContext"]["seccompProfile"] = {"type": "Unconfined"}
     assert_refused("violates PodSecurity", plane.call, "POST", f"{api}/pods", unconfined)
@@ -66,6 +73,9 @@ def admission(plane: ControlPlane) -> None:
         "needs acls.superUsers": {"acls": {"enabled": True}},
         "an advertised address for each node": {"external": {"enabled": True}},
         "needs metrics.public": {"sasl": {"secretName": "users"}, "metrics": {"serviceMonitor": {"enabled": True}}},
+        "needs a url": {"tieredStorage": {"region": "r"}},
+        "needs the region": {"tieredStorage": {"url": "s3://b"}},
+        "needs either a secretName": {"tieredStorage": {"url": "s3://b", "region": "r"}},
         "admin port without TLS": {"config": {"admin": {"ssl.keystore.location": "/file"}}},
     }
     for reason, values in mistakes.items():

@@ -58,6 +58,20 @@ acls:
   # The principals that ACLs do not restrict, such as User:admin.
   superUsers: []
 
+# The store for tiered topics. See docs/tiered-storage.md.
+tieredStorage:
+  # s3://bucket/prefix, which turns tiered storage on.
+  url: ""
+  region: ""
+  # The address of an S3 service other than Amazon's.
+  endpoint: ""
+  # static, web-identity, container or instance. On EKS, the second and third also need serviceAccountName.
+  credentialsSource: static
+  # For static credentials, a Secret whose key `credentials` has one key:secret line. It is reloaded without a restart.
+  secretName: ""
+  # A Secret whose key `ca.crt` has the authorities for HTTPS. The default is those of the image.
+  caSecretName: ""
+
 # Access from outside Kubernetes, through one Service per node.
 external:
   enabled: false
@@ -96,6 +110,8 @@ clusterDomain: cluster.local
 # Use "[::]" if pods have IPv6 addresses.
 bindAddress: 0.0.0.0
 
+# An existing ServiceAccount for the pods. The default is the namespace's.
+serviceAccountName: ""
 podAnnotations: {}
 podLabels: {}
 nodeSelector: {}

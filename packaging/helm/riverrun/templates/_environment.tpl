@@ -70,6 +70,22 @@ of them.
 {{- $_ := set $keys "authorizer.class.name" "org.apache.kafka.metadata.authorizer.StandardAuthorizer" }}
 {{- $_ := set $keys "super.users" (join ";" .Values.acls.superUsers) }}
 {{- end }}
+{{- $store := .Values.tieredStorage | default dict }}
+{{- if $store.url }}
+{{- $_ := set $keys "remote.log.storage.system.enable" true }}
+{{- $_ := set $keys "remote.storage.url" $store.url }}
+{{- $_ := set $keys "remote.storage.region" $store.region }}
+{{- $_ := set $keys "remote.storage.credentials.source" ($store.credentialsSource | default "static") }}
+{{- with $store.endpoint }}
+{{- $_ := set $keys "remote.storage.endpoint" . }}
+{{- end }}
+{{- if $store.secretName }}
+{{- $_ := set $keys "remote.storage.credentials.file" "/etc/riverrun/store/credentials" }}
+{{- end }}
+{{- if $store.caSecretName }}
+{{- $_ := set $keys "remote.storage.truststore.location" "/etc/riverrun/store-ca/ca.crt" }}
+{{- end }}
+{{- end }}
 {{- range $key, $value := $keys }}
 - name: RIVERRUN_{{ $key | upper | replace "." "_" }}
   value: {{ $value | quote }}

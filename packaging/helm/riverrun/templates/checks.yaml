@@ -21,3 +21,14 @@
 {{- if and .Values.metrics.serviceMonitor.enabled (include "riverrun.hasLogins" .) (not .Values.metrics.public) }}
 {{- fail "metrics.serviceMonitor needs metrics.public, because the admin port accepts no remote logins without TLS" }}
 {{- end }}
+{{- $store := .Values.tieredStorage | default dict }}
+{{- $isStatic := eq ($store.credentialsSource | default "static") "static" }}
+{{- if and (not $store.url) (or $store.region $store.endpoint $store.secretName $store.caSecretName) }}
+{{- fail "tieredStorage needs a url" }}
+{{- end }}
+{{- if and $store.url (not $store.region) }}
+{{- fail "tieredStorage needs the region of the bucket" }}
+{{- end }}
+{{- if and $store.url (ne $isStatic (not (empty $store.secretName))) }}
+{{- fail "tieredStorage needs either a secretName or a credentialsSource other than static" }}
+{{- end }}

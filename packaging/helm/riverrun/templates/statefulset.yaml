@@ -1,4 +1,5 @@
 {{- $name := include "riverrun.name" . -}}
+{{- $store := .Values.tieredStorage | default dict -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -25,6 +26,9 @@ spec:
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       # The wait for the other nodes, and five minutes to hand over partitions and flush data.
@@ -126,6 +130,12 @@ spec:
             {{- if .Values.sasl.secretName }}
             - {name: sasl, mountPath: /etc/riverrun/sasl, readOnly: true}
             {{- end }}
+            {{- if $store.secretName }}
+            - {name: store, mountPath: /etc/riverrun/store, readOnly: true}
+            {{- end }}
+            {{- if $store.caSecretName }}
+            - {name: store-ca, mountPath: /etc/riverrun/store-ca, readOnly: true}
+            {{- end }}
       volumes:
         - name: chart
           configMap: {name: {{ $name }}}
@@ -139,6 +149,14 @@ spec:
         {{- with .Values.sasl.secretName }}
         - name: sasl
           secret: {secretName: {{ . | quote }}, defaultMode: 288}
+        {{- end }}
+        {{- with $store.secretName }}
+        - name: store
+          secret: {secretName: {{ . | quote }}, defaultMode: 288}
+        {{- end }}
+        {{- with $store.caSecretName }}
+        - name: store-ca
+          secret: {secretName: {{ . | quote }}, defaultMode: 288, items: [{key: ca.crt, path: ca.crt}]}
         {{- end }}
   volumeClaimTemplates:
     - metadata:
