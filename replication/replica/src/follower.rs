@@ -387,7 +387,9 @@ impl Follower {
             self.state = State::Idle(now.after(BACKOFF_MAX));
             return Ok(None);
         }
-        let truncates_committed = to < self.high_watermark;
+        // Nothing below the tiered end can be lost, and replicas may disagree about deleted records.
+        let lost_from = self.tier.map_or(to, |tier| to.max(tier.end));
+        let truncates_committed = lost_from < self.high_watermark;
         let is_new_loss = self.is_new_loss();
         if truncates_committed && !is_new_loss && self.durability == Durability::Synced {
             self.state = State::Halted;

@@ -21,22 +21,28 @@ pub struct Adoption {
     parent: Option<Key>,
     /// The highest sequence. The new head passes it, so that every rival becomes garbage.
     sequence: u64,
+    leader_epoch: LeaderEpoch,
+    /// Whether a later leader has uploaded. An object above its head would look like a lost commit.
+    is_deposed: bool,
 }
 
 impl Adoption {
     /// Starts a listing. Panics if the tier is verified.
-    pub fn new(tier: Tier) -> Self {
+    pub fn new(tier: Tier, leader_epoch: LeaderEpoch) -> Self {
         assert!(!tier.is_verified, "only an unverified tier adopts objects");
         Self {
             tier,
             parent: None,
             sequence: tier.sequence(),
+            leader_epoch,
+            is_deposed: false,
         }
     }
 
     /// Adds a listed key.
     pub fn add(&mut self, key: Key) {
         self.sequence = self.sequence.max(key.sequence);
+        self.is_deposed |= key.epoch > self.leader_epoch;
         let is_candidate = self.tier.head_key().is_none_or(|head| {
             let is_later = (key.epoch, key.sequence) > (head.epoch, head.sequence);
             key == head || (is_later && key.end >= head.end)
@@ -46,9 +52,9 @@ impl Adoption {
         }
     }
 
-    /// Returns the object whose footer [`Self::object`] needs, or `None` if the listing has none.
+    /// Returns the object whose footer [`Self::object`] needs, or `None` if none can be adopted.
     pub fn parent(&self) -> Option<Key> {
-        self.parent
+        self.parent.filter(|_| !self.is_deposed)
     }
 
     /// Returns the empty object that verifies the tier, given the contents of the parent's footer.
@@ -62,7 +68,7 @@ impl Adoption {
         last_batch: Option<LastBatch>,
         attempt: Attempt,
     ) -> Object {
-        assert_eq!(self.parent, Some(directory.key));
+        assert_eq!(self.parent(), Some(directory.key));
         let start = start.max(self.tier.start_or_zero());
         let entries = directory.entries_from(start);
         let parent = Parent {
@@ -76,10 +82,10 @@ impl Adoption {
     }
 
     /// Returns the commit that verifies a tier that never had an object. If this and the parent are
-    /// both `None`, the objects are missing, and the leader lists them again later.
-    pub fn without_objects(&self, local_start: Offset, epoch: LeaderEpoch) -> Option<Commit> {
+    /// both `None`, the leader lists the objects again later.
+    pub fn without_objects(&self, local_start: Offset) -> Option<Commit> {
         let start = self.tier.start.unwrap_or(local_start);
         let is_empty = self.tier.head.is_none() && self.parent.is_none();
-        is_empty.then(|| self.tier.commit(start, epoch))
+        is_empty.then(|| self.tier.commit(start, self.leader_epoch))
     }
 }

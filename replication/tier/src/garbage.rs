@@ -26,8 +26,8 @@ pub enum Verdict {
     Delete,
     /// Load the directory of this page and ask again, or else keep the object.
     Needs(Entry),
-    /// The object can be deleted once the head has passed it. After the listing, commit another
-    /// object, empty if need be, and sweep again.
+    /// The object can be deleted once the head has passed it. After the listing, commit an empty
+    /// object and sweep again. A new leader uploads records only after a sweep without this verdict.
     Overtake,
     /// The object follows a commit that this node does not know, so its metadata is stale or has
     /// lost commits. Upload nothing until a sweep no longer finds such an object.
@@ -97,12 +97,11 @@ impl Tier {
             0 => mutants::is_on(Mutant::SweepDeletesHeadSequence),
             _ => mutants::is_on(Mutant::SweepDeletesPending),
         };
+        // Every upload follows a committed head, except for the adoption of a deposed leader.
+        let is_recent = !is_expired && self.head.is_none_or(|head| head.key.epoch <= key.epoch);
         match key.sequence.checked_sub(self.sequence()) {
             Some(ahead) if is_deleted(ahead) => Verdict::Delete,
-            // Every upload follows a committed head.
-            Some(2..) if !is_expired && !mutants::is_on(Mutant::LostCommitsSwept) => {
-                Verdict::Unknown
-            }
+            Some(2..) if is_recent && !mutants::is_on(Mutant::LostCommitsSwept) => Verdict::Unknown,
             Some(_) => Verdict::Overtake,
             None if is_expired => Verdict::Delete,
             None => self.look_up(key, loaded),

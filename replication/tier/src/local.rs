@@ -35,8 +35,8 @@ impl Tier {
 
     /// Returns the offset below which a replica must delete its records. This needs no claim.
     ///
-    /// A log's start raises its high watermark. Beyond the replica's own, that would make diverging
-    /// records look committed, and the follower would stop instead of truncating them.
+    /// Records above the replica's high watermark may diverge. Only a truncation also removes their
+    /// producers and transactions from the log's state.
     pub fn deleted_below(&self, high_watermark: Offset) -> Offset {
         let start = self.start.filter(|_| self.is_verified);
         start.unwrap_or(Offset::ZERO).min(high_watermark)

@@ -249,7 +249,11 @@ impl Record {
                 let (topic, tier) = (TopicId(stored.topic), stored.tier.map(TierId));
                 Self::TierChanged { topic, tier }
             }
-            (kind::TIERS_ADVANCED, 1) => Self::TiersAdvanced(tiers::tiers(archive::read(bytes)?)?),
+            (kind::TIERS_ADVANCED, 1) => {
+                let advanced = tiers::tiers(archive::read(bytes)?)?;
+                archive::ensure(!advanced.is_empty(), "tiers")?;
+                Self::TiersAdvanced(advanced)
+            }
             (kind::CLAIM_CHANGED, 1) => Self::ClaimChanged {
                 number: archive::read(bytes)?,
             },

@@ -18,9 +18,10 @@ use controller::record::{
     PartitionsAdded, ProducerIdsAllocated, QuotasChanged, TopicCreated,
 };
 use controller::{ApplyError, Image, Record, snapshot};
+use tier::{Head, Key, LastBatch, Tier, TierId};
 use types::{
-    Incarnation, LeaderEpoch, NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId,
-    TopicPartition,
+    ByteCount, Incarnation, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, TimestampMs,
+    TopicId, TopicPartition,
 };
 
 use crate::security::{acl, credential};
@@ -333,6 +334,51 @@ pub(crate) fn security_image() -> Image {
     image
 }
 
+/// The records that level 9 adds.
+pub(crate) fn tier_records() -> Vec<(&'static str, Record)> {
+    let (topic, id) = (topic(), TierId(11));
+    let epoch = LeaderEpoch::new(1).unwrap();
+    let head = Head {
+        key: Key {
+            epoch,
+            sequence: 2,
+            end: Offset::ZERO.advance(300),
+            nonce: 4,
+            previous: 5,
+        },
+        last_batch: Some(LastBatch { epoch, crc: 6 }),
+        size: ByteCount(700),
+        max_timestamp: TimestampMs(1_700_000_000_003),
+        is_empty: false,
+    };
+    let tier = Tier {
+        start: Some(Offset::ZERO.advance(10)),
+        head: Some(head),
+        ..Tier::new(id)
+    };
+    let partition = PartitionIndex::ZERO;
+    let advanced = vec![(TopicPartition { topic, partition }, tier)];
+    let changed = |tier| Record::TierChanged { topic, tier };
+    vec![
+        ("level_raised_to_9.v1", Record::LevelRaised { level: 9 }),
+        ("tier_created.v1", changed(Some(id))),
+        ("tiers_advanced.v1", Record::TiersAdvanced(advanced)),
+        ("claim_changed.v1", Record::ClaimChanged { number: 0 }),
+        ("tier_removed.v1", changed(None)),
+    ]
+}
+
+/// The level 9 image after all records but the last.
+pub(crate) fn tier_image() -> Image {
+    let mut image = security_image();
+    let mut records = tier_records();
+    records.pop();
+    for (_, record) in records {
+        image.apply(&record).unwrap();
+    }
+    image
+}
+
 fn golden(file: &str, fresh: &[u8]) -> Vec<u8> {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
     let path = folder.join(file);
@@ -350,6 +396,7 @@ fn records_match_their_golden_files() {
         cluster_records(),
         epoch_records(),
         security_records(),
+        tier_records(),
     ]
     .concat()
     {
@@ -368,6 +415,7 @@ fn snapshots_match_their_golden_files() {
         ("image.v4.snapshot", cluster_image()),
         ("image.v5.snapshot", epoch_image()),
         ("image.v6.snapshot", security_image()),
+        ("image.v7.snapshot", tier_image()),
     ] {
         let fresh = snapshot::encode(&image);
         let kept = golden(file, &fresh);

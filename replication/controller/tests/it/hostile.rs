@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use crate::golden::{
     cluster_image, cluster_records, epoch_image, epoch_records, image, records, security_image,
-    security_records,
+    security_records, tier_image, tier_records,
 };
 
 fn all_records() -> impl Iterator<Item = (&'static str, Record)> {
@@ -16,6 +16,7 @@ fn all_records() -> impl Iterator<Item = (&'static str, Record)> {
         .chain(cluster_records())
         .chain(epoch_records())
         .chain(security_records())
+        .chain(tier_records())
 }
 
 #[test]
@@ -47,7 +48,13 @@ fn every_bit_flip_gives_an_error_or_a_record() {
 
 #[test]
 fn truncated_and_corrupt_snapshots_never_panic() {
-    for image in [image(), cluster_image(), epoch_image(), security_image()] {
+    for image in [
+        image(),
+        cluster_image(),
+        epoch_image(),
+        security_image(),
+        tier_image(),
+    ] {
         let good = snapshot::encode(&image);
         for length in 0..good.len() {
             assert!(snapshot::decode(&good[..length]).is_err());
@@ -84,10 +91,10 @@ fn unknown_kinds_and_versions_are_reported_as_such() {
         })
     ));
     let mut bytes = snapshot::encode(&image());
-    bytes[8] = 7;
+    bytes[8] = 8;
     assert!(matches!(
         snapshot::decode(&bytes),
-        Err(SnapshotError::UnknownVersion { version: 7 })
+        Err(SnapshotError::UnknownVersion { version: 8 })
     ));
     bytes[0] = b'x';
     assert!(matches!(
@@ -108,14 +115,14 @@ proptest! {
     #[test]
     fn arbitrary_bytes_never_panic(
         mut bytes in proptest::collection::vec(any::<u8>(), 0..300),
-        kind in 0..18_u8,
+        kind in 0..21_u8,
     ) {
         drop(Record::decode(&bytes));
         if bytes.len() >= 4 {
             bytes[..4].copy_from_slice(&[kind, 0, 1, 0]);
             drop(Record::decode(&bytes));
         }
-        for version in 1..=6 {
+        for version in 1..=7 {
             let mut header = b"rr-image\0\0\0\0\0\0\0\0".to_vec();
             header[8] = version;
             header.extend_from_slice(&bytes);

@@ -25,4 +25,6 @@ mod replay;
 mod security;
 mod simulation;
 mod support;
+mod tier_simulation;
+mod tiers;
 mod topics;

@@ -37,6 +37,7 @@ impl ConfigSchema for Schema {
                     Err(ConfigRefusal::NotOneOf { allowed })
                 }
             }
+            (ResourceKind::Topic, name) if name.starts_with("remote.") => Ok(value.to_owned()),
             (ResourceKind::Topic, "durability" | "mirror.source")
             | (ResourceKind::Broker, "broker.drained") => Ok(value.to_owned()),
             _ => Err(ConfigRefusal::Unknown { nearest: None }),
@@ -55,6 +56,10 @@ impl ConfigSchema for Schema {
             return Err(("retention.ms", ConfigRefusal::Empty));
         }
         Ok(())
+    }
+
+    fn is_internal(&self, topic: &str) -> bool {
+        topic == "__consumer_offsets"
     }
 
     fn list_default(&self, _: ResourceKind, name: &str) -> Option<&str> {

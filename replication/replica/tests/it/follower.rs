@@ -10,7 +10,7 @@ use types::{NodeId, Offset};
 
 use crate::support::{Committed, at, epoch, leader_marks, log, offset};
 
-const TIMEOUTS: FetchTimeouts = FetchTimeouts {
+pub(crate) const TIMEOUTS: FetchTimeouts = FetchTimeouts {
     response: Duration::from_millis(500),
     initial_backoff: Duration::from_millis(2),
 };

@@ -13,3 +13,4 @@ mod leader;
 mod recovery;
 mod simulation;
 mod support;
+mod tiered;

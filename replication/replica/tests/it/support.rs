@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use replica::{
     Broker, BrokerEpoch, Durability, Fetch, LeaderMarks, LogMarks, Partition, PartitionEpoch,
-    Replica,
+    Replica, TierMarks,
 };
 use types::{Incarnation, LeaderEpoch, Monotonic, NodeId, Offset};
 
@@ -39,7 +39,7 @@ pub(crate) struct Committed {
     pub(crate) unclean_epoch: Option<LeaderEpoch>,
     pub(crate) is_electable: bool,
     pub(crate) is_eligible: bool,
-    pub(crate) tier: Option<replica::TierMarks>,
+    pub(crate) tier: Option<TierMarks>,
     pub(crate) replicas: Vec<Replica>,
 }
 

@@ -17,6 +17,7 @@ use crate::leader::{
 use crate::simulation::campaign::{SYNCED, WRITTEN, try_run};
 use crate::simulation::cluster_mutants::{self, ClusterMutant};
 use crate::simulation::world::{Kind, World};
+use crate::tiered::a_log_that_ends_at_the_leaders_start_is_compared_with_the_tier;
 
 /// The number of seeds to try if the recorded one no longer catches a mutant. Any change to the
 /// simulation changes the runs.
@@ -74,6 +75,10 @@ fn detector(mutant: Mutant) -> Detector {
         }
         Mutant::MissedTombstoneIgnored => {
             Test(a_follower_restarts_if_it_misses_tombstones_within_an_epoch)
+        }
+        // Tiered partitions are simulated in the controller's tests.
+        Mutant::FollowerTrustsLeader => {
+            Test(a_log_that_ends_at_the_leaders_start_is_compared_with_the_tier)
         }
     }
 }

@@ -1,0 +1,15 @@
+//! Tests of the rules of tiered storage. Their simulation is in the controller's tests.
+
+#![expect(
+    clippy::unwrap_used,
+    reason = "tests and their helpers panic on failure"
+)]
+
+mod commits;
+mod directories;
+mod formats;
+mod garbage;
+#[cfg(feature = "mutants")]
+mod mutants;
+mod recovery;
+mod support;
