@@ -10,7 +10,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not respond"
       - alert: RiverrunNodeFault
-        expr: max by (node, cause) (riverrun_node_fault{cause!~"no_heartbeat|no_controller"}) == 1
+        expr: max by (node, cause) (riverrun_node_fault{cause!~"no_heartbeat|no_controller|missing_claim"}) == 1
         labels: { severity: page }
         annotations:
           summary: "node {{ $labels.node }} cannot do its work: {{ $labels.cause }}"
@@ -122,3 +122,27 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} aborted transactions that no coordinator knew: records were lost"
+      # A quiet partition is uploaded after an hour.
+      - alert: RiverrunUploadsOverdue
+        expr: max by (topic) (riverrun_remote_pending_age_seconds) > 2 * 3600
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "records of {{ $labels.topic }} have waited {{ $value | humanizeDuration }} for their upload"
+      - alert: RiverrunRemoteRequestsFail
+        expr: sum by (instance) (increase(riverrun_remote_requests_total{result="failed"}[2m])) > 0
+        for: 10m
+        labels: { severity: page }
+        annotations:
+          summary: "requests of {{ $labels.instance }} to the object store fail: its log has the reason"
+      - alert: RiverrunClaimMissing
+        expr: max by (node) (riverrun_node_fault{cause="missing_claim"}) == 1
+        for: 2m
+        labels: { severity: page }
+        annotations:
+          summary: "node {{ $labels.node }} has stopped tiering: check remote.storage.url, or run recover-quorum if the cluster was started from backups"
+      - alert: RiverrunObjectDamaged
+        expr: sum by (instance) (increase(riverrun_remote_damaged_reads_total[1h])) > 0
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} found a damaged or missing object: riverrun cluster health names it"

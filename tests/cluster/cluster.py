@@ -35,6 +35,8 @@ class Cluster:
         self.started: dict[int, float] = {}
         # Violations observed in the nodes' behaviour.
         self.violations: list[str] = []
+        # Further settings of every node.
+        self.common: dict[str, object] = {}
         # Per-node settings that override the common ones.
         self.settings: dict[int, dict[str, object]] = {node: {} for node in machine.nodes}
         (scratch / "secret").write_text("of this test\n")
@@ -57,7 +59,8 @@ class Cluster:
             "disk.reserve.bytes": "1MiB",
             "offsets.topic.num.partitions": 3,
             "offsets.topic.replication.factor": 3,
-        } | self.settings[node]
+        }
+        lines |= self.common | self.settings[node]
         if node in self.controllers:
             lines["process.roles"] = "controller"
             del lines["listen"]

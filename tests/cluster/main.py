@@ -37,6 +37,8 @@ LASTING_CHECKS = 3
 REQUEST_MEMORY = "16MiB"
 # TCP doubles its retransmission timeout, so after a cut of this length the next attempt is over 20 s away.
 LONG_CUT_SECONDS = 30
+# With these configs, readers that start again find most records only in the store.
+TIERED = ("remote.storage.enable=true", "segment.ms=1000", "local.retention.ms=1000")
 
 
 def arguments() -> argparse.Namespace:
@@ -50,6 +52,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--controllers", type=int, choices=(0, 1, 3), default=0, help="dedicated controllers (0)")
     parser.add_argument("--cores", type=int, default=1, help="shards of each node (1)")
     parser.add_argument("--in-flight", type=int, default=5, help="maximum in-flight requests per producer (5)")
+    parser.add_argument("--tiered", action="store_true", help="tier the topic to a directory that the nodes share")
     parser.add_argument("--loopback", action="store_true", help="no namespaces, and therefore only process faults")
     parser.add_argument("--keep", type=Path, help="directory for the nodes' logs and data")
     options = parser.parse_args()
@@ -57,14 +60,16 @@ def arguments() -> argparse.Namespace:
         options.faults = 0 if options.operations else 30
     if sum(map(bool, (options.operations, options.roll_from, options.controllers))) > 1:
         parser.error("--operations, --roll-from and --controllers exclude each other")
+    if options.tiered and options.roll_from:
+        parser.error("--tiered and --roll-from exclude each other")
     if unknown := set((options.only or "").split(",")) - {"", *KINDS, *OPERATIONS}:
         parser.error(f"--only: unknown kinds: {', '.join(sorted(unknown))}")
     return options
 
 
 class Test:
-    def __init__(self, cluster: Cluster, in_flight: int) -> None:
-        self.cluster = cluster
+    def __init__(self, cluster: Cluster, in_flight: int, is_tiered: bool = False) -> None:
+        self.cluster, self.is_tiered = cluster, is_tiered
         self.traffic = Traffic(cluster.bootstrap, cluster.scratch / "clients.log", in_flight)
         self.admin = AdminClient(CLIENT | {"bootstrap.servers": cluster.bootstrap, "log_level": 0})
         self.operator = Operator(cluster) if SPARE in cluster.machine.nodes else None
@@ -87,6 +92,8 @@ class Test:
         for node in self.cluster.machine.nodes:
             self.cluster.start(node)
         words = ["topic", "create", TOPIC, "-r", len(NODES), "-p", PARTITIONS, "-c", "min.insync.replicas=2"]
+        if self.is_tiered:
+            words += [word for config in TIERED for word in ("-c", config)]
         binary = self.cluster.binaries[NODES[0]][0]
         create = [str(word) for word in (binary, *words, "-b", self.cluster.bootstrap)]
         result = subprocess.CompletedProcess[str]([], 1)
@@ -209,7 +216,12 @@ class Test:
         history = self.traffic.history
         ends = {position.partition: position.offset + 1 for position in sorted(history.final)}
         for node in NODES:
-            history.replicas[node] = replicas.batches(self.cluster.data(node), topic, ends)
+            if self.is_tiered:
+                history.local_starts[node] = replicas.starts(self.cluster.data(node), topic, ends)
+            starts = history.local_starts.get(node, {})
+            history.replicas[node] = replicas.batches(self.cluster.data(node), topic, starts, ends)
+        if self.is_tiered and not any(any(starts.values()) for starts in history.local_starts.values()):
+            self.fail("no tiered records were deleted from a disk")
         for what in self.cluster.violations + self.traffic.violations + check(history):
             self.fail(what)
 
@@ -244,7 +256,14 @@ def run(options: argparse.Namespace, scratch: Path) -> bool:
     binaries = [Path(shutil.copy(os.environ.get("RIVERRUN", f"{target}/release/riverrun"), scratch / "riverrun"))]
     if options.roll_from:
         binaries.insert(0, Path(shutil.copy(options.roll_from, scratch / "riverrun-before")))
-    test = Test(Cluster(binaries, machine, scratch, options.cores), options.in_flight)
+    test = Test(Cluster(binaries, machine, scratch, options.cores), options.in_flight, options.tiered)
+    if options.tiered:
+        test.cluster.common = {
+            "remote.log.storage.system.enable": "true",
+            "remote.storage.url": f"file://{scratch.resolve()}/store",
+            "remote.log.manager.task.interval.ms": 500,
+            "log.retention.check.interval.ms": 500,
+        }
     if any(fault.kind == "slow-clients" for fault in faults):
         for settings in test.cluster.settings.values():
             settings["request.memory.max.bytes"] = REQUEST_MEMORY

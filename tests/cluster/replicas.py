@@ -19,12 +19,21 @@ def topic_id(admin: AdminClient, topic: str) -> str:
     return "".join(f"{half & (1 << 64) - 1:016x}" for half in halves)
 
 
-def batches(data: Path, topic: str, ends: dict[int, int]) -> dict[Position, bytes]:
-    """Returns all batches below the given end offset of each partition."""
+def starts(data: Path, topic: str, ends: dict[int, int]) -> dict[int, int]:
+    """Returns the base offset of each partition's first segment, or its end offset if it has none."""
+    found = dict(ends)
+    for segment in (data / "logs").glob(f"{topic}-*/*.log"):
+        partition = int(segment.parent.name.split("-")[1])
+        found[partition] = min(found.get(partition, 0), int(segment.stem))
+    return found
+
+
+def batches(data: Path, topic: str, firsts: dict[int, int], ends: dict[int, int]) -> dict[Position, bytes]:
+    """Returns all batches from the first offset of each partition, which defaults to 0, to its end offset."""
     found = {}
     for log in (data / "logs").glob(f"{topic}-*"):
         partition = int(log.name.split("-")[1])
-        offset = 0
+        offset = firsts.get(partition, 0)
         for segment in sorted(log.glob("*.log")):
             content, position = segment.read_bytes(), 0
             while offset < ends.get(partition, 0) and position + HEADER_BYTES <= len(content):

@@ -1,22 +1,25 @@
 //! `riverrun topic describe`: a topic's partitions, offsets and configuration.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use broker::http::Permission;
-use client::admin::{Config, PartitionKey};
+use client::admin::{Config, OffsetQuery, PartitionKey};
 use client::blocking::{Admin, Cluster};
 use client::metadata;
 use serde_json::{Map, Value, json};
 use types::mirror::{SOURCE_KEY, Source};
-use types::{LeaderEpoch, TopicId};
+use types::{LeaderEpoch, OffsetRange, TopicId};
 
 use crate::connect::{check_faults, find_topic, partitions_of, reach_leaders, topic_error};
 use crate::failure::Failure;
 use crate::moves::{format_nodes, node_ids};
-use crate::offsets::known_log_ends;
+use crate::offsets::{known_log_ends, offsets};
 use crate::output::{Report, counted};
 use crate::permissions::Permissions;
 use crate::table::or_dash;
+
+const TIERED_KEY: &str = "remote.storage.enable";
 
 /// Returns the partitions of a topic that have a leader.
 fn partitions_with_leader(cluster: &Cluster, name: &str) -> Vec<PartitionKey> {
@@ -51,6 +54,7 @@ pub(crate) fn describe_within(
     let keys = reachable_partitions(cluster, name)?;
     let ends = known_log_ends(cluster, &keys)?;
     let configs = visible_configs(cluster, name, permissions)?;
+    let tiers = tiers(cluster, &keys, &configs)?;
     let topic = cluster.metadata().topics.get(name);
     let topic = topic.ok_or_else(|| format!("topic {name} no longer exists"))?;
 
@@ -61,35 +65,7 @@ pub(crate) fn describe_within(
     }
     let source = mirror_source(&configs);
     text.extend(source.as_ref().map(format_mirror));
-    writeln!(
-        text,
-        "\npartition  leader  {:12}  {:12}  {:>14}  {:>14}",
-        "replicas", "in sync", "first offset", "next offset"
-    )?;
-    let mut rows = Vec::new();
-    for partition in &topic.partitions {
-        let range = ends.get(&partition.index);
-        let (start, end) = (range.map(|it| it.start.get()), range.map(|it| it.end.get()));
-        writeln!(
-            text,
-            "{:>9}  {:>6}  {:12}  {:12}  {:>14}  {:>14}",
-            partition.index,
-            or_dash(partition.leader),
-            format_nodes(&partition.replicas),
-            format_nodes(&partition.in_sync),
-            or_dash(start),
-            or_dash(end),
-        )?;
-        rows.push(json!({
-            "partition": partition.index,
-            "leader": partition.leader.map(|node| node.0),
-            "leader_epoch": partition.leader_epoch.map(LeaderEpoch::get),
-            "replicas": node_ids(&partition.replicas),
-            "in_sync": node_ids(&partition.in_sync),
-            "first_offset": start,
-            "next_offset": end,
-        }));
-    }
+    let rows = write_partitions(&mut text, topic, &ends, tiers.as_ref())?;
 
     let own = configs.iter().filter(|config| config.is_own).count();
     match own {
@@ -117,6 +93,78 @@ pub(crate) fn describe_within(
         "configs": Value::Object(all),
     });
     Ok(Report { text, json })
+}
+
+/// The local start offset and the tiered end of each partition, as far as they are known.
+type Tiers = [BTreeMap<i32, i64>; 2];
+
+/// Returns `None` unless the topic is known to be tiered.
+fn tiers(
+    cluster: &mut Cluster,
+    keys: &[PartitionKey],
+    configs: &[Config],
+) -> Result<Option<Tiers>, Failure> {
+    let is_tiered = |it: &Config| it.name == TIERED_KEY && it.value.as_deref() == Some("true");
+    if !configs.iter().any(is_tiered) {
+        return Ok(None);
+    }
+    let mut tiers = Tiers::default();
+    let queries = [OffsetQuery::LocalStart, OffsetQuery::TieredEnd];
+    for (known, query) in tiers.iter_mut().zip(queries) {
+        let found = offsets(cluster, keys, query)?.into_iter();
+        known.extend(found.filter_map(|(key, offset)| Some((key.1, offset.ok()??.get()))));
+    }
+    Ok(Some(tiers))
+}
+
+/// Writes the table of partitions, and returns its rows as JSON.
+fn write_partitions(
+    text: &mut String,
+    topic: &metadata::Topic,
+    ends: &BTreeMap<i32, OffsetRange>,
+    tiers: Option<&Tiers>,
+) -> Result<Vec<Value>, Failure> {
+    write!(
+        text,
+        "\npartition  leader  {:12}  {:12}  {:>14}  {:>14}",
+        "replicas", "in sync", "first offset", "next offset"
+    )?;
+    if tiers.is_some() {
+        write!(text, "  {:>14}  {:>14}", "first local", "next to tier")?;
+    }
+    let mut rows = Vec::new();
+    for partition in &topic.partitions {
+        let range = ends.get(&partition.index);
+        let (start, end) = (range.map(|it| it.start.get()), range.map(|it| it.end.get()));
+        write!(
+            text,
+            "\n{:>9}  {:>6}  {:12}  {:12}  {:>14}  {:>14}",
+            partition.index,
+            or_dash(partition.leader),
+            format_nodes(&partition.replicas),
+            format_nodes(&partition.in_sync),
+            or_dash(start),
+            or_dash(end),
+        )?;
+        let mut row = json!({
+            "partition": partition.index,
+            "leader": partition.leader.map(|node| node.0),
+            "leader_epoch": partition.leader_epoch.map(LeaderEpoch::get),
+            "replicas": node_ids(&partition.replicas),
+            "in_sync": node_ids(&partition.in_sync),
+            "first_offset": start,
+            "next_offset": end,
+        });
+        let names = ["first_local_offset", "next_tiered_offset"];
+        for (name, known) in names.into_iter().zip(tiers.into_iter().flatten()) {
+            let offset = known.get(&partition.index).copied();
+            write!(text, "  {:>14}", or_dash(offset))?;
+            row[name] = json!(offset);
+        }
+        rows.push(row);
+    }
+    text.push('\n');
+    Ok(rows)
 }
 
 fn mirror_source(configs: &[Config]) -> Option<Source> {

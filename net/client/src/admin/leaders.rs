@@ -29,6 +29,10 @@ pub enum OffsetQuery {
     StableEnd,
     /// The offset of the first record whose timestamp is at or after this time.
     Since(TimestampMs),
+    /// The first offset on the leader's disk.
+    LocalStart,
+    /// The offset after the last record in the object store, if the topic is tiered.
+    TieredEnd,
 }
 
 /// Builds an ElectLeaders request. If `keys` is `None`, it applies to all partitions.
@@ -73,6 +77,8 @@ pub fn list_offsets(keys: &[PartitionKey], query: OffsetQuery) -> list_offsets::
         OffsetQuery::Beginning => list_offsets::EARLIEST,
         OffsetQuery::End | OffsetQuery::LogEnd | OffsetQuery::StableEnd => list_offsets::LATEST,
         OffsetQuery::Since(time) => time.0.max(0),
+        OffsetQuery::LocalStart => list_offsets::EARLIEST_LOCAL,
+        OffsetQuery::TieredEnd => list_offsets::EARLIEST_PENDING_UPLOAD,
     };
     let partition = |partition_index| list_offsets::Partition {
         partition_index,

@@ -130,6 +130,7 @@ const pages = {
     path: (view) => partial("topic", { name: view.name }),
     draw(view) {
       const own = Object.entries(view.data.configs).filter(([, config]) => config.own);
+      const isTiered = view.data.partitions.some((it) => "first_local_offset" in it);
       const columns = [
         { name: "Partition", kind: "number", value: (it) => count(it.partition) },
         {
@@ -145,7 +146,13 @@ const pages = {
         { name: "Replicas", kind: "wide", value: (it) => it.replicas.join(", ") },
         { name: "First offset", kind: "number wide", value: (it) => count(it.first_offset) },
         { name: "Next offset", kind: "number", value: (it) => count(it.next_offset) },
-        { name: "Size", kind: "number", value: (it) => bytes(it.size_bytes) },
+        ...(isTiered
+          ? [
+              { name: "First local", kind: "number wide", value: (it) => count(it.first_local_offset) },
+              { name: "Next to tier", kind: "number wide", value: (it) => count(it.next_tiered_offset) },
+            ]
+          : []),
+        { name: isTiered ? "Local size" : "Size", kind: "number", value: (it) => bytes(it.size_bytes) },
       ];
       return [
         el("h1", {}, view.name),

@@ -212,6 +212,19 @@ export function incidents({ live, problems, nodes, groups, broker, session }) {
     .join(" ");
   for (const node of cluster.nodes) {
     const { log, start } = service(manager, node.host);
+    if (node.fault?.cause === "missing_claim") {
+      found.push({
+        id: `claim ${node.id}`,
+        title: `Node ${node.id} has stopped tiering`,
+        seconds: node.fault.seconds ?? undefined,
+        risk: `Cause: ${node.fault.reason}. The node uploads and deletes no tiered records, so its disks fill up.`,
+        steps: [
+          ["Check that all nodes have the same remote.storage.url", "riverrun doctor --config FILE"],
+          ["Only if the cluster was started from backups", "riverrun recover-quorum --help"],
+        ],
+      });
+      continue;
+    }
     if (Object.hasOwn(FAULTS, node.fault?.cause)) {
       const [title, advice, command = log] = FAULTS[node.fault.cause];
       found.push({
