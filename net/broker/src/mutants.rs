@@ -93,6 +93,13 @@ types::mutants! {
         SweepAbortsMirror,
         /// A copier's offset commit is accepted for a topic that has been promoted.
         LateCommitAccepted,
+
+        /// A leader deletes its local records once they are uploaded, before their commit.
+        DeleteLocalBeforeCommit,
+        /// Retention counts the records twice that are both tiered and local.
+        SizeCountsOverlap,
+        /// A fetch waits for the object store, and its other partitions wait with it.
+        FetchAwaitsStore,
     }
 }
 

@@ -6,6 +6,7 @@ use types::ErrorCode;
 
 use crate::causes::with_causes;
 use crate::partition::PartitionError;
+use crate::remote::RemoteError;
 
 /// The maximum length of an error message, in characters.
 const MESSAGE_LENGTH_MAX: usize = 1_024;
@@ -23,7 +24,8 @@ pub(crate) fn partition_error_code(error: &PartitionError) -> ErrorCode {
             ReadError::Corrupt { .. } => ErrorCode::CorruptMessage,
             ReadError::Offline(_) | ReadError::Io(_) => ErrorCode::KafkaStorageError,
         },
-        PartitionError::Storage(_) => ErrorCode::KafkaStorageError,
+        PartitionError::Remote(RemoteError::Damaged { .. }) => ErrorCode::CorruptMessage,
+        PartitionError::Storage(_) | PartitionError::Remote(_) => ErrorCode::KafkaStorageError,
     }
 }
 

@@ -69,7 +69,7 @@ pub use node::{ConsoleAccess, LogFormat, NodeConfig};
 pub use paths::InvalidPaths;
 pub use remote_keys::RemoteConfig;
 pub use remote_store::DEFAULT_REMOTE_DIRECTORY;
-pub(crate) use remote_store::remote_rates;
+pub(crate) use remote_store::{RemoteRates, remote_rates};
 pub(crate) use schema::Schema;
 pub use security::{ListenerSecurity, Protocol, Scope, Security};
 pub(crate) use share_keys::{OffsetReset, SHARE_PREFIX, ShareConfig};

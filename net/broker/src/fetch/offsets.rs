@@ -21,6 +21,9 @@ const NONE: i64 = -1;
 /// The first version of ListOffsets that returns leader epochs.
 const LEADER_EPOCH_VERSION: i16 = 4;
 
+/// The time for a lookup in the object store, if the request has no timeout. It is Kafka's default.
+const LOOKUP_TIMEOUT_MS: u64 = 30_000;
+
 /// The DeleteRecords offset that stands for the high watermark.
 const TO_HIGH_WATERMARK: i64 = -1;
 
@@ -64,6 +67,9 @@ fn reject_duplicates(planned: &mut [PlannedOp]) {
 pub(crate) async fn list_offsets(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
     let shard = context.shard;
     let body: list_offsets::Request = decode(request)?;
+    let timeout_ms = u64::try_from(body.timeout_ms).ok().filter(|&it| it > 0);
+    let timeout = Duration::from_millis(timeout_ms.unwrap_or(LOOKUP_TIMEOUT_MS));
+    let deadline = request.received.after(timeout);
     let mut planned = Vec::new();
     for topic in &body.topics {
         for requested in &topic.partitions {
@@ -73,6 +79,7 @@ pub(crate) async fn list_offsets(context: &RequestContext<'_>, request: &Request
                 requested,
                 (request.version, Isolation::from_wire(body.isolation_level)),
                 body.replica_id == list_offsets::DEBUGGING_REPLICA_ID,
+                deadline,
             ));
         }
     }
@@ -125,6 +132,7 @@ fn plan_list_offset(
     requested: &list_offsets::Partition,
     (version, isolation): (i16, Isolation),
     wants_log_end: bool,
+    deadline: Monotonic,
 ) -> PlannedOp {
     if first_version(requested.timestamp).is_none_or(|first| version < first) {
         context.authorize(op::Describe, on::Topic(topic))?;
@@ -138,12 +146,14 @@ fn plan_list_offset(
         requested.current_leader_epoch,
     )?;
     let op = match requested.timestamp {
-        list_offsets::MAX_TIMESTAMP => PartitionOp::MaxTimestamp(isolation),
+        list_offsets::MAX_TIMESTAMP => PartitionOp::MaxTimestamp(isolation, deadline),
         list_offsets::LATEST if wants_log_end => PartitionOp::LogEnd,
         list_offsets::LATEST => PartitionOp::End(isolation),
-        // Without tiered storage, the local log start offset equals the log start offset.
+        list_offsets::EARLIEST_LOCAL => PartitionOp::LocalStart,
+        list_offsets::LATEST_TIERED => PartitionOp::LastTiered,
+        list_offsets::EARLIEST_PENDING_UPLOAD => PartitionOp::TieredEnd,
         timestamp if timestamp < 0 => PartitionOp::Start,
-        timestamp => PartitionOp::AtTimestamp(TimestampMs(timestamp), isolation),
+        timestamp => PartitionOp::AtTimestamp(TimestampMs(timestamp), isolation, deadline),
     };
     Ok((partition, op))
 }
@@ -157,12 +167,6 @@ fn list_offset_response(
         ..Default::default()
     };
     match op_result {
-        // There is no tiered storage, so nothing is uploaded or pending upload.
-        Ok(PartitionOpResult::Offset { .. })
-            if matches!(
-                requested.timestamp,
-                list_offsets::LATEST_TIERED | list_offsets::EARLIEST_PENDING_UPLOAD
-            ) => {}
         Ok(PartitionOpResult::Offset { offset, epoch }) => {
             response.offset = offset.get();
             response.leader_epoch = epoch.get();

@@ -16,6 +16,7 @@ use crate::shard::{
     write_topic_metrics,
 };
 use crate::share::write_share_metrics;
+use crate::tiering::write_tiering_metrics;
 use crate::transactions::{TransactionReport, write_transaction_metrics};
 
 /// Renders `/metrics`.
@@ -58,6 +59,7 @@ pub(super) fn totals(
     write_partition_metrics(&mut page, reports);
     write_replication_metrics(&mut page, reports);
     write_topic_metrics(&mut page, reports);
+    write_tiering_metrics(&mut page, reports);
     page
 }
 

@@ -16,6 +16,7 @@ use crate::replication::REPLICATION_METRICS;
 use crate::security::SECURITY_METRICS;
 use crate::shard::SHARD_METRICS;
 use crate::share::SHARE_METRICS;
+use crate::tiering::TIERING_METRICS;
 use crate::transactions::{TRANSACTION_METRICS, TransactionReport};
 
 const INTRODUCTION: &str = "\
@@ -52,6 +53,7 @@ Counters start at 0 when the node starts. Histogram buckets double in size from 
 | `state` | the state of the brokers |
 | `node`, `cause` | the ID of a node, and the [cause of its fault](operating.md#a-node-with-a-fault) |
 | `quota` | the quota type, such as `producer_byte_rate` |
+| `operation` | the request to the object store: `put`, `get`, `list` or `delete` |
 | `bound` | the limit that was reached: `total` (`connections.max`) or `address` (`connections.per.address.max`) |
 | `reason` | the reason why a connection was closed, from the next table |
 
@@ -120,6 +122,7 @@ fn families() -> Vec<Family> {
         SECURITY_METRICS,
         SHARD_METRICS,
         SHARE_METRICS,
+        TIERING_METRICS,
         TRANSACTION_METRICS,
     ]
     .concat();

@@ -16,5 +16,5 @@ pub(crate) use process::{write_disk_metrics, write_process_metrics};
 pub use report::ShardReport;
 pub(crate) use report::{
     ClusterReport, MemoryReport, NodeReport, PartitionFault, PartitionReport, PoolReport,
-    ReplicaCounts, ShareReport,
+    ReplicaCounts, ShareReport, TierReport, TieringReport,
 };

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::AddAssign;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use controller::quota::QuotaKind;
 use coordinator::GroupId;
@@ -26,6 +28,8 @@ pub struct ShardReport {
     pub(crate) stores: Vec<StoreMetrics>,
     pub(crate) fetch_sessions: usize,
     pub(crate) shares: ShareReport,
+    /// `None` if the node has no object store.
+    pub(crate) tiering: Option<TieringReport>,
     pub(crate) memory: MemoryReport,
     /// The throttle times of clients that exceeded a quota.
     pub(crate) quota_waits: BTreeMap<QuotaKind, Latencies>,
@@ -59,6 +63,30 @@ pub(crate) struct ShareReport {
     pub(crate) locked: Vec<(GroupId, String, PartitionIndex, u32)>,
     pub(crate) counts: Vec<(GroupId, share::Counts)>,
     pub(crate) store_times: Latencies,
+}
+
+/// The tiered storage of one shard.
+#[derive(Clone, Debug)]
+pub(crate) struct TieringReport {
+    pub(crate) requests: remote::Metrics,
+    pub(crate) damaged_reads: u64,
+    pub(crate) topics: Vec<(String, TierReport)>,
+}
+
+/// The bytes of a topic's tiered partitions that this node leads.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct TierReport {
+    pub(crate) tiered: u64,
+    pub(crate) pending: u64,
+    pub(crate) pending_age: Duration,
+}
+
+impl AddAssign for TierReport {
+    fn add_assign(&mut self, other: Self) {
+        self.tiered += other.tiered;
+        self.pending += other.pending;
+        self.pending_age = self.pending_age.max(other.pending_age);
+    }
 }
 
 /// The memory pools of one shard.

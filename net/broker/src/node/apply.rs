@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use controller::record::ConfigScope;
-use controller::{Image, Record, image};
+use controller::{Image, Record};
 use coordinator::{CatalogChange, TopicDeleted};
 use runtime::Queue;
 use storage::LogId;
@@ -17,7 +17,7 @@ use crate::config::{OFFSETS_TOPIC, TopicConfig};
 use crate::partition::Partition;
 use crate::replication::announce_offline;
 use crate::shard::{MetadataChange, OpenParams, Shard, Stores, TopicConfigs};
-use crate::transactions::{start_sweeping, start_sweeping_for};
+use crate::transactions::start_sweeping;
 
 /// Applies metadata to one shard: first to its image, then to its partitions, replicas and
 /// coordinators.
@@ -192,7 +192,7 @@ impl<'a> Applier<'a> {
             && existing.log().id().incarnation == incarnation
         {
             existing.set_config(&config);
-            self.assign_role(&existing, state);
+            (self.services).assign_role(self.shard.node(), &existing, state);
             return false;
         }
         self.drop_partition(stores, id);
@@ -208,23 +208,10 @@ impl<'a> Applier<'a> {
             config,
             self.shard.blocking_work.clone(),
         ));
-        self.assign_role(&created, state);
+        (self.services).assign_role(self.shard.node(), &created, state);
         let is_offline = !created.is_online();
         self.shard.table.insert(created);
         is_offline
-    }
-
-    /// Gives a partition the role that the metadata assigns to this node. A replicated partition
-    /// changes its role asynchronously.
-    fn assign_role(&self, partition: &Rc<Partition>, state: &image::Partition) {
-        if state.replicas.len() > 1 || self.services.replicas.is_busy(partition) {
-            self.services.replicas.follow(partition);
-        } else {
-            self.services.replicas.forget(partition.id());
-            partition.follow(state, self.shard.node());
-        }
-        self.services.follow(partition);
-        start_sweeping_for(&self.services.transactions, partition);
     }
 
     /// Removes a partition from this shard, if it is here, and deletes its log in the background.
@@ -233,6 +220,7 @@ impl<'a> Applier<'a> {
             return;
         };
         partition.log().mark_removed();
+        partition.set_tiered(None);
         self.services.replicas.forget(id);
         self.services.coordinators.drivers.forget(&partition);
         self.services.transactions.drivers.forget(&partition);
@@ -245,7 +233,7 @@ impl<'a> Applier<'a> {
 struct Touched {
     /// Topics that were created, deleted, reconfigured or given more partitions.
     topics: BTreeSet<TopicId>,
-    /// Partitions whose leader or replicas have changed.
+    /// Partitions whose leader, replicas or tier have changed.
     partitions: BTreeSet<TopicPartition>,
     /// Whether this node's default topic configs have changed.
     defaults: bool,
@@ -262,7 +250,10 @@ impl Touched {
     pub(super) fn add(&mut self, record: &Record, node: NodeId) {
         match record {
             Record::TopicCreated(created) => self.topics.extend([created.topic]),
-            Record::TopicDeleted { topic } => self.topics.extend([topic]),
+            Record::TopicDeleted { topic } | Record::TierChanged { topic, .. } => {
+                self.topics.extend([topic]);
+            }
+            Record::TiersAdvanced(tiers) => self.partitions.extend(tiers.iter().map(|it| it.0)),
             Record::PartitionsAdded(added) => self.topics.extend([added.topic]),
             Record::PartitionsChanged(changes) => {
                 self.partitions.extend(changes.iter().map(|it| it.id));
@@ -286,6 +277,7 @@ impl Touched {
             | Record::AclsDeleted(_)
             | Record::CredentialChanged(_)
             | Record::GroupConfigsChanged(_)
+            | Record::ClaimChanged { .. }
             | Record::LeaderEpochsSkipped { .. } => {}
         }
     }

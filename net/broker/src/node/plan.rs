@@ -99,6 +99,10 @@ pub enum StartError {
         "this node belongs to a cluster of several nodes: set quorum.voters and cluster.secret.file"
     )]
     NotStandalone,
+    #[error(
+        "this node has replicas of the tiered topic {topic}: set remote.log.storage.system.enable to true"
+    )]
+    TieringDisabled { topic: String },
     #[error("this node has no metadata to recover the controller quorum from")]
     NothingToRecover,
     /// A listener has a wildcard address, which cannot be advertised to clients.

@@ -24,7 +24,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use controller::Image;
-use controller::image::{Endpoint, Run};
+use controller::image::{Endpoint, Partition, Run, Topic};
 use controller::request::Registration;
 use runtime::{Either, Queue, Signal, Task, TaskGroup, Watch, race};
 use server::{Acceptor, ConnectionBounds, IncomingConnection};
@@ -98,6 +98,7 @@ async fn run_worker(shard: Rc<Shard>, local: Rc<LocalController>, plan: Arc<Plan
     }
     peers.await;
     shard.tasks.cancel_all();
+    shard.remote.tasks.cancel_all();
 }
 
 /// Runs the steps that happen once per node. Called on shard 0.
@@ -415,9 +416,9 @@ async fn open_logs(
         Member::Clustered(joined) => &joined.controller,
     };
     let driver = Rc::clone(driver);
-    let (_, others) = plan.config.first_data_dir();
-    let mut data = DataDirs::open(first, others).await?;
+    let mut data = DataDirs::open(first, plan.config.first_data_dir().1).await?;
     let image = driver.opening_image();
+    check_tiering(&image, &plan.config)?;
     let previous_epoch = image.broker(shard.node()).map(|it| it.epoch);
     let mut known = known_logs(&image, shard.node());
     let newest_log = data.scan_logs(&mut known).await?;
@@ -471,6 +472,19 @@ async fn open_logs(
         serving.await?;
     }
     Ok(data)
+}
+
+/// Fails if the node has replicas of a tiered topic, but no object store.
+fn check_tiering(image: &Image, config: &NodeConfig) -> Result<(), StartError> {
+    let is_local = |it: &Partition| it.replica(config.node_id).is_some();
+    let is_tiered =
+        |it: &&Topic| image.tier_id(it.id).is_some() && it.partitions.iter().any(is_local);
+    match image.topics().find(is_tiered) {
+        Some(topic) if !config.remote.is_enabled => Err(StartError::TieringDisabled {
+            topic: topic.name.as_str().to_owned(),
+        }),
+        _ => Ok(()),
+    }
 }
 
 /// Registers the broker, and reports the condition of its logs.

@@ -4,7 +4,9 @@ use std::any::Any;
 use std::cell::OnceCell;
 use std::rc::{Rc, Weak};
 
+use controller::image;
 use server::Unauthenticated;
+use types::NodeId;
 
 use crate::api::Usage;
 use crate::controller::{ControllerClient, LocalController};
@@ -16,7 +18,8 @@ use crate::replication::{Replicas, ThrottleSchedule};
 use crate::security::{Certificates, Logins};
 use crate::shard::{Shard, Sharded};
 use crate::share::Shares;
-use crate::transactions::Transactions;
+use crate::tiering::Tiering;
+use crate::transactions::{Transactions, start_sweeping_for};
 
 /// The services of one shard. All code outside `node` gets those that it uses as arguments.
 pub(super) struct Services {
@@ -25,6 +28,7 @@ pub(super) struct Services {
     pub(super) local_controller: Rc<LocalController>,
     pub(super) replicas: Rc<Replicas>,
     throttle_schedule: Rc<ThrottleSchedule>,
+    tiering: Tiering,
     pub(super) coordinators: Rc<Coordinators>,
     pub(super) transactions: Rc<Transactions>,
     pub(super) fetches: Rc<FetchManager>,
@@ -46,7 +50,12 @@ impl Services {
         let sharded = Sharded::new(mesh, |it| Rc::clone(&of(it).local_controller));
         let controller = Rc::new(ControllerClient::new(sharded));
         Rc::new_cyclic(|this: &Weak<Self>| {
-            let this = Weak::clone(this);
+            let (this, weak) = (Weak::clone(this), Weak::clone(this));
+            let reassign = Rc::new(move |shard: &Shard, partition: &Rc<Partition>| {
+                if let Some(services) = weak.upgrade() {
+                    services.reassign_role(shard, partition);
+                }
+            });
             let on_role_change = Box::new(move |partition: &Rc<Partition>| {
                 if let Some(services) = this.upgrade() {
                     services.follow(partition);
@@ -64,6 +73,7 @@ impl Services {
             let logins = Sharded::new(mesh, |it| Rc::clone(&of(it).logins));
             Self {
                 sharded: Sharded::new(mesh, |it| Rc::clone(of(it))),
+                tiering: Tiering::new(shard, &controller, &replicas, reassign),
                 controller,
                 local_controller,
                 replicas,
@@ -82,8 +92,37 @@ impl Services {
         })
     }
 
+    /// Gives a partition the role that the metadata assigns to this node. A replicated partition
+    /// changes its role asynchronously.
+    pub(super) fn assign_role(
+        &self,
+        node: NodeId,
+        partition: &Rc<Partition>,
+        state: &image::Partition,
+    ) {
+        self.tiering.follow(partition, state);
+        if state.replicas.len() > 1 || self.replicas.is_busy(partition) {
+            self.replicas.follow(partition);
+        } else {
+            self.replicas.forget(partition.id());
+            partition.follow(state, node);
+        }
+        self.follow(partition);
+        start_sweeping_for(&self.transactions, partition);
+    }
+
+    /// Assigns the role again, unless the partition has been removed from the shard.
+    fn reassign_role(&self, shard: &Shard, partition: &Rc<Partition>) {
+        let (image, current) = (shard.image(), shard.partition(partition.id()));
+        if current.is_some_and(|it| Rc::ptr_eq(&it, partition))
+            && let Some(state) = image.partition(partition.id())
+        {
+            self.assign_role(shard.node(), partition, state);
+        }
+    }
+
     /// Starts or resigns the coordinator of a partition, after a change of its role.
-    pub(super) fn follow(&self, partition: &Rc<Partition>) {
+    fn follow(&self, partition: &Rc<Partition>) {
         self.coordinators.follow(partition);
         self.transactions.follow(partition);
     }

@@ -21,6 +21,7 @@ use crate::metrics::{
 use crate::partition::Partition;
 use crate::replication::{announce_offline, repair_logs, watch_contact, watch_disk};
 use crate::shard::{FaultyPartition, KnownFaults, Shard, ShardRequest, Stores};
+use crate::tiering::{report_tiering, start_claims};
 
 /// The time that a stopping node gives clients to read their last responses.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -225,7 +226,8 @@ impl Worker {
         let tasks = &self.shard.tasks;
         tasks.spawn(Queue::Background, Rc::clone(self).watch_stores());
         tasks.spawn(Queue::Latency, Rc::clone(self).watch_controller_contact());
-        let shard = Rc::clone(&self.shard);
+        let (shard, services) = (Rc::clone(&self.shard), &self.services);
+        start_claims(&shard, &services.controller, &services.local_controller);
         tasks.spawn(Queue::Background, async move {
             shard.faults.run().await;
         });
@@ -267,6 +269,7 @@ impl Worker {
             Pool::AbortedTransactions => sum(|it| it.aborted_bytes),
             Pool::Compaction => sum(|it| it.compaction.keys_bytes),
             Pool::Shares => self.services.shares.memory(),
+            Pool::Remote => shard.remote_memory(),
         };
         MemoryReport {
             budget: shard.config.memory_max,
@@ -284,7 +287,7 @@ impl Worker {
         let faults = partitions.iter().filter_map(|partition| {
             let id = partition.id();
             Some(PartitionFault {
-                reason: partition.log().fault()?.text.to_string(),
+                reason: partition.fault()?,
                 topic: self.shard.topic_name(id.topic),
                 partition: id.partition,
             })
@@ -295,7 +298,6 @@ impl Worker {
         let image = self.shard.image();
         let partitions = partitions.into_iter().map(|partition| {
             let id = partition.id();
-            let positions = partition.log().positions();
             let in_sync_min = self.shard.topic_config(id.topic);
             let in_sync_min = in_sync_min.map_or(1, |config| config.min_insync_replicas());
             let entry = image.partition(id);
@@ -313,10 +315,10 @@ impl Worker {
                 topic: self.shard.topic_name(id.topic),
                 topic_id: id.topic,
                 partition: id.partition,
-                start: positions.start,
+                start: partition.start_offset(),
                 high_watermark: partition.high_watermark(),
                 last_stable: partition.log().transactional_last_stable(),
-                end: positions.end,
+                end: partition.log().positions().end,
             }
         });
         let (server, stores) = (
@@ -334,6 +336,7 @@ impl Worker {
             expiries: (self.services.certificates.get()).map_or_else(Vec::new, |it| it.expiries()),
             fetch_sessions: self.services.fetches.sessions.borrow().count(),
             shares: self.services.shares.report(),
+            tiering: report_tiering(&self.shard),
             partitions: partitions.collect(),
             faults,
             mesh_requests: self.mesh_requests.get(),

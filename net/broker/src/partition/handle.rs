@@ -1,10 +1,9 @@
-//! The local replica of a partition: appends, reads and lookups under its topic's config.
+//! The local replica of a partition: its role, and appends under its topic's config.
 //!
 //! Each partition is owned by one shard. The log of a sole replica advances its own high watermark.
 //! Otherwise `replication` advances it and sets the role.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::path::PathBuf;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -12,29 +11,28 @@ use controller::image;
 use record::{Invalid, RecompressError, Rules, TimestampWindow};
 use runtime::{BlockingWork, Either, Watch, race};
 use storage::{
-    ActiveProducer, AppendContext, AppendError, Appended, Duplicate, EpochEnd, FirstBatch,
-    FirstSequence, FoundBatches, Log, Offline, ReadError, ReadLimits, TimestampOffset, Watermark,
+    AppendContext, AppendError, Appended, Duplicate, FirstSequence, Log, Offline, ReadError,
+    Watermark,
 };
 use transaction::{Confirmations, TransactionError};
 use types::{
     ByteCount, LeaderEpoch, Marker, Monotonic, NodeId, Offset, TimestampMs, TopicPartition,
 };
 
-use super::role::{Isolation, Role, Stall};
+use super::role::{Role, Stall};
 use super::signals::SharedCount;
+use super::tiered::Tiered;
 use super::validator::{BatchValidator, ValidationError};
 use super::watchers::Watchers;
 use crate::config::TopicConfig;
 use crate::mutants::{self, Mutant};
-
-/// The size limit of one read for a peer that is repairing its log. At least one batch is returned.
-const BATCHES_SIZE_MAX: ByteCount = ByteCount::mib(1);
+use crate::remote::RemoteError;
 
 /// A partition that this shard owns.
 pub struct Partition {
-    log: Rc<Log>,
+    pub(super) log: Rc<Log>,
     pub(super) blocking_work: BlockingWork,
-    role: Watch<Role>,
+    pub(super) role: Watch<Role>,
     /// The last epoch in which this node was the leader, and the high watermark when that epoch
     /// ended.
     last_led: Cell<Option<(LeaderEpoch, Offset)>>,
@@ -49,9 +47,9 @@ pub struct Partition {
     stall: Cell<Option<Stall>>,
     /// The start offset of the leader's epoch. Until the high watermark reaches it, earlier leaders
     /// may have committed more than this one knows.
-    epoch_start: Cell<Offset>,
+    pub(super) epoch_start: Cell<Offset>,
     /// The lowest log start offset among the replicas on live brokers, as known to the leader.
-    low_watermark: Watch<Offset>,
+    pub(super) low_watermark: Watch<Offset>,
     /// Called after an append or a change of the log start offset, so that followers are notified
     /// immediately.
     on_log_change: RefCell<Option<Box<dyn Fn()>>>,
@@ -65,6 +63,15 @@ pub struct Partition {
     pub(super) on_marker: RefCell<Option<MarkerListener>>,
     /// Set by the first fetch.
     pub(super) watchers: OnceCell<Rc<Watchers>>,
+    pub(super) tiered: RefCell<Option<Rc<Tiered>>>,
+    /// The log start offset of the tier, which every request needs.
+    pub(super) tier_start: Cell<Option<Offset>>,
+    /// Whether the tier is unverified, or this new leader has not compared its log with it yet.
+    pub(super) awaits_tier: Cell<bool>,
+    /// Whether a new leader is restarting its log at the tiered end.
+    pub(crate) is_restarting: Cell<bool>,
+    /// Each running deletion holds a clone.
+    pub(super) deletions: Rc<()>,
 }
 
 /// The record batch bytes that clients have produced and fetched since this node opened the
@@ -146,70 +153,6 @@ pub enum AppendRejection {
     Transaction(TransactionError),
 }
 
-/// An operation on a partition other than an append or a fetch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PartitionOp {
-    /// Gets the log start offset, which is available even while the high watermark is not.
-    Start,
-    /// Gets the high watermark or the last stable offset.
-    End(Isolation),
-    /// Gets the leader's log end offset, which may not be committed.
-    LogEnd,
-    /// Finds the first record at or after a timestamp.
-    AtTimestamp(TimestampMs, Isolation),
-    /// Finds the record with the largest timestamp.
-    MaxTimestamp(Isolation),
-    EpochEnd(LeaderEpoch),
-    /// Lists the active producers.
-    Producers,
-    /// Gets the log's size and data directory.
-    Size,
-    /// Gets the log's fault, if any.
-    Fault,
-    /// Deletes the records below this offset, or below the high watermark if `None`.
-    DeleteBelow(Option<Offset>),
-    /// Accepts the loss of damaged or missing records that no other replica has.
-    AcceptLoss,
-    /// Waits until the followers have deleted the records below `start`.
-    AwaitLowWatermark {
-        start: Offset,
-        deadline: Monotonic,
-    },
-    /// Reads batches for a replica that is repairing its log.
-    Batches {
-        from: Offset,
-        /// Only batches that start below this offset are returned.
-        until: Offset,
-    },
-}
-
-/// The result of a [`PartitionOp`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum PartitionOpResult {
-    /// The result of [`PartitionOp::Start`], [`PartitionOp::End`] and [`PartitionOp::LogEnd`].
-    Offset {
-        offset: Offset,
-        /// The latest leader epoch of the log.
-        epoch: LeaderEpoch,
-    },
-    /// The result of [`PartitionOp::AtTimestamp`] and [`PartitionOp::MaxTimestamp`].
-    At(Option<TimestampOffset>),
-    /// The result of [`PartitionOp::EpochEnd`], or `None` if the epoch is unknown.
-    EpochEnd(Option<EpochEnd>),
-    Producers(Vec<ActiveProducer>),
-    Size {
-        /// The data directory that holds the log.
-        directory: PathBuf,
-        size: ByteCount,
-    },
-    /// One line that names the file and the cause of the fault.
-    Fault(Option<String>),
-    /// The new log start offset after [`PartitionOp::DeleteBelow`] or
-    /// [`PartitionOp::AwaitLowWatermark`].
-    Start(Offset),
-    Batches(FoundBatches),
-}
-
 /// A failed read or `PartitionOp`.
 #[derive(Debug, thiserror::Error)]
 pub enum PartitionError {
@@ -222,7 +165,9 @@ pub enum PartitionError {
     Read(#[from] ReadError),
     #[error(transparent)]
     Storage(#[from] storage::Error),
-    #[error("the other replicas did not confirm the deletion in time")]
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    #[error("the other nodes or the object store did not respond in time")]
     TimedOut,
     /// This replica's high watermark has not caught up yet.
     #[error("the offset is not available yet")]
@@ -256,6 +201,11 @@ impl Partition {
             confirmations: RefCell::new((LeaderEpoch::ZERO, Confirmations::default())),
             on_marker: RefCell::new(None),
             watchers: OnceCell::new(),
+            tiered: RefCell::new(None),
+            tier_start: Cell::new(None),
+            awaits_tier: Cell::new(false),
+            is_restarting: Cell::new(false),
+            deletions: Rc::new(()),
         }
     }
 
@@ -302,7 +252,11 @@ impl Partition {
             self.set_low_watermark(self.log.positions().start);
             *self.on_log_change.borrow_mut() = None;
         }
-        self.set_role(Role::of(partition, node));
+        self.set_role(if self.is_held() {
+            Role::Follower
+        } else {
+            Role::of(partition, node)
+        });
     }
 
     /// Switches to replicated mode, in which the replica driver sets the role and the high
@@ -381,13 +335,19 @@ impl Partition {
     }
 
     /// Returns whether this replica enforces retention. Followers adopt the leader's log start
-    /// offset instead.
+    /// offset instead, unless the partition is tiered.
     pub(crate) fn enforces_retention(&self) -> bool {
-        self.is_online() && (self.is_sole_replica.get() || self.role() != Role::Follower)
+        let leads = self.is_sole_replica.get() || self.role() != Role::Follower;
+        self.is_online() && (leads || self.tiered.borrow().is_some())
     }
 
     /// Deletes expired records, and notifies the followers of the new log start offset.
     pub(crate) async fn apply_retention(&self, now: TimestampMs) -> Result<(), storage::Error> {
+        if self.tiered.borrow().is_some() {
+            self.wake_tiering();
+            return Ok(());
+        }
+        let _deleting = self.begin_deletion();
         let applied = self.log.apply_retention(now).await;
         if !mutants::is_on(Mutant::NewLogStartNotSent) {
             self.notify_log_change();
@@ -398,6 +358,10 @@ impl Partition {
     pub(crate) fn set_config(&self, config: &Rc<TopicConfig>) {
         self.log.set_config(config.log());
         *self.config.borrow_mut() = Rc::clone(config);
+    }
+
+    pub(crate) fn config(&self) -> Rc<TopicConfig> {
+        Rc::clone(&self.config.borrow())
     }
 
     pub(crate) fn is_mirror(&self) -> bool {
@@ -432,7 +396,7 @@ impl Partition {
         first_sequence: FirstSequence,
         is_confirmed: impl Fn() -> bool,
     ) -> Result<AppendedBatch, AppendRejection> {
-        let config = Rc::clone(&self.config.borrow());
+        let config = self.config();
         // One check is enough, because a topic never becomes a mirror.
         if config.is_mirror() {
             return Err(AppendRejection::Mirror);
@@ -513,25 +477,6 @@ impl Partition {
         }
     }
 
-    /// Waits until the other replicas have deleted the records below `start`. Otherwise the next
-    /// leader could serve them again.
-    async fn await_low_watermark(
-        &self,
-        start: Offset,
-        deadline: Monotonic,
-    ) -> Result<(), PartitionError> {
-        if self.is_sole_replica.get() {
-            return Ok(());
-        }
-        let deleted = self.low_watermark.wait_until(|&low| low >= start);
-        let deposed = self.role.wait_until(|&role| role == Role::Follower);
-        match race(deleted, race(deposed, runtime::sleep_until(deadline))).await {
-            Either::Left(_) => Ok(()),
-            Either::Right(Either::Left(_)) => Err(PartitionError::NotLeader),
-            Either::Right(Either::Right(())) => Err(PartitionError::TimedOut),
-        }
-    }
-
     /// Converts an append error, adding the fault's description if the log has failed.
     pub(super) fn append_error(&self, error: AppendError) -> AppendRejection {
         match self.log.fault() {
@@ -551,7 +496,7 @@ impl Partition {
             first: appended.first,
             end: appended.end,
             log_append_time: appended.log_append_time,
-            log_start: self.log.positions().start,
+            log_start: self.start_offset(),
             duplicate: appended.duplicate,
             leader_epoch,
         }
@@ -611,163 +556,6 @@ impl Partition {
             Some((epoch, end)) if epoch == batch.leader_epoch && batch.end <= end => Ok(batch),
             _ => Err(AppendRejection::NotLeader),
         }
-    }
-
-    /// Reads batches for another replica's repair. Only committed batches are returned, because all
-    /// replicas agree on those.
-    async fn committed_batches(
-        &self,
-        from: Offset,
-        until: Offset,
-    ) -> Result<FoundBatches, PartitionError> {
-        if until > self.high_watermark() {
-            return Err(PartitionError::NotAvailable);
-        }
-        let limits = ReadLimits {
-            size_max: BATCHES_SIZE_MAX,
-            until,
-            first_batch: FirstBatch::Whole,
-        };
-        let tombstones_removed = self.log.tombstones_removed();
-        let read = self.log.read(from, limits).await?;
-        if self.log.tombstones_removed() != tombstones_removed
-            || until > self.high_watermark()
-            || self.log.is_deleted(from)
-        {
-            // The batches may have values whose tombstones are gone now, or the log was reset, or
-            // deleted batches would be taken for compacted ones.
-            return Err(PartitionError::NotAvailable);
-        }
-        let mut batches = Vec::with_capacity(read.size.as_usize());
-        for chunk in read.chunks {
-            let bytes = chunk.read().await.map_err(ReadError::Io)?;
-            batches.extend_from_slice(&bytes);
-        }
-        Ok(FoundBatches {
-            batches: batches.into(),
-            next: read.end.unwrap_or(until),
-            tombstones_removed,
-        })
-    }
-
-    /// Returns the timestamp of the first record at or after each offset, omitting offsets without
-    /// such a record. `offsets` must be ascending. Each batch is read and decompressed at most
-    /// once.
-    pub(crate) async fn timestamps(
-        &self,
-        offsets: &[Offset],
-    ) -> Result<Vec<(Offset, TimestampMs)>, PartitionError> {
-        let (mut all, mut left) = (Vec::new(), offsets);
-        while !left.is_empty() {
-            let until = self.high_watermark();
-            let found = self.log.timestamps_of(left, until).await?;
-            if found.is_empty() {
-                break;
-            }
-            let found_of = left.iter().zip(&found);
-            all.extend(found_of.map(|(&offset, record)| (offset, record.timestamp)));
-            left = left.get(found.len()..).unwrap_or_default();
-            runtime::yield_if_due().await;
-        }
-        Ok(all)
-    }
-
-    /// Returns the end of the log for a consumer. Fails while a new leader could report a lower
-    /// offset than its predecessor did.
-    async fn visible_end(&self, isolation: Isolation) -> Result<Offset, PartitionError> {
-        if isolation == Isolation::ReadCommitted {
-            self.log.load_transactions().await?;
-        }
-        if self.is_cut_off() {
-            return Err(PartitionError::NotLeader);
-        }
-        let positions = self.log.positions();
-        // The metadata may name this node as the leader before its replica has taken that role.
-        let does_not_lead_yet = self.is_replicated() && self.role() == Role::Follower;
-        if does_not_lead_yet || positions.high_watermark < self.epoch_start.get() {
-            return Err(PartitionError::NotAvailable);
-        }
-        Ok(isolation.end(positions.high_watermark, positions.last_stable))
-    }
-
-    async fn log_end(&self) -> Result<PartitionOpResult, PartitionError> {
-        // A replica that does not lead, or no longer does, may lack acknowledged records.
-        self.visible_end(Isolation::ReadUncommitted).await?;
-        Ok(PartitionOpResult::Offset {
-            offset: self.log.positions().end,
-            epoch: self.log.latest_epoch(),
-        })
-    }
-
-    pub(crate) async fn execute(
-        &self,
-        op: PartitionOp,
-    ) -> Result<PartitionOpResult, PartitionError> {
-        // An offline log can only report its fault.
-        if op != PartitionOp::Fault {
-            self.log.check_online()?;
-        }
-        if matches!(op, PartitionOp::DeleteBelow(_)) && self.role() == Role::Follower {
-            return Err(PartitionError::NotLeader);
-        }
-        Ok(match op {
-            PartitionOp::Start => PartitionOpResult::Offset {
-                offset: self.log.positions().start,
-                epoch: self.log.latest_epoch(),
-            },
-            PartitionOp::End(isolation) => PartitionOpResult::Offset {
-                offset: self.visible_end(isolation).await?,
-                epoch: self.log.latest_epoch(),
-            },
-            PartitionOp::LogEnd => self.log_end().await?,
-            PartitionOp::AtTimestamp(timestamp, isolation) => {
-                let until = self.visible_end(isolation).await?;
-                PartitionOpResult::At(self.log.offset_for_timestamp(timestamp, until).await?)
-            }
-            PartitionOp::MaxTimestamp(isolation) => {
-                let until = self.visible_end(isolation).await?;
-                PartitionOpResult::At(self.log.max_timestamp(until).await?)
-            }
-            PartitionOp::EpochEnd(epoch) => {
-                PartitionOpResult::EpochEnd(self.log.epoch_end(epoch).await?)
-            }
-            PartitionOp::Producers => PartitionOpResult::Producers(self.log.producers().await?),
-            PartitionOp::Size => PartitionOpResult::Size {
-                directory: self.log.directory().to_path_buf(),
-                size: self.log.size().await?,
-            },
-            PartitionOp::Fault => {
-                PartitionOpResult::Fault(self.log.fault().map(|it| it.text.to_string()))
-            }
-            PartitionOp::DeleteBelow(offset) => {
-                let until = self.high_watermark();
-                let offset = offset.unwrap_or(until);
-                if offset > until {
-                    return Err(PartitionError::BeyondHighWatermark {
-                        offset,
-                        high_watermark: until,
-                    });
-                }
-                // The high watermark can be ahead of the durable end.
-                self.log.durable_to(offset).await?;
-                let start = self.log.delete_prefix(offset).await?;
-                self.notify_log_change();
-                PartitionOpResult::Start(start)
-            }
-            PartitionOp::AcceptLoss => {
-                self.log.inspect_files().await?;
-                self.log.accept_loss();
-                // Offset zero means that there is no deletion for the followers to confirm.
-                PartitionOpResult::Start(Offset::ZERO)
-            }
-            PartitionOp::AwaitLowWatermark { start, deadline } => {
-                self.await_low_watermark(start, deadline).await?;
-                PartitionOpResult::Start(start)
-            }
-            PartitionOp::Batches { from, until } => {
-                PartitionOpResult::Batches(self.committed_batches(from, until).await?)
-            }
-        })
     }
 }
 

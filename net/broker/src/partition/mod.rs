@@ -2,25 +2,30 @@
 
 mod handle;
 mod mirror;
+mod operations;
 mod read;
 mod refusals;
 mod role;
 mod signals;
 #[cfg(test)]
 mod tests;
+mod tiered;
+mod tiers;
 mod transactional;
 mod validator;
 mod waits;
 mod watchers;
 
 pub use handle::{Acks, AppendRejection, AppendedBatch, Partition, PartitionError};
-pub(crate) use handle::{PartitionOffset, PartitionOp, PartitionOpResult, Traffic};
+pub(crate) use handle::{PartitionOffset, Traffic};
 pub(crate) use mirror::MirrorRejection;
+pub(crate) use operations::{PartitionOp, PartitionOpResult};
 pub use read::PartitionData;
 pub(crate) use refusals::Refusals;
 pub use role::Isolation;
 pub use role::Role;
 pub(crate) use role::Stall;
 pub(crate) use signals::{Bell, SharedCount, SharedSlot, Wants};
+pub(crate) use tiered::{Backlog, Tiered};
 pub(crate) use waits::{GaveUp, WaitLimit};
 pub(crate) use watchers::{Subscriber, Subscription, Wakeup, WatchlistId};

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use runtime::Chunk;
 use storage::{AbortedTransaction, FirstBatch, Observer as _, ReadLimits};
@@ -10,6 +11,7 @@ use types::{ByteCount, Offset};
 use super::handle::{Partition, PartitionError};
 use super::role::{Isolation, Role};
 use super::watchers::{Subscription, Wakeup, Watchers, WatchlistId};
+use crate::mutants::{Mutant, is_on};
 
 /// The result of reading a partition.
 #[derive(Debug)]
@@ -90,12 +92,14 @@ impl Partition {
     pub(crate) async fn empty_read(&self) -> Result<PartitionData, PartitionError> {
         self.log().load_transactions().await?;
         self.log().check_online()?;
-        if self.is_cut_off() {
+        if self.is_cut_off() || self.is_held() {
             return Err(PartitionError::NotLeader);
         }
         let positions = self.log().positions();
+        // A replica may learn of a deletion before it learns of the records' commit.
+        let of_tier = (self.tier_start.get()).map(|it| it.min(positions.high_watermark));
         Ok(PartitionData::empty(
-            positions.start,
+            of_tier.unwrap_or(positions.start),
             positions.last_stable,
             positions.high_watermark,
         ))
@@ -142,16 +146,24 @@ impl Partition {
             until: isolation.end(empty.high_watermark, empty.last_stable),
             first_batch: FirstBatch::Whole,
         };
-        let (read, aborted) =
-            if isolation == Isolation::ReadCommitted && self.log().has_transactions() {
-                // Boxed, so that reads of other logs do not carry this future.
-                Box::pin(self.log().read_committed(from, limits, memory_max)).await?
-            } else {
-                (
-                    self.log().read_within(from, limits, memory_max).await?,
-                    Vec::new(),
-                )
-            };
+        while is_on(Mutant::FetchAwaitsStore) && self.awaits_download(from) {
+            Box::pin(runtime::sleep(Duration::from_millis(10))).await;
+        }
+        if self.is_tiered_at(from) {
+            return self.peek_tiered((from, isolation), limits, memory_max, empty);
+        }
+        let local = if isolation == Isolation::ReadCommitted && self.log().has_transactions() {
+            // Boxed, so that reads of other logs do not carry this future.
+            Box::pin(self.log().read_committed(from, limits, memory_max)).await
+        } else {
+            let read = self.log().read_within(from, limits, memory_max).await;
+            read.map(|read| (read, Vec::new()))
+        };
+        // The local records may have been deleted during the read.
+        if self.is_tiered_at(from) {
+            return self.peek_tiered((from, isolation), limits, memory_max, empty);
+        }
+        let (read, aborted) = local?;
         if read.chunks.is_empty() && self.log().is_deleted(from) {
             // The records can no longer be read, but may be reported as deleted only once that is
             // durable.
@@ -164,6 +176,29 @@ impl Partition {
             end: read.end,
             checked: read.checked,
             needs_memory: read.needs_memory,
+            ..empty
+        })
+    }
+
+    #[cold]
+    fn peek_tiered(
+        &self,
+        (from, isolation): (Offset, Isolation),
+        mut limits: ReadLimits,
+        memory_max: ByteCount,
+        empty: PartitionData,
+    ) -> Result<PartitionData, PartitionError> {
+        limits.size_max = limits.size_max.min(memory_max);
+        let (read, mut aborted) = self.read_tiered(from, limits)?;
+        if isolation == Isolation::ReadUncommitted {
+            aborted.clear();
+        }
+        Ok(PartitionData {
+            chunks: read.chunks,
+            aborted,
+            size: read.size,
+            end: read.end,
+            checked: read.checked,
             ..empty
         })
     }

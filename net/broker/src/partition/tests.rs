@@ -18,7 +18,8 @@ use types::{
     TopicId, TopicPartition,
 };
 
-use super::handle::{Acks, AppendRejection, Partition, PartitionError, PartitionOp};
+use super::handle::{Acks, AppendRejection, Partition, PartitionError};
+use super::operations::PartitionOp;
 use super::role::Role;
 use super::signals::{Bell, SharedSlot, Wants};
 use super::watchers::{Subscriber, Subscription, WatchlistId};

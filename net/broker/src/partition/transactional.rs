@@ -220,7 +220,7 @@ impl Partition {
             first: end,
             end,
             log_append_time: None,
-            log_start: self.log().positions().start,
+            log_start: self.start_offset(),
             duplicate: storage::Duplicate::Yes,
             leader_epoch,
         }

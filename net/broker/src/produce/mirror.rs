@@ -238,7 +238,7 @@ async fn free_space(shard: &Rc<Shard>, starts: &[(TopicPartition, Offset)]) {
                 continue;
             };
             let start = start.min(partition.high_watermark());
-            if partition.log().positions().start < start {
+            if partition.start_offset() < start {
                 let shard = Rc::clone(shard);
                 let raised = async move { raise_log_start(&shard, id, start).await };
                 started.push(runtime::spawn(Queue::Latency, raised));
@@ -326,7 +326,7 @@ async fn committed(
 async fn raise_log_starts(shard: &Rc<Shard>, all: &mut [Result<Stored, Failure>]) {
     let is_behind = |stored: &Stored| {
         let start = stored.log_start?.min(stored.batch.end);
-        let known = shard.partition(stored.id)?.log().positions().start;
+        let known = shard.partition(stored.id)?.start_offset();
         (known < start).then_some((stored.id, start))
     };
     let mut behind = (all.iter_mut())
@@ -366,7 +366,7 @@ async fn offsets(shard: &Shard, stored: Stored) -> Result<Offsets, PartitionErro
     };
     let partition = shard.partition(stored.id).ok_or(PartitionError::Gone)?;
     // Another copier may have moved on since.
-    let (start, end) = (partition.log().positions().start, stored.batch.end);
+    let (start, end) = (partition.start_offset(), stored.batch.end);
     Ok((start.min(end), end, offset.min(end)))
 }
 

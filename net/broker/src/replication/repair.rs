@@ -89,6 +89,8 @@ pub(crate) async fn repair_logs(
             let log = store.log(incarnation);
             let segments = log.map(|log| log.damaged_segments()).unwrap_or_default();
             if !segments.is_empty() {
+                // A damaged segment that is tiered is deleted instead.
+                partition.wake_tiering();
                 let attempts = earlier.remove(&incarnation);
                 let mut attempts = attempts.unwrap_or_else(|| {
                     // Discard any stall left over from earlier damage.

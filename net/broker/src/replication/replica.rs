@@ -7,6 +7,7 @@
 
 mod isolation;
 mod leader;
+mod tiered;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -66,7 +67,7 @@ pub(super) trait ReplicaHost {
 }
 
 enum Machine {
-    /// The broker has not registered yet, or the log is not loaded.
+    /// The broker has not registered yet, the log is not loaded, or its tier holds the partition.
     Waiting,
     Leader(Leader),
     Follower(Follower),
@@ -260,6 +261,10 @@ impl ReplicaDriver {
             let leads = partition.leader == Some(self.node);
             let epoch = partition.leader_epoch;
             match machine {
+                _ if self.partition.is_held() => {
+                    is_new = !matches!(machine, Machine::Waiting);
+                    Machine::Waiting
+                }
                 Machine::Leader(mut leader) if leads && leader.epoch() == epoch => {
                     leader.update_metadata(partition, now);
                     Machine::Leader(leader)
@@ -327,7 +332,8 @@ impl ReplicaDriver {
         now: Monotonic,
     ) -> Machine {
         let (node, lag) = (self.node, self.lag_time_max);
-        if self.partition.role() == Role::Leader(partition.leader_epoch) {
+        let epoch = partition.leader_epoch;
+        if self.partition.role() == Role::Leader(epoch) || self.was_sole_replica_in(epoch) {
             let start = self.log().latest_epoch_start();
             return Machine::Leader(Leader::from_sole_replica(
                 node, partition, marks, start, lag, now,
@@ -386,6 +392,7 @@ impl ReplicaDriver {
             is_electable: own.state >= ReplicaState::LastKnownEligible,
             is_eligible: own.state >= ReplicaState::Eligible,
             replicas: &replicas,
+            tier: image.tier(id).as_ref().map(tiered::marks_of),
         }))
     }
 
@@ -608,8 +615,10 @@ impl ReplicaDriver {
         if start > self.log().positions().start && !self.is_deleting.replace(true) {
             let (log, host, id) = (Rc::clone(self.log()), Weak::clone(&self.host), self.id());
             let is_deleting = Rc::clone(&self.is_deleting);
+            let deletion = self.partition.begin_deletion();
             self.tasks.spawn(Queue::Background, async move {
                 let _result = log.delete_prefix(start).await;
+                drop(deletion);
                 is_deleting.set(false);
                 if let Some(host) = host.upgrade() {
                     host.wake_at(id, runtime::now());
@@ -709,7 +718,10 @@ impl ReplicaDriver {
         self.is_busy.set(true);
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
-            let done = truncation::execute(driver.log(), step).await;
+            let done = match Box::pin(driver.state_for(step)).await {
+                Some(state) => truncation::execute(driver.log(), step, &state).await,
+                None => Ok(()),
+            };
             driver.is_busy.set(false);
             match done {
                 Ok(()) => {}

@@ -4,8 +4,9 @@ use replica::Step;
 use storage::{Error, Log};
 use types::Offset;
 
-/// Truncates or restarts a log as the follower state machine has decided.
-pub(super) async fn execute(log: &Log, step: Step) -> Result<(), Error> {
+/// Truncates or restarts a log as the follower state machine has decided. A restart installs
+/// `state`, unless that is empty.
+pub(super) async fn execute(log: &Log, step: Step, state: &[u8]) -> Result<(), Error> {
     let partition = log.id().partition;
     match step {
         Step::Append => Ok(()),
@@ -25,7 +26,7 @@ pub(super) async fn execute(log: &Log, step: Step) -> Result<(), Error> {
             } else {
                 tracing::info!(%partition, %at, "discarding the local log to fetch it again from the leader");
             }
-            log.truncate_fully_and_start_at(at).await
+            log.restart_with_state(at, state).await
         }
     }
 }

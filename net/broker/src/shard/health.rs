@@ -27,6 +27,8 @@ pub(crate) enum Cause {
     NoController,
     /// The controller has fenced the node, and has no report from it.
     NoHeartbeat,
+    /// The object store lacks the cluster's claim. Only the node itself knows this.
+    MissingClaim,
 }
 
 impl Cause {
@@ -39,6 +41,7 @@ impl Cause {
             Self::NoMetadata => "no_metadata",
             Self::NoController => "no_controller",
             Self::NoHeartbeat => "no_heartbeat",
+            Self::MissingClaim => "missing_claim",
         }
     }
 

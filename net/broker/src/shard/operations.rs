@@ -15,23 +15,69 @@ use crate::partition::{
     GaveUp, Partition, PartitionError, PartitionOffset, PartitionOp, PartitionOpResult,
 };
 
-/// Executes operations on this shard's partitions, in order.
+/// The number of a request's operations on tiered partitions that run at once.
+const TIERED_OPS_MAX: usize = 64;
+
+/// Executes operations on this shard's partitions, in order. Those that may wait for the object
+/// store or the controller run last, and concurrently.
 pub(crate) async fn execute_each(
     shard: &Shard,
     ops: &[(TopicPartition, PartitionOp)],
 ) -> Vec<Result<PartitionOpResult, PartitionError>> {
     shard.ready().await;
     let mut op_results = Vec::with_capacity(ops.len());
-    let mut hung = Vec::new();
+    let (mut hung, mut tiered) = (Vec::new(), Vec::new());
     for &(partition, op) in ops {
         op_results.push(match shard.partition(partition) {
+            Some(partition) if needs_tier(op) && partition.tiered().is_some() => {
+                tiered.push((op_results.len(), partition, op));
+                Err(PartitionError::TimedOut)
+            }
             Some(partition) => execute(shard, partition, op, &mut hung).await,
             None if shard.is_on_other_nodes(partition) => Err(PartitionError::NotLeader),
             None => Err(PartitionError::Gone),
         });
         runtime::yield_if_due().await;
     }
+    if !tiered.is_empty() {
+        Box::pin(execute_tiered(shard, &tiered, &mut op_results)).await;
+    }
     op_results
+}
+
+fn needs_tier(op: PartitionOp) -> bool {
+    matches!(
+        op,
+        PartitionOp::AtTimestamp(..) | PartitionOp::MaxTimestamp(..) | PartitionOp::DeleteBelow(_)
+    )
+}
+
+/// Executes operations, each of which comes with the index of its result.
+async fn execute_tiered(
+    shard: &Shard,
+    ops: &[(usize, Rc<Partition>, PartitionOp)],
+    op_results: &mut [Result<PartitionOpResult, PartitionError>],
+) {
+    let latest = runtime::coarse_now().after(READ_TIME_MAX);
+    for ops in ops.chunks(TIERED_OPS_MAX) {
+        let mut running = Vec::with_capacity(ops.len());
+        for (_, partition, op) in ops {
+            let deadline = match *op {
+                PartitionOp::AtTimestamp(.., it) | PartitionOp::MaxTimestamp(_, it) => it,
+                _ => latest,
+            };
+            running.push(
+                partition.within(shard.wait_limit(deadline), Box::pin(partition.execute(*op))),
+            );
+        }
+        for ((index, partition, _), result) in ops.iter().zip(runtime::join_all(running).await) {
+            op_results[*index] = result.unwrap_or_else(|why| match why {
+                GaveUp::TimedOut => Err(PartitionError::TimedOut),
+                GaveUp::RoleChanged | GaveUp::DirectoryHung => Err(partition.read_error(why)),
+            });
+        }
+        runtime::yield_if_due().await;
+    }
 }
 
 /// Executes one operation within [`READ_TIME_MAX`]. `hung` lists the directories for which the
@@ -54,6 +100,9 @@ async fn execute(
         PartitionOp::AwaitLowWatermark { .. } => return partition.execute(op).await,
         // These need the disk only if the log is not loaded yet.
         PartitionOp::Start
+        | PartitionOp::LocalStart
+        | PartitionOp::LastTiered
+        | PartitionOp::TieredEnd
         | PartitionOp::End(_)
         | PartitionOp::LogEnd
         | PartitionOp::EpochEnd(_)

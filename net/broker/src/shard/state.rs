@@ -16,9 +16,10 @@ use std::time::Duration;
 use controller::Image;
 use controller::image::Topic;
 use peer::Identity;
+use remote::Store;
 use runtime::{BlockingWork, Queue, TaskGroup, Watch};
 use storage::LogId;
-use types::{Incarnation, NodeId, PartitionIndex, ShardId, TopicId, TopicPartition};
+use types::{ByteCount, Incarnation, NodeId, PartitionIndex, ShardId, TopicId, TopicPartition};
 use wire::cluster::calls::NodeFault;
 
 use super::audit_limits::AuditLimits;
@@ -32,6 +33,7 @@ use crate::causes::with_causes;
 use crate::config::{NodeConfig, TopicConfig, is_internal};
 use crate::metrics::ShardReport;
 use crate::partition::{Partition, Refusals, Role};
+use crate::remote::{ClaimStatus, Remote};
 use crate::rpc::{ClusterSettings, Dialer};
 
 /// The time that a stopping node waits for appended records to be committed.
@@ -66,6 +68,7 @@ pub struct Shard {
     pub(super) abandoned_reads: Rc<RefCell<BTreeSet<Incarnation>>>,
     pub(crate) refusals: Refusals,
     pub parked: ParkedFetches,
+    pub(crate) remote: Rc<Remote>,
     image: Rc<RefCell<Image>>,
     cluster_id: OnceCell<String>,
     directory_id: Cell<Option<[u8; 16]>>,
@@ -90,6 +93,7 @@ impl Shard {
     /// Creates a shard without partitions.
     pub fn new(mesh: ShardMesh, config: Arc<NodeConfig>) -> Self {
         let router = Router::new(mesh.shards());
+        let image = Rc::new(RefCell::new(Image::empty()));
         Self {
             router,
             audit: Rc::default(),
@@ -100,7 +104,8 @@ impl Shard {
             refusals: Refusals::default(),
             parked: ParkedFetches::default(),
             controller_node: Cell::new(None),
-            image: Rc::new(RefCell::new(Image::empty())),
+            remote: Rc::new(Remote::new(&config, &image, mesh.shards())),
+            image,
             cluster_id: OnceCell::new(),
             directory_id: Cell::new(None),
             dialer: OnceCell::new(),
@@ -116,6 +121,16 @@ impl Shard {
             mesh,
             config,
         }
+    }
+
+    /// Replaces the configured object store, for the simulator. Call it before the shard runs.
+    pub fn use_object_store(&self, store: Store) {
+        self.remote.set_store(store);
+    }
+
+    /// Returns the memory that uploads and downloads hold.
+    pub fn remote_memory(&self) -> ByteCount {
+        self.remote.memory()
     }
 
     pub(crate) fn id(&self) -> ShardId {
@@ -204,6 +219,12 @@ impl Shard {
             faults.retain(|it| it.node_id != self.node().0);
             faults.push(Cause::HungShard.of(self.node(), hung_shard_reason(shard)));
         }
+        let has_fault = faults.iter().any(|it| it.node_id == self.node().0);
+        if self.remote.claim.get() == ClaimStatus::Missing && !has_fault {
+            let reason = "the object store lacks this cluster's claim, so this node tiers nothing: \
+                check remote.storage.url, or run `riverrun recover-quorum` if the cluster was started from backups";
+            faults.push(Cause::MissingClaim.of(self.node(), reason));
+        }
         for (node, broker) in self.image().brokers() {
             let is_known = node == self.node() || faults.iter().any(|it| it.node_id == node.0);
             if broker.is_fenced && !is_known {
@@ -252,6 +273,7 @@ impl Shard {
             cluster,
         } = params;
         self.directory_id.set(Some(directory_id));
+        self.remote.open(&cluster_id);
         if let Some((settings, identity)) = cluster {
             let dialer = Dialer::new(settings, identity, Rc::clone(&self.image));
             assert!(

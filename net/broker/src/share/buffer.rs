@@ -42,13 +42,16 @@ impl Buffer {
         let peek = || partition.peek((from, isolation), READ_SIZE, FRAME_SIZE_MAX);
         let mut read = peek().await?;
         let until = isolation.end(read.high_watermark, read.last_stable);
+        let is_tiered = partition.is_tiered_at(from);
         if is_on(Mutant::AbortedListReadLater) && !read.aborted.is_empty() {
             runtime::sleep(Duration::from_millis(200)).await;
             read.aborted = Box::pin(peek()).await?.aborted;
         }
         let log = partition.log();
-        let (has_gaps, mut is_intact) = (log.has_gaps(), true);
+        // The checksum of a tiered block covers its offsets, so a gap there is never damage.
+        let (has_gaps, mut is_intact) = (is_tiered || log.has_gaps(), true);
         let end = match read.end {
+            None if is_tiered => return Ok(None),
             None if has_gaps => end_of_gap(&partition, from, until).await?,
             end => end.unwrap_or(from),
         };
@@ -84,7 +87,7 @@ impl Buffer {
             buffer.offsets.end = last?.offsets.end.min(until);
         }
         // Deleted records would be taken for a gap, and so would not be counted.
-        let is_valid = from < buffer.offsets.end && !log.is_deleted(from);
+        let is_valid = from < buffer.offsets.end && (is_tiered || !log.is_deleted(from));
         Ok(is_valid.then_some(buffer))
     }
 

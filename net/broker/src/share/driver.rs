@@ -14,7 +14,7 @@ use super::memory::Account;
 use super::service::Shares;
 use crate::config::OffsetReset;
 use crate::partition::{PartitionOp, PartitionOpResult};
-use crate::shard::execute_each;
+use crate::shard::{READ_TIME_MAX, execute_each};
 
 /// A share-partition without locks is dropped when it has had no request for this long.
 const IDLE_TIME_MAX: Duration = Duration::from_mins(1);
@@ -222,7 +222,8 @@ async fn proposed_start(led: &Led) -> Option<Offset> {
     };
     let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
     let time = TimestampMs(runtime::wall_clock().0.saturating_sub(age_ms).max(0));
-    match look_up(led, PartitionOp::AtTimestamp(time, isolation)).await? {
+    let deadline = runtime::now().after(READ_TIME_MAX);
+    match look_up(led, PartitionOp::AtTimestamp(time, isolation, deadline)).await? {
         PartitionOpResult::At(found) => Some(found.map_or(offset, |it| it.offset)),
         _ => None,
     }

@@ -128,7 +128,7 @@ impl Led {
     pub(super) fn available(&self, config: &ShareConfig, barrier: Ticket) -> Option<Offset> {
         let (log, now) = (self.partition.log(), runtime::now());
         let (positions, mut machine) = (log.positions(), self.machine.borrow_mut());
-        machine.set_log_start(now, positions.start);
+        machine.set_log_start(now, self.partition.start_offset());
         // The last stable offset is unknown until a read has loaded the transactions.
         let end = if config.is_read_committed && !log.lacks_transactions() {
             positions.last_stable
@@ -136,7 +136,7 @@ impl Led {
             positions.high_watermark
         };
         let next = machine.next_offset(now, &config.limits, (barrier, self.memory.room()));
-        next.filter(|next| *next < end)
+        next.filter(|&next| next < end && !self.partition.awaits_download(next))
     }
 
     /// Applies a member's acknowledgements. They have succeeded once the ticket is stored.

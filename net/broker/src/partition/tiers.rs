@@ -1,0 +1,211 @@
+//! The reads, lookups and deletions of a tiered partition.
+//!
+//! The log's start is only the local start offset. Clients see the log start offset of the tier,
+//! and the records between the two are in the object store.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use storage::{AbortedTransaction, ReadError, ReadLimits, ReadResult, TimestampOffset};
+use types::{LeaderEpoch, Offset, TimestampMs};
+
+use super::handle::{Partition, PartitionError};
+use super::role::Role;
+use super::tiered::Tiered;
+use crate::remote::RemoteError;
+
+/// The interval at which the first commit looks whether earlier deletions have ended.
+const DELETION_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+type Found = Result<Option<TimestampOffset>, PartitionError>;
+
+impl Partition {
+    pub(crate) fn tiered(&self) -> Option<Rc<Tiered>> {
+        self.tiered.borrow().clone()
+    }
+
+    /// Sets the partition's tier, or applies changes to it. The caller then assigns the role.
+    pub(crate) fn set_tiered(&self, tiered: Option<Rc<Tiered>>) {
+        let start = tiered.as_ref().and_then(|it| it.tier().start);
+        let awaits = |it: &Rc<Tiered>| !it.tier().is_verified || it.awaits_admission().is_some();
+        let awaits = tiered.as_ref().is_some_and(awaits);
+        let before = (
+            self.tier_start.replace(start),
+            self.awaits_tier.replace(awaits),
+        );
+        if before != (start, awaits) {
+            self.interrupt_fetches();
+        }
+        self.wake_tiering();
+        self.tiered.replace(tiered);
+    }
+
+    /// Makes the tasks of a tiered partition look at it again.
+    pub(crate) fn wake_tiering(&self) {
+        if let Some(tiered) = &*self.tiered.borrow() {
+            tiered.changed.set(());
+        }
+    }
+
+    /// Wakes the fetches and share groups that wait for a download.
+    pub(crate) fn wake_readers(&self) {
+        self.interrupt_fetches();
+        self.log().progress().update(|_| ());
+    }
+
+    /// Returns whether the replica has no role and serves nothing, because its log may contradict
+    /// the tier.
+    pub fn is_held(&self) -> bool {
+        self.awaits_tier.get() || self.is_restarting.get()
+    }
+
+    /// Returns the log start offset that clients see.
+    pub fn start_offset(&self) -> Offset {
+        (self.tier_start.get()).unwrap_or_else(|| self.log().positions().start)
+    }
+
+    /// Returns one line that names a damaged file or object, or another fault.
+    pub(crate) fn fault(&self) -> Option<String> {
+        let of_log = self.log().fault().map(|it| it.text.to_string());
+        of_log.or_else(|| self.tiered()?.fault(self.log().positions().start))
+    }
+
+    /// Returns whether a read at `from` must use [`Self::read_tiered`] instead of the log.
+    pub(crate) fn is_tiered_at(&self, from: Offset) -> bool {
+        self.tier_start.get().is_some_and(|start| {
+            from < start || self.log().is_deleted(from) || self.may_diverge_at(from)
+        })
+    }
+
+    /// Returns whether this follower may still have records that an unclean election has replaced
+    /// with tiered ones.
+    fn may_diverge_at(&self, from: Offset) -> bool {
+        self.role() == Role::Follower
+            && self.tiered().is_some_and(|it| {
+                from < it.tier().end() && Some(self.log().latest_epoch()) < it.unclean_epoch.get()
+            })
+    }
+
+    /// Returns whether a read at `from` would return nothing until a download has ended, and starts
+    /// that download.
+    pub(crate) fn awaits_download(&self, from: Offset) -> bool {
+        self.is_tiered_at(from) && self.tiered().is_some_and(|it| !it.objects.is_ready(from))
+    }
+
+    /// Reads from the cache of the object store. The result is empty during a download, whose end
+    /// calls [`Self::wake_readers`].
+    pub(crate) fn read_tiered(
+        &self,
+        from: Offset,
+        limits: ReadLimits,
+    ) -> Result<(ReadResult, Vec<AbortedTransaction>), PartitionError> {
+        let (start, local) = (self.start_offset(), self.log().positions());
+        let Some(tiered) = self.tiered().filter(|_| from >= start) else {
+            let (offset, end) = (from, local.end);
+            return Err(ReadError::OutOfRange { offset, start, end }.into());
+        };
+        Ok(tiered.objects.read(from, limits, local.start)?)
+    }
+
+    /// Finds the first record below `until` with at least this timestamp, or with the largest one.
+    /// This waits for as long as the store is unavailable.
+    pub(super) async fn look_up_tiered(
+        &self,
+        tiered: &Tiered,
+        timestamp: Option<TimestampMs>,
+        until: Offset,
+    ) -> Found {
+        loop {
+            let start = self.start_offset();
+            let local = start.max(self.log().positions().start);
+            let found = match timestamp {
+                Some(timestamp) => self.first_at(tiered, timestamp, local, until).await,
+                None => self.largest(tiered, local, until).await,
+            };
+            // A search passes over the records that are deleted while it runs.
+            let has_moved = self.start_offset() != start || self.log().is_deleted(local);
+            match found {
+                Err(PartitionError::Remote(RemoteError::Unavailable(_))) => {}
+                _ if has_moved => runtime::sleep(DELETION_CHECK_INTERVAL).await,
+                found => return Ok(found?.filter(|it| it.offset < until)),
+            }
+        }
+    }
+
+    /// `local` is the first offset that is searched in the log.
+    async fn first_at(
+        &self,
+        tiered: &Tiered,
+        timestamp: TimestampMs,
+        local: Offset,
+        until: Offset,
+    ) -> Found {
+        let objects = &tiered.objects;
+        let found = objects.offset_for_timestamp(timestamp, local, &self.blocking_work);
+        if let Some(found) = found.await? {
+            return Ok(Some(found));
+        }
+        check_gap(tiered, local)?;
+        let log = self.log();
+        Ok(log
+            .offset_for_timestamp_from(local, timestamp, until)
+            .await?)
+    }
+
+    async fn largest(&self, tiered: &Tiered, local: Offset, until: Offset) -> Found {
+        check_gap(tiered, local)?;
+        let found = self.log().max_timestamp_from(local, until).await?;
+        if local == self.start_offset() {
+            return Ok(found);
+        }
+        let least = found.map_or(TimestampMs(0), |it| it.timestamp);
+        let earlier = tiered.objects.max_timestamp(least, &self.blocking_work);
+        Ok(earlier.await?.or(found))
+    }
+
+    /// Raises the log start offset of the tier to `to`, or to that of the log if it has none yet.
+    pub(crate) async fn commit_start(
+        &self,
+        tiered: &Tiered,
+        to: Offset,
+        epoch: LeaderEpoch,
+    ) -> Result<(), PartitionError> {
+        // A deletion from before the tier would otherwise leave a gap below the log.
+        while tiered.tier().start.is_none() && Rc::strong_count(&self.deletions) > 1 {
+            runtime::sleep(DELETION_CHECK_INTERVAL).await;
+        }
+        let local_start = self.log().positions().start;
+        let Some(commit) = tiered.tier().start_commit(to, local_start, epoch) else {
+            return Ok(());
+        };
+        let has_response = tiered.objects.commit(commit).await;
+        if tiered.tier().start >= Some(commit.start) {
+            Ok(())
+        } else if has_response {
+            Err(PartitionError::NotLeader)
+        } else {
+            Err(PartitionError::TimedOut)
+        }
+    }
+
+    /// Deletes the local records below `to`, and tells the followers.
+    pub(crate) async fn delete_local(&self, to: Offset) -> Result<Offset, storage::Error> {
+        let _deleting = self.begin_deletion();
+        let start = self.log().delete_prefix(to).await?;
+        self.notify_log_change();
+        Ok(start)
+    }
+
+    /// Returns a guard for anything that may raise the local start offset.
+    pub(crate) fn begin_deletion(&self) -> Rc<()> {
+        Rc::clone(&self.deletions)
+    }
+}
+
+fn check_gap(tiered: &Tiered, local_start: Offset) -> Result<(), RemoteError> {
+    let tier = tiered.tier();
+    if tier.has_gap(local_start) {
+        return Err(RemoteError::Gap(tier.end()));
+    }
+    Ok(())
+}

@@ -1,0 +1,18 @@
+//! A shard's view of the object store: the objects of its tiered partitions, and their cache.
+//!
+//! ```text
+//!   Partition::read ─► read ─► cache ◄─ download ─┐
+//!   lookups by time ─► time ──────────────────────┼─► objects ─► service ─► remote::Store
+//!   tiering ──────────────────────────────────────┘
+//! ```
+
+mod cache;
+mod error;
+mod objects;
+mod read;
+mod service;
+mod time;
+
+pub use error::RemoteError;
+pub(crate) use objects::{Objects, borrowed};
+pub(crate) use service::{ClaimStatus, Remote};

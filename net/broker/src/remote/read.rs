@@ -1,0 +1,296 @@
+//! Reads tiered records from the cache, and downloads what it lacks.
+//!
+//! A read never waits for the store. It starts a download, which outlives it, and the reader is
+//! woken when that ends.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use record::Batches;
+use remote::Range;
+use runtime::{Chunk, Permit, Queue, race};
+use storage::{AbortedTransaction, Footer, ReadLimits, ReadResult};
+use tier::Key;
+use types::{ByteCount, Offset, TimestampMs};
+
+use super::cache::{Block, Lookup};
+use super::error::RemoteError;
+use super::objects::Objects;
+
+/// The limit on a shard's downloads, counting those that wait for memory or have just failed.
+const DOWNLOADS_MAX: usize = 1_024;
+
+/// The number of blocks in one request that reads ahead.
+const REQUEST_BLOCKS_MAX: usize = 4;
+
+/// The most that one read copies, unless its first batch is larger.
+const READ_SIZE_MAX: ByteCount = ByteCount::mib(4);
+
+/// The memory of a block's entries in the cache.
+const BLOCK_OVERHEAD: u64 = 256;
+
+/// The time for which reads get a download's error before it is tried again.
+const FAILURE_TIME: Duration = Duration::from_secs(5);
+
+/// The interval at which a lookup tries again if there are too many downloads.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Objects {
+    /// Copies whole batches of one object, starting with the one that has `from` or the next one.
+    /// The result is empty while they are being downloaded. Nothing is read ahead from
+    /// `local_start` on.
+    pub(crate) fn read(
+        self: &Rc<Self>,
+        from: Offset,
+        limits: ReadLimits,
+        local_start: Offset,
+    ) -> Result<(ReadResult, Vec<AbortedTransaction>), RemoteError> {
+        let (blocks, mut read) = (&self.remote.blocks, ReadResult::default());
+        let Some(mut block) = self.block(from)? else {
+            return Ok((read, Vec::new()));
+        };
+        while copy_batches(&block, from, limits, &mut read) {
+            let has_more = read.end != Some(block.end);
+            blocks.touch((self.id, block.end), has_more);
+            match blocks.get((self.id, block.end)) {
+                Lookup::Ready(next) if !has_more && block.end < block.footer.end => block = next,
+                _ => break,
+            }
+        }
+        let Some(end) = read.end else {
+            return Ok((read, Vec::new()));
+        };
+        let window = blocks.window((self.id, from), end, read.size.0);
+        self.read_ahead(end, window, local_start);
+        Ok((read, block.footer.aborted(from, end)))
+    }
+
+    /// Returns whether a read at `from` has records or an error. If not, this starts the download.
+    pub(crate) fn is_ready(self: &Rc<Self>, from: Offset) -> bool {
+        !matches!(self.block(from), Ok(None))
+    }
+
+    /// Describes a damaged or missing object that has records of the partition.
+    pub(crate) fn damage(&self) -> Option<(Offset, String)> {
+        let (damage, tier) = (self.damage.borrow(), self.tier.get());
+        let (offset, error) = damage.as_ref()?;
+        (*offset >= tier.start_or_zero()).then(|| (*offset, error.to_string()))
+    }
+
+    /// Waits until a read at `from` has records, and returns their block.
+    pub(super) async fn await_block(
+        self: &Rc<Self>,
+        from: Offset,
+    ) -> Result<Rc<Block>, RemoteError> {
+        loop {
+            let arrived = self.arrived.changed();
+            if let Some(block) = self.block(from)? {
+                self.remote.blocks.touch((self.id, block.end), false);
+                return Ok(block);
+            }
+            race(arrived, runtime::sleep(RETRY_INTERVAL)).await;
+        }
+    }
+
+    /// Returns the block that has `from`, or starts its download.
+    fn block(self: &Rc<Self>, from: Offset) -> Result<Option<Rc<Block>>, RemoteError> {
+        let tier = self.tier.get();
+        if !(tier.start_or_zero()..tier.end()).contains(&from) {
+            return Err(RemoteError::Gap(from));
+        }
+        match self.remote.blocks.get((self.id, from)) {
+            Lookup::Ready(block) => return Ok(Some(block)),
+            Lookup::Loading => {}
+            Lookup::Absent => self.start_download(from, None)?,
+        }
+        self.is_awaited.set(true);
+        Ok(None)
+    }
+
+    /// Keeps `window` bytes from `from` on in the cache. It waits until a large request is due.
+    fn read_ahead(self: &Rc<Self>, from: Offset, window: u64, local_start: Offset) {
+        let (end, present) = self.remote.blocks.extent((self.id, from), window);
+        let block_size = self.remote.config.remote.block_size_max.0;
+        let request_size = (block_size * REQUEST_BLOCKS_MAX as u64).min(window / 2);
+        if present + request_size < window && end < local_start.min(self.tier.get().end()) {
+            // The reader gets the error once it needs these records.
+            let _failed = self.start_download(end, Some(window - present));
+        }
+    }
+
+    /// Starts to download the block that has `from`, or about `ahead` bytes from it on. Fails if
+    /// that has just failed.
+    fn start_download(
+        self: &Rc<Self>,
+        from: Offset,
+        ahead: Option<u64>,
+    ) -> Result<(), RemoteError> {
+        let mut downloads = self.remote.downloads.borrow_mut();
+        if let Some(known) = downloads.get(&(self.id, from)) {
+            return known.clone();
+        }
+        if downloads.len() < DOWNLOADS_MAX {
+            downloads.insert((self.id, from), Ok(()));
+            drop(downloads);
+            let download = Rc::clone(self).download(from, ahead);
+            self.remote.tasks.spawn(Queue::Throughput, download);
+        }
+        Ok(())
+    }
+
+    async fn download(self: Rc<Self>, from: Offset, ahead: Option<u64>) {
+        let (place, downloads) = ((self.id, from), &self.remote.downloads);
+        match Box::pin(self.load(from, ahead)).await {
+            // The next read starts another download, which the store's backoff delays.
+            Ok(()) | Err(RemoteError::Unavailable(_)) => {}
+            Err(error) => {
+                downloads.borrow_mut().insert(place, Err(error.clone()));
+                self.damage.replace(Some((from, error.clone())));
+                self.announce();
+                runtime::sleep(FAILURE_TIME).await;
+                self.count_damage(from, &error);
+            }
+        }
+        downloads.borrow_mut().remove(&place);
+        self.announce();
+    }
+
+    /// Counts a failed download, unless the metadata has shown since that its records were deleted.
+    fn count_damage(&self, from: Offset, error: &RemoteError) {
+        let current = self.remote.image.borrow().tier(self.partition);
+        let id = self.tier.get().id;
+        if current.is_some_and(|it| it.id == id && it.start_or_zero() <= from) {
+            self.remote.damaged_reads.update(|count| count + 1);
+            if self.remote.damage_warnings.is_due() {
+                tracing::error!(partition = %self.partition, %from, %error, "tiered records cannot be read");
+            }
+        }
+    }
+
+    fn announce(&self) {
+        self.arrived.set(());
+        if self.is_awaited.take() {
+            (self.on_arrival)();
+        }
+    }
+
+    /// Downloads absent blocks of one object, and returns the result for the first.
+    async fn load(&self, from: Offset, ahead: Option<u64>) -> Result<(), RemoteError> {
+        let entry = self.find(from, TimestampMs(i64::MIN)).await?;
+        let (cache, key) = (&self.remote.blocks, entry.key);
+        let footer = self.index(key).await?.footer;
+        let first = footer.block_at(from).filter(|_| footer.first <= from);
+        let blocks = &footer.blocks[first.ok_or(RemoteError::Gap(from))?..];
+        let mut left = ahead.unwrap_or(1);
+        let is_wanted = |block: &&storage::Block| {
+            let is_due = left > 0 && matches!(cache.get((self.id, block.first)), Lookup::Absent);
+            left = left.saturating_sub(block.section.size);
+            is_due
+        };
+        let count = blocks.iter().take_while(is_wanted).count();
+        let mut requests = Vec::new();
+        for blocks in blocks[..count].chunks(REQUEST_BLOCKS_MAX) {
+            let memory = ahead.and_then(|_| cache.try_reserve(memory_of(&footer, blocks)));
+            if ahead.is_some() && memory.is_none() {
+                break;
+            }
+            for block in blocks {
+                cache.begin(self.id, block);
+            }
+            requests.push(self.load_blocks(key, &footer, blocks, memory));
+        }
+        let results = runtime::join_all(requests).await;
+        results.into_iter().next().unwrap_or(Ok(()))
+    }
+
+    /// Ends the download of consecutive blocks. Fails if the first one is not intact.
+    async fn load_blocks(
+        &self,
+        key: Key,
+        footer: &Rc<Footer>,
+        blocks: &[storage::Block],
+        memory: Option<Permit>,
+    ) -> Result<(), RemoteError> {
+        let (cache, name) = (&self.remote.blocks, self.name(key));
+        let memory = Rc::new(match memory {
+            Some(memory) => memory,
+            None => cache.reserve(memory_of(footer, blocks)).await,
+        });
+        let mut result = self.get_intact(&name, blocks).await;
+        if result.as_ref().is_ok_and(Vec::is_empty) {
+            result = self.get_intact(&name, blocks).await;
+        }
+        let mut intact = result.iter().flatten();
+        for block in blocks {
+            let loaded = intact.next().map(|bytes| Block {
+                end: block.end,
+                bytes: bytes.clone(),
+                footer: Rc::clone(footer),
+                _memory: Rc::clone(&memory),
+            });
+            if loaded.is_some() {
+                let is_inside = |(at, _): &mut (Offset, _)| (block.first..block.end).contains(at);
+                self.damage.borrow_mut().take_if(is_inside);
+            }
+            cache.finish((self.id, block.end), loaded);
+        }
+        self.announce();
+        if result?.is_empty() {
+            return Err(RemoteError::damaged(&name, "a block has a wrong checksum"));
+        }
+        Ok(())
+    }
+
+    /// Downloads blocks with one request, and returns them up to the first that is damaged.
+    async fn get_intact(
+        &self,
+        name: &str,
+        blocks: &[storage::Block],
+    ) -> Result<Vec<Bytes>, RemoteError> {
+        let sections: Vec<_> = blocks.iter().map(|it| it.section).collect();
+        let (position, size) = (
+            sections[0].position,
+            sections.iter().map(|it| it.size).sum(),
+        );
+        self.remote.throttle_fetch(size).await;
+        let mut rest = self.remote.get(name, Range::At { position, size }).await?;
+        let verify = move |section: storage::Section| {
+            let bytes = rest.split_to(ByteCount(section.size).as_usize().min(rest.len()));
+            section.is_intact(&bytes).then_some(bytes)
+        };
+        Ok(runtime::in_background(move || sections.into_iter().map_while(verify).collect()).await)
+    }
+}
+
+fn memory_of(footer: &Footer, blocks: &[storage::Block]) -> u64 {
+    let sizes = blocks.iter().map(|it| it.section.size + BLOCK_OVERHEAD);
+    footer.memory().0 + sizes.sum::<u64>()
+}
+
+/// Adds the batches of a block that end above `from` and are within the limits. They are copied, so
+/// that a slow client does not keep the block in memory. Returns whether there were any.
+fn copy_batches(block: &Block, from: Offset, limits: ReadLimits, read: &mut ReadResult) -> bool {
+    let (mut start, mut length) = (0, 0);
+    for batch in Batches::new(&block.bytes).flatten() {
+        let (header, size) = (batch.header(), batch.bytes().len());
+        let count = header.last_offset_delta().cast_unsigned() + 1;
+        let end = header.base_offset().advance(count);
+        if end <= from {
+            start += size;
+            continue;
+        }
+        let total = read.size.0 + ByteCount::from(size).0;
+        let fits = read.end.is_none() || total <= limits.size_max.min(READ_SIZE_MAX).0;
+        if !fits || header.base_offset().max(from) >= limits.until {
+            break;
+        }
+        length += size;
+        (read.size, read.checked, read.end) = (ByteCount(total), ByteCount(total), Some(end));
+    }
+    if length > 0 {
+        let bytes = Bytes::copy_from_slice(&block.bytes[start..start + length]);
+        read.chunks.push(Chunk::Memory(bytes));
+    }
+    length > 0
+}

@@ -1,0 +1,198 @@
+//! The work that is done once per node, on shard 0. Every node checks that the store has the
+//! cluster's claim. The controller's node also renews it, and deletes the tiers that are retired.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use controller::{Reply, Request};
+use remote::Listing;
+use runtime::{Queue, race};
+use tier::{CLAIMS, Claim, Fate, Key, TIERS, TierName, claim_name, parse_claim};
+use types::ShardId;
+
+use crate::controller::{ControllerClient, LocalController};
+use crate::remote::{ClaimStatus, RemoteError};
+use crate::shard::Shard;
+
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The longest pause while the node has not found the claim, and so tiers nothing.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The number of unknown tiers that are reported in one run.
+const REPORTED_MAX: usize = 1_000;
+
+struct Claims {
+    shard: Rc<Shard>,
+    controller: Rc<ControllerClient>,
+    local: Rc<LocalController>,
+}
+
+/// Starts the tasks, if this is shard 0 of a node with tiered storage.
+pub(crate) fn start_claims(
+    shard: &Rc<Shard>,
+    controller: &Rc<ControllerClient>,
+    local: &Rc<LocalController>,
+) {
+    if shard.id() != ShardId(0) || !shard.config.remote.is_enabled {
+        return;
+    }
+    let claims = Claims {
+        shard: Rc::clone(shard),
+        controller: Rc::clone(controller),
+        local: Rc::clone(local),
+    };
+    shard.tasks.spawn(Queue::Throughput, async move {
+        claims.shard.ready().await;
+        race(Box::pin(claims.check_all()), Box::pin(claims.retire_all())).await;
+    });
+}
+
+impl Claims {
+    fn is_controller(&self) -> bool {
+        self.local.driver().is_some_and(|it| it.leads())
+    }
+
+    /// Returns the image's claim, unless the cluster has never used the store.
+    fn claim(&self) -> Option<Claim> {
+        let image = self.shard.image();
+        Some(image.claim()).filter(|it| it.is_committed || image.has_tiers())
+    }
+
+    async fn check_all(&self) {
+        let interval = self.shard.config.remote.task_interval;
+        loop {
+            let changed = self.shard.metadata_changed();
+            let Some(claim) = self.claim() else {
+                changed.await;
+                continue;
+            };
+            // The store logs its failures. The result of the last check stays valid meanwhile.
+            let _failed = self.check(claim).await;
+            if self.shard.remote.claim.get() != ClaimStatus::Unknown {
+                runtime::sleep(interval).await;
+            } else {
+                let has_tiers = self.shard.image().has_tiers();
+                let pause = if has_tiers { RETRY_AFTER } else { interval };
+                let changed = self.changed_from(claim, has_tiers);
+                let _elapsed = runtime::timeout(pause.min(interval), changed).await;
+            }
+        }
+    }
+
+    async fn changed_from(&self, claim: Claim, has_tiers: bool) {
+        while self.claim() == Some(claim) && self.shard.image().has_tiers() == has_tiers {
+            self.shard.metadata_changed().await;
+        }
+    }
+
+    async fn check(&self, claim: Claim) -> Result<(), RemoteError> {
+        let remote = &self.shard.remote;
+        let (prefix, mut listed) = (remote.name(CLAIMS), Vec::new());
+        let mut pages = remote.list(&prefix, Listing::Keys);
+        while let Some(numbers) = pages.next_page(parse_claim).await? {
+            listed.extend(numbers);
+        }
+        let (next, has_tiers) = {
+            let image = self.shard.image();
+            let next = claim.next(&listed, image.revision(), || image.has_tiered_objects());
+            (next, image.has_tiers())
+        };
+        // The claim may have been replaced twice during a slow listing.
+        let is_final = has_tiers && self.claim() == Some(claim);
+        let status = if claim.is_among(&listed) {
+            ClaimStatus::Found
+        } else if is_final && (claim.is_committed || next.is_none()) {
+            ClaimStatus::Missing
+        } else {
+            ClaimStatus::Unknown
+        };
+        self.publish(status).await;
+        let Some(number) = next.filter(|_| has_tiers && self.is_controller()) else {
+            return Ok(());
+        };
+        let name = |number| format!("{prefix}{}", claim_name(number));
+        remote.put(&name(number), Vec::new()).await?;
+        let previous = claim;
+        let request = Request::ChangeClaim { previous, number };
+        let deadline = runtime::now().after(COMMIT_TIMEOUT);
+        if let Ok(Reply::ChangeClaim(true)) = self.controller.execute(request, deadline).await {
+            for older in listed.into_iter().filter(|&it| it < claim.number) {
+                remote.delete(&name(older)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn publish(&self, status: ClaimStatus) {
+        if self.shard.remote.claim.replace(status) == status {
+            return;
+        }
+        if status == ClaimStatus::Missing {
+            tracing::error!(
+                "the object store lacks this cluster's claim, so this node uploads and deletes no tiered records: \
+                 check remote.storage.url, or run `riverrun recover-quorum` if the cluster was started from backups"
+            );
+        }
+        for peer in self.shard.router.all() {
+            let apply = move |shard: Rc<Shard>| {
+                // Shard 0 may have a later result by now.
+                if peer != ShardId(0) {
+                    shard.remote.claim.set(status);
+                }
+                async move {
+                    for partition in shard.partitions() {
+                        partition.wake_tiering();
+                        runtime::yield_if_due().await;
+                    }
+                }
+            };
+            // A hung shard must not hold up the others, so nothing waits for the result.
+            drop(self.shard.run_on(peer, Queue::Throughput, apply).await);
+        }
+    }
+
+    async fn retire_all(&self) {
+        let mut reported = BTreeSet::new();
+        loop {
+            runtime::sleep(self.shard.config.remote.task_interval).await;
+            if self.is_controller() && self.shard.remote.is_claimed() {
+                // The store logs its failures.
+                let _failed = self.retire(&mut reported).await;
+            }
+        }
+    }
+
+    /// Deletes the objects of deleted topics and of those that are no longer tiered.
+    async fn retire(&self, reported: &mut BTreeSet<TierName>) -> Result<(), RemoteError> {
+        let prefix = self.shard.remote.name(TIERS);
+        let mut pages = self.shard.remote.list(&prefix, Listing::Prefixes);
+        let parse = |name: &str| TierName::parse(name.strip_suffix('/')?);
+        while let Some(names) = pages.next_page(parse).await? {
+            for name in names {
+                let fate = self.shard.image().tier_fate(name);
+                match fate {
+                    Fate::Retired => self.delete_all(&format!("{prefix}{name}/")).await?,
+                    Fate::Unknown if reported.len() < REPORTED_MAX && reported.insert(name) => {
+                        tracing::warn!(prefix = %format!("{prefix}{name}/"), "the object store has a tier that the metadata does not know: its objects are kept");
+                    }
+                    Fate::InUse | Fate::Unknown => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn delete_all(&self, prefix: &str) -> Result<(), RemoteError> {
+        let remote = &self.shard.remote;
+        let mut pages = remote.list(prefix, Listing::Keys);
+        let parse = |name: &str| Key::parse(name.split_once('/')?.1).map(|_| name.to_owned());
+        while let Some(names) = pages.next_page(parse).await? {
+            for name in names.iter().take_while(|_| remote.is_claimed()) {
+                remote.delete(&format!("{prefix}{name}")).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,126 @@
+//! What the tasks of one tiered replica share, and the task that runs while it leads.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use runtime::race;
+use storage::{Log, ReadError};
+use tier::{Attempt, Commit, Tier};
+use types::{LeaderEpoch, Offset};
+
+use crate::causes::with_causes;
+use crate::partition::{Partition, Role, Tiered};
+use crate::remote::Objects;
+use crate::replication::Replicas;
+use crate::shard::Shard;
+
+/// The pause after a failure, unless the task interval is shorter.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Gives a partition its role again, after it has been held.
+pub(super) type Reassign = Rc<dyn Fn(&Shard, &Rc<Partition>)>;
+
+pub(super) struct Driver {
+    pub(super) shard: Rc<Shard>,
+    pub(super) partition: Rc<Partition>,
+    pub(super) tiered: Rc<Tiered>,
+    pub(super) replicas: Rc<Replicas>,
+    pub(super) reassign: Reassign,
+}
+
+impl Driver {
+    /// Does the leader's work in each epoch in which this node is elected.
+    pub(super) async fn lead(&self) {
+        let (changed, elected) = (&self.tiered.changed, &self.tiered.elected);
+        self.shard.ready().await;
+        while self.is_current() {
+            let known = elected.get();
+            let ended = changed.wait_until(|()| elected.get() != known || !self.is_current());
+            let Some(epoch) = known else {
+                ended.await;
+                continue;
+            };
+            let work = async {
+                Box::pin(self.verify(epoch)).await;
+                race(self.retain(epoch), self.upload_all(epoch)).await;
+            };
+            // The end of the epoch is polled first, so that nothing runs after it.
+            race(ended, Box::pin(work)).await;
+            self.tiered.backlog.set(None);
+            self.tiered.obstacle.take();
+        }
+    }
+
+    /// Returns whether the replica is still online and has this tier.
+    pub(super) fn is_current(&self) -> bool {
+        let current = self.partition.tiered();
+        current.is_some_and(|it| Rc::ptr_eq(&it, &self.tiered)) && self.partition.is_online()
+    }
+
+    pub(super) fn tier(&self) -> Tier {
+        self.tiered.tier()
+    }
+
+    pub(super) fn log(&self) -> &Log {
+        self.partition.log()
+    }
+
+    pub(super) fn objects(&self) -> &Rc<Objects> {
+        &self.tiered.objects
+    }
+
+    pub(super) fn interval(&self) -> Duration {
+        self.shard.config.remote.task_interval
+    }
+
+    pub(super) async fn back_off(&self) {
+        runtime::sleep(RETRY_AFTER.min(self.interval())).await;
+    }
+
+    pub(super) fn leads(&self, epoch: LeaderEpoch) -> bool {
+        self.partition.role() == Role::Leader(epoch)
+    }
+
+    /// Returns the offset below which local retention would delete the records if they were tiered.
+    pub(super) async fn local_retention_point(&self) -> Result<Offset, ReadError> {
+        let (config, log) = (self.partition.config(), self.log());
+        if log.is_disk_full() {
+            return Ok(log.positions().end);
+        }
+        let (age, size) = (config.local_retention_age(), config.local_retention_size());
+        log.retention_point(runtime::wall_clock(), age, size).await
+    }
+
+    pub(super) fn attempt(&self, leader_epoch: LeaderEpoch) -> Attempt {
+        Attempt {
+            leader_epoch,
+            random: u32::from_le_bytes(runtime::random_bytes()),
+            page_length: self.shard.config.remote.page_length,
+        }
+    }
+
+    /// Repeats a commit until its outcome is known. Another upload instead would leave an orphan
+    /// for each attempt that finds no controller.
+    pub(super) async fn commit(&self, commit: Commit) {
+        while !self.objects().commit(commit).await {
+            self.back_off().await;
+        }
+    }
+
+    /// Logs a failure. The store and the log report their own faults with more detail.
+    pub(super) fn note(&self, action: &str, error: &dyn std::error::Error) {
+        let (partition, reason) = (self.partition.id(), with_causes(error));
+        tracing::debug!(%partition, action, reason, "a step of tiering has failed");
+    }
+
+    /// Sets the fault that `cluster health` shows for this leader, and logs it if it is new.
+    pub(super) fn set_obstacle(&self, reason: Option<String>) {
+        if self.tiered.obstacle.replace(reason.clone()) != reason
+            && let Some(reason) = reason
+        {
+            let id = self.partition.id();
+            let topic = self.shard.topic_name(id.topic);
+            tracing::warn!(topic, partition = %id.partition, reason, "a tiered partition has a fault");
+        }
+    }
+}

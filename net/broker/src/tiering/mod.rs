@@ -1,0 +1,27 @@
+//! Drives tiered storage. The `tier` crate makes the decisions (decision 0050).
+//!
+//! ```text
+//!   every replica    local      admits a leader whose log matches, and deletes local records
+//!   its leader       adoption   verifies the tier after a recovery of the quorum
+//!                    retention  raises the log start offset
+//!                    upload     uploads and commits objects
+//!                    sweep      deletes expired and orphaned objects
+//!   every node       claims     checks the claim; the controller's node also renews it, and
+//!                               deletes retired tiers
+//! ```
+
+mod adoption;
+mod claims;
+mod driver;
+mod local;
+mod metrics;
+mod retention;
+mod service;
+mod sweep;
+mod upload;
+
+pub(crate) use claims::start_claims;
+#[cfg(test)]
+pub(crate) use metrics::TIERING_METRICS;
+pub(crate) use metrics::{report_tiering, write_tiering_metrics};
+pub(crate) use service::Tiering;

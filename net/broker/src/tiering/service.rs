@@ -1,0 +1,131 @@
+//! Applies the metadata to the tiered partitions of a shard, and sends their commits.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use controller::image;
+use runtime::Queue;
+use tier::{LocalLog, Tier};
+
+use super::driver::{Driver, Reassign};
+use crate::controller::ControllerClient;
+use crate::partition::{Partition, Tiered};
+use crate::remote::Objects;
+use crate::replication::Replicas;
+use crate::shard::Shard;
+
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The interval at which the cache drops its idle blocks.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(crate) struct Tiering {
+    shard: Rc<Shard>,
+    controller: Rc<ControllerClient>,
+    replicas: Rc<Replicas>,
+    reassign: Reassign,
+    /// Whether the shard has had a tiered partition. Until then, it has no task for them.
+    is_started: Cell<bool>,
+}
+
+impl Tiering {
+    /// `reassign` must call [`Self::follow`], and then give the partition its role.
+    pub(crate) fn new(
+        shard: &Rc<Shard>,
+        controller: &Rc<ControllerClient>,
+        replicas: &Rc<Replicas>,
+        reassign: Reassign,
+    ) -> Self {
+        Self {
+            shard: Rc::clone(shard),
+            controller: Rc::clone(controller),
+            replicas: Rc::clone(replicas),
+            reassign,
+            is_started: Cell::new(false),
+        }
+    }
+
+    /// Applies a partition's committed tier. Call this before the partition gets its role.
+    pub(crate) fn follow(&self, partition: &Rc<Partition>, state: &image::Partition) {
+        let Some(tier) = self.shard.image().tier(partition.id()) else {
+            return partition.set_tiered(None);
+        };
+        let known = partition.tiered().filter(|it| it.tier().id == tier.id);
+        let tiered = known.unwrap_or_else(|| self.start(partition, tier));
+        // Until the node has registered, commits of its previous run may still arrive.
+        if tiered.objects.tier.replace(tier) != tier && !self.shard.is_ready() {
+            tiered.admitted.set(None);
+        }
+        let elected = (state.leader == Some(self.shard.node())).then_some(state.leader_epoch);
+        tiered.elected.set(elected);
+        tiered.unclean_epoch.set(state.unclean_epoch);
+        if state.replicas.len() == 1 {
+            tiered.sole_epoch.set(elected);
+        }
+        if tiered.awaits_admission().is_some() && self.matches_by_offsets(partition, &tier) {
+            tiered.admitted.set(elected);
+        }
+        partition.set_tiered(Some(tiered));
+    }
+
+    /// Returns whether a log matches whatever its records are, so that a leader need not pause.
+    fn matches_by_offsets(&self, partition: &Rc<Partition>, tier: &Tier) -> bool {
+        let positions = partition.log().positions();
+        let log = LocalLog {
+            start: positions.start,
+            end: positions.end,
+            epoch: None,
+            crc: None,
+        };
+        // An offline log serves nothing anyway, and clients should get its error.
+        !partition.is_online()
+            || (tier.is_verified && !self.replicas.is_busy(partition) && tier.matches(&log))
+    }
+
+    fn start(&self, partition: &Rc<Partition>, tier: Tier) -> Rc<Tiered> {
+        let (shard, weak) = (&self.shard, Rc::downgrade(partition));
+        if !self.is_started.replace(true) {
+            let sending = send_commits(Rc::clone(shard), Rc::clone(&self.controller));
+            shard.tasks.spawn(Queue::Latency, sending);
+            let remote = Rc::clone(&shard.remote);
+            shard.tasks.spawn(Queue::Background, async move {
+                loop {
+                    runtime::sleep(IDLE_CHECK_INTERVAL).await;
+                    remote.drop_idle_blocks();
+                }
+            });
+        }
+        let on_arrival = Box::new(move || {
+            if let Some(partition) = weak.upgrade() {
+                partition.wake_readers();
+            }
+        });
+        let objects = Objects::new(&shard.remote, partition.id(), tier, on_arrival);
+        let driver = Rc::new(Driver {
+            shard: Rc::clone(shard),
+            partition: Rc::clone(partition),
+            tiered: Rc::new(Tiered::new(objects)),
+            replicas: Rc::clone(&self.replicas),
+            reassign: Rc::clone(&self.reassign),
+        });
+        let (local, leader) = (Rc::clone(&driver), Rc::clone(&driver));
+        // An election waits for the first of these tasks.
+        (shard.tasks).spawn(Queue::Latency, async move { local.maintain_log().await });
+        (shard.tasks).spawn(Queue::Throughput, async move { leader.lead().await });
+        Rc::clone(&driver.tiered)
+    }
+}
+
+/// Sends the shard's commits to the controller, one batch at a time.
+async fn send_commits(shard: Rc<Shard>, controller: Rc<ControllerClient>) {
+    loop {
+        let (commits, senders): (Vec<_>, Vec<_>) =
+            shard.remote.take_commits().await.into_iter().unzip();
+        let deadline = runtime::now().after(COMMIT_TIMEOUT);
+        let has_response = controller.advance_tiers(commits, deadline).await.is_ok();
+        for sender in senders {
+            let _abandoned = sender.send(has_response);
+        }
+    }
+}

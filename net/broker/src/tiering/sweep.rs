@@ -1,0 +1,133 @@
+//! Deletes the objects of a partition that have expired, or that can never be committed.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use tier::{Directory, Key, Verdict};
+use types::{LeaderEpoch, Monotonic, Offset};
+
+use super::driver::Driver;
+use crate::remote::{RemoteError, borrowed};
+
+/// The interval between sweeps without a cause. They find uploads that have arrived late.
+const SWEEP_INTERVAL: Duration = Duration::from_hours(24);
+
+/// A sweep that has left objects behind is repeated after this many task intervals.
+const RETRY_INTERVALS: u32 = 10;
+
+const LOST_COMMITS: &str = "the object store has later objects than the metadata, so nothing is \
+    uploaded: if the cluster was started from backups, run `riverrun recover-quorum`";
+
+/// The state of a leader's sweeps. The first one is due at once.
+#[derive(Default)]
+pub(super) struct Sweeps {
+    /// Whether a whole listing has shown that the metadata has lost no commits.
+    pub(super) allows_uploads: bool,
+    /// Whether one has also shown no earlier upload that a recovery could prefer to this leader's.
+    pub(super) allows_records: bool,
+    /// Whether some garbage can be deleted only after another commit.
+    pub(super) needs_object: bool,
+    /// The time of the next sweep of all objects, if it is not due yet.
+    next: Option<Monotonic>,
+    /// The time of the latest sweep, and the log start offset that it knew.
+    latest: Option<(Monotonic, Offset)>,
+}
+
+impl Sweeps {
+    /// Makes a sweep due if an upload has left an orphan, or has passed one.
+    pub(super) fn on_upload(&mut self, is_committed: bool) {
+        if std::mem::take(&mut self.needs_object) || !is_committed {
+            self.next = None;
+        }
+    }
+}
+
+/// What one sweep has come across.
+#[derive(Default)]
+struct Findings {
+    needs_object: bool,
+    has_lost_commits: bool,
+    /// Whether a request has failed. The sweep then only finishes its listing.
+    is_incomplete: bool,
+    /// The head's directory, and that of the latest page.
+    directories: Vec<Rc<Directory>>,
+}
+
+impl Driver {
+    /// Sweeps all objects if that is due, or else the first ones if the log start offset has moved.
+    pub(super) async fn sweep_if_due(&self, epoch: LeaderEpoch, sweeps: &mut Sweeps) {
+        let (now, start) = (runtime::now(), self.tier().start_or_zero());
+        let is_whole = sweeps.next.is_none_or(|next| next <= now);
+        let has_expired = (sweeps.latest)
+            .is_some_and(|(at, known)| known < start && now.since(at) >= self.interval());
+        if !is_whole && !has_expired {
+            return;
+        }
+        // Once they are allowed, uploads do not wait for the sweeps of other partitions.
+        let turn = &self.shard.remote.sweeps;
+        let _turn = match turn.try_acquire(1) {
+            Some(turn) => turn,
+            None if sweeps.allows_records => return,
+            None => turn.acquire(1).await,
+        };
+        let findings = match self.sweep(epoch, is_whole).await {
+            Ok(findings) => findings,
+            Err(error) => return self.note("sweep", &error),
+        };
+        let now = runtime::now();
+        sweeps.latest = Some((now, start));
+        sweeps.needs_object |= findings.needs_object;
+        if is_whole || findings.has_lost_commits {
+            sweeps.next = Some(now.after(SWEEP_INTERVAL));
+            sweeps.allows_uploads = !findings.has_lost_commits;
+            sweeps.allows_records |= !findings.needs_object;
+            sweeps.allows_records &= sweeps.allows_uploads;
+            self.set_obstacle(findings.has_lost_commits.then(|| LOST_COMMITS.to_owned()));
+        }
+        if findings.is_incomplete || findings.has_lost_commits {
+            let retry = now.after(self.interval().saturating_mul(RETRY_INTERVALS));
+            sweeps.next = sweeps.next.min(Some(retry));
+        }
+    }
+
+    /// Expired objects come first in a listing, so unless `is_whole`, it ends at one that is kept.
+    async fn sweep(&self, epoch: LeaderEpoch, is_whole: bool) -> Result<Findings, RemoteError> {
+        let (mut findings, mut pages) = (Findings::default(), self.objects().list());
+        while let Some(keys) = pages.next_page(Key::parse).await? {
+            for key in keys {
+                let verdict = self.judge(key, &mut findings).await;
+                match verdict {
+                    Verdict::Keep if !is_whole => return Ok(findings),
+                    Verdict::Keep | Verdict::Needs(_) => {}
+                    Verdict::Overtake => findings.needs_object = true,
+                    Verdict::Unknown => findings.has_lost_commits = true,
+                    Verdict::Delete => {
+                        let name = self.objects().name(key);
+                        findings.is_incomplete = findings.is_incomplete
+                            || !self.may_write(epoch)
+                            || self.shard.remote.delete(&name).await.is_err();
+                    }
+                }
+                runtime::yield_if_due().await;
+            }
+        }
+        Ok(findings)
+    }
+
+    /// Decides about an object. The result still needs a directory only if that cannot be read.
+    async fn judge(&self, key: Key, findings: &mut Findings) -> Verdict {
+        loop {
+            let tier = self.tier();
+            let page = match tier.judge(key, &borrowed(&findings.directories)) {
+                Verdict::Needs(page) if !findings.is_incomplete => page,
+                verdict => return verdict,
+            };
+            let is_head = |it: &Rc<Directory>| tier.head.is_some_and(|head| head.key == it.key());
+            findings.directories.retain(is_head);
+            match self.objects().directory(page).await {
+                Ok(directory) => findings.directories.push(directory),
+                Err(_) => findings.is_incomplete = true,
+            }
+        }
+    }
+}
