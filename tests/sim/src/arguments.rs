@@ -106,6 +106,9 @@ struct Arguments {
     /// Simulate two clusters, and two copiers that mirror one in the other
     #[arg(long)]
     mirror: bool,
+    /// Simulate a tiered topic and its object store
+    #[arg(long)]
+    tiered: bool,
     /// The number of worker processes (default: one per core)
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
@@ -145,6 +148,7 @@ impl Arguments {
             (self.transactions, Kind::Transactions),
             (self.queues, Kind::Queues),
             (self.mirror, Kind::Mirror),
+            (self.tiered, Kind::Tiered),
         ];
         let selected = flags.into_iter().filter(|(is_set, _)| *is_set);
         let kinds: Vec<Kind> = selected.map(|(_, kind)| kind).collect();

@@ -6,8 +6,8 @@
 //! failing disks, connection resets and restarts with different shard counts. Checkers then verify
 //! the history that the clients recorded. *Cluster* and *operations* runs do the same with several
 //! nodes, and *transactions* runs with clients that act like Kafka's transactional producers. A
-//! *mirror* run copies one cluster to another. A *storage* run drives the stores without a broker,
-//! which also covers truncation.
+//! *mirror* run copies one cluster to another, and a *tiered* run has an object store. A *storage*
+//! run drives the stores without a broker, which also covers truncation.
 //!
 //! ```text
 //!   command ─► campaign (many seeds, many processes) ─► run ─► history ─► checkers ─► outcome

@@ -10,6 +10,7 @@ use quorum::mutants::Mutant as Quorum;
 use replica::mutants::Mutant as Replica;
 use share::mutants::Mutant as Share;
 use storage::mutants::Mutant as Storage;
+use tier::mutants::Mutant as Tier;
 use transaction::Mutant as Transaction;
 
 use crate::run::Kind;
@@ -30,6 +31,7 @@ pub(crate) enum Mutant {
     Share(Share),
     /// A mutant of the broker's part of share groups.
     Serving(Serving),
+    Tier(Tier),
 }
 
 /// The mutants that node and storage runs catch, by name. The remaining coordinator mutants need
@@ -440,6 +442,44 @@ const MIRROR_MUTANTS: &[(&str, Mutant)] = &[
     ),
 ];
 
+/// The mutants that only tiered runs catch. The others of `tier` need rarer interleavings, and are
+/// covered by the controller's simulation and the crate's own tests.
+const TIERED_MUTANTS: &[(&str, Mutant)] = &[
+    (
+        "upload-above-stable",
+        Mutant::Storage(Storage::UploadAboveStable),
+    ),
+    (
+        "aborts-by-marker-only",
+        Mutant::Storage(Storage::AbortsByMarkerOnly),
+    ),
+    (
+        "restart-drops-producers",
+        Mutant::Storage(Storage::RestartDropsProducers),
+    ),
+    (
+        "delete-local-before-commit",
+        Mutant::Broker(Broker::DeleteLocalBeforeCommit),
+    ),
+    (
+        "size-counts-overlap",
+        Mutant::Broker(Broker::SizeCountsOverlap),
+    ),
+    (
+        "fetch-awaits-store",
+        Mutant::Broker(Broker::FetchAwaitsStore),
+    ),
+    (
+        "unknown-tier-deleted",
+        Mutant::Tier(Tier::UnknownTierDeleted),
+    ),
+    ("claim-ignored", Mutant::Tier(Tier::ClaimIgnored)),
+    (
+        "recovery-trusts-pointer",
+        Mutant::Tier(Tier::RecoveryTrustsPointer),
+    ),
+];
+
 fn all() -> impl Iterator<Item = &'static (&'static str, Mutant)> {
     NODE_MUTANTS
         .iter()
@@ -448,6 +488,7 @@ fn all() -> impl Iterator<Item = &'static (&'static str, Mutant)> {
         .chain(TRANSACTIONS_MUTANTS)
         .chain(QUEUES_MUTANTS)
         .chain(MIRROR_MUTANTS)
+        .chain(TIERED_MUTANTS)
 }
 
 /// Returns a mutant's name on the command line.
@@ -471,6 +512,7 @@ pub(crate) fn kinds(mutant: Mutant) -> Option<Vec<Kind>> {
         (TRANSACTIONS_MUTANTS, Kind::Transactions),
         (QUEUES_MUTANTS, Kind::Queues),
         (MIRROR_MUTANTS, Kind::Mirror),
+        (TIERED_MUTANTS, Kind::Tiered),
     ];
     let has_it = |(table, _): &(&[(&str, Mutant)], Kind)| table.iter().any(|(_, it)| *it == mutant);
     tables.into_iter().find(has_it).map(|(_, kind)| vec![kind])
@@ -497,6 +539,7 @@ pub(crate) fn choose(mutant: Mutant, is_enabled: bool) -> bool {
         Mutant::Share(mutant) => share::mutants::choose(is_enabled.then_some(mutant)),
         Mutant::Serving(mutant) => broker::mutants::shares::choose(is_enabled.then_some(mutant)),
         Mutant::Broker(mutant) => broker::mutants::choose(is_enabled.then_some(mutant)),
+        Mutant::Tier(mutant) => tier::mutants::choose(is_enabled.then_some(mutant)),
         Mutant::Client(mutant) => client::mutants::choose(is_enabled.then_some(mutant)),
     }
     true
@@ -532,7 +575,13 @@ mod tests {
             Storage::CopiedTransactionReopened,
             Storage::GapKeepsSequences,
         ];
-        assert_eq!(storage.count() + of_transactions.len(), Storage::ALL.len());
+        // Its tiering tests catch these.
+        let of_tiering = [
+            Storage::UploadUnchecked,
+            Storage::StateKeepsOpenTransactions,
+        ];
+        let elsewhere = of_transactions.len() + of_tiering.len();
+        assert_eq!(storage.count() + elsewhere, Storage::ALL.len());
         let broker = all().filter(|(_, it)| matches!(it, Mutant::Broker(_)));
         assert_eq!(broker.count(), Broker::ALL.len());
         let serving = all().filter(|(_, it)| matches!(it, Mutant::Serving(_)));

@@ -30,6 +30,8 @@ pub(crate) enum Kind {
     Queues,
     /// Two clusters, one of which mirrors the other.
     Mirror,
+    /// One or three nodes with a tiered topic and an object store.
+    Tiered,
 }
 
 impl Kind {
@@ -41,6 +43,7 @@ impl Kind {
         Self::Transactions,
         Self::Queues,
         Self::Mirror,
+        Self::Tiered,
     ];
 
     /// The default kinds. Clusters are left out because their runs take much longer.
@@ -57,6 +60,7 @@ impl fmt::Display for Kind {
             Self::Transactions => "transactions",
             Self::Queues => "queues",
             Self::Mirror => "mirror",
+            Self::Tiered => "tiered",
         })
     }
 }
@@ -96,6 +100,7 @@ impl SimRun {
             Kind::Transactions => node::run_transactions(self.seed, verbosity),
             Kind::Queues => node::run_queues(self.seed, verbosity),
             Kind::Mirror => node::run_mirror(self.seed, verbosity),
+            Kind::Tiered => node::run_tiered(self.seed, verbosity),
         }));
         result.unwrap_or_else(|_| Outcome {
             violations: vec![Violation {

@@ -1,7 +1,7 @@
 //! Objects have exactly the log's stable batches, and a log that restarts with an object's state
 //! knows the epochs and producers before it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use record::Producer;
@@ -108,68 +108,72 @@ both_backends!(
     }
 );
 
+async fn check_damage(dir: PathBuf) {
+    let node = Node::open(&dir, 1).await;
+    for seed in 0..10 {
+        append_durably(&node.log(0), &batch(1, 1_000, seed)).await;
+    }
+    node.close().await;
+    let size = ByteCount::of(&batch(1, 1_000, 0)).0;
+    // These are in the records, the base offset and the leader epoch of the sixth batch.
+    for position in [500, 7, 15].map(|at| 5 * size + at) {
+        let node = Node::open(&dir, 1).await;
+        let log = node.log(0);
+        assert_eq!(read_all(&log).await.len(), 10);
+        flip(&only_segment(&dir, 0), position).await;
+        let failed = upload(&log, offset(0), offset(10)).await.err();
+        assert!(
+            matches!(failed, Some(ReadError::Corrupt { .. })),
+            "{failed:?}"
+        );
+        assert_eq!(log.fault().unwrap().kind, FaultKind::Damaged);
+        flip(&only_segment(&dir, 0), position).await;
+        node.close().await;
+    }
+}
+
 both_backends!(
     damage_in_a_range_that_was_verified_stops_the_upload,
-    |dir| async move {
-        let node = Node::open(&dir, 1).await;
-        for seed in 0..10 {
-            append_durably(&node.log(0), &batch(1, 1_000, seed)).await;
-        }
-        node.close().await;
-        let size = ByteCount::of(&batch(1, 1_000, 0)).0;
-        // These are in the records, the base offset and the leader epoch of the sixth batch.
-        for position in [500, 7, 15].map(|at| 5 * size + at) {
-            let node = Node::open(&dir, 1).await;
-            let log = node.log(0);
-            assert_eq!(read_all(&log).await.len(), 10);
-            flip(&only_segment(&dir, 0), position).await;
-            let failed = upload(&log, offset(0), offset(10)).await.err();
-            assert!(
-                matches!(failed, Some(ReadError::Corrupt { .. })),
-                "{failed:?}"
-            );
-            assert_eq!(log.fault().unwrap().kind, FaultKind::Damaged);
-            flip(&only_segment(&dir, 0), position).await;
-            node.close().await;
-        }
-    }
+    check_damage
 );
+
+async fn check_transactions(dir: PathBuf) {
+    let node = open(&dir).await;
+    let (leader, follower) = (node.log(0), node.log(1));
+    write(&leader, 1, "committed").await;
+    end(&leader, 1, 0, Commit).await;
+    let first = offset(write(&leader, 2, "aborted").await);
+    let later = append_durably(&leader, &batch(1, 10, 0)).await.end;
+    let stable = upload(&leader, offset(0), later).await.unwrap();
+    assert_eq!(stable.footer.end, first);
+
+    end(&leader, 2, 0, Abort).await;
+    write(&leader, 3, "open").await;
+    let object = upload(&leader, first, later).await.unwrap();
+    let aborted = object.footer.aborted(first, later);
+    let aborted: Vec<_> = aborted.iter().map(|it| (it.producer.0, it.first)).collect();
+    assert_eq!(aborted, [(2, first)]);
+
+    follower
+        .restart_with_state(later, &object.state)
+        .await
+        .unwrap();
+    node.kill();
+    drop((leader, follower));
+    let node = open(&dir).await;
+    let follower = node.log(1);
+    follower.load_producers().await.unwrap();
+    assert_eq!(follower.open_transactions(), []);
+    let committed = follower.producer_transactions(ProducerId(1)).unwrap();
+    assert_eq!(committed.last_decision.map(|it| it.offset), Some(offset(1)));
+    let end = append_durably(&follower, &batch(1, 10, 0)).await.end;
+    assert_eq!(follower.positions().last_stable, end);
+    node.close().await;
+}
 
 both_backends!(
     an_object_is_stable_and_lists_aborts_whose_markers_come_later,
-    |dir| async move {
-        let node = open(&dir).await;
-        let (leader, follower) = (node.log(0), node.log(1));
-        write(&leader, 1, "committed").await;
-        end(&leader, 1, 0, Commit).await;
-        let first = offset(write(&leader, 2, "aborted").await);
-        let later = append_durably(&leader, &batch(1, 10, 0)).await.end;
-        let stable = upload(&leader, offset(0), later).await.unwrap();
-        assert_eq!(stable.footer.end, first);
-
-        end(&leader, 2, 0, Abort).await;
-        write(&leader, 3, "open").await;
-        let object = upload(&leader, first, later).await.unwrap();
-        let aborted = object.footer.aborted(first, later);
-        let aborted: Vec<_> = aborted.iter().map(|it| (it.producer.0, it.first)).collect();
-        assert_eq!(aborted, [(2, first)]);
-
-        follower
-            .restart_with_state(later, &object.state)
-            .await
-            .unwrap();
-        node.kill();
-        drop((leader, follower));
-        let node = open(&dir).await;
-        let follower = node.log(1);
-        follower.load_producers().await.unwrap();
-        assert_eq!(follower.open_transactions(), []);
-        let committed = follower.producer_transactions(ProducerId(1)).unwrap();
-        assert_eq!(committed.last_decision.map(|it| it.offset), Some(offset(1)));
-        let end = append_durably(&follower, &batch(1, 10, 0)).await.end;
-        assert_eq!(follower.positions().last_stable, end);
-        node.close().await;
-    }
+    check_transactions
 );
 
 both_backends!(
@@ -256,3 +260,29 @@ both_backends!(lookups_by_time_ignore_earlier_records, |dir| async move {
     }
     node.close().await;
 });
+
+#[cfg(all(feature = "mutants", feature = "sim"))]
+mod mutants {
+    use runtime::testing::on_sim;
+    use storage::mutants::{Mutant, choose};
+
+    use super::*;
+
+    /// The simulator's tiered runs catch the other mutants of tiering.
+    #[test]
+    fn each_is_caught() {
+        let cases: [(Mutant, fn()); 2] = [
+            (Mutant::UploadUnchecked, || on_sim("damage", check_damage)),
+            (Mutant::StateKeepsOpenTransactions, || {
+                on_sim("state", check_transactions)
+            }),
+        ];
+        for (mutant, check) in cases {
+            let run = std::thread::spawn(move || {
+                choose(Some(mutant));
+                check();
+            });
+            assert!(run.join().is_err(), "{mutant:?} was not caught");
+        }
+    }
+}

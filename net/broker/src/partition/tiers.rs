@@ -92,6 +92,11 @@ impl Partition {
         self.is_tiered_at(from) && self.tiered().is_some_and(|it| !it.objects.is_ready(from))
     }
 
+    /// Returns whether a read has missed a download since readers were last woken.
+    pub fn awaits_store(&self) -> bool {
+        self.tiered().is_some_and(|it| it.objects.is_awaited.get())
+    }
+
     /// Reads from the cache of the object store. The result is empty during a download, whose end
     /// calls [`Self::wake_readers`].
     pub(crate) fn read_tiered(

@@ -26,7 +26,7 @@ pub(crate) struct Objects {
     /// Set whenever a download ends.
     pub(super) arrived: Watch<()>,
     /// Whether a read has found no block since `on_arrival` was last called.
-    pub(super) is_awaited: Cell<bool>,
+    pub(crate) is_awaited: Cell<bool>,
     pub(super) on_arrival: Box<dyn Fn()>,
     /// The latest offset that could not be downloaded although the store works.
     pub(super) damage: RefCell<Option<(Offset, RemoteError)>>,

@@ -13,6 +13,7 @@ use broker::controller::{ControllerDriver, LocalController};
 use broker::node::{Milestone, Plan, run};
 use broker::rpc::ClusterSettings;
 use broker::shard::{Shard, ShardMesh};
+use remote::{Backend, Store};
 use runtime::sim::{Crash, NodeHandle, Simulation};
 use runtime::{Mesh, Signal};
 use types::ByteCount;
@@ -60,6 +61,8 @@ pub(super) struct Broker<'a> {
     config: Arc<NodeConfig>,
     /// `None` for a standalone node.
     cluster: Option<Arc<ClusterSettings>>,
+    /// The object store of the next process.
+    pub(super) store: Option<Rc<dyn Backend>>,
     process: Process,
 }
 
@@ -73,13 +76,14 @@ impl<'a> Broker<'a> {
     ) -> Self {
         let config = Arc::new(draw_config(directories, &[], rng));
         let process = Process::new(&config, None);
-        let node = simulation.spawn_node("broker", shards, process.main());
+        let node = simulation.spawn_node("broker", shards, process.main(None));
         process.check_when_idle(&node);
         Self {
             simulation,
             node,
             config,
             cluster: None,
+            store: None,
             process,
         }
     }
@@ -114,6 +118,7 @@ impl<'a> Broker<'a> {
             process: Process::new(&config, cluster.clone()),
             config,
             cluster,
+            store: None,
         }
     }
 
@@ -130,7 +135,8 @@ impl<'a> Broker<'a> {
     pub(super) fn start(&mut self, shards: u16) {
         self.process = Process::new(&self.config, self.cluster.clone());
         self.node.set_shards(shards);
-        self.simulation.restart(&self.node, self.process.main());
+        let main = self.process.main(self.store.clone());
+        self.simulation.restart(&self.node, main);
         self.process.check_when_idle(&self.node);
     }
 
@@ -252,11 +258,17 @@ impl Process {
     }
 
     /// Returns the function that runs each shard.
-    fn main(&self) -> impl Fn(ShardMesh) -> Pin<Box<dyn Future<Output = ()>>> + use<> {
+    fn main(
+        &self,
+        store: Option<Rc<dyn Backend>>,
+    ) -> impl Fn(ShardMesh) -> Pin<Box<dyn Future<Output = ()>>> + use<> {
         let (plan, started) = (Arc::clone(&self.plan), Rc::clone(&self.shards));
         let controller = Rc::clone(&self.controller);
         move |mesh| {
             let shard = Rc::new(Shard::new(mesh, Arc::clone(&plan.config)));
+            if let Some(backend) = &store {
+                shard.use_object_store(Store::new(Rc::clone(backend)));
+            }
             let local = Rc::default();
             if started.borrow().is_empty() {
                 controller.replace(Rc::downgrade(&local));

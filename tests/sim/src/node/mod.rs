@@ -13,8 +13,8 @@
 //! ```
 //!
 //! At the end all faults are lifted, producers finish their retries, and an audit reads every log.
-//! [`cluster`], [`operations`], [`transactions`] and [`mirror`] run several nodes with the same
-//! building blocks.
+//! [`cluster`], [`operations`], [`transactions`], [`mirror`] and [`tiered`] run several nodes with
+//! the same building blocks.
 
 mod admin;
 mod audit;
@@ -41,6 +41,7 @@ mod producer;
 mod script;
 mod stream;
 mod tenant;
+mod tiered;
 mod topic;
 mod transactions;
 
@@ -48,4 +49,5 @@ pub(crate) use cluster::run as run_cluster;
 pub(crate) use driver::run as run_single;
 pub(crate) use mirror::run_mirror;
 pub(crate) use operations::run_operations;
+pub(crate) use tiered::run_tiered;
 pub(crate) use transactions::{run as run_transactions, run_with_queues as run_queues};

@@ -36,6 +36,8 @@ fn reason_to_wake(owner: &Shard, &(id, from, isolation): &WaitPart) -> Option<&'
     let end = isolation.end(published.high_watermark, published.last_stable);
     if published.offline.is_some() || partition.is_cut_off() {
         Some("the partition refuses reads")
+    } else if partition.awaits_store() {
+        None
     } else {
         let end = end.min(isolation.end(now.high_watermark, now.last_stable));
         (end > from).then_some("the partition has readable records")

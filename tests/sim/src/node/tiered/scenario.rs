@@ -1,0 +1,170 @@
+//! The course of a tiered run: the load begins, faults and actions follow, and an audit ends it.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use runtime::sim::{Crash, Simulation};
+use tier::{Key, TIERS, TierId, TierName};
+use types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+
+use super::ledger::{Checked, OBJECTS, RECORDS, fail};
+use super::reader;
+use super::run::Run;
+use super::state::PARTITIONS;
+use super::writer::Writer;
+use crate::outcome::{Outcome, Verbosity};
+use crate::rng::Rng;
+
+/// Executes a tiered run, which ends at its first violation.
+pub(crate) fn run_tiered(seed: u64, verbosity: Verbosity) -> Outcome {
+    let simulation = Simulation::new(seed);
+    let mut run = Run::new(&simulation, Rng::new(seed));
+    let checked = run.execute();
+    let history = run.state.context.take_history();
+    if verbosity == Verbosity::History {
+        history.print();
+    }
+    let mut outcome = Outcome::from_history(&history, simulation.trace_hash(), simulation.now());
+    outcome.violations.extend(checked.err());
+    run.end();
+    let ledger = run.state.ledger.borrow();
+    (outcome.tally.acknowledged, outcome.tally.read) = (ledger.batches, ledger.reads);
+    outcome
+}
+
+impl Run<'_> {
+    fn execute(&mut self) -> Checked {
+        let plan = self.state.plan;
+        self.trace(&format!("{plan:?}"));
+        self.begin()?;
+        let foreign = self.plant_foreign_object();
+        for _ in 0..self.rng.between(2, 5) {
+            self.wait(0, 1_500)?;
+            match self.rng.index(10) {
+                0 => self.hang_store()?,
+                1 => self.delete_records()?,
+                2 => self.limit_size()?,
+                3 => self.toggle_tiering()?,
+                4 if plan.nodes > 1 => self.move_partition()?,
+                5 | 6 if plan.nodes > 1 && plan.loses_records => self.elect_uncleanly()?,
+                _ => self.disturb_node()?,
+            }
+        }
+        if plan.loses_records && self.rng.percent(50) {
+            self.restore_backups()?;
+        }
+        self.wait(0, 1_500)?;
+        self.audit(&foreign)
+    }
+
+    fn begin(&mut self) -> Checked {
+        self.heal()?;
+        self.create_topic()?;
+        let mut ids = vec![None, None];
+        if !self.state.plan.loses_records {
+            ids.extend([Some("first"), Some("second")]);
+        }
+        for id in ids {
+            let writer = Writer::new(self.caller(), id);
+            self.spawn(writer.run());
+        }
+        for _ in 0..2 {
+            let caller = self.caller();
+            self.spawn(reader::run(caller));
+        }
+        self.state.is_open.set(true);
+        self.expect("nothing is uploaded", |run| {
+            let has_head = |index| run.state.tier(index).is_some_and(|it| it.head.is_some());
+            PARTITIONS.into_iter().all(has_head)
+        })
+    }
+
+    /// Adds an object of a tier that the metadata does not know, and returns its name.
+    fn plant_foreign_object(&self) -> String {
+        let tier = TierName {
+            id: TierId(1 << 62),
+            topic: TopicId([7; 16]),
+        };
+        let key = Key {
+            epoch: LeaderEpoch::ZERO,
+            sequence: 1,
+            end: Offset::ZERO,
+            nonce: 1,
+            previous: 0,
+        };
+        let bucket = &self.state.bucket;
+        let name = bucket.name(&format!("{}{key}", tier.prefix(PartitionIndex::ZERO)));
+        let name = name.expect("the bucket has objects");
+        (bucket.objects.borrow_mut()).insert(name.clone(), Bytes::new());
+        name
+    }
+
+    /// Checks that every replica serves every record, and that the bucket has no garbage.
+    fn audit(&mut self, foreign: &str) -> Checked {
+        self.trace("the faults end");
+        self.state.bucket.calm(self.simulation.now());
+        self.close()?;
+        // Even a transaction without records gets its markers when it times out.
+        self.wait(3_000, 3_000)?;
+        self.settle()?;
+        // Only a new leader, or the daily sweep, finds an upload that has arrived late.
+        for node in self.ids() {
+            self.crash(node, Crash::Process);
+        }
+        self.settle()?;
+        for index in PARTITIONS {
+            self.read_all(index)?;
+        }
+        self.expect("garbage remains", |run| {
+            run.garbage()
+                .is_ok_and(|it| it.iter().all(|it| it == foreign))
+        })?;
+        if !self.garbage()?.contains(foreign) {
+            return fail(OBJECTS, "an unknown tier was deleted".to_owned());
+        }
+        Ok(())
+    }
+
+    fn read_all(&mut self, index: i32) -> Checked {
+        let tier = self.state.tier(index).expect("it is settled");
+        let (end, known) = (
+            tier.end().get(),
+            self.state.ledger.borrow_mut().log(index).end(),
+        );
+        if known > end {
+            return fail(RECORDS, format!("offsets {end} to {known} are lost"));
+        }
+        for node in self.state.replicas(index) {
+            let (mut caller, mut from) = (self.caller(), tier.start_or_zero().get());
+            self.finish(&format!("reading node {node}"), async {
+                while from < end {
+                    match reader::read(&mut caller, (node, index), from, true).await {
+                        Some(next) if next > from => from = next,
+                        _ => caller.back_off().await,
+                    }
+                }
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Returns the objects that are neither heads nor reached from one.
+    fn garbage(&self) -> Checked<BTreeSet<String>> {
+        let (state, bucket) = (&self.state, &self.state.bucket);
+        let mut names = BTreeSet::from_iter(bucket.names(&bucket.name(TIERS).unwrap_or_default()));
+        for index in PARTITIONS {
+            let tier = state.tier(index).expect("it is settled");
+            for live in state.reach(index, tier.start_or_zero())? {
+                names.remove(&live.name);
+            }
+            if let Some(head) = tier.head.filter(|it| it.is_empty) {
+                names.remove(&format!(
+                    "{}{}",
+                    state.prefix(index).unwrap_or_default(),
+                    head.key
+                ));
+            }
+        }
+        Ok(names)
+    }
+}
