@@ -52,6 +52,7 @@ mod restores;
 mod rollbacks;
 mod service;
 mod support;
+mod tiered;
 mod tls;
 mod transactions;
 mod versions;

@@ -17,6 +17,7 @@ use crate::support::librdkafka::TIMEOUT;
 use crate::support::nodes::Nodes;
 use crate::support::requests::{await_coordinators, create_topic, produce_request};
 use crate::support::{Broker, Caller, Port, Scratch};
+use crate::tiered;
 
 const TOPIC: &str = "jobs";
 const GROUP: &str = "workers";
@@ -217,6 +218,23 @@ fn queue(port: &Port, scratch: &Scratch, count: usize) -> (Broker, [SocketAddr; 
     produce(&addresses, count);
     create_group(&addresses, GROUP, 1);
     (broker, addresses)
+}
+
+#[test]
+fn records_that_are_only_in_the_object_store_are_delivered() {
+    let scratch = Scratch::new("queue-tiered");
+    let broker = Broker::start_with(scratch.path(), &["--set", tiered::TASK_INTERVAL]);
+    let addresses = [broker.address()];
+    await_coordinators(&mut Caller::new(addresses[0], "test"));
+    tiered::create_topic(addresses[0], TOPIC);
+    for _ in 0..2 {
+        produce(&addresses, 2);
+        tiered::await_eviction(addresses[0], TOPIC);
+    }
+    create_group(&addresses);
+    await_offsets(&addresses, (0, 4));
+    let mut worker = Worker::new(&addresses, "a");
+    assert_eq!(worker.take(4), [(0, 1), (1, 1), (2, 1), (3, 1)]);
 }
 
 #[test]

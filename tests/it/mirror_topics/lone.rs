@@ -15,13 +15,15 @@ use super::requests::{
 use crate::authorization_rules::{creation, msg, one};
 use crate::support::requests::{await_coordinators, produce_request};
 use crate::support::{Broker, Scratch};
+use crate::tiered;
 
-const SETTINGS: [[&str; 2]; 5] = [
+const SETTINGS: [[&str; 2]; 6] = [
     ["--cores", "2"],
     ["--set", "offsets.topic.num.partitions=1"],
     ["--set", "log.retention.ms=-1"],
     ["--set", "log.cleaner.backoff.ms=50"],
     ["--set", "log.retention.check.interval.ms=50"],
+    ["--set", tiered::TASK_INTERVAL],
 ];
 
 fn start(name: &str, configs: &[(&str, &str)]) -> (Scratch, Broker, Mirror) {
@@ -36,6 +38,27 @@ fn restart(scratch: &Scratch, broker: Broker, mirror: &mut Mirror) -> Broker {
     let broker = Broker::start_with(scratch.path(), SETTINGS.as_flattened());
     *mirror = Mirror::at(broker.address(), mirror.id);
     broker
+}
+
+#[test]
+fn a_tiered_mirror_keeps_its_gaps_and_transactions_and_follows_the_log_start() {
+    let (_scratch, broker, mut mirror) = start("mirror-tiered", &tiered::CONFIGS);
+    let batches = [
+        plain(5, 2),
+        transactional(9, 1),
+        marker(11, 1, Abort),
+        plain(20, 1),
+    ];
+    assert_eq!(mirror.append(0, &batches), Ok(21));
+    tiered::await_eviction(broker.address(), TOPIC);
+    assert_eq!(mirror.offsets(), Ok([0, 21, 21]));
+    assert_eq!(mirror.visible(), [5, 6, 20]);
+    let raised = mirror.call(Partition {
+        log_start_offset: 6,
+        ..part(21, &[])
+    });
+    assert_eq!((raised.error_code, raised.log_start_offset), (0, 6));
+    assert_eq!(mirror.visible(), [6, 20]);
 }
 
 #[test]

@@ -204,7 +204,7 @@ pub(super) fn check(code: i16) -> Result<(), ErrorCode> {
     }
 }
 
-pub(super) fn eventually(mut holds: impl FnMut() -> bool) {
+pub(crate) fn eventually(mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !holds() {
         assert!(Instant::now() < deadline, "the condition was never met");

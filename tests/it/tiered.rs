@@ -1,0 +1,292 @@
+//! Tiered topics, with a directory as the store.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use record::{BatchBuilder, Compression, NewRecord};
+use serde_json::json;
+use types::{ErrorCode, TimestampMs};
+use wire::messages as m;
+use wire::messages::list_offsets::{
+    EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
+};
+
+use crate::authorization_rules::{creation, msg};
+use crate::mirror_topics::requests::eventually;
+use crate::support::librdkafka::read_partition;
+use crate::support::nodes::Nodes;
+use crate::support::requests::{fetch_request, produce_request};
+use crate::support::{Broker, Caller, Scratch};
+
+const TOPIC: &str = "events";
+
+pub(crate) const TASK_INTERVAL: &str = "remote.log.manager.task.interval.ms=50";
+
+/// Every record leaves the disk as soon as it is tiered.
+pub(crate) const CONFIGS: [(&str, &str); 3] = [
+    ("remote.storage.enable", "true"),
+    ("retention.ms", "-1"),
+    ("local.retention.ms", "1"),
+];
+
+pub(crate) fn create_topic(address: SocketAddr, name: &str) {
+    let config = |(name, value): (&str, &str)| m::create_topics::Config {
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    };
+    let mut request = creation(name);
+    request.topics[0].configs = CONFIGS.map(config).into();
+    let created = Caller::new(address, "test").call(&request, 7);
+    assert_eq!(created.topics[0].error_code, 0, "{created:?}");
+}
+
+/// Returns the result of ListOffsets for partition 0, as soon as there is one.
+fn offset(address: SocketAddr, topic: &str, timestamp: i64) -> i64 {
+    let topics = vec![m::list_offsets::Topic {
+        name: topic.to_owned(),
+        partitions: vec![msg!(list_offsets::Partition { timestamp })],
+    }];
+    let request = msg!(list_offsets::Request {
+        replica_id: -1,
+        topics
+    });
+    let (mut caller, mut found) = (Caller::new(address, "test"), -1);
+    eventually(|| {
+        let response = caller.call(&request, 11);
+        let partition = &response.topics[0].partitions[0];
+        found = partition.offset;
+        partition.error_code == 0
+    });
+    found
+}
+
+/// Waits until the records of partition 0 are only in the store.
+pub(crate) fn await_eviction(address: SocketAddr, topic: &str) {
+    let end = offset(address, topic, LATEST);
+    eventually(|| offset(address, topic, EARLIEST_LOCAL) == end);
+}
+
+/// Writes a batch with these timestamps, which are also its values, and waits until it is evicted.
+fn write(address: SocketAddr, timestamps: &[i64]) {
+    let mut batch = BatchBuilder::new(Compression::None);
+    for &timestamp in timestamps {
+        let record = NewRecord {
+            timestamp: TimestampMs(timestamp),
+            key: None,
+            value: Some(&timestamp.to_be_bytes()),
+            headers: &[],
+        };
+        batch.push(&record).unwrap();
+    }
+    let mut request = produce_request(TOPIC, b"");
+    request.acks = -1;
+    request.topic_data[0].partition_data[0].records = Some(batch.build().unwrap());
+    let mut caller = Caller::new(address, "test");
+    eventually(|| caller.call(&request, 9).responses[0].partition_responses[0].error_code == 0);
+    await_eviction(address, TOPIC);
+}
+
+fn read(bootstrap: &str) -> Vec<i64> {
+    let records = read_partition(bootstrap, TOPIC, 0).into_iter();
+    let values = records.map(|it| i64::from_be_bytes(it.value.try_into().unwrap()));
+    values.collect()
+}
+
+/// Fetches until there are records or an error.
+fn fetch(address: SocketAddr, from: i64) -> ErrorCode {
+    let mut request = fetch_request(TOPIC, 1 << 20);
+    request.topics[0].partitions[0].fetch_offset = from;
+    let (mut caller, mut code) = (Caller::new(address, "test"), 0);
+    eventually(|| {
+        let response = caller.call(&request, 12);
+        let partition = &response.responses[0].partitions[0];
+        code = partition.error_code;
+        code != 0 || partition.records.as_ref().is_some_and(|it| !it.is_empty())
+    });
+    ErrorCode::from_wire(code).unwrap()
+}
+
+fn delete_records(address: SocketAddr, offset: i64) {
+    let topics = vec![m::delete_records::Topic {
+        name: TOPIC.to_owned(),
+        partitions: vec![msg!(delete_records::Partition { offset })],
+    }];
+    let timeout_ms = 30_000;
+    let request = m::delete_records::Request { topics, timeout_ms };
+    let response = Caller::new(address, "test").call(&request, 2);
+    let partition = &response.topics[0].partitions[0];
+    assert_eq!((partition.error_code, partition.low_watermark), (0, offset));
+}
+
+/// Returns the objects of all tiers below a directory, oldest first.
+fn objects(directory: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+        let path = entry.path();
+        if path.is_dir() {
+            found.extend(objects(&path));
+        } else if path.iter().any(|it| it == "tiers") {
+            found.push(path);
+        }
+    }
+    found.sort_unstable();
+    found
+}
+
+fn settings(store: &Path) -> Vec<String> {
+    vec![
+        "default.replication.factor=1".to_owned(),
+        "remote.log.storage.system.enable=true".to_owned(),
+        format!("remote.storage.url=file://{}", store.display()),
+        TASK_INTERVAL.to_owned(),
+    ]
+}
+
+/// Starts a cluster with the topic, and returns it with the topic's leader.
+fn start(name: &str, count: usize, store: &Scratch) -> (Nodes, usize) {
+    let mut nodes = Nodes::reserve(name, count);
+    for id in 1..=count {
+        nodes.spawn(id, &settings(store.path()));
+    }
+    for id in 1..=count {
+        nodes.await_log(id, " ready");
+    }
+    let configs = CONFIGS.map(|(name, value)| format!("-c {name}={value}"));
+    nodes.run_ok(&format!("topic create {TOPIC} {}", configs.join(" ")), b"");
+    let leader = nodes.partition(TOPIC)["leader"].as_u64().unwrap();
+    (nodes, leader.try_into().unwrap())
+}
+
+fn await_problem(nodes: &Nodes, text: &str) {
+    eventually(|| {
+        let health = nodes.run("cluster health", b"");
+        !health.status.success() && String::from_utf8_lossy(&health.stdout).contains(text)
+    });
+}
+
+#[test]
+fn tiered_records_are_read_and_found_by_time_also_after_a_crash() {
+    let scratch = Scratch::new("tiered-reads");
+    let arguments = ["--cores", "2", "--set", TASK_INTERVAL];
+    let mut broker = Broker::start_with(scratch.path(), &arguments);
+    create_topic(broker.address(), TOPIC);
+    assert_eq!(offset(broker.address(), TOPIC, LATEST_TIERED), -1);
+    let mut written = vec![10, 30, 20, 90, 40, 50];
+    for timestamps in written.chunks(2) {
+        write(broker.address(), timestamps);
+    }
+    for _ in 0..2 {
+        let address = broker.address();
+        let end = i64::try_from(written.len()).unwrap();
+        let sentinels = [
+            EARLIEST,
+            EARLIEST_LOCAL,
+            LATEST_TIERED,
+            EARLIEST_PENDING_UPLOAD,
+        ];
+        assert_eq!(
+            sentinels.map(|it| offset(address, TOPIC, it)),
+            [0, end, end - 1, end]
+        );
+        let times = [0, 15, 31, 91, MAX_TIMESTAMP];
+        assert_eq!(times.map(|it| offset(address, TOPIC, it)), [0, 1, 3, -1, 3]);
+        assert_eq!(read(&broker.bootstrap()), written);
+
+        broker.kill();
+        broker = Broker::start_with(scratch.path(), &arguments);
+        written.push(60);
+        write(broker.address(), &[60]);
+    }
+}
+
+#[test]
+fn deletions_and_retention_raise_the_log_start_and_remove_the_objects() {
+    let store = Scratch::new("tiered-deletions-store");
+    let (nodes, leader) = start("tiered-deletions", 1, &store);
+    let address = nodes.client_port(leader).address();
+    for timestamps in [[10, 20], [90, 30], [40, 50]] {
+        write(address, &timestamps);
+    }
+    let uploaded = objects(store.path());
+    assert_eq!(uploaded.len(), 3);
+
+    delete_records(address, 3);
+    assert_eq!(fetch(address, 2), ErrorCode::OffsetOutOfRange);
+    assert_eq!(read(&nodes.bootstrap()), [30, 40, 50]);
+    let times = [EARLIEST, 0, 60, MAX_TIMESTAMP];
+    assert_eq!(times.map(|it| offset(address, TOPIC, it)), [3, 3, -1, 5]);
+    eventually(|| objects(store.path()) == uploaded[1..]);
+
+    nodes.run_ok(&format!("config set --topic {TOPIC} retention.ms=1"), b"");
+    eventually(|| offset(address, TOPIC, EARLIEST) == 6);
+    eventually(|| uploaded.iter().all(|it| !it.exists()));
+    nodes.run_ok(&format!("topic delete {TOPIC}"), b"");
+    eventually(|| objects(store.path()).is_empty());
+}
+
+#[test]
+fn a_damaged_or_missing_object_costs_only_its_own_records_and_is_reported() {
+    let store = Scratch::new("tiered-damage-store");
+    let (nodes, leader) = start("tiered-damage", 1, &store);
+    let address = nodes.client_port(leader).address();
+    for timestamp in [10, 20, 30] {
+        write(address, &[timestamp]);
+    }
+    let uploaded = objects(store.path());
+    let mut bytes = std::fs::read(&uploaded[0]).unwrap();
+    // This is in the base offset, which a batch's own checksum does not cover.
+    bytes[7] ^= 1;
+    std::fs::write(&uploaded[0], bytes).unwrap();
+    std::fs::remove_file(&uploaded[1]).unwrap();
+
+    assert_eq!(fetch(address, 0), ErrorCode::CorruptMessage);
+    assert_eq!(fetch(address, 1), ErrorCode::KafkaStorageError);
+    assert_eq!(fetch(address, 2), ErrorCode::None);
+    await_problem(&nodes, "/tiers/");
+    delete_records(address, 2);
+    nodes.await_health();
+    assert_eq!(read(&nodes.bootstrap()), [30]);
+}
+
+#[test]
+fn a_node_reports_the_wrong_store_and_does_not_start_without_one() {
+    let [store, wrong] = ["tiered-claim-store", "tiered-claim-wrong"].map(Scratch::new);
+    let (mut nodes, _) = start("tiered-claim", 1, &store);
+    write(nodes.client_port(1).address(), &[10]);
+    nodes.stop(1);
+
+    nodes.spawn(1, &[]);
+    nodes.await_failure(1, "remote.log.storage.system.enable");
+    nodes.spawn(1, &settings(wrong.path()));
+    nodes.await_log(1, " ready");
+    await_problem(&nodes, "claim");
+    nodes.stop(1);
+    assert_eq!(std::fs::read_dir(wrong.path()).unwrap().count(), 0);
+
+    nodes.spawn(1, &settings(store.path()));
+    nodes.await_log(1, " ready");
+    write(nodes.client_port(1).address(), &[20]);
+    assert_eq!(read(&nodes.bootstrap()), [10, 20]);
+}
+
+#[test]
+fn a_new_replica_serves_and_extends_the_tier() {
+    let store = Scratch::new("tiered-move-store");
+    let (nodes, leader) = start("tiered-move", 2, &store);
+    write(nodes.client_port(leader).address(), &[10, 20]);
+
+    let other = 3 - leader;
+    nodes.run_ok(
+        &format!("topic reassign {TOPIC} --brokers {other} --replication 1"),
+        b"",
+    );
+    nodes.await_partition(TOPIC, |it| it["replicas"] == json!([other]));
+    write(nodes.client_port(other).address(), &[30]);
+    assert_eq!(read(&nodes.bootstrap()), [10, 20, 30]);
+    let partition = nodes.partition(TOPIC);
+    let offsets = ["first_offset", "first_local_offset", "next_tiered_offset"];
+    assert_eq!(
+        offsets.map(|it| partition[it].as_i64()),
+        [0, 3, 3].map(Some)
+    );
+}
