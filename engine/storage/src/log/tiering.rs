@@ -189,11 +189,10 @@ impl Log {
         // The last epoch and its start are known from the journal.
         let hides =
             |hole: &&Hole| hole.first < offset && offset <= hole.next.min(state.opened.epoch_start);
-        let hole = state.holes.iter().find(hides);
-        hole.map_or(
-            Ok(state.epochs.of_last_record(offset)),
-            |it| Err(it.error()),
-        )
+        match state.holes.iter().find(hides) {
+            Some(hole) => Err(hole.error()),
+            None => Ok(state.epochs.of_last_record(offset)),
+        }
     }
 
     /// Reads the batch that ends exactly at `offset`, if the log has one.
@@ -258,7 +257,11 @@ fn check_block(
         let (first, after) = (batch.header().base_offset(), end_of(&batch)?);
         let own = identity(&batch)?;
         // An object may begin at a log start offset that is inside a batch.
-        let expected = previous.map_or(next.min(first), |_| next);
+        let expected = if previous.is_some() {
+            next
+        } else {
+            next.min(first)
+        };
         let is_valid = (check_stored(batch).is_ok() || mutants::is_on(Mutant::UploadUnchecked))
             && continuity.allows(expected, first, after)
             && next < after

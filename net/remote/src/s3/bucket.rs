@@ -85,14 +85,15 @@ impl Bucket {
             .body(());
         let (mut head, ()) = head.map_err(|error| failed(&error))?.into_parts();
         self.signer.sign(&mut head)?;
-        let mut reader = Payload(payload.iter().map(|part| &**part).collect());
-        let body = match request {
-            Request::Put { .. } => SendBody::from_reader(&mut reader),
-            _ => SendBody::none(),
+        let sent = if let Request::Put { .. } = request {
+            let mut reader = Payload(payload.iter().map(|part| &**part).collect());
+            let body = SendBody::from_reader(&mut reader);
+            self.connections
+                .send(http::Request::from_parts(head, body), size_max)
+        } else {
+            self.connections
+                .send(http::Request::from_parts(head, ()), size_max)
         };
-        let sent = self
-            .connections
-            .send(http::Request::from_parts(head, body), size_max);
         sent.map_err(|error| failed(&error))
     }
 }
