@@ -33,7 +33,7 @@ use crate::shard::on_shard;
 /// Arguments of `riverrun doctor`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Doctor {
-    /// Check the data directories, the remote store and the other voters listed in this configuration file
+    /// Check the data directories, remote store and other voters of this configuration file
     #[arg(long, value_name = "FILE", conflicts_with = "data")]
     pub(crate) config: Option<PathBuf>,
     /// The data directories to check, separated by commas

@@ -101,10 +101,14 @@ pub(crate) fn load(path: Option<&Path>, set: &[String]) -> Result<Loaded, Failur
 }
 
 /// Loads the configuration of `riverrun dev`, to which the `KAFKA_*` variables of a developer's
-/// shell do not apply. Tiered storage is enabled unless a setting says otherwise.
+/// shell do not apply. Tiered storage is enabled by default.
 pub(crate) fn load_for_dev(set: &[String]) -> Result<Loaded, Failure> {
-    let defaults = ConfigText::Toml(b"remote.log.storage.system.enable = true");
-    let (config, ignored) = NodeConfig::load(defaults, &environment(), set)?;
+    let load = |defaults: &[u8]| NodeConfig::load(ConfigText::Toml(defaults), &environment(), set);
+    let (mut config, mut ignored) = load(b"")?;
+    // The default store is not shared, so it does not suit a member of a cluster.
+    if config.quorum_voters.is_empty() {
+        (config, ignored) = load(b"remote.log.storage.system.enable = true")?;
+    }
     Ok(Loaded { config, ignored })
 }
 

@@ -120,85 +120,53 @@ fn requests_are_signed_with_the_current_key_and_share_a_connection() {
 }
 
 #[test]
-fn only_an_explicit_response_means_that_an_object_is_missing_or_a_listing_has_ended() {
+fn the_code_of_an_error_determines_its_cause() {
+    let errors = [
+        (404, "NoSuchKey", None),
+        (404, "NoSuchBucket", Some(Cause::Bucket)),
+        (301, "PermanentRedirect", Some(Cause::Region)),
+        (400, "AuthorizationHeaderMalformed", Some(Cause::Region)),
+        (403, "SignatureDoesNotMatch", Some(Cause::Credentials)),
+        (403, "AccessDenied", Some(Cause::Permission)),
+        (403, "RequestTimeTooSkewed", Some(Cause::Clock)),
+        (403, "InvalidObjectState", Some(Cause::Rejected)),
+        (503, "SlowDown", Some(Cause::Unavailable)),
+    ];
+    let script = errors.map(|(status, code, _)| {
+        let body = format!("<Error><Code>{code}</Code><Message>m</Message></Error>");
+        (get("a", Range::Last(4)), response(status, &body))
+    });
+    for ((result, _), (_, code, cause)) in exchange(&script).into_iter().zip(errors) {
+        assert_eq!(result.unwrap_err().cause(), cause, "{code}");
+    }
+}
+
+#[test]
+fn an_unexpected_response_is_neither_data_nor_a_missing_object_nor_the_end_of_a_listing() {
     let read = || get("a", Range::Last(4));
-    let error = |status, code: &str| {
-        (
-            read(),
-            response(
-                status,
-                &format!("<Error><Code>{code}</Code><Message>m</Message></Error>"),
-            ),
-        )
-    };
+    let middle = get(
+        "a",
+        Range::At {
+            position: 1,
+            size: 9,
+        },
+    );
     let page = |inner| (list("a/", Listing::Keys, Some("t")), listing(inner));
-    let wrong = Some(Cause::Endpoint);
-    let (script, causes): (Vec<_>, Vec<_>) = [
-        (error(404, "NoSuchKey"), None),
-        (error(404, "NoSuchBucket"), Some(Cause::Bucket)),
-        (error(301, "PermanentRedirect"), Some(Cause::Region)),
-        (
-            error(400, "AuthorizationHeaderMalformed"),
-            Some(Cause::Region),
-        ),
-        (
-            error(403, "SignatureDoesNotMatch"),
-            Some(Cause::Credentials),
-        ),
-        (error(403, "AccessDenied"), Some(Cause::Permission)),
-        (error(403, "RequestTimeTooSkewed"), Some(Cause::Clock)),
-        (error(403, "InvalidObjectState"), Some(Cause::Rejected)),
-        (error(503, "SlowDown"), Some(Cause::Unavailable)),
-        ((read(), response(404, "<html>Not found</html>")), wrong),
-        ((read(), response(200, "whole object")), wrong),
-        (
-            (
-                get(
-                    "a",
-                    Range::At {
-                        position: 1,
-                        size: 9,
-                    },
-                ),
-                response(200, "whole"),
-            ),
-            wrong,
-        ),
-        (page(""), wrong),
-        (page("<IsTruncated>true</IsTruncated>"), wrong),
-        (
-            page("<IsTruncated>true</IsTruncated><NextContinuationToken>t</NextContinuationToken>"),
-            wrong,
-        ),
-        (
-            page("<IsTruncated>false</IsTruncated><Contents><Key>root/b/1</Key></Contents>"),
-            wrong,
-        ),
-        (
-            (
-                page("").0,
-                response(200, "<ListBucketResult><IsTruncated>false</IsTruncated>"),
-            ),
-            wrong,
-        ),
-        // The server closes the connection in the middle of the body.
-        (
-            (
-                read(),
-                "HTTP/1.1 206 X\r\ncontent-length: 4\r\n\r\nab".to_owned(),
-            ),
-            wrong,
-        ),
-    ]
-    .into_iter()
-    .unzip();
-    for (index, (result, _)) in exchange(&script).into_iter().enumerate() {
-        assert_eq!(
-            result.unwrap_err().cause(),
-            causes[index],
-            "{}",
-            script[index].1
-        );
+    let unfinished = "<ListBucketResult><IsTruncated>false</IsTruncated>";
+    let cut_off = "HTTP/1.1 206 X\r\ncontent-length: 4\r\n\r\nab";
+    let script = [
+        (read(), response(404, "<html>Not found</html>")),
+        (read(), response(200, "whole object")),
+        (middle, response(200, "whole")),
+        page(""),
+        page("<IsTruncated>true</IsTruncated>"),
+        page("<IsTruncated>true</IsTruncated><NextContinuationToken>t</NextContinuationToken>"),
+        page("<IsTruncated>false</IsTruncated><Contents><Key>root/b/1</Key></Contents>"),
+        (page("").0, response(200, unfinished)),
+        (read(), cut_off.to_owned()),
+    ];
+    for ((result, _), (_, sent)) in exchange(&script).into_iter().zip(&script) {
+        assert_eq!(result.unwrap_err().cause(), Some(Cause::Endpoint), "{sent}");
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use controller::image::Configs;
 use controller::{ConfigSchema as _, Image, ResourceKind};
 use remote::Settings;
 use types::ByteCount;
@@ -39,7 +40,7 @@ fn topic_configs_are_combined_as_in_kafka() {
         for (is_tiered, refused) in [("true", refused), ("false", None)] {
             let pairs = configs.split(' ').filter_map(|it| it.split_once('='));
             let pairs = pairs.chain([("remote.storage.enable", is_tiered)]);
-            let set = pairs
+            let set: Configs = pairs
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
                 .collect();
             let checked = schema.check_together(&Image::empty(), ResourceKind::Topic, &set);
