@@ -231,7 +231,7 @@ fn records_that_are_only_in_the_object_store_are_delivered() {
         produce(&addresses, 2);
         tiered::await_eviction(addresses[0], TOPIC);
     }
-    create_group(&addresses);
+    create_group(&addresses, GROUP, 1);
     await_offsets(&addresses, (0, 4));
     let mut worker = Worker::new(&addresses, "a");
     assert_eq!(worker.take(4), [(0, 1), (1, 1), (2, 1), (3, 1)]);

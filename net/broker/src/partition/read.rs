@@ -150,7 +150,7 @@ impl Partition {
             Box::pin(runtime::sleep(Duration::from_millis(10))).await;
         }
         if self.is_tiered_at(from) {
-            return self.peek_tiered((from, isolation), limits, memory_max, empty);
+            return self.peek_tiered((from, isolation), limits, memory_max, &empty);
         }
         let local = if isolation == Isolation::ReadCommitted && self.log().has_transactions() {
             // Boxed, so that reads of other logs do not carry this future.
@@ -161,7 +161,7 @@ impl Partition {
         };
         // The local records may have been deleted during the read.
         if self.is_tiered_at(from) {
-            return self.peek_tiered((from, isolation), limits, memory_max, empty);
+            return self.peek_tiered((from, isolation), limits, memory_max, &empty);
         }
         let (read, aborted) = local?;
         if read.chunks.is_empty() && self.log().is_deleted(from) {
@@ -186,7 +186,7 @@ impl Partition {
         (from, isolation): (Offset, Isolation),
         mut limits: ReadLimits,
         memory_max: ByteCount,
-        empty: PartitionData,
+        empty: &PartitionData,
     ) -> Result<PartitionData, PartitionError> {
         limits.size_max = limits.size_max.min(memory_max);
         let (read, mut aborted) = self.read_tiered(from, limits)?;
@@ -199,7 +199,7 @@ impl Partition {
             size: read.size,
             end: read.end,
             checked: read.checked,
-            ..empty
+            ..PartitionData::empty(empty.log_start, empty.last_stable, empty.high_watermark)
         })
     }
 

@@ -70,13 +70,13 @@ impl Claims {
             };
             // The store logs its failures. The result of the last check stays valid meanwhile.
             let _failed = self.check(claim).await;
-            if self.shard.remote.claim.get() != ClaimStatus::Unknown {
-                runtime::sleep(interval).await;
-            } else {
+            if self.shard.remote.claim.get() == ClaimStatus::Unknown {
                 let has_tiers = self.shard.image().has_tiers();
                 let pause = if has_tiers { RETRY_AFTER } else { interval };
                 let changed = self.changed_from(claim, has_tiers);
                 let _elapsed = runtime::timeout(pause.min(interval), changed).await;
+            } else {
+                runtime::sleep(interval).await;
             }
         }
     }
