@@ -231,14 +231,49 @@ fn a_share_session_needs_read_on_each_topic() {
     let fetched = &caller.call(&fetch, 2).responses[0].partitions[0];
     assert_eq!(fetched.error_code, TOPIC.1.code());
     fetch.topics[0].partitions[0].acknowledgement_batches = one();
-    let acknowledge = msg!(share_acknowledge::Request {
+    let mut acknowledge = msg!(share_acknowledge::Request {
         group_id: fetch.group_id,
         member_id: fetch.member_id,
         share_session_epoch: 1,
         topics: fetch.topics
     });
     let acknowledged = &caller.call(&acknowledge, 2).responses[0].partitions[0];
+    // The batch has no type, and its form is checked before the permission.
+    assert_eq!(acknowledged.error_code, ErrorCode::InvalidRequest.code());
+    let batch = &mut acknowledge.topics[0].partitions[0].acknowledgement_batches[0];
+    batch.acknowledge_types = vec![m::share_acknowledge::ACCEPT];
+    acknowledge.share_session_epoch = 2;
+    let acknowledged = &caller.call(&acknowledge, 2).responses[0].partitions[0];
     assert_eq!(acknowledged.error_code, TOPIC.1.code());
+}
+
+#[test]
+fn a_refused_reset_creates_no_share_group_and_shows_only_describable_ids() {
+    let scratch = Scratch::new("acl-reset");
+    let workers = (GROUP.0, GROUP.1, "workers");
+    let permissions = [(CLUSTER, ALTER), (workers, READ), (TOPIC, DESCRIBE)];
+    let (_broker, mut caller) = restricted(scratch.path(), &permissions);
+    let topic_id = caller.call(&metadata(TOPIC.2, false), 12).topics[0].topic_id;
+    let describe = msg!(share_group_describe::Request {
+        group_ids: vec![workers.2.to_owned()]
+    });
+    loaded(|| format!("{:?}", caller.call(&describe, 1)));
+    let reset = m::alter_share_group_offsets::Request {
+        group_id: workers.2.to_owned(),
+        topics: vec![m::alter_share_group_offsets::Topic {
+            topic_name: TOPIC.2.to_owned(),
+            partitions: one(),
+        }],
+    };
+    let refused = |caller: &mut Caller| {
+        let topic = &caller.call(&reset, 0).responses[0];
+        (topic.topic_id, topic.partitions[0].error_code)
+    };
+    assert_eq!(refused(&mut caller), (topic_id, TOPIC.1.code()));
+    revoke(&mut caller, (TOPIC, DESCRIBE));
+    assert_eq!(refused(&mut caller), (TopicId::ZERO, TOPIC.1.code()));
+    let described = &caller.call(&describe, 1).groups[0];
+    assert_eq!(described.error_code, ErrorCode::GroupIdNotFound.code());
 }
 
 #[test]

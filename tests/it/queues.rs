@@ -254,6 +254,21 @@ fn only_unfinished_records_return_after_a_crash() {
 }
 
 #[test]
+fn the_error_for_an_undelivered_offset_depends_on_the_unfinished_records() {
+    let (port, scratch) = (Port::reserve(), Scratch::new("queue-beyond"));
+    let (_broker, addresses) = queue(&port, &scratch, 1);
+    let mut worker = Worker::new(&addresses, "a");
+    assert_eq!(worker.take(1), [(0, 1)]);
+    for (offset, want) in [
+        (1, ErrorCode::InvalidRequest),
+        (0, ErrorCode::None),
+        (1, ErrorCode::InvalidRecordState),
+    ] {
+        assert_eq!(worker.acknowledge(&[(offset, ACCEPT)]), want);
+    }
+}
+
+#[test]
 fn a_new_record_a_release_and_a_lost_connection_each_wake_a_waiting_fetch() {
     let (port, scratch) = (Port::reserve(), Scratch::new("queue-wake"));
     let (broker, addresses) = queue(&port, &scratch, 0);

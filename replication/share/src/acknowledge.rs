@@ -22,7 +22,7 @@ pub struct Acknowledgement<'a> {
 /// The reason why none of a partition's acknowledgements has taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AckError {
-    /// A range is reversed, out of order or past the end offset, or has the wrong types.
+    /// A range is reversed, out of order or past the unfinished records, or has the wrong types.
     Invalid,
     /// The member does not hold one of the records.
     NotHeld,
@@ -34,18 +34,23 @@ pub(crate) fn only_renew(acks: &[Acknowledgement<'_>]) -> bool {
     acks.iter().flat_map(|it| it.types).all(|it| *it == RENEW)
 }
 
-/// Runs the checks that need no window.
-pub(crate) fn validate(acks: &[Acknowledgement<'_>], limits: &Limits) -> Result<(), AckError> {
+/// Returns whether the ranges are in order, and each has the right number of known types.
+pub fn are_well_formed<'a>(acks: impl IntoIterator<Item = Acknowledgement<'a>>) -> bool {
     let mut previous = -1;
-    for ack in acks {
+    acks.into_iter().all(|ack| {
         let is_ordered = previous < ack.first && ack.first <= ack.last;
         let count = ack.types.len() as u64;
         let has_types = count == 1 || (count > 1 && ack.last.abs_diff(ack.first) == count - 1);
         let are_known = ack.types.iter().all(|it| (GAP..=RENEW).contains(it));
-        if !(is_ordered && has_types && are_known) {
-            return Err(AckError::Invalid);
-        }
         previous = ack.last;
+        is_ordered && has_types && are_known
+    })
+}
+
+/// Runs the checks that need no window.
+pub(crate) fn validate(acks: &[Acknowledgement<'_>], limits: &Limits) -> Result<(), AckError> {
+    if !are_well_formed(acks.iter().copied()) {
+        return Err(AckError::Invalid);
     }
     if !limits.may_renew && acks.iter().any(|it| it.types.contains(&RENEW)) {
         return Err(AckError::RenewForbidden);
@@ -62,7 +67,11 @@ pub(crate) fn plan(
     changes: &mut Changes<'_>,
 ) -> Result<(), AckError> {
     if acks.last().is_some_and(|it| it.last >= window.end().get()) {
-        return Err(AckError::Invalid);
+        // As in Kafka, the error depends on whether any record is unfinished.
+        return Err(match window.runs() {
+            [] => AckError::NotHeld,
+            _ => AckError::Invalid,
+        });
     }
     let offset = |it| Offset::new(it).ok_or(AckError::Invalid);
     for ack in acks {

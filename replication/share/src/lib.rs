@@ -24,7 +24,7 @@ mod partition;
 mod snapshot;
 mod window;
 
-pub use acknowledge::{AckError, Acknowledgement};
+pub use acknowledge::{AckError, Acknowledgement, are_well_formed};
 pub use acquire::{AcquireMode, Acquired, Batch, Delivery, Read, Want};
 pub use call::{Open, Opened, Refusal, Store, Token};
 pub use partition::{Outcome, STORE_WAIT_MAX, SharePartition, Ticket};

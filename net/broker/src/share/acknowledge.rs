@@ -9,7 +9,7 @@ use std::sync::Arc;
 use coordinator::GroupId;
 use runtime::Queue;
 use server::{Reply, Request};
-use share::STORE_WAIT_MAX;
+use share::{STORE_WAIT_MAX, are_well_formed};
 use types::limits::CLUSTER_PARTITIONS_MAX;
 use types::{ErrorCode, Monotonic, TopicPartition};
 use wire::messages::leader::LeaderIdAndEpoch;
@@ -19,6 +19,7 @@ use wire::messages::share_acknowledge::{
 };
 use wire::messages::topic::{TopicRef, by_topic};
 
+use super::led::acknowledgement;
 use super::service::Shares;
 use super::sessions::{Handle, Step, Stepped, WirePartition, connection_of};
 use super::visit::leader;
@@ -173,11 +174,14 @@ async fn apply(
     let (mut applied, mut by_owner) = (Applied::default(), ByOwner::new());
     for (slot, (partition, batches)) in partitions.into_iter().enumerate() {
         let renews = |it: &AcknowledgementBatch| it.acknowledge_types.contains(&RENEW);
-        let checked = check_partition(context, &shares.shard, partition);
-        let code = match checked {
+        let is_valid = are_well_formed(batches.iter().map(acknowledgement))
+            && (may_renew || !batches.iter().any(renews));
+        // The order of the checks is Kafka's.
+        let code = match check_partition(context, &shares.shard, partition) {
+            Err(ErrorCode::UnknownTopicId) => ErrorCode::UnknownTopicId,
+            _ if !is_valid => ErrorCode::InvalidRequest,
             Err(code) => code,
             Ok(_) if batches.is_empty() => ErrorCode::None,
-            Ok(_) if !may_renew && batches.iter().any(renews) => ErrorCode::InvalidRequest,
             Ok(id) => {
                 by_owner.push(shares.shard.router.owner(id), slot, (id, batches));
                 ErrorCode::NotLeaderOrFollower

@@ -146,12 +146,7 @@ impl Led {
         batches: &[AcknowledgementBatch],
     ) -> Result<Option<Ticket>, ErrorCode> {
         self.check()?;
-        let acks = batches.iter().map(|it| Acknowledgement {
-            first: it.first_offset,
-            last: it.last_offset,
-            types: &it.acknowledge_types,
-        });
-        let acks: Vec<_> = acks.collect();
+        let acks: Vec<_> = batches.iter().map(acknowledgement).collect();
         let (now, limits) = (runtime::now(), self.config().limits);
         let result = (self.machine.borrow_mut()).acknowledge(now, &limits, member, &acks);
         self.used.set(now);
@@ -230,5 +225,13 @@ pub(super) fn isolation_of(config: &ShareConfig) -> Isolation {
         Isolation::ReadCommitted
     } else {
         Isolation::ReadUncommitted
+    }
+}
+
+pub(super) fn acknowledgement(batch: &AcknowledgementBatch) -> Acknowledgement<'_> {
+    Acknowledgement {
+        first: batch.first_offset,
+        last: batch.last_offset,
+        types: &batch.acknowledge_types,
     }
 }

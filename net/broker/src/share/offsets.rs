@@ -182,9 +182,12 @@ fn plan_reset(
             error_message: None,
         }
     };
+    // The ID would tell a client that may not describe the topic that it exists.
+    let is_visible = found.is_ok() || context.permits(op::Describe, on::Topic(&topic.topic_name));
+    let visible = image.topic_named(&topic.topic_name).filter(|_| is_visible);
     alter::TopicResponse {
         partitions: topic.partitions.iter().map(plan).collect(),
-        topic_id: found.map_or(TopicId::ZERO, |it| it.id),
+        topic_id: visible.map_or(TopicId::ZERO, |it| it.id),
         topic_name: topic.topic_name,
     }
 }

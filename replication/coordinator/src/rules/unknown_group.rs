@@ -28,6 +28,8 @@ impl UnknownGroup<'_> {
             Request::ConsumerHeartbeat(beat) if beat.epoch != 0 => {
                 Response::ConsumerHeartbeat(Err(GroupError::GroupNotFound))
             }
+            // All partitions may have been refused, and that must not leave a group behind.
+            Request::ShareReset(reset) if reset.starts.is_empty() => Response::ShareReset(Ok(())),
             Request::ConsumerHeartbeat(_) | Request::ShareReset(_) if self.capacity.groups == 0 => {
                 Response::error_for(&request, GroupError::CoordinatorFull)
             }

@@ -118,7 +118,7 @@ fn extreme_offsets_in_an_acknowledgement_cost_nothing() {
     let mut partition = open(Snapshot::starting_at(offset(i64::MAX), None));
     for (first, last, types, expected) in [
         (0, i64::MAX - 1, &[ACCEPT][..], Ok(())),
-        (0, i64::MAX, &[ACCEPT], Err(AckError::Invalid)),
+        (0, i64::MAX, &[ACCEPT], Err(AckError::NotHeld)),
         (
             i64::MIN,
             i64::MAX,

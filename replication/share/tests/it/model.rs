@@ -124,7 +124,7 @@ impl Model {
         }
         if !limits.may_renew && each.iter().any(|it| it.1 == RENEW) {
             return Err(AckError::RenewForbidden);
-        } else if each.iter().any(|it| it.0 >= self.end) {
+        } else if !self.records.is_empty() && each.iter().any(|it| it.0 >= self.end) {
             return Err(AckError::Invalid);
         }
         each.retain(|it| it.0 >= self.start());
