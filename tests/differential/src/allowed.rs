@@ -7,6 +7,7 @@ use std::fmt::{self, Write};
 use wire::api::ApiKey;
 
 use self::Value::Number;
+use crate::cases::Case::{self, HiddenId, PastEnd, Served, UnknownId};
 use crate::tree::Tree;
 
 /// A relaxation of the comparison for one field.
@@ -36,6 +37,8 @@ pub(crate) enum Rule {
     /// Kafka may return a lower offset, if riverrun's is the end of the returned records. Any other
     /// mismatch is a difference.
     Lower,
+    /// The field may differ if the structures that contain it fit the case.
+    When(Case),
 }
 
 /// A pattern for a field's value in [`Rule::Instead`].
@@ -169,6 +172,15 @@ allowed! {
     ShareAcknowledge "responses.partitions.current_leader.leader_id" Instead(Number(0), Number(-1)) "Kafka sends 0 if it names no leader";
     ShareAcknowledge "responses.partitions.current_leader.leader_epoch" Instead(Number(0), Number(-1)) "Kafka sends 0 if it names no leader";
     DescribeShareGroupOffsets "groups.topics.partitions.leader_epoch" Instead(Number(0), Number(-1)) "Kafka sends 0 until a leader has served the group";
+    ShareFetch "error_code" When(UnknownId) "Kafka throws a NullPointerException if it authorizes or fetches an unknown topic ID";
+    ShareFetch "acquisition_lock_timeout_ms" When(UnknownId) "Kafka throws a NullPointerException if it authorizes or fetches an unknown topic ID";
+    ShareFetch "responses" When(UnknownId) "Kafka throws a NullPointerException if it authorizes or fetches an unknown topic ID";
+    ShareAcknowledge "error_code" When(UnknownId) "Kafka throws a NullPointerException if it authorizes or fetches an unknown topic ID";
+    ShareAcknowledge "acquisition_lock_timeout_ms" When(UnknownId) "Kafka throws a NullPointerException if it authorizes or fetches an unknown topic ID";
+    ShareAcknowledge "responses" When(UnknownId) "Kafka throws a NullPointerException if it authorizes or fetches an unknown topic ID";
+    AlterShareGroupOffsets "responses.topic_id" When(HiddenId) "Kafka tells a user who may not describe a topic that it exists";
+    DescribeShareGroupOffsets "groups.topics.partitions.start_offset" When(Served) "Kafka updates the start offset some time after the acknowledgements";
+    DescribeShareGroupOffsets "groups.topics.partitions.lag" When(PastEnd) "Kafka's lag is negative if the start offset is past the end of the log";
 }
 
 /// Returns whether a rule allows Kafka to return `left` where riverrun returns `right`.
@@ -186,9 +198,14 @@ pub(crate) fn is_allowed(
     })
 }
 
+/// Returns whether a rule allows a field to differ in the two structures that contain it.
+pub(crate) fn is_allowed_in(key: ApiKey, path: &str, parents: [&Tree; 2]) -> bool {
+    rules(key, path).any(|rule| matches!(rule, Rule::When(case) if case.fits(parents)))
+}
+
 /// Returns the normalization rule for a field, if it has one.
 pub(crate) fn rule(key: ApiKey, path: &str) -> Option<Rule> {
-    rules(key, path).find(|rule| !matches!(rule, Rule::Instead(..) | Rule::Lower))
+    rules(key, path).find(|rule| !matches!(rule, Rule::Instead(..) | Rule::Lower | Rule::When(_)))
 }
 
 fn rules(key: ApiKey, path: &str) -> impl Iterator<Item = Rule> {
@@ -242,6 +259,7 @@ impl Rule {
             Self::Lower => {
                 "equal, or lower in Kafka and the end of the returned records in riverrun"
             }
+            Self::When(case) => case.description(),
             Self::Without(names) => return format!("without `{}`", names.join("`, `")),
             Self::Instead(kafka, riverrun) => {
                 return format!("equal, or {kafka} in Kafka and {riverrun} in riverrun");

@@ -26,6 +26,9 @@ use crate::script::{CONNECTIONS, Due, Nodes, RUN, Script, Step, unknown_id};
 use crate::transactional;
 use crate::tree::{ResponseRef, Tree, body, replace_bytes};
 
+/// The longest wait of a ShareFetch whose records the ACLs have kept from being written.
+const EMPTY_WAIT_MS: i64 = 500;
+
 /// The result of one step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
@@ -63,6 +66,8 @@ pub(crate) struct Run {
     probe: Connection,
     /// Whether `connections` are authenticated as a user to whom the ACLs apply.
     is_restricted: bool,
+    /// Whether the latest Produce under ACLs has failed.
+    is_produce_refused: bool,
     barrier: Barrier,
     responses: BTreeMap<usize, Tree>,
     parked: BTreeMap<usize, (usize, VersionedApi)>,
@@ -105,6 +110,7 @@ impl Run {
             connections,
             probe,
             is_restricted: false,
+            is_produce_refused: false,
             barrier,
             responses: BTreeMap::new(),
             parked: BTreeMap::new(),
@@ -157,7 +163,11 @@ impl Run {
         }
         self.record_early_responses();
         self.abandon(step.connection);
-        let body = self.bind(&step.body);
+        let mut body = self.bind(&step.body);
+        let waits = body.int_at("max_wait_ms") > Some(EMPTY_WAIT_MS);
+        if step.api.key == ApiKey::ShareFetch && waits && self.is_produce_refused {
+            body.set("max_wait_ms", EMPTY_WAIT_MS);
+        }
         if let Err(error) = self.connections[step.connection].send(step.api, &body) {
             self.fail_step(step.id, step.connection, &error);
             return;
@@ -172,6 +182,10 @@ impl Run {
         }
         for &id in &step.releases {
             self.collect(id);
+        }
+        if step.api.key == ApiKey::Produce && self.is_restricted {
+            let code = |it: &Tree| it.int_at("responses.0.partition_responses.0.error_code");
+            self.is_produce_refused = self.responses.get(&step.id).and_then(code) != Some(0);
         }
         self.settle_transaction(step);
         if barrier::is_needed_after(step.api.key)

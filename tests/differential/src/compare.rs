@@ -6,7 +6,7 @@ use std::fmt;
 use record::Batches;
 use wire::api::ApiKey;
 
-use crate::allowed::is_allowed;
+use crate::allowed::{is_allowed, is_allowed_in};
 use crate::broker::{Outcome, Outcomes};
 use crate::normalize::Normalizer;
 use crate::script::{Script, Step};
@@ -171,10 +171,14 @@ fn diff(
             format!("{path}.{word}")
         }
     };
+    let parents = [left, right];
     let sides = match (left, right) {
         (Tree::Fields(left), Tree::Fields(right)) if left.len() == right.len() => {
             for ((name, left), (_, right)) in left.iter().zip(right) {
-                diff(key, &below(name), [left, right], record_ends, found);
+                let path = below(name);
+                if left != right && !is_allowed_in(key, &without_indexes(&path), parents) {
+                    diff(key, &path, [left, right], record_ends, found);
+                }
             }
             return;
         }

@@ -18,6 +18,7 @@ mod allowed;
 mod arguments;
 mod barrier;
 mod broker;
+mod cases;
 mod codec;
 mod command;
 mod compare;

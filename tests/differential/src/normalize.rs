@@ -123,7 +123,9 @@ impl Normalizer {
             leaf => leaf.clone(),
         };
         match allowed::rule(key, path) {
-            None | Some(Rule::Decompressed | Rule::Instead(..) | Rule::Lower) => tree,
+            None | Some(Rule::Decompressed | Rule::Instead(..) | Rule::Lower | Rule::When(_)) => {
+                tree
+            }
             Some(Rule::Ignored) => Tree::Symbol("any".to_owned()),
             Some(Rule::Presence) => match tree {
                 Tree::Text(_) => Tree::Symbol("text".to_owned()),
