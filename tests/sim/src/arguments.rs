@@ -106,7 +106,7 @@ struct Arguments {
     /// Simulate two clusters, and two copiers that mirror one in the other
     #[arg(long)]
     mirror: bool,
-    /// Simulate a tiered topic and its object store
+    /// Simulate tiered topics and their object store
     #[arg(long)]
     tiered: bool,
     /// The number of worker processes (default: one per core)

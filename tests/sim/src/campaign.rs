@@ -4,7 +4,8 @@
 //!
 //! ```text
 //!   begin node 17           before each run, to identify a run that kills the worker
-//!   done 1200 3 410 9022    virtual ms, failures, batches acknowledged, records read
+//!   done 1200 3 410 9022    virtual ms, failures, batches acknowledged, records read,
+//!                           and then the counts of tiered storage
 //!   failed                  followed by the violations, one per line, prefixed with `| `
 //!   end                     the worker has finished
 //! ```
@@ -62,9 +63,11 @@ pub(crate) fn run_share(set: &RunSet, share: (u64, u64)) -> io::Result<()> {
             failures,
             acknowledged,
             read,
+            tiers,
         } = outcome.tally;
+        let tiers = tiers.0.map(|it| it.to_string()).join(" ");
         report(&format!(
-            "done {virtual_ms} {failures} {acknowledged} {read}"
+            "done {virtual_ms} {failures} {acknowledged} {read} {tiers}"
         ))?;
         if !outcome.violations.is_empty() {
             report("failed")?;
@@ -205,7 +208,8 @@ impl Tally {
             &mut self.acknowledged,
             &mut self.read,
         ];
-        for (field, number) in fields.into_iter().zip(numbers.split(' ')) {
+        let fields = fields.into_iter().chain(&mut self.tiers.0);
+        for (field, number) in fields.zip(numbers.split(' ')) {
             *field += number.parse::<u64>().unwrap_or(0);
         }
     }
@@ -273,10 +277,11 @@ mod tests {
     fn worker_output_is_summed_up() {
         let mut summary = Summary::default();
         summary.add_output(
-            "begin node 1\ndone 10 1 2 3\nbegin node 2\ndone 5 0 1 1\nfailed\n| a: b\nend\n",
+            "begin node 1\ndone 10 1 2 3\nbegin node 2\ndone 5 0 1 1 7 6\nfailed\n| a: b\nend\n",
         );
         assert_eq!(summary.runs, 2);
         assert_eq!((summary.tally.virtual_ms, summary.tally.read), (15, 4));
+        assert_eq!(summary.tally.tiers.0[..3], [7, 6, 0]);
         assert_eq!(
             summary.failed,
             [("node 2".to_owned(), vec!["a: b".to_owned()])]

@@ -100,12 +100,13 @@ fn run_campaign(set: &RunSet, jobs: usize) -> io::Result<u8> {
     }
     println!(
         "{runs} runs, {} per second; {} s of virtual time, {} failures, {} batches \
-         acknowledged, {} records read; {} runs violated a guarantee",
+         acknowledged, {} records read{}; {} runs violated a guarantee",
         campaign::rate(*runs, elapsed),
         tally.virtual_ms / 1000,
         tally.failures,
         tally.acknowledged,
         tally.read,
+        tally.tiers,
         failed.len(),
     );
     Ok(if failed.is_empty() { SUCCESS } else { FAILURE })

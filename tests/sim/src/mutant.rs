@@ -470,6 +470,10 @@ const TIERED_MUTANTS: &[(&str, Mutant)] = &[
         Mutant::Broker(Broker::FetchAwaitsStore),
     ),
     (
+        "leader-compares-only-offsets",
+        Mutant::Tier(Tier::LeaderComparesOnlyOffsets),
+    ),
+    (
         "unknown-tier-deleted",
         Mutant::Tier(Tier::UnknownTierDeleted),
     ),

@@ -25,6 +25,51 @@ pub(crate) struct Tally {
     pub(crate) acknowledged: u64,
     /// The number of records read.
     pub(crate) read: u64,
+    pub(crate) tiers: TierCounts,
+}
+
+/// The work of tiered storage that a run counts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum TierEvent {
+    Upload,
+    Commit,
+    /// A listing of one partition's objects.
+    Sweep,
+    Deletion,
+    /// A download of an object's state, which only a restart of a log or a recovery needs.
+    Restart,
+    /// A request for blocks.
+    Download,
+    /// A consumer has got a record that its node has only in the store.
+    Fetch,
+    /// The same for a share group.
+    Delivery,
+}
+
+/// The number of times that each [`TierEvent`] has happened.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TierCounts(pub(crate) [u64; 8]);
+
+/// Continues a list of counts, unless all are zero.
+impl fmt::Display for TierCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names = [
+            "uploads",
+            "commits",
+            "sweeps",
+            "deleted objects",
+            "restarts at the tiered end",
+            "remote reads",
+            "records fetched from the store",
+            "share deliveries from the store",
+        ];
+        if *self != Self::default() {
+            for (count, name) in self.0.iter().zip(names) {
+                write!(f, ", {count} {name}")?;
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Outcome {
@@ -59,11 +104,12 @@ impl fmt::Display for Outcome {
             failures,
             acknowledged,
             read,
+            tiers,
         } = self.tally;
         write!(
             f,
             "{virtual_ms} ms, {failures} failures, {acknowledged} batches acknowledged, {read} \
-             records read, {} violations, trace {:016x}",
+             records read{tiers}, {} violations, trace {:016x}",
             self.violations.len(),
             self.hash
         )?;

@@ -30,12 +30,12 @@ pub(crate) enum Kind {
     Queues,
     /// Two clusters, one of which mirrors the other.
     Mirror,
-    /// One or three nodes with a tiered topic and an object store.
+    /// One or three nodes with tiered topics and an object store. Every third seed is a queues run.
     Tiered,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::Node,
         Self::Storage,
         Self::Cluster,
@@ -100,6 +100,7 @@ impl SimRun {
             Kind::Transactions => node::run_transactions(self.seed, verbosity),
             Kind::Queues => node::run_queues(self.seed, verbosity),
             Kind::Mirror => node::run_mirror(self.seed, verbosity),
+            Kind::Tiered if self.seed % 3 == 2 => node::run_tiered_queues(self.seed, verbosity),
             Kind::Tiered => node::run_tiered(self.seed, verbosity),
         }));
         result.unwrap_or_else(|_| Outcome {

@@ -13,11 +13,11 @@ use broker::controller::{ControllerDriver, LocalController};
 use broker::node::{Milestone, Plan, run};
 use broker::rpc::ClusterSettings;
 use broker::shard::{Shard, ShardMesh};
-use remote::{Backend, Store};
 use runtime::sim::{Crash, NodeHandle, Simulation};
 use runtime::{Mesh, Signal};
 use types::ByteCount;
 
+use super::bucket::Access;
 use super::parked;
 use super::script::Directories;
 use crate::rng::Rng;
@@ -62,7 +62,7 @@ pub(super) struct Broker<'a> {
     /// `None` for a standalone node.
     cluster: Option<Arc<ClusterSettings>>,
     /// The object store of the next process.
-    pub(super) store: Option<Rc<dyn Backend>>,
+    pub(super) store: Option<Access>,
     process: Process,
 }
 
@@ -260,14 +260,14 @@ impl Process {
     /// Returns the function that runs each shard.
     fn main(
         &self,
-        store: Option<Rc<dyn Backend>>,
+        store: Option<Access>,
     ) -> impl Fn(ShardMesh) -> Pin<Box<dyn Future<Output = ()>>> + use<> {
         let (plan, started) = (Arc::clone(&self.plan), Rc::clone(&self.shards));
         let controller = Rc::clone(&self.controller);
         move |mesh| {
             let shard = Rc::new(Shard::new(mesh, Arc::clone(&plan.config)));
-            if let Some(backend) = &store {
-                shard.use_object_store(Store::new(Rc::clone(backend)));
+            if let Some(access) = &store {
+                access.attach(&shard);
             }
             let local = Rc::default();
             if started.borrow().is_empty() {

@@ -19,6 +19,8 @@
 mod admin;
 mod audit;
 mod broker;
+mod bucket;
+mod census;
 mod cluster;
 mod cluster_clients;
 mod committer;
@@ -44,10 +46,13 @@ mod tenant;
 mod tiered;
 mod topic;
 mod transactions;
+mod tuning;
 
 pub(crate) use cluster::run as run_cluster;
 pub(crate) use driver::run as run_single;
 pub(crate) use mirror::run_mirror;
 pub(crate) use operations::run_operations;
 pub(crate) use tiered::run_tiered;
-pub(crate) use transactions::{run as run_transactions, run_with_queues as run_queues};
+pub(crate) use transactions::{
+    run as run_transactions, run_with_queues as run_queues, run_with_tiers as run_tiered_queues,
+};

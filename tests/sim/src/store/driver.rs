@@ -87,6 +87,7 @@ fn run_logs(seed: u64, verbosity: Verbosity) -> Outcome {
             failures,
             acknowledged: ledger.acknowledged.get(),
             read: ledger.read.get(),
+            ..Tally::default()
         },
     }
 }

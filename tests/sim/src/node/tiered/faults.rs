@@ -2,6 +2,7 @@
 //! be recovering from it.
 
 use std::cell::RefCell;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,14 +12,16 @@ use controller::Image;
 use runtime::Mesh;
 use runtime::sim::{Crash, DiskImage, DiskPlan};
 use tier::{CLAIMS, parse_claim};
+use types::ShardId;
 
-use super::bucket::Outage;
 use super::ledger::{Checked, OBJECTS, PROGRESS, fail};
 use super::operator::TIMEOUT;
 use super::reader;
 use super::run::{HEALING_TIMEOUT, Run};
 use super::state::{PARTITIONS, State, TOPIC};
 use crate::history::{Event, Fault};
+use crate::node::broker::CLUSTER_PORT;
+use crate::node::bucket::Outage;
 use crate::node::script::InjectedFault;
 
 #[derive(Clone, Copy, Debug)]
@@ -31,9 +34,13 @@ enum NodeFault {
     SlowDisk,
     /// The node and the others cannot reach each other. It still reaches clients and the store.
     Partition,
+    HungDisk,
+    HungShard,
+    /// The other nodes cannot connect to it.
+    BlockedPort,
 }
 
-const NODE_FAULTS: [NodeFault; 7] = [
+const NODE_FAULTS: [NodeFault; 10] = [
     NodeFault::Crash(Crash::Process),
     NodeFault::Crash(Crash::Power),
     NodeFault::Blackout,
@@ -41,6 +48,9 @@ const NODE_FAULTS: [NodeFault; 7] = [
     NodeFault::Pause,
     NodeFault::SlowDisk,
     NodeFault::Partition,
+    NodeFault::HungDisk,
+    NodeFault::HungShard,
+    NodeFault::BlockedPort,
 ];
 
 impl Run<'_> {
@@ -48,28 +58,33 @@ impl Run<'_> {
     pub(super) fn disturb_node(&mut self) -> Checked {
         let all = self.ids();
         let (fault, node) = (self.rng.pick(&NODE_FAULTS), self.rng.pick(&all));
-        let outage = self.rng.percent(30).then(|| Outage {
-            node: self.rng.percent(50).then(|| self.rng.pick(&all)),
-            hangs: self.rng.percent(50),
-        });
+        let outage = (self.rng.percent(30)).then(|| Outage::draw(&all, &mut self.rng));
         self.trace(&format!("{fault:?}, node {node}, {outage:?}"));
         self.state.bucket.outage.set(outage);
-        let host = self.node(node).node.clone();
+        let (host, root) = (self.node(node).node.clone(), Path::new("/"));
         match fault {
             NodeFault::Crash(crash) => self.crash(node, crash),
             NodeFault::Blackout => all.iter().for_each(|&it| self.crash(it, Crash::Power)),
             NodeFault::Stop => {
                 self.node(node).request_stop();
                 self.expect("a node does not stop", |_| !host.is_running())?;
-                if let Some(failure) = self.node(node).failure() {
-                    return fail(PROGRESS, format!("a node stopped with {failure}"));
-                }
             }
             NodeFault::Pause => self.simulation.pause(&host),
             NodeFault::SlowDisk => host.set_disk(InjectedFault::SlowDisk.disk()),
             NodeFault::Partition => self.set_links(node, true),
+            NodeFault::HungDisk => host.hang_directory(root),
+            NodeFault::HungShard => {
+                let count = self.node(node).shards().map_or(1, |it| it.len());
+                let shard = u16::try_from(self.rng.index(count)).expect("a node has few shards");
+                self.simulation.pause_shard(&host, ShardId(shard));
+            }
+            NodeFault::BlockedPort => self.simulation.block_port(&host, CLUSTER_PORT),
         }
-        self.wait(0, 2_000)?;
+        // A partial fault takes seconds to be noticed.
+        let most_ms = self.rng.pick(&[2_000, 2_000, 5_000]);
+        self.wait(0, most_ms)?;
+        host.resume_directory(root);
+        self.simulation.unblock_port(&host, CLUSTER_PORT);
         self.simulation.resume(&host);
         host.set_disk(DiskPlan::default());
         self.set_links(node, false);
@@ -150,25 +165,44 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Lets a follower fall behind, kills the leader, and elects the follower.
+    /// Lets a follower fall behind, kills the leader, and elects the follower. Sometimes the former
+    /// leader is elected back, with a log that is longer than the tier but differs from it.
     pub(super) fn elect_uncleanly(&mut self) -> Checked {
         self.heal()?;
-        let index = self.rng.pick(&PARTITIONS);
+        let (index, returns) = (self.rng.pick(&PARTITIONS), self.rng.percent(50));
         let (nodes, behind) = (self.state.replicas(index), self.rng.index(2));
         let (behind, ahead) = (nodes[behind], nodes[1 - behind]);
-        self.trace(&format!("node {behind} falls behind, and replaces {ahead}"));
+        self.trace(&format!("node {behind} falls behind"));
+        // Without the store, that node neither tiers nor deletes its records.
+        let (node, hangs) = (Some(ahead), false);
+        (self.state.bucket.outage).set(returns.then_some(Outage { node, hangs }));
         self.crash(behind, Crash::Process);
         self.wait(800, 2_500)?;
-        self.begin_loss()?;
-        self.crash(ahead, Crash::Process);
-        self.start(behind);
-        let (mut caller, key) = (self.caller(), (TOPIC.to_owned(), index));
-        let request = admin::elect_leaders(Election::Unclean, Some(&[key]), TIMEOUT);
-        let leads = |state: &State| state.leadership(index).is_some_and(|it| it.0 == behind);
-        self.finish("an unclean election", caller.insist(&request, leads))?;
+        self.replace_leader(index, ahead, behind)?;
         self.wait(0, 2_000)?;
+        if returns {
+            self.replace_leader(index, behind, ahead)?;
+            self.wait(100, 300)?;
+            let end = self.state.ledger.borrow_mut().log(index).uploaded_end();
+            let mut caller = self.caller();
+            let reading = reader::read(&mut caller, (ahead, index), (end - 1).max(0), false);
+            self.finish("a fetch", reading)?;
+            self.state.bucket.outage.set(None);
+        }
         self.heal()?;
         self.end_loss()
+    }
+
+    /// Kills a node, and starts and elects another, whatever records that one lacks.
+    fn replace_leader(&mut self, index: i32, old: i32, new: i32) -> Checked {
+        self.trace(&format!("node {new} replaces {old} in partition {index}"));
+        self.begin_loss()?;
+        self.crash(old, Crash::Process);
+        self.start(new);
+        let (mut caller, key) = (self.caller(), (TOPIC.to_owned(), index));
+        let request = admin::elect_leaders(Election::Unclean, Some(&[key]), TIMEOUT);
+        let leads = |state: &State| state.leadership(index).is_some_and(|it| it.0 == new);
+        self.finish("an unclean election", caller.insist(&request, leads))
     }
 
     /// Starts all nodes from backups and recovers the quorum. The cluster may then have one voter.

@@ -3,8 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::consumer::AbortedFilter;
-use record::{Batches, DECOMPRESSED_SIZE_MAX, Records, check_stored, decompress};
+use record::{AbortedFilter, Batches, DECOMPRESSED_SIZE_MAX, Records, check_stored, decompress};
 use tier::{Key, Tier};
 
 use crate::checkers::Violation;
@@ -32,10 +31,10 @@ pub(super) struct Written {
     pub(super) transaction: Option<usize>,
 }
 
-/// What a transaction's producer knows.
+/// What is known about a transaction's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// It has not asked for a commit.
+    /// Its producer has not asked for a commit, or a reader has found it aborted.
     Uncommitted,
     Unknown,
     Committed,
@@ -159,7 +158,17 @@ impl Ledger {
             | (fate @ Some(Fate::Uncommitted), true) => {
                 fail(TRANSACTIONS, format!("{found:?} belongs to {fate:?}"))
             }
-            _ => Ok(()),
+            _ => {
+                // Every later read must have the same result, even if the producer never learns it.
+                if let Some(transaction) = transaction {
+                    self.transactions[transaction] = if is_visible {
+                        Fate::Committed
+                    } else {
+                        Fate::Uncommitted
+                    };
+                }
+                Ok(())
+            }
         }
     }
 

@@ -8,9 +8,8 @@
 //! ```
 //!
 //! Objects, blocks and pages are tiny, so that a few seconds produce hundreds of them. The ledger
-//! judges each observation at once.
+//! judges each observation at once. Share groups read tiered topics in [`super::transactions`].
 
-mod bucket;
 mod caller;
 mod faults;
 mod ledger;

@@ -157,12 +157,12 @@ impl Run<'_> {
         let (old, mut writer) = (self.state.replicas(index), Writer::new(self.caller(), None));
         let new = self.ids().into_iter().find(|it| !old.contains(it));
         let new = new.expect("one node has no replica");
-        self.finish("starting a producer", async {
+        let batch = self.finish("starting a producer", async {
             while writer.initialize().await.is_none() {
                 writer.caller.back_off().await;
             }
+            writer.build(index, None)
         })?;
-        let batch = writer.build(index, None);
         let mut send = |run: &Self| {
             run.finish("a write", async {
                 loop {

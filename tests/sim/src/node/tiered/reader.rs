@@ -1,15 +1,19 @@
 //! Reads from any replica at any offset, and looks up offsets by time.
 
 use client::admin::{self, OffsetQuery};
-use client::consumer::AbortedFilter;
+use client::consumer::aborted_filter;
 use types::ErrorCode;
 use wire::messages::{fetch, list_offsets};
 
 use super::caller::Caller;
 use super::ledger::{Lookup, Observation, decode};
 use super::state::{PARTITIONS, TOPIC};
+use crate::outcome::TierEvent;
 
 const MAX_WAIT_MS: i32 = 100;
+
+/// The number of fetches after one seek. A reader that gave up early would only fill the cache.
+const FETCHES_MAX: usize = 30;
 
 /// A node, and one of its partitions.
 pub(super) type Replica = (i32, i32);
@@ -39,8 +43,14 @@ pub(super) fn draw_offset(caller: &mut Caller, index: i32) -> i64 {
 async fn seek(caller: &mut Caller, index: i32) -> Option<()> {
     let node = caller.rng.pick(&caller.state.replicas(index));
     let (mut from, is_read_committed) = (draw_offset(caller, index), caller.rng.percent(60));
-    for _ in 0..caller.rng.between(2, 10) {
-        from = read(caller, (node, index), from, is_read_committed).await?;
+    let mut left = caller.rng.between(1, 8);
+    for _ in 0..FETCHES_MAX {
+        let next = read(caller, (node, index), from, is_read_committed).await?;
+        left -= u64::from(next > from);
+        from = next;
+        if left == 0 || !caller.state.is_open.get() {
+            break;
+        }
     }
     Some(())
 }
@@ -76,11 +86,15 @@ pub(super) async fn read(
     let invalid = |what: &str| Observation::Invalid(format!("node {node} at {from}: {what}"));
     let observation = match ErrorCode::from_wire(response.error_code) {
         Some(ErrorCode::None) => {
-            let aborted = response.aborted_transactions.unwrap_or_default();
-            let filter = is_read_committed.then(|| AbortedFilter::new(aborted));
+            let aborted = response.aborted_transactions;
+            let filter = is_read_committed.then(|| aborted_filter(aborted));
             match decode(response.records.as_deref().unwrap_or_default(), filter) {
                 Ok(found) => {
                     next = found.last().map_or(from, |it| it.offset + 1);
+                    for record in &found {
+                        let place = ((TOPIC, index), record.offset);
+                        (caller.state.bucket.census).count_served(TierEvent::Fetch, node, place);
+                    }
                     Observation::Fetched(from, found)
                 }
                 Err(what) => invalid(&what),

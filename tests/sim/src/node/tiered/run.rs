@@ -10,13 +10,12 @@ use controller::Image;
 use controller::image::ReplicaState;
 use runtime::sim::{Crash, NodeHandle, Simulation};
 use runtime::{Either, Mesh};
-use types::ByteCount;
 
-use super::bucket::{Access, Bucket};
 use super::caller::Caller;
 use super::ledger::{Checked, DELETIONS, PROGRESS, fail};
 use super::state::{PARTITIONS, Plan, State};
 use crate::node::broker::{Broker, CLUSTER_PORT, PORT, draw_config, hosts};
+use crate::node::bucket::{Access, Bucket};
 use crate::node::context::ClientContext;
 use crate::node::script::Directories;
 use crate::rng::Rng;
@@ -41,7 +40,7 @@ pub(super) struct Run<'a> {
 impl<'a> Run<'a> {
     pub(super) fn new(simulation: &'a Simulation, mut rng: Rng) -> Self {
         let plan = Plan::draw(&mut rng);
-        let bucket = Rc::new(Bucket::new(plan.conditions, rng.fork()));
+        let bucket = Rc::new(Bucket::new(plan.tuning.conditions, rng.fork()));
         let nodes = create_nodes(simulation, &plan, &bucket, &mut rng);
         let brokers = nodes.iter().map(|it| it.node.address(PORT)).collect();
         let state = State {
@@ -115,12 +114,15 @@ impl<'a> Run<'a> {
     pub(super) fn inspect(&self) -> Checked {
         let state = &self.state;
         state.bucket.advance(self.simulation.now());
+        if let Some(failure) = self.nodes.iter().find_map(Broker::failure) {
+            return fail(PROGRESS, format!("a node has exited: {failure}"));
+        }
         for shard in self.shards() {
             if shard.image().revision() > state.image.borrow().revision() {
                 state.image.replace(shard.image().clone());
             }
             let used = shard.remote_memory();
-            if used.0 > POOL_OBJECTS * state.plan.object_size {
+            if used.0 > POOL_OBJECTS * state.plan.tuning.object_size {
                 return fail("memory", format!("a shard's pool holds {used}"));
             }
         }
@@ -160,10 +162,8 @@ impl<'a> Run<'a> {
         if self.until(HEALING_TIMEOUT, condition)? {
             return Ok(());
         }
-        let causes: Vec<String> = self.nodes.iter().filter_map(Broker::failure).collect();
         let tiers = PARTITIONS.map(|it| self.state.tier(it));
-        let what = format!("{failure}; the failures of nodes are {causes:?}, the tiers {tiers:?}");
-        fail(PROGRESS, what)
+        fail(PROGRESS, format!("{failure}; the tiers are {tiers:?}"))
     }
 
     pub(super) fn wait(&mut self, least_ms: u64, most_ms: u64) -> Checked {
@@ -253,11 +253,8 @@ fn create_nodes<'a>(
             format!("node.id={node}"),
             format!("advertised={}", host.address(PORT)),
             "log.retention.check.interval.ms=200".to_owned(),
-            "remote.log.storage.system.enable=true".to_owned(),
-            // The simulated store replaces it.
-            "remote.storage.url=file:///objects".to_owned(),
-            format!("remote.log.manager.task.interval.ms={}", plan.interval_ms),
         ];
+        settings.extend(plan.tuning.settings());
         if plan.nodes > 1 {
             settings.extend([
                 format!("quorum.voters={}", voters.join(",")),
@@ -267,12 +264,9 @@ fn create_nodes<'a>(
             ]);
         }
         let mut config = draw_config(Directories::One, &settings, rng);
-        config.remote.object_size_max = ByteCount(plan.object_size);
-        config.remote.block_size_max = ByteCount(plan.block_size);
-        config.remote.page_length = plan.page_length;
-        config.remote.pending_age_max = Duration::from_millis(500);
+        plan.tuning.apply(&mut config);
         let (mut broker, bucket) = (Broker::member(simulation, host, config), Rc::clone(bucket));
-        broker.store = Some(Rc::new(Access { bucket, node }));
+        broker.store = Some(Access { bucket, node });
         broker
     };
     (1..).zip(hosts).map(member).collect()

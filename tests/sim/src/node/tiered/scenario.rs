@@ -26,6 +26,7 @@ pub(crate) fn run_tiered(seed: u64, verbosity: Verbosity) -> Outcome {
     }
     let mut outcome = Outcome::from_history(&history, simulation.trace_hash(), simulation.now());
     outcome.violations.extend(checked.err());
+    outcome.tally.tiers = run.state.bucket.census.counts();
     run.end();
     let ledger = run.state.ledger.borrow();
     (outcome.tally.acknowledged, outcome.tally.read) = (ledger.batches, ledger.reads);

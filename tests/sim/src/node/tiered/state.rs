@@ -7,10 +7,11 @@ use controller::Image;
 use tier::Tier;
 use types::{Monotonic, PartitionIndex, TopicPartition};
 
-use super::bucket::{Bucket, Conditions};
 use super::ledger::{Ledger, Observation};
 use crate::history::Event;
+use crate::node::bucket::Bucket;
 use crate::node::context::ClientContext;
+use crate::node::tuning::Tuning;
 use crate::rng::Rng;
 
 pub(super) const TOPIC: &str = "tiered";
@@ -27,11 +28,7 @@ pub(super) struct Plan {
     /// is lost stays open for minutes.
     pub(super) loses_records: bool,
     pub(super) local_retention: (&'static str, u64),
-    pub(super) object_size: u64,
-    pub(super) block_size: u64,
-    pub(super) page_length: usize,
-    pub(super) interval_ms: u64,
-    pub(super) conditions: Conditions,
+    pub(super) tuning: Tuning,
 }
 
 impl Plan {
@@ -44,14 +41,8 @@ impl Plan {
                 ("local.retention.ms", 700),
                 ("local.retention.bytes", LOCAL_SIZE),
             ]),
-            object_size: rng.pick(&[2_048, 8_192]),
-            block_size: rng.pick(&[256, 1_024]),
-            page_length: rng.pick(&[2, 5, 512]),
-            interval_ms: rng.pick(&[100, 300]),
-            conditions: Conditions {
-                latency_max_ms: rng.pick(&[1, 10, 40]),
-                failure_percent: rng.pick(&[0, 2, 5]),
-            },
+            // With the smaller ones, a few unread blocks fill the cache and hold up all readers.
+            tuning: Tuning::draw(&[2_048, 8_192, 65_536, 65_536], rng),
         }
     }
 }

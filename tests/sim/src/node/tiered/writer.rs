@@ -102,7 +102,7 @@ impl Writer {
         Some(())
     }
 
-    /// Panics before [`Self::initialize`] has succeeded.
+    /// Panics outside of a task, and before [`Self::initialize`] has succeeded.
     pub(super) fn build(&mut self, index: i32, transaction: Option<usize>) -> Batch {
         let (rng, (id, epoch)) = (&mut self.caller.rng, self.identity.expect("it has an ID"));
         let count: u8 = rng.pick(&[1, 1, 2, 5]);

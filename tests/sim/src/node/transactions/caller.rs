@@ -1,6 +1,6 @@
 //! Finds coordinators and leaders, and sends requests to them on one connection per node.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use super::plan::Plan;
 use super::stable::StableOffsets;
 use super::topics::Partition;
 use crate::history::Event;
+use crate::node::bucket::Bucket;
 use crate::node::context::{ClientContext, error_name};
 use crate::node::link::{Link, LinkError, pause};
 use crate::rng::Rng;
@@ -54,6 +55,8 @@ pub(super) fn name(number: u32) -> String {
 pub(super) struct Shared {
     pub(super) context: Rc<ClientContext>,
     pub(super) plan: Plan,
+    /// Unset unless the plan has a store.
+    pub(super) bucket: OnceCell<Rc<Bucket>>,
     pub(super) faults: RefCell<Faults>,
     pub(super) ledger: RefCell<Ledger>,
     pub(super) stable: RefCell<BTreeMap<Partition, StableOffsets>>,

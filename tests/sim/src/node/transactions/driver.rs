@@ -1,5 +1,6 @@
 //! A transactions run: one or three nodes that soon forget their producers, under faults whose
-//! beginning and end are recorded. A queues run adds share groups and partial faults.
+//! beginning and end are recorded. A queues run adds share groups and partial faults, and may have
+//! tiered topics.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -18,8 +19,10 @@ use super::topics::{self, LOSSY_JOBS};
 use super::workload::Workload;
 use crate::history::{Event, Fault};
 use crate::node::broker::{Broker, CLUSTER_PORT, PORT, draw_config, hosts};
+use crate::node::bucket::{Access, Bucket, Outage};
 use crate::node::context::ClientContext;
 use crate::node::script::{Directories, InjectedFault, slow_syncs};
+use crate::node::tuning::Tuning;
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::{Rng, mix};
 
@@ -96,23 +99,50 @@ struct Driver<'a> {
 
 /// Executes a transactions run.
 pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
-    execute(seed, Plan::for_nodes, verbosity)
+    execute(seed, Plan::for_nodes, None, verbosity)
 }
 
 /// Executes a queues run.
 pub(crate) fn run_with_queues(seed: u64, verbosity: Verbosity) -> Outcome {
-    execute(mix(seed), Plan::with_queues, verbosity)
+    execute(mix(seed), Plan::with_queues, None, verbosity)
 }
 
-fn execute(seed: u64, draw_plan: fn(i32, &mut Rng) -> Plan, verbosity: Verbosity) -> Outcome {
+/// Executes a queues run with tiered topics.
+pub(crate) fn run_with_tiers(seed: u64, verbosity: Verbosity) -> Outcome {
+    let mut rng = Rng::new(seed);
+    let tuning = if rng.percent(40) {
+        Tuning::prompt(&mut rng)
+    } else {
+        Tuning::draw(&[16 << 10, 256 << 10], &mut rng)
+    };
+    execute(rng.next_u64(), Plan::with_queues, Some(tuning), verbosity)
+}
+
+fn execute(
+    seed: u64,
+    draw_plan: fn(i32, &mut Rng) -> Plan,
+    tuning: Option<Tuning>,
+    verbosity: Verbosity,
+) -> Outcome {
     let simulation = Simulation::new(seed);
     let mut rng = Rng::new(seed);
     let count = rng.pick(&[1, 3, 3, 3, 3]);
-    let nodes = create_nodes(&simulation, count, &mut rng);
+    let mut nodes = create_nodes(&simulation, count, tuning, &mut rng);
     let brokers = nodes.iter().map(|it| it.node.address(PORT)).collect();
     let context = Rc::new(ClientContext::for_cluster(brokers));
-    let plan = draw_plan(count, &mut rng);
+    let plan = Plan {
+        tuning,
+        ..draw_plan(count, &mut rng)
+    };
     let workload = Workload::new(&context, plan, Faults::default(), rng.fork());
+    if let Some(tuning) = tuning {
+        let new = || Rc::new(Bucket::new(tuning.conditions, rng.fork()));
+        let bucket = workload.shared.bucket.get_or_init(new);
+        for (node, broker) in (1..).zip(&mut nodes) {
+            let bucket = Rc::clone(bucket);
+            broker.store = Some(Access { bucket, node });
+        }
+    }
     let mut driver = Driver {
         simulation: &simulation,
         nodes,
@@ -129,6 +159,9 @@ fn execute(seed: u64, draw_plan: fn(i32, &mut Rng) -> Plan, verbosity: Verbosity
         history.print();
     }
     let mut outcome = Outcome::from_history(&history, simulation.trace_hash(), simulation.now());
+    if let Some(bucket) = driver.workload.shared.bucket.get() {
+        outcome.tally.tiers = bucket.census.counts();
+    }
     // A process that is still running would keep the whole simulation in memory.
     for node in driver
         .nodes
@@ -143,7 +176,12 @@ fn execute(seed: u64, draw_plan: fn(i32, &mut Rng) -> Plan, verbosity: Verbosity
     outcome
 }
 
-fn create_nodes<'a>(simulation: &'a Simulation, count: i32, rng: &mut Rng) -> Vec<Broker<'a>> {
+fn create_nodes<'a>(
+    simulation: &'a Simulation,
+    count: i32,
+    tuning: Option<Tuning>,
+    rng: &mut Rng,
+) -> Vec<Broker<'a>> {
     let hosts = hosts(simulation, count);
     let voter = |(id, host): (i32, &NodeHandle)| format!("{id}@{}", host.address(CLUSTER_PORT));
     let voters: Vec<String> = (1..).zip(&hosts).map(voter).collect();
@@ -159,6 +197,7 @@ fn create_nodes<'a>(simulation: &'a Simulation, count: i32, rng: &mut Rng) -> Ve
             "log.roll.ms=1000".to_owned(),
         ];
         settings.extend(queues::SETTINGS.map(str::to_owned));
+        settings.extend(tuning.iter().flat_map(Tuning::settings));
         if count > 1 {
             settings.extend([
                 format!("quorum.voters={}", voters.join(",")),
@@ -169,6 +208,9 @@ fn create_nodes<'a>(simulation: &'a Simulation, count: i32, rng: &mut Rng) -> Ve
         }
         let mut config = draw_config(Directories::One, &settings, rng);
         config.offsets_partitions = config.offsets_partitions.min(2);
+        if let Some(tuning) = tuning {
+            tuning.apply(&mut config);
+        }
         if evicts {
             // Far below the smallest valid setting, and different on each node.
             config.producers_max = rng.pick(&[2, 6, 16]);
@@ -199,6 +241,7 @@ impl Driver<'_> {
         // Locks and waiting fetches are checked only after the aftermath of a fault.
         let calm_max_ms = if self.queues.is_some() { 4_500 } else { 2_500 };
         for index in 1..=count {
+            self.interrupt_store();
             self.wait(calm_max_ms);
             match shared.plan.unreplicated_on {
                 Some(node) if index == outage_at => self.outage(node)?,
@@ -210,6 +253,9 @@ impl Driver<'_> {
         }
         self.heal()?;
         self.wait(calm_max_ms);
+        if let Some(bucket) = shared.bucket.get() {
+            bucket.calm(self.simulation.now());
+        }
         shared.context.finish();
         self.wait_until("clients do not finish in a healthy cluster", |_| {
             shared.context.is_idle()
@@ -222,7 +268,32 @@ impl Driver<'_> {
             }
         });
         let audited = self.simulation.block_on(Box::pin(audit));
-        audited.map_err(|_| "the audit does not finish in a healthy cluster".to_owned())
+        audited.map_err(|_| "the audit does not finish in a healthy cluster".to_owned())?;
+        let Some(bucket) = shared.bucket.get() else {
+            return Ok(());
+        };
+        self.wait_until("a deleted topic leaves objects", |it| {
+            let shards = it.node(1).shards();
+            shards.is_some_and(|all| bucket.has_only_tiers_of(&all[0].image()))
+        })
+    }
+
+    /// Sometimes makes the store unavailable for a while. That is not recorded as a fault, because
+    /// it excuses no error, and no delay of a producer or of an untiered partition.
+    fn interrupt_store(&mut self) {
+        let shared = Rc::clone(&self.workload.shared);
+        let is_faulty = shared.plan.tuning.is_some_and(|it| !it.is_prompt);
+        if let Some(bucket) = shared.bucket.get()
+            && is_faulty
+            && self.rng.percent(50)
+        {
+            let outage = Outage::draw(&self.ids(), &mut self.rng);
+            self.trace(&format!("the store has an {outage:?}"));
+            bucket.outage.set(Some(outage));
+            self.wait(3_000);
+            bucket.outage.set(None);
+            self.trace("the store is back");
+        }
     }
 
     fn step(&mut self) -> Result<(), String> {

@@ -11,7 +11,7 @@
 //!
 //! Cluster and operations runs add this workload to their own. A transactions run ([`run`]) has
 //! nothing else, and records when each of its faults lasts, so it excuses much less. A queues run
-//! is a transactions run with the share groups of [`queues`].
+//! is a transactions run with the share groups of [`queues`]. Its topics may be tiered.
 
 mod audit;
 mod batches;
@@ -32,7 +32,7 @@ mod stable;
 mod topics;
 mod workload;
 
-pub(crate) use driver::{run, run_with_queues};
+pub(crate) use driver::{run, run_with_queues, run_with_tiers};
 pub(super) use members::group_timeout_ms;
 pub(super) use topics::TOPICS;
 pub(super) use workload::Workload;

@@ -73,7 +73,7 @@ impl Operator {
 
     fn create_request(&mut self, topic: &str) -> create_topics::Request {
         let rng = &mut self.caller.rng;
-        let configs = match topic {
+        let mut configs = match topic {
             PLAIN => vec![
                 ("segment.ms", rng.pick(&["100", "1000", "600000"])),
                 ("durability", rng.pick(&["group", "group", "os"])),
@@ -91,6 +91,13 @@ impl Operator {
             SOLE_JOBS | LOSSY_JOBS => vec![("durability", "os")],
             _ => Vec::new(),
         };
+        if self.caller.shared.plan.is_tiered(topic) {
+            configs.push(("remote.storage.enable", "true"));
+            configs.push(("local.retention.ms", rng.pick(&["1", "1", "200"])));
+            if configs.iter().all(|it| it.0 != "segment.ms") {
+                configs.push(("segment.ms", "100"));
+            }
+        }
         let config = |(name, value): (&str, &str)| create_topics::Config {
             name: name.to_owned(),
             value: Some(value.to_owned()),
@@ -237,10 +244,14 @@ impl Operator {
             ..reassign::Request::default()
         };
         self.caller.call_any(&request, i16::MAX).await?;
-        for _ in 0..POLLS_MAX {
-            if self.caller.describe(partition).await?.replica_nodes == replicas {
+        let (is_tiered, mut polls) = (self.caller.shared.plan.is_tiered(partition.0), 0);
+        while polls < POLLS_MAX {
+            let current = self.caller.describe(partition).await?.replica_nodes;
+            if current == replicas {
                 break;
             }
+            // A new replica waits for the store, however long that is unavailable.
+            polls += usize::from(!is_tiered || current.len() <= replicas.len());
             pause(&mut self.caller.rng, 5, 20).await;
         }
         let elect = elect_leaders::Request {

@@ -4,6 +4,7 @@
 use super::topics::{
     self, COMPACTED, JOB_TOPICS, PLAIN, PURGED, Partition, RECREATED, UNREPLICATED,
 };
+use crate::node::tuning::Tuning;
 use crate::rng::Rng;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +40,8 @@ pub(super) struct Plan {
     pub(super) topics: Vec<&'static str>,
     /// Whether the run has share groups, and their topics.
     pub(super) has_queues: bool,
+    /// `None` unless the run has a store.
+    pub(super) tuning: Option<Tuning>,
     /// The node that has the only replica of [`UNREPLICATED`].
     pub(super) unreplicated_on: Option<i32>,
     pub(super) actions: Vec<Action>,
@@ -64,6 +67,7 @@ impl Plan {
             group: rng.pick(&groups),
             topics: vec![PLAIN, COMPACTED, PURGED],
             has_queues: false,
+            tuning: None,
             unreplicated_on: None,
             actions: vec![Action::DeleteRecords],
             request_timeouts_ms: &[1_500],
@@ -95,6 +99,7 @@ impl Plan {
             group: rng.percent(25).then_some(Commits::Transactional),
             topics,
             has_queues: false,
+            tuning: None,
             unreplicated_on,
             actions,
             // The second is longer than a request waits in the coordinator, as in real clients.
@@ -110,6 +115,15 @@ impl Plan {
             has_queues: true,
             ..Self::for_nodes(nodes, rng)
         }
+    }
+
+    pub(super) fn is_tiered(&self, topic: &str) -> bool {
+        self.tuning.is_some() && topics::may_be_tiered(topic)
+    }
+
+    /// Returns whether a download may keep a topic's records from being delivered for a while.
+    pub(super) fn has_slow_reads(&self, topic: &str) -> bool {
+        self.is_tiered(topic) && self.tuning.is_some_and(|it| !it.is_prompt)
     }
 
     /// Returns the node that has the topics with a single replica.

@@ -13,6 +13,7 @@ use super::producer::TIMEOUT;
 use super::stable::Offsets;
 use super::topics::{COMPACTED, Partition, RECREATED};
 use crate::node::link::pause;
+use crate::outcome::TierEvent;
 
 /// The last version of Fetch that only leaders serve.
 const LEADER_VERSION_MAX: i16 = 10;
@@ -92,7 +93,15 @@ pub(super) async fn read(
                 reads.extend(reset(caller, partition).await.map(|it| (partition, it)));
             } else if response.error_code == 0 {
                 match decode(&caller.shared, (partition, from), response) {
-                    Ok(read) => reads.push((partition, read)),
+                    Ok(read) => {
+                        if let Some(bucket) = caller.shared.bucket.get() {
+                            for &(offset, _) in &read.visible {
+                                let place = (partition, offset);
+                                bucket.census.count_served(TierEvent::Fetch, node, place);
+                            }
+                        }
+                        reads.push((partition, read));
+                    }
                     Err(what) => caller
                         .violation(&format!("{partition:?} from {from} on node {node}: {what}")),
                 }
@@ -190,6 +199,10 @@ fn decode(
         if partition.0 == COMPACTED && offsets.last_stable < offsets.high_watermark {
             let ledger = shared.ledger.borrow();
             compared.last_stable = ledger.start_of_transaction(partition, offsets.last_stable);
+        }
+        // A replica may lack any tiered batch, as if it were deleted.
+        if let Some(bucket) = shared.bucket.get() {
+            compared.log_start = offsets.log_start.max(bucket.census.tiered_end(partition));
         }
         let mut stable = shared.stable.borrow_mut();
         stable.entry(partition).or_default().check(compared)?;

@@ -52,6 +52,11 @@ pub(super) fn is_unreplicated(topic: &str) -> bool {
     matches!(topic, UNREPLICATED | SOLE_JOBS)
 }
 
+/// Returns whether a topic is tiered in the runs that have a store.
+pub(super) fn may_be_tiered(topic: &str) -> bool {
+    !matches!(topic, COMPACTED | COMPACTED_JOBS | SHARED)
+}
+
 /// Returns whether a topic can lose the batches of a transaction that is still open.
 pub(super) fn loses_batches(topic: &str) -> bool {
     matches!(topic, PURGED | RECREATED)

@@ -1,6 +1,6 @@
 //! Starts the transactional clients and the mixed group of a run, and audits their work.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -44,6 +44,7 @@ impl Workload {
         let shared = Rc::new(Shared {
             context: Rc::clone(context),
             plan,
+            bucket: OnceCell::new(),
             faults: RefCell::new(faults),
             ledger: RefCell::default(),
             stable: RefCell::default(),

@@ -70,7 +70,8 @@ impl Group {
         let lasting = choices.topics.iter().filter(|it| **it != RECREATED);
         let jobs = lasting.flat_map(|it| topics::partitions(it)).map(|it| {
             let may_lose_records = matches!(it.0, SOLE_JOBS | LOSSY_JOBS);
-            let jobs = Jobs::new(choices.delivery_limit, may_lose_records);
+            let mut jobs = Jobs::new(choices.delivery_limit, may_lose_records);
+            jobs.has_slow_reads = shared.plan.has_slow_reads(it.0);
             (it, RefCell::new(jobs))
         });
         Self {

@@ -8,7 +8,7 @@
 //!    before that offset is delivered.
 //! 4. A delivery count exceeds that of every successful Release. It exceeds neither the limit nor
 //!    the number of attempts.
-//! 5. No fetch waits while a record is available to it.
+//! 5. No fetch waits while a record is available to it, unless a download may be slow.
 //! 6. The start offset never decreases, unless the partition can lose records.
 
 use std::collections::BTreeMap;
@@ -81,6 +81,7 @@ struct Record {
 pub(super) struct Jobs {
     delivery_limit: i16,
     may_lose_records: bool,
+    pub(super) has_slow_reads: bool,
     /// `None` until a reset or a deletion is certain to have taken effect.
     era_began: Option<Monotonic>,
     /// The first offset of the era, if the clients have chosen it.
@@ -125,7 +126,7 @@ impl Jobs {
 
     pub(super) fn fetch_sent(&mut self, request: Request, is_eager: bool) {
         self.unanswered += 1;
-        if is_eager && self.is_current(request.added) {
+        if is_eager && !self.has_slow_reads && self.is_current(request.added) {
             self.waits.push((request, None));
         }
     }

@@ -14,6 +14,7 @@ use super::group::Group;
 use super::jobs::{Jobs, LOCK_DURATION_MIN, Request, Verdict};
 use super::records::{Entry, decode};
 use crate::node::context::{error_name, is_transient};
+use crate::outcome::TierEvent;
 
 /// An acquired offset.
 #[derive(Clone, Copy, Debug)]
@@ -265,6 +266,9 @@ impl Session {
             self.group.with_jobs(partition, |it| it.deliver_gap(offset));
             return Ok(());
         };
+        if let Some(bucket) = self.group.shared.bucket.get() {
+            (bucket.census).count_served(TierEvent::Delivery, self.node, (partition, offset));
+        }
         let offered = self.check_record((partition, offset), number)?;
         let deliver = |it: &mut Jobs| it.deliver(((offset, number), count), request, offered, at);
         self.group.with_jobs(partition, deliver).unwrap_or(Ok(()))

@@ -48,6 +48,10 @@ impl Worker {
 
     /// Works until the run finishes.
     pub(super) async fn run(mut self) {
+        if self.group.shared.plan.tuning.is_some() {
+            // By then, the first records are only in the store.
+            pause(&mut self.rng, 1_000, 3_000).await;
+        }
         while !self.caller.is_finishing() {
             // The workers of a group compete most for one partition.
             let first = self.rng.pick(&self.group.partitions());

@@ -7,10 +7,16 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use broker::shard::Shard;
 use bytes::Bytes;
-use remote::{Backend, Cause, Error, Listing, Page, Range, Request, Response};
-use types::{ByteCount, Monotonic};
+use controller::Image;
+use remote::{Backend, Cause, Error, Listing, Page, Range, Request, Response, Store};
+use storage::Footer;
+use tier::{TIERS, TierName};
+use types::{ByteCount, Monotonic, PartitionIndex, TopicId, TopicPartition};
 
+use super::census::Census;
+use crate::outcome::TierEvent;
 use crate::rng::Rng;
 
 const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -32,7 +38,18 @@ pub(super) struct Outage {
     pub(super) hangs: bool,
 }
 
+impl Outage {
+    /// Draws an outage for one of `nodes` or for all.
+    pub(super) fn draw(nodes: &[i32], rng: &mut Rng) -> Self {
+        Self {
+            node: rng.percent(50).then(|| rng.pick(nodes)),
+            hangs: rng.percent(50),
+        }
+    }
+}
+
 pub(super) struct Bucket {
+    pub(super) census: Census,
     pub(super) objects: RefCell<BTreeMap<String, Bytes>>,
     pub(super) conditions: Cell<Conditions>,
     pub(super) outage: Cell<Option<Outage>>,
@@ -48,9 +65,18 @@ pub(super) struct Bucket {
 }
 
 /// One node's connection to the bucket.
+#[derive(Clone)]
 pub(super) struct Access {
     pub(super) bucket: Rc<Bucket>,
     pub(super) node: i32,
+}
+
+impl Access {
+    /// Makes the bucket the store of a shard that is about to run.
+    pub(super) fn attach(&self, shard: &Rc<Shard>) {
+        shard.use_object_store(Store::new(Rc::new(self.clone())));
+        self.bucket.census.add_shard(self.node, shard);
+    }
 }
 
 impl Backend for Access {
@@ -65,6 +91,7 @@ impl Backend for Access {
 impl Bucket {
     pub(super) fn new(conditions: Conditions, rng: Rng) -> Self {
         Self {
+            census: Census::default(),
             objects: RefCell::default(),
             conditions: Cell::new(conditions),
             outage: Cell::new(None),
@@ -87,6 +114,18 @@ impl Bucket {
         let objects = self.objects.borrow();
         let names = objects.keys().filter(|it| it.starts_with(prefix));
         names.cloned().collect()
+    }
+
+    /// Returns whether every object belongs to a tier that is in use.
+    pub(super) fn has_only_tiers_of(&self, image: &Image) -> bool {
+        let (tiers, partition) = (self.name(TIERS).unwrap_or_default(), PartitionIndex::ZERO);
+        let prefix = |topic: TopicId| {
+            let id = image.tier(TopicPartition { topic, partition })?.id;
+            Some(format!("{tiers}{}/", TierName { id, topic }))
+        };
+        let used: Vec<String> = image.topics().filter_map(|it| prefix(it.id)).collect();
+        let is_used = |name: &String| used.iter().any(|it| name.starts_with(it.as_str()));
+        self.names(&tiers).iter().all(is_used)
     }
 
     /// Applies the changes that are due.
@@ -130,6 +169,9 @@ impl Bucket {
         }
         runtime::sleep_until(arrival).await;
         self.advance(arrival);
+        if !fails {
+            self.count(&request);
+        }
         match request {
             _ if fails => Err(Error::failed(Cause::Unavailable, "an injected failure")),
             Request::Put { .. } | Request::Delete { .. } => Ok(Response::Done),
@@ -144,6 +186,33 @@ impl Bucket {
                 Ok(Response::Page(page))
             }
         }
+    }
+
+    fn count(&self, request: &Request) {
+        // Only a partition's prefix and its objects are this deep.
+        if request.name().matches('/').count() < 4 {
+            return;
+        }
+        let event = match request {
+            Request::Put { .. } => {
+                self.census.count_commits();
+                TierEvent::Upload
+            }
+            Request::Delete { .. } => TierEvent::Deletion,
+            Request::List { token: None, .. } => TierEvent::Sweep,
+            Request::Get {
+                key,
+                range: Range::At { position, .. },
+            } => {
+                let object = self.objects.borrow().get(key).cloned().unwrap_or_default();
+                match Footer::decode(key, &object) {
+                    Ok(footer) if footer.state.position == *position => TierEvent::Restart,
+                    _ => TierEvent::Download,
+                }
+            }
+            Request::List { .. } | Request::Get { .. } => return,
+        };
+        self.census.count(event, 1);
     }
 
     fn get(&self, key: String, range: Range, rng: &mut Rng) -> Result<Bytes, Error> {
