@@ -4,7 +4,8 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Once;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,23 +25,29 @@ const TEMPORARY_AGE_MAX: Duration = Duration::from_hours(1);
 
 pub(crate) struct Directory {
     root: PathBuf,
-    cleanup: Once,
+    /// Whether a request has found the cluster's directory.
+    was_mounted: AtomicBool,
 }
 
 impl Directory {
     pub(crate) fn new(root: &Path) -> Self {
         Self {
             root: root.to_owned(),
-            cleanup: Once::new(),
+            was_mounted: AtomicBool::new(false),
         }
     }
 
     pub(crate) fn execute(&self, request: &Request) -> Result<Response, Error> {
         let path = self.root.join(request.name());
         let result = match request {
-            Request::Put { parts, .. } => self.put(&path, parts).map(|()| Response::Done),
+            Request::Put { parts, .. } => self.put(request, &path, parts).map(|()| Response::Done),
             Request::Get { range, .. } => match get(&path, *range) {
-                Err(error) if error.kind() == ErrorKind::NotFound => return Err(Error::Missing),
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    match self.check_mounted(request) {
+                        Ok(()) => return Err(Error::Missing),
+                        Err(error) => Err(error),
+                    }
+                }
                 result => result.map(Response::Bytes),
             },
             Request::List {
@@ -55,7 +62,9 @@ impl Directory {
                     .last()
                     .filter(|_| names.len() == PAGE_LENGTH_MAX)
                     .cloned();
-                listed.map(|()| Response::Page(Page { names, next }))
+                listed
+                    .and_then(|()| self.check_mounted(request))
+                    .map(|()| Response::Page(Page { names, next }))
             }
             Request::Delete { .. } => self.delete(&path).map(|()| Response::Done),
         };
@@ -64,20 +73,41 @@ impl Directory {
         })
     }
 
-    fn put(&self, path: &Path, parts: &[Bytes]) -> io::Result<()> {
+    /// Fails if the request relies on the cluster's directory, and that is missing. A mount point
+    /// outlasts its file system, and a later mount would hide what was written below it.
+    ///
+    /// Only a claim or a probe may create that directory, and not once it has been there.
+    fn check_mounted(&self, request: &Request) -> io::Result<()> {
+        let cluster = request.name().split('/').next().unwrap_or_default();
+        if self.root.join(cluster).try_exists()? {
+            self.was_mounted.store(true, Relaxed);
+        } else if is_in_tier(request)
+            || (matches!(request, Request::Put { .. }) && self.was_mounted.load(Relaxed))
+        {
+            return Err(io::Error::other("the cluster's directory is missing"));
+        }
+        Ok(())
+    }
+
+    fn put(&self, request: &Request, path: &Path, parts: &[Bytes]) -> io::Result<()> {
+        self.check_mounted(request)?;
         // The root's parent is not created, because a missing one is probably not mounted.
         match fs::create_dir(&self.root) {
             Ok(()) => sync(&self.root.join(".."))?,
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             Err(error) => return Err(error),
         }
-        self.cleanup.call_once(|| self.remove_abandoned());
+        if !is_in_tier(request) {
+            self.remove_abandoned();
+        }
         let temporary = self
             .root
             .join(format!("{TEMPORARY_PREFIX}{}", random_name()));
         let mut file = File::create_new(&temporary)?;
         let written = (parts.iter().try_for_each(|part| file.write_all(part)))
             .and_then(|()| file.sync_data())
+            // The first check may have preceded an unmount, which the open file now prevents.
+            .and_then(|()| self.check_mounted(request))
             .and_then(|()| path.parent().map_or(Ok(()), fs::create_dir_all))
             .and_then(|()| fs::rename(&temporary, path));
         if written.is_err() {
@@ -159,6 +189,11 @@ impl Directory {
         let parents = path.ancestors().skip(1);
         parents.take_while(|&it| it != self.root && it.starts_with(&self.root))
     }
+}
+
+/// Returns whether a request is for something deeper than a claim, `<cluster ID>/claims/<number>`.
+fn is_in_tier(request: &Request) -> bool {
+    request.name().matches('/').count() > 2
 }
 
 fn get(path: &Path, range: Range) -> io::Result<Bytes> {

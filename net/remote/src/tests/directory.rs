@@ -40,7 +40,7 @@ fn a_directory_lists_in_pages_and_is_empty_after_the_last_deletion() {
         listed(&client, "c/", Listing::Prefixes),
         ["c/a-/", "c/a/", "c/b/", "c/d/"]
     );
-    assert_eq!(listed(&client, "none/", Listing::Keys), [""; 0]);
+    assert_eq!(listed(&client, "c/none/0/", Listing::Keys), [""; 0]);
     let at = |position, size| Range::At { position, size };
     for (range, wanted) in [
         (at(1, 2), "bc"),
@@ -77,6 +77,39 @@ fn nothing_is_written_outside_the_root_or_below_a_missing_mount_point() {
     }
     assert_eq!(cause("unmounted/root", "a"), Some(Cause::Directory));
     assert_eq!(outer.path().read_dir().unwrap().count(), 0);
+}
+
+#[test]
+fn an_unmounted_store_is_an_outage_and_gets_nothing_below_its_mount_point() {
+    for root in ["mount", "mount/riverrun"] {
+        let outer = tempfile::tempdir().unwrap();
+        let [point, volume] = ["mount", "volume"].map(|it| outer.path().join(it));
+        let open = || Client::new(&Settings::Directory(outer.path().join(root)));
+        let (controller, other) = (open(), open());
+        std::fs::create_dir(&point).unwrap();
+        controller.execute(&put("c/claims/1", &[])).unwrap();
+        controller.execute(&put("c/tiers/t/0/1", &["x"])).unwrap();
+        let absent = || get("c/tiers/t/0/2", Range::Last(1));
+        assert_eq!(other.execute(&absent()), Err(Error::Missing));
+
+        std::fs::rename(&point, &volume).unwrap();
+        std::fs::create_dir(&point).unwrap();
+        for (client, request) in [
+            (&open(), put("c/tiers/t/0/2", &["x"])),
+            (&open(), absent()),
+            (&open(), list("c/tiers/t/0/", Listing::Keys, None)),
+            (&controller, put("c/claims/2", &[])),
+        ] {
+            let cause = client.execute(&request).unwrap_err().cause();
+            assert_eq!(cause, Some(Cause::Directory), "{request:?}");
+        }
+        assert_eq!(listed(&other, "c/claims/", Listing::Keys), [""; 0]);
+
+        // This fails unless the mount point is still empty.
+        std::fs::rename(&volume, &point).unwrap();
+        other.execute(&put("c/tiers/t/0/2", &["y"])).unwrap();
+        assert_eq!(other.execute(&absent()), Ok(Response::Bytes("y".into())));
+    }
 }
 
 #[test]
