@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use types::Secret;
-use ureq::config::ConfigBuilder;
-use ureq::http::Response;
+use ureq::config::{Config, ConfigBuilder};
+use ureq::http::{Response, Uri};
 use ureq::typestate::AgentScope;
-use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver};
 use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, TcpConnector,
     Transport, TransportAdapter,
@@ -48,6 +48,8 @@ fn has_scheme(url: &str, scheme: &str) -> bool {
 
 /// Creates an agent that returns responses of every status. It speaks HTTPS only if it has settings,
 /// whose stores are read now. The host name is always verified.
+///
+/// The host is looked up for each new connection. That takes a thread only with `timeout_resolve`.
 pub fn http_agent(
     config: ConfigBuilder<AgentScope>,
     settings: Option<&Settings>,
@@ -57,16 +59,12 @@ pub fn http_agent(
         settings.verifies_host = true;
         ClientTls::new(&settings)
     });
-    let connector = TcpConnector::default().chain(TlsConnector(tls.transpose()?));
+    let connector = HostConnector(DefaultResolver::default()).chain(TlsConnector(tls.transpose()?));
     let config = config
         .max_redirects(0)
         .http_status_as_error(false)
         .proxy(None);
-    Ok(Agent::with_parts(
-        config.build(),
-        connector,
-        DefaultResolver::default(),
-    ))
+    Ok(Agent::with_parts(config.build(), connector, NoLookup))
 }
 
 /// A client for one URL. It is cheap to clone.
@@ -82,6 +80,7 @@ impl HttpClient {
     pub fn new(url: &str, settings: &Settings) -> Result<Self, Error> {
         let config = Agent::config_builder()
             .timeout_global(Some(TIMEOUT))
+            .timeout_resolve(Some(TIMEOUT))
             .max_idle_connections(0);
         Ok(Self {
             agent: http_agent(config, has_scheme(url, "https://").then_some(settings))?,
@@ -118,6 +117,51 @@ fn body(response: Result<Response<Body>, ureq::Error>) -> io::Result<Vec<u8>> {
     }
     let body = response.body_mut().with_config().limit(BODY_SIZE_MAX);
     body.read_to_vec().map_err(to_io)
+}
+
+/// Leaves the lookup to [`HostConnector`], because ureq asks its resolver for every request, even if
+/// a connection is open.
+#[derive(Debug)]
+struct NoLookup;
+
+impl Resolver for NoLookup {
+    fn resolve(
+        &self,
+        _: &Uri,
+        _: &Config,
+        _: NextTimeout,
+    ) -> Result<ResolvedSocketAddrs, ureq::Error> {
+        Ok(self.empty())
+    }
+}
+
+/// Looks up the host, and connects to it over TCP.
+#[derive(Debug)]
+struct HostConnector<R>(R);
+
+impl<R: Resolver> Connector<()> for HostConnector<R> {
+    type Out = <TcpConnector as Connector<()>>::Out;
+
+    fn connect(
+        &self,
+        details: &ConnectionDetails<'_>,
+        chained: Option<()>,
+    ) -> Result<Option<Self::Out>, ureq::Error> {
+        // With a time limit, ureq starts a thread for the lookup, and panics if it cannot.
+        let limit = if details.config.timeouts().resolve.is_some() {
+            details.timeout
+        } else {
+            NextTimeout::default()
+        };
+        let resolved = ConnectionDetails {
+            addrs: self.0.resolve(details.uri, details.config, limit)?,
+            current_time: Arc::clone(&details.current_time),
+            run_connector: Arc::clone(&details.run_connector),
+            register_shutdown: Arc::clone(&details.register_shutdown),
+            ..*details
+        };
+        TcpConnector::default().connect(&resolved, chained)
+    }
 }
 
 /// Encrypts with [`ClientTls`], because ureq's own TLS would judge certificates by other rules.
@@ -180,5 +224,55 @@ impl Transport for TlsTransport {
 
     fn is_tls(&self) -> bool {
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader};
+    use std::net::TcpListener;
+    use std::sync::Mutex;
+
+    use super::*;
+
+    /// Records for each lookup whether it has a time limit, and so takes a thread.
+    #[derive(Clone, Debug, Default)]
+    struct Lookups(Arc<Mutex<Vec<bool>>>);
+
+    impl Resolver for Lookups {
+        fn resolve(
+            &self,
+            uri: &Uri,
+            config: &Config,
+            timeout: NextTimeout,
+        ) -> Result<ResolvedSocketAddrs, ureq::Error> {
+            self.0.lock().unwrap().push(timeout.not_zero().is_some());
+            DefaultResolver::default().resolve(uri, config, timeout)
+        }
+    }
+
+    #[test]
+    fn only_a_new_connection_looks_up_the_host_and_without_a_thread() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        let lookups = Lookups::default();
+        let config = Agent::config_builder().timeout_global(Some(Duration::from_mins(1)));
+        let connector = HostConnector(lookups.clone());
+        let agent = Agent::with_parts(config.proxy(None).build(), connector, NoLookup);
+        let serve = move || {
+            let socket = listener.accept().unwrap().0;
+            let lines = BufReader::new(&socket).lines().map_while(Result::ok);
+            for _ in lines.filter(String::is_empty).take(3) {
+                let response = b"HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\nx";
+                (&socket).write_all(response).unwrap();
+            }
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(serve);
+            for _ in 0..3 {
+                assert_eq!(body(agent.get(url.as_str()).call()).unwrap(), b"x");
+            }
+        });
+        assert_eq!(*lookups.0.lock().unwrap(), [false]);
     }
 }

@@ -59,7 +59,6 @@ impl Connections {
         }
         let config = Agent::config_builder()
             .timeout_global(Some(TIMEOUT))
-            .timeout_resolve(Some(STALL_MAX))
             .timeout_connect(Some(STALL_MAX))
             .timeout_per_read(Some(STALL_MAX))
             .timeout_per_write(Some(STALL_MAX))

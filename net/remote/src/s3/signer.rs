@@ -13,6 +13,7 @@ use reqsign_aws_v4::{
     EnvCredentialProvider, IMDSv2CredentialProvider, RequestSigner,
 };
 use reqsign_core::crypto::CryptoProvider;
+use reqsign_core::time::Timestamp;
 use reqsign_core::{
     Context, FileRead, HttpSend, ProvideCredential as _, SignRequest as _, SigningCredential as _,
     StaticEnv,
@@ -52,7 +53,12 @@ impl Signer {
 
     /// Adds the date and the signature to a request that has the hash of its payload.
     pub(crate) fn sign(&self, request: &mut Parts) -> Result<(), Error> {
-        let credential = self.credential()?;
+        // A renewal starts early, so the previous credentials may outlast its failure.
+        let credential = self.credential().or_else(|error| {
+            let previous = self.cached().clone();
+            let is_usable = |it: &Credential| it.is_valid_at(Timestamp::now());
+            previous.filter(is_usable).ok_or(error)
+        })?;
         let signer = RequestSigner::new("s3", &self.region);
         finish(signer.sign_request(&self.context, request, Some(&credential), None))
     }
