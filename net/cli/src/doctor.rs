@@ -199,6 +199,9 @@ fn check_ownership(path: &Path) -> Check {
 /// no check, because it is in a data directory.
 fn check_remote_store(config: &NodeConfig) -> Option<Check> {
     const NAME: &str = "remote store";
+    if let Some(warning) = config.remote_store_warning() {
+        return Some(Check::new(NAME, Outcome::warning(warning)));
+    }
     config.given("remote.storage.url")?;
     let store = config.remote_store()?;
     let new_directory = match &store {

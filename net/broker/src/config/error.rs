@@ -122,11 +122,6 @@ pub enum NodeConfigError {
     SuperUser { entry: String },
     #[error(transparent)]
     Remote(#[from] remote::InvalidSettings),
-    /// Tiered storage is enabled with a plugin of Kafka instead of a store.
-    #[error(
-        "{location}: {name}: riverrun runs no plugins for tiered storage, and cannot read their objects; set remote.storage.url"
-    )]
-    Plugin { location: Location, name: String },
     /// A setting is not of the form `key=value`.
     #[error("--set expects key=value, found {text:?}")]
     NotKeyValue { text: String },

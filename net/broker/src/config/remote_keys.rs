@@ -9,7 +9,7 @@ use types::ByteCount;
 use super::key::{Key, TopicKey};
 use super::kind::{Kind, Unit, Value};
 
-pub(super) const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
+const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 pub(super) const URL: &str = "remote.storage.url";
 pub(super) const COPY_DISABLE: &str = "remote.log.copy.disable";
 const TASK_INTERVAL: &str = "remote.log.manager.task.interval.ms";
@@ -151,11 +151,12 @@ pub(super) fn find_rate(name: &str) -> Option<&'static TopicKey> {
     RATE_KEYS.iter().find(|row| row.name == name)
 }
 
-/// A node's settings for tiered storage. Only the first two have keys, and the simulator lowers the
-/// others.
+/// A node's settings for tiered storage. The simulator lowers the limits, which have no keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemoteConfig {
     pub is_enabled: bool,
+    /// Whether the feature is off only because `remote.storage.url` is not set.
+    pub(super) lacks_url: bool,
     pub task_interval: Duration,
     /// The size of the batches in a full object.
     pub object_size_max: ByteCount,
@@ -173,6 +174,7 @@ impl RemoteConfig {
         };
         Self {
             is_enabled: value(SYSTEM_ENABLE) == Some(Value::Boolean(true)),
+            lacks_url: false,
             task_interval: Duration::from_millis(interval_ms.unsigned_abs()),
             object_size_max: ByteCount::mib(16),
             block_size_max: ByteCount::mib(1),

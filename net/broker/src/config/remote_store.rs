@@ -3,7 +3,6 @@
 use controller::Image;
 use remote::{InvalidSettings, Settings};
 
-use super::error::NodeConfigError;
 use super::kafka_sources::KafkaSetting;
 use super::layers::layers;
 use super::node::NodeConfig;
@@ -14,8 +13,8 @@ pub const DEFAULT_REMOTE_DIRECTORY: &str = "remote";
 
 /// The prefixes of the settings of Kafka's plugins for tiered storage.
 const PLUGIN_PREFIXES: [&str; 4] = [
-    "remote.log.storage.manager.class.name",
-    "remote.log.metadata.manager.class.name",
+    "remote.log.storage.manager.",
+    "remote.log.metadata.manager.",
     "rsm.config.",
     "rlmm.config.",
 ];
@@ -53,34 +52,38 @@ impl NodeConfig {
         Settings::from_keys(|key| self.given(key), default)
     }
 
-    pub(super) fn check_remote_store(&self) -> Result<(), InvalidSettings> {
-        if !self.remote.is_enabled {
-            return Ok(());
-        }
-        if !self.quorum_voters.is_empty() && self.given(URL).is_none() {
-            let reason =
-                "must name a store that all nodes share, because tiered storage is enabled";
-            return Err(InvalidSettings { key: URL, reason });
-        }
-        self.parse_remote_store().map(drop)
+    /// Returns a warning if tiered storage is disabled although its key enables it.
+    pub fn remote_store_warning(&self) -> Option<&'static str> {
+        const WARNING: &str = "tiered storage stays disabled despite remote.log.storage.system.enable, \
+            because remote.storage.url is not set; it must name a store that all nodes share, and \
+            replaces Kafka's plugins";
+        self.remote.lacks_url.then_some(WARNING)
     }
 
-    /// Fails if Kafka's settings expect a plugin to upload the records, which would instead fill the
-    /// default directory.
-    pub(super) fn refuse_plugins(&self, settings: &[KafkaSetting]) -> Result<(), NodeConfigError> {
-        let is_plugin = |it: &&KafkaSetting| {
-            PLUGIN_PREFIXES
-                .iter()
-                .any(|start| it.key().starts_with(start))
-        };
-        match settings.iter().find(is_plugin) {
-            Some(setting) if self.remote.is_enabled && self.given(URL).is_none() => {
-                Err(NodeConfigError::Plugin {
-                    location: setting.location,
-                    name: setting.shown_name(),
-                })
-            }
-            _ => Ok(()),
+    pub(super) fn check_remote_store(&mut self) -> Result<(), InvalidSettings> {
+        if !self.quorum_voters.is_empty() {
+            self.forbid_default_store();
+        }
+        if self.remote.is_enabled {
+            self.parse_remote_store()?;
+        }
+        Ok(())
+    }
+
+    /// Keeps records that Kafka's settings send to a plugin from filling the default directory.
+    pub(super) fn check_plugins(&mut self, settings: &[KafkaSetting]) {
+        let is_plugin = |key: String| PLUGIN_PREFIXES.iter().any(|&it| key.starts_with(it));
+        if settings.iter().map(KafkaSetting::key).any(is_plugin) {
+            self.forbid_default_store();
+        }
+    }
+
+    /// Disables the feature unless a store is named. The start must not fail, because releases
+    /// without tiered storage have accepted such settings.
+    fn forbid_default_store(&mut self) {
+        if self.remote.is_enabled && self.given(URL).is_none_or(|it| it.trim().is_empty()) {
+            self.remote.is_enabled = false;
+            self.remote.lacks_url = true;
         }
     }
 }

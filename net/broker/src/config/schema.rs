@@ -36,7 +36,11 @@ impl ConfigSchema for Schema {
             Ok(Value::Boolean(true))
                 if name == REMOTE_STORAGE_ENABLE && !self.node.remote.is_enabled =>
             {
-                let reason = "tiered storage is disabled; set remote.log.storage.system.enable on every node";
+                let reason = if self.node.remote.lacks_url {
+                    "tiered storage has no store; set remote.storage.url on every node"
+                } else {
+                    "tiered storage is disabled; set remote.log.storage.system.enable on every node"
+                };
                 Err(ConfigRefusal::Conflict { reason })
             }
             Ok(value) => Ok(value.to_string()),

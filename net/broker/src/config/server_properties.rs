@@ -10,6 +10,10 @@ use super::kafka_sources::{KafkaSetting, KafkaSettings};
 use super::security::is_security_name;
 use super::{advice, node};
 
+/// The prefixes of Kafka's settings for tiered storage. Earlier releases ignored them whatever their
+/// values, so an invalid one must not stop the start.
+const ONCE_IGNORED: [&str; 2] = ["remote.log.", "log.local.retention."];
+
 /// Translates settings, and returns the resulting values and the ignored settings.
 pub(super) fn read(
     settings: Vec<KafkaSetting>,
@@ -85,7 +89,12 @@ impl Reader {
             self.ignore(property, format!("{} is already set", key.name));
             return Ok(());
         }
-        self.given.set(property.location, key, typed)
+        let result = self.given.set(property.location, key, typed);
+        if result.is_err() && ONCE_IGNORED.iter().any(|&it| key.name.starts_with(it)) {
+            self.ignore(property, "its value is not valid");
+            return Ok(());
+        }
+        result
     }
 
     /// Copies the properties that have the same name as a riverrun key.
@@ -270,6 +279,8 @@ log.retention.check.interval.ms=300000
             ("delete.topic.enable=false", "topics can always be deleted"),
             ("log.retention.byts=5", "did you mean log.retention.bytes?"),
             ("my.own=5", "there is no such key"),
+            ("remote.log.manager.task.interval.ms=0", "not valid"),
+            ("log.local.retention.ms=-5", "not valid"),
         ] {
             let (_, ignored) = read_ok(text);
             assert_eq!(ignored.len(), 1, "{text}");

@@ -147,7 +147,7 @@ impl<'a> Sources<'a> {
         let mut config = NodeConfig::from_checked(given)?;
         if self.toml.is_none() {
             check_client_auth(&self.kafka, &config.security)?;
-            config.refuse_plugins(&self.kafka)?;
+            config.check_plugins(&self.kafka);
         }
         // Whatever source enables security, an open port for nodes must not bypass it.
         let mut listeners = config.security.listeners().iter();

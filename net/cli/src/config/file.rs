@@ -61,6 +61,9 @@ impl Loaded {
         if let Some(warning) = secret_warning(&self.config) {
             tracing::warn!("{warning}");
         }
+        if let Some(warning) = self.config.remote_store_warning() {
+            tracing::warn!("{warning}");
+        }
     }
 }
 
@@ -130,6 +133,7 @@ pub(super) fn check(command: &ConfigCheck) -> Result<(), Failure> {
     ClusterSettings::read(&config)?;
     let mut warnings: Vec<_> = Certificates::load(&config)?.warnings().collect();
     warnings.extend(secret_warning(&config));
+    warnings.extend(config.remote_store_warning().map(str::to_owned));
     // This shell may lack the node's KAFKA_OPTS, so the file itself may still be right.
     let refusal = check_logins(&config).err();
     warnings.extend(refusal.map(|reason| format!("a node would not start here: {reason}")));

@@ -138,6 +138,7 @@ fn the_minimum_compaction_lag_cannot_exceed_the_maximum() {
 #[test]
 fn a_topic_cannot_be_tiered_unless_the_node_allows_it() {
     let check = |value| schema().check(ResourceKind::Topic, "remote.storage.enable", value);
-    assert!(matches!(check("true"), Err(ConfigRefusal::Conflict { .. })));
+    let reason = "tiered storage is disabled; set remote.log.storage.system.enable on every node";
+    assert_eq!(check("true"), Err(ConfigRefusal::Conflict { reason }));
     assert_eq!(check("false").as_deref(), Ok("false"));
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use controller::image::Configs;
-use controller::{ConfigSchema as _, Image, ResourceKind};
+use controller::{ConfigRefusal, ConfigSchema as _, Image, ResourceKind};
 use remote::Settings;
 use types::ByteCount;
 
@@ -59,26 +59,36 @@ fn only_a_standalone_node_has_a_default_store() {
         alone.remote_store(),
         Some(Settings::Directory("/a/remote".into()))
     );
-    for wrong in ["quorum.voters=1@host:1", "remote.storage.url=bucket"] {
-        let error = NodeConfig::parse("", &[ON, wrong]).unwrap_err();
-        assert!(
-            error.to_string().starts_with("remote.storage.url must "),
-            "{error}"
-        );
-    }
+    assert_eq!(alone.remote_store_warning(), None);
+    let error = NodeConfig::parse("", &[ON, "remote.storage.url=bucket"]).unwrap_err();
+    assert!(
+        error.to_string().starts_with("remote.storage.url must "),
+        "{error}"
+    );
 }
 
 #[test]
-fn a_plugin_stops_the_start_unless_a_store_replaces_it() {
-    let file = ConfigText::Properties(b"rsm.config.storage.s3.secret=hunter2");
-    let load = |settings: &[&str]| NodeConfig::load(file, &[], settings);
-    let error = load(&[ON]).unwrap_err().to_string();
-    assert!(
-        error.contains("remote.storage.url") && !error.contains("hunter2"),
-        "{error}"
-    );
-    for settings in [&[ON, "remote.storage.url=file:///mnt"][..], &[]] {
-        assert_eq!(load(settings).unwrap().1.len(), 1);
+fn a_cluster_or_a_plugin_without_a_store_starts_with_the_feature_disabled() {
+    for line in ["quorum.voters=1@host:1", "rsm.config.storage.s3.bucket=b"] {
+        let file = ConfigText::Properties(line.as_bytes());
+        let load = |settings: &[&str]| NodeConfig::load(file, &[], settings).unwrap().0;
+        assert_eq!(load(&[]).remote_store_warning(), None);
+        let named = load(&[ON, "remote.storage.url=file:///mnt"]);
+        assert_eq!(
+            (named.remote_store(), named.remote_store_warning()),
+            (Some(Settings::Directory("/mnt".into())), None)
+        );
+
+        let node = load(&[ON]);
+        assert_eq!(node.remote_store(), None);
+        assert_eq!(node.pool_size(Pool::Remote, 1), ByteCount::ZERO);
+        let warning = node.remote_store_warning().unwrap();
+        assert!(warning.contains("remote.storage.url is not set"));
+        let reason = "tiered storage has no store; set remote.storage.url on every node";
+        assert_eq!(
+            Schema::new(Arc::new(node)).check(ResourceKind::Topic, "remote.storage.enable", "true"),
+            Err(ConfigRefusal::Conflict { reason })
+        );
     }
 }
 
