@@ -129,12 +129,15 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "records of {{ $labels.topic }} have waited {{ $value | humanizeDuration }} for their upload"
+      # A healthy store also fails a request now and then.
       - alert: RiverrunRemoteRequestsFail
-        expr: sum by (instance) (increase(riverrun_remote_requests_total{result="failed"}[2m])) > 0
+        expr: >-
+          sum by (instance, operation) (rate(riverrun_remote_requests_total{result="failed"}[2m]))
+            > 0.1 * sum by (instance, operation) (rate(riverrun_remote_requests_total[2m]))
         for: 10m
         labels: { severity: page }
         annotations:
-          summary: "requests of {{ $labels.instance }} to the object store fail: its log has the reason"
+          summary: "{{ $labels.operation }} requests of {{ $labels.instance }} to the object store fail: its log has the reason"
       - alert: RiverrunClaimMissing
         expr: max by (node) (riverrun_node_fault{cause="missing_claim"}) == 1
         for: 2m

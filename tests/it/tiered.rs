@@ -66,8 +66,14 @@ pub(crate) fn await_eviction(address: SocketAddr, topic: &str) {
     eventually(|| offset(address, topic, EARLIEST_LOCAL) == end);
 }
 
-/// Writes a batch with these timestamps, which are also its values, and waits until it is evicted.
+/// Produces a batch, and waits until it is evicted.
 fn write(address: SocketAddr, timestamps: &[i64]) {
+    produce(address, timestamps);
+    await_eviction(address, TOPIC);
+}
+
+/// Produces a batch with these timestamps, which are also its values.
+fn produce(address: SocketAddr, timestamps: &[i64]) {
     let mut batch = BatchBuilder::new(Compression::None);
     for &timestamp in timestamps {
         let record = NewRecord {
@@ -83,7 +89,6 @@ fn write(address: SocketAddr, timestamps: &[i64]) {
     request.topic_data[0].partition_data[0].records = Some(batch.build().unwrap());
     let mut caller = Caller::new(address, "test");
     eventually(|| caller.call(&request, 9).responses[0].partition_responses[0].error_code == 0);
-    await_eviction(address, TOPIC);
 }
 
 fn read(bootstrap: &str) -> Vec<i64> {
@@ -246,6 +251,41 @@ fn a_damaged_or_missing_object_costs_only_its_own_records_and_is_reported() {
     delete_records(address, 2);
     nodes.await_health();
     assert_eq!(read(&nodes.bootstrap()), [30]);
+}
+
+#[test]
+fn a_lost_directory_that_stops_the_uploads_is_reported_until_its_records_are_deleted() {
+    let store = Scratch::new("tiered-directory-store");
+    let (mut nodes, _) = start("tiered-directory", 1, &store);
+    let address = nodes.client_port(1).address();
+    for timestamp in [10, 20, 30] {
+        write(address, &[timestamp]);
+    }
+    nodes.stop(1);
+    for object in &objects(store.path())[1..] {
+        std::fs::remove_file(object).unwrap();
+    }
+    nodes.spawn(1, &settings(store.path()));
+    nodes.await_log(1, " ready");
+    produce(address, &[40]);
+    await_problem(&nodes, "the records below offset 3 are deleted");
+
+    delete_records(address, 3);
+    await_eviction(address, TOPIC);
+    nodes.await_health();
+    assert_eq!(read(&nodes.bootstrap()), [40]);
+}
+
+#[test]
+fn a_voter_without_a_store_starts_with_a_warning_and_a_fault() {
+    let store = Scratch::new("tiered-voter-store");
+    let (mut nodes, leader) = start("tiered-voter", 2, &store);
+    let other = 3 - leader;
+    nodes.stop(other);
+    nodes.spawn(other, &["remote.log.storage.system.enable=true".to_owned()]);
+    nodes.await_log(other, "remote.storage.url is not set");
+    nodes.await_log(other, " ready");
+    await_problem(&nodes, "tiered storage is disabled on this node");
 }
 
 #[test]

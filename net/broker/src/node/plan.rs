@@ -100,7 +100,7 @@ pub enum StartError {
     )]
     NotStandalone,
     #[error(
-        "this node has replicas of the tiered topic {topic}: set remote.log.storage.system.enable to true"
+        "this node has replicas of the tiered topic {topic}: set remote.log.storage.system.enable to true, and remote.storage.url to its store"
     )]
     TieringDisabled { topic: String },
     #[error("this node has no metadata to recover the controller quorum from")]

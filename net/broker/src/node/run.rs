@@ -474,17 +474,23 @@ async fn open_logs(
     Ok(data)
 }
 
-/// Fails if the node has replicas of a tiered topic, but no object store.
+/// Fails if the node has replicas of a tiered topic, but no object store. Any other node starts with a
+/// fault, because the quorum may need its vote.
 fn check_tiering(image: &Image, config: &NodeConfig) -> Result<(), StartError> {
+    if config.remote.is_enabled || !image.has_tiers() {
+        return Ok(());
+    }
     let is_local = |it: &Partition| it.replica(config.node_id).is_some();
     let is_tiered =
         |it: &&Topic| image.tier_id(it.id).is_some() && it.partitions.iter().any(is_local);
-    match image.topics().find(is_tiered) {
-        Some(topic) if !config.remote.is_enabled => Err(StartError::TieringDisabled {
-            topic: topic.name.as_str().to_owned(),
-        }),
-        _ => Ok(()),
+    if let Some(topic) = image.topics().find(is_tiered) {
+        let topic = topic.name.as_str().to_owned();
+        return Err(StartError::TieringDisabled { topic });
     }
+    tracing::warn!(
+        "the cluster has tiered topics, so this node needs remote.log.storage.system.enable and remote.storage.url"
+    );
+    Ok(())
 }
 
 /// Registers the broker, and reports the condition of its logs.

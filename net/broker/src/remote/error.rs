@@ -25,7 +25,7 @@ impl RemoteError {
     }
 
     /// Returns whether the store works, but one object is unusable.
-    pub(super) fn is_lost(&self) -> bool {
+    pub(crate) fn is_lost(&self) -> bool {
         matches!(self, Self::Missing(_) | Self::Damaged { .. })
     }
 }

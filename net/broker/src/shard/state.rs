@@ -220,9 +220,7 @@ impl Shard {
             faults.push(Cause::HungShard.of(self.node(), hung_shard_reason(shard)));
         }
         let has_fault = faults.iter().any(|it| it.node_id == self.node().0);
-        if self.remote.claim.get() == ClaimStatus::Missing && !has_fault {
-            let reason = "the object store lacks this cluster's claim, so this node tiers nothing: \
-                check remote.storage.url, or run `riverrun recover-quorum` if the cluster was started from backups";
+        if !has_fault && let Some(reason) = self.claim_fault() {
             faults.push(Cause::MissingClaim.of(self.node(), reason));
         }
         for (node, broker) in self.image().brokers() {
@@ -234,6 +232,19 @@ impl Shard {
         }
         faults.sort_by_key(|it| it.node_id);
         faults
+    }
+
+    /// Describes why this node lacks the claim. As the controller, it would then not renew it.
+    fn claim_fault(&self) -> Option<&'static str> {
+        const DISABLED: &str = "the cluster has tiered topics, but tiered storage is disabled on this node: \
+            set remote.log.storage.system.enable and remote.storage.url as on the other nodes";
+        const MISSING: &str = "the object store lacks this cluster's claim, so this node tiers nothing: \
+            check remote.storage.url, or run `riverrun recover-quorum` if the cluster was started from backups";
+        if self.config.remote.is_enabled {
+            (self.remote.claim.get() == ClaimStatus::Missing).then_some(MISSING)
+        } else {
+            self.image().has_tiers().then_some(DISABLED)
+        }
     }
 
     /// Waits until partitions can be served.

@@ -70,13 +70,15 @@ impl Claims {
             };
             // The store logs its failures. The result of the last check stays valid meanwhile.
             let _failed = self.check(claim).await;
-            if self.shard.remote.claim.get() == ClaimStatus::Unknown {
+            let status = self.shard.remote.claim.get();
+            if status == ClaimStatus::Found {
+                runtime::sleep(interval).await;
+            } else {
                 let has_tiers = self.shard.image().has_tiers();
-                let pause = if has_tiers { RETRY_AFTER } else { interval };
+                let is_urgent = has_tiers && status == ClaimStatus::Unknown;
+                let pause = if is_urgent { RETRY_AFTER } else { interval };
                 let changed = self.changed_from(claim, has_tiers);
                 let _elapsed = runtime::timeout(pause.min(interval), changed).await;
-            } else {
-                runtime::sleep(interval).await;
             }
         }
     }
@@ -99,8 +101,10 @@ impl Claims {
             let next = claim.next(&listed, image.revision(), || image.has_tiered_objects());
             (next, image.has_tiers())
         };
-        // The claim may have been replaced twice during a slow listing.
-        let is_final = has_tiers && self.claim() == Some(claim);
+        // The claim may have been replaced twice during a slow listing, or while this node was cut off.
+        let contact = self.shard.health().contact();
+        let is_current = !contact.is_doubtful(self.shard.config.session_timeout);
+        let is_final = has_tiers && is_current && self.claim() == Some(claim);
         let status = if claim.is_among(&listed) {
             ClaimStatus::Found
         } else if is_final && (claim.is_committed || next.is_none()) {

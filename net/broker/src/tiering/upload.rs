@@ -26,11 +26,23 @@ impl Driver {
             if self.may_write(epoch) {
                 Box::pin(self.sweep_if_due(epoch, &mut sweeps)).await;
             }
-            match Box::pin(self.upload_if_due(epoch, &mut sweeps, uploaded)).await {
+            let result = Box::pin(self.upload_if_due(epoch, &mut sweeps, uploaded)).await;
+            // While a sweep forbids uploads, the obstacle is that sweep's.
+            if result.is_ok() && sweeps.allows_uploads {
+                self.set_obstacle(None);
+            }
+            match result {
                 Ok(true) => (uploaded, pause) = (Some(runtime::now()), PAUSE_MIN),
                 Ok(false) => {
                     race(changed, runtime::sleep(pause)).await;
                     pause = (2 * pause).min(self.interval());
+                }
+                Err(PartitionError::Remote(error)) if error.is_lost() => {
+                    let end = self.tier().end();
+                    self.set_obstacle(Some(format!(
+                        "{error}; nothing is uploaded until it is restored or the records below offset {end} are deleted"
+                    )));
+                    self.back_off().await;
                 }
                 Err(error) => {
                     self.note("upload", &error);
