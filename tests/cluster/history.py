@@ -49,8 +49,6 @@ class History:
     final: dict[Position, Record] = field(default_factory=dict)
     # Each node's batches below the high watermark, by partition and base offset.
     replicas: dict[int, dict[Position, bytes]] = field(default_factory=dict)
-    # The offset at which each node's segments of a tiered partition begin. Earlier records are read from the store.
-    local_starts: dict[int, dict[int, int]] = field(default_factory=dict)
 
 
 def check(history: History) -> list[str]:
@@ -142,19 +140,15 @@ def topics(history: History) -> Violations:
 
 
 def replicas(history: History) -> Violations:
-    def is_local(node: int, position: Position) -> bool:
-        return position.offset >= history.local_starts.get(node, {}).get(position.partition, 0)
-
+    partitions = {position.partition for position in history.final}
     for node, batches in history.replicas.items():
-        partitions = {position.partition for position in history.final if is_local(node, position)}
         for partition in partitions - {position.partition for position in batches}:
             yield "a replica is empty", f"partition {partition} on node {node}"
     every = set().union(*history.replicas.values())
     for position in sorted(every):
         nodes: dict[bytes | None, list[int]] = defaultdict(list)
         for node, batches in history.replicas.items():
-            if is_local(node, position):
-                nodes[batches.get(position)].append(node)
+            nodes[batches.get(position)].append(node)
         if len(nodes) > 1:
             missing = nodes.pop(None, [])
             what = (

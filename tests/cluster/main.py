@@ -215,12 +215,18 @@ class Test:
             self.cluster.terminate(node)
         history = self.traffic.history
         ends = {position.partition: position.offset + 1 for position in sorted(history.final)}
+        stored, tiered_ends = replicas.tiered(self.cluster.scratch / "store")
+        has_deleted = False
         for node in NODES:
-            if self.is_tiered:
-                history.local_starts[node] = replicas.starts(self.cluster.data(node), topic, ends)
-            starts = history.local_starts.get(node, {})
-            history.replicas[node] = replicas.batches(self.cluster.data(node), topic, starts, ends)
-        if self.is_tiered and not any(any(starts.values()) for starts in history.local_starts.values()):
+            starts = replicas.starts(self.cluster.data(node), topic, ends) if self.is_tiered else {}
+            for partition, start in starts.items():
+                if start > tiered_ends[partition]:
+                    self.fail(f"partition {partition} on node {node} starts at {start}, above the tiered end")
+            # The store stands in for the deleted segments, so it is compared with the other replicas too.
+            deleted = {at: batch for at, batch in stored.items() if at.offset < starts.get(at.partition, 0)}
+            history.replicas[node] = deleted | replicas.batches(self.cluster.data(node), topic, starts, ends)
+            has_deleted |= bool(deleted)
+        if self.is_tiered and not has_deleted:
             self.fail("no tiered records were deleted from a disk")
         for what in self.cluster.violations + self.traffic.violations + check(history):
             self.fail(what)

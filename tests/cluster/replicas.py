@@ -1,6 +1,7 @@
-"""Reads the batches in a stopped node's segments (docs/formats/segment.md)."""
+"""Reads the batches in a stopped node's segments and in a directory store (docs/formats)."""
 
 import struct
+from collections import defaultdict
 from pathlib import Path
 
 from confluent_kafka import TopicCollection
@@ -9,6 +10,8 @@ from confluent_kafka.admin import AdminClient
 from history import Position
 
 HEADER_BYTES, LENGTH_FROM = 61, 12
+# The distance of an object's first offset and end offset from its end.
+OFFSETS_FROM_END = 80
 
 
 def topic_id(admin: AdminClient, topic: str) -> str:
@@ -26,6 +29,23 @@ def starts(data: Path, topic: str, ends: dict[int, int]) -> dict[int, int]:
         partition = int(segment.parent.name.split("-")[1])
         found[partition] = min(found.get(partition, 0), int(segment.stem))
     return found
+
+
+def tiered(store: Path) -> tuple[dict[Position, bytes], dict[int, int]]:
+    """Returns the batches in the objects of the only tiered topic, and each partition's tiered end."""
+    found = {}
+    ends: dict[int, int] = defaultdict(int)
+    for path in sorted(store.glob("*/tiers/*/*/*")):
+        partition, content, position = int(path.parent.name), path.read_bytes(), 0
+        offset, end = struct.unpack_from("<qq", content, len(content) - OFFSETS_FROM_END)
+        while offset < end:
+            base, length = struct.unpack_from(">qi", content, position)
+            (delta,) = struct.unpack_from(">i", content, position + 23)
+            found[Position(partition, base)] = content[position : position + LENGTH_FROM + length]
+            position += LENGTH_FROM + length
+            offset = base + delta + 1
+            ends[partition] = max(ends[partition], offset)
+    return found, ends
 
 
 def batches(data: Path, topic: str, firsts: dict[int, int], ends: dict[int, int]) -> dict[Position, bytes]:

@@ -107,13 +107,6 @@ class Checks(unittest.TestCase):
         del self.history.replicas[2][Position(0, 1)]
         self.refused("replicas differ")
 
-    def test_a_replica_may_lack_only_the_batches_below_its_local_start(self) -> None:
-        self.history.local_starts = {2: {0: 1}}
-        del self.history.replicas[2][Position(0, 0)]
-        self.assertEqual(check(self.history), [])
-        self.history.replicas[2] = {Position(0, 2): b"three"}
-        self.refused("replicas differ")
-
     def test_replicas_that_are_all_empty_are_detected(self) -> None:
         self.history.replicas = {1: {}, 2: {}}
         self.refused("a replica is empty")
