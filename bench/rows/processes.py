@@ -32,6 +32,11 @@ def succeeds(*words):
     return subprocess.run(list(map(str, words)), capture_output=True).returncode == 0
 
 
+def cpu_seconds(pid):
+    ticks = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[11:13]
+    return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
+
+
 def wait_for(what, condition):
     deadline = time.monotonic() + START_SECONDS_MAX
     while not (value := condition()):
@@ -53,11 +58,11 @@ def process(*words, **options):
 
 
 @contextmanager
-def node(binary, parent, *flags, **options):
-    """Runs a single node with its data under `parent`."""
+def node(binary, parent, *flags, data=None, **options):
+    """Runs a single node with its data under `parent`, or in the directory `data`, which outlives it."""
     with tempfile.TemporaryDirectory(dir=parent) as home, tempfile.TemporaryFile("w+") as log:
         listen = [] if any(str(it).startswith("listen=") for it in flags) else ["--listen", "127.0.0.1:0"]
-        data = f"{home}/data"
+        data = data or f"{home}/data"
         words = [binary, "dev", *listen, "--data", data, *flags]
         with process(*words, stdout=subprocess.PIPE, stderr=log, text=True, **options) as child:
             admin = ""
