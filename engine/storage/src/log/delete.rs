@@ -21,7 +21,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use runtime::{Either, File, OpenMode, race};
-use types::{ByteCount, Offset, TimestampMs};
+use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::handle::Log;
 use super::load::load;
@@ -170,7 +170,7 @@ impl Log {
         if is_emptied(&self.core.state.borrow(), to) {
             self.roll_if_emptied(to).await?;
         }
-        self.sync_producer_state(to).await?;
+        self.sync_snapshots(to).await?;
         // The start offset must not move during a truncation.
         self.wait_until_open().await?;
         let (segment, first, is_durable) = {
@@ -228,16 +228,17 @@ impl Log {
         Ok(())
     }
 
-    /// Makes the producer state durable before the segments that it would be rebuilt from are
-    /// deleted. A full disk may prevent this.
-    async fn sync_producer_state(&self, to: Offset) -> Result<(), Error> {
+    /// Makes the producers and leader epochs durable before the segments that they would be rebuilt
+    /// from are deleted. A full disk may prevent this.
+    async fn sync_snapshots(&self, to: Offset) -> Result<(), Error> {
         let segment = {
             let state = self.core.state.borrow();
             let segment = first_kept(
                 &state,
                 to.min(state.offsets.durable()).max(state.offsets.start()),
             );
-            if !state.has_producers || segment == state.offsets.first_segment() {
+            let has_state = state.has_producers || state.epochs.latest().0 > LeaderEpoch::ZERO;
+            if !has_state || segment == state.offsets.first_segment() {
                 return Ok(());
             }
             segment
@@ -452,9 +453,7 @@ mod tests {
 
     use record::{Batch, BatchBuilder, Compression, NewRecord, check_stored};
     use runtime::BlockingWork;
-    use types::{
-        Incarnation, LeaderEpoch, PartitionIndex, ShardId, TimestampMs, TopicId, TopicPartition,
-    };
+    use types::{Incarnation, PartitionIndex, ShardId, TimestampMs, TopicId, TopicPartition};
 
     use super::*;
     use crate::state::EXCLUSIVE_PERMITS;

@@ -217,8 +217,9 @@ async fn newest_snapshot(
     end: &LogEnd,
 ) -> Result<Option<Snapshot>, ReadError> {
     let mut newest: Option<Snapshot> = None;
-    if end.first_segment == end.segment && !end.has_producers {
-        // The index has the epochs, and there is no producer state.
+    if end.segment == Offset::ZERO && !end.has_producers {
+        // There is no producer state, and the index has all epochs. Those of deleted segments would
+        // be only in a snapshot, and clients need them if the records are tiered.
         return Ok(newest);
     }
     for name in [snapshot_name(0), snapshot_name(1), START_SNAPSHOT_NAME] {
