@@ -23,6 +23,8 @@ pub enum Cause {
     Clock,
     /// The directory cannot be used.
     Directory,
+    /// The object is in a storage class that cannot be read directly.
+    Archived,
     /// The store is overloaded or has a fault of its own.
     Unavailable,
     /// The store has rejected the request for another reason.
@@ -66,6 +68,7 @@ impl Cause {
             Self::Directory => {
                 "check that the directory in remote.storage.url is mounted, writable and not full"
             }
+            Self::Archived => "restore the object, and remove the rule that has archived it",
             Self::Unavailable => "check the health of the store",
             Self::Rejected => "check the settings of the bucket",
         }

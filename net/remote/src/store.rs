@@ -1,11 +1,12 @@
 //! A shard's access to the store: its limits, its backoff and its counters.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use runtime::{LogRateLimiter, Semaphore, Watch};
+use runtime::{LogRateLimiter, Permit, Semaphore, Watch};
 use types::{ByteCount, Monotonic};
 
 use crate::client::{READS_MAX, Threaded, WRITES_MAX};
@@ -18,30 +19,43 @@ use crate::settings::Settings;
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
+/// The longest that a failed get delays those of other objects.
+const SHARED_READ_BACKOFF_MAX: Duration = Duration::from_millis(100);
+
+/// The number of objects whose failed gets are remembered.
+const FAILING_MAX: usize = 1_024;
+
 /// One shard's handle to the store. Clones share everything.
 ///
-/// Requests wait for their turn in arrival order, and are never retried. After a failure, they start
-/// one at a time with growing pauses, so a caller can simply repeat a request until it succeeds. A
+/// Requests wait for their turn in arrival order, and are never retried. After a failure, those of
+/// the same operation start one at a time with growing pauses, so a caller can simply repeat a
+/// request until it succeeds. For gets, the long pauses apply only to the object that has failed. A
 /// future may be dropped, but its request may still take effect.
 #[derive(Clone)]
 pub struct Store(Rc<Inner>);
 
 struct Inner {
     backend: Rc<dyn Backend>,
-    reads: Lane,
-    /// Kept apart, so that a bucket that refuses uploads still serves consumers at full speed.
-    writes: Lane,
+    gets: Lane,
+    puts: Lane,
+    lists: Lane,
+    deletes: Lane,
+    /// The objects whose last get has failed.
+    failing: RefCell<BTreeMap<String, Backoff>>,
+    /// Limits their gets, so that objects that hang leave room for the others.
+    repeated_gets: Semaphore,
     metrics: RefCell<Metrics>,
     warning: LogRateLimiter,
 }
 
-/// Requests that share a limit and a backoff.
+/// The requests of one operation. A store may refuse them and still serve the others.
 struct Lane {
+    /// All operations but get share this.
     running: Semaphore,
-    /// Held by the one request that waits for the end of the pause.
+    /// Held by the one request that waits for the end of the pause, or for `running`.
     next_in_line: Semaphore,
     backoff: Watch<Option<Backoff>>,
-    failure: RefCell<Option<Error>>,
+    pause_max: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,10 +71,16 @@ impl Store {
     }
 
     pub fn new(backend: Rc<dyn Backend>) -> Self {
+        let limit = |count: usize| Semaphore::new(ByteCount::from(count).0);
+        let writes = limit(WRITES_MAX);
         Self(Rc::new(Inner {
             backend,
-            reads: Lane::new(READS_MAX),
-            writes: Lane::new(WRITES_MAX),
+            gets: Lane::new(limit(READS_MAX), SHARED_READ_BACKOFF_MAX),
+            puts: Lane::new(writes.clone(), BACKOFF_MAX),
+            lists: Lane::new(writes.clone(), BACKOFF_MAX),
+            deletes: Lane::new(writes, BACKOFF_MAX),
+            failing: RefCell::default(),
+            repeated_gets: limit(READS_MAX / 2),
             metrics: RefCell::default(),
             warning: LogRateLimiter::default(),
         }))
@@ -74,10 +94,38 @@ impl Store {
 
     /// Returns the bytes that the object has in a range, which may be fewer than its size or none.
     pub async fn get(&self, key: &str, range: Range) -> Result<Bytes, Error> {
-        let key = key.to_owned();
-        match self.execute(Request::Get { key, range }).await? {
+        self.wait_for(key).await;
+        let pause = self.0.failing.borrow().get(key).map(|it| it.pause);
+        let _repeated = match pause {
+            Some(_) => Some(self.0.repeated_gets.acquire(1).await),
+            None => None,
+        };
+        let request = Request::Get {
+            key: key.to_owned(),
+            range,
+        };
+        let result = self.execute(request).await;
+        let mut failing = self.0.failing.borrow_mut();
+        failing.remove(key);
+        if matches!(result, Err(Error::Failed { .. })) {
+            if failing.len() == FAILING_MAX {
+                failing.pop_first();
+            }
+            let pause = (pause.unwrap_or_default() * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
+            failing.insert(key.to_owned(), Backoff::of(pause));
+        }
+        match result? {
             Response::Bytes(bytes) => Ok(bytes),
             other => unreachable!("a get has returned {other:?}"),
+        }
+    }
+
+    /// Waits out the pause after a failed get of an object. [`Self::get`] does so too, but its caller
+    /// may not want to hold memory meanwhile.
+    pub async fn wait_for(&self, key: &str) {
+        let until = self.0.failing.borrow().get(key).map(|it| it.until);
+        if let Some(until) = until {
+            runtime::sleep_until(until).await;
         }
     }
 
@@ -116,24 +164,19 @@ impl Store {
         self.0.metrics.borrow().clone()
     }
 
-    /// Returns the last failure, unless a request of the same lane has succeeded since.
-    pub fn failure(&self) -> Option<Error> {
-        let of = |lane: &Lane| lane.failure.borrow().clone();
-        of(&self.0.writes).or_else(|| of(&self.0.reads))
-    }
-
     async fn execute(&self, request: Request) -> Result<Response, Error> {
         let (inner, operation) = (&*self.0, request.operation());
         let lane = match operation {
-            Operation::Get => &inner.reads,
-            Operation::Put | Operation::List | Operation::Delete => &inner.writes,
+            Operation::Get => &inner.gets,
+            Operation::Put => &inner.puts,
+            Operation::List => &inner.lists,
+            Operation::Delete => &inner.deletes,
         };
         let sent: usize = match &request {
             Request::Put { parts, .. } => parts.iter().map(Bytes::len).sum(),
             _ => 0,
         };
-        let _running = lane.running.acquire(1).await;
-        let pause = lane.wait_for_turn().await;
+        let (_running, pause) = lane.admit().await;
         let started = runtime::now();
         let result = runtime::timeout(TIMEOUT, inner.backend.execute(request)).await;
         let result = result.unwrap_or_else(|_| {
@@ -157,12 +200,12 @@ impl Store {
             }
         }
         if let Err(error @ Error::Failed { cause, .. }) = &result {
-            lane.back_off(pause, error);
+            lane.back_off(pause);
             if inner.warning.is_due() {
                 let (operation, hint) = (operation.name(), cause.hint());
                 tracing::warn!(operation, %error, "a request to the remote store has failed: {hint}");
             }
-        } else if lane.failure.take().is_some() {
+        } else if lane.backoff.get().is_some() {
             lane.backoff.set(None);
         }
         result
@@ -176,21 +219,27 @@ impl std::fmt::Debug for Store {
 }
 
 impl Lane {
-    fn new(running_max: usize) -> Self {
+    fn new(running: Semaphore, pause_max: Duration) -> Self {
         Self {
-            running: Semaphore::new(ByteCount::from(running_max).0),
+            running,
             next_in_line: Semaphore::new(1),
             backoff: Watch::new(None),
-            failure: RefCell::new(None),
+            pause_max,
         }
     }
 
-    /// Waits until a request may start, and returns the pause that applies to it.
-    async fn wait_for_turn(&self) -> Duration {
+    /// Waits until a request may start, and returns the pause that applies to it. It takes its
+    /// permit after that pause, because other lanes may need it.
+    async fn admit(&self) -> (Permit, Duration) {
         let _next = self.next_in_line.acquire(1).await;
+        let pause = self.wait_out_pause().await;
+        (self.running.acquire(1).await, pause)
+    }
+
+    async fn wait_out_pause(&self) -> Duration {
         while let Some(Backoff { pause, until }) = self.backoff.get() {
             if runtime::now() >= until {
-                self.pause_for(pause);
+                self.backoff.set(Some(Backoff::of(pause)));
                 return pause;
             }
             runtime::race(self.backoff.changed(), runtime::sleep_until(until)).await;
@@ -200,17 +249,19 @@ impl Lane {
 
     /// Records the failure of a request that started after `pause`. Requests that fail together
     /// therefore double it only once.
-    fn back_off(&self, pause: Duration, error: &Error) {
-        self.failure.replace(Some(error.clone()));
+    fn back_off(&self, pause: Duration) {
         let current = self.backoff.get().map_or(Duration::ZERO, |it| it.pause);
-        self.pause_for((pause * 2).clamp(BACKOFF_MIN, BACKOFF_MAX).max(current));
+        let pause = (pause * 2).clamp(BACKOFF_MIN, self.pause_max).max(current);
+        self.backoff.set(Some(Backoff::of(pause)));
     }
+}
 
+impl Backoff {
     /// Delays the next request by between half of `pause` and all of it, so that the shards of a
     /// cluster do not return at the same time.
-    fn pause_for(&self, pause: Duration) {
+    fn of(pause: Duration) -> Self {
         let [random] = runtime::random_bytes();
         let until = runtime::now().after(pause * (256 + u32::from(random)) / 512);
-        self.backoff.set(Some(Backoff { pause, until }));
+        Self { pause, until }
     }
 }

@@ -120,6 +120,7 @@ fn error(request: &Request, response: &http::Response<Bytes>) -> Error {
             | "InvalidToken"
             | "TokenRefreshRequired",
         ) => Cause::Credentials,
+        (_, "InvalidObjectState") => Cause::Archived,
         (_, "RequestTimeTooSkewed") => Cause::Clock,
         (408 | 429 | 500.., _) | (_, "RequestTimeout" | "TemporaryRedirect") => Cause::Unavailable,
         (_, "") => Cause::Endpoint,

@@ -129,7 +129,8 @@ fn the_code_of_an_error_determines_its_cause() {
         (403, "SignatureDoesNotMatch", Some(Cause::Credentials)),
         (403, "AccessDenied", Some(Cause::Permission)),
         (403, "RequestTimeTooSkewed", Some(Cause::Clock)),
-        (403, "InvalidObjectState", Some(Cause::Rejected)),
+        (403, "InvalidObjectState", Some(Cause::Archived)),
+        (400, "InvalidRequest", Some(Cause::Rejected)),
         (503, "SlowDown", Some(Cause::Unavailable)),
     ];
     let script = errors.map(|(status, code, _)| {

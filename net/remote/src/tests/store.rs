@@ -6,11 +6,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::testing::on_sim;
-use runtime::{join_all, now, sleep, timeout};
+use runtime::{join_all, now, race, sleep, timeout};
 
-use crate::{Backend, Cause, Error, Operation, Range, Request, Response, Store};
+use crate::{Backend, Cause, Error, Listing, Operation, Page, Range, Request, Response, Store};
 
-/// Takes 10 ms for a request. Keys say how a request ends.
+/// Takes 10 ms for a request. The first part of a key says how a request ends.
 #[derive(Default)]
 struct Fake {
     is_down: Cell<bool>,
@@ -26,21 +26,24 @@ impl Backend for Fake {
         self.starts.borrow_mut().push(now().since_start());
         Box::pin(async move {
             sleep(Duration::from_millis(10)).await;
-            match (request.name(), request.operation()) {
+            let kind = request.name().split('/').next().unwrap();
+            match (kind, request.operation()) {
                 ("hung", _) => std::future::pending().await,
                 ("missing", _) => Err(Error::Missing),
                 (name, _) if name == "denied" || self.is_down.get() => {
                     Err(Error::failed(Cause::Unavailable, "down"))
                 }
                 (_, Operation::Get) => Ok(Response::Bytes("abc".into())),
+                (_, Operation::List) => Ok(Response::Page(Page::default())),
                 _ => Ok(Response::Done),
             }
         })
     }
 }
 
-async fn read_until_it_succeeds(store: &Store) {
-    while store.get("key", Range::Last(3)).await.is_err() {}
+async fn read_until_it_succeeds(store: &Store, kind: &str, number: u32) {
+    let key = format!("{kind}/{number}");
+    while store.get(&key, Range::Last(3)).await.is_err() {}
 }
 
 #[test]
@@ -49,27 +52,61 @@ fn an_outage_gets_few_requests_and_its_end_releases_all() {
         let fake = Rc::new(Fake::default());
         let store = Store::new(fake.clone());
         fake.is_down.set(true);
-        let mut readers = Box::pin(join_all(
-            (0..40).map(|_| read_until_it_succeeds(&store)).collect(),
-        ));
+        let readers = (0..40).map(|number| read_until_it_succeeds(&store, "key", number));
+        let mut readers = Box::pin(join_all(readers.collect()));
         timeout(Duration::from_secs(100), &mut readers)
             .await
             .unwrap_err();
         let starts = fake.starts.take();
-        assert!((20..40).contains(&starts.len()), "{starts:?}");
-        // The eight first requests fail together, which counts as one failure.
-        let first_pause = starts[8].abs_diff(starts[0]);
-        assert!((35..100).contains(&first_pause.as_millis()), "{starts:?}");
-        assert!(store.failure().is_some());
+        // Nine requests are admitted before the first failure.
+        let is_paced = |pair: &[Duration]| pair[1].abs_diff(pair[0]).as_millis() >= 25;
+        assert!(starts[9..].windows(2).all(is_paced), "{starts:?}");
+        // In the second half, each object is tried every 5 to 10 seconds.
+        let late = |it: &&Duration| it.abs_diff(starts[0]).as_secs() >= 50;
+        let count = starts.iter().filter(late).count();
+        assert!((40 * 4..=40 * 10).contains(&count), "{starts:?}");
 
         fake.is_down.set(false);
-        timeout(Duration::from_secs(11), readers).await.unwrap();
+        timeout(Duration::from_secs(12), readers).await.unwrap();
         let metrics = store.metrics();
         let gets = metrics.of(Operation::Get);
-        assert_eq!(
-            (gets.succeeded, gets.bytes, store.failure()),
-            (40, 120, None)
-        );
+        assert_eq!((gets.succeeded, gets.bytes), (40, 120));
+    });
+}
+
+#[test]
+fn objects_that_keep_failing_or_hanging_do_not_stall_the_reads_of_others() {
+    on_sim("failing", |_| async {
+        let store = Store::new(Rc::new(Fake::default()));
+        let failing = (0..20).map(|number| read_until_it_succeeds(&store, "denied", number));
+        let hanging = (0..8).map(|number| read_until_it_succeeds(&store, "hung", number));
+        let (failing, hanging) = (join_all(failing.collect()), join_all(hanging.collect()));
+        let others = async || {
+            for number in 0..10 {
+                sleep(Duration::from_secs(70)).await;
+                let read = read_until_it_succeeds(&store, "key", number);
+                timeout(Duration::from_secs(1), read).await.unwrap();
+            }
+        };
+        let mut failing = Box::pin(failing);
+        race(&mut failing, Box::pin(others())).await;
+        race(race(failing, hanging), Box::pin(others())).await;
+    });
+}
+
+#[test]
+fn refused_uploads_back_off_although_listings_succeed() {
+    on_sim("refused", |_| async {
+        let store = Store::new(Rc::new(Fake::default()));
+        let (started, mut count) = (now(), 0);
+        while now().since(started) < Duration::from_secs(100) {
+            store.put("denied", Vec::new()).await.unwrap_err();
+            let listing = store.list("key/", Listing::Keys, None);
+            let listed = timeout(Duration::from_secs(1), listing).await;
+            assert_eq!(listed.unwrap(), Ok(Page::default()));
+            count += 1;
+        }
+        assert!((15..32).contains(&count), "{count}");
     });
 }
 
