@@ -9,10 +9,11 @@ use serde_json::{Value, json};
 
 use super::fixture::{Fixture, signal, stderr, wait_for_exit};
 use crate::authorization::AUTHORIZER;
-use crate::mirror_topics::requests::{Mirror, TOPIC};
+use crate::mirror_topics::requests::{Mirror, TOPIC, eventually};
 use crate::replication::{self, caller, code, record};
 use crate::support::librdkafka::TIMEOUT;
 use crate::support::{Broker, Port, Scratch};
+use crate::tiered::TASK_INTERVAL;
 
 /// The most events that a test reads while it waits for one. A copier prints one per second.
 const EVENTS_MAX: usize = 90;
@@ -179,6 +180,30 @@ fn a_mirror_outlives_its_source_and_is_promoted_only_by_force() {
     );
     assert_eq!(target.consumed("t"), b"b\nc\nd\n");
     assert_eq!(clusters.status()["state"], "conflict");
+}
+
+#[test]
+fn a_status_waits_for_the_download_of_tiered_batches() {
+    let scratch = Scratch::new("mirror-slow-source");
+    // At this rate, the second download takes longer than a status repeats its fetches.
+    let rate = "remote.log.manager.fetch.max.bytes.per.second=60";
+    let arguments = ["--cores", "1", "--set", TASK_INTERVAL, "--set", rate];
+    let broker = Broker::start_with(scratch.path(), &arguments);
+    let clusters = Clusters {
+        source: Fixture { scratch, broker },
+        target: Fixture::new("mirror-slow-target"),
+    };
+    let source = &clusters.source;
+    source.run_ok("topic create t --partitions 2");
+    source.produce("t --partition 0", b"a\n");
+    source.produce("t --partition 1", b"b\n");
+    clusters.copier("").await_copy();
+    source.run_ok("config set --topic t remote.storage.enable=true local.retention.ms=1");
+    eventually(|| {
+        let partitions = &source.json("topic describe t -o json")["partitions"];
+        (0..2_usize).all(|index| partitions[index]["first_local_offset"] == 1)
+    });
+    assert_eq!(clusters.status()["state"], "mirroring");
 }
 
 #[test]

@@ -38,6 +38,10 @@ static READ_LOCK: Mutex<()> = Mutex::new(());
 /// The time limit for a query, because a topic may have few records in a large range of offsets.
 const TIME_MAX: Duration = Duration::from_secs(4);
 
+/// Paces the fetches while the broker downloads tiered records. It is short, because a fetch at the
+/// end of one partition delays the next partition.
+const FETCH_WAIT: Duration = Duration::from_millis(5);
+
 /// The timeout of one poll for the next record.
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -88,6 +92,9 @@ pub(super) fn read(
         logs = earlier.collect_map();
         window = window.saturating_mul(4);
     }
+    if shown.is_empty() && consumer.cluster().now() > deadline {
+        return Err(format!("no records of {topic} arrived within {TIME_MAX:?}").into());
+    }
     documents(consumer.cluster(), shown.into_values().collect())
 }
 
@@ -117,7 +124,7 @@ pub(super) fn logs(
 pub(super) fn consumer(cluster: Cluster) -> (MutexGuard<'static, ()>, Consumer) {
     let guard = READ_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let options = ConsumerOptions {
-        wait_max: Duration::ZERO,
+        wait_max: FETCH_WAIT,
         fetch_size: FETCH_SIZE,
         buffer_max: FETCH_SIZE,
         headers_max: HEADERS_MAX,

@@ -346,7 +346,7 @@ pub(super) async fn fetch(
 pub(super) struct Sampler<'a> {
     remote: &'a Remote,
     wants: &'a [(&'a Place, i64)],
-    /// The positions in `wants` that are left, and whether a fetch was too small for each.
+    /// The positions in `wants` that are left, and whether a fetch has lacked each one's batch.
     pending: Vec<(usize, bool)>,
     throttled: u32,
 }
@@ -377,7 +377,8 @@ impl<'a> Sampler<'a> {
         let limits = FetchLimits {
             size_max: SAMPLE_SIZE_MAX,
             partition_size_max: [SAMPLE_SIZE_FIRST, SAMPLE_SIZE_MAX][usize::from(is_large)],
-            wait: Duration::ZERO,
+            // The broker may have to download a tiered batch first.
+            wait: [Duration::ZERO, remote.timeout / 3][usize::from(is_large)],
         };
         let asked: Vec<_> = chosen.iter().map(|&position| wants[position]).collect();
         let responses = match fetch(remote, (node, Lane::Admin), &asked, limits).await {
@@ -397,15 +398,18 @@ impl<'a> Sampler<'a> {
             return Some(Vec::new());
         }
         self.throttled = 0;
+        let batches = responses.into_iter().zip(&asked);
+        let batches: Vec<_> = batches.map(|(it, want)| sample(it?, want.1)).collect();
+        // No size limit applies to the first batch of a response, and this fetch has waited for one.
+        let has_failed = is_large && batches.iter().all(Option::is_none);
         let mut found = Vec::new();
-        for (position, response) in chosen.into_iter().zip(responses) {
-            let (place, offset) = wants[position];
-            match response.and_then(|it| sample(it, offset)) {
+        for (position, batch) in chosen.into_iter().zip(batches) {
+            let place = wants[position].0;
+            match batch {
                 Some(bytes) => {
                     found.push((position, bytes.map_err(|it| refusal(remote, place, &it))));
                 }
-                // No size limit applies to the first batch of a response.
-                None if position == first => {
+                None if has_failed => {
                     let ((topic, index), side) = (&place.key, remote.side);
                     let text = format!("{side} sent no records of {topic} partition {index}");
                     found.push((position, Err(Problem(text))));
