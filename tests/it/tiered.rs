@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use record::{BatchBuilder, Compression, NewRecord};
+use record::{BatchBuilder, Batches, Compression, NewRecord};
 use serde_json::json;
 use types::{ErrorCode, TimestampMs};
 use wire::messages as m;
@@ -42,12 +42,22 @@ pub(crate) fn create_topic(address: SocketAddr, name: &str) {
 
 /// Returns the result of ListOffsets for partition 0, as soon as there is one.
 fn offset(address: SocketAddr, topic: &str, timestamp: i64) -> i64 {
+    offset_at_level(address, topic, timestamp, 0)
+}
+
+pub(crate) fn offset_at_level(
+    address: SocketAddr,
+    topic: &str,
+    timestamp: i64,
+    isolation_level: i8,
+) -> i64 {
     let topics = vec![m::list_offsets::Topic {
         name: topic.to_owned(),
         partitions: vec![msg!(list_offsets::Partition { timestamp })],
     }];
     let request = msg!(list_offsets::Request {
         replica_id: -1,
+        isolation_level,
         topics
     });
     let (mut caller, mut found) = (Caller::new(address, "test"), -1);
@@ -202,6 +212,21 @@ fn tiered_records_are_read_and_found_by_time_also_after_a_crash() {
         written.push(60);
         write(broker.address(), &[60]);
     }
+}
+
+#[test]
+fn a_fetch_that_is_behind_does_not_wait_for_more_than_one_object_has() {
+    let scratch = Scratch::new("tiered-min-bytes");
+    let broker = Broker::start_with(scratch.path(), &["--set", TASK_INTERVAL]);
+    create_topic(broker.address(), TOPIC);
+    for timestamp in [10, 20] {
+        write(broker.address(), &[timestamp]);
+    }
+    let mut request = fetch_request(TOPIC, 1 << 20);
+    (request.min_bytes, request.max_wait_ms) = (1 << 20, i32::MAX);
+    let response = Caller::new(broker.address(), "test").call(&request, 12);
+    let records = response.responses[0].partitions[0].records.as_ref();
+    assert_eq!(Batches::new(records.unwrap()).count(), 1);
 }
 
 #[test]

@@ -59,6 +59,12 @@ fn a_tiered_mirror_keeps_its_gaps_and_transactions_and_follows_the_log_start() {
     });
     assert_eq!((raised.error_code, raised.log_start_offset), (0, 6));
     assert_eq!(mirror.visible(), [6, 20]);
+
+    // No tiered record stands in for the newest one while its transaction is open.
+    assert_eq!(mirror.append(21, &[transactional(21, 2)]), Ok(22));
+    let newest = m::list_offsets::MAX_TIMESTAMP;
+    let newest = |level| tiered::offset_at_level(broker.address(), TOPIC, newest, level);
+    assert_eq!([0, 1].map(newest), [21, -1]);
 }
 
 #[test]

@@ -22,6 +22,8 @@ use crate::state::TailBatch;
 /// The size of each read in a scan for the largest timestamp.
 const SCAN_SIZE: ByteCount = ByteCount::mib(1);
 
+const UNBOUNDED: Offset = Offset::new(i64::MAX).expect("it is not negative");
+
 /// The result of a lookup by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampOffset {
@@ -107,17 +109,17 @@ impl Log {
         self.max_timestamp_of_segments(Offset::ZERO, until).await
     }
 
-    /// Like [`Self::max_timestamp`], but ignores the records below `from` or the log start offset.
+    /// Like [`Self::max_timestamp`], but ignores the records below `from` or the log start offset,
+    /// and includes those that are not committed.
     ///
-    /// If one of them has the largest timestamp, this reads the rest of the segment after `from`.
+    /// If an ignored one has the largest timestamp, this reads the rest of the segment after `from`.
     pub async fn max_timestamp_from(
         &self,
         from: Offset,
-        until: Offset,
     ) -> Result<Option<TimestampOffset>, ReadError> {
         let mut from = from.max(self.positions().start);
         let first = self.segment_start(from).await?;
-        let found = self.max_timestamp_of_segments(first, until).await?;
+        let found = self.max_timestamp_of_segments(first, UNBOUNDED).await?;
         if found.is_none_or(|it| it.offset >= from) {
             return Ok(found);
         }
@@ -128,7 +130,7 @@ impl Log {
         };
         let limits = ReadLimits {
             size_max: SCAN_SIZE,
-            until: next_segment.map_or(until, |base| base.min(until)),
+            until: next_segment.unwrap_or_else(|| self.positions().end),
             first_batch: FirstBatch::Whole,
         };
         let mut best = None;
@@ -146,7 +148,7 @@ impl Log {
             from = end;
         }
         if let Some(base) = next_segment {
-            best = later(best, self.max_timestamp_of_segments(base, until).await?);
+            best = later(best, self.max_timestamp_of_segments(base, UNBOUNDED).await?);
         }
         Ok(best)
     }

@@ -228,6 +228,30 @@ both_backends!(
     }
 );
 
+both_backends!(
+    a_log_without_producers_keeps_the_epochs_of_its_deleted_segments,
+    |dir| async move {
+        let mut node = open(&dir).await;
+        for leader_epoch in [2, 2, 5, 7] {
+            let log = node.log(0);
+            log.start_epoch(epoch(leader_epoch)).await.unwrap();
+            append_durably(&log, &batch(1, 10_000, 0)).await;
+        }
+        // The first deletion leaves the active segment, and the second an empty one.
+        for start in [3, 4] {
+            node.log(0).delete_prefix(offset(start)).await.unwrap();
+            node.close().await;
+            node = open(&dir).await;
+            let log = node.log(0);
+            for (requested, end) in [(2, 2), (5, 3), (7, 4)] {
+                let found = log.epoch_end(epoch(requested)).await.unwrap();
+                assert_eq!(found.map(|it| it.end), Some(offset(end)), "from {start}");
+            }
+        }
+        node.close().await;
+    }
+);
+
 both_backends!(lookups_by_time_ignore_earlier_records, |dir| async move {
     let node = open(&dir).await;
     let log = node.log(0);
@@ -244,7 +268,7 @@ both_backends!(lookups_by_time_ignore_earlier_records, |dir| async move {
         let records = || times.iter().copied().zip(0..).filter(|it| it.1 >= from);
         let search = |search| search_block(&batches, offset(from), search).unwrap();
         let largest = records().map(|it| it.0).max().unwrap();
-        let found = log.max_timestamp_from(offset(from), until).await.unwrap();
+        let found = log.max_timestamp_from(offset(from)).await.unwrap();
         let wanted = records().find(|it| it.0 == largest).map(|it| offset(it.1));
         assert_eq!(found.map(|it| it.offset), wanted, "from {from}");
         assert_eq!(search(TimeSearch::Largest), found);

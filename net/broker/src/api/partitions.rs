@@ -33,7 +33,7 @@ pub(crate) async fn execute_all(
             Err(code) => op_results[slot] = Err(code),
         }
     }
-    let mut replies = Vec::new();
+    let (mut local, mut replies) = (None, Vec::new());
     for Group {
         owner,
         slots,
@@ -41,11 +41,15 @@ pub(crate) async fn execute_all(
     } in by_owner.into_groups()
     {
         if owner == shard.id() {
-            let results = execute_each(shard, &parts).await;
-            fill(&mut op_results, &slots, results);
+            local = Some((slots, parts));
         } else {
             replies.push((slots, execute_on(shard, owner, parts).await));
         }
+    }
+    // These may wait until the request's deadline, so the other shards get theirs first.
+    if let Some((slots, parts)) = local {
+        let results = execute_each(shard, &parts).await;
+        fill(&mut op_results, &slots, results);
     }
     for (slots, reply) in replies {
         if let Ok(results) = reply.await {

@@ -83,7 +83,7 @@ pub(super) struct ReadResults {
     /// The preferred read replica of each partition, if any.
     pub(super) preferred_replicas: Vec<Option<NodeId>>,
     pub(super) size: ByteCount,
-    /// Whether an error or a redirect requires an immediate response.
+    /// Whether an error, a redirect or a backlog of tiered records requires an immediate response.
     pub(super) is_urgent: bool,
 }
 
@@ -150,7 +150,13 @@ impl ReadPlan {
         for (part, data) in self.parts.iter().zip(&gathered.outcomes) {
             if let (Ok(part), Ok(data)) = (part, data) {
                 let until = self.isolation.end(data.high_watermark, data.last_stable);
-                positions.push((part.partition, until.max(part.from), self.isolation));
+                let awaits_download = data.is_tiered && data.end.is_none();
+                let from = if awaits_download {
+                    part.from
+                } else {
+                    until.max(part.from)
+                };
+                positions.push((part.partition, from, self.isolation));
             }
         }
         positions
@@ -252,6 +258,9 @@ impl ReadPlan {
         for (data, part) in outcomes.iter_mut().zip(&self.parts) {
             match data {
                 Ok(data) => {
+                    // Waiting would not add the tiered records that follow.
+                    let until = self.isolation.end(data.high_watermark, data.last_stable);
+                    is_urgent |= data.is_tiered && data.end.is_some_and(|end| end < until);
                     let total = size.0 + data.size.0;
                     if size > ByteCount::ZERO && total > self.size_max.0 {
                         data.chunks.clear();

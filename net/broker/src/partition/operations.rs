@@ -223,11 +223,7 @@ impl Partition {
         let Some(tiered) = self.tiered() else {
             return Ok(self.delete_local(offset).await?);
         };
-        Box::pin(self.commit_start(&tiered, offset, epoch)).await?;
-        let tier = tiered.tier();
-        self.delete_local(tier.deleted_below(self.high_watermark()))
-            .await?;
-        Ok(tier.start_or_zero())
+        Box::pin(self.delete_tiered(&tiered, offset, epoch)).await
     }
 
     fn last_tiered(&self) -> Option<PartitionOpResult> {
@@ -281,6 +277,11 @@ impl Partition {
             }
             PartitionOp::AcceptLoss => {
                 self.log.inspect_files().await?;
+                if self.has_tiered_damage() {
+                    // Empty batches would hide records that the object store has.
+                    self.wake_tiering();
+                    return Err(PartitionError::NotAvailable);
+                }
                 self.log.accept_loss();
                 // Offset zero means that there is no deletion for the followers to confirm.
                 PartitionOpResult::Start(Offset::ZERO)

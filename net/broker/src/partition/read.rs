@@ -32,6 +32,8 @@ pub struct PartitionData {
     pub(crate) needs_memory: ByteCount,
     /// The subscription's count of changes before the read, if the reader is subscribed.
     pub(crate) changes: Option<u64>,
+    /// Whether the read was from the object store's cache, which may lack later batches or all.
+    pub(crate) is_tiered: bool,
 }
 
 impl PartitionData {
@@ -48,6 +50,7 @@ impl PartitionData {
             checked: ByteCount::ZERO,
             needs_memory: ByteCount::ZERO,
             changes: None,
+            is_tiered: false,
         }
     }
 
@@ -199,6 +202,7 @@ impl Partition {
             size: read.size,
             end: read.end,
             checked: read.checked,
+            is_tiered: true,
             ..PartitionData::empty(empty.log_start, empty.last_stable, empty.high_watermark)
         })
     }

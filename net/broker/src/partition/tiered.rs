@@ -1,13 +1,16 @@
 //! What a replica of a tiered partition knows beyond its log. `tiering` keeps it current.
 
 use std::cell::{Cell, RefCell};
+use std::pin::Pin;
 use std::rc::Rc;
 
-use runtime::Watch;
+use runtime::{Either, Queue, Semaphore, TaskGroup, Watch, oneshot, race};
 use tier::Tier;
 use types::{ByteCount, LeaderEpoch, Monotonic, Offset};
 
 use crate::remote::{Objects, RemoteError};
+
+type Work<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// The state of one tier. A topic that is tiered again gets a new one.
 pub(crate) struct Tiered {
@@ -25,6 +28,8 @@ pub(crate) struct Tiered {
     pub(crate) backlog: Cell<Option<Backlog>>,
     /// The reason why this leader cannot serve or upload.
     pub(crate) obstacle: RefCell<Option<String>>,
+    /// Held by the one operation of [`Self::on_disk`] that is running.
+    disk: Semaphore,
 }
 
 /// The stable records that a leader has not tiered yet.
@@ -47,6 +52,7 @@ impl Tiered {
             unclean_epoch: Cell::new(None),
             backlog: Cell::new(None),
             obstacle: RefCell::new(None),
+            disk: Semaphore::new(1),
         }
     }
 
@@ -58,6 +64,13 @@ impl Tiered {
     pub(crate) fn awaits_admission(&self) -> Option<LeaderEpoch> {
         let elected = self.elected.get();
         elected.filter(|_| self.admitted.get() != elected)
+    }
+
+    /// Runs the local part of a lookup or a deletion. A request that gives up drops its wait for the
+    /// store, but the kernel cannot cancel a read, and a deletion must not stop halfway. Returns
+    /// `None` if the shard is stopping.
+    pub(super) async fn on_disk<T: 'static>(&self, work: Work<T>) -> Option<T> {
+        run_to_end(&self.objects.remote.tasks, &self.disk, work).await
     }
 
     /// Describes what keeps the partition from being read or tiered.
@@ -74,5 +87,53 @@ impl Tiered {
         }
         let damage = || Some(self.objects.damage()?.1);
         self.obstacle.borrow().clone().or_else(damage)
+    }
+}
+
+/// Waits for `turn`, and then completes `work` even if this future is dropped.
+async fn run_to_end<T: 'static>(
+    tasks: &TaskGroup,
+    turn: &Semaphore,
+    mut work: Work<T>,
+) -> Option<T> {
+    let turn = turn.acquire(1).await;
+    // Work that needs no disk succeeds even after the request's deadline.
+    if let Either::Left(output) = race(&mut work, std::future::ready(())).await {
+        return Some(output);
+    }
+    let (sender, receiver) = oneshot();
+    tasks.spawn(Queue::Latency, async move {
+        let _abandoned = sender.send(work.await);
+        drop(turn);
+    });
+    receiver.await.ok()
+}
+
+#[cfg(test)]
+#[cfg(feature = "sim")]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn abandoned_work_ends_before_other_work_starts() {
+        runtime::testing::on_sim("abandoned", |_| async {
+            let (tasks, turn) = (TaskGroup::new(), Semaphore::new(1));
+            let count = Rc::new(Cell::new(0_u32));
+            let run = || {
+                let count = Rc::clone(&count);
+                let work = async move {
+                    runtime::sleep(Duration::from_secs(10)).await;
+                    count.replace(count.get() + 1)
+                };
+                run_to_end(&tasks, &turn, Box::pin(work))
+            };
+            for _ in 0..3 {
+                let given_up = runtime::timeout(Duration::from_secs(1), run()).await;
+                assert!(given_up.is_err());
+            }
+            assert_eq!(run().await, Some(1));
+        });
     }
 }

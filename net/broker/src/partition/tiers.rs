@@ -92,9 +92,10 @@ impl Partition {
         self.is_tiered_at(from) && self.tiered().is_some_and(|it| !it.objects.is_ready(from))
     }
 
-    /// Returns whether a read has missed a download since readers were last woken.
-    pub fn awaits_store(&self) -> bool {
-        self.tiered().is_some_and(|it| it.objects.is_awaited.get())
+    /// Returns whether a download is running whose end wakes the readers at `from`.
+    pub fn is_downloading(&self, from: Offset) -> bool {
+        self.tiered()
+            .is_some_and(|it| it.objects.is_downloading(from))
     }
 
     /// Reads from the cache of the object store. The result is empty during a download, whose end
@@ -125,7 +126,7 @@ impl Partition {
             let local = start.max(self.log().positions().start);
             let found = match timestamp {
                 Some(timestamp) => self.first_at(tiered, timestamp, local, until).await,
-                None => self.largest(tiered, local, until).await,
+                None => self.largest(tiered, local).await,
             };
             // A search passes over the records that are deleted while it runs.
             let has_moved = self.start_offset() != start || self.log().is_deleted(local);
@@ -151,15 +152,19 @@ impl Partition {
             return Ok(Some(found));
         }
         check_gap(tiered, local)?;
-        let log = self.log();
-        Ok(log
-            .offset_for_timestamp_from(local, timestamp, until)
-            .await?)
+        let log = Rc::clone(self.log());
+        let search = async move { log.offset_for_timestamp_from(local, timestamp, until).await };
+        let found = tiered.on_disk(Box::pin(search)).await;
+        Ok(found.ok_or(PartitionError::NotLeader)??)
     }
 
-    async fn largest(&self, tiered: &Tiered, local: Offset, until: Offset) -> Found {
+    /// The result may not be visible yet. An earlier record must not take its place then.
+    async fn largest(&self, tiered: &Tiered, local: Offset) -> Found {
         check_gap(tiered, local)?;
-        let found = self.log().max_timestamp_from(local, until).await?;
+        let log = Rc::clone(self.log());
+        let search = async move { log.max_timestamp_from(local).await };
+        let found = tiered.on_disk(Box::pin(search)).await;
+        let found = found.ok_or(PartitionError::NotLeader)??;
         if local == self.start_offset() {
             return Ok(found);
         }
@@ -191,6 +196,38 @@ impl Partition {
         } else {
             Err(PartitionError::TimedOut)
         }
+    }
+
+    /// Commits `to` as the log start offset, deletes the local records below it, and returns it.
+    pub(super) async fn delete_tiered(
+        &self,
+        tiered: &Tiered,
+        to: Offset,
+        epoch: LeaderEpoch,
+    ) -> Result<Offset, PartitionError> {
+        self.commit_start(tiered, to, epoch).await?;
+        let (tier, log, deleting) = (tiered.tier(), Rc::clone(self.log()), self.begin_deletion());
+        let to = tier.deleted_below(self.high_watermark());
+        let deletion = async move {
+            let deleted = log.delete_prefix(to).await;
+            drop(deleting);
+            deleted
+        };
+        let deleted = tiered.on_disk(Box::pin(deletion)).await;
+        deleted.ok_or(PartitionError::NotLeader)??;
+        self.notify_log_change();
+        Ok(tier.start_or_zero())
+    }
+
+    /// Returns whether a damaged segment has tiered records that this replica has yet to delete.
+    pub(super) fn has_tiered_damage(&self) -> bool {
+        let (Some(tiered), false) = (self.tiered(), self.is_held()) else {
+            return false;
+        };
+        let (end, local) = (tiered.tier().end(), self.log().positions());
+        local.start < end
+            && end <= local.high_watermark
+            && self.log().damaged_segments().iter().any(|&base| base < end)
     }
 
     /// Deletes the local records below `to`, and tells the followers.

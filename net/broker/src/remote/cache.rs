@@ -2,14 +2,14 @@
 //!
 //! A committed record never changes, so a block is found by its offsets, and is never invalidated.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use runtime::{Permit, Semaphore, Watch, race};
+use runtime::{Either, Permit, Semaphore, Watch, race};
 use storage::Footer;
 use tier::{Directory, Key};
 use types::{ByteCount, Monotonic, Offset};
@@ -26,6 +26,9 @@ const IDLE_TIME: Duration = Duration::from_secs(30);
 
 /// The interval at which a download that waits for memory looks for evictable blocks.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The interval at which such a download checks that a reader still wants it.
+const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of sequential readers that are remembered.
 const READERS_MAX: usize = 1_024;
@@ -58,6 +61,8 @@ struct Slot {
     size: u64,
     /// `None` during the download.
     loaded: Option<(Rc<Block>, Rank)>,
+    /// Whether a reader has asked for the loading block since the last check.
+    is_asked: Cell<bool>,
 }
 
 /// Consecutive reads, each of which has started where the one before ended.
@@ -108,6 +113,14 @@ impl Blocks {
         }
     }
 
+    /// Records that a reader waits for the loading block that has an offset.
+    pub(super) fn ask(&self, place: Place) {
+        let slots = self.slots.borrow();
+        if let Some((_, slot)) = after(&slots, place).next() {
+            slot.is_asked.set(true);
+        }
+    }
+
     /// Returns the end and the size of the consecutive blocks from an offset on that are present or
     /// loading. It stops counting at `size_max`.
     pub(super) fn extent(&self, place: Place, size_max: u64) -> (Offset, u64) {
@@ -127,6 +140,7 @@ impl Blocks {
             first: block.first,
             size: block.section.size,
             loaded: None,
+            is_asked: Cell::new(false),
         };
         self.slots.borrow_mut().insert((id, block.end), slot);
     }
@@ -159,8 +173,35 @@ impl Blocks {
         }
     }
 
+    /// Waits for the memory of the loading block that ends at `place`. Gives up if nobody asks for
+    /// it even after `wake_readers`, because it would only delay the blocks of other readers.
+    pub(super) async fn reserve(
+        &self,
+        place: Place,
+        size: u64,
+        wake_readers: impl Fn(),
+    ) -> Option<Permit> {
+        let is_asked = || (self.slots.borrow().get(&place)).is_some_and(|it| it.is_asked.take());
+        let abandoned = async {
+            loop {
+                runtime::sleep(ASK_INTERVAL).await;
+                if !is_asked() {
+                    wake_readers();
+                    runtime::sleep(ASK_INTERVAL).await;
+                    if !is_asked() {
+                        return;
+                    }
+                }
+            }
+        };
+        match race(self.wait_for_room(size), abandoned).await {
+            Either::Left(memory) => Some(memory),
+            Either::Right(()) => None,
+        }
+    }
+
     /// Waits for memory in arrival order. More than the cache holds is granted once it is empty.
-    pub(super) async fn reserve(&self, size: u64) -> Permit {
+    async fn wait_for_room(&self, size: u64) -> Permit {
         let _next = self.next_in_line.acquire(1).await;
         loop {
             let released = self.released.changed();
@@ -261,5 +302,40 @@ impl Footers {
         }
         self.by_key.insert(key, index.clone());
         self.order.push_back(key);
+    }
+}
+
+#[cfg(test)]
+#[cfg(feature = "sim")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_download_that_is_still_wanted_keeps_waiting_for_memory() {
+        runtime::testing::on_sim("abandoned", |_| async {
+            let blocks = &Blocks::new(10);
+            let taken = blocks.wait_for_room(10).await;
+            let download = |id: u64, has_reader: bool| async move {
+                let (first, end) = (Offset::ZERO, Offset::ZERO.advance(1));
+                let slot = Slot {
+                    first,
+                    size: 10,
+                    loaded: None,
+                    is_asked: Cell::new(false),
+                };
+                blocks.slots.borrow_mut().insert((id, end), slot);
+                let wake = || {
+                    if has_reader {
+                        blocks.ask((id, first));
+                    }
+                };
+                blocks.reserve((id, end), 10, wake).await.is_some()
+            };
+            let downloads = vec![download(0, false), download(1, true)];
+            let mut downloads = Box::pin(runtime::join_all(downloads));
+            race(&mut downloads, runtime::sleep(UNREAD_TIME)).await;
+            drop(taken);
+            assert_eq!(downloads.await, [false, true]);
+        });
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct Objects {
     /// Set whenever a download ends.
     pub(super) arrived: Watch<()>,
     /// Whether a read has found no block since `on_arrival` was last called.
-    pub(crate) is_awaited: Cell<bool>,
+    pub(super) is_awaited: Cell<bool>,
     pub(super) on_arrival: Box<dyn Fn()>,
     /// The latest offset that could not be downloaded although the store works.
     pub(super) damage: RefCell<Option<(Offset, RemoteError)>>,
@@ -108,6 +108,11 @@ impl Objects {
     }
 
     fn decode(&self, key: Key, suffix: &[u8]) -> Result<Index, FooterError> {
+        // Concurrent downloads of a footer then share one copy.
+        let cached = self.remote.footers.borrow().get(self.id, key);
+        if let Some(index) = cached {
+            return Ok(index);
+        }
         let mut footer = Footer::decode(&self.name(key), suffix)?;
         let directory = Directory::from_bytes(key, &std::mem::take(&mut footer.directory));
         let directory = directory.ok().filter(|_| footer.end == key.end);
@@ -161,18 +166,23 @@ impl Objects {
         }
     }
 
-    /// Finds the first object that ends above `from` and has `timestamp` or a later one. If the
+    /// Finds the first object that overlaps `offsets` and has `timestamp` or a later one. If the
     /// result is a page instead, there is no such object up to that page's end.
     pub(super) async fn find(
         &self,
-        from: Offset,
+        offsets: std::ops::Range<Offset>,
         timestamp: TimestampMs,
     ) -> Result<Entry, RemoteError> {
+        let from = offsets.start;
         let mut entry = self.tier.get().root().ok_or(RemoteError::Gap(from))?;
-        while entry.is_page
-            && let Some(next) = self.directory(entry).await?.find(from, timestamp)
-        {
-            entry = next;
+        while entry.is_page {
+            let directory = self.directory(entry).await?;
+            let mut entries = directory.entries_from(from).iter();
+            let last = entries.find(|it| it.key.end >= offsets.end);
+            match directory.find(from, timestamp) {
+                Some(next) if last.is_none_or(|it| next.key.end <= it.key.end) => entry = next,
+                _ => break,
+            }
         }
         Ok(entry)
     }

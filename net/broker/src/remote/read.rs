@@ -71,6 +71,13 @@ impl Objects {
         !matches!(self.block(from), Ok(None))
     }
 
+    /// Returns whether a download is running whose end wakes the readers at `from`.
+    pub(crate) fn is_downloading(&self, from: Offset) -> bool {
+        let (place, downloads) = ((self.id, from), self.remote.downloads.borrow());
+        matches!(downloads.get(&place), Some(Ok(())))
+            || matches!(self.remote.blocks.get(place), Lookup::Loading)
+    }
+
     /// Describes a damaged or missing object that has records of the partition.
     pub(crate) fn damage(&self) -> Option<(Offset, String)> {
         let (damage, tier) = (self.damage.borrow(), self.tier.get());
@@ -101,7 +108,7 @@ impl Objects {
         }
         match self.remote.blocks.get((self.id, from)) {
             Lookup::Ready(block) => return Ok(Some(block)),
-            Lookup::Loading => {}
+            Lookup::Loading => self.remote.blocks.ask((self.id, from)),
             Lookup::Absent => self.start_download(from, None)?,
         }
         self.is_awaited.set(true);
@@ -177,8 +184,12 @@ impl Objects {
 
     /// Downloads absent blocks of one object, and returns the result for the first.
     async fn load(&self, from: Offset, ahead: Option<u64>) -> Result<(), RemoteError> {
-        let entry = self.find(from, TimestampMs(i64::MIN)).await?;
+        let entry = self
+            .find(from..from.advance(1), TimestampMs(i64::MIN))
+            .await?;
         let (cache, key) = (&self.remote.blocks, entry.key);
+        // An object that keeps failing must not hold the memory of the others during its pauses.
+        self.remote.store()?.wait_for(&self.name(key)).await;
         let footer = self.index(key).await?.footer;
         let first = footer.block_at(from).filter(|_| footer.first <= from);
         let blocks = &footer.blocks[first.ok_or(RemoteError::Gap(from))?..];
@@ -204,19 +215,24 @@ impl Objects {
         results.into_iter().next().unwrap_or(Ok(()))
     }
 
-    /// Ends the download of consecutive blocks. Fails if the first one is not intact.
+    /// Ends the download of consecutive blocks. Fails if the first one is not intact. Without
+    /// `memory`, there is only one block, which a reader has asked for.
     async fn load_blocks(
         &self,
         key: Key,
         footer: &Rc<Footer>,
         blocks: &[storage::Block],
-        memory: Option<Permit>,
+        mut memory: Option<Permit>,
     ) -> Result<(), RemoteError> {
         let (cache, name) = (&self.remote.blocks, self.name(key));
-        let memory = Rc::new(match memory {
-            Some(memory) => memory,
-            None => cache.reserve(memory_of(footer, blocks)).await,
-        });
+        if memory.is_none() {
+            let (place, size) = ((self.id, blocks[0].end), memory_of(footer, blocks));
+            memory = cache.reserve(place, size, || self.announce()).await;
+        }
+        let Some(memory) = memory.map(Rc::new) else {
+            cache.finish((self.id, blocks[0].end), None);
+            return Ok(());
+        };
         let mut result = self.get_intact(&name, blocks).await;
         if result.as_ref().is_ok_and(Vec::is_empty) {
             result = self.get_intact(&name, blocks).await;

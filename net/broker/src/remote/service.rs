@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use controller::Image;
-use remote::{Listing, Range, Store};
+use remote::{Cause, Listing, Range, Store};
 use runtime::{LogRateLimiter, Semaphore, Sender, TaskGroup, Watch, oneshot};
 use storage::ObjectLimits;
 use tier::Commit;
@@ -150,9 +150,10 @@ impl Remote {
 
     pub(super) async fn get(&self, name: &str, range: Range) -> Result<Bytes, RemoteError> {
         let got = self.store()?.get(name, range).await;
-        got.map_err(|error| match error {
-            remote::Error::Missing => RemoteError::Missing(name.to_owned()),
-            error @ remote::Error::Failed { .. } => RemoteError::Unavailable(error),
+        got.map_err(|error| match error.cause() {
+            None => RemoteError::Missing(name.to_owned()),
+            Some(Cause::Archived) => RemoteError::damaged(name, error),
+            Some(_) => RemoteError::Unavailable(error),
         })
     }
 

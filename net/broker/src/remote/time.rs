@@ -27,7 +27,7 @@ impl Objects {
         };
         let (mut from, until) = (tier.start_or_zero(), until.min(root.key.end));
         while from < until {
-            let entry = self.find(from, timestamp).await?;
+            let entry = self.find(from..until, timestamp).await?;
             if !entry.is_page {
                 let footer = self.index(entry.key).await?.footer;
                 let is_candidate = |it: &&storage::Block| {

@@ -36,7 +36,7 @@ fn reason_to_wake(owner: &Shard, &(id, from, isolation): &WaitPart) -> Option<&'
     let end = isolation.end(published.high_watermark, published.last_stable);
     if published.offline.is_some() || partition.is_cut_off() {
         Some("the partition refuses reads")
-    } else if partition.awaits_store() {
+    } else if partition.is_downloading(from) {
         None
     } else {
         let end = end.min(isolation.end(now.high_watermark, now.last_stable));
