@@ -120,8 +120,8 @@ impl Store {
         }
     }
 
-    /// Waits out the pause after a failed get of an object. [`Self::get`] does so too, but its caller
-    /// may not want to hold memory meanwhile.
+    /// Waits out the pause after a failed get of an object. [`Self::get`] does so too, but its
+    /// caller may not want to hold memory meanwhile.
     pub async fn wait_for(&self, key: &str) {
         let until = self.0.failing.borrow().get(key).map(|it| it.until);
         if let Some(until) = until {
