@@ -100,6 +100,12 @@ types::mutants! {
         SizeCountsOverlap,
         /// A fetch waits for the object store, and its other partitions wait with it.
         FetchAwaitsStore,
+        /// A log that restarts at the tiered end keeps no copy of its committed records.
+        RestartKeepsNoCopy,
+        /// A tier is deleted because the metadata has used its ID for something else.
+        AllocatedTierDeleted,
+        /// The replicas keep their different log start offsets after tiering is disabled.
+        LogStartsDiffer,
     }
 }
 

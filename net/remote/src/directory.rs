@@ -191,7 +191,7 @@ impl Directory {
     }
 }
 
-/// Returns whether a request is for something deeper than a claim, `<cluster ID>/claims/<number>`.
+/// Returns whether a request is for something deeper than a claim, `<cluster ID>/claims/<name>`.
 fn is_in_tier(request: &Request) -> bool {
     request.name().matches('/').count() > 2
 }

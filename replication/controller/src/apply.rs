@@ -57,7 +57,7 @@ impl Image {
             Record::GroupConfigsChanged(record) => self.change_group_configs(record),
             Record::TierChanged { topic, tier } => self.change_tier(*topic, *tier),
             Record::TiersAdvanced(tiers) => self.advance_tiers(tiers),
-            Record::ClaimChanged { number } => self.change_claim(*number),
+            Record::ClaimChanged { name } => self.change_claim(*name),
         }
         self.revision += 1;
         // A counter that went back would hand out a number twice (invariant 3 of the crate).
@@ -112,7 +112,7 @@ impl Image {
             Record::GroupConfigsChanged(record) => check_order(&record.changes),
             Record::TierChanged { topic, tier } => self.check_tier(*topic, *tier),
             Record::TiersAdvanced(tiers) => self.check_advances(tiers),
-            Record::ClaimChanged { number } => self.check_claim(*number),
+            Record::ClaimChanged { name } => self.check_claim(name.number),
         }
     }
 

@@ -115,8 +115,8 @@ impl Controller {
                 epoch,
                 commits,
             } => tiers::advance(&context, (*node, *epoch), commits),
-            Request::ChangeClaim { previous, number } => {
-                Ok(tiers::change_claim(&context, *previous, *number))
+            Request::ChangeClaim { previous, name } => {
+                Ok(tiers::change_claim(&context, *previous, *name))
             }
         }
     }

@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use tier::{Claim, Tier};
+use tier::{Claim, Tier, TierName};
 use types::{
     Incarnation, LeaderEpoch, NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName,
     TopicPartition,
@@ -87,6 +87,9 @@ pub const FIRST_LEADER_EPOCH_MAX: LeaderEpoch =
 /// The config that [`Image::min_insync_replicas`] reads.
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
+/// The topic config that allows a topic to lose its tier.
+pub(crate) const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+
 /// The topic config that gives a topic a tier.
 pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 
@@ -124,6 +127,9 @@ impl Topic {
         })
     }
 }
+
+/// The number of removed tiers that are remembered. Only their objects are deleted from the store.
+pub(crate) const REMOVED_TIERS_MAX: usize = 10_000;
 
 /// No real cluster reaches this value. A larger counter is treated as corruption, because it could
 /// overflow later.
@@ -163,6 +169,8 @@ pub struct Image {
     /// The tiers of the other partitions. They are apart from the topics, so that a commit does not
     /// copy its topic.
     pub(crate) tiers: SharedMap<TopicPartition, Tier>,
+    /// The latest [`REMOVED_TIERS_MAX`] tiers that were removed, by the revision at that time.
+    pub(crate) removed_tiers: SharedMap<u64, TierName>,
     pub(crate) claim: Claim,
 }
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tier::Claim;
+use tier::{Claim, ClaimName};
 use types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch, TimestampMs, TopicId};
 
 use crate::image::{
@@ -98,6 +98,7 @@ impl Image {
         let ids: Vec<TopicId> = self.topics().map(|topic| topic.id).collect();
         let mut newest_epoch = time.leader_epoch_after(self.first_leader_epoch);
         for id in ids {
+            let is_tiered = self.tier_id(id).is_some();
             let topic = self.topics.get_mut(&id).map(Arc::make_mut);
             for partition in topic.into_iter().flat_map(|it| &mut it.partitions) {
                 partition.leader_epoch = time.leader_epoch_after(partition.leader_epoch);
@@ -106,6 +107,9 @@ impl Image {
                 partition.partition_epoch = PartitionEpoch(epoch);
                 if partition.replicas.len() > 1 {
                     await_longest_log(partition, &registered, lost);
+                } else if is_tiered {
+                    // Even a sole replica's log may contradict the objects of the lost history.
+                    partition.unclean_epoch = Some(partition.leader_epoch);
                 }
                 // This image bypasses `apply`, and an invalid snapshot would stop every start.
                 assert!(partition.check());
@@ -121,8 +125,9 @@ impl Image {
     /// Makes leaders look for objects whose commits were lost. That includes partitions that are
     /// added later, because the lost history may have had them.
     fn distrust_tiers(&mut self) {
+        let (number, nonce) = (self.revision, 0);
         self.claim = Claim {
-            number: self.revision,
+            name: ClaimName { number, nonce },
             is_committed: false,
         };
         let initial = self.tiered_topics.values_mut();

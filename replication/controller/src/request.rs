@@ -8,7 +8,7 @@ mod cluster;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tier::{Claim, Commit, Refusal};
+use tier::{Claim, ClaimName, Commit, Refusal};
 use types::{Incarnation, NodeId, ProducerId, TopicId, TopicName, TopicPartition};
 
 use crate::acl::{Acl, AclFilter};
@@ -133,7 +133,7 @@ pub enum Request {
     /// Commits a claim that is in the object store, if the current one is still `previous`.
     ChangeClaim {
         previous: Claim,
-        number: u64,
+        name: ClaimName,
     },
 }
 

@@ -9,7 +9,7 @@ mod stored;
 
 use std::sync::Arc;
 
-use tier::{Claim, Tier, TierId};
+use tier::{Claim, ClaimName, Tier, TierId, TierName};
 use types::limits::TOPIC_PARTITIONS_MAX;
 use types::{CollectMap, Incarnation, LeaderEpoch, NodeId, TimestampMs, TopicId};
 
@@ -20,7 +20,8 @@ use crate::archive::{self, FieldError, QuotaEntityV1, ensure, tiers};
 use crate::credential::CredentialChange;
 use crate::image::{
     Broker, COUNTER_MAX, Configs, FIRST_LEADER_EPOCH_MAX, Image, LEVEL_CLUSTER, LEVEL_EPOCHS,
-    LEVEL_NEWEST, LEVEL_SECURITY, LEVEL_TIERS, LEVEL_TRANSACTIONS, Partition, Topic, collision_key,
+    LEVEL_NEWEST, LEVEL_SECURITY, LEVEL_TIERS, LEVEL_TRANSACTIONS, Partition, REMOVED_TIERS_MAX,
+    Topic, collision_key,
 };
 use crate::quota::{QuotaEntity, Quotas};
 use crate::snapshot::stored::{
@@ -142,7 +143,11 @@ fn with_tiers(base: ImageV6, image: &Image) -> ImageV7 {
             .map(|(topic, initial)| (topic.0, initial.id.0, initial.is_verified))
             .collect(),
         tiers: tiers::stored_tiers(image.tiers.iter()),
-        claim: image.claim.number,
+        removed_tiers: (image.removed_tiers.iter())
+            .map(|(revision, name)| (*revision, name.topic.0, name.id.0))
+            .collect(),
+        claim: image.claim.name.number,
+        claim_nonce: image.claim.name.nonce,
         is_claim_committed: image.claim.is_committed,
     }
 }
@@ -165,9 +170,19 @@ fn image_with_tiers(stored: ImageV7) -> Result<Image, SnapshotError> {
         let is_valid = image.tier(id).is_some_and(|it| it.id == tier.id);
         ensure(is_valid && image.tiers.insert(id, tier).is_none(), "tiers")?;
     }
+    for (revision, topic, id) in stored.removed_tiers {
+        let (topic, id) = (TopicId(topic), TierId(id));
+        let has_room = image.removed_tiers.len() < REMOVED_TIERS_MAX;
+        let is_valid = has_room && revision < image.revision && image.was_allocated(id);
+        let known = image.removed_tiers.insert(revision, TierName { id, topic });
+        ensure(is_valid && known.is_none(), "removed_tiers")?;
+    }
     ensure(stored.claim <= image.revision, "claim")?;
     image.claim = Claim {
-        number: stored.claim,
+        name: ClaimName {
+            number: stored.claim,
+            nonce: stored.claim_nonce,
+        },
         is_committed: stored.is_claim_committed,
     };
     Ok(image)

@@ -340,6 +340,12 @@ impl Leader {
         starts.fold(self.log.start, Offset::min)
     }
 
+    /// Returns the log start offsets of the in-sync followers that have fetched.
+    pub fn follower_log_starts(&self) -> impl Iterator<Item = Offset> {
+        let in_sync = self.replicas.followers().iter().filter(|it| it.is_in_sync);
+        in_sync.filter_map(|it| Some(it.reported?.log_start))
+    }
+
     /// Returns the offset from which compaction must keep tombstones for followers that are
     /// catching up. A follower that misses a tombstone starts over, so a long copy might otherwise
     /// never finish.

@@ -50,9 +50,18 @@ impl Adoption {
         if is_candidate {
             self.parent = self.parent.max(Some(key));
         }
+        // The predecessor shows that this is the right store, and can replace a lost head's footer.
+        let followed = self.tier.head_key().filter(|head| head.follows(key));
+        self.parent = self.parent.max(followed);
+    }
+
+    /// Returns whether an object has a later epoch than this leader, which then adopts nothing.
+    pub fn is_deposed(&self) -> bool {
+        self.is_deposed
     }
 
     /// Returns the object whose footer [`Self::object`] needs, or `None` if none can be adopted.
+    /// If that is the tier's head, it may be missing.
     pub fn parent(&self) -> Option<Key> {
         self.parent.filter(|_| !self.is_deposed)
     }

@@ -17,6 +17,9 @@ pub struct Retention {
     pub untiered: ByteCount,
     /// The records that the same limits would delete from the local log if it were not tiered.
     pub expired: OffsetRange,
+    /// The tiered end after the log was examined. Records below it may have left the log meanwhile
+    /// without having expired.
+    pub tiered_end: Offset,
 }
 
 /// What a sweep does about a listed object.
@@ -40,7 +43,7 @@ pub enum Fate {
     InUse,
     /// Its topic was deleted or is no longer tiered. Delete all its objects.
     Retired,
-    /// The metadata never allocated its ID. Report it, and keep its objects.
+    /// The metadata does not remember it. Report it, and keep its objects.
     Unknown,
 }
 
@@ -69,7 +72,8 @@ impl Tier {
         }
         // A gap before the local log is passed only together with records that have expired.
         let local = retention.expired;
-        if start >= self.end() && local.end > local.start {
+        let is_current = start >= retention.tiered_end || mutants::is_on(Mutant::EvictionExpires);
+        if start >= self.end() && is_current && local.end > local.start {
             start = start.max(local.end);
         }
         start
@@ -130,11 +134,12 @@ impl Tier {
 }
 
 impl TierName {
-    /// Decides about a listed tier, given its topic's present one.
-    pub fn fate(self, current: Option<TierId>, was_allocated: bool) -> Fate {
+    /// Decides about a listed tier, given its topic's present one. An unused ID is no reason to
+    /// delete it, because a restored cluster hands out the IDs of its lost history again.
+    pub fn fate(self, current: Option<TierId>, was_removed: impl FnOnce() -> bool) -> Fate {
         if current == Some(self.id) {
             Fate::InUse
-        } else if was_allocated || mutants::is_on(Mutant::UnknownTierDeleted) {
+        } else if was_removed() || mutants::is_on(Mutant::UnknownTierDeleted) {
             Fate::Retired
         } else {
             Fate::Unknown

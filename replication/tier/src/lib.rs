@@ -10,7 +10,8 @@
 //! | the controller's node | in each task interval | [`Claim::next`], [`TierName::fate`] |
 //! | every node | in each task interval | [`Claim::is_among`] |
 //! | every replica | its tier or log has changed | [`Tier::deleted_below`], [`Tier::evictable_below`] |
-//! | a leader | before it serves | [`Adoption`] if the tier is unverified, then [`Tier::matches`] |
+//! | every replica | before it takes a role | [`Tier::is_suspect`], [`Tier::admission`] |
+//! | a leader | the tier is unverified | [`Adoption`] |
 //! | a leader | records are pending | [`Tier::may_upload`], [`Pending::is_due`], [`Tier::next_object`] |
 //! | a leader | it takes over, or deletes records | [`Tier::retained_from`], [`Tier::start_commit`] |
 //! | a leader | it sweeps | [`Tier::judge`] |
@@ -34,7 +35,7 @@ pub use adoption::Adoption;
 pub use claim::Claim;
 pub use directory::{Directory, Entry};
 pub use garbage::{Fate, Retention, Verdict};
-pub use local::LocalLog;
-pub use names::{CLAIMS, Key, TIERS, TierId, TierName, claim_name, parse_claim};
+pub use local::{Admission, LocalLog};
+pub use names::{CLAIMS, ClaimName, Key, TIERS, TierId, TierName};
 pub use pointer::{Commit, Head, LastBatch, Refusal, Tier};
 pub use upload::{Attempt, Batches, Object, Pending, UploadLimits};

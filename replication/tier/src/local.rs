@@ -1,6 +1,6 @@
 //! Compares a replica's log with the tier, and limits what the replica may delete.
 
-use types::{LeaderEpoch, Offset};
+use types::{LeaderEpoch, Offset, OffsetRange};
 
 use crate::mutants::{self, Mutant};
 use crate::pointer::Tier;
@@ -12,14 +12,50 @@ pub struct LocalLog {
     pub end: Offset,
     /// The leader epoch of the last record below [`Tier::end`], if the log has one.
     pub epoch: Option<LeaderEpoch>,
-    /// The checksum of that record's batch, or `None` to skip the comparison. A sole replica keeps
-    /// its epoch even when it is restored, so it passes this before it first serves a verified tier.
+    /// The checksum of that record's batch. A restored replica may have used an epoch again, so only
+    /// the admission of a replicated log that is not suspect may skip this comparison.
     pub crc: Option<u32>,
 }
 
+/// What a replica does with its log before it takes a role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Admission {
+    Keep,
+    /// Copy the log aside and keep it. The tier has deleted some of its offsets, and has no record
+    /// left that could show whether those were the same records.
+    Copy,
+    /// Copy aside what the store does not confirm, and restart the log at the tiered end.
+    Restart,
+}
+
 impl Tier {
-    /// Returns whether a log reaches the tiered end and agrees with the tiered records. A leader
-    /// whose log does not match must restart it at the tiered end before it serves.
+    /// Returns whether a log's records below the tiered end may be from another history, even if
+    /// their epochs agree. `reached` is its latest epoch, and `unclean` that of the latest unclean
+    /// election or recovery. The tier must be verified.
+    pub fn is_suspect(
+        &self,
+        local: OffsetRange,
+        reached: LeaderEpoch,
+        unclean: Option<LeaderEpoch>,
+    ) -> bool {
+        Some(reached) < unclean
+            && local.start < local.end.min(self.end())
+            && !mutants::is_on(Mutant::SuspectLogTrusted)
+    }
+
+    /// Decides about the log of a leader or a follower. A follower that is not suspect leaves the
+    /// comparison to its leader.
+    pub fn admission(&self, log: &LocalLog, leads: bool, is_suspect: bool) -> Admission {
+        if (leads || is_suspect) && !self.matches(log) {
+            Admission::Restart
+        } else if is_suspect && self.live_head().is_none() {
+            Admission::Copy
+        } else {
+            Admission::Keep
+        }
+    }
+
+    /// Returns whether a log reaches the tiered end and agrees with the tiered records.
     pub fn matches(&self, log: &LocalLog) -> bool {
         if log.end < self.end() {
             return false;

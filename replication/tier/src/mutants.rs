@@ -17,11 +17,17 @@ types::mutants! {
         SweepDeletesHeadSequence,
         /// A leader overtakes and deletes objects whose commits the metadata has lost.
         LostCommitsSwept,
-        /// A tier is deleted although this metadata never allocated its ID.
+        /// A tier is deleted although this metadata never removed it.
         UnknownTierDeleted,
         /// A node uploads and deletes although its claim is not in the store.
         ClaimIgnored,
         /// A recovered quorum trusts the heads in its metadata.
         RecoveryTrustsPointer,
+        /// Epochs alone decide whether a log matches, even after a loss of records or metadata.
+        SuspectLogTrusted,
+        /// The controller moves the claim to its own store although the cluster has other nodes.
+        ClaimMovesInCluster,
+        /// Retention takes records for expired that were deleted locally after their upload.
+        EvictionExpires,
     }
 }

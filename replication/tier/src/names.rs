@@ -9,7 +9,7 @@ use types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 /// The prefix of all tiers. Each continues with a [`TierName`] and a slash.
 pub const TIERS: &str = "tiers/";
 
-/// The prefix of all claims. Each continues with a [`claim_name`].
+/// The prefix of all claims. Each continues with a [`ClaimName`].
 pub const CLAIMS: &str = "claims/";
 
 /// Identifies one period in which a topic is tiered. It comes from the counter of incarnations.
@@ -88,11 +88,27 @@ impl fmt::Display for Key {
     }
 }
 
-pub fn claim_name(number: u64) -> String {
-    format!("{number:020}")
+/// The name of a claim's object.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClaimName {
+    pub number: u64,
+    /// A random number for each upload, so that a committed claim is in only one store.
+    pub nonce: u32,
 }
 
-pub fn parse_claim(text: &str) -> Option<u64> {
-    let number = text.parse().ok()?;
-    (claim_name(number) == text).then_some(number)
+impl ClaimName {
+    pub fn parse(text: &str) -> Option<Self> {
+        let (number, nonce) = text.split_once('-')?;
+        let name = Self {
+            number: number.parse().ok()?,
+            nonce: u32::from_str_radix(nonce, 16).ok()?,
+        };
+        (name.to_string() == text).then_some(name)
+    }
+}
+
+impl fmt::Display for ClaimName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:020}-{:08x}", self.number, self.nonce)
+    }
 }

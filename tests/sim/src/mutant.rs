@@ -482,6 +482,21 @@ const TIERED_MUTANTS: &[(&str, Mutant)] = &[
         "recovery-trusts-pointer",
         Mutant::Tier(Tier::RecoveryTrustsPointer),
     ),
+    ("suspect-log-trusted", Mutant::Tier(Tier::SuspectLogTrusted)),
+    (
+        "claim-moves-in-cluster",
+        Mutant::Tier(Tier::ClaimMovesInCluster),
+    ),
+    ("eviction-expires", Mutant::Tier(Tier::EvictionExpires)),
+    (
+        "restart-keeps-no-copy",
+        Mutant::Broker(Broker::RestartKeepsNoCopy),
+    ),
+    (
+        "allocated-tier-deleted",
+        Mutant::Broker(Broker::AllocatedTierDeleted),
+    ),
+    ("log-starts-differ", Mutant::Broker(Broker::LogStartsDiffer)),
 ];
 
 fn all() -> impl Iterator<Item = &'static (&'static str, Mutant)> {

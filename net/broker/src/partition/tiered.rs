@@ -23,10 +23,12 @@ pub(crate) struct Tiered {
     pub(crate) admitted: Cell<Option<LeaderEpoch>>,
     /// The latest leader epoch in which this was the only replica.
     pub(crate) sole_epoch: Cell<Option<LeaderEpoch>>,
-    /// The epoch of the latest election that may have lost records.
+    /// The epoch of the latest election or recovery that may have lost records.
     pub(crate) unclean_epoch: Cell<Option<LeaderEpoch>>,
+    /// The unclean epoch for which the log is no longer suspect.
+    pub(crate) compared: Cell<Option<LeaderEpoch>>,
     pub(crate) backlog: Cell<Option<Backlog>>,
-    /// The reason why this leader cannot serve or upload.
+    /// The reason why this replica cannot serve or upload.
     pub(crate) obstacle: RefCell<Option<String>>,
     /// Held by the one operation of [`Self::on_disk`] that is running.
     disk: Semaphore,
@@ -50,6 +52,7 @@ impl Tiered {
             admitted: Cell::new(None),
             sole_epoch: Cell::new(None),
             unclean_epoch: Cell::new(None),
+            compared: Cell::new(None),
             backlog: Cell::new(None),
             obstacle: RefCell::new(None),
             disk: Semaphore::new(1),
@@ -64,6 +67,17 @@ impl Tiered {
     pub(crate) fn awaits_admission(&self) -> Option<LeaderEpoch> {
         let elected = self.elected.get();
         elected.filter(|_| self.admitted.get() != elected)
+    }
+
+    /// Returns the unclean epoch, until the log is known not to be from another history.
+    pub(crate) fn awaits_comparison(&self) -> Option<LeaderEpoch> {
+        let unclean = self.unclean_epoch.get();
+        unclean.filter(|_| self.compared.get() != unclean)
+    }
+
+    /// Returns whether the replica takes no role until its log has been compared with the tier.
+    pub(crate) fn holds_log(&self) -> bool {
+        self.awaits_admission().is_some() || self.awaits_comparison().is_some()
     }
 
     /// Runs the local part of a lookup or a deletion. A request that gives up drops its wait for the

@@ -27,7 +27,7 @@ impl Partition {
     /// Sets the partition's tier, or applies changes to it. The caller then assigns the role.
     pub(crate) fn set_tiered(&self, tiered: Option<Rc<Tiered>>) {
         let start = tiered.as_ref().and_then(|it| it.tier().start);
-        let awaits = |it: &Rc<Tiered>| !it.tier().is_verified || it.awaits_admission().is_some();
+        let awaits = |it: &Rc<Tiered>| !it.tier().is_verified || it.holds_log();
         let awaits = tiered.as_ref().is_some_and(awaits);
         let before = (
             self.tier_start.replace(start),

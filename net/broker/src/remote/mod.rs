@@ -7,6 +7,7 @@
 //! ```
 
 mod cache;
+mod confirm;
 mod error;
 mod objects;
 mod read;

@@ -8,7 +8,7 @@ use controller::request::Resignation;
 use replica::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample};
 use runtime::{Queue, TaskGroup, race};
 use storage::ShardStore;
-use types::{ByteCount, TopicPartition};
+use types::{ByteCount, Offset, TopicPartition};
 
 use super::replicas::Replicas;
 use crate::mutants::{Mutant, is_on};
@@ -81,6 +81,14 @@ async fn hand_over(replicas: Rc<Replicas>, partitions: Vec<TopicPartition>) {
     let resigned = controller.with_lifecycle(|it| async move { it.resign(resignations).await });
     if let Some(revision) = resigned.await.flatten() {
         replicas.handed_over(&partitions, revision);
+    }
+}
+
+/// Resigns a partition whose leader lacks the records at `from`, if an in-sync follower has them.
+/// Leadership rotates through the ISR, so it ends up with that follower.
+pub(crate) async fn hand_over_gap(replicas: &Rc<Replicas>, id: TopicPartition, from: Offset) {
+    if replicas.has_follower_from(id, from) {
+        hand_over(Rc::clone(replicas), vec![id]).await;
     }
 }
 

@@ -243,6 +243,7 @@ impl ReplicaDriver {
     /// allows.
     pub(super) fn follow(self: &Rc<Self>) {
         self.update_role();
+        self.align_start();
         self.drive();
     }
 
@@ -611,7 +612,11 @@ impl ReplicaDriver {
             self.log().assign_epoch(begun.epoch, begun.start);
             follower.update_log(self.marks());
         }
-        let start = inherited_state.log_start;
+        self.delete_prefix(inherited_state.log_start);
+    }
+
+    /// Raises the log start offset in the background, unless another deletion is running.
+    fn delete_prefix(&self, start: Offset) {
         if start > self.log().positions().start && !self.is_deleting.replace(true) {
             let (log, host, id) = (Rc::clone(self.log()), Weak::clone(&self.host), self.id());
             let is_deleting = Rc::clone(&self.is_deleting);
@@ -718,8 +723,8 @@ impl ReplicaDriver {
         self.is_busy.set(true);
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
-            let done = match Box::pin(driver.state_for(step)).await {
-                Some(state) => truncation::execute(driver.log(), step, &state).await,
+            let done = match Box::pin(driver.plan_restart(step)).await {
+                Some(plan) => truncation::execute(driver.log(), step, &plan).await,
                 None => Ok(()),
             };
             driver.is_busy.set(false);

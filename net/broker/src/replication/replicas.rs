@@ -208,6 +208,15 @@ impl Replicas {
         self.drivers.borrow().get(&id)?.leadership_check()
     }
 
+    /// Returns whether this node leads a partition with an in-sync follower whose log starts at or
+    /// below `from`.
+    pub(super) fn has_follower_from(&self, id: TopicPartition, from: Offset) -> bool {
+        let drivers = self.drivers.borrow();
+        drivers
+            .get(&id)
+            .is_some_and(|it| it.has_follower_from(from))
+    }
+
     /// Applies the node's contact with the controller to every replica, and returns the partitions
     /// that this node refuses although it leads them according to its metadata.
     pub(super) async fn check_contact(

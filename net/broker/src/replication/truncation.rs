@@ -1,12 +1,29 @@
 //! Truncation of a follower's log. Records that may have been acknowledged are backed up first.
 
+use bytes::Bytes;
 use replica::Step;
 use storage::{Error, Log};
 use types::Offset;
 
-/// Truncates or restarts a log as the follower state machine has decided. A restart installs
-/// `state`, unless that is empty.
-pub(super) async fn execute(log: &Log, step: Step, state: &[u8]) -> Result<(), Error> {
+/// What the tier contributes to the restart of a log.
+pub(super) struct RestartPlan {
+    /// The state to install, unless it is empty.
+    pub(super) state: Bytes,
+    /// The records below this offset need no copy.
+    pub(super) confirmed: Offset,
+}
+
+impl RestartPlan {
+    pub(super) fn untiered() -> Self {
+        Self {
+            state: Bytes::new(),
+            confirmed: Offset::ZERO,
+        }
+    }
+}
+
+/// Truncates or restarts a log as the follower state machine has decided.
+pub(super) async fn execute(log: &Log, step: Step, plan: &RestartPlan) -> Result<(), Error> {
     let partition = log.id().partition;
     match step {
         Step::Append => Ok(()),
@@ -21,12 +38,12 @@ pub(super) async fn execute(log: &Log, step: Step, state: &[u8]) -> Result<(), E
             log.truncate(to).await
         }
         Step::Restart { at, keeps_copy } => {
-            if keeps_copy {
-                set_aside(log, Offset::ZERO).await?;
+            if keeps_copy && plan.confirmed < log.positions().end {
+                set_aside(log, plan.confirmed).await?;
             } else {
                 tracing::info!(%partition, %at, "discarding the local log to fetch it again from the leader");
             }
-            log.restart_with_state(at, state).await
+            log.restart_with_state(at, &plan.state).await
         }
     }
 }

@@ -8,10 +8,11 @@ use std::time::Duration;
 use controller::{Reply, Request};
 use remote::Listing;
 use runtime::{Queue, race};
-use tier::{CLAIMS, Claim, Fate, Key, TIERS, TierName, claim_name, parse_claim};
+use tier::{CLAIMS, Claim, ClaimName, Fate, Key, TIERS, TierName};
 use types::ShardId;
 
 use crate::controller::{ControllerClient, LocalController};
+use crate::mutants::{Mutant, is_on};
 use crate::remote::{ClaimStatus, RemoteError};
 use crate::shard::Shard;
 
@@ -93,12 +94,12 @@ impl Claims {
         let remote = &self.shard.remote;
         let (prefix, mut listed) = (remote.name(CLAIMS), Vec::new());
         let mut pages = remote.list(&prefix, Listing::Keys);
-        while let Some(numbers) = pages.next_page(parse_claim).await? {
-            listed.extend(numbers);
+        while let Some(names) = pages.next_page(ClaimName::parse).await? {
+            listed.extend(names);
         }
         let (next, has_tiers) = {
             let image = self.shard.image();
-            let next = claim.next(&listed, image.revision(), || image.has_tiered_objects());
+            let next = claim.next(&listed, image.revision(), || image.may_move_claim());
             (next, image.has_tiers())
         };
         // The claim may have been replaced twice during a slow listing, or while this node was cut off.
@@ -116,14 +117,14 @@ impl Claims {
         let Some(number) = next.filter(|_| has_tiers && self.is_controller()) else {
             return Ok(());
         };
-        let name = |number| format!("{prefix}{}", claim_name(number));
-        remote.put(&name(number), Vec::new()).await?;
-        let previous = claim;
-        let request = Request::ChangeClaim { previous, number };
+        let nonce = u32::from_le_bytes(runtime::random_bytes());
+        let (previous, name) = (claim, ClaimName { number, nonce });
+        remote.put(&format!("{prefix}{name}"), Vec::new()).await?;
+        let request = Request::ChangeClaim { previous, name };
         let deadline = runtime::now().after(COMMIT_TIMEOUT);
         if let Ok(Reply::ChangeClaim(true)) = self.controller.execute(request, deadline).await {
-            for older in listed.into_iter().filter(|&it| it < claim.number) {
-                remote.delete(&name(older)).await?;
+            for older in listed.iter().filter(|it| it.number < claim.name.number) {
+                remote.delete(&format!("{prefix}{older}")).await?;
             }
         }
         Ok(())
@@ -175,9 +176,11 @@ impl Claims {
         let parse = |name: &str| TierName::parse(name.strip_suffix('/')?);
         while let Some(names) = pages.next_page(parse).await? {
             for name in names {
-                let fate = self.shard.image().tier_fate(name);
-                match fate {
-                    Fate::Retired => self.delete_all(&format!("{prefix}{name}/")).await?,
+                match self.fate(name) {
+                    Fate::Retired => {
+                        // An object that cannot be deleted must not keep those of other tiers.
+                        let _failed = self.delete_all(&format!("{prefix}{name}/")).await;
+                    }
                     Fate::Unknown if reported.len() < REPORTED_MAX && reported.insert(name) => {
                         tracing::warn!(prefix = %format!("{prefix}{name}/"), "the object store has a tier that the metadata does not know: its objects are kept");
                     }
@@ -186,6 +189,18 @@ impl Claims {
             }
         }
         Ok(())
+    }
+
+    fn fate(&self, name: TierName) -> Fate {
+        let image = self.shard.image();
+        match image.tier_fate(name) {
+            Fate::Unknown
+                if is_on(Mutant::AllocatedTierDeleted) && image.was_allocated(name.id) =>
+            {
+                Fate::Retired
+            }
+            fate => fate,
+        }
     }
 
     async fn delete_all(&self, prefix: &str) -> Result<(), RemoteError> {

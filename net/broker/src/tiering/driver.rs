@@ -11,7 +11,7 @@ use types::{LeaderEpoch, Offset};
 use crate::causes::with_causes;
 use crate::partition::{Partition, Role, Tiered};
 use crate::remote::Objects;
-use crate::replication::Replicas;
+use crate::replication::{Replicas, hand_over_gap};
 use crate::shard::Shard;
 
 /// The pause after a failure, unless the task interval is shorter.
@@ -42,12 +42,26 @@ impl Driver {
             };
             let work = async {
                 Box::pin(self.verify(epoch)).await;
-                race(self.retain(epoch), self.upload_all(epoch)).await;
+                let tiering = race(self.retain(epoch), self.upload_all(epoch));
+                race(Box::pin(self.avoid_gap()), Box::pin(tiering)).await;
             };
             // The end of the epoch is polled first, so that nothing runs after it.
             race(ended, Box::pin(work)).await;
             self.tiered.backlog.set(None);
             self.tiered.obstacle.take();
+        }
+    }
+
+    /// Resigns while this leader lacks untiered records that a follower has. Never returns.
+    async fn avoid_gap(&self) {
+        loop {
+            let (changed, tier) = (self.tiered.changed.changed(), self.tier());
+            if tier.has_gap(self.log().positions().start) {
+                hand_over_gap(&self.replicas, self.partition.id(), tier.end()).await;
+                self.back_off().await;
+            } else {
+                changed.await;
+            }
         }
     }
 
@@ -113,7 +127,7 @@ impl Driver {
         tracing::debug!(%partition, action, reason, "a step of tiering has failed");
     }
 
-    /// Sets the fault that `cluster health` shows for this leader, and logs it if it is new.
+    /// Sets the fault that `cluster health` shows for this replica, and logs it if it is new.
     pub(super) fn set_obstacle(&self, reason: Option<String>) {
         if self.tiered.obstacle.replace(reason.clone()) != reason
             && let Some(reason) = reason

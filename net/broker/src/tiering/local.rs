@@ -1,17 +1,19 @@
-//! The task of every tiered replica. It admits a leader once its log matches the tier, and deletes
-//! local records.
+//! The task of every tiered replica. It admits a leader or a suspect follower once its log matches
+//! the tier, and deletes local records.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use runtime::{Either, race};
-use storage::ReadError;
-use tier::{LocalLog, Tier};
-use types::{LeaderEpoch, Offset};
+use storage::{Log, ReadError};
+use tier::{Admission, LocalLog, Tier};
+use types::{Offset, OffsetRange};
 
 use super::driver::Driver;
-use crate::partition::PartitionError;
+use crate::partition::{PartitionError, Tiered};
+use crate::remote::RemoteError;
 
-/// The interval at which a new leader looks whether its last step as a follower has ended.
+/// The interval at which a held replica looks whether its last step as a follower has ended.
 const BUSY_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Driver {
@@ -19,11 +21,10 @@ impl Driver {
     /// of the log must run to completion.
     pub(super) async fn maintain_log(&self) {
         while self.is_current() {
-            let changed = self.tiered.changed.changed();
-            let (tier, waiting) = (self.tier(), self.tiered.awaits_admission());
-            if let Some(epoch) = waiting.filter(|_| tier.is_verified) {
-                if let Err(error) = Box::pin(self.admit(tier, epoch)).await {
-                    self.set_obstacle(Some(format!("its leader cannot start: {error}")));
+            let (changed, tier) = (self.tiered.changed.changed(), self.tier());
+            if tier.is_verified && self.tiered.holds_log() {
+                if let Err(error) = Box::pin(self.admit(tier)).await {
+                    self.set_obstacle(Some(format!("its replica cannot start: {error}")));
                     self.back_off().await;
                 }
                 continue;
@@ -49,62 +50,81 @@ impl Driver {
         (self.reassign)(&self.shard, &self.partition);
     }
 
-    /// Lets this node lead in `epoch`, after a restart of its log if that does not match. Returns
+    /// Lets the replica take its role, after a restart of its log if that does not match. Returns
     /// early if the metadata changes.
-    async fn admit(&self, tier: Tier, epoch: LeaderEpoch) -> Result<(), PartitionError> {
-        let is_outdated = || {
-            !self.is_current()
-                || self.tier() != tier
-                || self.tiered.awaits_admission() != Some(epoch)
-        };
+    async fn admit(&self, tier: Tier) -> Result<(), PartitionError> {
         if self.replicas.is_busy(&self.partition) {
             runtime::sleep(BUSY_CHECK_INTERVAL).await;
             return Ok(());
         }
-        let is_sole = !self.partition.is_replicated();
-        if tier.matches(&self.local_log(&tier, is_sole).await?) {
+        let tiered: &Tiered = &self.tiered;
+        let awaited = || (tiered.awaits_admission(), tiered.awaits_comparison());
+        let (known, leads) = (awaited(), tiered.elected.get().is_some());
+        // Any committed tier will do for a follower, which the leader's uploads would outrun.
+        let is_outdated =
+            || !self.is_current() || awaited() != known || (leads && self.tier() != tier);
+        let outdated = tiered.changed.wait_until(|()| is_outdated());
+        let is_suspect = is_suspect(tiered, self.log());
+        let reads_batch = is_suspect || !self.partition.is_replicated();
+        let local = self.local_log(&tier, reads_batch).await?;
+        let admission = tier.admission(&local, leads, is_suspect);
+        if admission != Admission::Keep && !self.shard.is_ready() {
+            // Only a registered node has the current tier.
+            race(outdated, self.shard.ready()).await;
+            return Ok(());
+        }
+        if admission == Admission::Restart {
+            let planned = race(outdated, Box::pin(self.plan_restart(tier))).await;
+            let Either::Right(planned) = planned else {
+                return Ok(());
+            };
+            let (state, confirmed) = planned?;
+            self.partition.is_restarting.set(true);
+            let restarted = Box::pin(self.restart(tier.end(), &state, confirmed)).await;
+            self.partition.is_restarting.set(false);
+            // The metadata may have changed meanwhile, so the replica needs its role in any case.
+            (self.reassign)(&self.shard, &self.partition);
+            restarted?;
+        } else {
+            if admission == Admission::Copy {
+                Box::pin(self.set_aside(local.start)).await?;
+            }
             if is_outdated() {
                 return Ok(());
             }
-            self.tiered.admitted.set(Some(epoch));
-        } else {
-            let state = async {
-                // Only a registered node has the current tier.
-                self.shard.ready().await;
-                self.objects().state_at_end(tier).await
-            };
-            let outdated = self.tiered.changed.wait_until(|()| is_outdated());
-            let Either::Right(state) = race(outdated, state).await else {
-                return Ok(());
-            };
-            let state = state?;
-            self.partition.is_restarting.set(true);
-            let restarted = Box::pin(self.restart(tier.end(), &state)).await;
-            self.partition.is_restarting.set(false);
-            // The node may have become a follower meanwhile, which needs its role in any case.
-            (self.reassign)(&self.shard, &self.partition);
-            restarted?;
+            tiered.admitted.set(tiered.elected.get());
+            tiered.compared.set(tiered.unclean_epoch.get());
         }
         self.set_obstacle(None);
         (self.reassign)(&self.shard, &self.partition);
         Ok(())
     }
 
-    /// Restarts the log at the tiered end, and keeps a copy of the records that the tier may lack.
-    async fn restart(&self, at: Offset, state: &[u8]) -> Result<(), storage::Error> {
-        let (log, partition) = (self.log(), self.partition.id());
-        let positions = log.positions();
-        let from = if positions.end < at {
-            positions.high_watermark
-        } else {
-            positions.start
-        };
-        if from < positions.end {
-            let directory = log.set_aside(from).await?;
+    /// Returns the state at the tiered end, and the offset below which the store has the log.
+    async fn plan_restart(&self, tier: Tier) -> Result<(Bytes, Offset), RemoteError> {
+        let state = self.objects().state_at_end(tier).await?;
+        Ok((state, self.objects().confirmed_end(self.log()).await?))
+    }
+
+    /// Restarts the log at the tiered end, and keeps a copy of the records from `confirmed` on.
+    async fn restart(
+        &self,
+        at: Offset,
+        state: &[u8],
+        confirmed: Offset,
+    ) -> Result<(), storage::Error> {
+        self.set_aside(confirmed).await?;
+        let partition = self.partition.id();
+        tracing::warn!(%partition, %at, "the log lacks tiered records: restarting it at the tiered end");
+        self.log().restart_with_state(at, state).await
+    }
+
+    async fn set_aside(&self, from: Offset) -> Result<(), storage::Error> {
+        if from < self.log().positions().end {
+            let (partition, directory) = (self.partition.id(), self.log().set_aside(from).await?);
             tracing::warn!(%partition, %from, directory = %directory.display(), "backed up records that may differ from the tiered ones");
         }
-        tracing::warn!(%partition, %at, "the leader's log lacks tiered records: restarting it at the tiered end");
-        log.restart_with_state(at, state).await
+        Ok(())
     }
 
     /// Describes the log for a comparison with the tier, optionally with the last tiered batch.
@@ -114,11 +134,12 @@ impl Driver {
         let last_batch = tier.live_head().and_then(|it| it.last_batch);
         let positions = log.positions();
         if last_batch.is_some() && positions.start < end && end <= positions.end {
+            // Logs differ below the tiered end only until they have reached the unclean epoch.
+            let may_differ = Some(log.latest_epoch()) < self.tiered.unclean_epoch.get();
             epoch = match log.epoch_before(end).await {
-                // Logs differ below the tiered end only after an unclean election.
-                Err(ReadError::Corrupt { .. }) if self.tiered.unclean_epoch.get().is_none() => {
-                    last_batch.map(|it| it.epoch)
-                }
+                Err(ReadError::Corrupt { .. }) if !may_differ => last_batch.map(|it| it.epoch),
+                // A follower does not wait for a repair, because it can copy the log again.
+                Err(ReadError::Corrupt { .. }) if self.tiered.elected.get().is_none() => None,
                 found => found?,
             };
             if reads_batch {
@@ -149,7 +170,7 @@ impl Driver {
             return Ok(());
         }
         let high_watermark = self.partition.high_watermark();
-        let limit = tier.evictable_below(&self.local_log(&tier, false).await?, high_watermark);
+        let limit = tier.end().min(high_watermark);
         // The store has a good copy of damaged records, which other replicas may have deleted.
         let to = if log.damaged_segments().iter().any(|&base| base < limit) {
             limit
@@ -157,8 +178,12 @@ impl Driver {
             let wanted = self.local_retention_point().await?;
             log.segment_start(wanted.min(limit)).await?
         };
+        if to <= log.positions().start {
+            return Ok(());
+        }
+        let evictable = tier.evictable_below(&self.local_log(&tier, true).await?, high_watermark);
         // A new leader may have been elected, whose log must stay as it is until it is compared.
-        if self.is_current() && !self.partition.is_held() {
+        if to <= evictable && self.is_current() && !self.partition.is_held() {
             self.delete_below(to).await?;
         }
         Ok(())
@@ -170,4 +195,12 @@ impl Driver {
         }
         Ok(())
     }
+}
+
+/// Returns whether a log may be from another history than its verified tier.
+pub(super) fn is_suspect(tiered: &Tiered, log: &Log) -> bool {
+    let positions = log.positions();
+    let (start, end) = (positions.start, positions.end);
+    let (local, unclean) = (OffsetRange { start, end }, tiered.awaits_comparison());
+    tiered.tier().is_suspect(local, log.latest_epoch(), unclean)
 }

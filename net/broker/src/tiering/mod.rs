@@ -1,7 +1,7 @@
 //! Drives tiered storage. The `tier` crate makes the decisions (decision 0050).
 //!
 //! ```text
-//!   every replica    local      admits a leader whose log matches, and deletes local records
+//!   every replica    local      admits a log that matches the tier, and deletes local records
 //!   its leader       adoption   verifies the tier after a recovery of the quorum
 //!                    retention  raises the log start offset
 //!                    upload     uploads and commits objects

@@ -49,13 +49,13 @@ impl Driver {
             let counted = (!is_on(Mutant::SizeCountsOverlap)).then(|| tier.end());
             let untiered = log.size_from(counted.unwrap_or(Offset::ZERO)).await?;
             let end = log.retention_point(now, age, size_max).await?;
-            // The start is read last, so that a local deletion meanwhile does not look like expiry.
             let start = log.positions().start;
             let retention = Retention {
                 oldest: age_ms.map(|age| TimestampMs(now.0.saturating_sub(age))),
                 size_max,
                 untiered,
                 expired: OffsetRange { start, end },
+                tiered_end: self.tier().end(),
             };
             to = self.retained_from(&tier, &retention, oldest).await;
         }

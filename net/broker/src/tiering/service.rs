@@ -9,6 +9,7 @@ use runtime::Queue;
 use tier::{LocalLog, Tier};
 
 use super::driver::{Driver, Reassign};
+use super::local::is_suspect;
 use crate::controller::ControllerClient;
 use crate::partition::{Partition, Tiered};
 use crate::remote::Objects;
@@ -65,6 +66,9 @@ impl Tiering {
         }
         if tiered.awaits_admission().is_some() && self.matches_by_offsets(partition, &tier) {
             tiered.admitted.set(elected);
+        }
+        if !partition.is_online() || (tier.is_verified && !is_suspect(&tiered, partition.log())) {
+            tiered.compared.set(state.unclean_epoch);
         }
         partition.set_tiered(Some(tiered));
     }

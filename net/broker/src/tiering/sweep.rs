@@ -15,6 +15,9 @@ const SWEEP_INTERVAL: Duration = Duration::from_hours(24);
 /// A sweep that has left objects behind is repeated after this many task intervals.
 const RETRY_INTERVALS: u32 = 10;
 
+/// The number of deletions in one sweep, during which the partition uploads nothing.
+const DELETIONS_MAX: usize = 100;
+
 const LOST_COMMITS: &str = "the object store has later objects than the metadata, so nothing is \
     uploaded: if the cluster was started from backups, run `riverrun recover-quorum`";
 
@@ -31,6 +34,17 @@ pub(super) struct Sweeps {
     next: Option<Monotonic>,
     /// The time of the latest sweep, and the log start offset that it knew.
     latest: Option<(Monotonic, Offset)>,
+    rest: Rest,
+}
+
+/// The expired objects that a sweep has left because of [`DELETIONS_MAX`].
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Rest {
+    #[default]
+    None,
+    /// They wait until no upload is due, or for one task interval.
+    Waiting,
+    Due,
 }
 
 impl Sweeps {
@@ -39,6 +53,15 @@ impl Sweeps {
         if std::mem::take(&mut self.needs_object) || !is_committed {
             self.next = None;
         }
+    }
+
+    /// Makes a sweep due if the last one has reached its limit, and returns whether it has.
+    pub(super) fn on_idle(&mut self) -> bool {
+        let is_waiting = self.rest == Rest::Waiting;
+        if is_waiting {
+            self.rest = Rest::Due;
+        }
+        is_waiting
     }
 }
 
@@ -49,6 +72,8 @@ struct Findings {
     has_lost_commits: bool,
     /// Whether a request has failed. The sweep then only finishes its listing.
     is_incomplete: bool,
+    /// The number of objects to delete, including those beyond [`DELETIONS_MAX`].
+    garbage: usize,
     /// The head's directory, and that of the latest page.
     directories: Vec<Rc<Directory>>,
 }
@@ -58,9 +83,10 @@ impl Driver {
     pub(super) async fn sweep_if_due(&self, epoch: LeaderEpoch, sweeps: &mut Sweeps) {
         let (now, start) = (runtime::now(), self.tier().start_or_zero());
         let is_whole = sweeps.next.is_none_or(|next| next <= now);
-        let has_expired = (sweeps.latest)
-            .is_some_and(|(at, known)| known < start && now.since(at) >= self.interval());
-        if !is_whole && !has_expired {
+        let has_expired = sweeps.latest.is_some_and(|(at, known)| {
+            (known < start || sweeps.rest == Rest::Waiting) && now.since(at) >= self.interval()
+        });
+        if !is_whole && !has_expired && sweeps.rest != Rest::Due {
             return;
         }
         // Once they are allowed, uploads do not wait for the sweeps of other partitions.
@@ -76,6 +102,12 @@ impl Driver {
         };
         let now = runtime::now();
         sweeps.latest = Some((now, start));
+        let has_rest = findings.garbage > DELETIONS_MAX;
+        sweeps.rest = if has_rest && !findings.is_incomplete {
+            Rest::Waiting
+        } else {
+            Rest::None
+        };
         sweeps.needs_object |= findings.needs_object;
         if is_whole || findings.has_lost_commits {
             sweeps.next = Some(now.after(SWEEP_INTERVAL));
@@ -84,7 +116,8 @@ impl Driver {
             sweeps.allows_records &= sweeps.allows_uploads;
             self.set_obstacle(findings.has_lost_commits.then(|| LOST_COMMITS.to_owned()));
         }
-        if findings.is_incomplete || findings.has_lost_commits {
+        // Only a sweep of all objects finds the remaining orphans.
+        if findings.is_incomplete || findings.has_lost_commits || (is_whole && has_rest) {
             let retry = now.after(self.interval().saturating_mul(RETRY_INTERVALS));
             sweeps.next = sweeps.next.min(Some(retry));
         }
@@ -96,17 +129,21 @@ impl Driver {
         while let Some(keys) = pages.next_page(Key::parse).await? {
             for key in keys {
                 let verdict = self.judge(key, &mut findings).await;
+                findings.garbage += usize::from(verdict == Verdict::Delete);
+                let is_at_limit = findings.garbage > DELETIONS_MAX;
+                if !is_whole && (verdict == Verdict::Keep || is_at_limit) {
+                    return Ok(findings);
+                }
                 match verdict {
-                    Verdict::Keep if !is_whole => return Ok(findings),
-                    Verdict::Keep | Verdict::Needs(_) => {}
                     Verdict::Overtake => findings.needs_object = true,
                     Verdict::Unknown => findings.has_lost_commits = true,
-                    Verdict::Delete => {
+                    Verdict::Delete if !is_at_limit => {
                         let name = self.objects().name(key);
                         findings.is_incomplete = findings.is_incomplete
                             || !self.may_write(epoch)
                             || self.shard.remote.delete(&name).await.is_err();
                     }
+                    Verdict::Keep | Verdict::Needs(_) | Verdict::Delete => {}
                 }
                 runtime::yield_if_due().await;
             }

@@ -34,6 +34,9 @@ impl Driver {
             match result {
                 Ok(true) => (uploaded, pause) = (Some(runtime::now()), PAUSE_MIN),
                 Ok(false) => {
+                    if sweeps.on_idle() {
+                        pause = PAUSE_MIN;
+                    }
                     race(changed, runtime::sleep(pause)).await;
                     pause = (2 * pause).min(self.interval());
                 }

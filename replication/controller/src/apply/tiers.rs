@@ -1,10 +1,10 @@
 //! Applies the records of tiered storage.
 
-use tier::{Claim, Tier, TierId};
+use tier::{Claim, ClaimName, Tier, TierId, TierName};
 use types::{Incarnation, PartitionIndex, TopicId, TopicPartition};
 
 use crate::apply::error::ApplyError;
-use crate::image::Image;
+use crate::image::{Image, REMOVED_TIERS_MAX};
 
 impl Image {
     pub(super) fn check_tier(&self, id: TopicId, tier: Option<TierId>) -> Result<(), ApplyError> {
@@ -28,9 +28,14 @@ impl Image {
     }
 
     pub(super) fn remove_tier(&mut self, topic: TopicId) {
-        if self.tiered_topics.remove(&topic).is_none() {
+        let Some(Tier { id, .. }) = self.tiered_topics.remove(&topic) else {
             return;
+        };
+        let oldest = self.removed_tiers.iter().next().map(|it| it.0);
+        if let Some(oldest) = oldest.filter(|_| self.removed_tiers.len() >= REMOVED_TIERS_MAX) {
+            self.removed_tiers.remove(&oldest);
         }
+        (self.removed_tiers).insert(self.revision, TierName { id, topic });
         let partition = PartitionIndex::ZERO;
         let ids = self.tiers.iter_from(&TopicPartition { topic, partition });
         let ids = ids.map(|&(id, _)| id).take_while(|id| id.topic == topic);
@@ -65,9 +70,9 @@ impl Image {
         is_valid.then_some(()).ok_or(ApplyError::Claim { number })
     }
 
-    pub(super) fn change_claim(&mut self, number: u64) {
+    pub(super) fn change_claim(&mut self, name: ClaimName) {
         self.claim = Claim {
-            number,
+            name,
             is_committed: true,
         };
     }

@@ -5,19 +5,17 @@
 
 use std::collections::BTreeMap;
 
-use tier::{Claim, Commit, Refusal, Tier, TierId};
+use tier::{Claim, ClaimName, Commit, Refusal, Tier, TierId};
 use types::limits::METADATA_RECORD_SIZE_MAX;
 use types::{BrokerEpoch, NodeId, TopicId, TopicName, TopicPartition};
 
 use crate::decide::brokers::check_epoch;
 use crate::decide::draft::{Context, Draft};
 use crate::error::DecideError;
-use crate::image::{Configs, LEVEL_TIERS, REMOTE_STORAGE_ENABLE};
+use crate::image::{Configs, DELETE_ON_DISABLE, LEVEL_TIERS, REMOTE_STORAGE_ENABLE};
 use crate::record::Record;
 use crate::request::{Decision, Mode, Reply};
 use crate::schema::ConfigRefusal;
-
-const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
 /// The maximum number of tiers in one record, each of which takes less than 128 bytes.
 const RECORD_TIERS_MAX: usize = 3_000;
@@ -90,12 +88,14 @@ pub(crate) fn advance(
     Ok(draft.finish(Mode::Commit, Reply::AdvanceTiers(results)))
 }
 
-pub(crate) fn change_claim(context: &Context<'_>, previous: Claim, number: u64) -> Decision {
+pub(crate) fn change_claim(context: &Context<'_>, previous: Claim, name: ClaimName) -> Decision {
     let image = context.image;
-    let is_next = image.claim() == previous && image.check_claim(number).is_ok();
+    let is_next = image.claim() == previous
+        && image.check_claim(name.number).is_ok()
+        && (!previous.is_moved_by(name.number) || image.may_move_claim());
     let mut draft = Draft::new(context);
     if is_next {
-        draft.push(Record::ClaimChanged { number });
+        draft.push(Record::ClaimChanged { name });
     }
     draft.finish(Mode::Commit, Reply::ChangeClaim(is_next))
 }

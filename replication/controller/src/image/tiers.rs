@@ -3,7 +3,7 @@
 use tier::{Claim, Fate, Tier, TierId, TierName};
 use types::{Incarnation, TopicId, TopicPartition};
 
-use crate::image::Image;
+use crate::image::{DELETE_ON_DISABLE, Image};
 
 impl Image {
     /// Returns the tier of a partition, or `None` if its topic is not tiered.
@@ -21,9 +21,16 @@ impl Image {
         self.tiered_topics.len() > 0
     }
 
-    /// Returns whether any partition has a head. This visits the tiered partitions.
-    pub fn has_tiered_objects(&self) -> bool {
-        self.tiers.iter().any(|(_, tier)| tier.head.is_some())
+    /// Returns whether a topic has no tier, and has the config with which it would have lost one.
+    pub fn may_have_lost_tier(&self, topic: TopicId) -> bool {
+        let consent = (self.topic(topic)).and_then(|it| it.configs.get(DELETE_ON_DISABLE));
+        self.tier_id(topic).is_none() && consent.is_some_and(|it| it == "true")
+    }
+
+    /// Returns whether the claim may move to another store. This may visit the tiered partitions.
+    pub fn may_move_claim(&self) -> bool {
+        let has_objects = || self.tiers.iter().any(|(_, tier)| tier.head.is_some());
+        Claim::may_move(self.brokers.len(), has_objects)
     }
 
     pub fn claim(&self) -> Claim {
@@ -32,10 +39,12 @@ impl Image {
 
     /// Decides about a tier that is in the store.
     pub fn tier_fate(&self, name: TierName) -> Fate {
-        name.fate(self.tier_id(name.topic), self.was_allocated(name.id))
+        let was_removed = || self.removed_tiers.iter().any(|it| it.1 == name);
+        name.fate(self.tier_id(name.topic), was_removed)
     }
 
-    pub(crate) fn was_allocated(&self, TierId(id): TierId) -> bool {
+    /// Returns whether this metadata has used an ID, for a tier or for anything else.
+    pub fn was_allocated(&self, TierId(id): TierId) -> bool {
         let mut unused = self.unused_incarnations();
         id < self.next_incarnation && !unused.any(|it| it.contains(&Incarnation(id)))
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tier::{Tier, TierId};
+use tier::{ClaimName, Tier, TierId};
 use types::mirror::SOURCE_KEY;
 use types::{
     Incarnation, LeaderEpoch, NodeId, ProducerId, TimestampMs, TopicId, TopicName, TopicPartition,
@@ -71,9 +71,9 @@ pub enum Record {
     },
     /// The complete new tiers of some partitions, in ascending order.
     TiersAdvanced(Vec<(TopicPartition, Tier)>),
-    /// The claim with this number is in the object store.
+    /// This claim is in the object store.
     ClaimChanged {
-        number: u64,
+        name: ClaimName,
     },
 }
 

@@ -123,7 +123,10 @@ impl Record {
                 tier: tier.map(|id| id.0),
             }),
             Self::TiersAdvanced(advanced) => archive::write(&tiers::stored_tiers(advanced)),
-            Self::ClaimChanged { number } => archive::write(number),
+            Self::ClaimChanged { name } => archive::write(&stored::ClaimChangedV1 {
+                number: name.number,
+                nonce: name.nonce,
+            }),
         };
         let mut bytes = Vec::with_capacity(ENVELOPE_SIZE + archive.len());
         bytes.extend_from_slice(&kind.to_le_bytes());
@@ -254,9 +257,7 @@ impl Record {
                 archive::ensure(!advanced.is_empty(), "tiers")?;
                 Self::TiersAdvanced(advanced)
             }
-            (kind::CLAIM_CHANGED, 1) => Self::ClaimChanged {
-                number: archive::read(bytes)?,
-            },
+            (kind::CLAIM_CHANGED, 1) => archive::read::<stored::ClaimChangedV1>(bytes)?.into(),
             _ => return Err(ArchiveError::UnknownKind),
         })
     }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use rkyv::{Archive, Deserialize, Serialize};
+use tier::ClaimName;
 use types::{
     Incarnation, NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicPartition,
 };
@@ -115,6 +116,12 @@ pub(crate) struct GroupConfigsChangedV1 {
 pub(crate) struct TierChangedV1 {
     pub(crate) topic: [u8; 16],
     pub(crate) tier: Option<u64>,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+pub(crate) struct ClaimChangedV1 {
+    pub(crate) number: u64,
+    pub(crate) nonce: u32,
 }
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -395,5 +402,12 @@ impl TryFrom<QuotasChangedV1> for QuotasChanged {
                 .map(change)
                 .collect::<Result<_, _>>()?,
         })
+    }
+}
+
+impl From<ClaimChangedV1> for Record {
+    fn from(ClaimChangedV1 { number, nonce }: ClaimChangedV1) -> Self {
+        let name = ClaimName { number, nonce };
+        Self::ClaimChanged { name }
     }
 }

@@ -20,7 +20,10 @@ pub(super) struct ImageV7 {
     /// Each topic's tier ID, and whether its partitions without a commit are verified.
     pub(super) tiered_topics: Vec<([u8; 16], u64, bool)>,
     pub(super) tiers: Vec<TierV1>,
+    /// The revision of each removal, and the tier's topic and ID.
+    pub(super) removed_tiers: Vec<(u64, [u8; 16], u64)>,
     pub(super) claim: u64,
+    pub(super) claim_nonce: u32,
     pub(super) is_claim_committed: bool,
 }
 

@@ -18,7 +18,7 @@ use controller::record::{
     PartitionsAdded, ProducerIdsAllocated, QuotasChanged, TopicCreated,
 };
 use controller::{ApplyError, Image, Record, snapshot};
-use tier::{Head, Key, LastBatch, Tier, TierId};
+use tier::{ClaimName, Head, Key, LastBatch, Tier, TierId};
 use types::{
     ByteCount, Incarnation, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, TimestampMs,
     TopicId, TopicPartition,
@@ -359,11 +359,13 @@ pub(crate) fn tier_records() -> Vec<(&'static str, Record)> {
     let partition = PartitionIndex::ZERO;
     let advanced = vec![(TopicPartition { topic, partition }, tier)];
     let changed = |tier| Record::TierChanged { topic, tier };
+    let (number, nonce) = (0, 0x1234_5678);
+    let name = ClaimName { number, nonce };
     vec![
         ("level_raised_to_9.v1", Record::LevelRaised { level: 9 }),
         ("tier_created.v1", changed(Some(id))),
         ("tiers_advanced.v1", Record::TiersAdvanced(advanced)),
-        ("claim_changed.v1", Record::ClaimChanged { number: 0 }),
+        ("claim_changed.v1", Record::ClaimChanged { name }),
         ("tier_removed.v1", changed(None)),
     ]
 }

@@ -11,7 +11,7 @@ use controller::{
     ApplyError, ConfigRefusal, DecideError, Record, RecoveryTime, Reply, Request, Settings,
     snapshot,
 };
-use tier::{Attempt, Claim, Commit, Fate, Refusal, Tier, TierId, TierName};
+use tier::{Attempt, Claim, ClaimName, Commit, Fate, Refusal, Tier, TierId, TierName};
 use types::{NodeId, Offset, PartitionIndex, TopicPartition};
 
 use crate::cluster::{P0, cluster};
@@ -74,7 +74,8 @@ fn advance(harness: &mut Harness, node: i32, commits: &[Commit]) -> Vec<Result<(
 }
 
 fn change_claim(harness: &mut Harness, previous: Claim, number: u64) -> bool {
-    harness.commit(&Request::ChangeClaim { previous, number }) == Ok(Reply::ChangeClaim(true))
+    let name = ClaimName { number, nonce: 7 };
+    harness.commit(&Request::ChangeClaim { previous, name }) == Ok(Reply::ChangeClaim(true))
 }
 
 fn fate(harness: &Harness, id: TierId) -> Fate {
@@ -100,9 +101,11 @@ fn each_period_of_tiering_has_its_own_id() {
     assert_eq!(fate(&harness, TierId(first.0 + 1)), Fate::Unknown);
     set(&mut harness, "remote.log.delete.on.disable", "true").unwrap();
     assert_eq!(current(&harness).id, first);
+    assert!(!harness.image().may_have_lost_tier(P0.topic));
 
     set(&mut harness, REMOTE_STORAGE_ENABLE, "false").unwrap();
     assert!(harness.image().tier(P0).is_none() && !harness.image().has_tiers());
+    assert!(harness.image().may_have_lost_tier(P0.topic));
     set(&mut harness, REMOTE_STORAGE_ENABLE, "true").unwrap();
     let second = TierId(first.0 + 1);
     assert_eq!(current(&harness), Tier::new(second));
@@ -198,7 +201,41 @@ fn a_claim_replaces_only_the_one_that_its_node_has_checked() {
     assert!(!change_claim(&mut harness, first, revision));
     assert!(!change_claim(&mut harness, second, revision + 1));
     assert!(change_claim(&mut harness, second, revision));
-    assert_eq!(harness.image().claim().number, revision);
+    assert_eq!(harness.image().claim().name.number, revision);
+}
+
+#[test]
+fn only_a_single_node_moves_its_claim() {
+    let mut single = Harness::new();
+    single.create(tiered(topic(1, "t0"))).unwrap();
+    for (mut harness, may_move) in [(single, true), (started(), false)] {
+        assert!(change_claim(&mut harness, Claim::default(), 0));
+        let claim = harness.image().claim();
+        assert_eq!(change_claim(&mut harness, claim, 0), may_move);
+    }
+}
+
+#[test]
+fn a_restored_cluster_keeps_a_lost_tier_whose_id_it_has_used_again() {
+    let (mut lost, mut restored) = (Harness::new(), Harness::new());
+    lost.create(tiered(topic(1, "t0"))).unwrap();
+    for (number, topic_name) in [(2, "first"), (3, "second")] {
+        restored.create(topic(number, topic_name)).unwrap();
+    }
+    let id = current(&lost).id;
+    assert!(restored.image().was_allocated(id));
+    assert_eq!(fate(&restored, id), Fate::Unknown);
+}
+
+#[test]
+fn a_recovery_makes_the_log_of_a_sole_replica_suspect() {
+    let mut harness = Harness::new();
+    harness.create(tiered(topic(1, "t0"))).unwrap();
+    let image = harness.image().clone();
+    let image = image.recovered(&BTreeSet::new(), RecoveryTime::new(NOW));
+    let partition = image.partition(P0).unwrap();
+    assert_eq!(partition.unclean_epoch, Some(partition.leader_epoch));
+    assert_eq!(partition.leader, Some(NodeId(1)));
 }
 
 #[test]
@@ -211,7 +248,7 @@ fn a_recovery_distrusts_the_claim_and_all_present_and_future_partitions() {
     assert_eq!(snapshot::decode(&snapshot::encode(&image)).unwrap(), image);
     let claim = image.claim();
     assert_eq!(
-        (claim.number, claim.is_committed),
+        (claim.name.number, claim.is_committed),
         (image.revision(), false)
     );
     harness.controller.restore(image);

@@ -54,6 +54,24 @@ fn a_single_replica_commits_its_persisted_records() {
 }
 
 #[test]
+fn the_log_starts_of_followers_count_only_in_the_isr() {
+    let mut leader = leader(&Committed::new(4, 3, 1));
+    let known = EpochEnd {
+        epoch: epoch(4),
+        end: offset(100),
+    };
+    for (node, log_start) in [(1, 40), (3, 80)] {
+        let fetch = Fetch {
+            log_start: offset(log_start),
+            ..fetch(100, 100)
+        };
+        let relation = leader.fetched(broker(node), &fetch, Some(known), at(1));
+        assert_eq!(relation, Ok(Relation::Matches));
+    }
+    assert_eq!(Vec::from_iter(leader.follower_log_starts()), [offset(40)]);
+}
+
+#[test]
 fn the_high_watermark_waits_for_every_in_sync_replica() {
     let mut leader = leader(&Committed::new(3, 3, 2));
     fetched(&mut leader, 1, 100, 100, 1);

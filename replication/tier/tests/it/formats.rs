@@ -1,6 +1,6 @@
 //! Names and encodings, which must not change once released.
 
-use tier::{Commit, Directory, Key, Tier, TierId, TierName, claim_name, parse_claim};
+use tier::{ClaimName, Commit, Directory, Key, Tier, TierId, TierName};
 use types::{PartitionIndex, TopicId};
 
 use crate::support::{Partition, epoch, offset};
@@ -27,8 +27,10 @@ fn names_are_stable_and_parse_back() {
         name.prefix(PartitionIndex::new(12).unwrap()),
         "tiers/00000000000000000007--_v7-_v7-_v7-_v7-_v7-w/0000000012/"
     );
-    assert_eq!(claim_name(5), "00000000000000000005");
-    assert_eq!(parse_claim(&claim_name(5)), Some(5));
+    let (number, nonce) = (5, 0xab);
+    let claim = ClaimName { number, nonce };
+    assert_eq!(claim.to_string(), "00000000000000000005-000000ab");
+    assert_eq!(ClaimName::parse(&claim.to_string()), Some(claim));
 }
 
 #[test]
@@ -44,7 +46,7 @@ fn names_of_other_programs_are_rejected() {
         assert_eq!(Key::parse(&text), None, "{text}");
     }
     assert_eq!(TierName::parse(&format!("7-{}", TopicId::ZERO)), None);
-    assert_eq!(parse_claim("5"), None);
+    assert_eq!(ClaimName::parse("5-ab"), None);
 }
 
 /// Checks the golden bytes, and that no truncation or bit flip panics or goes unnoticed.

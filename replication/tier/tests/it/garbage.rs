@@ -12,6 +12,7 @@ fn retention(size_max: Option<u64>, oldest: Option<i64>, untiered: u64) -> Reten
         size_max: size_max.map(ByteCount),
         untiered: ByteCount(untiered),
         expired: OffsetRange { start, end },
+        tiered_end: offset(0),
     }
 }
 
@@ -51,6 +52,16 @@ fn local_records_expire_only_after_all_objects_and_a_gap_only_with_them() {
     assert_eq!(retained(15, 20, 25), 10);
     assert_eq!(retained(26, 20, 25), 25);
     assert_eq!(retained(26, 25, 25), 20);
+}
+
+#[test]
+pub(crate) fn records_that_are_tiered_and_deleted_locally_meanwhile_have_not_expired() {
+    let tier = Partition::with_objects(0).tier;
+    let mut retention = retention(None, Some(1), 100);
+    retention.expired.end = offset(10);
+    assert_eq!(tier.retained_from(&retention, &[]), offset(10));
+    retention.tiered_end = offset(10);
+    assert_eq!(tier.retained_from(&retention, &[]), offset(0));
 }
 
 #[test]
@@ -115,11 +126,11 @@ pub(crate) fn objects_of_lost_commits_are_kept_until_their_offsets_are_deleted()
 }
 
 #[test]
-pub(crate) fn a_tier_is_retired_only_if_its_id_was_allocated() {
+pub(crate) fn a_tier_is_retired_only_if_it_was_removed() {
     let (id, topic) = (TierId(3), TopicId([1; 16]));
     let name = TierName { id, topic };
-    assert_eq!(name.fate(Some(id), true), Fate::InUse);
-    assert_eq!(name.fate(Some(TierId(4)), true), Fate::Retired);
-    assert_eq!(name.fate(None, true), Fate::Retired);
-    assert_eq!(name.fate(None, false), Fate::Unknown);
+    assert_eq!(name.fate(Some(id), || false), Fate::InUse);
+    assert_eq!(name.fate(Some(TierId(4)), || true), Fate::Retired);
+    assert_eq!(name.fate(None, || true), Fate::Retired);
+    assert_eq!(name.fate(None, || false), Fate::Unknown);
 }

@@ -20,9 +20,14 @@ fn detector(mutant: Mutant) -> fn() {
         Mutant::LostCommitsSwept => {
             garbage::objects_of_lost_commits_are_kept_until_their_offsets_are_deleted
         }
-        Mutant::UnknownTierDeleted => garbage::a_tier_is_retired_only_if_its_id_was_allocated,
+        Mutant::UnknownTierDeleted => garbage::a_tier_is_retired_only_if_it_was_removed,
         Mutant::ClaimIgnored => recovery::a_cluster_stops_when_its_claim_is_gone,
         Mutant::RecoveryTrustsPointer => recovery::an_unverified_tier_deletes_and_uploads_nothing,
+        Mutant::SuspectLogTrusted => recovery::a_log_from_before_a_recovery_is_compared_in_any_role,
+        Mutant::ClaimMovesInCluster => recovery::a_committed_claim_is_in_one_store,
+        Mutant::EvictionExpires => {
+            garbage::records_that_are_tiered_and_deleted_locally_meanwhile_have_not_expired
+        }
     }
 }
 

@@ -1,8 +1,9 @@
 //! Claims, and the adoption of objects after a recovery.
 
-use tier::{Adoption, Claim, LocalLog, Refusal, Tier, TierId, Verdict};
+use tier::{Admission, Adoption, Claim, ClaimName, LocalLog, Refusal, Tier, TierId, Verdict};
+use types::OffsetRange;
 
-use crate::support::{Partition, ends, epoch, offset};
+use crate::support::{PAGE_LENGTH, Partition, ends, epoch, offset};
 
 fn listed(tier: Tier, partition: &Partition, leader_epoch: i32) -> Adoption {
     let mut adoption = Adoption::new(tier, epoch(leader_epoch));
@@ -12,28 +13,71 @@ fn listed(tier: Tier, partition: &Partition, leader_epoch: i32) -> Adoption {
     adoption
 }
 
+const CLAIM: Claim = Claim {
+    name: name(20),
+    is_committed: true,
+};
+
+const fn name(number: u64) -> ClaimName {
+    ClaimName { number, nonce: 1 }
+}
+
 #[test]
 pub(crate) fn a_cluster_stops_when_its_claim_is_gone() {
-    let claim = Claim {
-        number: 20,
-        is_committed: true,
-    };
-    assert!(claim.is_among(&[10, 20]) && claim.is_among(&[20, 30]));
-    assert_eq!(claim.next(&[10, 20, 21], 25, || true), Some(25));
-    assert!(!claim.is_among(&[30, 40]) && !claim.is_among(&[]));
-    assert_eq!(claim.next(&[30, 40], 99, || false), None);
-    assert_eq!(claim.next(&[], 25, || true), None);
-    // Without objects, nothing ties a cluster to its old store.
-    assert_eq!(claim.next(&[], 25, || false), Some(20));
-    assert!(claim.precedes(20) && claim.precedes(25) && !claim.precedes(19));
+    assert!(CLAIM.is_among(&[10, 20].map(name)) && CLAIM.is_among(&[20, 30].map(name)));
+    assert_eq!(CLAIM.next(&[10, 20, 21].map(name), 25, || false), Some(25));
+    assert!(!CLAIM.is_among(&[30, 40].map(name)) && !CLAIM.is_among(&[]));
+    assert_eq!(CLAIM.next(&[30, 40].map(name), 99, || true), None);
+    assert_eq!(CLAIM.next(&[], 25, || false), None);
+    assert!(CLAIM.precedes(20) && CLAIM.precedes(25) && !CLAIM.precedes(19));
+}
+
+#[test]
+pub(crate) fn a_committed_claim_is_in_one_store() {
+    let (number, nonce) = (20, 2);
+    let rival = ClaimName { number, nonce };
+    assert!(!CLAIM.is_among(&[rival]));
+    for (nodes, has_objects, want) in [(1, false, Some(20)), (1, true, None), (2, false, None)] {
+        let may_move = || Claim::may_move(nodes, || has_objects);
+        assert_eq!(CLAIM.next(&[], 25, may_move), want);
+        assert_eq!(CLAIM.next(&[rival], 25, may_move), want);
+    }
 }
 
 #[test]
 fn a_backup_from_before_the_first_claim_never_outgrows_the_original() {
     let claim = Claim::default();
-    assert!(!claim.is_among(&[0]));
-    assert_eq!(claim.next(&[0], 5, || false), Some(0));
-    assert_eq!(claim.next(&[30, 40], 1_000, || false), None);
+    assert!(!claim.is_among(&[claim.name]));
+    assert_eq!(claim.next(&[name(0)], 5, || true), Some(0));
+    assert_eq!(claim.next(&[30, 40].map(name), 1_000, || true), None);
+}
+
+#[test]
+pub(crate) fn a_log_from_before_a_recovery_is_compared_in_any_role() {
+    let mut partition = Partition::with_objects(2);
+    let admission = |tier: Tier, (start, end), reached, crc| {
+        let (start, end) = (offset(start), offset(end));
+        let local = OffsetRange { start, end };
+        let is_suspect = tier.is_suspect(local, epoch(reached), Some(epoch(9)));
+        let log = LocalLog {
+            start,
+            end,
+            epoch: Some(epoch(2)),
+            crc: is_suspect.then_some(crc),
+        };
+        [true, false].map(|leads| tier.admission(&log, leads, is_suspect))
+    };
+    let (tier, keep, restart) = (partition.tier, Admission::Keep, Admission::Restart);
+    assert_eq!(admission(tier, (0, 30), 2, 99), [keep; 2]);
+    assert_eq!(admission(tier, (0, 30), 2, 98), [restart; 2]);
+    assert_eq!(admission(tier, (0, 15), 2, 99), [restart; 2]);
+    assert_eq!(admission(tier, (0, 15), 9, 99), [restart, keep]);
+    assert_eq!(admission(tier, (0, 0), 0, 99), [restart, keep]);
+    // The lost history has deleted offsets that a restored cluster may have used again.
+    partition.delete_below(20);
+    let tier = partition.tier;
+    assert_eq!(admission(tier, (0, 30), 2, 98), [Admission::Copy; 2]);
+    assert_eq!(admission(tier, (20, 30), 2, 98), [keep; 2]);
 }
 
 #[test]
@@ -82,13 +126,22 @@ fn the_greatest_key_is_adopted_and_the_new_head_passes_every_sequence() {
 }
 
 #[test]
-fn a_known_head_is_preferred_to_its_rivals_and_must_be_listed() {
+fn a_known_head_is_preferred_to_its_rivals_and_needs_itself_or_its_predecessor() {
     let mut partition = Partition::with_objects(1);
     partition.upload(50);
     let head = partition.append(10);
     let backup = partition.tier.recovered();
     assert_eq!(listed(backup, &partition, 9).parent(), Some(head));
     partition.objects.remove(&head);
+    let adoption = listed(backup, &partition, 9);
+    assert_eq!(adoption.parent(), Some(head));
+    let previous = partition.key(10);
+    let known = Some(partition.directory(previous));
+    let rebuilt = backup.rebuild_directory(backup.root().unwrap(), known, PAGE_LENGTH);
+    let object = adoption.object(&rebuilt.unwrap(), offset(0), None, partition.attempt());
+    assert_eq!(ends(object.directory.entries_from(offset(0))), [10, 20]);
+
+    partition.objects.remove(&previous);
     let adoption = listed(backup, &partition, 9);
     assert_eq!(adoption.parent(), None);
     assert_eq!(adoption.without_objects(offset(0)), None);

@@ -1,12 +1,14 @@
 //! What the replica driver does differently for a tiered partition.
 
-use bytes::Bytes;
 use replica::{Step, TierMarks};
 use runtime::{Either, race};
 use tier::Tier;
-use types::LeaderEpoch;
+use types::{LeaderEpoch, Offset};
 
-use super::{RETRY_AFTER, ReplicaDriver};
+use super::{Machine, RETRY_AFTER, ReplicaDriver};
+use crate::mutants::{Mutant, is_on};
+use crate::remote::{Objects, RemoteError};
+use crate::replication::truncation::RestartPlan;
 
 pub(super) fn marks_of(tier: &Tier) -> TierMarks {
     let last_batch = tier.live_head().and_then(|it| it.last_batch);
@@ -24,25 +26,64 @@ impl ReplicaDriver {
         tiered.is_some_and(|it| it.sole_epoch.get() == Some(epoch))
     }
 
-    /// Downloads the state that a step installs, which is empty unless a tiered log restarts.
-    /// `None` gives up the step, and the follower then decides again.
-    pub(super) async fn state_for(&self, step: Step) -> Option<Bytes> {
-        let (Step::Restart { at, .. }, Some(tiered)) = (step, self.partition.tiered()) else {
-            return Some(Bytes::new());
+    /// Returns whether this node leads, and an in-sync follower's log starts at or below `from`.
+    pub(in super::super) fn has_follower_from(&self, from: Offset) -> bool {
+        match &*self.machine.borrow() {
+            Machine::Leader(leader) => leader.follower_log_starts().any(|it| it <= from),
+            Machine::Waiting | Machine::Follower(_) => false,
+        }
+    }
+
+    /// Raises a leader's log start offset to the highest in the ISR after tiering is disabled. Any
+    /// later election would otherwise do so.
+    pub(super) fn align_start(&self) {
+        let highest = match &*self.machine.borrow() {
+            Machine::Leader(leader) => leader.follower_log_starts().max(),
+            Machine::Waiting | Machine::Follower(_) => None,
+        };
+        if let Some(highest) = highest.filter(|&it| it > self.log().positions().start)
+            && self.image.borrow().may_have_lost_tier(self.id().topic)
+            && !is_on(Mutant::LogStartsDiffer)
+        {
+            self.delete_prefix(highest.min(self.partition.high_watermark()));
+        }
+    }
+
+    /// Downloads what a step needs if it restarts a tiered log. `None` gives up the step, and the
+    /// follower then decides again.
+    pub(super) async fn plan_restart(&self, step: Step) -> Option<RestartPlan> {
+        let (Step::Restart { at, keeps_copy }, Some(tiered)) = (step, self.partition.tiered())
+        else {
+            return Some(RestartPlan::untiered());
         };
         let tier = Some(tiered.tier()).filter(|it| it.end() == at)?;
         let downloading = async {
-            let state = tiered.objects.state_at_end(tier).await;
-            if let Err(error) = &state {
+            let plan = self.download_plan(&tiered.objects, tier, keeps_copy).await;
+            if let Err(error) = &plan {
                 self.log_failure(error);
                 runtime::sleep(RETRY_AFTER).await;
             }
-            state.ok()
+            plan.ok()
         };
         // An election must not wait for the store.
-        match race(self.interrupted(), downloading).await {
+        match race(self.interrupted(), Box::pin(downloading)).await {
             Either::Left(()) => None,
-            Either::Right(state) => state,
+            Either::Right(plan) => plan,
         }
+    }
+
+    async fn download_plan(
+        &self,
+        objects: &Objects,
+        tier: Tier,
+        keeps_copy: bool,
+    ) -> Result<RestartPlan, RemoteError> {
+        let state = objects.state_at_end(tier).await?;
+        let confirmed = if keeps_copy {
+            objects.confirmed_end(self.log()).await?
+        } else {
+            Offset::ZERO
+        };
+        Ok(RestartPlan { state, confirmed })
     }
 }

@@ -156,6 +156,9 @@ mod mutants {
         Mutant::DeleteLocalWithoutMatch,
         Mutant::SweepDeletesHeadSequence,
         Mutant::LostCommitsSwept,
+        Mutant::SuspectLogTrusted,
+        Mutant::ClaimMovesInCluster,
+        Mutant::EvictionExpires,
     ];
 
     #[test]

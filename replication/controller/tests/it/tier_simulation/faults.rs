@@ -95,7 +95,7 @@ impl World {
             return;
         };
         let (claim, claims) = (images.last().unwrap().claim(), &self.store.claims);
-        if claims.is_empty() || claims.iter().any(|&it| it <= claim.number) {
+        if claims.is_empty() || claims.iter().any(|it| it.number <= claim.name.number) {
             return;
         }
         let image = images.last().unwrap().as_ref().clone();

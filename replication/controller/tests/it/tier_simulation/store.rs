@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tier::{Directory, Entry, Key, LastBatch, Tier, TierName};
+use tier::{ClaimName, Directory, Entry, Key, LastBatch, Tier, TierName};
 use types::Offset;
 
 use super::log::{Batches, Epochs, Log, at};
@@ -22,7 +22,7 @@ pub(super) struct Store {
     pub(super) objects: BTreeMap<Key, Stored>,
     /// The tiers of other topics.
     pub(super) others: BTreeSet<TierName>,
-    pub(super) claims: Vec<u64>,
+    pub(super) claims: Vec<ClaimName>,
 }
 
 impl Store {

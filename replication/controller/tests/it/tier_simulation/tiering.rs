@@ -1,7 +1,9 @@
 //! What a broker does for tiered storage: uploads, retention, local deletion, sweeps and claims.
 
 use controller::Request;
-use tier::{Attempt, Commit, Directory, Fate, Key, LastBatch, Object, Retention, Tier, Verdict};
+use tier::{
+    Attempt, ClaimName, Commit, Directory, Fate, Key, LastBatch, Object, Retention, Tier, Verdict,
+};
 use types::{ByteCount, LeaderEpoch, Offset, OffsetRange, TimestampMs};
 
 use super::log::{Batches, Epochs, Log, at};
@@ -143,6 +145,7 @@ impl World {
             size_max: size_max.map(ByteCount),
             untiered: ByteCount(log.size_from(tier.end().get())),
             expired: expired(log, size_max, oldest),
+            tiered_end: tier.end(),
         };
         let to = tier.retained_from(&retention, &loaded.iter().collect::<Vec<_>>());
         if to > tier.start_or_zero() {
@@ -217,10 +220,11 @@ impl World {
     pub(super) fn renew_claim(&mut self, _: usize) {
         let image = self.harness.image().clone();
         let (claim, listed) = (image.claim(), self.store.claims.clone());
-        if let Some(number) = claim.next(&listed, image.revision(), || image.has_tiered_objects()) {
-            self.store.claims.retain(|&it| it != number);
-            self.store.claims.push(number);
-            self.send_to_store(Message::Claim(claim, number));
+        if let Some(number) = claim.next(&listed, image.revision(), || image.may_move_claim()) {
+            let nonce = self.clock;
+            let name = ClaimName { number, nonce };
+            self.store.claims.push(name);
+            self.send_to_store(Message::Claim(claim, name));
         }
         for name in self.store.others.clone() {
             if claim.is_among(&listed) && image.tier_fate(name) == Fate::Retired {

@@ -8,7 +8,7 @@ use controller::request::NewTopic;
 use controller::{Image, Reply, Request, Settings};
 use replica::Follower;
 use rng::Rng;
-use tier::{Adoption, Claim, Key, Tier, TierName};
+use tier::{Adoption, Claim, ClaimName, Key, Tier, TierName};
 use types::{LeaderEpoch, NodeId};
 
 use super::log::{Batches, Log};
@@ -52,7 +52,7 @@ pub(super) enum Message {
     Delete(Key),
     DeleteTier(TierName),
     Commit(Box<Request>),
-    Claim(Claim, u64),
+    Claim(Claim, ClaimName),
 }
 
 /// What an observer knows that no fault affects.
@@ -212,10 +212,12 @@ impl World {
                     self.observe_commit();
                 }
             }
-            Message::Claim(previous, number) => {
-                let request = Request::ChangeClaim { previous, number };
+            Message::Claim(previous, name) => {
+                let request = Request::ChangeClaim { previous, name };
                 if self.harness.commit(&request) == Ok(Reply::ChangeClaim(true)) {
-                    self.store.claims.retain(|&it| it >= previous.number);
+                    self.store
+                        .claims
+                        .retain(|it| it.number >= previous.name.number);
                 }
             }
         }

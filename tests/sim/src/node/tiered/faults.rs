@@ -11,7 +11,7 @@ use client::admin::{self, Election};
 use controller::Image;
 use runtime::Mesh;
 use runtime::sim::{Crash, DiskImage, DiskPlan};
-use tier::{CLAIMS, parse_claim};
+use tier::{CLAIMS, ClaimName};
 use types::ShardId;
 
 use super::ledger::{Checked, OBJECTS, PROGRESS, fail};
@@ -220,8 +220,8 @@ impl Run<'_> {
         self.expect("the claim is not renewed", |run| {
             let prefix = run.state.bucket.name(CLAIMS).unwrap_or_default();
             let names = run.state.bucket.names(&prefix);
-            let mut numbers = names.iter().map(|it| parse_claim(&it[prefix.len()..]));
-            numbers.all(|it| it > Some(revision))
+            let mut claims = names.iter().map(|it| ClaimName::parse(&it[prefix.len()..]));
+            claims.all(|it| it.is_some_and(|it| it.number > revision))
         })?;
         self.begin_loss()?;
         self.restore(&backups);

@@ -1,0 +1,40 @@
+//! Finds the part of a log that the store has, so that a restart copies only the rest aside.
+
+use storage::Log;
+use types::{Offset, TimestampMs};
+
+use super::error::RemoteError;
+use super::objects::Objects;
+use crate::mutants::{Mutant, is_on};
+
+impl Objects {
+    /// Returns the end of the last object whose last batch is in `log` too, or else the start of
+    /// `log`. Histories that have diverged never meet again, so the earlier records are the same.
+    ///
+    /// This downloads one footer for each object that it passes, which costs less than the copy.
+    pub(crate) async fn confirmed_end(&self, log: &Log) -> Result<Offset, RemoteError> {
+        let local = log.positions();
+        if is_on(Mutant::RestartKeepsNoCopy) {
+            return Ok(local.high_watermark);
+        }
+        let is_in_both = |&it: &Offset| it >= local.start.max(self.tier.get().start_or_zero());
+        let mut end = local.end.min(self.tier.get().end());
+        while let Some(last) = Offset::new(end.get() - 1).filter(is_in_both) {
+            let index = match self.find(last..end, TimestampMs(i64::MIN)).await {
+                Ok(entry) => self.index(entry.key).await,
+                Err(error) => Err(error),
+            };
+            let footer = match index {
+                Err(error) if error.is_lost() => break,
+                index => index?.footer,
+            };
+            // A batch that cannot be read confirms nothing.
+            let own = log.batch_before(footer.end).await.ok().flatten();
+            if own.is_some() && own == footer.last_batch {
+                return Ok(footer.end);
+            }
+            end = footer.first.min(last);
+        }
+        Ok(local.start)
+    }
+}
