@@ -19,7 +19,7 @@ use controller::Image;
 use controller::image::{self, ReplicaState};
 use replica::{
     Broker, Fetch, FetchResponse, FetchTimeouts, Follower, Leader, LeaderMarks, LogMarks, Peers,
-    Proposal, Relation, Step,
+    Proposal, Relation, Step, TierMarks,
 };
 use runtime::{Either, Queue, TaskGroup, Watch, race};
 use storage::{CopyError, Log, ReadError};
@@ -393,7 +393,10 @@ impl ReplicaDriver {
             is_electable: own.state >= ReplicaState::LastKnownEligible,
             is_eligible: own.state >= ReplicaState::Eligible,
             replicas: &replicas,
-            tier: image.tier(id).as_ref().map(tiered::marks_of),
+            tier: image.tier(id).map(|tier| TierMarks {
+                end: tier.end(),
+                last_epoch: tier.live_head().and_then(|it| Some(it.last_batch?.epoch)),
+            }),
         }))
     }
 

@@ -12,7 +12,7 @@ use types::{Incarnation, NodeId};
 
 use crate::decide::changes::Changes;
 use crate::decide::configs::check_broker;
-use crate::decide::draft::{Context, Draft};
+use crate::decide::draft::{Context, Draft, check_epoch};
 use crate::decide::rollback::skip_epoch;
 use crate::error::DecideError;
 use crate::image::{
@@ -238,21 +238,6 @@ impl<'a> Conditions<'a> {
             condition => condition,
         }
     }
-}
-
-/// Returns the broker if `epoch` is that of its current registration.
-pub(crate) fn check_epoch(
-    image: &Image,
-    node: NodeId,
-    epoch: BrokerEpoch,
-) -> Result<&Broker, DecideError> {
-    let broker = image.broker(node);
-    let broker = broker.ok_or(DecideError::BrokerNotRegistered { node })?;
-    if broker.epoch != epoch {
-        let current = Some(broker.epoch);
-        return Err(DecideError::StaleBrokerEpoch { node, current });
-    }
-    Ok(broker)
 }
 
 /// Fences, unfences or shuts down a broker. A transition that no longer applies is a no-op.

@@ -4,10 +4,10 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use types::TimestampMs;
+use types::{BrokerEpoch, NodeId, TimestampMs};
 
 use crate::error::DecideError;
-use crate::image::Image;
+use crate::image::{Broker, Image};
 use crate::record::Record;
 use crate::request::{Decision, Mode, Reply};
 use crate::schema::ConfigSchema;
@@ -109,4 +109,19 @@ pub(crate) fn duplicates<T: Ord>(items: impl Iterator<Item = T>) -> BTreeSet<T> 
         }
     }
     more
+}
+
+/// Returns the broker if `epoch` is that of its current registration.
+pub(crate) fn check_epoch(
+    image: &Image,
+    node: NodeId,
+    epoch: BrokerEpoch,
+) -> Result<&Broker, DecideError> {
+    let broker = image.broker(node);
+    let broker = broker.ok_or(DecideError::BrokerNotRegistered { node })?;
+    if broker.epoch != epoch {
+        let current = Some(broker.epoch);
+        return Err(DecideError::StaleBrokerEpoch { node, current });
+    }
+    Ok(broker)
 }

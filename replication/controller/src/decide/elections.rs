@@ -2,9 +2,8 @@
 
 use types::{NodeId, PartitionIndex, TopicPartition};
 
-use crate::decide::brokers::check_epoch;
 use crate::decide::changes::{Changes, partitions};
-use crate::decide::draft::Context;
+use crate::decide::draft::{Context, check_epoch};
 use crate::decide::reconcile::{ActiveBrokers, Change};
 use crate::error::DecideError;
 use crate::image::{BrokerEpoch, Image, Partition, Replica, ReplicaState, Topic};

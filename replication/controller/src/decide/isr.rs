@@ -10,9 +10,8 @@ use std::collections::BTreeSet;
 
 use types::NodeId;
 
-use crate::decide::brokers::check_epoch;
 use crate::decide::changes::Changes;
-use crate::decide::draft::{Context, duplicates};
+use crate::decide::draft::{Context, check_epoch, duplicates};
 use crate::decide::reconcile::{ActiveBrokers, Change};
 use crate::error::DecideError;
 use crate::image::{BrokerEpoch, Image, Partition, ReplicaState};

@@ -7,7 +7,7 @@
 pub(crate) mod brokers;
 mod changes;
 pub(crate) mod configs;
-mod draft;
+pub(crate) mod draft;
 pub(crate) mod elections;
 pub(crate) mod isr;
 mod mirrors;

@@ -9,8 +9,7 @@ use tier::{Claim, ClaimName, Commit, Refusal, Tier, TierId};
 use types::limits::METADATA_RECORD_SIZE_MAX;
 use types::{BrokerEpoch, NodeId, TopicId, TopicName, TopicPartition};
 
-use crate::decide::brokers::check_epoch;
-use crate::decide::draft::{Context, Draft};
+use crate::decide::draft::{Context, Draft, check_epoch};
 use crate::error::DecideError;
 use crate::image::{Configs, DELETE_ON_DISABLE, LEVEL_TIERS, REMOTE_STORAGE_ENABLE};
 use crate::record::Record;

@@ -1,6 +1,6 @@
 //! What the replica driver does differently for a tiered partition.
 
-use replica::{Step, TierMarks};
+use replica::Step;
 use runtime::{Either, race};
 use tier::Tier;
 use types::{LeaderEpoch, Offset};
@@ -9,14 +9,6 @@ use super::{Machine, RETRY_AFTER, ReplicaDriver};
 use crate::mutants::{Mutant, is_on};
 use crate::remote::{Objects, RemoteError};
 use crate::replication::truncation::RestartPlan;
-
-pub(super) fn marks_of(tier: &Tier) -> TierMarks {
-    let last_batch = tier.live_head().and_then(|it| it.last_batch);
-    TierMarks {
-        end: tier.end(),
-        last_epoch: last_batch.map(|it| it.epoch),
-    }
-}
 
 impl ReplicaDriver {
     /// Returns whether this node has led alone in `epoch`, although its tier may have held it
