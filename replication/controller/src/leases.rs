@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use types::{Monotonic, NodeId};
 
-use crate::decide::draft::check_epoch;
+use crate::decide::check_epoch;
 use crate::error::DecideError;
 use crate::image::{Broker, BrokerEpoch, Image, LEVEL_CLUSTER};
 use crate::mutants::{self, Mutant};

@@ -7,7 +7,7 @@
 pub(crate) mod brokers;
 mod changes;
 pub(crate) mod configs;
-pub(crate) mod draft;
+mod draft;
 pub(crate) mod elections;
 pub(crate) mod isr;
 mod mirrors;
@@ -23,4 +23,4 @@ pub(crate) mod security;
 pub(crate) mod tiers;
 pub(crate) mod topics;
 
-pub(crate) use draft::Context;
+pub(crate) use draft::{Context, check_epoch};
