@@ -1,27 +1,22 @@
 //! The faults of a tiered run. Each one is over when its method returns, but the cluster may still
 //! be recovering from it.
 
-use std::cell::RefCell;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker::node::{StartError, recover_quorum};
 use client::admin::{self, Election};
-use controller::Image;
-use runtime::Mesh;
-use runtime::sim::{Crash, DiskImage, DiskPlan};
-use tier::{CLAIMS, ClaimName};
-use types::ShardId;
+use runtime::sim::{Crash, DiskPlan};
+use types::{Offset, ShardId};
 
-use super::ledger::{Checked, OBJECTS, PROGRESS, fail};
+use super::ledger::{Checked, DELETIONS, OBJECTS, PROGRESS, fail};
 use super::operator::TIMEOUT;
 use super::reader;
-use super::run::{HEALING_TIMEOUT, Run};
+use super::run::Run;
 use super::state::{PARTITIONS, State, TOPIC};
 use crate::history::{Event, Fault};
 use crate::node::broker::CLUSTER_PORT;
-use crate::node::bucket::Outage;
+use crate::node::bucket::{Bucket, Conditions, Outage};
 use crate::node::script::InjectedFault;
 
 #[derive(Clone, Copy, Debug)]
@@ -117,6 +112,90 @@ impl Run<'_> {
         self.node(node).crash(crash);
     }
 
+    pub(super) fn crash_all(&self) {
+        for node in self.ids() {
+            self.crash(node, Crash::Process);
+        }
+    }
+
+    /// Restarts the leader of a partition, which causes a clean election if it has a follower.
+    pub(super) fn restart_leader(&mut self, index: i32) -> Checked {
+        self.heal()?;
+        if let Some((leader, _)) = self.state.leadership(index) {
+            self.trace(&format!("node {leader} restarts"));
+            self.crash(leader, Crash::Process);
+        }
+        self.wait(0, 1_500)?;
+        self.heal()
+    }
+
+    /// Gives some nodes of a cluster another store for a while, and checks that they neither write
+    /// to it nor delete local records. The cluster must have its claim.
+    pub(super) fn use_wrong_store(&mut self) -> Checked {
+        self.heal()?;
+        let all = self.ids();
+        let mut wrong = vec![self.rng.pick(&all), self.rng.pick(&all)];
+        wrong.dedup();
+        self.trace(&format!("nodes {wrong:?} get another store"));
+        let other = Rc::new(Bucket::new(Conditions::default(), self.rng.fork()));
+        for &node in &wrong {
+            self.crash(node, Crash::Process);
+            self.set_store(node, &other);
+            self.start(node);
+        }
+        // Any node may be the next controller.
+        let restarted = self.rng.pick(&all);
+        self.crash(restarted, Crash::Process);
+        self.start(restarted);
+        self.expect("a node does not start", |run| {
+            run.nodes.iter().all(|it| it.shards().is_some())
+        })?;
+        let before = PARTITIONS.map(|it| self.local_starts(&wrong, it));
+        self.wait(500, 1_500)?;
+        self.state.is_open.set(true);
+        self.wait(500, 2_000)?;
+        if other.changes.get() > 0 {
+            return fail(OBJECTS, "a node writes to the wrong store".to_owned());
+        }
+        for (index, before) in PARTITIONS.into_iter().zip(before) {
+            let deleted = self.state.tier(index).and_then(|it| it.start);
+            let after = self.local_starts(&wrong, index);
+            let has_deleted = |(&old, &new): (&Offset, &Offset)| new > old && Some(new) > deleted;
+            if before.iter().zip(&after).any(has_deleted) {
+                let what = format!("logs without a store have moved from {before:?} to {after:?}");
+                return fail(DELETIONS, what);
+            }
+        }
+        let right = Rc::clone(&self.state.bucket);
+        for node in wrong {
+            self.crash(node, Crash::Process);
+            self.set_store(node, &right);
+            self.start(node);
+        }
+        Ok(())
+    }
+
+    /// Empties a tier again and again while its leader's disk responds unevenly. Retention may then
+    /// wait for a read while a first object is committed and its segments are deleted.
+    pub(super) fn refill_on_slow_disk(&mut self) -> Checked {
+        self.heal()?;
+        let index = self.rng.pick(&PARTITIONS);
+        let leader = self.state.leadership(index).map_or(1, |it| it.0);
+        self.trace(&format!("the disk of node {leader} is uneven"));
+        let host = self.node(leader).node.clone();
+        host.set_disk(DiskPlan {
+            latency: (Duration::from_micros(50), Duration::from_millis(8)),
+            slow_permille: 100,
+            ..DiskPlan::default()
+        });
+        for _ in 0..self.rng.between(4, 10) {
+            self.delete_all_records(index)?;
+            self.wait(400, 900)?;
+        }
+        host.set_disk(DiskPlan::default());
+        Ok(())
+    }
+
     /// Checks that a store that hangs delays no fetch and no producer.
     pub(super) fn hang_store(&mut self) -> Checked {
         self.heal()?;
@@ -203,112 +282,5 @@ impl Run<'_> {
         let request = admin::elect_leaders(Election::Unclean, Some(&[key]), TIMEOUT);
         let leads = |state: &State| state.leadership(index).is_some_and(|it| it.0 == new);
         self.finish("an unclean election", caller.insist(&request, leads))
-    }
-
-    /// Starts all nodes from backups and recovers the quorum. The cluster may then have one voter.
-    pub(super) fn restore_backups(&mut self) -> Checked {
-        self.heal()?;
-        self.trace("the nodes are backed up");
-        let revision = self.state.image.borrow().revision();
-        let backups: Vec<DiskImage> = self.nodes.iter().map(|it| it.node.copy_disk()).collect();
-        self.wait(500, 2_000)?;
-        if self.rng.percent(30) {
-            self.delete_records()?;
-        }
-        self.close()?;
-        self.state.bucket.calm(self.simulation.now());
-        self.expect("the claim is not renewed", |run| {
-            let prefix = run.state.bucket.name(CLAIMS).unwrap_or_default();
-            let names = run.state.bucket.names(&prefix);
-            let mut claims = names.iter().map(|it| ClaimName::parse(&it[prefix.len()..]));
-            claims.all(|it| it.is_some_and(|it| it.number > revision))
-        })?;
-        self.begin_loss()?;
-        self.restore(&backups);
-        if self.rng.percent(50) {
-            self.start_without_recovery()?;
-            self.restore(&backups);
-        }
-        self.recover()?;
-        for index in PARTITIONS {
-            // The objects of an undone deletion may be gone, so the operator repeats it.
-            let start = self.state.ledger.borrow_mut().log(index).start;
-            let end = self.state.tier(index).map_or(0, |it| it.end().get());
-            self.delete_below(index, start.min(end))?;
-            self.state.ledger.borrow_mut().log(index).start = start.min(end);
-        }
-        self.end_loss()
-    }
-
-    fn restore(&self, backups: &[DiskImage]) {
-        for (node, backup) in (1..).zip(backups) {
-            self.crash(node, Crash::Process);
-            self.node(node).node.restore_disk(backup);
-        }
-        self.state.bucket.calm(self.simulation.now());
-    }
-
-    fn start_without_recovery(&mut self) -> Checked {
-        self.trace("the backups start without a recovery");
-        let changes = self.state.bucket.changes.get();
-        for node in self.ids() {
-            self.start(node);
-        }
-        self.simulation.run_for(Duration::from_secs(3));
-        if self.state.bucket.changes.get() > changes {
-            return fail(
-                OBJECTS,
-                "a cluster with an old claim changes the store".to_owned(),
-            );
-        }
-        Ok(())
-    }
-
-    /// Nothing is inspected until all nodes have the recovered metadata.
-    fn recover(&mut self) -> Checked {
-        self.trace("recover-quorum on node 1");
-        let (config, host) = (self.node(1).config(), self.node(1).node.clone());
-        let failure = Rc::new(RefCell::new(None));
-        let reported = Rc::clone(&failure);
-        host.set_shards(1);
-        self.simulation.restart(&host, move |_: Mesh<(), ()>| {
-            let (config, reported) = (config.clone(), Rc::clone(&reported));
-            async move {
-                let recovered = recover_quorum(&config).await;
-                reported.replace(recovered.err().map(|error| error.to_string()));
-            }
-        });
-        self.simulation.join(&host);
-        if let Some(reason) = failure.take() {
-            return fail(PROGRESS, format!("recover-quorum has failed: {reason}"));
-        }
-        let deadline = self.simulation.now().after(HEALING_TIMEOUT);
-        let restarts = StartError::QuorumRecovered.to_string();
-        for node in self.ids() {
-            self.start(node);
-        }
-        while !self.has_one_history() {
-            for node in self.ids() {
-                if let Some(reason) = self.node(node).failure().filter(|it| *it != restarts) {
-                    return fail(PROGRESS, format!("node {node} has exited: {reason}"));
-                }
-                self.start(node);
-            }
-            if self.simulation.now() > deadline {
-                return fail(
-                    PROGRESS,
-                    "the nodes do not agree after a recovery".to_owned(),
-                );
-            }
-            self.simulation.run_for(Duration::from_millis(20));
-        }
-        self.state.image.replace(Image::empty());
-        self.heal()
-    }
-
-    fn has_one_history(&self) -> bool {
-        let shards = self.shards();
-        self.nodes.iter().all(|it| it.shards().is_some())
-            && shards.iter().all(|it| *it.image() == *shards[0].image())
     }
 }

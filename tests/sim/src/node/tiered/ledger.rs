@@ -14,6 +14,7 @@ pub(super) const TRANSACTIONS: &str = "transactions";
 pub(super) const LOOKUPS: &str = "lookups";
 pub(super) const DELETIONS: &str = "deletions";
 pub(super) const OBJECTS: &str = "objects";
+pub(super) const COPIES: &str = "copies";
 pub(super) const PROGRESS: &str = "progress";
 
 pub(super) type Checked<T = ()> = Result<T, Violation>;
@@ -72,7 +73,7 @@ pub(super) struct Lookup {
 #[derive(Debug, Default)]
 pub(super) struct Log {
     pub(super) entries: BTreeMap<i64, Content>,
-    /// The highest committed log start offset.
+    /// The highest committed log start offset, or the one that disabling the tier may lead to.
     pub(super) start: i64,
     /// The highest offset up to which records may be deleted.
     pub(super) deletable: i64,
@@ -82,6 +83,8 @@ pub(super) struct Log {
     pub(super) decoded: BTreeSet<Key>,
     /// During a loss, the offset from which records may change.
     pub(super) lossy_from: Option<i64>,
+    /// The offset of each record that a restored cluster has acknowledged before its recovery.
+    pub(super) forked: BTreeMap<usize, i64>,
 }
 
 impl Log {
@@ -111,6 +114,8 @@ pub(super) struct Ledger {
     pub(super) written: Vec<Written>,
     pub(super) transactions: Vec<Fate>,
     logs: [Log; 2],
+    /// Whether the cluster runs from backups, so that its offsets have other records than the logs.
+    pub(super) is_forked: bool,
     pub(super) batches: u64,
     pub(super) reads: u64,
 }
@@ -121,13 +126,20 @@ impl Ledger {
     }
 
     pub(super) fn judge(&mut self, index: i32, observation: Observation) -> Checked {
+        // A fork is always within a loss.
         let is_lossy = self.log(index).lossy_from.is_some();
         match observation {
+            Observation::Invalid(what) => fail(RECORDS, what),
+            Observation::Acknowledged(found) if self.is_forked => {
+                let records = found.iter().filter_map(|it| Some((it.content?, it.offset)));
+                self.log(index).forked.extend(records);
+                Ok(())
+            }
             Observation::Acknowledged(found) => {
                 self.batches += 1;
                 found.iter().try_for_each(|it| self.note(index, it))
             }
-            Observation::Fetched(from, found) => {
+            Observation::Fetched(from, found) if !self.is_forked => {
                 let is_whole = found.is_sorted_by(|one, next| one.offset + 1 == next.offset);
                 if !is_whole || found.first().is_some_and(|it| it.offset > from) {
                     return fail(RECORDS, format!("a fetch at {from} skips some: {found:?}"));
@@ -139,8 +151,9 @@ impl Ledger {
                 fail(DELETIONS, format!("offset {from} is out of range"))
             }
             Observation::LookedUp(lookup) if !is_lossy => self.judge_lookup(index, &lookup),
-            Observation::OutOfRange(_) | Observation::LookedUp(_) => Ok(()),
-            Observation::Invalid(what) => fail(RECORDS, what),
+            Observation::Fetched(..) | Observation::OutOfRange(_) | Observation::LookedUp(_) => {
+                Ok(())
+            }
         }
     }
 

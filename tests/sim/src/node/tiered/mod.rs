@@ -10,6 +10,7 @@
 //! Objects, blocks and pages are tiny, so that a few seconds produce hundreds of them. The ledger
 //! judges each observation at once. Share groups read tiered topics in [`super::transactions`].
 
+mod backups;
 mod caller;
 mod faults;
 mod ledger;

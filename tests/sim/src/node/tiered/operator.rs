@@ -1,10 +1,10 @@
 //! What an operator does to the tiered topic, and the checks of each action.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::admin::{self, ConfigChange, ConfigResource, NewTopic, Targets};
-use types::NodeId;
+use runtime::sim::Crash;
+use types::{NodeId, Offset};
 use wire::messages::delete_records;
 
 use super::ledger::{Checked, DELETIONS, RECORDS, fail};
@@ -12,30 +12,50 @@ use super::reader;
 use super::run::Run;
 use super::state::{LOCAL_SIZE, PARTITIONS, State, TOPIC};
 use super::writer::Writer;
+use crate::node::bucket::Outage;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
 
-const ENABLE: &str = "remote.storage.enable";
+pub(super) const ENABLE: &str = "remote.storage.enable";
 
 impl Run<'_> {
     pub(super) fn create_topic(&mut self) -> Checked {
         let (key, value) = self.state.plan.local_retention;
+        let value = value.to_string();
+        let configs = [
+            (ENABLE, "true"),
+            ("remote.log.delete.on.disable", "true"),
+            // Retention examines the log all the time, but no run is long enough for it to delete.
+            ("retention.ms", "86400000"),
+            (key, value.as_str()),
+        ];
+        self.create(TOPIC, PARTITIONS.len(), &configs)
+    }
+
+    pub(super) fn create(
+        &mut self,
+        name: &str,
+        partitions: usize,
+        configs: &[(&str, &str)],
+    ) -> Checked {
+        let own = |&(key, value): &(&str, &str)| (key.to_owned(), value.to_owned());
         let topic = NewTopic {
-            name: TOPIC.to_owned(),
-            partitions: i32::try_from(PARTITIONS.len()).ok(),
+            name: name.to_owned(),
+            partitions: i32::try_from(partitions).ok(),
             replication: None,
-            configs: BTreeMap::from([
-                (ENABLE.to_owned(), "true".to_owned()),
-                ("remote.log.delete.on.disable".to_owned(), "true".to_owned()),
-                (key.to_owned(), value.to_string()),
-            ]),
+            configs: configs.iter().map(own).collect(),
         };
         let (mut caller, request) = (self.caller(), admin::create_topics(&[topic], TIMEOUT));
-        let creating = caller.insist(&request, |state| state.id(0).is_some());
-        self.finish("creating the topic", creating)
+        let exists = |state: &State| state.image.borrow().topic_named(name).is_some();
+        self.finish("creating a topic", caller.insist(&request, exists))
     }
 
     fn configure(&mut self, name: &str, value: Option<&str>) -> Checked {
+        self.set_config(name, value)?;
+        self.heal()
+    }
+
+    fn set_config(&mut self, name: &str, value: Option<&str>) -> Checked {
         self.trace(&format!("{name} becomes {value:?}"));
         let change = ConfigChange {
             name: name.to_owned(),
@@ -44,8 +64,12 @@ impl Run<'_> {
         let request = admin::alter_configs(&ConfigResource::Topic(TOPIC.to_owned()), &[change]);
         let mut caller = self.caller();
         let is_set = |state: &State| state.config(name).as_deref() == value;
-        self.finish("changing a config", caller.insist(&request, is_set))?;
-        self.heal()
+        self.finish("changing a config", caller.insist(&request, is_set))
+    }
+
+    pub(super) fn delete_all_records(&mut self, index: i32) -> Checked {
+        let end = self.state.ledger.borrow_mut().log(index).end();
+        self.delete_below(index, end)
     }
 
     /// Deletes records up to an offset that may lie inside an object, a batch or a transaction.
@@ -135,19 +159,76 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Disables tiering, which deletes the records that are only in the store, and enables it
-    /// again.
+    /// Disables tiering, which deletes only the records that some in-sync replica lacks, and
+    /// enables it again.
     pub(super) fn toggle_tiering(&mut self) -> Checked {
         self.heal()?;
-        let before = self.allow_deletions();
-        self.begin_loss()?;
-        self.configure(ENABLE, Some("false"))?;
-        self.wait(0, 1_000)?;
-        self.configure(ENABLE, Some("true"))?;
-        // Until then, a follower's log may start above the tiered end.
+        // Without local retention, the replicas' logs start where they do now.
+        let (key, value) = self.state.plan.local_retention;
+        self.configure(key, None)?;
+        self.wait(500, 1_000)?;
+        let index = self.rng.pick(&PARTITIONS);
+        let old = self.state.replicas(index);
+        let new = self.ids().into_iter().find(|it| !old.contains(it));
+        let new = new.filter(|_| self.rng.percent(70));
+        if let Some(new) = new {
+            // Its log starts at the tiered end.
+            self.reassign(index, &[old[0], new])?;
+        }
+        for index in PARTITIONS {
+            let highest = self.local_starts(&self.ids(), index).into_iter().max();
+            let mut ledger = self.state.ledger.borrow_mut();
+            let log = ledger.log(index);
+            log.start = log.start.max(highest.map_or(0, Offset::get));
+            log.deletable = log.deletable.max(log.start);
+        }
+        match new.filter(|_| self.rng.percent(40)) {
+            Some(new) => self.toggle_without(new, index)?,
+            None => self.toggle_with_elections(index)?,
+        }
+        self.configure(key, Some(&value.to_string()))?;
         self.settle()?;
-        self.forbid_deletions(before);
-        self.end_loss()
+        self.state.is_open.set(true);
+        Ok(())
+    }
+
+    /// Checks that the replicas agree on a log start offset, which no election changes.
+    fn toggle_with_elections(&mut self, index: i32) -> Checked {
+        self.configure(ENABLE, Some("false"))?;
+        if self.rng.percent(40) {
+            self.restart_leader(index)?;
+        }
+        let starts = |run: &Self| PARTITIONS.map(|it| run.local_starts(&run.ids(), it));
+        self.expect("the replicas' logs start at different offsets", |run| {
+            (starts(run).iter()).all(|it| it.iter().min() == it.iter().max())
+        })?;
+        let agreed = starts(self);
+        self.restart_leader(index)?;
+        let after = starts(self);
+        let allowed = PARTITIONS.map(|it| self.state.ledger.borrow_mut().log(it).start);
+        let is_allowed = |(own, most): (&Vec<Offset>, i64)| own.iter().all(|it| it.get() <= most);
+        if after != agreed || !after.iter().zip(allowed).all(is_allowed) {
+            let what = format!("logs start at {agreed:?} and then {after:?}, not at {allowed:?}");
+            return fail(DELETIONS, what);
+        }
+        self.configure(ENABLE, Some("true"))
+    }
+
+    /// Lets a replica miss the time without a tier, and elects it before the new tier has reached
+    /// the start of its log.
+    fn toggle_without(&mut self, absent: i32, index: i32) -> Checked {
+        self.trace(&format!("node {absent} is absent, and the store fails"));
+        self.crash(absent, Crash::Process);
+        let (node, hangs) = (None, false);
+        self.state.bucket.outage.set(Some(Outage { node, hangs }));
+        self.wait(1_000, 1_500)?;
+        self.set_config(ENABLE, Some("false"))?;
+        self.wait(0, 300)?;
+        self.set_config(ENABLE, Some("true"))?;
+        self.wait(300, 600)?;
+        self.restart_leader(index)?;
+        self.state.bucket.outage.set(None);
+        Ok(())
     }
 
     /// Moves a partition to a new replica, which must recognize the retry of a tiered batch.

@@ -1,6 +1,7 @@
 //! The hosts of a tiered run, and the passing of time, during which every observation is judged.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use controller::Image;
 use controller::image::ReplicaState;
 use runtime::sim::{Crash, NodeHandle, Simulation};
 use runtime::{Either, Mesh};
+use types::Offset;
 
 use super::caller::Caller;
 use super::ledger::{Checked, DELETIONS, PROGRESS, fail};
@@ -34,6 +36,8 @@ pub(super) struct Run<'a> {
     pub(super) rng: Rng,
     /// The node with the ID 1 comes first.
     pub(super) nodes: Vec<Broker<'a>>,
+    /// The objects of tiers that the metadata does not know, which must stay in the bucket.
+    pub(super) foreign: BTreeSet<String>,
     clients: Vec<NodeHandle>,
 }
 
@@ -48,6 +52,7 @@ impl<'a> Run<'a> {
             plan,
             bucket,
             image: RefCell::new(Image::empty()),
+            history: Cell::new(0),
             ledger: RefCell::default(),
             observations: RefCell::default(),
             is_open: Cell::new(false),
@@ -58,6 +63,7 @@ impl<'a> Run<'a> {
             state: Rc::new(state),
             rng,
             nodes,
+            foreign: BTreeSet::new(),
             clients: Vec::new(),
         }
     }
@@ -85,6 +91,12 @@ impl<'a> Run<'a> {
         }
     }
 
+    /// Sets the store of a node's next process.
+    pub(super) fn set_store(&mut self, node: i32, bucket: &Rc<Bucket>) {
+        let bucket = Rc::clone(bucket);
+        self.nodes[index_of(node)].store = Some(Access { bucket, node });
+    }
+
     /// Runs a task on a host of its own.
     pub(super) fn spawn(&mut self, task: impl Future<Output = ()> + 'static) {
         let task = Cell::new(Some(Box::pin(task)));
@@ -110,6 +122,14 @@ impl<'a> Run<'a> {
         shards.iter().filter_map(|it| it.partition(id?)).collect()
     }
 
+    /// Returns the local start offsets of a partition on those of `nodes` that are ready.
+    pub(super) fn local_starts(&self, nodes: &[i32], index: i32) -> Vec<Offset> {
+        let shards = nodes.iter().filter_map(|&it| self.node(it).shards());
+        let id = self.state.id(index);
+        let replicas = shards.flatten().filter_map(|it| it.partition(id?));
+        replicas.map(|it| it.log().positions().start).collect()
+    }
+
     /// Checks the tiers, the bucket and the replicas, and then what clients have seen.
     pub(super) fn inspect(&self) -> Checked {
         let state = &self.state;
@@ -127,15 +147,18 @@ impl<'a> Run<'a> {
             }
         }
         for index in PARTITIONS {
-            let tier = state.tier(index);
+            let is_forked = state.ledger.borrow().is_forked;
+            let tier = state.tier(index).filter(|_| !is_forked);
             let Some(tier) = tier.filter(|it| it.is_verified && it.start.is_some()) else {
                 continue;
             };
             state.check_tier(index, tier)?;
-            let replicas = self.replicas(index).into_iter();
-            let start = replicas.map(|it| it.log().positions().start).max();
-            let is_lossy = state.ledger.borrow_mut().log(index).lossy_from.is_some();
-            if start > Some(tier.end()) && !is_lossy {
+            let start = self.local_starts(&self.ids(), index).into_iter().max();
+            let mut ledger = state.ledger.borrow_mut();
+            let log = ledger.log(index);
+            // A log may start above a new tier's end because of what it deleted for an earlier one.
+            let limit = tier.end().get().max(log.start);
+            if start.is_some_and(|it| it.get() > limit) && log.lossy_from.is_none() {
                 let what = format!("a replica starts at {start:?}, above the end of {tier:?}");
                 return fail(DELETIONS, what);
             }

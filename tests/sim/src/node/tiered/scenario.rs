@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use runtime::sim::{Crash, Simulation};
+use runtime::sim::Simulation;
 use tier::{Key, TIERS, TierId, TierName};
 use types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
@@ -38,24 +38,29 @@ impl Run<'_> {
         let plan = self.state.plan;
         self.trace(&format!("{plan:?}"));
         self.begin()?;
-        let foreign = self.plant_foreign_object();
+        self.plant_object(TierName {
+            id: TierId(1 << 62),
+            topic: TopicId([7; 16]),
+        });
         for _ in 0..self.rng.between(2, 5) {
             self.wait(0, 1_500)?;
-            match self.rng.index(10) {
+            match self.rng.index(12) {
                 0 => self.hang_store()?,
                 1 => self.delete_records()?,
                 2 => self.limit_size()?,
                 3 => self.toggle_tiering()?,
                 4 if plan.nodes > 1 => self.move_partition()?,
                 5 | 6 if plan.nodes > 1 && plan.loses_records => self.elect_uncleanly()?,
+                7 if plan.nodes > 1 => self.use_wrong_store()?,
+                8 => self.refill_on_slow_disk()?,
                 _ => self.disturb_node()?,
             }
         }
-        if plan.loses_records && self.rng.percent(50) {
+        if plan.loses_records && self.rng.percent(60) {
             self.restore_backups()?;
         }
         self.wait(0, 1_500)?;
-        self.audit(&foreign)
+        self.audit()
     }
 
     fn begin(&mut self) -> Checked {
@@ -73,6 +78,13 @@ impl Run<'_> {
             let caller = self.caller();
             self.spawn(reader::run(caller));
         }
+        if self.state.plan.nodes > 1 && self.rng.percent(20) {
+            // No object ties the cluster to its store yet.
+            self.expect("no claim is committed", |run| {
+                run.state.image.borrow().claim().is_committed
+            })?;
+            self.use_wrong_store()?;
+        }
         self.state.is_open.set(true);
         self.expect("nothing is uploaded", |run| {
             let has_head = |index| run.state.tier(index).is_some_and(|it| it.head.is_some());
@@ -80,12 +92,8 @@ impl Run<'_> {
         })
     }
 
-    /// Adds an object of a tier that the metadata does not know, and returns its name.
-    fn plant_foreign_object(&self) -> String {
-        let tier = TierName {
-            id: TierId(1 << 62),
-            topic: TopicId([7; 16]),
-        };
+    /// Adds an object of a tier that the metadata does not know.
+    pub(super) fn plant_object(&mut self, tier: TierName) {
         let key = Key {
             epoch: LeaderEpoch::ZERO,
             sequence: 1,
@@ -97,11 +105,11 @@ impl Run<'_> {
         let name = bucket.name(&format!("{}{key}", tier.prefix(PartitionIndex::ZERO)));
         let name = name.expect("the bucket has objects");
         (bucket.objects.borrow_mut()).insert(name.clone(), Bytes::new());
-        name
+        self.foreign.insert(name);
     }
 
     /// Checks that every replica serves every record, and that the bucket has no garbage.
-    fn audit(&mut self, foreign: &str) -> Checked {
+    fn audit(&mut self) -> Checked {
         self.trace("the faults end");
         self.state.bucket.calm(self.simulation.now());
         self.close()?;
@@ -109,18 +117,15 @@ impl Run<'_> {
         self.wait(3_000, 3_000)?;
         self.settle()?;
         // Only a new leader, or the daily sweep, finds an upload that has arrived late.
-        for node in self.ids() {
-            self.crash(node, Crash::Process);
-        }
+        self.crash_all();
         self.settle()?;
         for index in PARTITIONS {
             self.read_all(index)?;
         }
         self.expect("garbage remains", |run| {
-            run.garbage()
-                .is_ok_and(|it| it.iter().all(|it| it == foreign))
+            run.garbage().is_ok_and(|it| it.is_subset(&run.foreign))
         })?;
-        if !self.garbage()?.contains(foreign) {
+        if self.garbage()? != self.foreign {
             return fail(OBJECTS, "an unknown tier was deleted".to_owned());
         }
         Ok(())

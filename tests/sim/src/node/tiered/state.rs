@@ -53,6 +53,8 @@ pub(super) struct State {
     pub(super) bucket: Rc<Bucket>,
     /// The newest metadata that any node has applied.
     pub(super) image: RefCell<Image>,
+    /// Counts the restores and recoveries, after which producer IDs may be handed out again.
+    pub(super) history: Cell<u32>,
     pub(super) ledger: RefCell<Ledger>,
     /// What clients have seen in each partition since the run last looked at the nodes. It is
     /// judged after the next look, so that the ledger knows at least as much as any client did.

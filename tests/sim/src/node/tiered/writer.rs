@@ -47,8 +47,13 @@ impl Writer {
 
     /// Works whenever clients may, until its host is killed.
     pub(super) async fn run(mut self) {
+        let mut history = 0;
         loop {
             self.caller.begin().await;
+            let current = self.caller.state.history.get();
+            if std::mem::replace(&mut history, current) != current {
+                self.identity = None;
+            }
             if Box::pin(self.work()).await.is_none() || self.caller.rng.percent(5) {
                 self.identity = None;
             }
