@@ -104,8 +104,6 @@ types::mutants! {
         RestartKeepsNoCopy,
         /// A tier is deleted because the metadata has used its ID for something else.
         AllocatedTierDeleted,
-        /// The replicas keep their different log start offsets after tiering is disabled.
-        LogStartsDiffer,
     }
 }
 

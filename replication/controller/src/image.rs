@@ -87,9 +87,6 @@ pub const FIRST_LEADER_EPOCH_MAX: LeaderEpoch =
 /// The config that [`Image::min_insync_replicas`] reads.
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// The topic config that allows a topic to lose its tier.
-pub(crate) const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
-
 /// The topic config that gives a topic a tier.
 pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 

@@ -496,7 +496,6 @@ const TIERED_MUTANTS: &[(&str, Mutant)] = &[
         "allocated-tier-deleted",
         Mutant::Broker(Broker::AllocatedTierDeleted),
     ),
-    ("log-starts-differ", Mutant::Broker(Broker::LogStartsDiffer)),
 ];
 
 fn all() -> impl Iterator<Item = &'static (&'static str, Mutant)> {

@@ -243,7 +243,6 @@ impl ReplicaDriver {
     /// allows.
     pub(super) fn follow(self: &Rc<Self>) {
         self.update_role();
-        self.align_start();
         self.drive();
     }
 

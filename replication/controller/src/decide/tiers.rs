@@ -11,10 +11,13 @@ use types::{BrokerEpoch, NodeId, TopicId, TopicName, TopicPartition};
 
 use crate::decide::draft::{Context, Draft, check_epoch};
 use crate::error::DecideError;
-use crate::image::{Configs, DELETE_ON_DISABLE, LEVEL_TIERS, REMOTE_STORAGE_ENABLE};
+use crate::image::{Configs, LEVEL_TIERS, REMOTE_STORAGE_ENABLE};
 use crate::record::Record;
 use crate::request::{Decision, Mode, Reply};
 use crate::schema::ConfigRefusal;
+
+/// The topic config that allows a topic to lose its tier.
+const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
 /// The maximum number of tiers in one record, each of which takes less than 128 bytes.
 const RECORD_TIERS_MAX: usize = 3_000;

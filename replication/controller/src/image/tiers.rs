@@ -3,7 +3,7 @@
 use tier::{Claim, Fate, Tier, TierId, TierName};
 use types::{Incarnation, TopicId, TopicPartition};
 
-use crate::image::{DELETE_ON_DISABLE, Image};
+use crate::image::Image;
 
 impl Image {
     /// Returns the tier of a partition, or `None` if its topic is not tiered.
@@ -19,12 +19,6 @@ impl Image {
 
     pub fn has_tiers(&self) -> bool {
         self.tiered_topics.len() > 0
-    }
-
-    /// Returns whether a topic has no tier, and has the config with which it would have lost one.
-    pub fn may_have_lost_tier(&self, topic: TopicId) -> bool {
-        let consent = (self.topic(topic)).and_then(|it| it.configs.get(DELETE_ON_DISABLE));
-        self.tier_id(topic).is_none() && consent.is_some_and(|it| it == "true")
     }
 
     /// Returns whether the claim may move to another store. This may visit the tiered partitions.

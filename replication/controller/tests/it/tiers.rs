@@ -101,11 +101,9 @@ fn each_period_of_tiering_has_its_own_id() {
     assert_eq!(fate(&harness, TierId(first.0 + 1)), Fate::Unknown);
     set(&mut harness, "remote.log.delete.on.disable", "true").unwrap();
     assert_eq!(current(&harness).id, first);
-    assert!(!harness.image().may_have_lost_tier(P0.topic));
 
     set(&mut harness, REMOTE_STORAGE_ENABLE, "false").unwrap();
     assert!(harness.image().tier(P0).is_none() && !harness.image().has_tiers());
-    assert!(harness.image().may_have_lost_tier(P0.topic));
     set(&mut harness, REMOTE_STORAGE_ENABLE, "true").unwrap();
     let second = TierId(first.0 + 1);
     assert_eq!(current(&harness), Tier::new(second));

@@ -154,9 +154,6 @@ impl ReplicaDriver {
         if relation.is_some() {
             self.contact.set(Contact::at(now));
         }
-        if relation.is_some_and(|(_, leader)| fetch.log_start > leader.log_start) {
-            self.align_start();
-        }
         match relation {
             Some((Relation::Matches, _)) => {
                 if fetch.wants_records {

@@ -6,7 +6,6 @@ use tier::Tier;
 use types::{LeaderEpoch, Offset};
 
 use super::{Machine, RETRY_AFTER, ReplicaDriver};
-use crate::mutants::{Mutant, is_on};
 use crate::remote::{Objects, RemoteError};
 use crate::replication::truncation::RestartPlan;
 
@@ -23,21 +22,6 @@ impl ReplicaDriver {
         match &*self.machine.borrow() {
             Machine::Leader(leader) => leader.follower_log_starts().any(|it| it <= from),
             Machine::Waiting | Machine::Follower(_) => false,
-        }
-    }
-
-    /// Raises a leader's log start offset to the highest in the ISR after tiering is disabled. Any
-    /// later election would otherwise do so.
-    pub(super) fn align_start(&self) {
-        let highest = match &*self.machine.borrow() {
-            Machine::Leader(leader) => leader.follower_log_starts().max(),
-            Machine::Waiting | Machine::Follower(_) => None,
-        };
-        if let Some(highest) = highest.filter(|&it| it > self.log().positions().start)
-            && self.image.borrow().may_have_lost_tier(self.id().topic)
-            && !is_on(Mutant::LogStartsDiffer)
-        {
-            self.delete_prefix(highest.min(self.partition.high_watermark()));
         }
     }
 

@@ -159,8 +159,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Disables tiering, which deletes only the records that some in-sync replica lacks, and
-    /// enables it again.
+    /// Disables tiering, which deletes no local record, and enables it again.
     pub(super) fn toggle_tiering(&mut self) -> Checked {
         self.heal()?;
         // Without local retention, the replicas' logs start where they do now.
@@ -192,23 +191,25 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Checks that the replicas agree on a log start offset, which no election changes.
+    /// Checks that the leader keeps its records, and that elections lose only those that a replica
+    /// lacks.
     fn toggle_with_elections(&mut self, index: i32) -> Checked {
+        let starts = |run: &Self| PARTITIONS.map(|it| run.local_starts(&run.ids(), it));
+        let before = starts(self);
         self.configure(ENABLE, Some("false"))?;
-        if self.rng.percent(40) {
+        self.wait(0, 500)?;
+        if starts(self) != before {
+            let what = format!("logs start at {before:?} and then at {:?}", starts(self));
+            return fail(DELETIONS, what);
+        }
+        for _ in 0..self.rng.between(0, 2) {
             self.restart_leader(index)?;
         }
-        let starts = |run: &Self| PARTITIONS.map(|it| run.local_starts(&run.ids(), it));
-        self.expect("the replicas' logs start at different offsets", |run| {
-            (starts(run).iter()).all(|it| it.iter().min() == it.iter().max())
-        })?;
-        let agreed = starts(self);
-        self.restart_leader(index)?;
         let after = starts(self);
         let allowed = PARTITIONS.map(|it| self.state.ledger.borrow_mut().log(it).start);
         let is_allowed = |(own, most): (&Vec<Offset>, i64)| own.iter().all(|it| it.get() <= most);
-        if after != agreed || !after.iter().zip(allowed).all(is_allowed) {
-            let what = format!("logs start at {agreed:?} and then {after:?}, not at {allowed:?}");
+        if !after.iter().zip(allowed).all(is_allowed) {
+            let what = format!("logs start at {after:?}, above {allowed:?}");
             return fail(DELETIONS, what);
         }
         self.configure(ENABLE, Some("true"))
