@@ -104,6 +104,8 @@ types::mutants! {
         RestartKeepsNoCopy,
         /// A tier is deleted because the metadata has used its ID for something else.
         AllocatedTierDeleted,
+        /// A node trusts a claim from before its start, which a copy of the store has too.
+        InheritedClaimTrusted,
     }
 }
 

@@ -64,7 +64,8 @@ impl Tier {
             return true;
         };
         let is_same = head.last_batch.is_some_and(|last| {
-            log.epoch == Some(last.epoch) && log.crc.is_none_or(|crc| crc == last.crc)
+            let may_be_same = |crc| crc == last.crc || crc == 0 || last.crc == 0;
+            log.epoch == Some(last.epoch) && log.crc.is_none_or(may_be_same)
         });
         is_same || mutants::is_on(Mutant::LeaderComparesOnlyOffsets)
     }

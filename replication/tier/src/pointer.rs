@@ -39,6 +39,7 @@ pub struct Head {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastBatch {
     pub epoch: LeaderEpoch,
+    /// Zero if the batch was rewritten, so that its checksum differs between replicas.
     pub crc: u32,
 }
 

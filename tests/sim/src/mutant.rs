@@ -496,6 +496,10 @@ const TIERED_MUTANTS: &[(&str, Mutant)] = &[
         "allocated-tier-deleted",
         Mutant::Broker(Broker::AllocatedTierDeleted),
     ),
+    (
+        "inherited-claim-trusted",
+        Mutant::Broker(Broker::InheritedClaimTrusted),
+    ),
 ];
 
 fn all() -> impl Iterator<Item = &'static (&'static str, Mutant)> {

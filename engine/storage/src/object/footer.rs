@@ -61,7 +61,8 @@ pub(super) type RawAborted = [I64; 3];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastBatch {
     pub epoch: LeaderEpoch,
-    /// The checksum in the batch's header.
+    /// The checksum in the batch's header, or zero if compaction or a repair has rewritten the
+    /// batch. Each replica does that at its own time.
     pub crc: u32,
 }
 

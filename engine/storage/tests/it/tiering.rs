@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use record::Producer;
+use record::{Compression, Producer};
 use runtime::both_backends;
 use storage::{
     Duplicate, FaultKind, Footer, Log, ObjectLimits, ReadError, TimeSearch, search_block,
@@ -12,6 +12,7 @@ use storage::{
 use types::TransactionResult::{Abort, Commit};
 use types::{ByteCount, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
+use crate::compaction;
 use crate::damage::only_segment;
 use crate::support::*;
 use crate::transactions::{end, write};
@@ -310,3 +311,18 @@ mod mutants {
         }
     }
 }
+
+both_backends!(
+    a_batch_that_compaction_has_rewritten_has_no_checksum_to_compare,
+    |dir| async move {
+        let node = compaction::open(&dir).await;
+        let log = node.log(0);
+        let records = [("key 0", Some("old")), ("other", Some("kept"))];
+        append_durably(&log, &compaction::keyed(&records, Compression::None, NOW.0)).await;
+        compaction::fill(&log, 0, 60, 5).await;
+        let crc = async || log.batch_before(offset(2)).await.unwrap().unwrap().crc;
+        assert_ne!(crc().await, 0);
+        compaction::compact(&node, NOW.0 + 10_000).await;
+        assert_eq!(crc().await, 0);
+    }
+);

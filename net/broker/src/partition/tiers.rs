@@ -221,10 +221,14 @@ impl Partition {
 
     /// Returns whether a damaged segment has tiered records that this replica has yet to delete.
     pub(super) fn has_tiered_damage(&self) -> bool {
-        let (Some(tiered), false) = (self.tiered(), self.is_held()) else {
+        let Some(tier) = self.tiered().map(|it| it.tier()) else {
             return false;
         };
-        let (end, local) = (tiered.tier().end(), self.log().positions());
+        if self.is_held() {
+            // An unverified tier may have any record. Otherwise the damage is what holds the log.
+            return !tier.is_verified;
+        }
+        let (end, local) = (tier.end(), self.log().positions());
         local.start < end
             && end <= local.high_watermark
             && self.log().damaged_segments().iter().any(|&base| base < end)

@@ -9,7 +9,7 @@ use controller::{Reply, Request};
 use remote::Listing;
 use runtime::{Queue, race};
 use tier::{CLAIMS, Claim, ClaimName, Fate, Key, TIERS, TierName};
-use types::ShardId;
+use types::{Monotonic, ShardId};
 
 use crate::controller::{ControllerClient, LocalController};
 use crate::mutants::{Mutant, is_on};
@@ -63,6 +63,7 @@ impl Claims {
 
     async fn check_all(&self) {
         let interval = self.shard.config.remote.task_interval;
+        let (inherited, mut renewed) = (self.shard.image().claim(), None);
         loop {
             let changed = self.shard.metadata_changed();
             let Some(claim) = self.claim() else {
@@ -70,7 +71,7 @@ impl Claims {
                 continue;
             };
             // The store logs its failures. The result of the last check stays valid meanwhile.
-            let _failed = self.check(claim).await;
+            let _failed = self.check(claim, inherited, &mut renewed).await;
             let status = self.shard.remote.claim.get();
             if status == ClaimStatus::Found {
                 runtime::sleep(interval).await;
@@ -90,7 +91,14 @@ impl Claims {
         }
     }
 
-    async fn check(&self, claim: Claim) -> Result<(), RemoteError> {
+    /// `inherited` is the claim from before this node's start, which a copy of the store has too.
+    /// `renewed` is the time of this node's latest renewal.
+    async fn check(
+        &self,
+        claim: Claim,
+        inherited: Claim,
+        renewed: &mut Option<Monotonic>,
+    ) -> Result<(), RemoteError> {
         let remote = &self.shard.remote;
         let (prefix, mut listed) = (remote.name(CLAIMS), Vec::new());
         let mut pages = remote.list(&prefix, Listing::Keys);
@@ -106,15 +114,20 @@ impl Claims {
         let contact = self.shard.health().contact();
         let is_current = !contact.is_doubtful(self.shard.config.session_timeout);
         let is_final = has_tiers && is_current && self.claim() == Some(claim);
-        let status = if claim.is_among(&listed) {
+        let is_listed = claim.is_among(&listed);
+        let is_inherited = claim == inherited && !is_on(Mutant::InheritedClaimTrusted);
+        let status = if is_listed && !is_inherited {
             ClaimStatus::Found
-        } else if is_final && (claim.is_committed || next.is_none()) {
+        } else if !is_listed && is_final && (claim.is_committed || next.is_none()) {
             ClaimStatus::Missing
         } else {
             ClaimStatus::Unknown
         };
         self.publish(status).await;
-        let Some(number) = next.filter(|_| has_tiers && self.is_controller()) else {
+        let interval = self.shard.config.remote.task_interval;
+        let is_recent = renewed.is_some_and(|at| runtime::now().since(at) < interval);
+        let is_due = (has_tiers && !is_recent) || is_inherited;
+        let Some(number) = next.filter(|_| is_due && self.is_controller()) else {
             return Ok(());
         };
         let nonce = u32::from_le_bytes(runtime::random_bytes());
@@ -123,6 +136,7 @@ impl Claims {
         let request = Request::ChangeClaim { previous, name };
         let deadline = runtime::now().after(COMMIT_TIMEOUT);
         if let Ok(Reply::ChangeClaim(true)) = self.controller.execute(request, deadline).await {
+            *renewed = Some(runtime::now());
             for older in listed.iter().filter(|it| it.number < claim.name.number) {
                 remote.delete(&format!("{prefix}{older}")).await?;
             }

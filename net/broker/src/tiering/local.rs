@@ -137,6 +137,8 @@ impl Driver {
             // Logs differ below the tiered end only until they have reached the unclean epoch.
             let may_differ = Some(log.latest_epoch()) < self.tiered.unclean_epoch.get();
             epoch = match log.epoch_before(end).await {
+                // Before the topic was tiered, compaction may have removed that epoch's batches.
+                _ if log.has_gaps() && !may_differ => last_batch.map(|it| it.epoch),
                 Err(ReadError::Corrupt { .. }) if !may_differ => last_batch.map(|it| it.epoch),
                 // A follower does not wait for a repair, because it can copy the log again.
                 Err(ReadError::Corrupt { .. }) if self.tiered.elected.get().is_none() => None,
@@ -145,9 +147,9 @@ impl Driver {
             if reads_batch {
                 match log.batch_before(end).await {
                     Ok(Some(batch)) => crc = Some(batch.crc),
-                    Ok(None) => epoch = None,
-                    // Damage is no reason to give up the untiered records.
-                    Err(ReadError::Corrupt { .. }) => {}
+                    Ok(None) if !log.has_gaps() => epoch = None,
+                    // Compaction and damage are no reasons to give up the untiered records.
+                    Ok(None) | Err(ReadError::Corrupt { .. }) => {}
                     Err(error) => return Err(error),
                 }
             }

@@ -70,13 +70,17 @@ pub(crate) fn a_log_matches_if_it_has_the_last_tiered_batch() {
     let tier = partition.tier;
     assert!(tier.matches(&log(0, 20, 2)) && tier.matches(&log(20, 20, 1)));
     assert!(!tier.matches(&log(0, 19, 2)) && !tier.matches(&log(19, 30, 1)));
-    for (crc, is_same) in [(Some(99), true), (Some(98), false)] {
+    for (crc, is_same) in [(Some(99), true), (Some(98), false), (Some(0), true)] {
         let restored = LocalLog {
             crc,
             ..log(0, 20, 2)
         };
         assert_eq!(tier.matches(&restored), is_same);
     }
+    let (mut compacted, mut original) = (tier, log(0, 20, 2));
+    let last_batch = compacted.head.as_mut().unwrap().last_batch.as_mut();
+    (last_batch.unwrap().crc, original.crc) = (0, Some(98));
+    assert!(compacted.matches(&original) && !compacted.matches(&log(0, 20, 1)));
     partition.delete_below(25);
     assert!(partition.tier.matches(&log(0, 25, 1)) && !partition.tier.matches(&log(0, 24, 2)));
 }

@@ -136,15 +136,26 @@ impl Run<'_> {
         let all = self.ids();
         let mut wrong = vec![self.rng.pick(&all), self.rng.pick(&all)];
         wrong.dedup();
-        self.trace(&format!("nodes {wrong:?} get another store"));
         let other = Rc::new(Bucket::new(Conditions::default(), self.rng.fork()));
+        let is_copy = self.rng.percent(40);
+        if is_copy {
+            // A controller with the copy would rightly make it the cluster's store.
+            let controls = |it| self.node(it).controller().is_some_and(|it| it.leads());
+            wrong = Vec::from_iter(all.iter().copied().find(|&it| !controls(it)));
+            other
+                .objects
+                .replace(self.state.bucket.objects.borrow().clone());
+        }
+        self.trace(&format!(
+            "nodes {wrong:?} get another store, a copy: {is_copy}"
+        ));
         for &node in &wrong {
             self.crash(node, Crash::Process);
             self.set_store(node, &other);
             self.start(node);
         }
         // Any node may be the next controller.
-        let restarted = self.rng.pick(&all);
+        let restarted = self.rng.pick(if is_copy { &wrong } else { &all });
         self.crash(restarted, Crash::Process);
         self.start(restarted);
         self.expect("a node does not start", |run| {
