@@ -66,6 +66,9 @@ pub(super) struct Lookup {
     pub(super) timestamp: Option<i64>,
     /// The log had reached this offset before the request.
     pub(super) end: i64,
+    /// Whether a write may be in flight. As in Kafka, there is no largest timestamp while its record
+    /// is above the high watermark.
+    pub(super) is_busy: bool,
     /// The offset and the timestamp.
     pub(super) found: Option<(i64, i64)>,
 }
@@ -195,7 +198,7 @@ impl Ledger {
             let is_wrong = match (lookup.timestamp, lookup.found) {
                 (least, Some((at, time))) if at == offset => time != own || Some(own) < least,
                 (Some(least), found) => own >= least && found.is_none_or(|it| offset < it.0),
-                (None, found) => found.is_none_or(|it| own > it.1),
+                (None, found) => found.map_or(!lookup.is_busy, |it| own > it.1),
             };
             if is_wrong {
                 let what = format!("{lookup:?}, but offset {offset} has timestamp {own}");

@@ -108,14 +108,15 @@ pub(super) async fn read(
     Some(next)
 }
 
-async fn look_up(caller: &mut Caller, index: i32) -> Option<()> {
+pub(super) async fn look_up(caller: &mut Caller, index: i32) -> Option<()> {
     let (state, offset) = (caller.state.clone(), draw_offset(caller, index));
+    let percent = if state.busy.get() > 0 { 80 } else { 30 };
     let (timestamp, end) = {
         let mut ledger = state.ledger.borrow_mut();
         let log = ledger.log(index);
         let (number, end) = (log.entries.get(&offset).copied().flatten(), log.end());
         let timestamp = number.map(|it| ledger.written[it].timestamp);
-        (timestamp.filter(|_| caller.rng.percent(80)), end)
+        (timestamp.filter(|_| caller.rng.percent(percent)), end)
     };
     let (leader, epoch) = state.leadership(index)?;
     let mut request = admin::list_offsets(&[(TOPIC.to_owned(), index)], OffsetQuery::End);
@@ -129,6 +130,7 @@ async fn look_up(caller: &mut Caller, index: i32) -> Option<()> {
     let lookup = Lookup {
         timestamp,
         end,
+        is_busy: state.busy.get() > 0,
         found: (result.offset >= 0).then_some((result.offset, result.timestamp)),
     };
     state.observe(index, Observation::LookedUp(lookup));

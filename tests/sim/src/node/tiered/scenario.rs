@@ -121,6 +121,10 @@ impl Run<'_> {
         self.settle()?;
         for index in PARTITIONS {
             self.read_all(index)?;
+            for _ in 0..3 {
+                let mut caller = self.caller();
+                self.finish("a lookup", reader::look_up(&mut caller, index))?;
+            }
         }
         self.expect("garbage remains", |run| {
             run.garbage().is_ok_and(|it| it.is_subset(&run.foreign))
