@@ -4,10 +4,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use runtime::BackgroundThreads;
+use types::ByteCount;
+use types::limits::FRAME_SIZE_MAX;
 
 use crate::directory::Directory;
 use crate::error::{Cause, Error};
-use crate::request::{Backend, Operation, Request, Response};
+use crate::request::{Backend, Request, Response};
 use crate::s3::Bucket;
 use crate::settings::Settings;
 
@@ -33,6 +35,11 @@ impl Client {
     }
 
     pub(crate) fn execute(&self, request: &Request) -> Result<Response, Error> {
+        self.execute_into(request, &mut Vec::new())
+    }
+
+    /// A successful download takes the memory of `buffer`, which must be empty.
+    fn execute_into(&self, request: &Request, buffer: &mut Vec<u8>) -> Result<Response, Error> {
         // Anyone may have put such a name into a listing, and a file system or a proxy would resolve
         // it to another object.
         let name = request.name();
@@ -43,8 +50,8 @@ impl Client {
             ));
         }
         match self {
-            Self::S3(bucket) => bucket.execute(request),
-            Self::Directory(directory) => directory.execute(request),
+            Self::S3(bucket) => bucket.execute(request, buffer),
+            Self::Directory(directory) => directory.execute(request, buffer),
         }
     }
 }
@@ -71,13 +78,17 @@ impl Backend for Threaded {
         &self,
         request: Request,
     ) -> Pin<Box<dyn Future<Output = Result<Response, Error>> + '_>> {
-        let threads = match request.operation() {
-            Operation::Get => &self.readers,
-            Operation::Put | Operation::List | Operation::Delete => &self.writers,
+        let (threads, size) = match &request {
+            Request::Get { range, .. } => (&self.readers, range.size()),
+            _ => (&self.writers, 0),
         };
+        // The shard both allocates and frees every large buffer, including those of the request.
+        // See docs/decisions/0017-allocator.md.
+        let mut buffer = Vec::with_capacity(ByteCount(size).min(FRAME_SIZE_MAX).as_usize());
         let client = Arc::clone(&self.client);
         Box::pin(async move {
-            let result = threads.run(move || client.execute(&request)).await;
+            let work = move || (client.execute_into(&request, &mut buffer), request, buffer);
+            let result = threads.run(work).await.map(|(result, ..)| result);
             result.map_err(|error| {
                 Error::failed(
                     Cause::Unavailable,

@@ -37,11 +37,15 @@ impl Directory {
         }
     }
 
-    pub(crate) fn execute(&self, request: &Request) -> Result<Response, Error> {
+    pub(crate) fn execute(
+        &self,
+        request: &Request,
+        buffer: &mut Vec<u8>,
+    ) -> Result<Response, Error> {
         let path = self.root.join(request.name());
         let result = match request {
             Request::Put { parts, .. } => self.put(request, &path, parts).map(|()| Response::Done),
-            Request::Get { range, .. } => match get(&path, *range) {
+            Request::Get { range, .. } => match get(&path, *range, buffer) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {
                     match self.check_mounted(request) {
                         Ok(()) => return Err(Error::Missing),
@@ -196,12 +200,12 @@ fn is_in_tier(request: &Request) -> bool {
     request.name().matches('/').count() > 2
 }
 
-fn get(path: &Path, range: Range) -> io::Result<Bytes> {
+fn get(path: &Path, range: Range, buffer: &mut Vec<u8>) -> io::Result<Bytes> {
     let file = File::open(path)?;
     let range = range.within(file.metadata()?.len());
-    let mut bytes = vec![0; ByteCount(range.end - range.start).as_usize()];
-    file.read_exact_at(&mut bytes, range.start)?;
-    Ok(bytes.into())
+    buffer.resize(ByteCount(range.end - range.start).as_usize(), 0);
+    file.read_exact_at(buffer, range.start)?;
+    Ok(std::mem::take(buffer).into())
 }
 
 fn sync(directory: &Path) -> io::Result<()> {

@@ -97,7 +97,7 @@ impl Log {
     /// log end offset, and with [`ReadError::Corrupt`] if the batch at `from` is damaged. A read
     /// between `until` and the log end offset returns an empty result.
     pub async fn read(&self, from: Offset, limits: ReadLimits) -> Result<ReadResult, ReadError> {
-        self.read_with(from, limits, None).await
+        self.read_with(from, limits, None, true).await
     }
 
     /// Reads for a consumer like [`Log::read`], but keeps at most `memory_max` bytes from disk in
@@ -117,14 +117,15 @@ impl Log {
             let written = runtime::timeout(WRITE_OUT_WAIT_MAX, self.write_out_batch(from));
             let _timed_out = Box::pin(written).await;
         }
-        self.read_with(from, limits, Some(memory_max.0)).await
+        self.read_with(from, limits, Some(memory_max.0), true).await
     }
 
-    async fn read_with(
+    pub(super) async fn read_with(
         &self,
         from: Offset,
         limits: ReadLimits,
         memory_max: Option<u64>,
+        may_use_files: bool,
     ) -> Result<ReadResult, ReadError> {
         let mut result = ReadResult::default();
         // Check this first: an offline log may not know its end, so it must not report an offset as
@@ -160,6 +161,7 @@ impl Log {
                 until: limits.until,
                 first_batch: result.chunks.is_empty().then_some(limits.first_batch),
                 memory_max: memory_max.map(|max| max.saturating_sub(result.checked.0)),
+                may_use_files,
             };
             self.load().await?;
             let read = read_range(&self.shared, &self.core, next, range).await;

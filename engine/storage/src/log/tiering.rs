@@ -68,7 +68,10 @@ impl Log {
                 object.push_aborted(aborted);
             }
         }
-        object.state = runtime::in_background(move || snapshot.to_bytes().into()).await;
+        // Each thread frees what it has allocated. See docs/decisions/0017-allocator.md.
+        let encoded = runtime::in_background(move || snapshot.to_bytes()).await;
+        object.state = Bytes::copy_from_slice(&encoded);
+        runtime::in_background(move || drop(encoded)).await;
         Ok(object)
     }
 
@@ -86,16 +89,23 @@ impl Log {
             until,
             first_batch: FirstBatch::Whole,
         };
+        // Reading a file range would fill the page cache, and allocate on another thread.
+        let may_use_files = mutants::is_on(Mutant::UploadUnchecked);
         let mut is_repeated = false;
         loop {
             let before = segments_version(&self.core);
-            let read = self.read(from, limits).await?;
+            let read = self.read_with(from, limits, None, may_use_files).await;
+            if matches!(read, Err(ReadError::Corrupt { .. })) {
+                // Otherwise consumers would still get the damaged range from its file.
+                self.forget_verified();
+            }
+            let read = read?;
             let Some(end) = read.end.filter(|_| read.size <= room || object.is_empty()) else {
                 return Ok(None);
             };
             let continuity = Continuity::below(end, self.core.state.borrow().staged_end.has_gaps);
-            let pieces = self.pieces_of(read).await?;
-            let check = move || check_block(pieces.concat(), (from, end), previous, continuity);
+            let bytes = self.pieces_of(read).await?.concat();
+            let check = move || check_block(bytes, (from, end), previous, continuity);
             let block = runtime::in_background(check).await;
             let segment = {
                 let state = &mut *self.core.state.borrow_mut();

@@ -47,6 +47,8 @@ pub(crate) struct RangeLimits {
     /// The maximum number of bytes to return in memory. It is `None` for the broker's own reads,
     /// which have no limit.
     pub(crate) memory_max: Option<u64>,
+    /// If not, even validated data is read with direct I/O and validated again.
+    pub(crate) may_use_files: bool,
 }
 
 impl RangeLimits {
@@ -162,7 +164,7 @@ async fn read_segment(
         let ranges = state.verified.get(&segment);
         ranges.map_or(start.1, |ranges| ranges.end_from(start.1))
     };
-    let reader = lend(shared, core, &open);
+    let reader = (limits.may_use_files.then(|| lend(shared, core, &open))).flatten();
     let is_verified = verified >= stop.1.min(start.1.saturating_add(limits.size_max));
     let memory_max = limits.memory_max.unwrap_or(u64::MAX);
     let bounded = if is_verified && reader.is_some() {

@@ -40,8 +40,12 @@ impl Bucket {
         }
     }
 
-    pub(crate) fn execute(&self, request: &Request) -> Result<Response, Error> {
-        let response = self.send(request)?;
+    pub(crate) fn execute(
+        &self,
+        request: &Request,
+        buffer: &mut Vec<u8>,
+    ) -> Result<Response, Error> {
+        let response = self.send(request, buffer)?;
         let result = responses::interpret(request, &self.prefix, &response);
         if result.as_ref().err().and_then(Error::cause) == Some(Cause::Credentials) {
             self.signer.forget();
@@ -49,7 +53,11 @@ impl Bucket {
         result
     }
 
-    fn send(&self, request: &Request) -> Result<http::Response<Bytes>, Error> {
+    fn send(
+        &self,
+        request: &Request,
+        buffer: &mut Vec<u8>,
+    ) -> Result<http::Response<Bytes>, Error> {
         let (url, name) = (&self.url, format!("{}{}", self.prefix, request.name()));
         let object = format!("{url}/{}", encoded(&name, b"/"));
         let (mut payload, mut size_max): (&[Bytes], _) = (&[], DOCUMENT_SIZE_MAX);
@@ -89,10 +97,10 @@ impl Bucket {
             let mut reader = Payload(payload.iter().map(|part| &**part).collect());
             let body = SendBody::from_reader(&mut reader);
             self.connections
-                .send(http::Request::from_parts(head, body), size_max)
+                .send(http::Request::from_parts(head, body), size_max, buffer)
         } else {
             self.connections
-                .send(http::Request::from_parts(head, ()), size_max)
+                .send(http::Request::from_parts(head, ()), size_max, buffer)
         };
         sent.map_err(|error| failed(&error))
     }

@@ -37,20 +37,28 @@ impl Connections {
         }
     }
 
-    /// Returns the response, whatever its status. Its body is cut off after `size_max` bytes.
+    /// Returns the response, whatever its status. Its body is cut off after `size_max` bytes. That of
+    /// a success takes the memory of `buffer`.
     pub(super) fn send(
         &self,
         request: Request<impl AsSendBody>,
         size_max: u64,
+        buffer: &mut Vec<u8>,
     ) -> io::Result<Response<Bytes>> {
         let response = self.agent()?.run(request);
         let (head, body) = response
             .map_err(|it| tls::explain(it.into_io()))?
             .into_parts();
         let size = body.content_length().unwrap_or(0).min(size_max);
-        let mut bytes = Vec::with_capacity(ByteCount(size).as_usize());
-        body.into_reader().take(size_max).read_to_end(&mut bytes)?;
-        Ok(Response::from_parts(head, bytes.into()))
+        let mut error = Vec::new();
+        let bytes = if head.status.is_success() {
+            buffer
+        } else {
+            &mut error
+        };
+        bytes.reserve_exact(ByteCount(size).as_usize());
+        body.into_reader().take(size_max).read_to_end(bytes)?;
+        Ok(Response::from_parts(head, std::mem::take(bytes).into()))
     }
 
     fn agent(&self) -> io::Result<&Agent> {
@@ -88,10 +96,11 @@ impl reqsign_core::HttpSend for Connections {
         request: Request<Bytes>,
     ) -> impl Future<Output = reqsign_core::Result<Response<Bytes>>> + Send {
         let (head, body) = request.into_parts();
+        let buffer = &mut Vec::new();
         let sent = if head.method == "GET" {
-            self.send(Request::from_parts(head, ()), DOCUMENT_SIZE_MAX)
+            self.send(Request::from_parts(head, ()), DOCUMENT_SIZE_MAX, buffer)
         } else {
-            self.send(Request::from_parts(head, &*body), DOCUMENT_SIZE_MAX)
+            self.send(Request::from_parts(head, &*body), DOCUMENT_SIZE_MAX, buffer)
         };
         std::future::ready(sent.map_err(|it| reqsign_core::Error::unexpected(it.to_string())))
     }
