@@ -7,7 +7,7 @@ use crate::support::{Broker, Scratch};
 
 /// Returns the anonymous resident memory of a process, in KiB. File-backed pages are excluded
 /// because they vary with the machine's load.
-fn memory_kib(pid: u32) -> u64 {
+pub(crate) fn memory_kib(pid: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it is running");
     let line = status
         .lines()

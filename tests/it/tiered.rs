@@ -11,7 +11,9 @@ use wire::messages::list_offsets::{
     EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
 };
 
+use crate::admin::{get, sample};
 use crate::authorization_rules::{creation, msg};
+use crate::hostile::memory_kib;
 use crate::mirror_topics::requests::eventually;
 use crate::support::librdkafka::read_partition;
 use crate::support::nodes::Nodes;
@@ -227,6 +229,97 @@ fn a_fetch_that_is_behind_does_not_wait_for_more_than_one_object_has() {
     let response = Caller::new(broker.address(), "test").call(&request, 12);
     let records = response.responses[0].partitions[0].records.as_ref();
     assert_eq!(Batches::new(records.unwrap()).count(), 1);
+}
+
+#[test]
+fn large_batches_are_tiered_and_read_within_the_memory_budget() {
+    const BATCHES: u16 = 3;
+    let scratch = Scratch::new("tiered-memory");
+    let arguments = [
+        ["--cores", "2"],
+        ["--set", TASK_INTERVAL],
+        ["--set", "memory.max.bytes=96MiB"],
+        ["--set", "message.max.bytes=4000000"],
+    ];
+    let broker = Broker::start_with(scratch.path(), arguments.as_flattened());
+    let (mut caller, value) = (Caller::new(broker.address(), "test"), vec![7; 3_000_000]);
+    let mut request = fetch_request(TOPIC, 1 << 20);
+    (request.min_bytes, request.max_wait_ms) = (1, 100);
+    request.topics.clear();
+    for name in ["a", "b", "c", "d", "e", "f"] {
+        create_topic(broker.address(), name);
+        let batch = produce_request(name, &value);
+        for _ in 0..BATCHES {
+            eventually(|| {
+                caller.call(&batch, 9).responses[0].partition_responses[0].error_code == 0
+            });
+        }
+        await_eviction(broker.address(), name);
+        request.topics.extend(fetch_request(name, 1 << 20).topics);
+    }
+    for mut request in [request.clone(), request] {
+        eventually(|| {
+            let responses = caller.call(&request, 12).responses;
+            for (topic, response) in request.topics.iter_mut().zip(responses) {
+                let records = response.partitions[0].records.as_deref();
+                let count = Batches::new(records.unwrap_or_default()).count();
+                topic.partitions[0].fetch_offset += i64::try_from(count).unwrap();
+            }
+            (request.topics).retain(|it| it.partitions[0].fetch_offset < i64::from(BATCHES));
+            request.topics.is_empty()
+        });
+        let used = memory_kib(broker.pid());
+        assert!(used < 96 << 10, "{used} KiB");
+    }
+}
+
+#[test]
+fn a_lookup_by_time_does_not_wait_for_the_limit_on_fetches() {
+    let scratch = Scratch::new("tiered-rate");
+    let limit = "remote.log.manager.fetch.max.bytes.per.second=1";
+    let broker = Broker::start_with(scratch.path(), &["--set", TASK_INTERVAL, "--set", limit]);
+    create_topic(broker.address(), TOPIC);
+    for timestamp in [10, 20] {
+        write(broker.address(), &[timestamp]);
+    }
+    // The first download is free, and uses up the rate for over a minute.
+    assert_eq!(fetch(broker.address(), 0), ErrorCode::None);
+    assert_eq!(offset(broker.address(), TOPIC, 20), 1);
+}
+
+#[test]
+fn an_upload_holds_no_memory_while_its_head_keeps_failing() {
+    let scratch = Scratch::new("tiered-failing-head");
+    let arguments = [
+        "--cores",
+        "1",
+        "--admin",
+        "127.0.0.1:0",
+        "--set",
+        TASK_INTERVAL,
+    ];
+    let broker = Broker::start_with(scratch.path(), &arguments);
+    create_topic(broker.address(), TOPIC);
+    write(broker.address(), &[10]);
+    broker.kill();
+    let head = objects(&scratch.path().join("remote")).remove(0);
+    let moved = scratch.path().join("remote/moved");
+    std::fs::rename(&head, &moved).unwrap();
+    // A link to itself is neither readable nor missing.
+    std::os::unix::fs::symlink(&head, &head).unwrap();
+
+    let broker = Broker::start_with(scratch.path(), &arguments);
+    produce(broker.address(), &[20]);
+    let metric = |name: &str| sample(&get(broker.admin(), "/metrics").1, name);
+    let failed = "riverrun_remote_requests_total{operation=\"get\",result=\"failed\"}";
+    eventually(|| metric(failed) >= 4.0);
+    eventually(|| {
+        let used = metric("riverrun_memory_pool_used_bytes{shard=\"0\",pool=\"remote\"}");
+        assert!(used < 1.0, "{used}");
+        metric(failed) >= 5.0
+    });
+    std::fs::rename(&moved, &head).unwrap();
+    await_eviction(broker.address(), TOPIC);
 }
 
 #[test]

@@ -120,6 +120,11 @@ impl Store {
         }
     }
 
+    /// Returns whether the last get of an object has failed.
+    pub fn is_failing(&self, key: &str) -> bool {
+        self.0.failing.borrow().contains_key(key)
+    }
+
     /// Waits out the pause after a failed get of an object. [`Self::get`] does so too, but its
     /// caller may not want to hold memory meanwhile.
     pub async fn wait_for(&self, key: &str) {

@@ -192,7 +192,7 @@ impl Partition {
         empty: &PartitionData,
     ) -> Result<PartitionData, PartitionError> {
         limits.size_max = limits.size_max.min(memory_max);
-        let (read, mut aborted) = self.read_tiered(from, limits)?;
+        let (read, mut aborted) = self.read_tiered(from, limits, memory_max)?;
         if isolation == Isolation::ReadUncommitted {
             aborted.clear();
         }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use storage::{AbortedTransaction, ReadError, ReadLimits, ReadResult, TimestampOffset};
-use types::{LeaderEpoch, Offset, TimestampMs};
+use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::handle::{Partition, PartitionError};
 use super::role::Role;
@@ -104,13 +104,14 @@ impl Partition {
         &self,
         from: Offset,
         limits: ReadLimits,
+        memory_max: ByteCount,
     ) -> Result<(ReadResult, Vec<AbortedTransaction>), PartitionError> {
         let (start, local) = (self.start_offset(), self.log().positions());
         let Some(tiered) = self.tiered().filter(|_| from >= start) else {
             let (offset, end) = (from, local.end);
             return Err(ReadError::OutOfRange { offset, start, end }.into());
         };
-        Ok(tiered.objects.read(from, limits, local.start)?)
+        Ok(tiered.objects.read(from, limits, memory_max, local.start)?)
     }
 
     /// Finds the first record below `until` with at least this timestamp, or with the largest one.

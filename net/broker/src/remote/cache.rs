@@ -33,6 +33,9 @@ const ASK_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of sequential readers that are remembered.
 const READERS_MAX: usize = 1_024;
 
+/// The size from which the shard that has made a copy also frees it.
+const LARGE_COPY_SIZE: usize = 64 * 1024;
+
 /// An offset in the objects with this [`super::Objects::id`].
 pub(super) type Place = (u64, Offset);
 
@@ -63,6 +66,8 @@ struct Slot {
     loaded: Option<(Rc<Block>, Rank)>,
     /// Whether a reader has asked for the loading block since the last check.
     is_asked: Cell<bool>,
+    /// Whether the block waits for [`Blocks::release`].
+    is_held: Cell<bool>,
 }
 
 /// Consecutive reads, each of which has started where the one before ended.
@@ -74,6 +79,8 @@ struct Run {
 
 pub(super) struct Blocks {
     memory: Semaphore,
+    /// The part of `memory` that downloads of failing objects may hold, because those may hang.
+    retries: Semaphore,
     /// Held by the first of the downloads that wait for memory.
     next_in_line: Semaphore,
     /// Set when a block has been read to its end, or a download has failed.
@@ -83,17 +90,21 @@ pub(super) struct Blocks {
     order: RefCell<BTreeSet<(Rank, Place)>>,
     /// By the offset at which the next read is expected.
     runs: RefCell<BTreeMap<Place, Run>>,
+    /// The large copies that responses may still have, and are charged for.
+    lent: RefCell<Vec<Bytes>>,
 }
 
 impl Blocks {
     pub(super) fn new(size_max: u64) -> Self {
         Self {
             memory: Semaphore::new(size_max),
+            retries: Semaphore::new(size_max / 2),
             next_in_line: Semaphore::new(1),
             released: Watch::new(()),
             slots: RefCell::default(),
             order: RefCell::default(),
             runs: RefCell::default(),
+            lent: RefCell::default(),
         }
     }
 
@@ -141,6 +152,7 @@ impl Blocks {
             size: block.section.size,
             loaded: None,
             is_asked: Cell::new(false),
+            is_held: Cell::new(false),
         };
         self.slots.borrow_mut().insert((id, block.end), slot);
     }
@@ -173,14 +185,44 @@ impl Blocks {
         }
     }
 
-    /// Waits for the memory of the loading block that ends at `place`. Gives up if nobody asks for
+    /// Records a read to the end of a block, which the reader may have to repeat. The block counts
+    /// as partly read until [`Self::release`].
+    pub(super) fn hold(&self, place: Place) {
+        self.touch(place, true);
+        if let Some(slot) = self.slots.borrow().get(&place) {
+            slot.is_held.set(true);
+        }
+    }
+
+    /// Records that a reader has asked for the records after the block that ends at `place`.
+    pub(super) fn release(&self, place: Place) {
+        let is_held = (self.slots.borrow().get(&place)).is_some_and(|it| it.is_held.take());
+        if is_held {
+            self.touch(place, false);
+        }
+    }
+
+    /// Copies batches for a response, so that a slow client does not keep their block in memory.
+    /// Another shard may send them, but must not free them. See docs/decisions/0017-allocator.md.
+    pub(super) fn copy(&self, batches: &[u8]) -> Bytes {
+        if batches.len() < LARGE_COPY_SIZE {
+            return Bytes::copy_from_slice(batches);
+        }
+        let mut lent = self.lent.borrow_mut();
+        lent.retain(|it| !it.is_unique());
+        let copy = Bytes::copy_from_slice(batches);
+        lent.push(copy.clone());
+        copy
+    }
+
+    /// Waits for the `turn` of the loading block that ends at `place`. Gives up if nobody asks for
     /// it even after `wake_readers`, because it would only delay the blocks of other readers.
-    pub(super) async fn reserve(
+    pub(super) async fn while_wanted<T>(
         &self,
         place: Place,
-        size: u64,
+        turn: impl Future<Output = T>,
         wake_readers: impl Fn(),
-    ) -> Option<Permit> {
+    ) -> Option<T> {
         let is_asked = || (self.slots.borrow().get(&place)).is_some_and(|it| it.is_asked.take());
         let abandoned = async {
             loop {
@@ -194,10 +236,21 @@ impl Blocks {
                 }
             }
         };
-        match race(self.wait_for_room(size), abandoned).await {
-            Either::Left(memory) => Some(memory),
+        match race(turn, abandoned).await {
+            Either::Left(output) => Some(output),
             Either::Right(()) => None,
         }
+    }
+
+    /// Waits for the memory of a block. A retry also gets a permit to keep during its download.
+    pub(super) async fn reserve(&self, size: u64, is_retry: bool) -> (Permit, Option<Permit>) {
+        let retry = if is_retry {
+            let share = size.min(self.retries.capacity());
+            Some(self.retries.acquire(share).await)
+        } else {
+            None
+        };
+        (self.wait_for_room(size).await, retry)
     }
 
     /// Waits for memory in arrival order. More than the cache holds is granted once it is empty.
@@ -231,6 +284,7 @@ impl Blocks {
     }
 
     pub(super) fn drop_idle(&self) {
+        self.lent.borrow_mut().retain(|it| !it.is_unique());
         let (now, mut slots) = (runtime::now(), self.slots.borrow_mut());
         self.order.borrow_mut().retain(|((_, used), place)| {
             now.since(*used) < IDLE_TIME || slots.remove(place).is_none()
@@ -310,26 +364,71 @@ impl Footers {
 mod tests {
     use super::*;
 
+    /// Adds a loading block with the first offset, and returns its place.
+    fn begin(blocks: &Blocks, id: u64) -> Place {
+        let slot = Slot {
+            first: Offset::ZERO,
+            size: 10,
+            loaded: None,
+            is_asked: Cell::new(false),
+            is_held: Cell::new(false),
+        };
+        let place = (id, Offset::ZERO.advance(1));
+        blocks.slots.borrow_mut().insert(place, slot);
+        place
+    }
+
+    #[test]
+    fn a_block_whose_read_may_be_repeated_stays_until_its_reader_goes_on() {
+        runtime::testing::on_sim("held", |_| async {
+            let blocks = Blocks::new(10);
+            let object = storage::NewObject::empty(Offset::ZERO, Bytes::new());
+            let object = object.finish("key", Offset::ZERO, &[]).concat();
+            let place = begin(&blocks, 0);
+            let block = Block {
+                end: place.1,
+                bytes: Bytes::new(),
+                footer: Rc::new(Footer::decode("key", &object).unwrap()),
+                _memory: Rc::new(blocks.wait_for_room(10).await),
+            };
+            blocks.finish(place, Some(block));
+            // This is another reader, which is already past the block.
+            blocks.release(place);
+            assert!(blocks.try_reserve(1).is_none());
+            blocks.hold(place);
+            assert!(blocks.try_reserve(1).is_none());
+            blocks.release(place);
+            assert!(blocks.try_reserve(1).is_some());
+        });
+    }
+
+    #[test]
+    fn retries_leave_half_of_the_memory_to_other_downloads() {
+        runtime::testing::on_sim("retries", |_| async {
+            let blocks = Blocks::new(10);
+            let _hanging = blocks.reserve(5, true).await;
+            let other = async {
+                runtime::sleep(UNREAD_TIME).await;
+                blocks.reserve(5, false).await
+            };
+            let first = race(blocks.reserve(5, true), other).await;
+            assert!(matches!(first, Either::Right(_)));
+        });
+    }
+
     #[test]
     fn only_a_download_that_is_still_wanted_keeps_waiting_for_memory() {
         runtime::testing::on_sim("abandoned", |_| async {
             let blocks = &Blocks::new(10);
             let taken = blocks.wait_for_room(10).await;
             let download = |id: u64, has_reader: bool| async move {
-                let (first, end) = (Offset::ZERO, Offset::ZERO.advance(1));
-                let slot = Slot {
-                    first,
-                    size: 10,
-                    loaded: None,
-                    is_asked: Cell::new(false),
-                };
-                blocks.slots.borrow_mut().insert((id, end), slot);
+                let (place, turn) = (begin(blocks, id), blocks.wait_for_room(10));
                 let wake = || {
                     if has_reader {
-                        blocks.ask((id, first));
+                        blocks.ask((id, Offset::ZERO));
                     }
                 };
-                blocks.reserve((id, end), 10, wake).await.is_some()
+                blocks.while_wanted(place, turn, wake).await.is_some()
             };
             let downloads = vec![download(0, false), download(1, true)];
             let mut downloads = Box::pin(runtime::join_all(downloads));

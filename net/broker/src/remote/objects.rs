@@ -61,6 +61,11 @@ impl Objects {
         format!("{}{key}", self.prefix)
     }
 
+    /// Returns whether the last download from an object has failed. The next one may take long.
+    pub(crate) fn is_failing(&self, key: Key) -> bool {
+        (self.remote.store()).is_ok_and(|it| it.is_failing(&self.name(key)))
+    }
+
     pub(crate) fn list(&self) -> Pages<'_> {
         self.remote.list(&self.prefix, Listing::Keys)
     }

@@ -14,7 +14,7 @@ use storage::{AbortedTransaction, Footer, ReadLimits, ReadResult};
 use tier::Key;
 use types::{ByteCount, Offset, TimestampMs};
 
-use super::cache::{Block, Lookup};
+use super::cache::{Block, Blocks, Lookup};
 use super::error::RemoteError;
 use super::objects::Objects;
 
@@ -30,29 +30,48 @@ const READ_SIZE_MAX: ByteCount = ByteCount::mib(4);
 /// The memory of a block's entries in the cache.
 const BLOCK_OVERHEAD: u64 = 256;
 
+/// More than a response needs for the batches of a block, besides their bytes.
+const RESPONSE_OVERHEAD: u64 = 256;
+
 /// The time for which reads get a download's error before it is tried again.
 const FAILURE_TIME: Duration = Duration::from_secs(5);
 
 /// The interval at which a lookup tries again if there are too many downloads.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The reason for a download.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Fetch,
+    /// A lookup by time. As in Kafka, the rate limit does not apply to it.
+    Search,
+    /// Reading ahead by about this many bytes.
+    Ahead(u64),
+}
+
 impl Objects {
     /// Copies whole batches of one object, starting with the one that has `from` or the next one.
     /// The result is empty while they are being downloaded. Nothing is read ahead from
-    /// `local_start` on.
+    /// `local_start` on. The caller may drop a copy that exceeds `memory_max`, and read it again.
     pub(crate) fn read(
         self: &Rc<Self>,
         from: Offset,
         limits: ReadLimits,
+        memory_max: ByteCount,
         local_start: Offset,
     ) -> Result<(ReadResult, Vec<AbortedTransaction>), RemoteError> {
         let (blocks, mut read) = (&self.remote.blocks, ReadResult::default());
-        let Some(mut block) = self.block(from)? else {
+        blocks.release((self.id, from));
+        let Some(mut block) = self.block(from, Purpose::Fetch)? else {
             return Ok((read, Vec::new()));
         };
-        while copy_batches(&block, from, limits, &mut read) {
+        while copy_batches(blocks, &block, from, limits, &mut read) {
             let has_more = read.end != Some(block.end);
-            blocks.touch((self.id, block.end), has_more);
+            if !has_more && read.size.0 + RESPONSE_OVERHEAD > memory_max.0 {
+                blocks.hold((self.id, block.end));
+            } else {
+                blocks.touch((self.id, block.end), has_more);
+            }
             match blocks.get((self.id, block.end)) {
                 Lookup::Ready(next) if !has_more && block.end < block.footer.end => block = next,
                 _ => break,
@@ -68,7 +87,7 @@ impl Objects {
 
     /// Returns whether a read at `from` has records or an error. If not, this starts the download.
     pub(crate) fn is_ready(self: &Rc<Self>, from: Offset) -> bool {
-        !matches!(self.block(from), Ok(None))
+        !matches!(self.block(from, Purpose::Fetch), Ok(None))
     }
 
     /// Returns whether a download is running whose end wakes the readers at `from`.
@@ -92,7 +111,7 @@ impl Objects {
     ) -> Result<Rc<Block>, RemoteError> {
         loop {
             let arrived = self.arrived.changed();
-            if let Some(block) = self.block(from)? {
+            if let Some(block) = self.block(from, Purpose::Search)? {
                 self.remote.blocks.touch((self.id, block.end), false);
                 return Ok(block);
             }
@@ -101,7 +120,11 @@ impl Objects {
     }
 
     /// Returns the block that has `from`, or starts its download.
-    fn block(self: &Rc<Self>, from: Offset) -> Result<Option<Rc<Block>>, RemoteError> {
+    fn block(
+        self: &Rc<Self>,
+        from: Offset,
+        purpose: Purpose,
+    ) -> Result<Option<Rc<Block>>, RemoteError> {
         let tier = self.tier.get();
         if !(tier.start_or_zero()..tier.end()).contains(&from) {
             return Err(RemoteError::Gap(from));
@@ -109,7 +132,7 @@ impl Objects {
         match self.remote.blocks.get((self.id, from)) {
             Lookup::Ready(block) => return Ok(Some(block)),
             Lookup::Loading => self.remote.blocks.ask((self.id, from)),
-            Lookup::Absent => self.start_download(from, None)?,
+            Lookup::Absent => self.start_download(from, purpose)?,
         }
         self.is_awaited.set(true);
         Ok(None)
@@ -122,17 +145,12 @@ impl Objects {
         let request_size = (block_size * REQUEST_BLOCKS_MAX as u64).min(window / 2);
         if present + request_size < window && end < local_start.min(self.tier.get().end()) {
             // The reader gets the error once it needs these records.
-            let _failed = self.start_download(end, Some(window - present));
+            let _failed = self.start_download(end, Purpose::Ahead(window - present));
         }
     }
 
-    /// Starts to download the block that has `from`, or about `ahead` bytes from it on. Fails if
-    /// that has just failed.
-    fn start_download(
-        self: &Rc<Self>,
-        from: Offset,
-        ahead: Option<u64>,
-    ) -> Result<(), RemoteError> {
+    /// Starts a download from the block that has `from` on. Fails if that has just failed.
+    fn start_download(self: &Rc<Self>, from: Offset, purpose: Purpose) -> Result<(), RemoteError> {
         let mut downloads = self.remote.downloads.borrow_mut();
         if let Some(known) = downloads.get(&(self.id, from)) {
             return known.clone();
@@ -140,15 +158,15 @@ impl Objects {
         if downloads.len() < DOWNLOADS_MAX {
             downloads.insert((self.id, from), Ok(()));
             drop(downloads);
-            let download = Rc::clone(self).download(from, ahead);
+            let download = Rc::clone(self).download(from, purpose);
             self.remote.tasks.spawn(Queue::Throughput, download);
         }
         Ok(())
     }
 
-    async fn download(self: Rc<Self>, from: Offset, ahead: Option<u64>) {
+    async fn download(self: Rc<Self>, from: Offset, purpose: Purpose) {
         let (place, downloads) = ((self.id, from), &self.remote.downloads);
-        match Box::pin(self.load(from, ahead)).await {
+        match Box::pin(self.load(from, purpose)).await {
             // The next read starts another download, which the store's backoff delays.
             Ok(()) | Err(RemoteError::Unavailable(_)) => {}
             Err(error) => {
@@ -183,12 +201,17 @@ impl Objects {
     }
 
     /// Downloads absent blocks of one object, and returns the result for the first.
-    async fn load(&self, from: Offset, ahead: Option<u64>) -> Result<(), RemoteError> {
+    async fn load(&self, from: Offset, purpose: Purpose) -> Result<(), RemoteError> {
         let entry = self
             .find(from..from.advance(1), TimestampMs(i64::MIN))
             .await?;
         let (cache, key) = (&self.remote.blocks, entry.key);
-        // An object that keeps failing must not hold the memory of the others during its pauses.
+        // An object that keeps failing must not hold the memory of the others.
+        let ahead = match purpose {
+            Purpose::Ahead(_) if self.is_failing(key) => return Ok(()),
+            Purpose::Ahead(size) => Some(size),
+            Purpose::Fetch | Purpose::Search => None,
+        };
         self.remote.store()?.wait_for(&self.name(key)).await;
         let footer = self.index(key).await?.footer;
         let first = footer.block_at(from).filter(|_| footer.first <= from);
@@ -209,7 +232,7 @@ impl Objects {
             for block in blocks {
                 cache.begin(self.id, block);
             }
-            requests.push(self.load_blocks(key, &footer, blocks, memory));
+            requests.push(self.load_blocks(key, &footer, blocks, memory, purpose));
         }
         let results = runtime::join_all(requests).await;
         results.into_iter().next().unwrap_or(Ok(()))
@@ -222,17 +245,30 @@ impl Objects {
         key: Key,
         footer: &Rc<Footer>,
         blocks: &[storage::Block],
-        mut memory: Option<Permit>,
+        memory: Option<Permit>,
+        purpose: Purpose,
     ) -> Result<(), RemoteError> {
         let (cache, name) = (&self.remote.blocks, self.name(key));
-        if memory.is_none() {
-            let (place, size) = ((self.id, blocks[0].end), memory_of(footer, blocks));
-            memory = cache.reserve(place, size, || self.announce()).await;
-        }
-        let Some(memory) = memory.map(Rc::new) else {
-            cache.finish((self.id, blocks[0].end), None);
+        let turn = async {
+            if purpose != Purpose::Search {
+                let size = blocks.iter().map(|it| it.section.size).sum();
+                self.remote.throttle_fetch(size).await;
+            }
+            if let Some(memory) = memory {
+                return (memory, None);
+            }
+            let is_retry = self.is_failing(key);
+            cache.reserve(memory_of(footer, blocks), is_retry).await
+        };
+        let turn = cache.while_wanted((self.id, blocks[0].end), turn, || self.announce());
+        let Some((memory, _retry)) = turn.await else {
+            for block in blocks {
+                cache.finish((self.id, block.end), None);
+            }
+            self.announce();
             return Ok(());
         };
+        let memory = Rc::new(memory);
         let mut result = self.get_intact(&name, blocks).await;
         if result.as_ref().is_ok_and(Vec::is_empty) {
             result = self.get_intact(&name, blocks).await;
@@ -269,7 +305,6 @@ impl Objects {
             sections[0].position,
             sections.iter().map(|it| it.size).sum(),
         );
-        self.remote.throttle_fetch(size).await;
         let mut rest = self.remote.get(name, Range::At { position, size }).await?;
         let verify = move |section: storage::Section| {
             let bytes = rest.split_to(ByteCount(section.size).as_usize().min(rest.len()));
@@ -284,9 +319,15 @@ fn memory_of(footer: &Footer, blocks: &[storage::Block]) -> u64 {
     footer.memory().0 + sizes.sum::<u64>()
 }
 
-/// Adds the batches of a block that end above `from` and are within the limits. They are copied, so
-/// that a slow client does not keep the block in memory. Returns whether there were any.
-fn copy_batches(block: &Block, from: Offset, limits: ReadLimits, read: &mut ReadResult) -> bool {
+/// Adds the batches of a block that end above `from` and are within the limits. Returns whether
+/// there were any.
+fn copy_batches(
+    cache: &Blocks,
+    block: &Block,
+    from: Offset,
+    limits: ReadLimits,
+    read: &mut ReadResult,
+) -> bool {
     let (mut start, mut length) = (0, 0);
     for batch in Batches::new(&block.bytes).flatten() {
         let (header, size) = (batch.header(), batch.bytes().len());
@@ -305,7 +346,7 @@ fn copy_batches(block: &Block, from: Offset, limits: ReadLimits, read: &mut Read
         (read.size, read.checked, read.end) = (ByteCount(total), ByteCount(total), Some(end));
     }
     if length > 0 {
-        let bytes = Bytes::copy_from_slice(&block.bytes[start..start + length]);
+        let bytes = cache.copy(&block.bytes[start..start + length]);
         read.chunks.push(Chunk::Memory(bytes));
     }
     length > 0

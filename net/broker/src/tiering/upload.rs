@@ -120,6 +120,10 @@ impl Driver {
     ) -> Result<bool, PartitionError> {
         let (remote, objects, config) =
             (&self.shard.remote, self.objects(), self.partition.config());
+        // A head that keeps failing must not hold the memory of other partitions' uploads.
+        if let Some(root) = self.tier().root().filter(|it| objects.is_failing(it.key)) {
+            objects.directory(root).await?;
+        }
         let limits = remote.object_limits();
         let size = limits.size_max.max(config.batch_size_max()).0;
         let memory = remote.uploads.acquire(size.min(remote.uploads.capacity()));
