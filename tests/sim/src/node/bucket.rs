@@ -53,6 +53,8 @@ pub(super) struct Bucket {
     pub(super) objects: RefCell<BTreeMap<String, Bytes>>,
     pub(super) conditions: Cell<Conditions>,
     pub(super) outage: Cell<Option<Outage>>,
+    /// The gets of the keys with this prefix hang for this long, and then fail.
+    pub(super) unreadable: RefCell<Option<(String, Duration)>>,
     /// The number of puts and deletions that the nodes have sent.
     pub(super) changes: Cell<u64>,
     /// The number of objects that were deleted.
@@ -95,6 +97,7 @@ impl Bucket {
             objects: RefCell::default(),
             conditions: Cell::new(conditions),
             outage: Cell::new(None),
+            unreadable: RefCell::default(),
             changes: Cell::new(0),
             deletions: Cell::new(0),
             pending: RefCell::default(),
@@ -153,6 +156,13 @@ impl Bucket {
         let outage = || (self.outage.get()).filter(|it| it.node.is_none_or(|it| it == node));
         while outage().is_some_and(|it| it.hangs) {
             runtime::sleep(HANG_CHECK_INTERVAL).await;
+        }
+        let unreadable = self.unreadable.borrow().clone();
+        if let Some((prefix, stall)) = unreadable
+            && matches!(&request, Request::Get { key, .. } if key.starts_with(&prefix))
+        {
+            runtime::sleep(stall).await;
+            return Err(Error::failed(Cause::Unavailable, "an unreadable object"));
         }
         let (mut rng, conditions) = (self.rng.borrow_mut().fork(), self.conditions.get());
         let latency =

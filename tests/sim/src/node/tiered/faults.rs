@@ -6,18 +6,23 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use client::admin::{self, Election};
+use runtime::Either;
 use runtime::sim::{Crash, DiskPlan};
 use types::{Offset, ShardId};
 
+use super::caller::Caller;
 use super::ledger::{Checked, DELETIONS, OBJECTS, PROGRESS, fail};
 use super::operator::TIMEOUT;
-use super::reader;
+use super::reader::{self, Replica};
 use super::run::Run;
 use super::state::{PARTITIONS, State, TOPIC};
 use crate::history::{Event, Fault};
 use crate::node::broker::CLUSTER_PORT;
 use crate::node::bucket::{Bucket, Conditions, Outage};
 use crate::node::script::InjectedFault;
+
+/// The time in which a node learns which objects fail, and then the limit on a read of the others.
+const UNREADABLE_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug)]
 enum NodeFault {
@@ -232,6 +237,46 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Checks that a partition whose objects keep failing or hanging does not stall the other one.
+    pub(super) fn break_objects(&mut self) -> Checked {
+        self.heal()?;
+        let (state, bad) = (Rc::clone(&self.state), self.rng.pick(&PARTITIONS));
+        let (good, mut nodes) = (1 - bad, state.replicas(bad));
+        nodes.retain(|it| state.replicas(good).contains(it));
+        let Some(prefix) = state.prefix(bad).filter(|_| !nodes.is_empty()) else {
+            return Ok(());
+        };
+        let node = self.rng.pick(&nodes);
+        let stall = Duration::from_millis(self.rng.pick(&[1, 1_000]));
+        self.trace(&format!("gets of partition {bad} fail after {stall:?}"));
+        // Other readers, and random failures of the good objects, would leave no useful bound.
+        self.close()?;
+        let conditions = state.bucket.conditions.take();
+        state.bucket.unreadable.replace(Some((prefix, stall)));
+        let (mut stuck, mut caller) = (self.caller(), self.caller());
+        let offsets = [(); 6].map(|()| reader::draw_offset(&mut stuck, bad));
+        let failing = async {
+            for &from in offsets.iter().cycle() {
+                Box::pin(reader::read(&mut stuck, (node, bad), from, false)).await;
+                stuck.back_off().await;
+            }
+        };
+        let reading = async {
+            runtime::sleep(UNREADABLE_TIME).await;
+            let read = Box::pin(read_tiered(&mut caller, (node, good)));
+            runtime::timeout(UNREADABLE_TIME, read).await
+        };
+        let raced = self.finish("a fetch", runtime::race(failing, reading))?;
+        if !matches!(raced, Either::Right(Ok(()))) {
+            let what = format!("the objects of partition {bad} stall the reads of node {node}");
+            return fail(PROGRESS, what);
+        }
+        state.bucket.unreadable.take();
+        state.bucket.conditions.set(conditions);
+        state.is_open.set(true);
+        Ok(())
+    }
+
     /// Accepts the loss of everything that is not tiered yet, until [`Self::end_loss`].
     pub(super) fn begin_loss(&self) -> Checked {
         self.inspect()?;
@@ -293,5 +338,16 @@ impl Run<'_> {
         let request = admin::elect_leaders(Election::Unclean, Some(&[key]), TIMEOUT);
         let leads = |state: &State| state.leadership(index).is_some_and(|it| it.0 == new);
         self.finish("an unclean election", caller.insist(&request, leads))
+    }
+}
+
+/// Fetches at a random offset until it gets records, unless that offset is not tiered.
+async fn read_tiered(caller: &mut Caller, (node, index): Replica) {
+    let from = reader::draw_offset(caller, index);
+    while let Some(tier) = caller.state.tier(index)
+        && (tier.start_or_zero().get()..tier.end().get()).contains(&from)
+        && reader::read(caller, (node, index), from, true).await <= Some(from)
+    {
+        caller.back_off().await;
     }
 }

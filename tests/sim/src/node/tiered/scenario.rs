@@ -44,7 +44,7 @@ impl Run<'_> {
         });
         for _ in 0..self.rng.between(2, 5) {
             self.wait(0, 1_500)?;
-            match self.rng.index(12) {
+            match self.rng.index(13) {
                 0 => self.hang_store()?,
                 1 => self.delete_records()?,
                 2 => self.limit_size()?,
@@ -53,6 +53,7 @@ impl Run<'_> {
                 5 | 6 if plan.nodes > 1 && plan.loses_records => self.elect_uncleanly()?,
                 7 if plan.nodes > 1 => self.use_wrong_store()?,
                 8 => self.refill_on_slow_disk()?,
+                9 => self.break_objects()?,
                 _ => self.disturb_node()?,
             }
         }
