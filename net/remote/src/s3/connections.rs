@@ -37,8 +37,8 @@ impl Connections {
         }
     }
 
-    /// Returns the response, whatever its status. Its body is cut off after `size_max` bytes. That of
-    /// a success takes the memory of `buffer`.
+    /// Returns the response, whatever its status. Its body is cut off after `size_max` bytes. That
+    /// of a success takes the memory of `buffer`.
     pub(super) fn send(
         &self,
         request: Request<impl AsSendBody>,
