@@ -274,6 +274,38 @@ fn large_batches_are_tiered_and_read_within_the_memory_budget() {
 }
 
 #[test]
+fn a_fetch_gets_its_local_records_while_slow_readers_leave_no_memory_for_tiered_ones() {
+    let scratch = Scratch::new("tiered-slow-readers");
+    let memory = "request.memory.max.bytes=4MiB";
+    let arguments = ["--cores", "1", "--set", TASK_INTERVAL, "--set", memory];
+    let broker = Broker::start_with(scratch.path(), &arguments);
+    let mut caller = Caller::new(broker.address(), "test");
+    create_topic(broker.address(), TOPIC);
+    caller.call(&creation("local"), 7);
+    for (topic, size) in [(TOPIC, 1_000_000), ("local", 1)] {
+        let batch = produce_request(topic, &vec![7; size]);
+        eventually(|| caller.call(&batch, 9).responses[0].partition_responses[0].error_code == 0);
+    }
+    await_eviction(broker.address(), TOPIC);
+    assert_eq!(fetch(broker.address(), 0), ErrorCode::None);
+
+    let mut request = fetch_request(TOPIC, 1 << 20);
+    let _slow = [(); 8].map(|()| {
+        let mut slow = Caller::new(broker.address(), "slow");
+        for _ in 0..32 {
+            slow.send(&request, 12);
+        }
+        slow
+    });
+    request.topics.extend(fetch_request("local", 1).topics);
+    eventually(|| {
+        let responses = caller.call(&request, 12).responses;
+        let records = |index: usize| responses[index].partitions[0].records.as_deref();
+        [0, 1].map(|it| records(it).unwrap_or_default().is_empty()) == [true, false]
+    });
+}
+
+#[test]
 fn a_lookup_by_time_does_not_wait_for_the_limit_on_fetches() {
     let scratch = Scratch::new("tiered-rate");
     let limit = "remote.log.manager.fetch.max.bytes.per.second=1";

@@ -35,6 +35,9 @@ const PARTITION_HEAD_SIZE: usize = 48;
 /// The extra time allowed for an owning shard, which limits its reads itself.
 const OWNER_GRACE: Duration = Duration::from_secs(1);
 
+/// The longest wait for the memory of a tiered batch, before a response goes without it.
+const TIERED_WAIT_MAX: Duration = Duration::from_millis(50);
+
 /// The replicas from which a consumer may read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReadSource {
@@ -163,7 +166,8 @@ impl ReadPlan {
     }
 
     /// Reads as much as fits in the available memory. If not even the first batch fits, it is sent
-    /// from its file. Waits for more memory only if that fails too.
+    /// from its file. Waits for more memory only if that fails too. A tiered batch has no file, and
+    /// is left for the next fetch.
     pub(super) async fn gather_within(
         &self,
         shard: &Rc<Shard>,
@@ -172,16 +176,25 @@ impl ReadPlan {
         response_budget: &ResponseBudget,
     ) -> (ReadResults, Reservation) {
         let heads = ByteCount::from(self.parts.len() * PARTITION_HEAD_SIZE).0;
-        let mut first_batch = ByteCount::ZERO;
+        let (mut first_batch, mut is_tiered) = (ByteCount::ZERO, false);
         let mut may_use_files = !mutants::is_on(Mutant::FetchWaitsForMemory);
         loop {
             let uses_files = first_batch > ByteCount::ZERO
                 && !response_budget.has_space_for_records(ByteCount(heads + first_batch.0))
                 && std::mem::take(&mut may_use_files);
-            let needed = ByteCount(heads + if uses_files { 0 } else { first_batch.0 });
-            let memory = response_budget
-                .for_fetch_response(needed, self.requested_size.min(self.size_max))
-                .await;
+            let optional = self.requested_size.min(self.size_max);
+            let reserve =
+                |batch: u64| response_budget.for_fetch_response(ByteCount(heads + batch), optional);
+            let mut granted = None;
+            if uses_files && is_tiered {
+                let wait = Box::pin(runtime::timeout(TIERED_WAIT_MAX, reserve(first_batch.0)));
+                granted = wait.await.ok();
+            }
+            let uses_files = uses_files && granted.is_none();
+            let memory = match granted {
+                Some(memory) => memory,
+                None => reserve(if uses_files { 0 } else { first_batch.0 }).await,
+            };
             let (mut outcomes, unknown) = self.look_up(watchlist, delivery.take());
             let owners = ByteCount::from(unknown.groups().len().max(1)).0;
             let records = ByteCount(memory.size().0 - heads);
@@ -201,8 +214,12 @@ impl ReadPlan {
                 }
             }
             match (self.fit(outcomes)).within(records.max(response_budget.share())) {
-                Ok(gathered) => return (gathered, memory),
-                Err(size) => first_batch = first_batch.max(size),
+                Ok(mut gathered) => {
+                    // Nothing would wake this fetch once there is memory.
+                    gathered.is_urgent |= uses_files && is_tiered;
+                    return (gathered, memory);
+                }
+                Err((size, tiered)) => (first_batch, is_tiered) = (first_batch.max(size), tiered),
             }
         }
     }
@@ -287,14 +304,14 @@ impl ReadResults {
     /// long time.
     ///
     /// The first batch is never dropped (KIP-74). If it does not fit, this fails with the amount of
-    /// memory that it needs.
-    fn within(mut self, mut memory_max: ByteCount) -> Result<Self, ByteCount> {
+    /// memory that it needs, and with whether it is tiered.
+    fn within(mut self, mut memory_max: ByteCount) -> Result<Self, (ByteCount, bool)> {
         self.size = ByteCount::ZERO;
         for data in self.outcomes.iter_mut().flatten() {
             data.fit_memory(&mut memory_max);
             self.size.0 += data.size.0;
             if self.size == ByteCount::ZERO && data.needs_memory > ByteCount::ZERO {
-                return Err(data.needs_memory);
+                return Err((data.needs_memory, data.is_tiered));
             }
         }
         Ok(self)
@@ -477,7 +494,8 @@ async fn read_each(
         reads.changes[slot] = subscribe(shard, &partition, part);
         let size_max = part.size_max.min(reads.left);
         let from = (part.from, part.isolation());
-        if reads.left == ByteCount::ZERO || reads.is_exhausted {
+        let lacks_file = uses_files && partition.is_tiered_at(part.from);
+        if reads.left == ByteCount::ZERO || reads.is_exhausted || lacks_file {
             reads.put(slot, read_offsets(shard, &partition, deadline).await);
         } else if !uses_files && partition.is_in_memory(part.from) {
             let size_max = size_max.min(reads.shared_left);
