@@ -201,7 +201,7 @@ impl Objects {
     }
 
     /// Downloads absent blocks of one object, and returns the result for the first.
-    async fn load(&self, from: Offset, purpose: Purpose) -> Result<(), RemoteError> {
+    async fn load(self: &Rc<Self>, from: Offset, purpose: Purpose) -> Result<(), RemoteError> {
         let entry = self
             .find(from..from.advance(1), TimestampMs(i64::MIN))
             .await?;
@@ -234,8 +234,25 @@ impl Objects {
             }
             requests.push(self.load_blocks(key, &footer, blocks, memory, purpose));
         }
+        if ahead.is_some() && first == Some(0) && !requests.is_empty() {
+            let next = Rc::clone(self).load_footer(footer.end);
+            self.remote.tasks.spawn(Queue::Throughput, next);
+        }
         let results = runtime::join_all(requests).await;
         results.into_iter().next().unwrap_or(Ok(()))
+    }
+
+    /// Caches the footer of the object that has `from`, so that a sequential reader does not stall
+    /// between two objects. The reader gets any error once it needs these records.
+    async fn load_footer(self: Rc<Self>, from: Offset) {
+        if from < self.tier.get().end()
+            && let Ok(entry) = self
+                .find(from..from.advance(1), TimestampMs(i64::MIN))
+                .await
+            && !self.is_failing(entry.key)
+        {
+            let _failed = self.index(entry.key).await;
+        }
     }
 
     /// Ends the download of consecutive blocks. Fails if the first one is not intact. Without
