@@ -118,7 +118,7 @@ impl Log {
     }
 
     /// Returns the largest timestamp of an open or closed segment, or [`TimestampMs::NONE`] if no
-    /// record has one.
+    /// record has one or the segment is deleted.
     async fn max_timestamp_of(&self, segment: Offset) -> Result<TimestampMs, ReadError> {
         let open = {
             let state = self.core.state.borrow();
@@ -127,7 +127,15 @@ impl Log {
         if let Some(timestamp) = open {
             return Ok(timestamp);
         }
+        // A tiered log deletes segments while its retention is being computed.
+        let is_deleted = || segment < self.core.state.borrow().offsets.first_segment();
+        if is_deleted() {
+            return Ok(TimestampMs::NONE);
+        }
         let index = index_at(&self.shared, &self.core, segment).await;
+        if is_deleted() {
+            return Ok(TimestampMs::NONE);
+        }
         let index = index.map_err(|error| self.record_error(error))?;
         let unknown = if self.core.state.borrow().missing.contains_key(&segment) {
             TimestampMs::NONE

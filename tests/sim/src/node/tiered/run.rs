@@ -11,10 +11,11 @@ use controller::Image;
 use controller::image::ReplicaState;
 use runtime::sim::{Crash, NodeHandle, Simulation};
 use runtime::{Either, Mesh};
+use storage::FaultKind;
 use types::Offset;
 
 use super::caller::Caller;
-use super::ledger::{Checked, DELETIONS, PROGRESS, fail};
+use super::ledger::{Checked, DELETIONS, PROGRESS, RECORDS, fail};
 use super::state::{PARTITIONS, Plan, State};
 use crate::node::broker::{Broker, CLUSTER_PORT, PORT, draw_config, hosts};
 use crate::node::bucket::{Access, Bucket};
@@ -140,6 +141,11 @@ impl<'a> Run<'a> {
         for shard in self.shards() {
             if shard.image().revision() > state.image.borrow().revision() {
                 state.image.replace(shard.image().clone());
+            }
+            // The disks never fail, so this would be a read that has met a deletion.
+            let mut faults = shard.partitions().into_iter().filter_map(|it| it.log().fault());
+            if let Some(fault) = faults.find(|it| it.kind == FaultKind::Unreadable) {
+                return fail(RECORDS, fault.text.to_string());
             }
             let used = shard.remote_memory();
             if used.0 > POOL_OBJECTS * state.plan.tuning.object_size {
