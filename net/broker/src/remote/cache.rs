@@ -305,7 +305,7 @@ impl Blocks {
         }
         runs.insert((from.0, end), run);
         let window = 2 * run.size / now.since(run.began).as_secs().max(1);
-        known.map_or(0, |_| window.min(self.memory.capacity() / 4))
+        known.map_or(0, |_| window.min(self.memory.capacity() / 2))
     }
 }
 

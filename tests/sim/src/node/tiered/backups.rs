@@ -140,7 +140,11 @@ impl Run<'_> {
             (log.start.min(tier.end().get()), log.lossy_from.unwrap_or(0))
         };
         self.delete_below(index, start)?;
-        let is_emptied = self.state.tier(index).and_then(|it| it.live_head()).is_none();
+        let is_emptied = self
+            .state
+            .tier(index)
+            .and_then(|it| it.live_head())
+            .is_none();
         let mut ledger = self.state.ledger.borrow_mut();
         let log = ledger.log(index);
         log.start = start;

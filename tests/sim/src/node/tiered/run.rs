@@ -143,7 +143,10 @@ impl<'a> Run<'a> {
                 state.image.replace(shard.image().clone());
             }
             // The disks never fail, so this would be a read that has met a deletion.
-            let mut faults = shard.partitions().into_iter().filter_map(|it| it.log().fault());
+            let mut faults = shard
+                .partitions()
+                .into_iter()
+                .filter_map(|it| it.log().fault());
             if let Some(fault) = faults.find(|it| it.kind == FaultKind::Unreadable) {
                 return fail(RECORDS, fault.text.to_string());
             }
