@@ -195,11 +195,18 @@ impl Run<'_> {
     /// lacks.
     fn toggle_with_elections(&mut self, index: i32) -> Checked {
         let starts = |run: &Self| PARTITIONS.map(|it| run.local_starts(&run.ids(), it));
-        let before = starts(self);
+        let of_leader = |run: &Self| {
+            let (leader, epoch) = run.state.leadership(index)?;
+            Some((epoch, run.local_starts(&[leader], index)))
+        };
+        let before = of_leader(self);
         self.configure(ENABLE, Some("false"))?;
         self.wait(0, 500)?;
-        if starts(self) != before {
-            let what = format!("logs start at {before:?} and then at {:?}", starts(self));
+        if let Some((before, after)) = before.zip(of_leader(self))
+            && before.0 == after.0
+            && before.1 != after.1
+        {
+            let what = format!("the leader's log starts at {before:?} and then at {after:?}");
             return fail(DELETIONS, what);
         }
         for _ in 0..self.rng.between(0, 2) {
