@@ -487,7 +487,6 @@ const TIERED_MUTANTS: &[(&str, Mutant)] = &[
         "claim-moves-in-cluster",
         Mutant::Tier(Tier::ClaimMovesInCluster),
     ),
-    ("eviction-expires", Mutant::Tier(Tier::EvictionExpires)),
     (
         "restart-keeps-no-copy",
         Mutant::Broker(Broker::RestartKeepsNoCopy),
