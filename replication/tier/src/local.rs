@@ -15,14 +15,17 @@ pub struct LocalLog {
     /// The checksum of that record's batch. A restored replica may have used an epoch again, so only
     /// the admission of a replicated log that is not suspect may skip this comparison.
     pub crc: Option<u32>,
+    /// Whether the log has not reached the epoch of the latest unclean election or recovery.
+    /// Otherwise its committed records are the tiered ones.
+    pub may_differ: bool,
 }
 
 /// What a replica does with its log before it takes a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
     Keep,
-    /// Copy the log aside and keep it. The tier has deleted some of its offsets, and has no record
-    /// left that could show whether those were the same records.
+    /// Copy the log aside and keep it. Deletion or compaction has left nothing that could show
+    /// whether its records are the tiered ones.
     Copy,
     /// Copy aside what the store does not confirm, and restart the log at the tiered end.
     Restart,
@@ -46,9 +49,11 @@ impl Tier {
     /// Decides about the log of a leader or a follower. A follower that is not suspect leaves the
     /// comparison to its leader.
     pub fn admission(&self, log: &LocalLog, leads: bool, is_suspect: bool) -> Admission {
+        let last_batch = self.live_head().and_then(|it| it.last_batch);
+        let is_comparable = last_batch.is_some_and(|it| it.crc != 0) && log.crc != Some(0);
         if (leads || is_suspect) && !self.matches(log) {
             Admission::Restart
-        } else if is_suspect && self.live_head().is_none() {
+        } else if is_suspect && !is_comparable {
             Admission::Copy
         } else {
             Admission::Keep
@@ -81,7 +86,10 @@ impl Tier {
 
     /// Returns the offset below which a replica may delete segments, if its node holds the claim.
     pub fn evictable_below(&self, log: &LocalLog, high_watermark: Offset) -> Offset {
-        let is_copied = self.matches(log) || mutants::is_on(Mutant::DeleteLocalWithoutMatch);
+        // A follower that is catching up could otherwise fill its disk with tiered records.
+        let is_behind = log.end < self.end() && !log.may_differ;
+        let is_copied =
+            is_behind || self.matches(log) || mutants::is_on(Mutant::DeleteLocalWithoutMatch);
         if self.is_verified && is_copied {
             self.end().min(high_watermark)
         } else {

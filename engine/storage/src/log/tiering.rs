@@ -205,7 +205,7 @@ impl Log {
         }
     }
 
-    /// Reads the batch that ends exactly at `offset`, if the log has one.
+    /// Reads the batch that has the offset before `offset`, if the log has one.
     pub async fn batch_before(&self, offset: Offset) -> Result<Option<LastBatch>, ReadError> {
         let positions = self.positions();
         let is_there = |last: &Offset| (positions.start..positions.end).contains(last);
@@ -217,10 +217,12 @@ impl Log {
             until: offset,
             first_batch: FirstBatch::Whole,
         };
-        let pieces = self.pieces_of(self.read(last, limits).await?).await?;
+        let pieces = self
+            .pieces_of(self.read_with(last, limits, None, false).await?)
+            .await?;
         Ok(pieces.first().and_then(|piece| {
             let (batch, _) = Batch::split_first(piece).ok()?;
-            (end_of(&batch)? == offset).then_some(identity(&batch)?)
+            identity(&batch).filter(|_| batch.header().base_offset() < offset)
         }))
     }
 

@@ -96,7 +96,9 @@ both_backends!(
         }
         assert!(found == all);
         assert_eq!(log.size_from(until).await.unwrap(), ByteCount::ZERO);
-        assert_eq!(log.batch_before(offset(3)).await.unwrap(), None);
+        let before = async |end| log.batch_before(offset(end)).await.unwrap().unwrap();
+        assert_eq!(before(3).await, before(4).await);
+        assert_ne!(before(3).await, before(2).await);
         let empty = upload(&log, until, until).await.unwrap().footer;
         assert_eq!((empty.end, empty.blocks.len()), (until, 0));
 

@@ -31,6 +31,10 @@ const RATE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClaimStatus {
     Unknown,
+    /// The store has the claim from before this node's start, as a copy of the store would.
+    Inherited,
+    /// The same, and the controller should have renewed it by now.
+    Stale,
     Found,
     Missing,
 }
@@ -111,8 +115,16 @@ impl Remote {
         self.store.get().ok_or(RemoteError::Disabled)
     }
 
-    /// Returns whether this node may upload and delete objects, and evict tiered records.
+    /// Returns whether this node may delete objects, and evict tiered records.
     pub(crate) fn is_claimed(&self) -> bool {
+        !matches!(
+            self.claim.get(),
+            ClaimStatus::Unknown | ClaimStatus::Missing
+        )
+    }
+
+    /// Returns whether the store is known to be the controller's, and not a copy of it.
+    pub(crate) fn accepts_uploads(&self) -> bool {
         self.claim.get() == ClaimStatus::Found
     }
 

@@ -240,8 +240,14 @@ impl Shard {
             set remote.log.storage.system.enable and remote.storage.url as on the other nodes";
         const MISSING: &str = "the object store lacks this cluster's claim, so this node tiers nothing: \
             check remote.storage.url, or run `riverrun recover-quorum` if the cluster was started from backups";
+        const STALE: &str = "the controller has not renewed the claim since this node started, so this node \
+            uploads nothing: run `riverrun doctor` on the active controller";
         if self.config.remote.is_enabled {
-            (self.remote.claim.get() == ClaimStatus::Missing).then_some(MISSING)
+            match self.remote.claim.get() {
+                ClaimStatus::Missing => Some(MISSING),
+                ClaimStatus::Stale => Some(STALE),
+                ClaimStatus::Unknown | ClaimStatus::Inherited | ClaimStatus::Found => None,
+            }
         } else {
             self.image().has_tiers().then_some(DISABLED)
         }

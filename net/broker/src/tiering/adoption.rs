@@ -42,7 +42,7 @@ impl Driver {
     }
 
     async fn await_claim(&self) {
-        let is_claimed = |(): &()| self.shard.remote.is_claimed();
+        let is_claimed = |(): &()| self.shard.remote.accepts_uploads();
         self.tiered.changed.wait_until(is_claimed).await;
     }
 

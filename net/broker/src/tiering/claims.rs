@@ -30,6 +30,16 @@ struct Claims {
     local: Rc<LocalController>,
 }
 
+/// What a node remembers from one check to the next.
+struct Ages {
+    /// The claim from before this node's start, which a copy of the store has too.
+    inherited: Claim,
+    /// The time since which the controller could have renewed that claim.
+    seen: Option<Monotonic>,
+    /// The time of this node's latest renewal.
+    renewed: Option<Monotonic>,
+}
+
 /// Starts the tasks, if this is shard 0 of a node with tiered storage.
 pub(crate) fn start_claims(
     shard: &Rc<Shard>,
@@ -63,7 +73,11 @@ impl Claims {
 
     async fn check_all(&self) {
         let interval = self.shard.config.remote.task_interval;
-        let (inherited, mut renewed) = (self.shard.image().claim(), None);
+        let mut ages = Ages {
+            inherited: self.shard.image().claim(),
+            seen: None,
+            renewed: None,
+        };
         loop {
             let changed = self.shard.metadata_changed();
             let Some(claim) = self.claim() else {
@@ -71,13 +85,14 @@ impl Claims {
                 continue;
             };
             // The store logs its failures. The result of the last check stays valid meanwhile.
-            let _failed = self.check(claim, inherited, &mut renewed).await;
+            let _failed = self.check(claim, &mut ages).await;
             let status = self.shard.remote.claim.get();
             if status == ClaimStatus::Found {
                 runtime::sleep(interval).await;
             } else {
                 let has_tiers = self.shard.image().has_tiers();
-                let is_urgent = has_tiers && status == ClaimStatus::Unknown;
+                let is_urgent =
+                    has_tiers && matches!(status, ClaimStatus::Unknown | ClaimStatus::Inherited);
                 let pause = if is_urgent { RETRY_AFTER } else { interval };
                 let changed = self.changed_from(claim, has_tiers);
                 let _elapsed = runtime::timeout(pause.min(interval), changed).await;
@@ -91,14 +106,7 @@ impl Claims {
         }
     }
 
-    /// `inherited` is the claim from before this node's start, which a copy of the store has too.
-    /// `renewed` is the time of this node's latest renewal.
-    async fn check(
-        &self,
-        claim: Claim,
-        inherited: Claim,
-        renewed: &mut Option<Monotonic>,
-    ) -> Result<(), RemoteError> {
+    async fn check(&self, claim: Claim, ages: &mut Ages) -> Result<(), RemoteError> {
         let remote = &self.shard.remote;
         let (prefix, mut listed) = (remote.name(CLAIMS), Vec::new());
         let mut pages = remote.list(&prefix, Listing::Keys);
@@ -114,19 +122,24 @@ impl Claims {
         let contact = self.shard.health().contact();
         let is_current = !contact.is_doubtful(self.shard.config.session_timeout);
         let is_final = has_tiers && is_current && self.claim() == Some(claim);
-        let is_listed = claim.is_among(&listed);
-        let is_inherited = claim == inherited && !is_on(Mutant::InheritedClaimTrusted);
-        let status = if is_listed && !is_inherited {
-            ClaimStatus::Found
-        } else if !is_listed && is_final && (claim.is_committed || next.is_none()) {
+        let (now, interval) = (runtime::now(), self.shard.config.remote.task_interval);
+        let is_inherited = claim == ages.inherited && !is_on(Mutant::InheritedClaimTrusted);
+        ages.seen = is_final.then(|| ages.seen.unwrap_or(now));
+        let is_stale =
+            |at| now.since(at) > interval.saturating_mul(2).saturating_add(COMMIT_TIMEOUT);
+        let status = if claim.is_among(&listed) {
+            match (is_inherited, ages.seen.is_some_and(is_stale)) {
+                (false, _) => ClaimStatus::Found,
+                (true, false) => ClaimStatus::Inherited,
+                (true, true) => ClaimStatus::Stale,
+            }
+        } else if is_final && (claim.is_committed || next.is_none()) {
             ClaimStatus::Missing
         } else {
             ClaimStatus::Unknown
         };
         self.publish(status).await;
-        let interval = self.shard.config.remote.task_interval;
-        let is_recent = renewed.is_some_and(|at| runtime::now().since(at) < interval);
-        let is_due = (has_tiers && !is_recent) || is_inherited;
+        let is_due = has_tiers && ages.renewed.is_none_or(|at| now.since(at) >= interval);
         let Some(number) = next.filter(|_| is_due && self.is_controller()) else {
             return Ok(());
         };
@@ -136,7 +149,7 @@ impl Claims {
         let request = Request::ChangeClaim { previous, name };
         let deadline = runtime::now().after(COMMIT_TIMEOUT);
         if let Ok(Reply::ChangeClaim(true)) = self.controller.execute(request, deadline).await {
-            *renewed = Some(runtime::now());
+            ages.renewed = Some(runtime::now());
             for older in listed.iter().filter(|it| it.number < claim.name.number) {
                 remote.delete(&format!("{prefix}{older}")).await?;
             }
@@ -152,6 +165,11 @@ impl Claims {
             tracing::error!(
                 "the object store lacks this cluster's claim, so this node uploads and deletes no tiered records: \
                  check remote.storage.url, or run `riverrun recover-quorum` if the cluster was started from backups"
+            );
+        }
+        if status == ClaimStatus::Stale {
+            tracing::error!(
+                "the controller has not renewed the claim since this node started, so this node uploads nothing"
             );
         }
         for peer in self.shard.router.all() {

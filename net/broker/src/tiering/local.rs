@@ -133,9 +133,8 @@ impl Driver {
         let (mut epoch, mut crc) = (None, None);
         let last_batch = tier.live_head().and_then(|it| it.last_batch);
         let positions = log.positions();
+        let may_differ = Some(log.latest_epoch()) < self.tiered.unclean_epoch.get();
         if last_batch.is_some() && positions.start < end && end <= positions.end {
-            // Logs differ below the tiered end only until they have reached the unclean epoch.
-            let may_differ = Some(log.latest_epoch()) < self.tiered.unclean_epoch.get();
             epoch = match log.epoch_before(end).await {
                 // Before the topic was tiered, compaction may have removed that epoch's batches.
                 _ if log.has_gaps() && !may_differ => last_batch.map(|it| it.epoch),
@@ -147,9 +146,9 @@ impl Driver {
             if reads_batch {
                 match log.batch_before(end).await {
                     Ok(Some(batch)) => crc = Some(batch.crc),
-                    Ok(None) if !log.has_gaps() => epoch = None,
                     // Compaction and damage are no reasons to give up the untiered records.
-                    Ok(None) | Err(ReadError::Corrupt { .. }) => {}
+                    Ok(None) => crc = Some(0),
+                    Err(ReadError::Corrupt { .. }) => {}
                     Err(error) => return Err(error),
                 }
             }
@@ -160,6 +159,7 @@ impl Driver {
             end,
             epoch,
             crc,
+            may_differ,
         })
     }
 

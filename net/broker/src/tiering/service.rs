@@ -81,6 +81,7 @@ impl Tiering {
             end: positions.end,
             epoch: None,
             crc: None,
+            may_differ: true,
         };
         // An offline log serves nothing anyway, and clients should get its error.
         !partition.is_online()

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use runtime::Permit;
 use tier::{Directory, Key, Verdict};
 use types::{LeaderEpoch, Monotonic, Offset};
 
@@ -80,26 +81,42 @@ struct Findings {
 
 impl Driver {
     /// Sweeps all objects if that is due, or else the first ones if the log start offset has moved.
-    pub(super) async fn sweep_if_due(&self, epoch: LeaderEpoch, sweeps: &mut Sweeps) {
+    /// Returns whether the sweep is still due because another partition has the shard's turn.
+    pub(super) async fn sweep_if_due(
+        &self,
+        epoch: LeaderEpoch,
+        sweeps: &mut Sweeps,
+        turn: Option<Permit>,
+    ) -> bool {
         let (now, start) = (runtime::now(), self.tier().start_or_zero());
         let is_whole = sweeps.next.is_none_or(|next| next <= now);
         let has_expired = sweeps.latest.is_some_and(|(at, known)| {
             (known < start || sweeps.rest == Rest::Waiting) && now.since(at) >= self.interval()
         });
-        if !is_whole && !has_expired && sweeps.rest != Rest::Due {
-            return;
+        if !self.may_write(epoch) || (!is_whole && !has_expired && sweeps.rest != Rest::Due) {
+            return false;
         }
         // Once they are allowed, uploads do not wait for the sweeps of other partitions.
-        let turn = &self.shard.remote.sweeps;
-        let _turn = match turn.try_acquire(1) {
+        let turns = &self.shard.remote.sweeps;
+        let _turn = match turn.or_else(|| turns.try_acquire(1)) {
             Some(turn) => turn,
-            None if sweeps.allows_records => return,
-            None => turn.acquire(1).await,
+            None if sweeps.allows_records => return true,
+            None => turns.acquire(1).await,
         };
-        let findings = match self.sweep(epoch, is_whole).await {
-            Ok(findings) => findings,
-            Err(error) => return self.note("sweep", &error),
-        };
+        match self.sweep(epoch, is_whole).await {
+            Ok(findings) => self.conclude(sweeps, &findings, (start, is_whole)),
+            Err(error) => self.note("sweep", &error),
+        }
+        false
+    }
+
+    /// Plans the next sweep after one that began with the log start offset `start`.
+    fn conclude(
+        &self,
+        sweeps: &mut Sweeps,
+        findings: &Findings,
+        (start, is_whole): (Offset, bool),
+    ) {
         let now = runtime::now();
         sweeps.latest = Some((now, start));
         let has_rest = findings.garbage > DELETIONS_MAX;

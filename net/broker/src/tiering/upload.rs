@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use runtime::race;
+use runtime::{Either, race};
 use storage::ReadError;
 use tier::{Batches, LastBatch, Pending, UploadLimits};
 use types::{ByteCount, LeaderEpoch, Monotonic};
@@ -21,11 +21,10 @@ impl Driver {
     /// Uploads and sweeps whenever that is due. Never returns.
     pub(super) async fn upload_all(&self, epoch: LeaderEpoch) {
         let (mut sweeps, mut uploaded, mut pause) = (Sweeps::default(), None, PAUSE_MIN);
+        let mut turn = None;
         loop {
             let changed = self.tiered.changed.changed();
-            if self.may_write(epoch) {
-                Box::pin(self.sweep_if_due(epoch, &mut sweeps)).await;
-            }
+            let needs_turn = Box::pin(self.sweep_if_due(epoch, &mut sweeps, turn.take())).await;
             let result = Box::pin(self.upload_if_due(epoch, &mut sweeps, uploaded)).await;
             // While a sweep forbids uploads, the obstacle is that sweep's.
             if result.is_ok() && sweeps.allows_uploads {
@@ -37,7 +36,14 @@ impl Driver {
                     if sweeps.on_idle() {
                         pause = PAUSE_MIN;
                     }
-                    race(changed, runtime::sleep(pause)).await;
+                    let idle = race(changed, runtime::sleep(pause));
+                    if !needs_turn {
+                        idle.await;
+                    } else if let Either::Left(granted) =
+                        race(self.shard.remote.sweeps.acquire(1), idle).await
+                    {
+                        turn = Some(granted);
+                    }
                     pause = (2 * pause).min(self.interval());
                 }
                 Err(PartitionError::Remote(error)) if error.is_lost() => {
@@ -55,7 +61,7 @@ impl Driver {
         }
     }
 
-    /// Returns whether this node may upload and delete the partition's objects.
+    /// Returns whether this node may change the partition's objects.
     pub(super) fn may_write(&self, epoch: LeaderEpoch) -> bool {
         self.leads(epoch) && self.shard.remote.is_claimed() && self.tier().start.is_some()
     }
@@ -86,7 +92,8 @@ impl Driver {
         sweeps: &mut Sweeps,
         uploaded: Option<Monotonic>,
     ) -> Result<bool, PartitionError> {
-        if !self.may_write(epoch) || !sweeps.allows_uploads {
+        if !self.may_write(epoch) || !self.shard.remote.accepts_uploads() || !sweeps.allows_uploads
+        {
             return Ok(false);
         }
         let (remote, config) = (&self.shard.remote, &self.shard.config.remote);

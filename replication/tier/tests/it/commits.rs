@@ -13,6 +13,7 @@ fn log(start: i64, end: i64, last_epoch: i32) -> LocalLog {
         end: offset(end),
         epoch: Some(epoch(last_epoch)),
         crc: None,
+        may_differ: true,
     }
 }
 
@@ -94,6 +95,10 @@ pub(crate) fn a_replica_deletes_only_committed_records_that_the_tier_has() {
     assert_eq!(limit(log(0, 30, 2), 12), offset(12));
     assert_eq!(limit(log(0, 30, 1), 30), offset(5));
     assert_eq!(limit(log(0, 30, 1), 3), offset(3));
+    let mut behind = log(0, 15, 2);
+    assert_eq!(limit(behind, 12), offset(5));
+    behind.may_differ = false;
+    assert_eq!(limit(behind, 12), offset(12));
 }
 
 #[test]

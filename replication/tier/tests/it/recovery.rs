@@ -64,12 +64,14 @@ pub(crate) fn a_log_from_before_a_recovery_is_compared_in_any_role() {
             end,
             epoch: Some(epoch(2)),
             crc: is_suspect.then_some(crc),
+            may_differ: is_suspect,
         };
         [true, false].map(|leads| tier.admission(&log, leads, is_suspect))
     };
     let (tier, keep, restart) = (partition.tier, Admission::Keep, Admission::Restart);
     assert_eq!(admission(tier, (0, 30), 2, 99), [keep; 2]);
     assert_eq!(admission(tier, (0, 30), 2, 98), [restart; 2]);
+    assert_eq!(admission(tier, (0, 30), 2, 0), [Admission::Copy; 2]);
     assert_eq!(admission(tier, (0, 15), 2, 99), [restart; 2]);
     assert_eq!(admission(tier, (0, 15), 9, 99), [restart, keep]);
     assert_eq!(admission(tier, (0, 0), 0, 99), [restart, keep]);
@@ -90,6 +92,7 @@ pub(crate) fn an_unverified_tier_deletes_and_uploads_nothing() {
         end: offset(40),
         epoch: Some(partition.epoch),
         crc: None,
+        may_differ: false,
     };
     assert_eq!(tier.evictable_below(&log, offset(40)), offset(0));
     assert_eq!(tier.judge(partition.key(10), &[]), Verdict::Keep);

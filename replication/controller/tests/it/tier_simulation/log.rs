@@ -101,6 +101,7 @@ impl Log {
             end: at(self.end),
             epoch: self.epochs.get(&last).copied(),
             crc: batch.map(|it| it.value),
+            may_differ: true,
         }
     }
 }

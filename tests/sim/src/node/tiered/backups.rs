@@ -140,16 +140,7 @@ impl Run<'_> {
             (log.start.min(tier.end().get()), log.lossy_from.unwrap_or(0))
         };
         self.delete_below(index, start)?;
-        let is_emptied = self
-            .state
-            .tier(index)
-            .and_then(|it| it.live_head())
-            .is_none();
-        let mut ledger = self.state.ledger.borrow_mut();
-        let log = ledger.log(index);
-        log.start = start;
-        // A batch of the restored history may begin below that offset. Consumers skip those records.
-        log.entries.retain(|&at, _| at >= start || !is_emptied);
+        self.state.ledger.borrow_mut().log(index).start = start;
         Ok(Adopted {
             index,
             end,

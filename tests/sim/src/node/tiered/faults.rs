@@ -142,25 +142,12 @@ impl Run<'_> {
         let mut wrong = vec![self.rng.pick(&all), self.rng.pick(&all)];
         wrong.dedup();
         let other = Rc::new(Bucket::new(Conditions::default(), self.rng.fork()));
-        let is_copy = self.rng.percent(40);
-        if is_copy {
-            // A controller with the copy would rightly make it the cluster's store.
-            let controls = |it| self.node(it).controller().is_some_and(|it| it.leads());
-            wrong = Vec::from_iter(all.iter().copied().find(|&it| !controls(it)));
-            other
-                .objects
-                .replace(self.state.bucket.objects.borrow().clone());
-        }
-        self.trace(&format!(
-            "nodes {wrong:?} get another store, a copy: {is_copy}"
-        ));
+        self.trace(&format!("nodes {wrong:?} get another store"));
         for &node in &wrong {
-            self.crash(node, Crash::Process);
-            self.set_store(node, &other);
-            self.start(node);
+            self.restart_with_store(node, &other);
         }
         // Any node may be the next controller.
-        let restarted = self.rng.pick(if is_copy { &wrong } else { &all });
+        let restarted = self.rng.pick(&all);
         self.crash(restarted, Crash::Process);
         self.start(restarted);
         self.expect("a node does not start", |run| {
@@ -184,11 +171,56 @@ impl Run<'_> {
         }
         let right = Rc::clone(&self.state.bucket);
         for node in wrong {
-            self.crash(node, Crash::Process);
-            self.set_store(node, &right);
-            self.start(node);
+            self.restart_with_store(node, &right);
         }
         Ok(())
+    }
+
+    /// Gives a node a copy of the store, whose claim stays current, and checks that it uploads
+    /// nothing there.
+    pub(super) fn use_copied_store(&mut self) -> Checked {
+        self.heal()?;
+        // A controller with the copy would rightly make it the cluster's store.
+        let controls = |it| self.node(it).controller().is_some_and(|it| it.leads());
+        let preferred = PARTITIONS.map(|it| self.state.replicas(it)[0]);
+        let Some(wrong) = preferred.into_iter().find(|&it| !controls(it)) else {
+            return Ok(());
+        };
+        self.trace(&format!("node {wrong} gets a copy of the store"));
+        let (right, node, hangs) = (Rc::clone(&self.state.bucket), None, false);
+        right.outage.set(Some(Outage { node, hangs }));
+        self.wait(300, 500)?;
+        let (copied, copy) = (
+            right.objects.borrow().clone(),
+            Bucket::new(Conditions::default(), self.rng.fork()),
+        );
+        let copy = Rc::new(copy);
+        copy.objects.replace(copied.clone());
+        self.restart_with_store(wrong, &copy);
+        self.wait(1_000, 1_500)?;
+        let (mut caller, request) = (
+            self.caller(),
+            admin::elect_leaders(Election::Preferred, None, TIMEOUT),
+        );
+        self.finish("a preferred election", caller.call_any(&request))?;
+        self.wait(1_000, 1_500)?;
+        if copy
+            .objects
+            .borrow()
+            .keys()
+            .any(|it| !copied.contains_key(it))
+        {
+            return fail(OBJECTS, "a node uploads to a copy of the store".to_owned());
+        }
+        self.restart_with_store(wrong, &right);
+        right.outage.set(None);
+        Ok(())
+    }
+
+    fn restart_with_store(&mut self, node: i32, bucket: &Rc<Bucket>) {
+        self.crash(node, Crash::Process);
+        self.set_store(node, bucket);
+        self.start(node);
     }
 
     /// Empties a tier again and again while its leader's disk responds unevenly. Retention may then
@@ -284,7 +316,10 @@ impl Run<'_> {
         for index in PARTITIONS {
             let log = ledger.log(index);
             let end = log.uploaded_end();
-            log.entries.retain(|&offset, _| offset < end);
+            // If all tiered records are deleted, a batch of another history may begin below the log
+            // start offset. Consumers skip those records.
+            let is_emptied = log.start >= end;
+            log.entries.retain(|&offset, _| offset < end && !is_emptied);
             log.lossy_from = Some(end);
         }
         Ok(())

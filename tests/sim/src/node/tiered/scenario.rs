@@ -51,6 +51,7 @@ impl Run<'_> {
                 3 => self.toggle_tiering()?,
                 4 if plan.nodes > 1 => self.move_partition()?,
                 5 | 6 if plan.nodes > 1 && plan.loses_records => self.elect_uncleanly()?,
+                7 if plan.nodes > 1 && self.rng.percent(40) => self.use_copied_store()?,
                 7 if plan.nodes > 1 => self.use_wrong_store()?,
                 8 => self.refill_on_slow_disk()?,
                 9 => self.break_objects()?,
