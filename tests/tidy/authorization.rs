@@ -68,7 +68,7 @@ const EXCEPTIONS: &[(&str, usize, &str)] = &[
     ),
     (
         "share/offsets.rs",
-        1,
+        2,
         "each topic is checked after its lookup",
     ),
     (
