@@ -1,6 +1,6 @@
 //! The global allocator and its options. See docs/decisions/0017-allocator.md.
 
-#![expect(unsafe_code, reason = "mimalloc's options have only a C interface")]
+#![expect(unsafe_code, reason = "mimalloc's controls have only a C interface")]
 
 use std::ffi::{c_int, c_long};
 
@@ -14,6 +14,9 @@ const ARENA_PURGE_MULTIPLIER: c_int = 24;
 unsafe extern "C" {
     /// Has no effect on an option that the environment sets. mimalloc checks the index.
     fn mi_option_set_default(option: c_int, value: c_long);
+
+    /// Takes back the calling thread's blocks that other threads have freed.
+    fn mi_collect(force: bool);
 }
 
 /// Keeps freed memory for a second instead of 10 ms before returning it to the kernel. Otherwise
@@ -25,6 +28,14 @@ pub(crate) fn configure() {
         // SAFETY: no other thread reads the options yet.
         unsafe { mi_option_set_default(option, value) };
     }
+    runtime::before_helper_jobs(collect);
+}
+
+/// Lets a helper thread reuse the results of its earlier jobs, which shards have freed. It allocates
+/// so rarely that up to 100 large buffers would pile up otherwise.
+fn collect() {
+    // SAFETY: any thread may call this, even before its first allocation.
+    unsafe { mi_collect(false) };
 }
 
 #[cfg(test)]

@@ -233,7 +233,9 @@ fn a_fetch_that_is_behind_does_not_wait_for_more_than_one_object_has() {
 
 #[test]
 fn large_batches_are_tiered_and_read_within_the_memory_budget() {
-    const BATCHES: u16 = 3;
+    // Together they exceed the budget, so no helper thread may keep a copy of each.
+    const BATCHES: u16 = 8;
+    const BATCHES_READ: u16 = 3;
     let scratch = Scratch::new("tiered-memory");
     let arguments = [
         ["--cores", "2"],
@@ -255,7 +257,9 @@ fn large_batches_are_tiered_and_read_within_the_memory_budget() {
             });
         }
         await_eviction(broker.address(), name);
-        request.topics.extend(fetch_request(name, 1 << 20).topics);
+        let mut topics = fetch_request(name, 1 << 20).topics;
+        topics[0].partitions[0].fetch_offset = i64::from(BATCHES - BATCHES_READ);
+        request.topics.extend(topics);
     }
     for mut request in [request.clone(), request] {
         eventually(|| {

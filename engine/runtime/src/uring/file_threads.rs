@@ -17,6 +17,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::sys;
+use crate::job_hook;
 use crate::oneshot::{Sender, oneshot};
 
 /// The threads of one pool. With two, one slow job such as a directory sync does not block the
@@ -142,6 +143,7 @@ impl FileThreads {
         let result = Arc::new(Mutex::new(None));
         let (slot, finished) = (Arc::clone(&result), Arc::clone(&self.finished));
         let job = move || {
+            job_hook::run();
             // A panic would leave the caller waiting forever, so it is resumed there.
             let outcome = catch_unwind(AssertUnwindSafe(work));
             *lock(&slot) = Some(outcome);

@@ -14,6 +14,7 @@ use types::Monotonic;
 use super::context;
 use super::executor::Task;
 use crate::contract::Queue;
+use crate::job_hook;
 
 /// Wraps a task's future to count its polls, and to leak it if the executor has already stopped.
 ///
@@ -82,7 +83,10 @@ async fn offload_boxed<T: Send + 'static>(work: Box<dyn FnOnce() -> T + Send>) -
         let pool = context::with(|context| Arc::clone(&context.offload));
         return context::on_pool(&pool, work).await;
     };
-    let working = glommio::executor().spawn_blocking(move || catch_unwind(AssertUnwindSafe(work)));
+    let working = glommio::executor().spawn_blocking(move || {
+        job_hook::run();
+        catch_unwind(AssertUnwindSafe(work))
+    });
     let result = reactor.track(working).await;
     result.unwrap_or_else(|panic| resume_unwind(panic))
 }

@@ -68,10 +68,7 @@ impl Log {
                 object.push_aborted(aborted);
             }
         }
-        // Each thread frees what it has allocated. See docs/decisions/0017-allocator.md.
-        let encoded = runtime::in_background(move || snapshot.to_bytes()).await;
-        object.state = Bytes::copy_from_slice(&encoded);
-        runtime::in_background(move || drop(encoded)).await;
+        object.state = Bytes::from(runtime::in_background(move || snapshot.to_bytes()).await);
         Ok(object)
     }
 
