@@ -30,7 +30,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which such a download checks that a reader still wants it.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The number of sequential readers that are remembered.
+/// The number of sequential readers that are remembered, and of abandoned downloads.
 const READERS_MAX: usize = 1_024;
 
 /// The size from which the shard that has made a copy also frees it.
@@ -90,6 +90,8 @@ pub(super) struct Blocks {
     order: RefCell<BTreeSet<(Rank, Place)>>,
     /// By the offset at which the next read is expected.
     runs: RefCell<BTreeMap<Place, Run>>,
+    /// The ends of the blocks whose last download has lost its readers.
+    abandoned: RefCell<BTreeSet<Place>>,
     /// The large copies that responses may still have, and are charged for.
     lent: RefCell<Vec<Bytes>>,
 }
@@ -104,6 +106,7 @@ impl Blocks {
             slots: RefCell::default(),
             order: RefCell::default(),
             runs: RefCell::default(),
+            abandoned: RefCell::default(),
             lent: RefCell::default(),
         }
     }
@@ -217,13 +220,18 @@ impl Blocks {
 
     /// Waits for the `turn` of the loading block that ends at `place`. Gives up if nobody asks for
     /// it even after `wake_readers`, because it would only delay the blocks of other readers.
+    ///
+    /// It does not give up twice in a row, or a reader that pauses between fetches would starve.
     pub(super) async fn while_wanted<T>(
         &self,
         place: Place,
         turn: impl Future<Output = T>,
         wake_readers: impl Fn(),
     ) -> Option<T> {
-        let is_asked = || (self.slots.borrow().get(&place)).is_some_and(|it| it.is_asked.take());
+        let has_returned = self.abandoned.borrow_mut().remove(&place);
+        let is_asked = || {
+            has_returned || (self.slots.borrow().get(&place)).is_some_and(|it| it.is_asked.take())
+        };
         let abandoned = async {
             loop {
                 runtime::sleep(ASK_INTERVAL).await;
@@ -236,10 +244,15 @@ impl Blocks {
                 }
             }
         };
-        match race(turn, abandoned).await {
-            Either::Left(output) => Some(output),
-            Either::Right(()) => None,
+        if let Either::Left(output) = race(turn, abandoned).await {
+            return Some(output);
         }
+        let mut places = self.abandoned.borrow_mut();
+        if places.len() >= READERS_MAX {
+            places.clear();
+        }
+        places.insert(place);
+        None
     }
 
     /// Waits for the memory of a block. A retry also gets a permit to keep during its download.
@@ -435,6 +448,13 @@ mod tests {
             race(&mut downloads, runtime::sleep(UNREAD_TIME)).await;
             drop(taken);
             assert_eq!(downloads.await, [false, true]);
+
+            // The first reader has only paused, and now pauses again.
+            let taken = blocks.wait_for_room(10).await;
+            let mut again = Box::pin(download(0, false));
+            race(&mut again, runtime::sleep(UNREAD_TIME)).await;
+            drop(taken);
+            assert!(again.await);
         });
     }
 }
