@@ -2,11 +2,13 @@
 //!
 //! Retention may have deleted the records that the follower needs next, or compaction may have
 //! removed tombstones that it has not seen. As with truncation, the commit point is the sync of a
-//! journal entry, so a crash leaves either the old log or the empty one.
+//! journal entry, so a crash leaves either the old log or the empty one. On a full disk, the old log
+//! may have lost its committed records by then, if it ends below the new start.
 //!
 //! A replica of a tiered partition restarts at the tiered end, with the epochs and producers that
 //! the newest object has.
 
+use runtime::{Either, race};
 use types::{LeaderEpoch, Offset};
 
 use super::handle::Log;
@@ -64,6 +66,7 @@ impl Log {
     }
 
     async fn reset(&self, first: Offset, mut snapshot: Option<Box<Snapshot>>) -> Result<(), Error> {
+        Box::pin(self.free_space_below(first)).await;
         // Wait for deletion, truncation and compaction, which must not touch the new log's files.
         let segments_lock = self.core.segments_lock.acquire(EXCLUSIVE_PERMITS).await;
         let mut guard = self.block_appends().await?;
@@ -99,6 +102,25 @@ impl Log {
         guard.finish();
         drop(segments_lock);
         Ok(())
+    }
+
+    /// Deletes the committed records of a log that ends below `first`, if the disk is full. Its last
+    /// batches and the journal may be waiting for that space, and the reset waits for them.
+    ///
+    /// After a crash, such a log still needs the reset. Any other might then look intact, because
+    /// the records that diverge are gone, but not their producers and transactions.
+    async fn free_space_below(&self, first: Offset) {
+        let end = self.positions().end;
+        if end >= first {
+            return;
+        }
+        let waited = race(self.shared.space.until_full(), self.durable_to(end)).await;
+        if matches!(waited, Either::Left(()))
+            && let Err(error) = self.delete_prefix(self.positions().high_watermark).await
+        {
+            // Unlike a deletion, the reset works without loading the log.
+            tracing::debug!(log = %self.core.id, %error, "no space was freed before a reset");
+        }
     }
 
     /// Durably writes the snapshot that the reset will make valid. It has a file of its own, because

@@ -62,6 +62,7 @@ enum Remedy {
     Age,
     Size,
     DeleteRecords,
+    Reset,
     RemoveLog,
 }
 
@@ -97,6 +98,10 @@ async fn recover(dir: &Path, remedy: Remedy, size: usize, tail_size_max: ByteCou
                 log.apply_retention(NOW).await
             }
             Remedy::DeleteRecords => log.delete_prefix(log.positions().end).await.map(drop),
+            Remedy::Reset => {
+                let first = log.positions().end.advance(10);
+                log.truncate_fully_and_start_at(first).await
+            }
             Remedy::RemoveLog => node.store.remove_log(log_id(0).incarnation).await,
         }
     };
@@ -141,6 +146,11 @@ fn retention_by_size_frees_a_full_disk() {
 #[test]
 fn deleting_records_frees_a_full_disk() {
     recover_with(Remedy::DeleteRecords);
+}
+
+#[test]
+fn resetting_a_log_that_is_behind_frees_a_full_disk() {
+    recover_with(Remedy::Reset);
 }
 
 #[test]
