@@ -402,6 +402,7 @@ fn a_damaged_or_missing_object_costs_only_its_own_records_and_is_reported() {
     assert_eq!(fetch(address, 1), ErrorCode::KafkaStorageError);
     assert_eq!(fetch(address, 2), ErrorCode::None);
     await_problem(&nodes, "/tiers/");
+    await_problem(&nodes, "give up the records before offset 2 ");
     delete_records(address, 2);
     nodes.await_health();
     assert_eq!(read(&nodes.bootstrap()), [30]);
@@ -483,4 +484,40 @@ fn a_new_replica_serves_and_extends_the_tier() {
         offsets.map(|it| partition[it].as_i64()),
         [0, 3, 3].map(Some)
     );
+}
+
+#[test]
+fn a_description_shows_how_long_records_have_waited_for_their_upload() {
+    let store = Scratch::new("tiered-wait-store");
+    let (nodes, leader) = start("tiered-wait", 1, &store);
+    let configure = |ms: i64| {
+        let command = format!("config set --topic {TOPIC} local.retention.ms={ms}");
+        nodes.run_ok(&command, b"");
+    };
+    let uploads = || {
+        let output = nodes.run_ok(&format!("topic describe {TOPIC} -o json"), b"");
+        serde_json::from_str::<serde_json::Value>(&output).unwrap()["uploads"].take()
+    };
+    configure(-2);
+    eventually(|| {
+        produce(nodes.client_port(leader).address(), &[10]);
+        uploads()["wait_seconds"].as_u64() >= Some(1)
+    });
+    configure(1);
+    eventually(|| uploads() == json!({ "wait_seconds": 0, "overdue": false }));
+}
+
+#[test]
+fn doctor_warns_of_a_store_that_is_named_but_not_enabled() {
+    let scratch = Scratch::new("tiered-doctor");
+    let (root, file) = (scratch.path().display(), scratch.path().join("node.toml"));
+    let config = format!("data.dir = '{root}/data'\nremote.storage.url = 'file://{root}/store'\n");
+    std::fs::write(&file, config).unwrap();
+    let output = std::process::Command::new(env!("CARGO_BIN_EXE_riverrun"))
+        .args(["doctor", "--config"])
+        .arg(file)
+        .output()
+        .unwrap();
+    let report = String::from_utf8(output.stdout).unwrap();
+    assert!(report.contains("warning remote store"), "{report}");
 }

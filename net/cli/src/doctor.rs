@@ -199,11 +199,15 @@ fn check_ownership(path: &Path) -> Check {
 /// no check, because it is in a data directory.
 fn check_remote_store(config: &NodeConfig) -> Option<Check> {
     const NAME: &str = "remote store";
+    const DISABLED: &str = "remote.storage.url has no effect and was not checked, because \
+        remote.log.storage.system.enable is not true";
     if let Some(warning) = config.remote_store_warning() {
         return Some(Check::new(NAME, Outcome::warning(warning)));
     }
-    config.given("remote.storage.url")?;
-    let store = config.remote_store()?;
+    let url = config.given("remote.storage.url")?;
+    let Some(store) = config.remote_store() else {
+        return (!url.trim().is_empty()).then(|| Check::new(NAME, Outcome::warning(DISABLED)));
+    };
     let new_directory = match &store {
         remote::Settings::Directory(root) if !root.exists() => Some(root.clone()),
         _ => None,

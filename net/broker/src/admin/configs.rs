@@ -1,7 +1,7 @@
 //! DescribeConfigs (32), AlterConfigs (33), IncrementalAlterConfigs (44) and ListConfigResources
 //! (74).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use controller::image::{
     Configs, LEVEL_SHARE_GROUPS, LEVEL_TIERS, LEVEL_TRANSACTIONS, REMOTE_STORAGE_ENABLE,
@@ -49,15 +49,23 @@ const VERSION_KEY: &str = "riverrun.version";
 /// array of objects with the members `node`, `cause` and `reason`.
 const FAULTS_KEY: &str = "riverrun.node.faults";
 
+/// Like [`VERSION_KEY`], but of a tiered topic: the longest time for which records of the partitions
+/// that this broker leads have waited for their upload.
+const UPLOAD_WAIT_KEY: &str = "riverrun.upload.wait.seconds";
+
 /// Handles DescribeConfigs.
-pub(crate) fn describe_configs(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+pub(crate) async fn describe_configs(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
     let mut body: Body = decode(request)?;
     let named = std::mem::take(&mut body.resources);
     let resources = limit_repeats(named, |it| (it.resource_type, it.resource_name.clone()));
-    let results: Vec<ResourceResult> = resources
+    let mut results: Vec<ResourceResult> = resources
         .iter()
         .map(|resource| describe(context, &body, resource))
         .collect();
+    add_upload_waits(context.shard, &resources, &mut results).await;
     let codes = outcome(results.iter().map(|result| result.error_code));
     let response = Response {
         results,
@@ -99,17 +107,50 @@ fn describe(context: &RequestContext<'_>, body: &Body, requested: &Resource) -> 
                 VERSION_KEY => env!("CARGO_PKG_VERSION").to_owned(),
                 _ => node_faults(context.shard),
             };
-            result.configs.push(ConfigResult {
-                name: name.to_owned(),
-                value: Some(value),
-                read_only: true,
-                config_source: SOURCE_DEFAULT,
-                config_type: TYPE_STRING,
-                ..Default::default()
-            });
+            result.configs.push(read_only(name, value));
         }
     }
     result
+}
+
+/// Adds [`UPLOAD_WAIT_KEY`] to the topics that name it, unless they were refused.
+async fn add_upload_waits(shard: &Shard, resources: &[Resource], results: &mut [ResourceResult]) {
+    let mut asked = Vec::new();
+    for (resource, result) in resources.iter().zip(results) {
+        let mut keys = resource.configuration_keys.iter().flatten();
+        let is_topic = resource.resource_type == RESOURCE_TOPIC && result.error_code == 0;
+        if is_topic && keys.any(|key| key == UPLOAD_WAIT_KEY) {
+            asked.push(result);
+        }
+    }
+    if asked.is_empty() {
+        return;
+    }
+    let reports = Box::pin(shard.reports()).await;
+    let mut waits = BTreeMap::<&str, u64>::new();
+    for tiering in reports.iter().filter_map(|it| it.tiering.as_ref()) {
+        for (topic, report) in &tiering.topics {
+            let wait = waits.entry(topic).or_default();
+            *wait = report.pending_age.as_secs().max(*wait);
+        }
+    }
+    for result in asked {
+        if let Some(wait) = waits.get(result.resource_name.as_str()) {
+            let config = read_only(UPLOAD_WAIT_KEY, wait.to_string());
+            result.configs.push(config);
+        }
+    }
+}
+
+fn read_only(name: &str, value: String) -> ConfigResult {
+    ConfigResult {
+        name: name.to_owned(),
+        value: Some(value),
+        read_only: true,
+        config_source: SOURCE_DEFAULT,
+        config_type: TYPE_STRING,
+        ..Default::default()
+    }
 }
 
 fn node_faults(shard: &Shard) -> String {

@@ -193,7 +193,7 @@ async fn execute(
         ApiKey::CreateTopics => admin::create_topics(context, controller, request).await,
         ApiKey::DeleteTopics => admin::delete_topics(context, controller, request).await,
         ApiKey::CreatePartitions => admin::create_partitions(context, controller, request).await,
-        ApiKey::DescribeConfigs => admin::describe_configs(context, request),
+        ApiKey::DescribeConfigs => admin::describe_configs(context, request).await,
         ApiKey::AlterConfigs => admin::alter_configs(context, controller, request).await,
         ApiKey::IncrementalAlterConfigs => {
             admin::incremental_alter_configs(context, controller, request).await

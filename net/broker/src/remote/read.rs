@@ -101,7 +101,7 @@ impl Objects {
     pub(crate) fn damage(&self) -> Option<(Offset, String)> {
         let (damage, tier) = (self.damage.borrow(), self.tier.get());
         let (offset, error) = damage.as_ref()?;
-        (*offset >= tier.start_or_zero()).then(|| (*offset, error.to_string()))
+        (*offset >= tier.start_or_zero()).then(|| (*offset, with_remedy(error)))
     }
 
     /// Waits until a read at `from` has records, and returns their block.
@@ -329,6 +329,18 @@ impl Objects {
         };
         Ok(runtime::in_background(move || sections.into_iter().map_while(verify).collect()).await)
     }
+}
+
+/// Describes an error, and names the end of the object if that is lost.
+fn with_remedy(error: &RemoteError) -> String {
+    if let RemoteError::Missing(name) | RemoteError::Damaged { name, .. } = error
+        && let Some(Key { end, .. }) = name.rsplit('/').next().and_then(Key::parse)
+    {
+        return format!(
+            "{error}; restore it, or give up the records before offset {end} with `riverrun topic trim`"
+        );
+    }
+    error.to_string()
 }
 
 fn memory_of(footer: &Footer, blocks: &[storage::Block]) -> u64 {

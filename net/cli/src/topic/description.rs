@@ -1,10 +1,11 @@
 //! `riverrun topic describe`: a topic's partitions, offsets and configuration.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use broker::http::Permission;
-use client::admin::{Config, OffsetQuery, PartitionKey};
+use client::admin::{Config, ConfigResource, OffsetQuery, PartitionKey};
 use client::blocking::{Admin, Cluster};
 use client::metadata;
 use serde_json::{Map, Value, json};
@@ -12,6 +13,7 @@ use types::mirror::{SOURCE_KEY, Source};
 use types::{LeaderEpoch, OffsetRange, TopicId};
 
 use crate::connect::{check_faults, find_topic, partitions_of, reach_leaders, topic_error};
+use crate::duration;
 use crate::failure::Failure;
 use crate::moves::{format_nodes, node_ids};
 use crate::offsets::{known_log_ends, offsets};
@@ -20,6 +22,13 @@ use crate::permissions::Permissions;
 use crate::table::or_dash;
 
 const TIERED_KEY: &str = "remote.storage.enable";
+
+/// The read-only config in which a riverrun leader states how long records have waited for their
+/// upload.
+const UPLOAD_WAIT_KEY: &str = "riverrun.upload.wait.seconds";
+
+/// Uploads are overdue after this wait, as in the alert. A quiet partition is uploaded after an hour.
+const UPLOAD_WAIT_MAX: Duration = Duration::from_hours(2);
 
 /// Returns the partitions of a topic that have a leader.
 fn partitions_with_leader(cluster: &Cluster, name: &str) -> Vec<PartitionKey> {
@@ -55,6 +64,7 @@ pub(crate) fn describe_within(
     let ends = known_log_ends(cluster, &keys)?;
     let configs = visible_configs(cluster, name, permissions)?;
     let tiers = tiers(cluster, &keys, &configs)?;
+    let wait = tiers.as_ref().and_then(|_| upload_wait(cluster, name));
     let topic = cluster.metadata().topics.get(name);
     let topic = topic.ok_or_else(|| format!("topic {name} no longer exists"))?;
 
@@ -66,6 +76,16 @@ pub(crate) fn describe_within(
     let source = mirror_source(&configs);
     text.extend(source.as_ref().map(format_mirror));
     let rows = write_partitions(&mut text, topic, &ends, tiers.as_ref())?;
+    let is_overdue = wait.map(|it| it > UPLOAD_WAIT_MAX);
+    if tiers.is_some() {
+        let shown = or_dash(wait.map(duration::format));
+        let note = if is_overdue == Some(true) {
+            " (overdue)"
+        } else {
+            ""
+        };
+        writeln!(text, "\nlongest wait for an upload: {shown}{note}")?;
+    }
 
     let own = configs.iter().filter(|config| config.is_own).count();
     match own {
@@ -84,7 +104,7 @@ pub(crate) fn describe_within(
         let value = json!({ "value": config.value, "own": config.is_own });
         all.insert(config.name.clone(), value);
     }
-    let json = json!({
+    let mut json = json!({
         "name": name,
         "id": known_id(topic.id),
         "internal": topic.internal,
@@ -92,7 +112,26 @@ pub(crate) fn describe_within(
         "partitions": rows,
         "configs": Value::Object(all),
     });
+    if tiers.is_some() {
+        let seconds = wait.as_ref().map(Duration::as_secs);
+        json["uploads"] = json!({ "wait_seconds": seconds, "overdue": is_overdue });
+    }
     Ok(Report { text, json })
+}
+
+/// Returns the longest time for which records have waited for their upload, or `None` unless every
+/// partition has a leader that reports it.
+fn upload_wait(cluster: &mut Cluster, name: &str) -> Option<Duration> {
+    let mut leaders = BTreeSet::new();
+    for (topic, index) in partitions_of(cluster, name) {
+        leaders.insert(cluster.metadata().leader(&topic, index)?);
+    }
+    let (resource, mut seconds) = (ConfigResource::Topic(name.to_owned()), 0_u64);
+    for node in leaders {
+        let reported = Admin::new(cluster).config_on(node, &resource, UPLOAD_WAIT_KEY);
+        seconds = seconds.max(reported.ok()??.parse::<u64>().ok()?);
+    }
+    Some(Duration::from_secs(seconds))
 }
 
 /// The local start offset and the tiered end of each partition, as far as they are known.

@@ -110,8 +110,17 @@ impl<'a> Admin<'a> {
 
     /// Returns a broker's value for `key`, or `None` if the key is unset or unknown to the broker.
     pub fn broker_config(&mut self, node: NodeId, key: &str) -> Result<Option<String>, Error> {
-        let resource = ConfigResource::Broker(node);
-        let request = admin::describe_configs(std::slice::from_ref(&resource), Some(&[key]));
+        self.config_on(node, &ConfigResource::Broker(node), key)
+    }
+
+    /// Like [`Self::broker_config`], for the value that one broker reports of any resource.
+    pub fn config_on(
+        &mut self,
+        node: NodeId,
+        resource: &ConfigResource,
+        key: &str,
+    ) -> Result<Option<String>, Error> {
+        let request = admin::describe_configs(std::slice::from_ref(resource), Some(&[key]));
         let response = self.cluster.call(Peer::Node(node), &request)?;
         let configs = only(&resource.subject(), admin::configs(response))?;
         let found = configs.into_iter().find(|it| it.name == key);

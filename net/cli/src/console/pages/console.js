@@ -177,6 +177,15 @@ const pages = {
                     el("span", { class: "mono" }, own.map(([key, it]) => `${key}=${it.value}`).join("  ")),
                   ],
             ),
+        view.data.uploads
+          ? el(
+              "p",
+              { class: view.data.uploads.overdue ? "warn" : "quiet" },
+              view.data.uploads.overdue ? "Uploads are overdue. " : "",
+              "Longest wait for an upload: ",
+              view.data.uploads.wait_seconds === 0 ? "0 s" : seconds(view.data.uploads.wait_seconds),
+            )
+          : null,
         table(columns, view.data.partitions, { name: "Partitions" }),
         view.data.missing?.records
           ? [el("h2", {}, "Records"), needs("the records", view.data.missing.records)]

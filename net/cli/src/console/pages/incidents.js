@@ -16,6 +16,9 @@ const isLagging = (it) =>
 /** A consumer that has read up to an open transaction may be this far before it, because markers take offsets too. */
 const MARKERS_MAX = 10;
 
+/** Matches a partition's fault that is about the object store. The name of the topic comes before the first colon. */
+const OBJECT_FAULT = /:.* objects? /;
+
 /**
  * Returns the commands that read the log of the node on `host` and start it. They assume that it runs as this node does,
  * and are missing if that is not known.
@@ -260,15 +263,18 @@ export function incidents({ live, problems, nodes, groups, broker, session }) {
     });
   }
 
-  const damage = [...ofKind("log_directory_offline", "partition_faulty").map((it) => it.message), ...live.faults];
+  const reported = ofKind("log_directory_offline", "partition_faulty");
+  const isReported = (fault) => reported.some((it) => fault.startsWith(`${it.topic} partition ${it.partition}: `));
+  const damage = [...reported.map((it) => it.message), ...live.faults.filter((it) => !isReported(it))];
   if (damage.length > 0) {
+    const isRemote = damage.every((it) => OBJECT_FAULT.test(it));
     found.push({
       id: "storage",
       title: "Stored records cannot be read or written",
       risk: list([...new Set(damage)]),
       steps: [
-        ["List the affected files", run("cluster health")],
-        ["Look for disk errors on that node", "dmesg --level err,warn"],
+        [`List the affected ${isRemote ? "objects" : "files"}`, run("cluster health")],
+        ...(isRemote ? [] : [["Look for disk errors on that node", "dmesg --level err,warn"]]),
       ],
     });
   }
