@@ -24,7 +24,7 @@ pub struct LocalLog {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
     Keep,
-    /// Copy the log aside and keep it. Deletion or compaction has left nothing that could show
+    /// Copy the log aside and keep it. Deletion, compaction or damage has left nothing that could show
     /// whether its records are the tiered ones.
     Copy,
     /// Copy aside what the store does not confirm, and restart the log at the tiered end.

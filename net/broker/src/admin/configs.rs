@@ -2,6 +2,7 @@
 //! (74).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use controller::image::{
     Configs, LEVEL_SHARE_GROUPS, LEVEL_TIERS, LEVEL_TRANSACTIONS, REMOTE_STORAGE_ENABLE,
@@ -123,10 +124,12 @@ async fn add_upload_waits(shard: &Shard, resources: &[Resource], results: &mut [
             asked.push(result);
         }
     }
-    if asked.is_empty() {
+    if asked.is_empty() || !shard.image().has_tiers() {
         return;
     }
-    let reports = Box::pin(shard.reports()).await;
+    // A hung shard must not hold up the other configs.
+    let reports = runtime::timeout(Duration::from_secs(1), Box::pin(shard.reports())).await;
+    let reports = reports.unwrap_or_default();
     let mut waits = BTreeMap::<&str, u64>::new();
     for tiering in reports.iter().filter_map(|it| it.tiering.as_ref()) {
         for (topic, report) in &tiering.topics {

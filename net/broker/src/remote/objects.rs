@@ -221,7 +221,7 @@ impl Objects {
         match self.state(head.key).await {
             Err(error)
                 if error.is_lost()
-                    && self.remote.is_claimed()
+                    && self.remote.accepts_uploads()
                     && self.tier.get().head == tier.head =>
             {
                 tracing::warn!(partition = %self.partition, %error, "a replica starts without the producers of its tiered records");

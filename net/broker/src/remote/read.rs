@@ -101,7 +101,13 @@ impl Objects {
     pub(crate) fn damage(&self) -> Option<(Offset, String)> {
         let (damage, tier) = (self.damage.borrow(), self.tier.get());
         let (offset, error) = damage.as_ref()?;
-        (*offset >= tier.start_or_zero()).then(|| (*offset, with_remedy(error)))
+        // With the wrong store, a trim would delete objects that are intact.
+        let text = if self.remote.accepts_uploads() {
+            with_remedy(error)
+        } else {
+            error.to_string()
+        };
+        (*offset >= tier.start_or_zero()).then_some((*offset, text))
     }
 
     /// Waits until a read at `from` has records, and returns their block.

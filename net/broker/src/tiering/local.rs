@@ -147,8 +147,7 @@ impl Driver {
                 match log.batch_before(end).await {
                     Ok(Some(batch)) => crc = Some(batch.crc),
                     // Compaction and damage are no reasons to give up the untiered records.
-                    Ok(None) => crc = Some(0),
-                    Err(ReadError::Corrupt { .. }) => {}
+                    Ok(None) | Err(ReadError::Corrupt { .. }) => crc = Some(0),
                     Err(error) => return Err(error),
                 }
             }
