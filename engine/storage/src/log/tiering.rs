@@ -211,7 +211,7 @@ impl Log {
         };
         let limits = ReadLimits {
             size_max: ByteCount(1),
-            until: offset,
+            until: positions.end,
             first_batch: FirstBatch::Whole,
         };
         let pieces = self
