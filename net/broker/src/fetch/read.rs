@@ -183,17 +183,19 @@ impl ReadPlan {
                 && !response_budget.has_space_for_records(ByteCount(heads + first_batch.0))
                 && std::mem::take(&mut may_use_files);
             let optional = self.requested_size.min(self.size_max);
-            let reserve =
-                |batch: u64| response_budget.for_fetch_response(ByteCount(heads + batch), optional);
-            let mut granted = None;
-            if uses_files && is_tiered {
-                let wait = Box::pin(runtime::timeout(TIERED_WAIT_MAX, reserve(first_batch.0)));
-                granted = wait.await.ok();
-            }
-            let uses_files = uses_files && granted.is_none();
-            let memory = match granted {
-                Some(memory) => memory,
-                None => reserve(if uses_files { 0 } else { first_batch.0 }).await,
+            let (memory, uses_files) = if uses_files && is_tiered {
+                Box::pin(reserve_tiered(
+                    response_budget,
+                    (heads, first_batch),
+                    optional,
+                ))
+                .await
+            } else {
+                let needed = ByteCount(heads + if uses_files { 0 } else { first_batch.0 });
+                (
+                    response_budget.for_fetch_response(needed, optional).await,
+                    uses_files,
+                )
             };
             let (mut outcomes, unknown) = self.look_up(watchlist, delivery.take());
             let owners = ByteCount::from(unknown.groups().len().max(1)).0;
@@ -276,8 +278,10 @@ impl ReadPlan {
             match data {
                 Ok(data) => {
                     // Waiting would not add the tiered records that follow.
-                    let until = self.isolation.end(data.high_watermark, data.last_stable);
-                    is_urgent |= data.is_tiered && data.end.is_some_and(|end| end < until);
+                    if data.is_tiered {
+                        let until = self.isolation.end(data.high_watermark, data.last_stable);
+                        is_urgent |= data.end.is_some_and(|end| end < until);
+                    }
                     let total = size.0 + data.size.0;
                     if size > ByteCount::ZERO && total > self.size_max.0 {
                         data.chunks.clear();
@@ -296,6 +300,22 @@ impl ReadPlan {
             // A client that is redirected to another replica should not wait here.
             is_urgent: is_urgent || self.preferred_replicas.iter().any(Option::is_some),
         }
+    }
+}
+
+/// Waits briefly for the memory of a tiered batch. Returns true if only that of the heads is granted.
+async fn reserve_tiered(
+    budget: &ResponseBudget,
+    (heads, batch): (u64, ByteCount),
+    optional: ByteCount,
+) -> (Reservation, bool) {
+    let whole = budget.for_fetch_response(ByteCount(heads + batch.0), optional);
+    match runtime::timeout(TIERED_WAIT_MAX, whole).await {
+        Ok(memory) => (memory, false),
+        Err(_) => (
+            budget.for_fetch_response(ByteCount(heads), optional).await,
+            true,
+        ),
     }
 }
 
