@@ -24,7 +24,7 @@ pub struct PartitionData {
     pub(crate) high_watermark: Offset,
     pub(crate) last_stable: Offset,
     /// The aborted transactions among the batches, for a `read_committed` consumer.
-    pub(crate) aborted: Vec<AbortedTransaction>,
+    pub(crate) aborted: Box<[AbortedTransaction]>,
     pub(crate) log_start: Offset,
     /// The number of bytes that were read from disk and verified.
     pub(crate) checked: ByteCount,
@@ -36,6 +36,9 @@ pub struct PartitionData {
     pub(crate) is_tiered: bool,
 }
 
+// A fetch moves this value many times, and each move of a larger one is a call of `memcpy`.
+const _: () = assert!(size_of::<PartitionData>() <= 128);
+
 impl PartitionData {
     /// Creates a result without records.
     pub(crate) fn empty(log_start: Offset, last_stable: Offset, high_watermark: Offset) -> Self {
@@ -45,7 +48,7 @@ impl PartitionData {
             end: None,
             high_watermark,
             last_stable,
-            aborted: Vec::new(),
+            aborted: Box::default(),
             log_start,
             checked: ByteCount::ZERO,
             needs_memory: ByteCount::ZERO,
@@ -174,7 +177,7 @@ impl Partition {
         }
         Ok(PartitionData {
             chunks: read.chunks,
-            aborted,
+            aborted: aborted.into(),
             size: read.size,
             end: read.end,
             checked: read.checked,
@@ -198,7 +201,7 @@ impl Partition {
         }
         Ok(PartitionData {
             chunks: read.chunks,
-            aborted,
+            aborted: aborted.into(),
             size: read.size,
             end: read.end,
             checked: read.checked,
