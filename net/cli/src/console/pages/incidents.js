@@ -220,7 +220,7 @@ export function incidents({ live, problems, nodes, groups, broker, session }) {
         id: `claim ${node.id}`,
         title: `Node ${node.id} has stopped tiering`,
         seconds: node.fault.seconds ?? undefined,
-        risk: `Cause: ${node.fault.reason}. The node uploads and deletes no tiered records, so its disks fill up.`,
+        risk: `Cause: ${node.fault.reason}. The node uploads no tiered records, so its disks fill up.`,
         steps: [
           ["Check that all nodes have the same remote.storage.url", "riverrun config check FILE"],
           ["Only if the cluster was started from backups", "riverrun recover-quorum --help"],
