@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::race;
+use runtime::{Semaphore, race};
 use storage::{Log, ReadError};
 use tier::{Attempt, Commit, Tier};
 use types::{LeaderEpoch, Offset};
@@ -26,6 +26,9 @@ pub(super) struct Driver {
     pub(super) tiered: Rc<Tiered>,
     pub(super) replicas: Rc<Replicas>,
     pub(super) reassign: Reassign,
+    /// Held by an upload or by retention from its last look at the tier to the end of its commit.
+    /// Otherwise retention could end inside a new object, whose expired records would then stay.
+    pub(super) commit_turn: Semaphore,
 }
 
 impl Driver {

@@ -60,7 +60,12 @@ impl Driver {
             to = self.retained_from(&tier, &retention, oldest).await;
         }
         let to = to.min(self.partition.high_watermark());
-        self.partition.commit_start(&self.tiered, to, epoch).await?;
+        let turn = self.commit_turn.acquire(1).await;
+        // A change of the tier makes retention run again.
+        if to <= tier.end() || self.tier().end() == tier.end() {
+            self.partition.commit_start(&self.tiered, to, epoch).await?;
+        }
+        drop(turn);
         // This keeps the metrics current while an upload waits.
         self.update_backlog().await?;
         Ok(())

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use controller::image;
-use runtime::Queue;
+use runtime::{Queue, Semaphore};
 use tier::{LocalLog, Tier};
 
 use super::driver::{Driver, Reassign};
@@ -113,6 +113,7 @@ impl Tiering {
             tiered: Rc::new(Tiered::new(objects)),
             replicas: Rc::clone(&self.replicas),
             reassign: Rc::clone(&self.reassign),
+            commit_turn: Semaphore::new(1),
         });
         let (local, leader) = (Rc::clone(&driver), Rc::clone(&driver));
         // An election waits for the first of these tasks.

@@ -168,7 +168,11 @@ impl Driver {
             if is_on(Mutant::DeleteLocalBeforeCommit) {
                 self.partition.delete_local(object.key.end).await?;
             }
-            self.commit(object.commit).await;
+            let _turn = self.commit_turn.acquire(1).await;
+            // An object whose first records were deleted during its upload becomes garbage.
+            if self.tier().end() == tier.end() {
+                self.commit(object.commit).await;
+            }
         }
         let is_committed = self.tier().head == object.commit.head;
         sweeps.on_upload(is_committed);

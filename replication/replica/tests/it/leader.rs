@@ -68,7 +68,10 @@ fn the_log_starts_of_followers_count_only_in_the_isr() {
         let relation = leader.fetched(broker(node), &fetch, Some(known), at(1));
         assert_eq!(relation, Ok(Relation::Matches));
     }
-    assert_eq!(Vec::from_iter(leader.follower_log_starts()), [offset(40)]);
+    assert_eq!(
+        leader.follower_log_starts().collect::<Vec<_>>(),
+        [offset(40)]
+    );
 }
 
 #[test]
