@@ -22,7 +22,7 @@ pub struct Retention {
     pub tiered_end: Offset,
 }
 
-/// What a sweep does about a listed object.
+/// A sweep's decision about a listed object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Keep,
@@ -37,7 +37,7 @@ pub enum Verdict {
     Unknown,
 }
 
-/// What happens to a tier that is in the store.
+/// The decision about a tier that is in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     InUse,

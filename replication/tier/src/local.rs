@@ -20,7 +20,7 @@ pub struct LocalLog {
     pub may_differ: bool,
 }
 
-/// What a replica does with its log before it takes a role.
+/// The action that a replica takes on its log before it takes a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
     Keep,

@@ -1,4 +1,4 @@
-//! What the controller knows about a tiered partition, and the commits that change it.
+//! The controller's state of a tiered partition, and the commits that change it.
 
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 

@@ -67,7 +67,7 @@ pub struct Object {
     pub commit: Commit,
 }
 
-/// What a new object takes over from the one before it.
+/// The values that a new object inherits from its predecessor.
 pub(crate) struct Parent<'a> {
     pub(crate) sequence: u64,
     pub(crate) start: Offset,

@@ -89,7 +89,7 @@ impl Extent {
     }
 }
 
-/// What a log inherits from its tier when it is reset. Such a log counts as having producers, so that
+/// The state that a reset log inherits from its tier. Such a log counts as having producers, so that
 /// loading it reads its snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Inherited {

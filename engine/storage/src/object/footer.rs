@@ -57,7 +57,7 @@ pub(super) struct RawBlock {
 /// The producer, the first offset and the marker's offset.
 pub(super) type RawAborted = [I64; 3];
 
-/// What identifies the batch at which a tier ends.
+/// The identity of the batch at which a tier ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastBatch {
     pub epoch: LeaderEpoch,

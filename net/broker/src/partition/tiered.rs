@@ -1,4 +1,4 @@
-//! What a replica of a tiered partition knows beyond its log. `tiering` keeps it current.
+//! The state of a tiered replica, apart from its log. `tiering` keeps it current.
 
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;

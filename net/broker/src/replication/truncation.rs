@@ -5,7 +5,7 @@ use replica::Step;
 use storage::{Error, Log};
 use types::Offset;
 
-/// What the tier contributes to the restart of a log.
+/// The tier's input to the restart of a log.
 pub(super) struct RestartPlan {
     /// The state to install, unless it is empty.
     pub(super) state: Bytes,

@@ -20,7 +20,7 @@ enum AdoptionError {
     Deposed,
 }
 
-/// What the adopted object's footer passes on.
+/// The contents of the adopted object's footer.
 struct Parent {
     directory: Rc<Directory>,
     start: Offset,

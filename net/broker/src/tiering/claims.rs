@@ -30,7 +30,7 @@ struct Claims {
     local: Rc<LocalController>,
 }
 
-/// What a node remembers from one check to the next.
+/// The state that a node keeps between two checks of the claim.
 struct Ages {
     /// The claim from before this node's start, which a copy of the store has too.
     inherited: Claim,

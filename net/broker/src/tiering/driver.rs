@@ -1,4 +1,4 @@
-//! What the tasks of one tiered replica share, and the task that runs while it leads.
+//! The state that the tasks of one tiered replica share, and the task that runs while it leads.
 
 use std::rc::Rc;
 use std::time::Duration;

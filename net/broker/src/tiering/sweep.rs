@@ -66,7 +66,7 @@ impl Sweeps {
     }
 }
 
-/// What one sweep has come across.
+/// The results of one sweep.
 #[derive(Default)]
 struct Findings {
     needs_object: bool,

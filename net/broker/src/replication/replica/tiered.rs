@@ -1,4 +1,4 @@
-//! What the replica driver does differently for a tiered partition.
+//! The replica driver's steps for a tiered partition.
 
 use replica::Step;
 use runtime::{Either, race};

@@ -1,4 +1,4 @@
-//! What a broker does for tiered storage: uploads, retention, local deletion, sweeps and claims.
+//! The broker's tasks for tiered storage: uploads, retention, local deletion, sweeps and claims.
 
 use controller::Request;
 use tier::{

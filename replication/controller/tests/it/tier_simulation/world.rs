@@ -55,7 +55,7 @@ pub(super) enum Message {
     Claim(Claim, ClaimName),
 }
 
-/// What an observer knows that no fault affects.
+/// An observer's record of the run, which no fault affects.
 #[derive(Default)]
 pub(super) struct Truth {
     /// `None` once a fault has allowed untiered records to be lost.

@@ -22,7 +22,7 @@ use super::state::PARTITIONS;
 /// A tiered topic that only the lost history has.
 const LOST_TOPIC: &str = "lost";
 
-/// What the recovery has done to one partition.
+/// The effect of the recovery on one partition.
 struct Adopted {
     index: i32,
     /// The end of the lost history's objects.

@@ -1,5 +1,4 @@
-//! What was written, and what each offset has turned out to hold. It judges every observation
-//! against that.
+//! Records the writes and the content of each offset, and checks every observation against them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +31,7 @@ pub(super) struct Written {
     pub(super) transaction: Option<usize>,
 }
 
-/// What is known about a transaction's result.
+/// A transaction's result, as far as it is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     /// Its producer has not asked for a commit, or a reader has found it aborted.

@@ -1,4 +1,4 @@
-//! What an operator does to the tiered topic, and the checks of each action.
+//! An operator's actions on the tiered topic, and the checks of each action.
 
 use std::time::Duration;
 

@@ -56,7 +56,7 @@ pub(super) struct State {
     /// Counts the restores and recoveries, after which producer IDs may be handed out again.
     pub(super) history: Cell<u32>,
     pub(super) ledger: RefCell<Ledger>,
-    /// What clients have seen in each partition since the run last looked at the nodes. It is
+    /// The clients' observations in each partition since the run last looked at the nodes. They are
     /// judged after the next look, so that the ledger knows at least as much as any client did.
     pub(super) observations: RefCell<Vec<(i32, Observation)>>,
     /// Whether the writers and readers may start new work.
