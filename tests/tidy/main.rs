@@ -30,7 +30,8 @@ const UNFINISHED: &[&str] = &[
 ];
 
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    package.ancestors().nth(2).expect("this is tests/tidy")
 }
 
 /// Returns the relative path and the text of each source file with this extension.
@@ -87,7 +88,7 @@ fn manifest(text: &str, section: &str) -> (Option<String>, BTreeSet<String>) {
             if here == "package" && key == "name" {
                 let published = value.trim().trim_matches('"');
                 let crate_name = published.strip_prefix("riverrun-").unwrap_or(published);
-                name = Some(crate_name.to_owned());
+                name = Some(crate_name.replace('-', "_"));
             } else if here == section {
                 keys.insert(key.split('.').next().unwrap_or(key).to_owned());
             }

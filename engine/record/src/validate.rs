@@ -278,7 +278,6 @@ mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;
     use proptest::sample::{Index, select};
-    use proptest::test_runner::RngSeed;
 
     use super::*;
     use crate::builder::{BatchBuilder, NewRecord};
@@ -309,7 +308,6 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig {
             cases: 2_000,
-            rng_seed: RngSeed::Fixed(1),
             ..ProptestConfig::default()
         })]
 

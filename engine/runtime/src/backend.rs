@@ -8,7 +8,6 @@ use std::cell::Cell;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// The real kernel, through io_uring or threads.
-    #[cfg(feature = "uring")]
     Uring,
     /// The deterministic simulator.
     #[cfg(feature = "sim")]
@@ -40,7 +39,6 @@ pub(crate) fn replace(kind: Option<Kind>) -> Option<Kind> {
 macro_rules! dispatch {
     ($wrap:ident => $($call:tt)*) => {
         match $crate::backend::current() {
-            #[cfg(feature = "uring")]
             $crate::backend::Kind::Uring => $wrap::Uring($crate::uring::$($call)*),
             #[cfg(feature = "sim")]
             $crate::backend::Kind::Sim => $wrap::Sim($crate::sim::$($call)*),
@@ -48,7 +46,6 @@ macro_rules! dispatch {
     };
     ($($call:tt)*) => {
         match $crate::backend::current() {
-            #[cfg(feature = "uring")]
             $crate::backend::Kind::Uring => $crate::uring::$($call)*,
             #[cfg(feature = "sim")]
             $crate::backend::Kind::Sim => $crate::sim::$($call)*,
@@ -62,7 +59,6 @@ macro_rules! backend_enum {
     ($(#[$meta:meta])* $visibility:vis $name:ident$(<$($generic:ident),+>)? of $type:ident) => {
         $(#[$meta])*
         $visibility enum $name$(<$($generic),+>)? {
-            #[cfg(feature = "uring")]
             Uring($crate::uring::$type$(<$($generic),+>)?),
             #[cfg(feature = "sim")]
             Sim($crate::sim::$type$(<$($generic),+>)?),
@@ -75,7 +71,6 @@ macro_rules! backend_enum {
 macro_rules! on_backend {
     ($value:expr, $enum:ident, $inner:ident => $call:expr) => {
         match $value {
-            #[cfg(feature = "uring")]
             $enum::Uring($inner) => $call,
             #[cfg(feature = "sim")]
             $enum::Sim($inner) => $call,
@@ -83,7 +78,6 @@ macro_rules! on_backend {
     };
     ($value:expr, $enum:ident as $wrap:ident, $inner:ident => $call:expr) => {
         match $value {
-            #[cfg(feature = "uring")]
             $enum::Uring($inner) => $wrap::Uring($call),
             #[cfg(feature = "sim")]
             $enum::Sim($inner) => $wrap::Sim($call),

@@ -94,7 +94,6 @@ impl SendQueue {
     }
 
     /// Returns the memory chunks at the front, up to the first file range.
-    #[cfg(any(feature = "uring", test))]
     pub(crate) fn leading_memory(&self) -> impl Iterator<Item = &Bytes> {
         self.chunks.iter().map_while(|chunk| match chunk {
             Chunk::Memory(bytes) => Some(bytes),
@@ -102,7 +101,6 @@ impl SendQueue {
         })
     }
 
-    #[cfg(any(feature = "uring", test))]
     pub(crate) fn len(&self) -> usize {
         self.chunks.len()
     }

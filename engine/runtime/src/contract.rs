@@ -162,9 +162,6 @@ pub enum LaunchError {
     /// The shard count is zero or above the limit.
     #[error("the number of shards is {count}; it must be from 1 to {count_max}")]
     ShardCount { count: usize, count_max: u16 },
-    /// This build lacks the `uring` feature.
-    #[error("this build does not support io_uring")]
-    NotBuilt,
     /// An executor could not be started.
     #[error("shard {shard} cannot start")]
     Start { shard: ShardId, source: io::Error },

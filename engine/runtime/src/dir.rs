@@ -122,8 +122,5 @@ pub async fn find_denied(directory: &Path) -> io::Result<Option<Denied>> {
 ///
 /// Fails if a directory is missing or cannot be read for a reason other than permissions.
 pub fn denied_below(directory: &Path) -> io::Result<Vec<Denied>> {
-    #[cfg(feature = "uring")]
-    return crate::uring::denied_below(directory);
-    #[cfg(not(feature = "uring"))]
-    directory.read_dir().map(|_| Vec::new())
+    crate::uring::denied_below(directory)
 }

@@ -124,7 +124,6 @@ pub async fn paced_handshake(
 /// sees `key` as this side's credential.
 pub fn simulated_cipher(key: [u8; 32]) -> Option<Box<dyn Cipher>> {
     match crate::backend::current() {
-        #[cfg(feature = "uring")]
         crate::backend::Kind::Uring => {
             let _ = key;
             None

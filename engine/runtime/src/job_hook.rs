@@ -11,7 +11,6 @@ pub fn before_helper_jobs(hook: fn()) {
 }
 
 /// Calls the hook, if there is one.
-#[cfg(feature = "uring")]
 pub(crate) fn run() {
     if let Some(hook) = HOOK.get() {
         hook();

@@ -8,7 +8,7 @@
 //!        |  File, Connection, spawn, now ...        (public API: documentation and dispatch)
 //!        v
 //!   +---------+----------------+
-//!   |  uring  |      sim       |                    (additive Cargo features)
+//!   |  uring  |      sim       |                    (`sim` is a Cargo feature)
 //!   | glommio | one OS thread, |
 //!   | kernel  | virtual time,  |
 //!   |         | seeded faults  |
@@ -34,9 +34,6 @@
 //! primitives ([`Watch`], [`oneshot()`], [`LocalQueue`], [`Semaphore`]), [`TaskGroup`],
 //! [`BlockingWork`], the combinators ([`join_all()`], [`race()`], [`timeout()`]), framing
 //! ([`FrameReader`]), encryption ([`Cipher`]) and the send queue are shared by both backends.
-
-#[cfg(not(any(feature = "uring", feature = "sim")))]
-compile_error!("the runtime needs at least one backend: feature `uring` or `sim`");
 
 #[macro_use]
 mod backend;
@@ -77,7 +74,6 @@ mod watch;
 
 #[cfg(feature = "sim")]
 pub mod sim;
-#[cfg(feature = "uring")]
 mod uring;
 
 pub use background::BackgroundThreads;

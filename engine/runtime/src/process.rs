@@ -29,10 +29,7 @@ pub fn resident_memory() -> Option<ByteCount> {
 /// Returns the lowest cgroup memory limit of the process, capped at the machine's memory, or `None`
 /// if neither is available.
 pub fn memory_limit() -> Option<ByteCount> {
-    #[cfg(feature = "uring")]
-    return crate::uring::memory_limit();
-    #[cfg(not(feature = "uring"))]
-    None
+    crate::uring::memory_limit()
 }
 
 /// The process's resource usage, from proc(5).
@@ -80,10 +77,7 @@ pub fn process_usage() -> Option<ProcessUsage> {
 ///
 /// [`crate::launch`] also does this. Child processes inherit the limits.
 pub fn raise_limits() -> u64 {
-    #[cfg(feature = "uring")]
-    return crate::uring::raise_limits();
-    #[cfg(not(feature = "uring"))]
-    u64::MAX
+    crate::uring::raise_limits()
 }
 
 /// Waits for the next signal. Signals are only delivered to shard 0, and each only once.
@@ -100,10 +94,7 @@ pub async fn next_signal() -> Signal {
 ///
 /// Never fails on Linux.
 pub fn block_signals() -> io::Result<()> {
-    #[cfg(feature = "uring")]
-    return crate::uring::block_signals();
-    #[cfg(not(feature = "uring"))]
-    Ok(())
+    crate::uring::block_signals()
 }
 
 #[cfg(test)]

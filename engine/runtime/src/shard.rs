@@ -4,18 +4,13 @@ use std::future::Future;
 use std::io;
 use std::path::Path;
 
-#[cfg(not(feature = "uring"))]
-use crate::contract::Outcome;
 use crate::contract::{Check, IoBackend, LaunchError, LaunchOptions, Stalls};
 use crate::mesh::Mesh;
 
 /// Returns the cores that this process may use: its affinity mask, limited to the cgroup CPU quota
 /// rounded up. The list is never empty.
 pub fn allowed_cpus() -> io::Result<Vec<usize>> {
-    #[cfg(feature = "uring")]
-    return crate::uring::allowed_cpus();
-    #[cfg(not(feature = "uring"))]
-    Err(io::Error::from(io::ErrorKind::Unsupported))
+    crate::uring::allowed_cpus()
 }
 
 /// Registers the process for the membarrier(2) call that a shard makes before it sleeps.
@@ -23,7 +18,6 @@ pub fn allowed_cpus() -> io::Result<Vec<usize>> {
 /// [`launch`] also does this. Registration takes microseconds while the process is single-threaded
 /// and 15 ms afterwards, so call this before starting any thread.
 pub fn register_memory_barrier() {
-    #[cfg(feature = "uring")]
     crate::uring::register_memory_barrier();
 }
 
@@ -44,43 +38,19 @@ where
     if count == 0 || count > usize::from(count_max) {
         return Err(LaunchError::ShardCount { count, count_max });
     }
-    #[cfg(feature = "uring")]
-    return crate::uring::launch(options, main);
-    #[cfg(not(feature = "uring"))]
-    {
-        drop(main);
-        Err(LaunchError::NotBuilt)
-    }
+    crate::uring::launch(options, main)
 }
 
 /// Raises the process's resource limits, then checks io_uring and the CPUs for the given
 /// [`LaunchOptions::io_backend`]. Never panics, and can be called outside a shard.
 pub fn preflight(io_backend: Option<IoBackend>) -> Vec<Check> {
-    #[cfg(feature = "uring")]
-    return crate::uring::preflight(io_backend);
-    #[cfg(not(feature = "uring"))]
-    {
-        let _ = io_backend;
-        vec![Check::new("io_uring", without_uring("start a shard"))]
-    }
+    crate::uring::preflight(io_backend)
 }
 
 /// Checks that direct I/O and fdatasync work in an existing data directory. Never panics, and can
 /// be called outside a shard.
 pub fn check_data_dir(path: &Path) -> Check {
-    #[cfg(feature = "uring")]
-    let outcome = crate::uring::direct_io(path);
-    #[cfg(not(feature = "uring"))]
-    let outcome = without_uring(&format!("serve {}", path.display()));
-    Check::new("direct I/O", outcome)
-}
-
-#[cfg(not(feature = "uring"))]
-fn without_uring(action: &str) -> Outcome {
-    Outcome::Failed {
-        what: format!("this build cannot {action}"),
-        fix: String::from("build with the feature `uring`"),
-    }
+    Check::new("direct I/O", crate::uring::direct_io(path))
 }
 
 /// Returns the backend on which the current shard runs, or `None` in the simulator.

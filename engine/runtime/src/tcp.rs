@@ -102,7 +102,6 @@ impl Accepted {
         let (peer, local) = (self.peer_addr(), self.local_addr());
         let (unread, encrypted) = (self.unread, self.encrypted);
         let (read, write) = match self.backend {
-            #[cfg(feature = "uring")]
             AcceptedBackend::Uring(accepted) => {
                 let (read, write) = accepted.into_halves()?;
                 (ReadBackend::Uring(read), WriteBackend::Uring(write))
@@ -130,7 +129,6 @@ impl Accepted {
             return Err(io::ErrorKind::Unsupported.into());
         }
         match self.backend {
-            #[cfg(feature = "uring")]
             AcceptedBackend::Uring(accepted) => accepted.into_stream().map(Some),
             #[cfg(feature = "sim")]
             AcceptedBackend::Sim(_) => Ok(None),
@@ -157,7 +155,6 @@ impl Accepted {
             )
         });
         let backend = match (read, writer.half) {
-            #[cfg(feature = "uring")]
             (ReadBackend::Uring(read), WriteBackend::Uring(write)) => {
                 AcceptedBackend::Uring(crate::uring::Accepted::reunite(read, write).await?)
             }
@@ -165,7 +162,7 @@ impl Accepted {
             (ReadBackend::Sim(read), WriteBackend::Sim(write)) => {
                 AcceptedBackend::Sim(crate::sim::Accepted::reunite(read, write).await)
             }
-            #[cfg(all(feature = "uring", feature = "sim"))]
+            #[cfg(feature = "sim")]
             _ => unreachable!("the halves belong to different backends"),
         };
         Ok(Self {
@@ -209,7 +206,6 @@ pub struct Connection {
 /// Fails with `ConnectionRefused` if nothing is listening on the address.
 pub async fn connect(address: SocketAddr) -> io::Result<Connection> {
     match crate::backend::current() {
-        #[cfg(feature = "uring")]
         crate::backend::Kind::Uring => {
             let connected = crate::uring::connect(address).await?;
             Ok(Connection {
@@ -255,7 +251,6 @@ impl Connection {
     /// extend this to idle connections.
     pub fn set_dead_peer_timeout(&self, limit: Duration) -> io::Result<()> {
         match &self.write {
-            #[cfg(feature = "uring")]
             WriteBackend::Uring(half) => half.set_dead_peer_timeout(limit),
             // The simulated network has no retransmission backoff. It delivers as soon as the link
             // is restored.

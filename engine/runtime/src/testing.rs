@@ -25,14 +25,12 @@ macro_rules! both_backends {
         mod $name {
             use super::*;
 
-            #[cfg(feature = "sim")]
             #[test]
             $(#[$meta])*
             fn sim() {
                 $crate::testing::on_sim(stringify!($name), $body);
             }
 
-            #[cfg(feature = "uring")]
             #[test]
             $(#[$meta])*
             fn uring() {
@@ -90,7 +88,6 @@ pub fn launch_options() -> LaunchOptions {
 /// Runs a test body on one shard of the real kernel, with [`launch_options`].
 ///
 /// Panics if the body panics or the shard cannot start.
-#[cfg(feature = "uring")]
 pub fn on_uring<M, F>(name: &'static str, body: M)
 where
     M: Fn(PathBuf) -> F + Clone + Send + 'static,

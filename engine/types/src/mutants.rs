@@ -1,10 +1,13 @@
 //! Mutants are deliberate bugs that the tests must catch. A test that still passes with a mutant
 //! enabled is too weak to be trusted.
 
+/// Whether this build has mutants. Only tests and the simulator enable them, for all crates at once.
+pub const HAS_MUTANTS: bool = cfg!(feature = "mutants");
+
 /// Defines a crate's mutant enum, a function `choose` that enables one mutant on the current
 /// thread, and a function `is_on`.
 ///
-/// Without the crate's `mutants` feature, `choose` does not exist and `is_on` is the constant
+/// Without this crate's `mutants` feature, `choose` has no effect and `is_on` is the constant
 /// `false`.
 #[macro_export]
 macro_rules! mutants {
@@ -24,27 +27,19 @@ macro_rules! mutants {
             pub const ALL: &[Self] = &[$(Self::$mutant),+];
         }
 
-        #[cfg(feature = "mutants")]
         ::std::thread_local! {
             static CHOSEN: ::std::cell::Cell<Option<$name>> = const { ::std::cell::Cell::new(None) };
         }
 
         /// Enables `mutant` on this thread, or disables all mutants if it is `None`.
-        #[cfg(feature = "mutants")]
         pub fn choose(mutant: Option<$name>) {
             CHOSEN.set(mutant);
         }
 
         /// Returns whether `mutant` is enabled on this thread.
-        #[cfg(feature = "mutants")]
-        pub(crate) fn is_on(mutant: $name) -> bool {
-            CHOSEN.get() == Some(mutant)
-        }
-
-        /// Always returns `false`, because mutants are compiled out.
-        #[cfg(not(feature = "mutants"))]
-        pub(crate) const fn is_on(_: $name) -> bool {
-            false
+        #[inline]
+        pub fn is_on(mutant: $name) -> bool {
+            $crate::mutants::HAS_MUTANTS && CHOSEN.get() == Some(mutant)
         }
     };
 }

@@ -8,7 +8,6 @@
 mod admin;
 mod api;
 pub mod causes;
-pub mod config;
 pub mod controller;
 mod coordinators;
 mod fetch;

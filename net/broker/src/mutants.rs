@@ -29,9 +29,6 @@ types::mutants! {
 
         /// A forwarded request that gets no response is executed again without its options.
         ForwardFallsBack,
-        /// `min.insync.replicas` is 1 after it is unset for all brokers, and the file's value is
-        /// shown.
-        MinIsrShownNotEnforced,
 
         /// The controller does not check the ACLs for a forwarded request.
         ForwardedClientTrusted,

@@ -1,7 +1,7 @@
 //! The checks of `riverrun doctor` for the stores, chains, host names and expiry of certificates.
 
-use broker::config::{Address, AddressUse, NodeConfig};
 use broker::security::{Certificates, ListenerTls};
+use config::{Address, AddressUse, NodeConfig};
 use runtime::{Check, Outcome};
 use tls::{ServerTls, format_time};
 

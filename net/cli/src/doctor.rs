@@ -10,11 +10,11 @@ use std::time::Duration;
 use std::{fs, io};
 
 use broker::causes::with_causes;
-use broker::config::NodeConfig;
 use broker::controller::{clock_skew, own_status};
 use broker::http::unknown_logs_notice;
 use broker::node::descriptors;
 use broker::rpc::{CallError, ClusterSettings, Dialer, RpcClient};
+use config::NodeConfig;
 use controller::Image;
 use peer::Identity;
 use runtime::{AlignedBuffer, Check, Chunk, File, Listener, OpenMode, Outcome, Queue};
@@ -209,14 +209,14 @@ fn check_remote_store(config: &NodeConfig) -> Option<Check> {
         return (!url.trim().is_empty()).then(|| Check::new(NAME, Outcome::warning(DISABLED)));
     };
     let new_directory = match &store {
-        remote::Settings::Directory(root) if !root.exists() => Some(root.clone()),
+        object_store::Settings::Directory(root) if !root.exists() => Some(root.clone()),
         _ => None,
     };
     // The node may run as another user, who must create the directory itself.
     let _scratch = ScratchDirectory {
         created: Vec::from_iter(new_directory),
     };
-    Some(match remote::probe(&store) {
+    Some(match object_store::probe(&store) {
         Ok(()) => {
             let detail = format!("wrote, read, listed and deleted an object in {store}");
             Check::new(NAME, Outcome::ok(detail))
@@ -226,7 +226,10 @@ fn check_remote_store(config: &NodeConfig) -> Option<Check> {
             failed(
                 NAME,
                 what,
-                error.cause().unwrap_or(remote::Cause::Unavailable).hint(),
+                error
+                    .cause()
+                    .unwrap_or(object_store::Cause::Unavailable)
+                    .hint(),
             )
         }
     })

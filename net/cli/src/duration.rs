@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use broker::config;
-
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;

@@ -10,7 +10,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-use broker::config::read_properties;
+use config::read_properties;
 use serde_json::json;
 
 use crate::args::{Bootstrap, OutputFormat};

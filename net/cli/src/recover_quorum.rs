@@ -4,8 +4,8 @@ use std::net::{TcpStream, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker::config::{NodeConfig, Voter};
 use broker::node::recover_quorum;
+use config::{NodeConfig, Voter};
 
 use crate::config::load;
 use crate::failure::Failure;

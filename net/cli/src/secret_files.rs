@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use broker::config::NodeConfig;
+use config::NodeConfig;
 use runtime::{Check, Outcome};
 
 /// The permission bit that lets users other than the owner and the group read a file.

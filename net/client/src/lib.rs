@@ -13,8 +13,6 @@ mod error;
 pub mod group;
 pub mod login;
 pub mod metadata;
-pub mod mirror;
-pub mod mutants;
 mod partitioner;
 pub mod producer;
 pub mod properties;

@@ -12,7 +12,7 @@ pub(crate) type SharedPartitionKey = (Arc<str>, i32);
 
 /// Identifies a request when the caller reports its response or its failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RequestId(pub(crate) u64);
+pub struct RequestId(pub u64);
 
 /// A request for the caller to send.
 #[derive(Clone, Debug)]

@@ -19,25 +19,25 @@ const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
 
 /// The settings of one SASL listener.
 #[derive(Clone, Debug)]
-pub(crate) struct SaslConfig {
-    pub(crate) policy: LoginPolicy,
+pub struct SaslConfig {
+    pub policy: LoginPolicy,
     /// Empty unless PLAIN is enabled.
-    pub(crate) passwords: plain::Users,
+    pub passwords: plain::Users,
     /// Set if OAUTHBEARER is enabled.
-    pub(crate) tokens: Option<TokenConfig>,
+    pub tokens: Option<TokenConfig>,
     /// Whether the client also needs a certificate.
-    pub(crate) needs_certificate: bool,
+    pub needs_certificate: bool,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct TokenConfig {
-    pub(crate) rules: jwt::Rules,
-    pub(crate) keys: KeyLocation,
+pub struct TokenConfig {
+    pub rules: jwt::Rules,
+    pub keys: KeyLocation,
 }
 
 /// Where the identity provider's key set is.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum KeyLocation {
+pub enum KeyLocation {
     File(PathBuf),
     Url {
         url: String,
@@ -49,7 +49,7 @@ pub(crate) enum KeyLocation {
 
 impl SaslConfig {
     /// Parses the settings of every listener, in order. A listener without SASL has none.
-    pub(crate) fn of_listeners(security: &Security) -> Result<Vec<Option<Self>>, String> {
+    pub fn of_listeners(security: &Security) -> Result<Vec<Option<Self>>, String> {
         let listeners = security.listeners().iter().map(|listener| {
             let has_sasl = listener.protocol.has_sasl();
             let needs_certificate = security.client_auth(listener) == tls::ClientAuth::Required;
@@ -96,7 +96,7 @@ impl SaslConfig {
     }
 
     /// Returns the limit on failed logins, or `None` if it is off.
-    pub(crate) fn failures_max(scope: &Scope<'_>) -> Option<NonZeroU32> {
+    pub fn failures_max(scope: &Scope<'_>) -> Option<NonZeroU32> {
         let limit = count(scope, "connection.failed.authentication.max.per.minute");
         NonZeroU32::new(u32::try_from(limit).unwrap_or(u32::MAX))
     }

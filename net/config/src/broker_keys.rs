@@ -78,7 +78,7 @@ const fn rate(name: &'static str, doc: &'static str) -> TopicKey {
 
 /// Returns the rate, in bytes per second, at which a leader may read a partition for followers
 /// outside the ISR. Returns `None` if the partition is not throttled.
-pub(crate) fn leader_rate(image: &Image, leader: NodeId, id: TopicPartition) -> Option<u64> {
+pub fn leader_rate(image: &Image, leader: NodeId, id: TopicPartition) -> Option<u64> {
     let listed = image.topic(id.topic)?.configs.get(LEADER_REPLICAS)?;
     if !contains_replica(listed, id.partition.get(), leader) {
         return None;

@@ -19,36 +19,36 @@ use super::topic_keys::{self, TOPIC_KEYS};
 
 /// One config of a resource. One of type [`ConfigType::Password`] has no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ConfigEntry {
-    pub(crate) name: Cow<'static, str>,
+pub struct ConfigEntry {
+    pub name: Cow<'static, str>,
     /// The effective value, if there is one.
-    pub(crate) value: Option<String>,
+    pub value: Option<String>,
     /// The source of the effective value.
-    pub(crate) source: ConfigSource,
-    pub(crate) kind: ConfigType,
+    pub source: ConfigSource,
+    pub kind: ConfigType,
     /// Whether requests cannot change the config.
-    pub(crate) read_only: bool,
+    pub read_only: bool,
     /// The value from each source, in order of precedence.
-    pub(crate) synonyms: Vec<ConfigSynonym>,
-    pub(crate) documentation: &'static str,
+    pub synonyms: Vec<ConfigSynonym>,
+    pub documentation: &'static str,
 }
 
 /// The value of a config in one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ConfigSynonym {
+pub struct ConfigSynonym {
     /// The name of the config in that source.
-    pub(crate) name: Cow<'static, str>,
-    pub(crate) value: String,
-    pub(crate) source: ConfigSource,
+    pub name: Cow<'static, str>,
+    pub value: String,
+    pub source: ConfigSource,
 }
 
 /// Describes every config of a topic whose overrides are `set`.
-pub(crate) fn describe_topic(node: &NodeConfig, image: &Image, set: &Configs) -> Vec<ConfigEntry> {
+pub fn describe_topic(node: &NodeConfig, image: &Image, set: &Configs) -> Vec<ConfigEntry> {
     describe_topic_keys(node, image, set, |_| true)
 }
 
 /// Describes only the wanted configs, which is much cheaper for a request that names every topic.
-pub(crate) fn describe_topic_keys(
+pub fn describe_topic_keys(
     node: &NodeConfig,
     image: &Image,
     set: &Configs,
@@ -71,7 +71,7 @@ pub(crate) fn describe_topic_keys(
 }
 
 /// Describes every config of this node, followed by the Kafka names that tools look for.
-pub(crate) fn describe_broker(node: &NodeConfig, image: &Image, shards: u16) -> Vec<ConfigEntry> {
+pub fn describe_broker(node: &NodeConfig, image: &Image, shards: u16) -> Vec<ConfigEntry> {
     let describe = |key: &'static Key| match topic_keys::find_by_key(key.name)
         .or_else(|| find_rate(key.name))
     {
@@ -125,7 +125,7 @@ fn security_entries(node: &NodeConfig) -> impl Iterator<Item = ConfigEntry> {
 }
 
 /// Describes the loggers of this node, which all share one level.
-pub(crate) fn describe_loggers(node: &NodeConfig) -> Vec<ConfigEntry> {
+pub fn describe_loggers(node: &NodeConfig) -> Vec<ConfigEntry> {
     vec![ConfigEntry {
         name: "root".into(),
         value: Some(node.log_level.to_ascii_uppercase()),
@@ -138,7 +138,7 @@ pub(crate) fn describe_loggers(node: &NodeConfig) -> Vec<ConfigEntry> {
 }
 
 /// Describes the cluster-wide defaults. As in Kafka, only configs that have been set are listed.
-pub(crate) fn describe_all_brokers(image: &Image) -> Vec<ConfigEntry> {
+pub fn describe_all_brokers(image: &Image) -> Vec<ConfigEntry> {
     let set: &BTreeMap<String, String> = image.all_brokers_configs();
     let describe = |row: &'static TopicKey| {
         let (source, name) = (ConfigSource::AllBrokers, row.key.name);

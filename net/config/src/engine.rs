@@ -11,7 +11,7 @@ const JOURNAL_FILES_MIN: u64 = 4;
 
 impl TopicConfig {
     /// Returns the settings for this topic's logs.
-    pub(crate) fn log(&self) -> LogConfig {
+    pub fn log(&self) -> LogConfig {
         LogConfig {
             segment_size_max: self.segment_size_max(),
             segment_age_max: self.segment_age_max(),
@@ -29,7 +29,7 @@ impl TopicConfig {
 impl NodeConfig {
     /// Returns the options for each store. A shard has one store per data directory, and divides
     /// its memory and file descriptors among them.
-    pub(crate) fn store_options(&self) -> StoreOptions {
+    pub fn store_options(&self) -> StoreOptions {
         let journal_file_size_max = ByteCount(self.journal_size_max.0 / JOURNAL_FILES_MIN);
         let stores = self.data_dirs.len();
         let share = |whole: ByteCount| ByteCount(whole.0 / ByteCount::from(stores).0);
@@ -56,7 +56,7 @@ impl NodeConfig {
 impl NodeConfig {
     /// Returns one store's share of the compaction limits. Each store compacts one log at a time, so
     /// that a hung directory stops no other.
-    pub(crate) fn compaction_limits(&self, shards: u16) -> CompactionLimits {
+    pub fn compaction_limits(&self, shards: u16) -> CompactionLimits {
         let stores = u64::from(shards.max(1)) * ByteCount::from(self.data_dirs.len()).0;
         let per_second = self.compaction_bytes_per_second;
         CompactionLimits {

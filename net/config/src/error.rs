@@ -121,7 +121,7 @@ pub enum NodeConfigError {
     )]
     SuperUser { entry: String },
     #[error(transparent)]
-    Remote(#[from] remote::InvalidSettings),
+    Remote(#[from] object_store::InvalidSettings),
     /// A setting is not of the form `key=value`.
     #[error("--set expects key=value, found {text:?}")]
     NotKeyValue { text: String },

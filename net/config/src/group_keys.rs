@@ -38,7 +38,7 @@ pub(super) fn find(name: &str) -> Option<&'static Key> {
     of_node.or_else(|| GROUP_ONLY_KEYS.iter().find(|key| key.name == name))
 }
 
-pub(crate) fn consumer_settings(node: &NodeConfig) -> ConsumerSettings {
+pub fn consumer_settings(node: &NodeConfig) -> ConsumerSettings {
     let names = node.consumer_assignors.iter();
     ConsumerSettings {
         timing: Timing {
@@ -59,7 +59,7 @@ pub(crate) fn consumer_settings(node: &NodeConfig) -> ConsumerSettings {
 }
 
 /// Applies a group's configs to the node's defaults.
-pub(crate) fn group_timing(configs: &Configs, kind: GroupType, defaults: Timing) -> Timing {
+pub fn group_timing(configs: &Configs, kind: GroupType, defaults: Timing) -> Timing {
     let get = |name: &str, default| {
         let value = configs.get(&format!("{}.{name}.ms", kind.name()));
         (value.and_then(|it| it.parse().ok())).map_or(default, Duration::from_millis)
@@ -112,7 +112,7 @@ pub(super) fn check(
 }
 
 /// Describes the configs of a group, which does not have to exist.
-pub(crate) fn describe_group(node: &NodeConfig, configs: Option<&Configs>) -> Vec<ConfigEntry> {
+pub fn describe_group(node: &NodeConfig, configs: Option<&Configs>) -> Vec<ConfigEntry> {
     let entry = |name: &'static str| {
         let key = find(name)?;
         let own = configs.and_then(|configs| configs.get(name));

@@ -130,7 +130,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::config::{node, topic_keys};
+    use crate::{node, topic_keys};
 
     #[test]
     fn aliases_are_unique_and_refer_to_existing_keys() {

@@ -89,7 +89,7 @@ pub(super) struct TopicKey {
 /// The type of a config, numbered as in Kafka's `DescribeConfigsResponse.ConfigType` (KIP-569).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
-pub(crate) enum ConfigType {
+pub enum ConfigType {
     /// Used for logger levels.
     Unknown = 0,
     Boolean = 1,
@@ -107,11 +107,11 @@ pub(crate) enum ConfigType {
 
 impl ConfigType {
     /// Returns the value used on the wire.
-    pub(crate) fn code(self) -> i8 {
+    pub fn code(self) -> i8 {
         self as i8
     }
 
-    pub(crate) fn of(kind: Kind) -> Self {
+    pub fn of(kind: Kind) -> Self {
         match kind {
             Kind::Integer { .. } if kind.is_wide() => Self::Long,
             Kind::Integer { .. } | Kind::IntegerOr { .. } => Self::Int,

@@ -35,7 +35,7 @@ impl Unit {
 
 /// The type of a value, with its range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// An integer in `min..=max`.
     Integer { min: i64, max: i64 },
     /// An integer in `min..=max`, or the special value `other`.
@@ -82,7 +82,7 @@ pub enum InvalidValue {
 
 /// A parsed and validated value. Lists keep the order in which they were written.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Value {
+pub enum Value {
     /// A value of [`Kind::Integer`] or [`Kind::IntegerOr`].
     Integer(i64),
     Fraction(f64),
@@ -126,7 +126,7 @@ fn with_commas(items: &[impl ToString]) -> String {
 
 impl Kind {
     /// Parses and validates a value. As in Kafka, surrounding white space is ignored.
-    pub(crate) fn parse(self, text: &str) -> Result<Value, InvalidValue> {
+    pub fn parse(self, text: &str) -> Result<Value, InvalidValue> {
         let text = text.trim();
         match self {
             Self::Integer { min, max } => Ok(Value::Integer(self.integer(text, min, max)?)),
@@ -176,7 +176,7 @@ impl Kind {
     }
 
     /// Describes the valid values, for documentation.
-    pub(crate) fn range(self) -> String {
+    pub fn range(self) -> String {
         match self {
             Self::Integer {
                 min: i64::MIN,

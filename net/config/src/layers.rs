@@ -13,7 +13,7 @@ use crate::mutants::{self, Mutant};
 /// The source of a value, numbered as in Kafka's `DescribeConfigsResponse.ConfigSource` (KIP-226).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
-pub(crate) enum ConfigSource {
+pub enum ConfigSource {
     /// Set for this topic.
     Topic = 1,
     /// Set at runtime for this broker.
@@ -31,7 +31,7 @@ pub(crate) enum ConfigSource {
 
 impl ConfigSource {
     /// Returns the value used on the wire.
-    pub(crate) fn code(self) -> i8 {
+    pub fn code(self) -> i8 {
         self as i8
     }
 }

@@ -25,6 +25,7 @@ mod layers;
 mod listeners;
 mod memory;
 mod misplaced;
+pub mod mutants;
 mod node;
 mod paths;
 mod placeholders;
@@ -48,34 +49,32 @@ mod voters;
 use types::properties;
 
 pub use address::{Address, AddressUse, InvalidAddress};
-pub(crate) use authentication::{KeyLocation, SaslConfig};
-pub(crate) use broker_keys::leader_rate;
-pub(crate) use describe::{
-    ConfigEntry, describe_all_brokers, describe_broker, describe_loggers, describe_topic,
-    describe_topic_keys,
+pub use authentication::{KeyLocation, SaslConfig, TokenConfig};
+pub use broker_keys::leader_rate;
+pub use describe::{
+    ConfigEntry, ConfigSynonym, describe_all_brokers, describe_broker, describe_loggers,
+    describe_topic, describe_topic_keys,
 };
 pub use document::{explain, explain_all};
 pub use file::{EncodingError, Ignored, Location, NodeConfigError};
-pub(crate) use group_keys::{consumer_settings, describe_group, group_timing};
+pub use group_keys::{consumer_settings, describe_group, group_timing};
 pub use kafka_names::is_kafka_alias;
 pub use kafka_sources::{KafkaSetting, read_properties};
-pub(crate) use key::ConfigType;
-pub use key::UnknownKey;
-pub use kind::{InvalidValue, Unit};
+pub use key::{ConfigType, UnknownKey};
+pub use kind::{InvalidValue, Kind, Unit, Value};
+pub use layers::ConfigSource;
 pub use listeners::{InvalidListeners, ListenerAddress};
-pub(crate) use memory::Pool;
-pub(crate) use misplaced::missing_safeguards;
+pub use memory::Pool;
+pub use misplaced::missing_safeguards;
 pub use node::{ConsoleAccess, LogFormat, NodeConfig};
 pub use paths::InvalidPaths;
 pub use remote_keys::RemoteConfig;
-pub use remote_store::DEFAULT_REMOTE_DIRECTORY;
-pub(crate) use remote_store::{RemoteRates, remote_rates};
-pub(crate) use schema::Schema;
+pub use remote_store::{DEFAULT_REMOTE_DIRECTORY, RemoteRates, remote_rates};
+pub use schema::Schema;
 pub use security::{ListenerSecurity, Protocol, Scope, Security};
-pub(crate) use share_keys::{OffsetReset, SHARE_PREFIX, ShareConfig};
+pub use share_keys::{OffsetReset, SHARE_PREFIX, ShareConfig, ShareDefaults};
 pub use sources::ConfigText;
-pub use topic::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-pub(crate) use topic::{TopicConfig, is_internal};
+pub use topic::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, TopicConfig, is_internal};
 pub use typed::kafka_text;
 pub use types::quantity::duration;
 pub use voters::{InvalidVoters, Voter};

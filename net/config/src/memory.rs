@@ -14,7 +14,7 @@ const PRODUCER_SIZE: u64 = 600;
 
 /// A part of each shard's memory that is reserved for one purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pool {
+pub enum Pool {
     Requests,
     Tail,
     Indexes,
@@ -31,7 +31,7 @@ pub(crate) enum Pool {
 }
 
 impl Pool {
-    pub(crate) const ALL: [Self; 13] = [
+    pub const ALL: [Self; 13] = [
         Self::Requests,
         Self::Tail,
         Self::Indexes,
@@ -48,7 +48,7 @@ impl Pool {
     ];
 
     /// Returns the value of the `pool` label in metrics.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Requests => "requests",
             Self::Tail => "tail",
@@ -67,14 +67,14 @@ impl Pool {
     }
 
     /// Returns the memory accounted to `count` producers.
-    pub(crate) fn producer_memory(count: u64) -> ByteCount {
+    pub fn producer_memory(count: u64) -> ByteCount {
         ByteCount(count * PRODUCER_SIZE)
     }
 }
 
 impl NodeConfig {
     /// Returns the size of a pool on one of `shards` shards.
-    pub(crate) fn pool_size(&self, pool: Pool, shards: u16) -> ByteCount {
+    pub fn pool_size(&self, pool: Pool, shards: u16) -> ByteCount {
         match pool {
             Pool::Requests => self.request_memory_max,
             // One share for journaled batches, one for batches too large for the journal, and a

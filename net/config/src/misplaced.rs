@@ -40,7 +40,7 @@ const SAFEGUARDS_KNOWN: i32 = 1 << 30;
 
 impl NodeConfig {
     /// Returns the changed settings that a node never reads because it is a dedicated controller.
-    pub(crate) fn settings_for_brokers(&self) -> Vec<&'static str> {
+    pub fn settings_for_brokers(&self) -> Vec<&'static str> {
         let is_for_brokers = |name: &&str| {
             (topic_keys::find_by_key(name).is_some() && *name != MIN_INSYNC_REPLICAS)
                 || BROKER_PREFIXES.iter().any(|it| name.starts_with(it))
@@ -49,7 +49,7 @@ impl NodeConfig {
     }
 
     /// Returns the changed settings that a node never reads unless it is a voter.
-    pub(crate) fn settings_for_voters(&self) -> Vec<&'static str> {
+    pub fn settings_for_voters(&self) -> Vec<&'static str> {
         let changed = self.changed().filter(|it| CONTROLLER_KEYS.contains(it));
         let has_users = self.security.given().any(|it| it.0 == FIRST_USERS);
         changed.chain(has_users.then_some(FIRST_USERS)).collect()
@@ -63,7 +63,7 @@ impl NodeConfig {
     }
 
     /// Returns the protections that this node has, in the form that nodes exchange.
-    pub(crate) fn safeguards(&self) -> i32 {
+    pub fn safeguards(&self) -> i32 {
         let has = [self.has_authorizer(), !self.auto_finalizes];
         let present = SAFEGUARDS.iter().zip(has).filter(|(_, has)| *has);
         present.fold(SAFEGUARDS_KNOWN, |bits, ((bit, _), _)| bits | bit)
@@ -71,7 +71,7 @@ impl NodeConfig {
 }
 
 /// Returns the protections that one node has and another is known to lack.
-pub(crate) fn missing_safeguards(own: i32, other: i32) -> Vec<&'static str> {
+pub fn missing_safeguards(own: i32, other: i32) -> Vec<&'static str> {
     let is_missing = |bit: i32| other & SAFEGUARDS_KNOWN != 0 && own & !other & bit != 0;
     let missing = SAFEGUARDS.iter().filter(|(bit, _)| is_missing(*bit));
     missing.map(|(_, name)| *name).collect()

@@ -86,7 +86,7 @@ macro_rules! node_keys {
             /// The settings of TLS and SASL.
             pub security: Security,
             /// The values of the `group.share.*` keys.
-            pub(crate) share: ShareDefaults,
+            pub share: ShareDefaults,
             pub remote: RemoteConfig,
             /// The size of the memory pools after fitting them to the budget, in thousandths of
             /// their defaults.
@@ -441,7 +441,7 @@ fn value(given: &BTreeMap<&'static str, String>, name: &str) -> Option<Value> {
 }
 
 impl NodeConfig {
-    pub(crate) fn transactions_replication_factor(&self) -> usize {
+    pub fn transactions_replication_factor(&self) -> usize {
         self.transactions_replicas
             .unwrap_or(self.offsets_replication_factor)
     }

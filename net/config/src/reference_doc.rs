@@ -53,8 +53,8 @@ fn markdown() -> String {
 const INTRODUCTION: &str = "\
 # Configuration
 
-This page is generated from the tables in `net/broker/src/config/`. To update it, run
-`UPDATE_DOCS=1 cargo test -p riverrun-broker --lib reference_is_up_to_date`.
+This page is generated from the tables in `net/config/src/`. To update it, run
+`UPDATE_DOCS=1 cargo test -p riverrun-config reference_is_up_to_date`.
 
 ## Configuration file
 
@@ -148,6 +148,6 @@ fn the_config_reference_is_up_to_date() {
     let kept = std::fs::read_to_string(&path).unwrap();
     assert!(
         kept == markdown(),
-        "docs/config.md is out of date: UPDATE_DOCS=1 cargo test -p riverrun-broker --lib reference_is_up_to_date"
+        "docs/config.md is out of date: UPDATE_DOCS=1 cargo test -p riverrun-config reference_is_up_to_date"
     );
 }

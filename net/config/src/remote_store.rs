@@ -1,7 +1,7 @@
 //! The store that a node's keys name, and the limits on its traffic.
 
 use controller::Image;
-use remote::{InvalidSettings, Settings};
+use object_store::{InvalidSettings, Settings};
 
 use super::kafka_sources::KafkaSetting;
 use super::layers::layers;
@@ -21,12 +21,12 @@ const PLUGIN_PREFIXES: [&str; 4] = [
 
 /// The limits of a whole node, in bytes per second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RemoteRates {
-    pub(crate) copy: Option<u64>,
-    pub(crate) fetch: Option<u64>,
+pub struct RemoteRates {
+    pub copy: Option<u64>,
+    pub fetch: Option<u64>,
 }
 
-pub(crate) fn remote_rates(node: &NodeConfig, image: &Image) -> RemoteRates {
+pub fn remote_rates(node: &NodeConfig, image: &Image) -> RemoteRates {
     let [copy, fetch] = RATE_KEYS.each_ref().map(|row| {
         let rate: i64 = layers(row, None, node, image)
             .first()?

@@ -18,13 +18,13 @@ use super::{broker_keys, group_keys, kafka_names, remote_keys};
 
 /// The controller's view of the tables of keys.
 #[derive(Clone, Debug)]
-pub(crate) struct Schema {
+pub struct Schema {
     node: Arc<NodeConfig>,
 }
 
 impl Schema {
     /// Creates the schema. The node's static configuration supplies the defaults of list configs.
-    pub(crate) fn new(node: Arc<NodeConfig>) -> Self {
+    pub fn new(node: Arc<NodeConfig>) -> Self {
         Self { node }
     }
 }

@@ -160,7 +160,7 @@ mod tests {
             host_name: None,
             overridden: &|_| None,
         };
-        super::read(crate::config::read_properties(text.as_bytes())?, &context)
+        super::read(crate::read_properties(text.as_bytes())?, &context)
     }
 
     fn read_ok(text: &str) -> (Given, Vec<Ignored>) {

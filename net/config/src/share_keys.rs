@@ -11,7 +11,7 @@ use super::key::{INT_MAX, Key};
 use super::kind::{Kind, Unit, Value};
 
 /// The prefix of all group configs in this file.
-pub(crate) const SHARE_PREFIX: &str = "share.";
+pub const SHARE_PREFIX: &str = "share.";
 
 pub(super) const ASSIGNMENT_INTERVAL: &str = "share.assignment.interval.ms";
 pub(super) const OFFSET_RESET: &str = "share.auto.offset.reset";
@@ -115,9 +115,9 @@ pub(super) const GROUP_ONLY_KEYS: &[Key] = &[
 
 /// The values of the node keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ShareDefaults {
-    pub(crate) membership: ShareSettings,
-    pub(crate) sessions_max: usize,
+pub struct ShareDefaults {
+    pub membership: ShareSettings,
+    pub sessions_max: usize,
     limits: Limits,
     /// The minimum and maximum of each config in [`BOUNDED`].
     bounds: [(i64, i64); BOUNDED.len()],
@@ -125,14 +125,14 @@ pub(crate) struct ShareDefaults {
 
 /// The effective configs with which a leader serves one share group.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ShareConfig {
-    pub(crate) limits: Limits,
-    pub(crate) is_read_committed: bool,
+pub struct ShareConfig {
+    pub limits: Limits,
+    pub is_read_committed: bool,
 }
 
 /// The value of `share.auto.offset.reset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OffsetReset {
+pub enum OffsetReset {
     Earliest,
     Latest,
     /// The first record that is at most this old.
@@ -170,7 +170,7 @@ impl ShareDefaults {
     }
 
     /// Applies a group's configs to the defaults.
-    pub(crate) fn config(&self, configs: Option<&Configs>) -> ShareConfig {
+    pub fn config(&self, configs: Option<&Configs>) -> ShareConfig {
         let (limits, isolation) = (self.limits, configs.and_then(|it| it.get(ISOLATION)));
         let lock_duration = parsed(configs, LOCK_DURATION).map(Duration::from_millis);
         ShareConfig {
@@ -205,7 +205,7 @@ fn parsed<T: std::str::FromStr>(configs: Option<&Configs>, name: &str) -> Option
 }
 
 impl OffsetReset {
-    pub(crate) fn of(configs: Option<&Configs>) -> Self {
+    pub fn of(configs: Option<&Configs>) -> Self {
         let text = configs.and_then(|it| it.get(OFFSET_RESET));
         text.and_then(|it| Self::parse(it)).unwrap_or(Self::Latest)
     }

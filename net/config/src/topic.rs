@@ -21,7 +21,7 @@ use super::topic_keys;
 /// Regardless of its configs, an internal topic is always compacted, exempt from retention, and
 /// synced before writes are acknowledged, because its records are the broker's own state.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct TopicConfig {
+pub struct TopicConfig {
     retention_age: Option<Duration>,
     retention_size: Option<ByteCount>,
     local_retention_age: Option<Duration>,
@@ -48,7 +48,7 @@ impl TopicConfig {
     /// Computes the effective configuration of `topic`.
     ///
     /// This parses every config, so cache the result until the image changes.
-    pub(crate) fn effective(node: &NodeConfig, image: &Image, topic: &Topic) -> Self {
+    pub fn effective(node: &NodeConfig, image: &Image, topic: &Topic) -> Self {
         let sources = Sources { node, image, topic };
         let is_internal = is_internal(topic.name.as_str());
         let mut policies = sources.list("cleanup.policy");
@@ -108,28 +108,28 @@ impl TopicConfig {
     }
 
     /// Returns the age of its newest record at which a segment is deleted, or `None` for no limit.
-    pub(crate) fn retention_age(&self) -> Option<Duration> {
+    pub fn retention_age(&self) -> Option<Duration> {
         self.retention_age
     }
 
     /// Returns the size that retention keeps per partition, or `None` for no limit.
-    pub(crate) fn retention_size(&self) -> Option<ByteCount> {
+    pub fn retention_size(&self) -> Option<ByteCount> {
         self.retention_size
     }
 
     /// Returns [`Self::retention_age`] for the segments that are in the store. It also applies to a
     /// topic that keeps its records forever, such as a mirror.
-    pub(crate) fn local_retention_age(&self) -> Option<Duration> {
+    pub fn local_retention_age(&self) -> Option<Duration> {
         self.local_retention_age
     }
 
     /// Like [`Self::local_retention_age`], for the size.
-    pub(crate) fn local_retention_size(&self) -> Option<ByteCount> {
+    pub fn local_retention_size(&self) -> Option<ByteCount> {
         self.local_retention_size
     }
 
     /// Returns whether a tiered topic has stopped uploading.
-    pub(crate) fn is_copy_disabled(&self) -> bool {
+    pub fn is_copy_disabled(&self) -> bool {
         self.is_copy_disabled
     }
 
@@ -152,55 +152,55 @@ impl TopicConfig {
         self.index_interval
     }
 
-    pub(crate) fn batch_size_max(&self) -> ByteCount {
+    pub fn batch_size_max(&self) -> ByteCount {
         self.batch_size_max
     }
 
     /// Returns the codec for stored batches, or `None` to keep the producer's.
-    pub(crate) fn compression(&self) -> Option<Compression> {
+    pub fn compression(&self) -> Option<Compression> {
         self.compression
     }
 
-    pub(crate) fn timestamp_type(&self) -> TimestampType {
+    pub fn timestamp_type(&self) -> TimestampType {
         self.timestamp_type
     }
 
     /// Returns how far in the past a record's timestamp may be.
-    pub(crate) fn timestamp_before_max_ms(&self) -> u64 {
+    pub fn timestamp_before_max_ms(&self) -> u64 {
         self.timestamp_before_max_ms
     }
 
     /// Returns how far in the future a record's timestamp may be.
-    pub(crate) fn timestamp_after_max_ms(&self) -> u64 {
+    pub fn timestamp_after_max_ms(&self) -> u64 {
         self.timestamp_after_max_ms
     }
 
     /// Returns the minimum ISR size for a write with `acks=all`.
-    pub(crate) fn min_insync_replicas(&self) -> usize {
+    pub fn min_insync_replicas(&self) -> usize {
         self.min_insync_replicas
     }
 
     /// Returns whether every record must have a key.
-    pub(crate) fn keys(&self) -> Keys {
+    pub fn keys(&self) -> Keys {
         self.keys
     }
 
     /// Returns whether DeleteRecords is allowed. It is not for a mirror, or if the only cleanup
     /// policy is `compact`.
-    pub(crate) fn allows_delete_records(&self) -> bool {
+    pub fn allows_delete_records(&self) -> bool {
         self.allows_delete_records
     }
 
-    pub(crate) fn is_mirror(&self) -> bool {
+    pub fn is_mirror(&self) -> bool {
         self.is_mirror
     }
 
     /// Returns the compaction settings, or `None` if the topic is not compacted.
-    pub(crate) fn compaction(&self) -> Option<Compaction> {
+    pub fn compaction(&self) -> Option<Compaction> {
         self.compaction
     }
 
-    pub(crate) fn durability(&self) -> Durability {
+    pub fn durability(&self) -> Durability {
         self.durability
     }
 }
@@ -297,6 +297,6 @@ pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 const INTERNAL_TOPICS: &[&str] = &[OFFSETS_TOPIC, TRANSACTIONS_TOPIC];
 
 /// Returns whether a topic is internal. Clients may not write to it or delete its records.
-pub(crate) fn is_internal(name: &str) -> bool {
+pub fn is_internal(name: &str) -> bool {
     INTERNAL_TOPICS.contains(&name)
 }

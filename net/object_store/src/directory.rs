@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Acquire, Release};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -83,11 +83,11 @@ impl Directory {
     /// Only a claim or a probe may create that directory, and not once it has been there.
     fn check_mounted(&self, request: &Request) -> io::Result<()> {
         let cluster = request.name().split('/').next().unwrap_or_default();
+        // Read before the lookup, because another thread may create the directory after that.
+        let was_mounted = self.was_mounted.load(Acquire);
         if self.root.join(cluster).try_exists()? {
-            self.was_mounted.store(true, Relaxed);
-        } else if is_in_tier(request)
-            || (matches!(request, Request::Put { .. }) && self.was_mounted.load(Relaxed))
-        {
+            self.was_mounted.store(true, Release);
+        } else if is_in_tier(request) || (matches!(request, Request::Put { .. }) && was_mounted) {
             return Err(io::Error::other("the cluster's directory is missing"));
         }
         Ok(())

@@ -331,7 +331,6 @@ runtime::both_backends!(a_stranger_gets_no_proof, |_| async {
     assert!(received.proof.is_empty());
 });
 
-#[cfg(feature = "sim")]
 proptest::proptest! {
     #[test]
     fn no_bytes_are_admitted_without_the_secret(
@@ -409,10 +408,8 @@ runtime::both_backends!(a_refusal_frame_carries_its_reason, |_| async {
 });
 
 /// Occupies the thread that computes its handshake, until its channel is closed.
-#[cfg(feature = "uring")]
 struct Stuck(std::sync::mpsc::Receiver<()>, Arc<AtomicBool>);
 
-#[cfg(feature = "uring")]
 impl runtime::Cipher for Stuck {
     fn decrypt(&mut self, _: &mut Records, _: &mut dyn FnMut(&[u8])) -> std::io::Result<()> {
         self.1.store(true, Ordering::Relaxed);
@@ -441,7 +438,6 @@ impl runtime::Cipher for Stuck {
 }
 
 #[test]
-#[cfg(feature = "uring")]
 fn nodes_connect_while_the_thread_for_client_handshakes_does_not_run() {
     let test = |_: runtime::Mesh<(), ()>| async {
         let listener = Listener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();

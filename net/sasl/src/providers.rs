@@ -270,7 +270,6 @@ pub fn read_text(path: &Path) -> io::Result<String> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -360,8 +359,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
         #[test]
         fn without_providers_a_value_is_kept_or_refused_unquoted(value in "(\\$\\{|[$:{}Zä]){0,12}") {
             match Providers::default().resolve(&value, &mut |_| ()) {

@@ -167,7 +167,6 @@ impl Drop for Ticket {
 }
 
 #[cfg(test)]
-#[cfg(feature = "sim")]
 mod tests {
     use runtime::sim::Simulation;
 

@@ -132,7 +132,6 @@ fn escape(rest: &mut &str) -> (String, bool) {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
     use regex::Regex;
 
     use super::*;
@@ -165,8 +164,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
         #[test]
         fn quoted_text_matches_itself(text in "[\\\\\\[\\]^&~p{}Qä.*-]{0,12}") {
             translate(&text);

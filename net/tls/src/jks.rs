@@ -130,13 +130,10 @@ fn sha1(parts: &[&[u8]]) -> Digest {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
 
     use super::*;
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
         #[test]
         fn counts_are_bounded_by_the_size(rest in prop::collection::vec(prop_oneof![4 => Just(0), 2 => 1..3u8, 1 => any::<u8>()], 0..80)) {
             let body = [&JKS[..], &[0, 0, 0, 2], &rest].concat();

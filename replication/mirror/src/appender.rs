@@ -4,6 +4,8 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use client::BrokerError;
+use client::admin::milliseconds;
 use types::{ErrorCode, Monotonic, NodeId};
 use wire::messages::mirror_append::{self, ANY_END, PartitionResult};
 
@@ -13,8 +15,6 @@ use super::partitions::{Chunk, Copier, Cursor, Partition, Shared};
 use super::reads::{self, Bounds, Sampler};
 use super::remote::{Place, by_topic};
 use super::report::{State, Stop};
-use crate::admin::milliseconds;
-use crate::error::BrokerError;
 use crate::mutants::{Mutant, is_on};
 
 /// The size from which a request takes no further chunk.

@@ -17,12 +17,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hasher as _};
 use std::mem;
 
+use client::RecordsFault;
+use client::consumer::{ConsumedRecord, Fetched};
 use types::{Offset, OffsetRange};
 use wire::messages::fetch;
 
 use super::machine::Side;
-use crate::consumer::{ConsumedRecord, Fetched};
-use crate::error::RecordsFault;
 
 impl Side {
     pub const BOTH: [Self; 2] = [Self::Source, Self::Target];

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::BrokerError;
 use types::ErrorCode;
 use types::mirror::SOURCE_KEY;
 use wire::messages::describe_configs::{self, RESOURCE_TOPIC, SOURCE_TOPIC};
@@ -12,7 +13,6 @@ use wire::messages::incremental_alter_configs::{self as alter, OPERATION_SET};
 
 use super::remote::{Name, Remote};
 use super::report::Problem;
-use crate::error::BrokerError;
 
 /// The most topics whose configs are in one response. Each takes about 10 KiB when decoded.
 pub(super) const TOPICS_MAX: usize = 200;

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use client::BrokerError;
 use types::{ErrorCode, Monotonic, NodeId};
 use wire::messages::fetch::PartitionResponse;
 
@@ -16,7 +17,6 @@ use super::machine::{Lane, Side};
 use super::partitions::{Chunk, Copier, Cursor, FETCHING_SIZE_MAX, Partition, Shared};
 use super::reads::{self, Bounds, FetchLimits};
 use super::remote::Place;
-use crate::error::BrokerError;
 use crate::mutants::{Mutant, is_on};
 
 /// The longest that the source holds a sweep that finds nothing.

@@ -257,10 +257,10 @@ fn choose<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mirror::options::Options;
-    use crate::mirror::partitions::tests::{entry, place};
-    use crate::mirror::reads::Bounds;
-    use crate::mirror::remote::Clusters;
+    use crate::options::Options;
+    use crate::partitions::tests::{entry, place};
+    use crate::reads::Bounds;
+    use crate::remote::Clusters;
 
     /// Returns the offset to commit in a partition that ends at 100.
     fn chosen(source: i64, copied: Option<i64>, seen: Option<i64>) -> Option<i64> {

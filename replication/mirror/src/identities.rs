@@ -6,9 +6,10 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use client::Error;
+
 use super::machine::Side;
 use super::options::Options;
-use crate::error::Error;
 
 #[derive(Debug, Default)]
 struct Identity {

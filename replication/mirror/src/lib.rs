@@ -1,7 +1,7 @@
 //! Copies topics and group offsets from one cluster to another with every offset unchanged.
 //!
 //! [`copy`], [`status`], [`promote`] and [`force`] each return a [`Machine`], which does no I/O. It
-//! emits requests and takes responses and the time. [`crate::blocking::Driver`] runs one on
+//! emits requests and takes responses and the time. The command line runs one on
 //! sockets, and the simulator on its network. Nothing is stored: every decision follows from what
 //! the two clusters report, so a machine can be dropped at any moment, and several can run at once.
 //!
@@ -30,6 +30,7 @@ mod fetcher;
 mod groups;
 mod identities;
 mod machine;
+pub mod mutants;
 mod offsets;
 mod options;
 mod partitions;

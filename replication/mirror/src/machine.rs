@@ -12,13 +12,12 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use client::Error;
+use client::connection::{ClientResponse, Connection, Outgoing};
+use client::request::RequestId;
 use types::Monotonic;
 use wire::Call;
 use wire::api::ApiKey;
-
-use crate::connection::{ClientResponse, Connection, Outgoing};
-use crate::error::Error;
-use crate::request::RequestId;
 
 /// The most notices that wait for the caller, and the most warnings in one period.
 const NOTICES_MAX: usize = 1_000;

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use client::admin::NAMES_VERSION_MAX;
+use client::{BrokerError, Error};
 use types::{ErrorCode, NodeId};
 use wire::messages::find_coordinator::{self, KEY_GROUP};
 use wire::messages::metadata::{self, AUTHORIZED_OPERATIONS_OMITTED};
@@ -11,8 +13,6 @@ use super::machine::{Lane, join_all};
 use super::options::Filter;
 use super::remote::{Clusters, Key, Name, Place, Remote, View, by_topic};
 use super::report::Problem;
-use crate::admin::NAMES_VERSION_MAX;
-use crate::error::{BrokerError, Error};
 
 /// The most groups in one request.
 pub(super) const GROUPS_MAX: usize = 100;
@@ -179,7 +179,7 @@ async fn may_list_all(source: &Remote) -> Result<bool, Problem> {
     };
     let request = metadata::Request {
         include_cluster_authorized_operations: true,
-        ..crate::metadata::request(Some(&[]), false)
+        ..client::metadata::request(Some(&[]), false)
     };
     let response = source.call_on(node, Lane::Admin, (request, CLUSTER_OPERATIONS_VERSION_MAX));
     match response.await.map(|it| it.cluster_authorized_operations) {

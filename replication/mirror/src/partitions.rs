@@ -7,13 +7,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use client::BrokerError;
 use types::{ErrorCode, Monotonic, NodeId, TopicId};
 
 use super::machine::Side;
 use super::reads::Bounds;
 use super::remote::{Clusters, Name, Place};
 use super::report::{Problem, State, Stop, TopicStatus};
-use crate::error::BrokerError;
 
 /// The most bytes that fetches in flight ask for, shared equally by the source's nodes.
 pub(super) const FETCHING_SIZE_MAX: usize = 32 << 20;
@@ -396,7 +396,7 @@ impl Copier {
 pub(super) mod tests {
     use super::*;
 
-    pub(in crate::mirror) fn place() -> Place {
+    pub(crate) fn place() -> Place {
         Place {
             key: ("t".into(), 0),
             id: TopicId::ZERO,
@@ -405,7 +405,7 @@ pub(super) mod tests {
     }
 
     /// Returns a mirror of one partition, whose source ends at offset 10.
-    pub(in crate::mirror) fn entry() -> Entry {
+    pub(crate) fn entry() -> Entry {
         let status = TopicStatus {
             topic: "t".to_owned(),
             state: State::Mirroring,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use client::BrokerError;
 use types::mirror::SOURCE_KEY;
 use types::{Monotonic, ProducerId};
 use wire::messages::describe_producers::Producer;
@@ -16,7 +17,6 @@ use super::remote::{Clusters, Name, Place, Remote};
 use super::report::{Aborted, Problem, Promotion, PromotionError, State};
 use super::topics::{self, Pair, Relation};
 use super::{reads, survey};
-use crate::error::BrokerError;
 
 /// The longest pause between two looks at the clusters.
 const PAUSE_MAX: Duration = Duration::from_millis(500);

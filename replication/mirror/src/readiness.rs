@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::admin::{assigned_partitions, describe_share_offsets, share_offsets};
 use types::{NodeId, TopicId};
 use wire::consumer_protocol::Subscription;
 use wire::messages::{consumer_group_describe, describe_groups, list_groups};
@@ -14,7 +15,6 @@ use super::remote::{Clusters, Key, Name, Place, Remote};
 use super::report::Problem;
 use super::survey::{self, AllBounds};
 use super::topics::Pair;
-use crate::admin::{assigned_partitions, describe_share_offsets, share_offsets};
 use crate::mutants::{Mutant, is_on};
 
 /// The chosen topics on the source at one moment.

@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use client::BrokerError;
+use client::admin::milliseconds;
+use client::request::NAMES_VERSION_MAX;
 use record::Batches;
 use types::{ErrorCode, NodeId, TopicId};
 use wire::messages::{describe_producers, fetch, list_offsets, mirror_append};
@@ -13,9 +16,6 @@ use wire::messages::{describe_producers, fetch, list_offsets, mirror_append};
 use super::machine::{Lane, join_all};
 use super::remote::{Place, Remote, by_topic};
 use super::report::Problem;
-use crate::admin::milliseconds;
-use crate::error::BrokerError;
-use crate::request::NAMES_VERSION_MAX;
 
 /// The most partitions and bytes in one fetch of a [`Sampler`].
 const SAMPLE_PARTITIONS_MAX: usize = 256;

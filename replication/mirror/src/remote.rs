@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use client::{BrokerError, Error};
 use types::name::host_and_port;
 use types::{NodeId, TopicId};
 use wire::Call;
@@ -14,7 +15,6 @@ use super::identities::Identities;
 use super::machine::{Io, Lane, Route, Side};
 use super::options::{Filter, Options};
 use super::report::Problem;
-use crate::error::{BrokerError, Error};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
@@ -177,7 +177,7 @@ impl Remote {
     /// Fails if the address leads to another cluster than before.
     async fn metadata(&self, address: String) -> Result<metadata::Response, Error> {
         // A request for all topics creates none, in any version.
-        let request = (crate::metadata::request(None, false), i16::MAX);
+        let request = (client::metadata::request(None, false), i16::MAX);
         let sent = self.send(address.clone(), Lane::Metadata, request, self.timeout / 3);
         let response = sent.await?;
         if let Some(id) = response.cluster_id.as_deref().filter(|it| !it.is_empty()) {

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use crate::admin::PartitionKey;
+use client::admin::PartitionKey;
 
 /// The reason that something failed or must wait, as a sentence for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

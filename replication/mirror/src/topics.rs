@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use client::BrokerError;
+use client::admin::milliseconds;
 use types::ErrorCode;
 use types::mirror::{SOURCE_KEY, Source};
 use wire::messages::{create_partitions, create_topics};
@@ -10,8 +12,6 @@ use wire::messages::{create_partitions, create_topics};
 use super::configs::{self, Configs, Described, POLICY_KEY, Refused, Setting};
 use super::remote::{Clusters, Name, Remote, Topic, View};
 use super::report::{Problem, State, TopicStatus};
-use crate::admin::milliseconds;
-use crate::error::BrokerError;
 use crate::mutants::{Mutant, is_on};
 
 /// The most partitions that one request creates, so that it ends well before its timeout.

@@ -37,7 +37,6 @@ pub use identity::{
 };
 pub use leader::{Admission, Confirmations, ProducerView};
 pub use mutants::Mutant;
-#[cfg(feature = "mutants")]
 pub use mutants::choose;
 pub use record::{DecodeError, Record};
 pub use request::{

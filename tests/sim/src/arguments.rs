@@ -64,9 +64,7 @@ impl RunSet {
 /// The seeds in which a mutant must be caught, unless `--seeds` is given.
 const MUTANT_SEEDS: Range<u64> = 0..1_000;
 
-pub(crate) const MUTANTS_HELP: &str = "\
-Mutants need a build with the feature `mutants`:
-cargo run --profile sim --package sim --features mutants -- --mutant all";
+pub(crate) const MUTANTS_HELP: &str = "Mutants need a build with the default features.";
 
 /// Runs the broker in a deterministic simulator and checks its guarantees.
 #[derive(Debug, Parser)]

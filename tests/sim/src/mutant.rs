@@ -3,9 +3,10 @@
 
 use broker::mutants::Mutant as Broker;
 use broker::mutants::shares::Mutant as Serving;
-use client::mutants::Mutant as Client;
+use config::mutants::Mutant as Config;
 use controller::mutants::Mutant as Controller;
 use coordinator::mutants::Mutant as Group;
+use mirror::mutants::Mutant as Mirror;
 use quorum::mutants::Mutant as Quorum;
 use replica::mutants::Mutant as Replica;
 use share::mutants::Mutant as Share;
@@ -27,7 +28,8 @@ pub(crate) enum Mutant {
     Broker(Broker),
     Transaction(Transaction),
     /// A mutant of the mirror's copier or commands.
-    Client(Client),
+    Mirror(Mirror),
+    Config(Config),
     Share(Share),
     /// A mutant of the broker's part of share groups.
     Serving(Serving),
@@ -307,7 +309,7 @@ const OPERATIONS_MUTANTS: &[(&str, Mutant)] = &[
     ),
     (
         "min-isr-shown-not-enforced",
-        Mutant::Broker(Broker::MinIsrShownNotEnforced),
+        Mutant::Config(Config::MinIsrShownNotEnforced),
     ),
     (
         "forwarded-client-trusted",
@@ -417,28 +419,28 @@ const MIRROR_MUTANTS: &[(&str, Mutant)] = &[
     ),
     (
         "skipped-marker-left-open",
-        Mutant::Client(Client::SkippedMarkerLeftOpen),
+        Mutant::Mirror(Mirror::SkippedMarkerLeftOpen),
     ),
     (
         "resume-not-compared",
-        Mutant::Client(Client::ResumeNotCompared),
+        Mutant::Mirror(Mirror::ResumeNotCompared),
     ),
-    ("source-id-ignored", Mutant::Client(Client::SourceIdIgnored)),
+    ("source-id-ignored", Mutant::Mirror(Mirror::SourceIdIgnored)),
     (
         "offsets-before-records",
-        Mutant::Client(Client::OffsetsBeforeRecords),
+        Mutant::Mirror(Mirror::OffsetsBeforeRecords),
     ),
     (
         "offsets-before-replication",
-        Mutant::Client(Client::OffsetsBeforeReplication),
+        Mutant::Mirror(Mirror::OffsetsBeforeReplication),
     ),
     (
         "promoted-while-behind",
-        Mutant::Client(Client::PromotedWhileBehind),
+        Mutant::Mirror(Mirror::PromotedWhileBehind),
     ),
     (
         "unreplicated-ignored",
-        Mutant::Client(Client::UnreplicatedIgnored),
+        Mutant::Mirror(Mirror::UnreplicatedIgnored),
     ),
 ];
 
@@ -540,7 +542,6 @@ pub(crate) fn kinds(mutant: Mutant) -> Option<Vec<Kind>> {
 }
 
 /// Enables or disables a mutant. Returns whether this build supports mutants.
-#[cfg(feature = "mutants")]
 pub(crate) fn choose(mutant: Mutant, is_enabled: bool) -> bool {
     // The check for restored disks distrusts every log after a crash, which would hide this mutant.
     if mutant == Mutant::Replica(Replica::PowerFailureIgnored) {
@@ -561,15 +562,10 @@ pub(crate) fn choose(mutant: Mutant, is_enabled: bool) -> bool {
         Mutant::Serving(mutant) => broker::mutants::shares::choose(is_enabled.then_some(mutant)),
         Mutant::Broker(mutant) => broker::mutants::choose(is_enabled.then_some(mutant)),
         Mutant::Tier(mutant) => tier::mutants::choose(is_enabled.then_some(mutant)),
-        Mutant::Client(mutant) => client::mutants::choose(is_enabled.then_some(mutant)),
+        Mutant::Config(mutant) => config::mutants::choose(is_enabled.then_some(mutant)),
+        Mutant::Mirror(mutant) => mirror::mutants::choose(is_enabled.then_some(mutant)),
     }
-    true
-}
-
-/// Returns `false`, because this build has no mutants.
-#[cfg(not(feature = "mutants"))]
-pub(crate) fn choose(_: Mutant, _: bool) -> bool {
-    false
+    types::mutants::HAS_MUTANTS
 }
 
 #[cfg(test)]
@@ -607,7 +603,9 @@ mod tests {
         assert_eq!(broker.count(), Broker::ALL.len());
         let serving = all().filter(|(_, it)| matches!(it, Mutant::Serving(_)));
         assert_eq!(serving.count(), Serving::ALL.len());
-        let client = all().filter(|(_, it)| matches!(it, Mutant::Client(_)));
-        assert_eq!(client.count(), Client::ALL.len());
+        let config = all().filter(|(_, it)| matches!(it, Mutant::Config(_)));
+        assert_eq!(config.count(), Config::ALL.len());
+        let mirror = all().filter(|(_, it)| matches!(it, Mutant::Mirror(_)));
+        assert_eq!(mirror.count(), Mirror::ALL.len());
     }
 }

@@ -173,7 +173,6 @@ mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;
     use proptest::sample::{Index, select};
-    use proptest::test_runner::RngSeed;
 
     use super::*;
     use crate::compression::{DECOMPRESSED_SIZE_MAX, Decoder};
@@ -303,7 +302,6 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig {
             cases: 3_000,
-            rng_seed: RngSeed::Fixed(1),
             ..ProptestConfig::default()
         })]
 

@@ -97,7 +97,6 @@ impl Blocks {
     /// Returns the simulator's view of the blocks.
     pub(crate) fn simulated(&self) -> Option<&Lease> {
         match &*self.0 {
-            #[cfg(feature = "uring")]
             LeaseBackend::Uring(_) => None,
             LeaseBackend::Sim(lease) => Some(lease),
         }

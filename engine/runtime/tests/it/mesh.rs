@@ -13,7 +13,6 @@ const SHARDS: u16 = 3;
 macro_rules! on_shards {
     ($name:ident, $main:path) => {
         mod $name {
-            #[cfg(feature = "sim")]
             #[test]
             fn sim() {
                 for seed in 0..8 {
@@ -23,7 +22,6 @@ macro_rules! on_shards {
                 }
             }
 
-            #[cfg(feature = "uring")]
             #[test]
             fn uring() {
                 let options = runtime::LaunchOptions {

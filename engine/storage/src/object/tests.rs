@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use types::{LeaderEpoch, Offset, ProducerId, TimestampMs};
 
 use super::footer::RawTrailer;
@@ -97,8 +96,6 @@ fn another_object_and_a_newer_format_are_rejected() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
     #[test]
     fn a_footer_is_read_from_any_suffix_after_at_most_one_more_download(
         blocks in vec((1..9_u32, -1..50_i64, vec(any::<u8>(), 61..90)), 0..6),

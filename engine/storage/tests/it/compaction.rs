@@ -642,7 +642,6 @@ both_backends!(
     }
 );
 
-#[cfg(feature = "sim")]
 #[test]
 fn compaction_waits_for_disk_space_and_loses_nothing() {
     use runtime::sim::{DiskPlan, this_node};

@@ -356,7 +356,6 @@ fn the_same_seed_gives_the_same_trace() {
     assert_eq!(run(3), run(3));
 }
 
-#[cfg(feature = "mutants")]
 mod mutants {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-#[cfg(feature = "uring")]
 use runtime::testing::on_uring;
 use runtime::{Either, Queue, both_backends, race};
 use storage::{Durability, EpochEnd, FirstBatch, Log, LogConfig, ReadError, ReadLimits};
@@ -475,7 +474,6 @@ both_backends!(
     }
 );
 
-#[cfg(feature = "uring")]
 #[test]
 fn scanning_a_large_batch_waits_for_the_helper_thread_and_blocks_no_other_lookup() {
     on_uring("turn", |dir| async move {

@@ -6,10 +6,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 use record::{BatchBuilder, Compression, NewRecord};
 use runtime::{Queue, both_backends};
-#[cfg(feature = "uring")]
 use storage::AppendError;
 use types::ByteCount;
-#[cfg(feature = "uring")]
 use types::limits::FRAME_SIZE_MAX;
 
 use crate::support::*;
@@ -80,7 +78,6 @@ both_backends!(
 
 /// Runs only on the real kernel, because the simulated disk keeps every version of every page in
 /// memory.
-#[cfg(feature = "uring")]
 #[test]
 fn a_batch_may_fill_a_whole_request() {
     runtime::testing::on_uring("a_batch_may_fill_a_whole_request", |dir| async move {

@@ -9,7 +9,6 @@ mod budget;
 #[cfg(test)]
 mod compaction;
 #[cfg(test)]
-#[cfg(feature = "sim")]
 mod crash;
 mod damage;
 #[cfg(test)]
@@ -21,20 +20,16 @@ mod directory;
 #[cfg(test)]
 mod false_gaps;
 #[cfg(test)]
-#[cfg(feature = "sim")]
 mod faults;
 #[cfg(test)]
-#[cfg(feature = "sim")]
 mod first_start;
 #[cfg(test)]
 mod follow;
 #[cfg(test)]
 mod forged;
 #[cfg(test)]
-#[cfg(feature = "sim")]
 mod freeing_space;
 #[cfg(test)]
-#[cfg(feature = "sim")]
 mod full_disk;
 #[cfg(test)]
 mod history;
@@ -47,17 +42,14 @@ mod large;
 #[cfg(test)]
 mod metadata;
 #[cfg(test)]
-#[cfg(feature = "sim")]
 mod metadata_crash;
 #[cfg(test)]
 mod missing;
 #[cfg(test)]
 mod pooled;
 #[cfg(test)]
-#[cfg(feature = "sim")]
 mod power;
 #[cfg(test)]
-#[cfg(feature = "sim")]
 mod producer_truncation;
 #[cfg(test)]
 mod producers;
@@ -76,5 +68,4 @@ mod unknown_logs;
 #[cfg(test)]
 mod write_behind;
 #[cfg(test)]
-#[cfg(feature = "sim")]
 mod write_path;

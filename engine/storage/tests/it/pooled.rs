@@ -67,7 +67,6 @@ both_backends!(
 );
 
 /// These need huge pages, which the first seeds of the simulator always have.
-#[cfg(feature = "sim")]
 mod with_huge_pages {
     use std::path::Path;
     use std::time::Duration;

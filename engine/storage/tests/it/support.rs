@@ -72,10 +72,6 @@ pub(crate) fn known(logs: &[LogId]) -> KnownLogs {
 pub(crate) struct Node {
     pub(crate) dir: DataDir,
     pub(crate) store: ShardStore,
-    #[cfg_attr(
-        not(feature = "uring"),
-        expect(dead_code, reason = "only a real helper thread can be blocked")
-    )]
     pub(crate) blocking_work: BlockingWork,
 }
 

@@ -288,7 +288,6 @@ both_backends!(lookups_by_time_ignore_earlier_records, |dir| async move {
     node.close().await;
 });
 
-#[cfg(all(feature = "mutants", feature = "sim"))]
 mod mutants {
     use runtime::testing::on_sim;
     use storage::mutants::{Mutant, choose};
@@ -301,10 +300,11 @@ mod mutants {
         let cases: [(Mutant, fn()); 2] = [
             (Mutant::UploadUnchecked, || on_sim("damage", check_damage)),
             (Mutant::StateKeepsOpenTransactions, || {
-                on_sim("state", check_transactions)
+                on_sim("state", check_transactions);
             }),
         ];
         for (mutant, check) in cases {
+            #[expect(clippy::disallowed_methods, reason = "a mutant is chosen for a thread")]
             let run = std::thread::spawn(move || {
                 choose(Some(mutant));
                 check();

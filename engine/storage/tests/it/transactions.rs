@@ -728,7 +728,6 @@ both_backends!(
     }
 );
 
-#[cfg(all(feature = "mutants", feature = "sim"))]
 mod mutants {
     use runtime::testing::on_sim;
     use storage::mutants::{Mutant, choose};
@@ -747,17 +746,18 @@ mod mutants {
             (Mutant::MissingSummaryIsEmpty, histories),
             (Mutant::TruncatedMarkerStillEnds, histories),
             (Mutant::OpenProducerEvicted, || {
-                on_sim("eviction", check_eviction)
+                on_sim("eviction", check_eviction);
             }),
             (Mutant::AbortedKeyMapped, || {
-                on_sim("compaction", check_compaction)
+                on_sim("compaction", check_compaction);
             }),
             (Mutant::TransactionNotSynced, || on_sim("sync", check_sync)),
             (Mutant::CompactedTransactionReopened, || {
-                on_sim("reopened", crate::aborted::check_removed_marker)
+                on_sim("reopened", crate::aborted::check_removed_marker);
             }),
         ];
         for (mutant, check) in cases {
+            #[expect(clippy::disallowed_methods, reason = "a mutant is chosen for a thread")]
             let run = std::thread::spawn(move || {
                 choose(Some(mutant));
                 check();

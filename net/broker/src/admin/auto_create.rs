@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use config::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, is_internal};
 use types::limits::REQUEST_PARTITIONS_MAX;
 use types::{CollectMap, ErrorCode};
 use wire::messages::create_topics;
 
 use super::topics;
 use crate::api::{Access, Caller, RequestContext};
-use crate::config::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, is_internal};
 use crate::controller::{ControllerClient, forwarding};
 use crate::shard::Shard;
 
@@ -112,7 +112,7 @@ fn new_topic(shard: &Shard, name: &str) -> create_topics::Topic {
 }
 
 /// The initial configs of the internal topics. Clients may alter them, but cannot change their
-/// retention or durability that way (see [`crate::config::TopicConfig`]). Segments are small
+/// retention or durability that way (see [`config::TopicConfig`]). Segments are small
 /// because the active segment is never compacted.
 const INTERNAL_TOPIC_CONFIGS: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),

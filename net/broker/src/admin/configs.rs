@@ -4,6 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use config::{
+    ConfigEntry, ConfigType, SHARE_PREFIX, describe_all_brokers, describe_broker, describe_group,
+    describe_loggers, describe_topic, describe_topic_keys,
+};
 use controller::image::{
     Configs, LEVEL_SHARE_GROUPS, LEVEL_TIERS, LEVEL_TRANSACTIONS, REMOTE_STORAGE_ENABLE,
 };
@@ -29,10 +33,6 @@ use wire::messages::{
 use crate::api::{
     Access, Failure, HandlerResult, Op, RequestContext, code_and_message, decode, error_text,
     limit_repeats, merge, on, op, outcome, refusal_text, repeated, respond,
-};
-use crate::config::{
-    ConfigEntry, ConfigType, SHARE_PREFIX, describe_all_brokers, describe_broker, describe_group,
-    describe_loggers, describe_topic, describe_topic_keys,
 };
 use crate::controller::{
     ControllerClient, UNEXPECTED_REPLY, decide_code, default_deadline, mode, require_level,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use config::{OFFSETS_TOPIC, is_internal};
 use controller::image::{LEVEL_MIRRORS, LEVEL_TIERS, REMOTE_STORAGE_ENABLE};
 use controller::request::{CreatedTopic, NewPartitions, NewTopic, TopicReference};
 use controller::{Reply as Controlled, Request as Control};
@@ -16,7 +17,6 @@ use crate::api::{
     Access, Allowed, HandlerResult, RequestContext, decode, distinct, error_text, merge, on, op,
     outcome, refusal_text, repeated, respond,
 };
-use crate::config::{OFFSETS_TOPIC, is_internal};
 use crate::controller::{
     ControlError, ControllerClient, LevelError, check_level_in_reach, control_code, deadline,
     decide_code, fresh_topic_id, mode, require_level,

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use config::{NodeConfig, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use controller::request::{
     BrokerStep, ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Election, Mode,
     Registration,
@@ -25,7 +26,6 @@ use super::driver::ControllerDriver;
 use super::error::ControlError;
 use super::membership::{DesiredMembers, MemberTracker};
 use crate::causes::with_causes;
-use crate::config::{NodeConfig, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::rpc::{Dialer, PeerWarnings, RpcClient};
 use crate::shard::{Cause, hung_shard_reason};
 

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use config::NodeConfig;
 use controller::image::{LEVEL_MIRRORS, LEVEL_SECURITY};
 use server::{Reply, Request, Response};
 use types::mirror::SOURCE_KEY;
@@ -23,7 +24,6 @@ use super::client::ControllerClient;
 use super::driver::CONTROLLER_WAIT;
 use super::error::ControlError;
 use crate::api::{Caller, HandlerResult, RequestContext, error_text, outcome, respond};
-use crate::config::NodeConfig;
 use crate::shard::Shard;
 
 /// The timeout for requests that do not specify one. By default, clients wait 30 seconds for a

@@ -8,13 +8,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::NodeConfig;
 use quorum::{Replica, TICK};
 use replica::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample, Peers};
 use types::{Monotonic, NodeId};
 use wire::cluster::calls::{Heartbeat, HeartbeatResponse, NodeFault};
 
 use super::driver::ControllerDriver;
-use crate::config::NodeConfig;
 use crate::mutants::{Mutant, is_on};
 use crate::shard::{Cause, ControllerContact, NodeHealth, hung_shard_reason};
 

@@ -2,10 +2,10 @@
 
 use std::rc::Rc;
 
+use config::missing_safeguards;
 use controller::image::MIN_INSYNC_REPLICAS;
 use types::NodeId;
 
-use crate::config::missing_safeguards;
 use crate::rpc::ClusterSettings;
 use crate::shard::Shard;
 

@@ -644,5 +644,4 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
 }
 
 #[cfg(test)]
-#[cfg(feature = "sim")]
 mod tests;

@@ -3,6 +3,8 @@
 use std::cell::{Ref, RefCell};
 use std::sync::Arc;
 
+use config::mutants::{self, Mutant};
+use config::{NodeConfig, Schema};
 use controller::image::{Broker, LEVEL_TERM_IDS, MIN_INSYNC_REPLICAS};
 use controller::{Controller, DecideError, Decision, Image, Record, Request, Settings};
 use quorum::Generations;
@@ -12,8 +14,6 @@ use types::quorum::{EntryId, EntryKind, LogContent, Snapshot};
 use types::{NodeId, VoterId};
 
 use super::quorum::StateMachine;
-use crate::config::{NodeConfig, Schema};
-use crate::mutants::{self, Mutant};
 use crate::shard::MetadataChange;
 
 /// The reason why the metadata log cannot be decoded or applied.

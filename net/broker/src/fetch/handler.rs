@@ -14,6 +14,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use config::Pool;
 use runtime::{Chunk, Queue};
 use server::{
     DeferredReply, Outcome, Refusal, Reply, Request, Reservation, Response, ResponseBudget, Session,
@@ -36,7 +37,6 @@ use super::watchlist::{SLOT_SIZE, Watchlist, Watchlists};
 use crate::api::{
     HandlerResult, LeaderHints, RequestContext, affinity, is_stale_leader_error, throttle_ms,
 };
-use crate::config::Pool;
 use crate::partition::{Isolation, PartitionData, Wants};
 use crate::shard::{Shard, Sharded};
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use config::is_internal;
 use controller::image::Topic;
 use server::Request;
 use types::{ErrorCode, LeaderEpoch, Monotonic, Offset, TimestampMs, TopicPartition};
@@ -12,7 +13,6 @@ use crate::api::{
     Budget, HandlerResult, Op, PlannedOp, RequestContext, check_leader, decode, execute_all,
     find_partition, on, op, outcome, partition_id, respond,
 };
-use crate::config::is_internal;
 use crate::partition::{Isolation, PartitionOp, PartitionOpResult};
 
 /// The wire value for a missing offset, timestamp or epoch.

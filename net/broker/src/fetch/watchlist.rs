@@ -299,8 +299,8 @@ async fn unsubscribe(owner: Rc<Shard>, id: WatchlistId, partitions: Vec<TopicPar
 }
 
 #[cfg(test)]
-#[cfg(feature = "sim")]
 mod tests {
+    use config::{NodeConfig, TopicConfig};
     use controller::Image;
     use controller::image::{Configs, Topic};
     use runtime::sim::Simulation;
@@ -308,7 +308,6 @@ mod tests {
     use types::{Incarnation, PartitionIndex, TimestampMs, TopicId};
 
     use super::*;
-    use crate::config::{NodeConfig, TopicConfig};
     use crate::partition::Partition;
     use crate::shard::{Directories, Directory, OpenParams, ShardRequest, spawn_job};
 

@@ -5,12 +5,12 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use config::{NodeConfig, group_timing};
 use controller::Image;
 use coordinator::{Catalog, GroupId, GroupType, Subscriber, Timing, TopicShape};
 use types::{TopicId, TopicName};
 
 use crate::api::{Caller, on, op};
-use crate::config::{NodeConfig, group_timing};
 
 #[derive(Clone)]
 pub(crate) struct ImageCatalog<I = Rc<RefCell<Image>>> {

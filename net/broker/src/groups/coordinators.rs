@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::{NodeConfig, consumer_settings};
 use coordinator::{
     CatalogChange, GroupError, List, Listed, Request, Response, Settings, TopicsDeleted,
 };
@@ -17,7 +18,6 @@ use super::jobs::JobRunner;
 use super::lag::Committed;
 use super::logger::GroupLogger;
 use super::metrics::GroupReport;
-use crate::config::{NodeConfig, consumer_settings};
 use crate::controller::ControllerClient;
 use crate::coordinators::{Driver, Drivers};
 use crate::partition::Partition;

@@ -19,6 +19,7 @@ use std::ops::Bound;
 use std::rc::Rc;
 use std::time::Duration;
 
+use config::OFFSETS_TOPIC;
 use coordinator::record::CommittedOffset;
 use coordinator::{
     Action, AppendFailure, AppendId, Catalog as _, CatalogChange, GroupError, GroupId, Job, Lease,
@@ -36,9 +37,7 @@ use super::jobs::JobRunner;
 use super::lag::Committed;
 use super::load::{batch, load};
 use super::logger::GroupLogger;
-
 use crate::causes::with_causes;
-use crate::config::OFFSETS_TOPIC;
 use crate::coordinators::{Driver, Feature, State};
 use crate::partition::{Acks, AppendRejection, AppendedBatch};
 use crate::replication::{Replicas, still_leads};

@@ -1,5 +1,6 @@
 //! FindCoordinator (10): locates the coordinator of a group or a transactional ID.
 
+use config::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use controller::image::LEVEL_TRANSACTIONS;
 use coordinator::GroupId;
 use server::{Request, Session};
@@ -13,7 +14,6 @@ use crate::admin::auto_create;
 use crate::api::{
     Address, HandlerResult, RequestContext, address, decode, on, op, outcome, respond,
 };
-use crate::config::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::controller::require_level;
 use crate::shard::Shard;
 

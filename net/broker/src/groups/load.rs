@@ -200,6 +200,7 @@ mod tests {
     use std::path::Path;
     use std::rc::Rc;
 
+    use config::{NodeConfig, OFFSETS_TOPIC, TopicConfig};
     use controller::Image;
     use controller::image::{self, Configs, PartitionEpoch, Replica, ReplicaState, Topic};
     use coordinator::record::CommittedOffset;
@@ -212,7 +213,6 @@ mod tests {
     };
 
     use super::*;
-    use crate::config::{NodeConfig, OFFSETS_TOPIC, TopicConfig};
 
     /// A snapshot that ends at offset 17.
     const SNAPSHOT: &[u8] =

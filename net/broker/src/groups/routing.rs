@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use config::OFFSETS_TOPIC;
 use controller::Image;
 use coordinator::{GroupError, GroupId, List, Listed, Request, Response};
 use runtime::{Queue, Receiver, Responder};
@@ -13,7 +14,6 @@ use super::coordinators::Coordinators;
 use super::lag::Committed;
 use super::metrics::GroupReport;
 use crate::api::{Access, Allowed, Op, on};
-use crate::config::OFFSETS_TOPIC;
 use crate::replication::still_leads;
 use crate::shard::{Shard, ShardRequest, ShardResponse};
 

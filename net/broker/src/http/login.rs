@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use config::NodeConfig;
 use sasl::Reason;
 use server::CERTIFICATE_LOGIN;
 use types::{Monotonic, Principal};
@@ -12,7 +13,6 @@ use types::{Monotonic, Principal};
 use super::protocol::{Credentials, HttpRequest, Response, UNAUTHORIZED};
 use crate::api::Caller;
 use crate::api::audit::{self, ADMIN_LISTENER};
-use crate::config::NodeConfig;
 use crate::security::{AdminLogin, Logins};
 use crate::shard::Shard;
 

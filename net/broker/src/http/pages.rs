@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use config::ConsoleAccess;
 use controller::Image;
 use controller::image::{Broker, Partition, Reassignment, ReplicaState};
 use runtime::{Either, Semaphore, Watch, race};
@@ -28,7 +29,6 @@ use super::metrics::{render, select, totals};
 use super::protocol::{HttpRequest, Response};
 use super::relay::{Query, Written};
 use crate::api::{Access, Caller, on, op};
-use crate::config::ConsoleAccess;
 use crate::controller::{LocalController, PeerBackend};
 use crate::groups::{self, Coordinators, GroupLag, LagMonitor};
 use crate::metrics::{ClusterReport, NodeReport, ShardReport};

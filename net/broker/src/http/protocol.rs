@@ -189,7 +189,6 @@ impl Response {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -267,8 +266,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
         #[test]
         fn basic_credentials_round_trip(user in "[^:]{0,9}", password in "\\PC{0,9}") {
             let header = sasl::oauth::basic_authorization(&user, &password);

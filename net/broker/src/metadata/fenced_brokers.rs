@@ -7,11 +7,11 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use config::TRANSACTIONS_TOPIC;
 use server::Session;
 use types::{Monotonic, NodeId};
 
 use crate::api::is_librdkafka;
-use crate::config::TRANSACTIONS_TOPIC;
 use crate::shard::Shard;
 
 /// The brokers that this shard has seen active, each with the time at which it was then fenced.

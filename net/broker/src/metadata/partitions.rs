@@ -1,5 +1,6 @@
 //! DescribeTopicPartitions (75), which returns topics and their partitions one page at a time.
 
+use config::is_internal;
 use controller::image::Topic;
 use server::{Outcome, Request};
 use types::ErrorCode;
@@ -9,7 +10,6 @@ use wire::messages::describe_topic_partitions::{
 
 use super::topics::PartitionState;
 use crate::api::{Allowed, HandlerResult, RequestContext, decode, on, op, outcome, respond};
-use crate::config::is_internal;
 
 /// The maximum number of partitions per page, regardless of the client's limit. This is the default
 /// of Kafka's `max.request.partition.size.limit`.

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use config::is_internal;
 use controller::image::{self, Replica, ReplicaState};
 use server::Request;
 use types::{ErrorCode, NodeId, PartitionIndex, TopicId, TopicName, TopicPartition};
@@ -16,7 +17,6 @@ use super::cluster::{admin_target, brokers, cluster_operations};
 use super::fenced_brokers::FencedBrokers;
 use crate::admin::auto_create;
 use crate::api::{Allowed, HandlerResult, RequestContext, decode, on, op, outcome, respond};
-use crate::config::is_internal;
 use crate::controller::ControllerClient;
 use crate::shard::Shard;
 

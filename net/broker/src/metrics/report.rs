@@ -6,6 +6,7 @@ use std::ops::AddAssign;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use config::Pool;
 use controller::quota::QuotaKind;
 use coordinator::GroupId;
 use runtime::{DiskSpace, ProcessUsage};
@@ -13,7 +14,6 @@ use storage::StoreMetrics;
 use types::{ByteCount, Latencies, NodeId, Offset, PartitionIndex, ShardId, TopicId};
 use wire::cluster::calls::NodeFault;
 
-use crate::config::Pool;
 use crate::partition::Traffic;
 
 /// One shard's counters since it started, and the current state of its partitions.
@@ -68,7 +68,7 @@ pub(crate) struct ShareReport {
 /// The tiered storage of one shard.
 #[derive(Clone, Debug)]
 pub(crate) struct TieringReport {
-    pub(crate) requests: remote::Metrics,
+    pub(crate) requests: object_store::Metrics,
     pub(crate) damaged_reads: u64,
     pub(crate) topics: Vec<(String, TierReport)>,
 }

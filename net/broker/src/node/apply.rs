@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use config::{OFFSETS_TOPIC, TopicConfig};
 use controller::record::ConfigScope;
 use controller::{Image, Record};
 use coordinator::{CatalogChange, TopicDeleted};
@@ -13,7 +14,6 @@ use storage::LogId;
 use types::{NodeId, TopicId, TopicPartition};
 
 use super::services::Services;
-use crate::config::{OFFSETS_TOPIC, TopicConfig};
 use crate::partition::Partition;
 use crate::replication::announce_offline;
 use crate::shard::{MetadataChange, OpenParams, Shard, Stores, TopicConfigs};
@@ -295,10 +295,10 @@ fn reshaped_topic(image: &Image, record: &Record) -> Option<types::TopicName> {
 }
 
 #[cfg(test)]
-#[cfg(feature = "sim")]
 mod tests {
     use std::sync::Arc;
 
+    use config::{NodeConfig, Schema};
     use controller::image::Run;
     use controller::request::{BrokerStep, Mode, NewTopic, Registration, TopicReference};
     use controller::{Controller, Request, Settings};
@@ -306,7 +306,6 @@ mod tests {
     use types::TimestampMs;
 
     use super::*;
-    use crate::config::{NodeConfig, Schema};
     use crate::shard::{Directories, Directory, ShardMesh};
 
     /// The only shard of node 1, and the controller of a cluster of three.

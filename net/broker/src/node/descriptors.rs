@@ -8,10 +8,10 @@
 //! | segment files | `segment.files.max`, lowered if necessary |
 //! | client connections: the remainder | `connections.max`, lowered if necessary |
 
+use config::NodeConfig;
 use runtime::{Check, FILE_DESCRIPTORS, Outcome, SHARD_DESCRIPTORS};
 use types::ByteCount;
 
-use crate::config::NodeConfig;
 use crate::http;
 
 /// Descriptors for standard streams, data directory locks, listeners, signals, and the metadata log

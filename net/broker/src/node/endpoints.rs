@@ -3,12 +3,12 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use config::ListenerAddress;
 use runtime::Queue;
 use server::Endpoint;
 
 use super::plan::StartError;
 use super::services::{Services, set_once};
-use crate::config::ListenerAddress;
 use crate::security::Certificates;
 use crate::shard::{Shard, Sharded};
 

@@ -8,7 +8,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use crate::config::Address;
+use config::Address;
 
 /// The number of failed lookups between two warnings.
 const LOOKUPS_PER_WARNING: u64 = 60;

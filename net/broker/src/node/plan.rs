@@ -5,10 +5,10 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use config::NodeConfig;
 use runtime::PeerGone;
 use types::{NodeId, ShardId};
 
-use crate::config::NodeConfig;
 use crate::controller::{ControlError, ExitReason, MetadataError};
 use crate::http::{ConsoleFile, ConsoleRequest};
 use crate::rpc::{CallError, ClusterSettings};

@@ -3,13 +3,13 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use config::NodeConfig;
 use controller::{RecoveryTime, snapshot};
 use storage::{DataDirs, MetadataLog};
 use types::quorum::{EntryId, EntryKind, LogContent, Membership, RECOVERY_SHIFT, TermStart};
 use types::{NodeId, VoterId};
 
 use super::plan::StartError;
-use crate::config::NodeConfig;
 use crate::controller::{Metadata, MetadataError, StateMachine as _, initial_metadata};
 use crate::mutants::{Mutant, is_on};
 

@@ -23,6 +23,7 @@ use std::rc::Rc;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use config::{ListenerAddress, NodeConfig};
 use controller::Image;
 use controller::image::{Endpoint, Partition, Run, Topic};
 use controller::request::Registration;
@@ -41,7 +42,6 @@ use super::watchdog::run_watchdog;
 use super::worker::Worker;
 use super::{directories, endpoints, mesh};
 use crate::causes::with_causes;
-use crate::config::{ListenerAddress, NodeConfig};
 use crate::controller::{
     ControllerDriver, LocalController, MessageQueue, QuorumDriver, initial_metadata,
 };

@@ -33,7 +33,7 @@ pub(super) async fn run_watchdog(
     }
 }
 
-#[cfg(all(test, feature = "sim"))]
+#[cfg(test)]
 mod tests {
     use std::cell::Cell;
     use std::rc::Rc;

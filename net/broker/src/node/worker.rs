@@ -4,6 +4,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+use config::{NodeConfig, Pool};
 use runtime::Queue;
 use server::{IncomingConnection, Served, Server, ServerOptions};
 use storage::{Compactor, Log, Offline, ShardStore, StoreMetrics};
@@ -12,7 +13,6 @@ use types::{ByteCount, ShardId};
 use super::dispatch::Handlers;
 use super::services::{Services, set_once};
 use crate::causes::with_causes;
-use crate::config::{NodeConfig, Pool};
 use crate::controller::LocalController;
 use crate::http::Pages;
 use crate::metrics::{

@@ -7,6 +7,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use config::TopicConfig;
 use controller::image;
 use record::{Invalid, RecompressError, Rules, TimestampWindow};
 use runtime::{BlockingWork, Either, Watch, race};
@@ -24,7 +25,6 @@ use super::signals::SharedCount;
 use super::tiered::Tiered;
 use super::validator::{BatchValidator, ValidationError};
 use super::watchers::Watchers;
-use crate::config::TopicConfig;
 use crate::mutants::{self, Mutant};
 use crate::remote::RemoteError;
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use config::{NodeConfig, TopicConfig};
 use controller::Image;
 use controller::image::{self, Configs, PartitionEpoch, Replica, ReplicaState, Topic};
 use record::{BatchBuilder, Compression, NewRecord};
@@ -23,7 +24,6 @@ use super::operations::PartitionOp;
 use super::role::Role;
 use super::signals::{Bell, SharedSlot, Wants};
 use super::watchers::{Subscriber, Subscription, WatchlistId};
-use crate::config::{NodeConfig, TopicConfig};
 
 const NOW: TimestampMs = TimestampMs(1_000);
 

@@ -124,7 +124,6 @@ async fn run_to_end<T: 'static>(
 }
 
 #[cfg(test)]
-#[cfg(feature = "sim")]
 mod tests {
     use std::time::Duration;
 

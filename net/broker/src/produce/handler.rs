@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use config::is_internal;
 use controller::Image;
 use controller::image::Topic;
 use server::{
@@ -30,7 +31,6 @@ use crate::api::{
     Access, Budget, ByOwner, HandlerResult, LeaderHints, RequestContext, affinity, check_leader,
     error_text, on, op, outcome, throttle_ms,
 };
-use crate::config::is_internal;
 use crate::mutants::{self, Mutant};
 use crate::partition::{Acks, AppendRejection};
 use crate::shard::{AppendAck, AppendPart, Shard};

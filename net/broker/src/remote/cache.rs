@@ -373,7 +373,6 @@ impl Footers {
 }
 
 #[cfg(test)]
-#[cfg(feature = "sim")]
 mod tests {
     use super::*;
 

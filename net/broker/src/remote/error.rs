@@ -7,7 +7,7 @@ use types::Offset;
 pub enum RemoteError {
     /// The request may succeed if it is repeated.
     #[error(transparent)]
-    Unavailable(remote::Error),
+    Unavailable(object_store::Error),
     #[error("object {0} is missing")]
     Missing(String),
     #[error("object {name} cannot be read: {reason}")]

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Partition::read ─► read ─► cache ◄─ download ─┐
-//!   lookups by time ─► time ──────────────────────┼─► objects ─► service ─► remote::Store
+//!   lookups by time ─► time ──────────────────────┼─► objects ─► service ─► object_store::Store
 //!   tiering ──────────────────────────────────────┘
 //! ```
 

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use remote::{Listing, Range};
+use object_store::{Listing, Range};
 use runtime::Watch;
 use storage::{FOOTER_READ_SIZE, Footer, FooterError, NewObject};
 use tier::{Commit, Directory, Entry, Key, Object, Tier, TierName};

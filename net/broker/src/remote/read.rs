@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use object_store::Range;
 use record::Batches;
-use remote::Range;
 use runtime::{Chunk, Permit, Queue, race};
 use storage::{AbortedTransaction, Footer, ReadLimits, ReadResult};
 use tier::Key;

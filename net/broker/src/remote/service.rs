@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use config::{NodeConfig, Pool, RemoteRates, remote_rates};
 use controller::Image;
-use remote::{Cause, Listing, Range, Store};
+use object_store::{Cause, Listing, Range, Store};
 use runtime::{LogRateLimiter, Semaphore, Sender, TaskGroup, Watch, oneshot};
 use storage::ObjectLimits;
 use tier::Commit;
@@ -16,7 +17,6 @@ use types::{ByteCount, Monotonic, TopicPartition};
 
 use super::cache::{Blocks, Footers, Place};
 use super::error::RemoteError;
-use crate::config::{NodeConfig, Pool, RemoteRates, remote_rates};
 
 /// The number of full objects that fit in each half of the pool.
 const OBJECTS_PER_HALF: u64 = 4;

@@ -1,10 +1,10 @@
 //! Classifies the local logs at startup, which determines whether their replicas stay in the ISR.
 
+use config::{NodeConfig, TopicConfig};
 use controller::Image;
 use replica::{BrokerEpoch, Loss, Recovered, Shutdown, check_recovered_log};
 use types::{Incarnation, LeaderEpoch, NodeId};
 
-use crate::config::{NodeConfig, TopicConfig};
 use crate::shard::Directories;
 
 /// The incarnations of a node's logs, grouped by condition.
@@ -110,13 +110,13 @@ pub(super) fn durability(setting: storage::Durability) -> replica::Durability {
 mod tests {
     use std::sync::Arc;
 
+    use config::Schema;
     use controller::image::Run;
     use controller::request::{Mode, NewTopic, Registration};
     use controller::{Controller, Request, Settings};
     use types::{TimestampMs, TopicId};
 
     use super::*;
-    use crate::config::Schema;
     use crate::shard::Directory;
 
     /// Classifies a log that is in no data directory.

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+use config::{Pool, leader_rate};
 use controller::Image;
 use controller::image::ReplicaState;
 use peer::{Connected, queue_frame};
@@ -21,7 +22,6 @@ use super::fetcher::{Followers, ReplicaFetcher};
 use super::messages::{FetchRequest, Mailbox, Ready, read_fetch, response_message};
 use super::replica::{ReplicaDriver, ReplicaHost};
 use super::throttle::{Throttle, ThrottleSchedule};
-use crate::config::{Pool, leader_rate};
 use crate::controller::ControllerClient;
 use crate::partition::Partition;
 use crate::rpc::Dialer;

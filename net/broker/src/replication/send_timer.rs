@@ -49,7 +49,6 @@ impl SendTimer {
 }
 
 #[cfg(test)]
-#[cfg(feature = "sim")]
 mod tests {
     use std::time::Duration;
 

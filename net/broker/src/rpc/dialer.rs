@@ -322,15 +322,14 @@ async fn first_success<T, F: Future<Output = Option<T>>>(attempts: Vec<F>) -> Op
 }
 
 #[cfg(test)]
-#[cfg(feature = "uring")]
 mod tests {
     use std::net::{IpAddr, Ipv4Addr};
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use config::NodeConfig;
     use runtime::{Listener, Mesh};
 
     use super::*;
-    use crate::config::NodeConfig;
 
     static HUNG_LOOKUPS: AtomicUsize = AtomicUsize::new(0);
 

@@ -3,12 +3,11 @@
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 
+use config::{Address, AddressUse, NodeConfig, SaslConfig, Voter};
 use peer::Secret;
 use sasl::providers;
 use types::{NodeId, VoterId};
 use wire::cluster::calls::Introduction;
-
-use crate::config::{Address, AddressUse, NodeConfig, SaslConfig, Voter};
 
 /// Stands in for the secret of a cluster that has none. It protects nothing.
 const PUBLIC_SECRET: &str = "this cluster does not authenticate its nodes";

@@ -4,12 +4,12 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use config::SaslConfig;
 use sasl::jwks::KeySet;
 use sasl::scram::Hash;
 use sasl::{Attempt, Mechanism, Reason, jwt};
 
 use super::logins::Logins;
-use crate::config::SaslConfig;
 use crate::shard::Shard;
 
 /// One client of the admin port, and the listeners that it could use. It lives on shard 0.

@@ -6,12 +6,11 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use config::{NodeConfig, Scope};
 use runtime::Cipher;
 use server::Encryption;
 use tls::{Certificate, ClientAuth, MappingRules, ServerTls, Settings, StoreContents, format_time};
 use types::Principal;
-
-use crate::config::{NodeConfig, Scope};
 
 /// How often the stores are read. Polling also notices the swapped symbolic links of Kubernetes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);

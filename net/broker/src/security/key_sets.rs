@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io, thread};
 
+use config::KeyLocation;
 use runtime::Semaphore;
 use sasl::jwks::{self, KeySet};
 use types::{ByteCount, Monotonic};
 
 use crate::causes::with_causes;
-use crate::config::KeyLocation;
 
 /// The maximum size of a key set's file.
 const FILE_SIZE_MAX: ByteCount = ByteCount::mib(1);

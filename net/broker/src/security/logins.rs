@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::{KeyLocation, NodeConfig, SaslConfig};
 use runtime::{Pacer, Queue, Semaphore};
 use sasl::jwks::KeySet;
 use sasl::scram::{Credential, Hash};
@@ -22,7 +23,6 @@ use super::first_users;
 use super::key_sets::KeySource;
 use super::scram::stored_credential;
 use crate::api::audit;
-use crate::config::{KeyLocation, NodeConfig, SaslConfig};
 use crate::controller::ControllerClient;
 use crate::mutants::{self, Mutant};
 use crate::shard::{Shard, Sharded};

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use config::OffsetReset;
 use controller::image::LEVEL_SHARE_GROUPS;
 use runtime::{Either, Queue, race};
 use share::{Refusal, Ticket};
@@ -12,7 +13,6 @@ use types::{ErrorCode, Monotonic, Offset, TimestampMs};
 use super::led::{Led, isolation_of};
 use super::memory::Account;
 use super::service::Shares;
-use crate::config::OffsetReset;
 use crate::partition::{PartitionOp, PartitionOpResult};
 use crate::shard::{READ_TIME_MAX, execute_each};
 

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::ShareConfig;
 use coordinator::GroupId;
 use runtime::{Either, Semaphore, Watch, race};
 use share::{AckError, Acknowledgement, Outcome, RECORD_BYTES, SharePartition, Ticket};
@@ -15,7 +16,6 @@ use super::buffer::Buffer;
 use super::memory::{Account, Allowance, Charge};
 use super::readers::{Readers, Waiter};
 use super::sessions::Handle;
-use crate::config::ShareConfig;
 use crate::mutants::shares::{Mutant, is_on};
 use crate::partition::{Isolation, Partition, Role};
 use crate::shard::Shard;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use config::Pool;
 use coordinator::GroupId;
 use runtime::{LogRateLimiter, Queue, Sender};
 use share::Counts;
@@ -14,7 +15,6 @@ use wire::cluster::shares::Snapshot;
 use super::led::Led;
 use super::memory::Memory;
 use super::sessions::{Handle, Sessions, connection_of};
-use crate::config::Pool;
 use crate::coordinators::Peers;
 use crate::groups::Coordinators;
 use crate::shard::{Pending, Shard, Sharded};

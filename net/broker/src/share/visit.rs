@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 
+use config::ShareConfig;
 use share::{Delivery, Ticket, Want};
 use storage::ReadError;
 use types::{ErrorCode, LeaderEpoch, Monotonic, Offset, TopicPartition};
@@ -14,7 +15,6 @@ use super::readers::Waiter;
 use super::service::Shares;
 use super::sessions::Handle;
 use crate::api::{error_text, partition_error_code};
-use crate::config::ShareConfig;
 use crate::mutants::shares::{Mutant, is_on};
 use crate::partition::{Partition, PartitionError, Role};
 use crate::shard::{READ_TIME_MAX, Shard};

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use controller::{Reply, Request};
-use remote::Listing;
+use object_store::Listing;
 use runtime::{Queue, race};
 use tier::{CLAIMS, Claim, ClaimName, Fate, Key, TIERS, TierName};
 use types::{Monotonic, ShardId};

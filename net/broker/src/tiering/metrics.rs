@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use remote::{Metrics, Operation, Store};
+use object_store::{Metrics, Operation, Store};
 
 use crate::metrics::{Exposition, ShardReport, TierReport, TieringReport, families};
 use crate::shard::Shard;

@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use config::{Pool, TRANSACTIONS_TOPIC};
 use runtime::{Queue, Sender, oneshot};
 use storage::{FirstSequence, Log};
 use transaction::{
@@ -18,7 +19,6 @@ use transaction::{
 use types::{ByteCount, EpochOffset, Marker, Monotonic, PartitionIndex, TopicPartition};
 
 use super::markers;
-use crate::config::{Pool, TRANSACTIONS_TOPIC};
 use crate::controller::ProducerIds;
 use crate::coordinators::{Driver, Entry, Feature, Peers, ReplayError, State, batch, replay};
 use crate::partition::{Acks, AppendedBatch};

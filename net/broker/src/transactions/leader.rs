@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use config::TRANSACTIONS_TOPIC;
 use storage::OpenTransaction;
 use transaction::{Claim, PartitionName, Producer, Resolution, TransactionError};
 use types::{LeaderEpoch, PartitionIndex, ProducerId, TopicPartition};
@@ -12,7 +13,6 @@ use types::{LeaderEpoch, PartitionIndex, ProducerId, TopicPartition};
 use super::routing::{request_confirmations, request_resolution};
 use super::service::Transactions;
 use super::waits::{self, in_time};
-use crate::config::TRANSACTIONS_TOPIC;
 use crate::mutants::{self, Mutant};
 use crate::partition::{AppendRejection, Partition, Role};
 use crate::shard::Shard;

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use config::{OFFSETS_TOPIC, is_internal};
 use controller::image::LEVEL_TRANSACTIONS;
 use coordinator::GroupId;
 use server::{DeferredReply, Refusal, Reply, Request};
@@ -23,7 +24,6 @@ use crate::admin::auto_create;
 use crate::api::{
     Allowed, HandlerResult, Op, RequestContext, decode, find_partition, on, op, outcome, respond,
 };
-use crate::config::{OFFSETS_TOPIC, is_internal};
 use crate::controller::require_level;
 
 /// The first version of EndTxn that bumps the epoch (KIP-890).

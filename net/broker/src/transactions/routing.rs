@@ -1,5 +1,6 @@
 //! Routes requests to the coordinator of a transactional ID, on any shard or node.
 
+use config::TRANSACTIONS_TOPIC;
 use controller::Image;
 use runtime::Queue;
 use transaction::{
@@ -15,7 +16,6 @@ use super::error::check_remote;
 use super::peers::{location, marker_from_wire, name_to_wire};
 use super::service::Transactions;
 use crate::api::{Allowed, Op};
-use crate::config::TRANSACTIONS_TOPIC;
 use crate::coordinators::{self, ConnectionKind};
 use crate::shard::Shard;
 

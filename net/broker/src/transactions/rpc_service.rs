@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use config::TRANSACTIONS_TOPIC;
 use peer::{Connected, Identity};
 use runtime::Chunk;
 use transaction::{
@@ -19,7 +20,6 @@ use super::peers::{marker_from_wire, marker_to_wire, name_from_wire};
 use super::routing::{partition_of, submit_to};
 use super::service::Transactions;
 use crate::api::partition_id;
-use crate::config::TRANSACTIONS_TOPIC;
 use crate::coordinators::{Target, serve_call};
 use crate::shard::Shard;
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use broker::config::OFFSETS_TOPIC;
 use broker::http::Permission;
 use client::admin::{Config, ConfigResource, PartitionKey};
 use client::blocking::{Admin, Cluster};
+use config::OFFSETS_TOPIC;
 use controller::image::{LEVEL_FEATURE, LEVEL_TERM_IDS};
 use serde_json::{Value, json};
 use types::{CollectMap, NodeId};

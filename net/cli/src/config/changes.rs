@@ -1,8 +1,8 @@
 //! Builds, validates and prints config changes, for `riverrun config` and `riverrun topic`.
 
-use broker::config::kafka_text;
 use client::admin::{ConfigChange, ConfigResource};
 use client::blocking::{Admin, Cluster};
+use config::kafka_text;
 use serde_json::{Value, json};
 use types::CollectMap;
 

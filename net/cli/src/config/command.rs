@@ -1,9 +1,9 @@
 //! `riverrun config`: explains config keys, and reads and changes them in a cluster.
 
-use broker::config::{explain, explain_all};
 use clap::Subcommand;
 use client::admin::{Config as Configuration, ConfigChange, ConfigResource, ConfigSource};
 use client::blocking::{Admin, Cluster};
+use config::{explain, explain_all};
 use serde_json::{Map, Value, json};
 use types::NodeId;
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use broker::config::{ConfigText, Ignored, NodeConfig, NodeConfigError};
 use broker::rpc::ClusterSettings;
 use broker::security::{Certificates, check_logins};
+use config::{ConfigText, Ignored, NodeConfig, NodeConfigError};
 use serde_json::json;
 use types::CollectMap;
 

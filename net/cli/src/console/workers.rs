@@ -7,11 +7,11 @@ use std::thread;
 use std::time::Duration;
 
 use broker::causes::with_causes;
-use broker::config::is_kafka_alias;
 use broker::http::{ConsoleQuery, ConsoleRequest, Permission};
 use bytes::Bytes;
 use client::admin::{ConfigResource, ConfigSource};
 use client::blocking::{Admin, Cluster, ClusterOptions, Relay};
+use config::is_kafka_alias;
 use serde_json::{Value, json};
 use types::NodeId;
 

@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use client::blocking::{Cluster, ClusterOptions, Driver};
-use client::mirror::{Filter, Machine, Options};
+use client::blocking::{Cluster, ClusterOptions};
+use mirror::{Filter, Machine, Options};
 use regex::Regex;
 
+use super::driver::Driver;
 use crate::args::Common;
 use crate::connect;
 use crate::failure::{Failure, print_stderr};

@@ -3,8 +3,8 @@
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
-use client::mirror::{self, Notice, Options};
 use indicatif::{ProgressBar, ProgressStyle};
+use mirror::{self, Notice, Options};
 use serde_json::json;
 use types::Monotonic;
 

@@ -8,13 +8,12 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::Duration;
 
+use client::Error;
+use client::blocking::{Clock, ClusterOptions, Exchange};
+use client::connection::ClientResponse;
+use client::request::RequestId;
+use mirror::{Lane, Machine, Request, Route, Side};
 use types::Monotonic;
-
-use super::exchange::{Clock, ClusterOptions, Exchange};
-use crate::connection::ClientResponse;
-use crate::error::Error;
-use crate::mirror::{Lane, Machine, Request, Route, Side};
-use crate::request::RequestId;
 
 /// A connection and its thread end after this time without a request. Brokers close idle
 /// connections after ten minutes, which would make a request fail.
@@ -24,7 +23,7 @@ type Outcome = (RequestId, Result<ClientResponse, Error>);
 
 /// The channels need no limit of their own, because a machine has one request at a time per route.
 #[derive(Debug)]
-pub struct Driver<T> {
+pub(super) struct Driver<T> {
     machine: Machine<T>,
     source: ClusterOptions,
     target: ClusterOptions,
@@ -36,7 +35,7 @@ pub struct Driver<T> {
 }
 
 impl<T> Driver<T> {
-    pub fn new(machine: Machine<T>, source: ClusterOptions, target: ClusterOptions) -> Self {
+    pub(super) fn new(machine: Machine<T>, source: ClusterOptions, target: ClusterOptions) -> Self {
         let (sender, outcomes) = channel();
         Self {
             machine,
@@ -49,16 +48,16 @@ impl<T> Driver<T> {
         }
     }
 
-    pub fn machine(&mut self) -> &mut Machine<T> {
+    pub(super) fn machine(&mut self) -> &mut Machine<T> {
         &mut self.machine
     }
 
-    pub fn now(&self) -> Monotonic {
+    pub(super) fn now(&self) -> Monotonic {
         self.clock.now()
     }
 
     /// Runs the machine until it ends or `duration` has passed.
-    pub fn run_for(&mut self, duration: Duration) -> Option<T> {
+    pub(super) fn run_for(&mut self, duration: Duration) -> Option<T> {
         let until = self.now().after(duration);
         loop {
             if let Some(result) = self.machine.poll(self.now()) {

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
 
-use client::mirror::{Progress, State};
 use indicatif::{HumanBytes, HumanCount};
+use mirror::{Progress, State};
 use serde_json::{Value, json};
 use types::Monotonic;
 
@@ -117,7 +117,7 @@ impl fmt::Display for Reading {
 
 #[cfg(test)]
 mod tests {
-    use client::mirror::TopicStatus;
+    use mirror::TopicStatus;
 
     use super::*;
 

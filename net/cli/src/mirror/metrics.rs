@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use client::mirror::Progress;
+use mirror::Progress;
 
 use crate::failure::Failure;
 

@@ -1,10 +1,11 @@
 //! `riverrun mirror`: copies another cluster with every offset unchanged. The protocol is in
-//! [`client::mirror`].
+//! [`mirror`].
 
 mod access;
 mod args;
 mod command;
 mod copy;
+mod driver;
 mod meter;
 mod metrics;
 mod pair;

@@ -1,7 +1,7 @@
 //! Blocking clients of both clusters, for the commands that compare them.
 
 use client::blocking::Cluster;
-use client::mirror::Side;
+use mirror::Side;
 use types::name::host_and_port;
 
 use super::args::Clusters;

@@ -4,9 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use broker::causes::with_causes;
-use client::mirror::{
-    self, Options, Patience, Problem, Promotion, PromotionError, State, TopicStatus,
-};
+use mirror::{self, Options, Patience, Problem, Promotion, PromotionError, State, TopicStatus};
 use serde_json::{Value, json};
 
 use super::args::{Clusters, Selection};

@@ -10,9 +10,9 @@ use broker::causes::with_causes;
 use client::admin::{OffsetQuery, PartitionKey};
 use client::blocking::{Admin, Cluster, Peer};
 use client::consumer::Isolation;
-use client::mirror::{Comparison, Side};
 use client::request::NAMES_VERSION_MAX;
 use client::{BrokerError, Error};
+use mirror::{Comparison, Side};
 use types::{ErrorCode, NodeId, OffsetRange};
 use wire::messages::fetch;
 

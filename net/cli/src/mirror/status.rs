@@ -1,6 +1,6 @@
 //! `riverrun mirror status`.
 
-use client::mirror::{self, TopicStatus};
+use mirror::{self, TopicStatus};
 use serde_json::json;
 
 use super::args::{Clusters, Selection};

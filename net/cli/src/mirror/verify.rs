@@ -10,7 +10,7 @@ use std::time::Duration;
 use client::BrokerError;
 use client::admin::{OffsetQuery, PartitionKey};
 use client::blocking::{Admin, Cluster};
-use client::mirror::Side;
+use mirror::Side;
 use serde_json::json;
 use types::mirror::SOURCE_KEY;
 use types::{CollectMap, ErrorCode, Offset, OffsetRange};

@@ -15,9 +15,9 @@ use std::thread;
 use std::time::Duration;
 
 use broker::causes::with_causes;
-use broker::config::NodeConfig;
 use broker::node::{DescriptorBudget, Milestone, Plan, StartError, run_shard};
 use broker::rpc::ClusterSettings;
+use config::NodeConfig;
 use runtime::{LaunchOptions, Pinning};
 
 use super::args::{Dev, Serve};

@@ -19,7 +19,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::{fs, thread};
 
-use broker::config::{DEFAULT_REMOTE_DIRECTORY, ListenerAddress, NodeConfig};
+use config::{DEFAULT_REMOTE_DIRECTORY, ListenerAddress, NodeConfig};
 use rustix::process::{Pid, Signal, kill_process};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::low_level;
@@ -442,7 +442,7 @@ fn print_banner(
 #[cfg(test)]
 mod tests {
 
-    use broker::config::Voter;
+    use config::Voter;
 
     use super::*;
 

@@ -14,8 +14,8 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use broker::config::{Address, AddressUse};
 use bytes::Bytes;
+use config::{Address, AddressUse};
 use tls::{Authority, ClientAuth, ServerTls, Settings, StoreContents};
 
 use crate::failure::Failure;

@@ -15,8 +15,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use broker::config::{LogFormat, NodeConfig};
 use broker::node::AUDIT_CHANGE_FIELD;
+use config::{LogFormat, NodeConfig};
 use rustix::event::{PollFd, PollFlags, poll};
 use tracing::Metadata;
 use tracing_subscriber::filter::{LevelFilter, Targets};

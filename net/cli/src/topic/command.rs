@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use broker::causes::with_causes;
-use broker::config::kafka_text;
 use clap::Subcommand;
 use client::admin::{ConfigChange, ConfigResource, NewTopic};
 use client::blocking::{Admin, Cluster};
+use config::kafka_text;
 use serde_json::{Value, json};
 use types::{CollectMap, ErrorCode, NodeId};
 

@@ -47,12 +47,10 @@ pub use quotas::{
 pub use reassignments::{
     Reassignment, Targets, list_reassignments, reassign, reassigned, reassignments,
 };
-pub use results::{PartitionKey, PartitionResults, Results};
-pub(crate) use results::{assigned_partitions, by_topic, milliseconds};
-pub use share_groups::GroupOffset;
-pub(crate) use share_groups::{
-    describe_share_offsets, reset_share_offsets, share_offsets, share_offsets_reset,
-};
+pub(crate) use results::by_topic;
+pub use results::{PartitionKey, PartitionResults, Results, assigned_partitions, milliseconds};
+pub use share_groups::{GroupOffset, describe_share_offsets, share_offsets};
+pub(crate) use share_groups::{reset_share_offsets, share_offsets_reset};
 pub use topics::{
     CreatedTopic, NewTopic, create_partitions, create_topics, delete_topics, partitions_created,
     topics_created, topics_deleted,

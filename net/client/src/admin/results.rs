@@ -30,7 +30,7 @@ pub(crate) fn by_topic<'a>(
 
 /// Decodes the partitions of a consumer's assignment. The result is empty if the bytes are empty or
 /// do not use the consumer protocol.
-pub(crate) fn assigned_partitions(assignment: &Bytes) -> Vec<PartitionKey> {
+pub fn assigned_partitions(assignment: &Bytes) -> Vec<PartitionKey> {
     let assignment = Assignment::decode(assignment).unwrap_or_default();
     let topics = assignment.assigned_partitions.into_iter();
     let keys = topics.flat_map(|it| {
@@ -41,7 +41,7 @@ pub(crate) fn assigned_partitions(assignment: &Bytes) -> Vec<PartitionKey> {
 }
 
 /// Converts a timeout to int32 milliseconds, saturating on overflow.
-pub(crate) fn milliseconds(duration: Duration) -> i32 {
+pub fn milliseconds(duration: Duration) -> i32 {
     i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }
 

@@ -21,7 +21,7 @@ pub struct GroupOffset {
 }
 
 /// Builds a DescribeShareGroupOffsets request for all partitions of a group.
-pub(crate) fn describe_share_offsets(group: &str) -> describe::Request {
+pub fn describe_share_offsets(group: &str) -> describe::Request {
     let groups = vec![describe::Group {
         group_id: group.to_owned(),
         topics: None,
@@ -30,7 +30,7 @@ pub(crate) fn describe_share_offsets(group: &str) -> describe::Request {
 }
 
 /// Parses the response for a single group. Partitions without a start offset are omitted.
-pub(crate) fn share_offsets(
+pub fn share_offsets(
     response: describe::Response,
 ) -> Result<PartitionResults<GroupOffset>, BrokerError> {
     let mut results = PartitionResults::new();

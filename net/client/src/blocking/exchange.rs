@@ -85,7 +85,7 @@ impl Event {
 
 /// The open links and their requests in flight.
 #[derive(Debug)]
-pub(super) struct Exchange {
+pub struct Exchange {
     options: ClusterOptions,
     links: BTreeMap<LinkKey, Link>,
     in_flight: BTreeMap<CallId, Monotonic>,
@@ -97,7 +97,7 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    pub(super) fn new(options: ClusterOptions) -> Self {
+    pub fn new(options: ClusterOptions) -> Self {
         let (sender, inbox) = sync_channel(INBOX_FRAMES_MAX);
         Self {
             options,
@@ -151,7 +151,7 @@ impl Exchange {
     }
 
     /// Like [`Self::call`], for a request of any type.
-    pub(super) fn call_encoded(
+    pub fn call_encoded(
         &mut self,
         key: LinkKey,
         encode: impl FnOnce(&mut Connection) -> Result<Outgoing, Error>,
@@ -379,7 +379,7 @@ impl Exchange {
     }
 
     /// Opens a link, negotiates API versions and authenticates.
-    pub(super) fn open(&mut self, key: LinkKey, address: &str) -> Result<(), Error> {
+    pub fn open(&mut self, key: LinkKey, address: &str) -> Result<(), Error> {
         let limit = self.options.connect_timeout;
         let until = self.now().after(limit);
         let id = LinkId(self.link_next);
@@ -421,7 +421,7 @@ impl Exchange {
 
 /// A monotonic clock that starts at zero when it is created.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Clock {
+pub struct Clock {
     start: Instant,
 }
 
@@ -430,13 +430,13 @@ impl Clock {
         clippy::disallowed_methods,
         reason = "the blocking client runs outside the runtime"
     )]
-    pub(super) fn start() -> Self {
+    pub fn start() -> Self {
         Self {
             start: Instant::now(),
         }
     }
 
-    pub(super) fn now(&self) -> Monotonic {
+    pub fn now(&self) -> Monotonic {
         Monotonic::from_start(self.start.elapsed())
     }
 }

@@ -16,7 +16,6 @@
 mod admin;
 mod cluster;
 mod consumer;
-mod driver;
 mod exchange;
 mod group_consumer;
 mod groups;
@@ -30,8 +29,7 @@ mod users;
 pub use admin::Admin;
 pub use cluster::{Cluster, Peer};
 pub use consumer::Consumer;
-pub use driver::Driver;
-pub use exchange::{CallId, ClusterOptions, Event, wall_clock};
+pub use exchange::{CallId, Clock, ClusterOptions, Event, Exchange, wall_clock};
 pub use group_consumer::GroupConsumer;
 pub use link::Relay;
 pub use producer::Producer;

@@ -34,7 +34,7 @@ pub struct ConsumedRecord {
 
 /// The batches of one partition from one Fetch response.
 #[derive(Debug)]
-pub(crate) struct Fetched {
+pub struct Fetched {
     pub(super) topic: Arc<str>,
     pub(super) partition: i32,
     /// The fetch offset. The first batch may begin earlier, and those records are skipped.
@@ -59,7 +59,7 @@ pub(super) struct PartialBatch {
 
 impl Fetched {
     /// Wraps a response that belongs to no consumer. Its records have an empty topic name.
-    pub(crate) fn unassigned(from: i64, response: fetch::PartitionResponse) -> Self {
+    pub fn unassigned(from: i64, response: fetch::PartitionResponse) -> Self {
         Self {
             topic: Arc::default(),
             partition: response.partition_index,
@@ -72,13 +72,13 @@ impl Fetched {
     }
 
     /// Returns the offset after the batches that have been decoded.
-    pub(crate) fn position(&self) -> i64 {
+    pub fn position(&self) -> i64 {
         self.from
     }
 
     /// Returns the offset after the last complete batch, or `None` if there is no complete batch.
     /// Fails if a batch header is malformed.
-    pub(crate) fn end(bytes: &[u8]) -> Result<Option<i64>, RecordsFault> {
+    pub fn end(bytes: &[u8]) -> Result<Option<i64>, RecordsFault> {
         let mut end = None;
         for batch in Batches::new(bytes) {
             end = Some(batch_end(&batch?));
@@ -88,7 +88,7 @@ impl Fetched {
 
     /// Decodes the next records of the first batch. Returns `None` if no complete batch is left.
     /// Fails without returning any of these records if the batch or one of the records is corrupt.
-    pub(crate) fn next_records(
+    pub fn next_records(
         &mut self,
         headers_max: usize,
     ) -> Result<Option<VecDeque<ConsumedRecord>>, RecordsFault> {

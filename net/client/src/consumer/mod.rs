@@ -26,8 +26,8 @@ mod responses;
 #[cfg(test)]
 mod tests;
 
-pub use fetched::{ConsumedRecord, aborted_filter};
-pub(crate) use fetched::{Fetched, visit_records};
+pub(crate) use fetched::visit_records;
+pub use fetched::{ConsumedRecord, Fetched, aborted_filter};
 pub use machine::Consumer;
 pub use options::{ConsumerOptions, Isolation, OutOfRange, Start};
 pub use polling::{ConsumerRequest, RequestBody};

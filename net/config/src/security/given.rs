@@ -8,9 +8,9 @@ use super::jaas_file::JaasFile;
 use super::keys::{PROTOCOL_MAP, find, keys, shown_name};
 use super::protocol::{Protocol, parse_map};
 use super::settings::{Entry, ListenerSecurity, Security, listener_prefix};
-use crate::config::error::{Ignored, Location, NodeConfigError};
-use crate::config::key::{nearest, normalized, unquoted};
-use crate::config::listeners::ListenerAddress;
+use crate::error::{Ignored, Location, NodeConfigError};
+use crate::key::{nearest, normalized, unquoted};
+use crate::listeners::ListenerAddress;
 
 /// The beginnings of the names of security settings, after any prefix of a listener.
 const FAMILIES: &[&str] = &[
@@ -70,7 +70,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
 ];
 
 /// Returns whether a normalized name belongs in [`GivenSecurity`], even if it is not supported.
-pub(in crate::config) fn is_security_name(name: &str) -> bool {
+pub(crate) fn is_security_name(name: &str) -> bool {
     let has_family = |name: &str| FAMILIES.iter().any(|family| name.starts_with(family));
     match name.strip_prefix("listener.name.") {
         Some(rest) => {
@@ -84,23 +84,18 @@ pub(in crate::config) fn is_security_name(name: &str) -> bool {
 
 /// Security settings as they were typed, by normalized name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::config) struct GivenSecurity {
+pub(crate) struct GivenSecurity {
     entries: BTreeMap<String, Entry>,
-    pub(in crate::config) jaas_file: Option<JaasFile>,
+    pub(crate) jaas_file: Option<JaasFile>,
 }
 
 impl GivenSecurity {
-    pub(in crate::config) fn contains(&self, name: &str) -> bool {
+    pub(crate) fn contains(&self, name: &str) -> bool {
         self.entries.contains_key(&normalized(name))
     }
 
     /// Records a setting, and returns the location of the one that it overrides.
-    pub(in crate::config) fn set(
-        &mut self,
-        location: Location,
-        name: &str,
-        value: &str,
-    ) -> Option<Location> {
+    pub(crate) fn set(&mut self, location: Location, name: &str, value: &str) -> Option<Location> {
         let entry = Entry {
             location,
             name: shown_name(name),
@@ -113,7 +108,7 @@ impl GivenSecurity {
     }
 
     /// Returns a key which shows that the operator expects TLS or SASL on a listener.
-    pub(in crate::config) fn first_protection(&self) -> Option<&'static str> {
+    pub(crate) fn first_protection(&self) -> Option<&'static str> {
         self.entries.iter().find_map(|(name, entry)| {
             let (prefix, row) = find(name)?;
             let value = unquoted(entry.value.expose().trim());
@@ -124,10 +119,7 @@ impl GivenSecurity {
     }
 
     /// Checks all settings against the table and the node's client listeners.
-    pub(in crate::config) fn check(
-        mut self,
-        listen: &[ListenerAddress],
-    ) -> Result<Security, NodeConfigError> {
+    pub(crate) fn check(mut self, listen: &[ListenerAddress]) -> Result<Security, NodeConfigError> {
         let listeners = self.listeners(listen)?;
         let mut entries: Vec<_> = std::mem::take(&mut self.entries).into_iter().collect();
         entries.sort_by_key(|(_, entry)| match entry.location {

@@ -7,8 +7,8 @@ use sasl::{Mechanism, jaas, plain, providers};
 use types::{CollectMap, Secret};
 
 use super::settings::{Entry, Security, listener_prefix};
-use crate::config::error::{Ignored, Location, NodeConfigError};
-use crate::config::key::{normalized, unquoted};
+use crate::error::{Ignored, Location, NodeConfigError};
+use crate::key::{normalized, unquoted};
 
 const PROPERTY: &str = "java.security.auth.login.config";
 const SECTION: &str = "KafkaServer";
@@ -16,7 +16,7 @@ const KEY: &str = "sasl.jaas.config";
 
 /// A JAAS file that has not been read yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::config) struct JaasFile {
+pub(crate) struct JaasFile {
     path: String,
     /// The JVM's system properties, to which the file can refer as `${name}`.
     properties: BTreeMap<String, Secret>,
@@ -24,7 +24,7 @@ pub(in crate::config) struct JaasFile {
 
 impl JaasFile {
     /// Finds the file among the options of a JVM.
-    pub(in crate::config) fn in_options(options: &str) -> Option<Self> {
+    pub(crate) fn in_options(options: &str) -> Option<Self> {
         let words = unquoted(options.trim()).split_whitespace().map(unquoted);
         let pairs = words.filter_map(|it| it.strip_prefix("-D")?.split_once('='));
         let properties: BTreeMap<_, _> = pairs
@@ -41,7 +41,7 @@ impl JaasFile {
         format!("the JAAS file {} in KAFKA_OPTS", self.path)
     }
 
-    pub(in crate::config) fn ignored(&self, why: &str) -> Ignored {
+    pub(crate) fn ignored(&self, why: &str) -> Ignored {
         Ignored {
             location: Location::Environment,
             name: self.name(),

@@ -2,17 +2,17 @@
 
 use super::row::{SecurityKey, key, secret, text};
 use super::sasl_keys::SASL_KEYS;
-use crate::config::key::normalized;
-use crate::config::kind::Kind;
+use crate::key::normalized;
+use crate::kind::Kind;
 
 pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 
-pub(in crate::config) fn keys() -> impl Iterator<Item = &'static SecurityKey> {
+pub(crate) fn keys() -> impl Iterator<Item = &'static SecurityKey> {
     TLS_KEYS.iter().chain(SASL_KEYS)
 }
 
 /// Finds the key in a normalized name, which may have a prefix. Returns that prefix too.
-pub(in crate::config) fn find(name: &str) -> Option<(&str, &'static SecurityKey)> {
+pub(crate) fn find(name: &str) -> Option<(&str, &'static SecurityKey)> {
     let split = |row: &'static SecurityKey| {
         let prefix = name.strip_suffix(row.key.name)?;
         let is_listener = prefix.starts_with("listener.name.") && prefix.ends_with('.');
@@ -25,7 +25,7 @@ pub(in crate::config) fn find(name: &str) -> Option<(&str, &'static SecurityKey)
 }
 
 /// Returns the names of the settings with a secret value, including those that have no effect.
-pub(in crate::config) fn secret_keys() -> impl Iterator<Item = &'static str> {
+pub(crate) fn secret_keys() -> impl Iterator<Item = &'static str> {
     let rows = keys().filter(|row| row.is_secret);
     rows.map(|row| row.key.name).chain([
         "sasl.oauthbearer.client.credentials.client.secret",
@@ -35,7 +35,7 @@ pub(in crate::config) fn secret_keys() -> impl Iterator<Item = &'static str> {
 
 /// Returns the name of a security setting for messages. If it runs on after a secret key, a
 /// separator is missing, and the rest is a part of the secret.
-pub(in crate::config) fn shown_name(name: &str) -> String {
+pub(crate) fn shown_name(name: &str) -> String {
     let key = normalized(name);
     let ends = secret_keys().filter_map(|secret| Some(key.find(secret)? + secret.len()));
     match ends.min().filter(|&end| end < name.len()) {

@@ -1,14 +1,14 @@
 //! A row in the table of security keys.
 
-use crate::config::key::Key;
-use crate::config::kind::{Kind, Unit};
+use crate::key::Key;
+use crate::kind::{Kind, Unit};
 
 /// A key that can have the prefix of a listener.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::config) struct SecurityKey {
-    pub(in crate::config) key: Key,
+pub(crate) struct SecurityKey {
+    pub(crate) key: Key,
     /// Whether the value is read verbatim and never shown.
-    pub(in crate::config) is_secret: bool,
+    pub(crate) is_secret: bool,
 }
 
 pub(super) const fn key(

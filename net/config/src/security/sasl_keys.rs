@@ -1,8 +1,8 @@
 //! The rows for SASL in the table of security keys.
 
 use super::row::{SecurityKey, key, secret, text};
-use crate::config::key::INT_MAX;
-use crate::config::kind::{Kind, Unit};
+use crate::key::INT_MAX;
+use crate::kind::{Kind, Unit};
 
 const fn number(
     name: &'static str,

@@ -8,9 +8,9 @@ use types::Secret;
 use super::keys::find;
 use super::protocol::Protocol;
 use super::row::SecurityKey;
-use crate::config::error::{Ignored, Location, NodeConfigError};
-use crate::config::key::normalized;
-use crate::config::listeners::ListenerAddress;
+use crate::error::{Ignored, Location, NodeConfigError};
+use crate::key::normalized;
+use crate::listeners::ListenerAddress;
 
 /// A setting that the user has given.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Security {
     }
 
     /// Returns the settings of a node that has none.
-    pub(in crate::config) fn plaintext(listen: &[ListenerAddress]) -> Self {
+    pub fn plaintext(listen: &[ListenerAddress]) -> Self {
         let plaintext = |it: &ListenerAddress| ListenerSecurity {
             name: it.name.clone(),
             protocol: Protocol::Plaintext,
@@ -135,7 +135,7 @@ impl Security {
     }
 
     /// Returns the listeners on which a certificate is a login.
-    pub(crate) fn certificate_listeners(&self) -> impl Iterator<Item = &ListenerSecurity> {
+    pub fn certificate_listeners(&self) -> impl Iterator<Item = &ListenerSecurity> {
         let listeners = self.listeners.iter();
         listeners.filter(|it| !it.protocol.has_sasl() && self.client_auth(it) != ClientAuth::None)
     }
@@ -153,9 +153,7 @@ impl Security {
     }
 
     /// Returns the name, the key and the value of every setting. Secrets have no value.
-    pub(in crate::config) fn given(
-        &self,
-    ) -> impl Iterator<Item = (&str, &'static SecurityKey, Option<&str>)> {
+    pub(crate) fn given(&self) -> impl Iterator<Item = (&str, &'static SecurityKey, Option<&str>)> {
         let entries = self.entries.iter();
         let entries = entries.filter(|(_, entry)| !entry.value.expose().is_empty());
         entries.filter_map(|(name, entry)| {
@@ -175,7 +173,7 @@ impl Security {
     }
 
     /// Returns whether `name` is the location of a store, and `path` is its present value.
-    pub(crate) fn is_store_at(&self, name: &str, path: &str) -> bool {
+    pub fn is_store_at(&self, name: &str, path: &str) -> bool {
         let name = normalized(name);
         let Some((prefix, row)) = find(&name) else {
             return false;
@@ -274,11 +272,11 @@ impl<'a> Scope<'a> {
         MappingRules::parse(self.text(KEY).unwrap_or_default())
     }
 
-    pub(in crate::config) fn has_client_auth(&self) -> bool {
+    pub fn has_client_auth(&self) -> bool {
         self.secret("ssl.client.auth").is_some()
     }
 
-    pub(crate) fn client_auth(&self) -> ClientAuth {
+    pub fn client_auth(&self) -> ClientAuth {
         match self.text("ssl.client.auth") {
             Some("required") => ClientAuth::Required,
             Some("requested") => ClientAuth::Requested,

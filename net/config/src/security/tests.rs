@@ -2,7 +2,7 @@
 
 use tls::ClientAuth;
 
-use crate::config::{ConfigText, NodeConfig, NodeConfigError, Protocol};
+use crate::{ConfigText, NodeConfig, NodeConfigError, Protocol};
 
 const LISTENERS: &str = "listeners=SSL://:1,SASL_SSL://:2,IN-1://:3,CONTROLLER://:4
 controller.listener.names=CONTROLLER

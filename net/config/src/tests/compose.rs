@@ -1,6 +1,6 @@
 //! Tests of Kafka's cluster settings, as files and as the variables of container images.
 
-use crate::config::{ConfigText, NodeConfig};
+use crate::{ConfigText, NodeConfig};
 
 /// A broker of a cluster with dedicated controllers.
 const BROKER: &str = "\

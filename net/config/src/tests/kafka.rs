@@ -6,11 +6,11 @@ use std::sync::Arc;
 use controller::image::Configs;
 use controller::{ConfigRefusal, ConfigSchema as _, Image, ResourceKind};
 
-use crate::config::describe::describe_topic;
-use crate::config::key::ConfigType;
-use crate::config::layers::ConfigSource;
-use crate::config::node::NodeConfig;
-use crate::config::schema::Schema;
+use crate::describe::describe_topic;
+use crate::key::ConfigType;
+use crate::layers::ConfigSource;
+use crate::node::NodeConfig;
+use crate::schema::Schema;
 
 /// The recorded behavior of one config on a Kafka broker.
 struct Row {

@@ -12,12 +12,12 @@ use record::{Compression, TimestampType};
 use storage::{Compaction, Durability, LogConfig};
 use types::{ByteCount, NodeId, TimestampMs, TopicId, TopicName};
 
-use crate::config::describe::{ConfigEntry, describe_all_brokers, describe_broker, describe_topic};
-use crate::config::key::ConfigType;
-use crate::config::layers::ConfigSource;
-use crate::config::node::NodeConfig;
-use crate::config::schema::Schema;
-use crate::config::topic::TopicConfig;
+use crate::describe::{ConfigEntry, describe_all_brokers, describe_broker, describe_topic};
+use crate::key::ConfigType;
+use crate::layers::ConfigSource;
+use crate::node::NodeConfig;
+use crate::schema::Schema;
+use crate::topic::TopicConfig;
 
 /// A node with one topic, and a controller that uses the real schema.
 struct Fixture {

@@ -1,6 +1,6 @@
 //! Tests the parsing of files and settings, and the error messages.
 
-use crate::config::node::NodeConfig;
+use crate::node::NodeConfig;
 
 fn error_message(toml: &str) -> String {
     NodeConfig::parse::<&str>(toml, &[])

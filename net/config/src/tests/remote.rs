@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use controller::image::Configs;
 use controller::{ConfigRefusal, ConfigSchema as _, Image, ResourceKind};
-use remote::Settings;
+use object_store::Settings;
 use types::ByteCount;
 
-use crate::config::schema::Schema;
-use crate::config::{ConfigText, NodeConfig, Pool, remote_rates};
+use crate::schema::Schema;
+use crate::{ConfigText, NodeConfig, Pool, remote_rates};
 
 const ON: &str = "remote.log.storage.system.enable=true";
 

@@ -2,9 +2,8 @@
 
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
-use proptest::test_runner::RngSeed;
 
-use crate::config::{ConfigText, NodeConfig, SaslConfig, security};
+use crate::{ConfigText, NodeConfig, SaslConfig, security};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const ENV_CLASS: &str = "org.apache.kafka.common.config.provider.EnvVarConfigProvider";
@@ -404,7 +403,7 @@ fn damaged(text: &str, edits: &[(Index, Option<char>)]) -> String {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1500, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 1500, ..ProptestConfig::default() })]
 
     #[test]
     fn no_secret_setting_is_ever_printed(

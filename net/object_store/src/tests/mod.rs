@@ -3,6 +3,5 @@
 mod credentials;
 mod directory;
 mod s3;
-#[cfg(feature = "sim")]
 mod store;
 mod support;

@@ -135,7 +135,6 @@ fn reads_are_delayed_neither_by_failing_writes_nor_by_missing_objects() {
     });
 }
 
-#[cfg(feature = "uring")]
 #[test]
 fn a_shard_runs_more_requests_than_it_has_threads() {
     runtime::testing::on_uring("threads", |dir| async move {

@@ -2,7 +2,6 @@
 
 use proptest::prelude::*;
 use proptest::sample::Index;
-use proptest::test_runner::RngSeed;
 use types::Secret;
 
 use super::support::{NOW, PROVIDER, claims, rules, step};
@@ -57,8 +56,6 @@ fn message() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
     #[test]
     fn arbitrary_messages_never_authenticate(first in message(), second in message()) {
         for mechanism in Mechanism::ALL {

@@ -241,9 +241,32 @@ fn check_fetch_response(body: &Bytes, version: i16) {
     assert_eq!(size, bytes.len());
     assert_eq!(
         bytes,
-        response.encode(version).unwrap().into_bytes(),
+        response.encode_response(version).unwrap().into_bytes(),
         "v{version}"
     );
+}
+
+#[test]
+fn the_fetch_writer_replaces_an_error_code_that_the_version_lacks() {
+    let partition = fetch::PartitionResponse {
+        error_code: 78,
+        records: Some(Bytes::new()),
+        ..Default::default()
+    };
+    let topic = fetch::TopicResponse {
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    let response = fetch::Response {
+        responses: vec![topic],
+        ..Default::default()
+    };
+    for (version, expected) in [(4, 6), (10, 6), (11, 78)] {
+        check_fetch_response(&response.encode(version).unwrap().into_bytes(), version);
+        let sent = response.encode_response(version).unwrap().into_bytes();
+        let sent = fetch::Response::decode(&sent, version).unwrap();
+        assert_eq!(sent.responses[0].partitions[0].error_code, expected);
+    }
 }
 
 #[test]

@@ -205,7 +205,6 @@ fn runs_behave_like_one_state_for_each_offset() {
     assert!(all.iter().all(|it| *it > 500), "{counts:?}");
 }
 
-#[cfg(feature = "mutants")]
 mod mutants {
     use share::mutants::{Mutant, choose};
 

@@ -9,7 +9,6 @@ mod commits;
 mod directories;
 mod formats;
 mod garbage;
-#[cfg(feature = "mutants")]
 mod mutants;
 mod recovery;
 mod support;

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use broker::config::NodeConfig;
 use broker::controller::{ControllerDriver, LocalController};
 use broker::node::{Milestone, Plan, run};
 use broker::rpc::ClusterSettings;
 use broker::shard::{Shard, ShardMesh};
+use config::NodeConfig;
 use runtime::sim::{Crash, NodeHandle, Simulation};
 use runtime::{Mesh, Signal};
 use types::ByteCount;

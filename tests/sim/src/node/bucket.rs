@@ -10,7 +10,7 @@ use std::time::Duration;
 use broker::shard::Shard;
 use bytes::Bytes;
 use controller::Image;
-use remote::{Backend, Cause, Error, Listing, Page, Range, Request, Response, Store};
+use object_store::{Backend, Cause, Error, Listing, Page, Range, Request, Response, Store};
 use storage::Footer;
 use tier::{TIERS, TierName};
 use types::{ByteCount, Monotonic, PartitionIndex, TopicId, TopicPartition};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use broker::config::NodeConfig;
+use config::NodeConfig;
 use types::ByteCount;
 
 use super::bucket::Conditions;

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use broker::config::NodeConfig;
 use broker::node::{Plan, run_shard};
 use broker::rpc::ClusterSettings;
+use config::NodeConfig;
 use runtime::Mesh;
 use runtime::sim::{DiskPlan, NetworkPlan, NodeHandle, Simulation};
 

@@ -223,7 +223,6 @@ impl WriteHalf {
                     let (position, wanted) = (*position, (*length).min(FILE_STEP_MAX));
                     let reader = match &reader.0 {
                         FileReaderBackend::Sim(reader) => reader.clone(),
-                        #[cfg(feature = "uring")]
                         FileReaderBackend::Uring(_) => {
                             unreachable!("the file belongs to another backend")
                         }

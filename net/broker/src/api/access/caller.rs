@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use bytes::Bytes;
+use config::{NodeConfig, is_internal};
 use controller::Image;
 use controller::acl::{Operation, Ruling, Subject};
 use controller::image::LEVEL_FEATURE;
@@ -15,7 +16,6 @@ use wire::messages::{create_topics, update_features};
 
 use super::on::Resource;
 use super::op::Op;
-use crate::config::{NodeConfig, is_internal};
 use crate::mutants::{self, Mutant};
 
 /// A client's status according to the settings of the node that it is connected to.

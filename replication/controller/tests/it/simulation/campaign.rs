@@ -32,7 +32,6 @@ fn a_seed_reproduces_its_run() {
     assert_ne!(run(7).trace(), run(8).trace());
 }
 
-#[cfg(feature = "mutants")]
 mod mutants {
     use std::panic;
 

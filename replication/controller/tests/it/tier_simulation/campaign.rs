@@ -142,7 +142,6 @@ fn a_seed_reproduces_its_run() {
     assert_eq!(run(7), run(7));
 }
 
-#[cfg(feature = "mutants")]
 mod mutants {
     use std::panic;
 

@@ -13,5 +13,4 @@ mod topics;
 mod world;
 
 pub(crate) use topics::Topics;
-#[cfg(feature = "mutants")]
 pub(crate) use world::run;

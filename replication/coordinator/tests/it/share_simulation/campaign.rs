@@ -10,7 +10,6 @@ fn no_run_violates_a_guarantee() {
     assert!(confirmed > 2_000, "too few records were acknowledged");
 }
 
-#[cfg(feature = "mutants")]
 pub(super) mod mutants {
     use std::fmt::Debug;
 

@@ -10,5 +10,4 @@ mod checks;
 mod leader;
 mod world;
 
-#[cfg(feature = "mutants")]
 pub(crate) use campaign::mutants::SHARE_MUTANTS;

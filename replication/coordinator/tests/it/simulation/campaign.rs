@@ -26,7 +26,6 @@ fn a_run_is_determined_by_its_seed() {
     assert_ne!(trace(7), trace(8));
 }
 
-#[cfg(feature = "mutants")]
 mod mutants {
     use std::panic;
 

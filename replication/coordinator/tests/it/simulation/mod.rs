@@ -3,7 +3,7 @@
 //! replays its log.
 //!
 //! The seed is enough to reproduce a failure. `invariants` lists the properties that are checked.
-//! Mutants show that the checks can fail: `cargo test -p riverrun-coordinator --features mutants`.
+//! Mutants show that the checks can fail: `cargo test -p riverrun-coordinator mutants`.
 
 mod campaign;
 mod invariants;

@@ -55,7 +55,6 @@ fn a_seed_reproduces_its_run() {
     assert_ne!(trace(7), trace(8));
 }
 
-#[cfg(feature = "mutants")]
 mod mutants {
     use std::panic;
 

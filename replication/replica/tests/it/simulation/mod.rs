@@ -4,7 +4,7 @@
 //! The simulated brokers drive this crate's state machines as the real broker does. The simulated
 //! controller follows the rules of the real one. It never fails, but its messages can be lost. The
 //! seed is enough to reproduce a failure. Mutants of this crate and of the simulated cluster show
-//! that the checks can fail: `cargo test -p riverrun-replica --features mutants`.
+//! that the checks can fail: `cargo test -p riverrun-replica mutants`.
 
 mod broker;
 mod campaign;
@@ -16,7 +16,6 @@ mod following;
 mod invariants;
 mod leading;
 mod messages;
-#[cfg(feature = "mutants")]
 mod mutants;
 mod process;
 mod registration;

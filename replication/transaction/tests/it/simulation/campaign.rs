@@ -20,7 +20,6 @@ fn transactions_are_atomic_and_never_hang() {
     assert!(committed as u64 > 10 * seeds, "only {committed} commits");
 }
 
-#[cfg(feature = "mutants")]
 mod mutants {
     use transaction::{Mutant, choose};
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use client::admin::PartitionKey;
-use client::mirror::{Side, State, TopicStatus};
+use mirror::{Side, State, TopicStatus};
 
 use super::ledger::{Checked, Ledger, OFFSETS, RECORDS, TRANSACTIONS, fail};
 use super::logs::{Content, Found, Log};
@@ -76,7 +76,7 @@ impl Run<'_> {
             let monitors: Vec<Vec<TopicStatus>> = monitors.collect();
             let mut checked = monitors.iter().try_for_each(|it| self.check_states(it));
             if checked.is_ok() {
-                let machine = client::mirror::status(copier::options(&self.state, false));
+                let machine = mirror::status(copier::options(&self.state, false));
                 let (state, rng) = (Rc::clone(&self.state), self.rng.fork());
                 let found = self.finish("status", copier::drive(state, machine, "status", rng))?;
                 checked = match found.map(|it| with_remembered(it, &monitors)) {

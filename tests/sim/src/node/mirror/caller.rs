@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use client::admin::{self, PartitionKey};
-use client::mirror::Side;
+use mirror::Side;
 use wire::Call;
 use wire::messages::find_coordinator;
 

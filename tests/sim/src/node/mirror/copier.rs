@@ -1,4 +1,4 @@
-//! Runs a machine of `client::mirror` over simulated TCP, and watches what passes.
+//! Runs a machine of `mirror` over simulated TCP, and watches what passes.
 //!
 //! The network may delay a change to the target for so long that the machine has given up on it, or
 //! that the topic has been promoted when it arrives.
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::connection::{ClientResponse, Outgoing};
-use client::mirror::{Filter, Machine, Options, Request, Route, Side};
+use mirror::{Filter, Machine, Options, Request, Route, Side};
 use runtime::{Either, LocalQueue, Queue, TaskGroup};
 use wire::Message as _;
 use wire::api::ApiKey;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use client::admin::{self, ConfigChange, ConfigResource, Election, PartitionKey};
-use client::mirror::Side;
+use mirror::Side;
 use runtime::sim::{Crash, DiskPlan, NodeHandle};
 use types::NodeId;
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::{Committed, PartitionKey};
-use client::mirror::Side;
+use mirror::Side;
 use types::{TopicId, TransactionResult};
 
 use super::logs::{Content, Entry, Found, Log};

@@ -1,4 +1,4 @@
-//! A mirror run: two clusters of one or three nodes, and two copiers that run `client::mirror`.
+//! A mirror run: two clusters of one or three nodes, and two copiers that run `mirror`.
 //!
 //! ```text
 //!   writers, operator ──► source ──► copiers ──► target ◄── readers, writers, promotion

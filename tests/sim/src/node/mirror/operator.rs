@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use client::admin::{self, ConfigChange, ConfigResource, NewTopic};
-use client::mirror::Side;
+use mirror::Side;
 use types::TopicId;
 use wire::messages::{delete_records, delete_topics};
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use client::admin::PartitionKey;
-use client::mirror::{Machine, Options, Patience, Promotion, PromotionError, Side};
+use mirror::{Machine, Options, Patience, Promotion, PromotionError, Side};
 use runtime::sim::{Crash, NodeHandle};
 use types::TopicId;
 use wire::api::ApiKey;
@@ -211,12 +211,12 @@ impl Run<'_> {
             keeps_groups_ahead,
             ..copier::options(&self.state, true)
         };
-        self.start_command("promote", client::mirror::promote(options, patience))
+        self.start_command("promote", mirror::promote(options, patience))
     }
 
     fn start_force(&mut self) -> Command {
         let options = copier::options(&self.state, true);
-        let machine = client::mirror::force(options, Duration::from_secs(10));
+        let machine = mirror::force(options, Duration::from_secs(10));
         self.start_command("force", machine)
     }
 

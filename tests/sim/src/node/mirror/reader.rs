@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::admin::{self, Committed, NAMES_VERSION_MAX, OffsetQuery, PartitionKey};
-use client::mirror::Side;
+use mirror::Side;
 use wire::messages::find_coordinator::KEY_GROUP;
 use wire::messages::{fetch, offset_fetch};
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::mirror::{Monitor, Side};
 use controller::image::Configs;
+use mirror::{Monitor, Side};
 use runtime::sim::{Crash, NodeHandle, Simulation};
 use runtime::{Either, Mesh};
 use types::TopicId;
@@ -110,7 +110,7 @@ impl<'a> Run<'a> {
     /// Starts a new copier process unless this one is running.
     pub(super) fn start_copier(&mut self, index: usize) {
         if !self.copiers.contains_key(&index) {
-            let (machine, monitor) = client::mirror::copy(copier::options(&self.state, false));
+            let (machine, monitor) = mirror::copy(copier::options(&self.state, false));
             let (state, rng) = (Rc::clone(&self.state), self.rng.fork());
             let name = format!("copier {index}");
             self.trace(&format!("{name} starts"));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::mirror::Side;
+use mirror::Side;
 use runtime::sim::Simulation;
 use runtime::{Queue, TaskGroup};
 

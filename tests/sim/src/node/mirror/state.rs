@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use client::admin::PartitionKey;
-use client::mirror::Side;
 use controller::Image;
+use mirror::Side;
 use types::{Monotonic, TopicId};
 use wire::api::ApiKey;
 

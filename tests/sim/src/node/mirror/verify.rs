@@ -1,7 +1,7 @@
 //! Runs the comparison of `riverrun mirror verify` on one partition.
 
 use client::admin::{OffsetQuery, PartitionKey};
-use client::mirror::{Comparison, Side};
+use mirror::{Comparison, Side};
 use types::{Offset, OffsetRange};
 
 use super::caller::Caller;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use client::admin::{self, Committed, NAMES_VERSION_MAX, PartitionKey};
-use client::mirror::Side;
+use mirror::Side;
 use record::{BatchBuilder, Compression, Header, NewRecord};
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use wire::messages::find_coordinator::{KEY_GROUP, KEY_TRANSACTION};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 
-use broker::config::NodeConfig;
 use broker::controller::ControllerDriver;
 use broker::shard::Shard;
+use config::NodeConfig;
 use runtime::sim::{DiskImage, NodeHandle, Simulation};
 use types::{ByteCount, NodeId};
 
