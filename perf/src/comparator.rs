@@ -1,8 +1,5 @@
 //! Runs the scenarios on two revisions and produces a verdict for each.
 
-use std::collections::BTreeMap;
-use std::fs;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
 use perf::statistics::{interval, median};
@@ -16,6 +13,7 @@ use crate::error::Error;
 use crate::figures::{self, Figure};
 use crate::load::{Disturbance, LoadRunner};
 use crate::measurements::{Measured, Measurements, Run};
+use crate::noise::Noise;
 use crate::pairs::Side;
 use crate::process::{Interrupt, unix_time};
 use crate::report::{Change, Comparison, Cost, Decided, FigureComparison, Kind, Machine, Scenario};
@@ -434,59 +432,3 @@ fn notes(measurements: &Measurements, figure: &str, has_verdict: bool) -> Vec<St
 
 /// Below this CPU time, the kernel's 10 ms accounting granularity exceeds 2 % of a run.
 const CPU_SECONDS_MIN: f64 = 0.5;
-
-/// The number of most recent ratios to keep per scenario.
-const RATIOS_MAX: usize = 200;
-
-/// Log-ratios between runs of the same build, by scenario and machine. They are stored in the cache
-/// and raise the detection threshold of later comparisons.
-#[derive(Debug)]
-struct Noise {
-    file: PathBuf,
-    machine: Machine,
-    ratios: BTreeMap<String, Vec<f64>>,
-}
-
-impl Noise {
-    /// Reads the file. A missing file counts as empty.
-    fn read(cache: &Path, machine: &Machine) -> Result<Self, Error> {
-        let file = cache.join("noise.json");
-        let ratios = match fs::read(&file) {
-            Ok(bytes) => serde_json::from_slice(&bytes)?,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
-            Err(error) => return Err(Error::file(&file)(error)),
-        };
-        Ok(Self {
-            file,
-            machine: machine.clone(),
-            ratios,
-        })
-    }
-
-    /// Returns the ratios recorded for a scenario. Changing the scenario's definition invalidates
-    /// them.
-    fn of(&self, name: &str, load: &Load, figure: &str) -> &[f64] {
-        let ratios = self.ratios.get(&self.key(name, load, figure));
-        ratios.map_or(&[], Vec::as_slice)
-    }
-
-    /// Appends ratios for a scenario and saves the file.
-    fn add(&mut self, name: &str, load: &Load, figure: &str, new: &[f64]) -> Result<(), Error> {
-        let key = self.key(name, load, figure);
-        let ratios = self.ratios.entry(key).or_default();
-        ratios.extend_from_slice(new);
-        ratios.drain(..ratios.len().saturating_sub(RATIOS_MAX));
-        // Replace the file atomically.
-        let next = self.file.with_extension("next");
-        fs::write(&next, serde_json::to_vec(&self.ratios)?).map_err(Error::file(&next))?;
-        fs::rename(&next, &self.file).map_err(Error::file(&self.file))
-    }
-
-    fn key(&self, name: &str, load: &Load, figure: &str) -> String {
-        let mut hasher = DefaultHasher::new();
-        self.machine.hash(&mut hasher);
-        (&load.start, &load.environment, &load.prepare).hash(&mut hasher);
-        (&load.measure, figure, load.nodes, &load.files, &load.setup).hash(&mut hasher);
-        format!("{name} {:016x}", hasher.finish())
-    }
-}

@@ -29,6 +29,7 @@ mod figures;
 mod history;
 mod load;
 mod measurements;
+mod noise;
 mod pairs;
 mod process;
 mod report;
