@@ -19,6 +19,9 @@ inputs:
   allow:
     description: Fail only if a scenario is worse by more than this percentage
     default: "0"
+  allow-unmeasured:
+    description: Whether to pass if a scenario could not be measured, for example on a busy runner
+    default: "false"
   comment:
     description: Whether to post the result as a pull request comment. Requires write permission for pull-requests
     default: "false"
@@ -27,7 +30,7 @@ inputs:
     default: ${{ github.token }}
 outputs:
   verdict:
-    description: ok or worse
+    description: ok, worse, unmeasured or wrong
     value: ${{ steps.compare.outputs.verdict }}
 runs:
   using: composite
@@ -49,11 +52,13 @@ runs:
         SCENARIOS: ${{ inputs.scenarios }}
         KIND: ${{ inputs.kind }}
         ALLOW: ${{ inputs.allow }}
+        ALLOW_UNMEASURED: ${{ inputs.allow-unmeasured }}
       run: |
         arguments=(--base "$BASE" --head "$HEAD" --allow "$ALLOW" --format markdown)
         if [ -n "$CONFIG" ]; then arguments+=(--config "$CONFIG"); fi
         if [ -n "$SCENARIOS" ]; then arguments+=(--scenarios "$SCENARIOS"); fi
         if [ -n "$KIND" ]; then arguments+=(--kind "$KIND"); fi
+        if [ "$ALLOW_UNMEASURED" = true ]; then arguments+=(--allow-unmeasured); fi
         git cat-file -e "$BASE^{commit}" 2>/dev/null || git fetch --quiet --depth=1 origin "$BASE"
         status=0
         "$RUNNER_TEMP/riverrun-perf/release/riverrun-perf" compare "${arguments[@]}" >"$RUNNER_TEMP/performance.md" || status=$?
@@ -61,6 +66,8 @@ runs:
         case $status in
         0) echo "verdict=ok" >>"$GITHUB_OUTPUT" ;;
         1) echo "verdict=worse" >>"$GITHUB_OUTPUT" ;;
+        3) echo "verdict=unmeasured" >>"$GITHUB_OUTPUT" ;;
+        4) echo "verdict=wrong" >>"$GITHUB_OUTPUT" ;;
         *) exit "$status" ;;
         esac
     - name: Comment

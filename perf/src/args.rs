@@ -6,7 +6,8 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 /// Compares the performance of two revisions of a Kafka-compatible broker.
 ///
-/// Exit codes: 0 no regression, 1 a scenario got worse, 2 invalid usage or a failure.
+/// Exit codes: 0 no regression, 1 a scenario got worse, 2 invalid usage or a failure, 3 not
+/// measured, 4 records were lost, repeated, reordered or changed.
 #[derive(Debug, Parser)]
 #[command(name = "riverrun-perf", version)]
 pub(crate) struct Arguments {
@@ -76,8 +77,11 @@ pub(crate) struct Compare {
     #[arg(long, value_enum, default_value = "text")]
     pub(crate) format: Format,
     /// Exit with 0 unless a scenario is worse by more than this
-    #[arg(long, value_name = "PERCENT", default_value = "0")]
+    #[arg(long, value_name = "PERCENT", default_value = "0", value_parser = percentage)]
     pub(crate) allow: f64,
+    /// Exit with 0 instead of 3 if a scenario could not be measured
+    #[arg(long)]
+    pub(crate) allow_unmeasured: bool,
     /// Append the result to a history file
     #[arg(long, value_name = "FILE")]
     pub(crate) append: Option<PathBuf>,
@@ -119,6 +123,13 @@ pub(crate) struct History {
     /// Write an HTML page with charts
     #[arg(long, value_name = "FILE")]
     pub(crate) html: Option<PathBuf>,
+}
+
+/// Parses `5` or `5%`.
+fn percentage(text: &str) -> Result<f64, &'static str> {
+    let number = text.strip_suffix('%').unwrap_or(text).trim().parse().ok();
+    let number = number.filter(|it: &f64| it.is_finite() && *it >= 0.0);
+    number.ok_or("expected a percentage of at least 0, such as 5 or 2.5%")
 }
 
 #[cfg(test)]

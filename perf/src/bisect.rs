@@ -5,7 +5,7 @@
 
 use crate::comparator::{Comparator, Revisions};
 use crate::error::Error;
-use crate::report::Comparison;
+use crate::report::{Allowance, Comparison, Outcome, Report};
 use crate::repository::Revision;
 use crate::verdict::Verdict;
 
@@ -89,16 +89,20 @@ fn change(comparison: &Comparison) -> Result<(String, f64), Error> {
             "bisect needs exactly one scenario; select it with --scenarios".to_owned(),
         ));
     };
-    match (scenario.verdict, scenario.reason()) {
-        (Verdict::Worse | Verdict::Better, Some(cost)) => {
-            Ok((cost.compared.figure.clone(), cost.compared.ratio.ln()))
-        }
-        (verdict, _) => Err(Error::Usage(format!(
-            "there is nothing to search for: {} is {}",
-            scenario.name,
-            verdict.word()
-        ))),
+    let with = |verdict| scenario.decided.iter().find(|it| it.verdict == verdict);
+    if let Some(changed) = with(Verdict::Worse).or_else(|| with(Verdict::Better)) {
+        let compared = &changed.cost.compared;
+        return Ok((compared.figure.clone(), compared.ratio.ln()));
     }
+    Err(Error::Usage(match scenario.verdict {
+        Verdict::Wrong | Verdict::Unmeasured => {
+            Report::new(comparison, Allowance::default()).summary
+        }
+        verdict => {
+            let (name, verdict) = (&scenario.name, verdict.word());
+            format!("there is nothing to search for: {name} is {verdict}")
+        }
+    }))
 }
 
 fn locate(
@@ -118,12 +122,19 @@ fn locate(
             Err(Error::Head { .. }) => return Ok((Position::Unclear, None)),
             Err(error) => return Err(error),
         };
+        let report = Report::new(&comparison, Allowance::default());
+        if report.outcome == Outcome::Wrong {
+            eprintln!("{}", report.summary);
+            break;
+        }
         let costs = comparison.scenarios.iter().flat_map(|it| &it.decided);
         let costs = costs
             .map(|it| &it.cost)
             .find(|it| it.compared.figure == figure);
         let position = costs.map_or(Position::Unclear, |cost| {
-            side(cost.compared.low.ln(), cost.compared.high.ln(), total)
+            let it = &cost.compared;
+            let [low, high] = [it.low, it.high].map(|end| end.unwrap_or(it.ratio).ln());
+            side(low, high, total)
         });
         if position != Position::Unclear {
             return Ok((position, Some(comparison)));

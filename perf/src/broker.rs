@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use crate::builds::Build;
@@ -68,11 +68,7 @@ impl Cluster {
         let addresses: Vec<_> = cluster.nodes.iter().map(|it| it.address).collect();
         for address in addresses {
             while TcpStream::connect(address).is_err() {
-                let mut ended = None;
-                for process in &mut cluster.processes {
-                    ended = ended.or(process.wait(POLL_INTERVAL, interrupt)?);
-                }
-                let problem = match ended {
+                let problem = match cluster.exited(POLL_INTERVAL, interrupt)? {
                     Some(status) => format!("the broker exited with {status}"),
                     None if now() > end => {
                         let seconds = START_TIMEOUT.as_secs();
@@ -86,20 +82,38 @@ impl Cluster {
         Ok(Ok(cluster))
     }
 
+    /// Waits up to `limit` for each broker, and returns the status of the first that has exited.
+    pub(crate) fn exited(
+        &mut self,
+        limit: Duration,
+        interrupt: &Interrupt,
+    ) -> Result<Option<ExitStatus>, Error> {
+        for process in &mut self.processes {
+            if let Some(status) = process.wait(limit, interrupt)? {
+                return Ok(Some(status));
+            }
+        }
+        Ok(None)
+    }
+
     /// Returns the brokers' addresses, separated by commas.
     pub(crate) fn addresses(&self) -> String {
         let addresses: Vec<_> = self.nodes.iter().map(|it| it.address.to_string()).collect();
         addresses.join(",")
     }
 
-    /// Returns the PIDs to measure, separated by commas. They are those of the listening processes,
-    /// which may be children of start scripts.
+    /// Returns the PIDs to measure, separated by commas. The listening processes come first. A
+    /// start script follows, because its other children may do the work.
     pub(crate) fn pids(&self) -> String {
-        let pid = |(node, process): (&Node, &Process)| {
-            let listening = listener(node.address.port());
-            listening.unwrap_or_else(|| process.id()).to_string()
-        };
-        let pids: Vec<_> = self.nodes.iter().zip(&self.processes).map(pid).collect();
+        let ports = self.nodes.iter().map(|it| it.address.port());
+        let started = self.processes.iter().map(Process::id);
+        let mut pids = Vec::new();
+        for pid in ports.filter_map(listener).chain(started) {
+            if !pids.contains(&pid) {
+                pids.push(pid);
+            }
+        }
+        let pids: Vec<_> = pids.iter().map(u32::to_string).collect();
         pids.join(",")
     }
 

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -67,6 +67,13 @@ impl Profile {
             }
         }
         Some(profile)
+    }
+
+    fn add(&mut self, other: Self) {
+        self.instructions += other.instructions;
+        for (name, count) in other.functions {
+            *self.functions.entry(name).or_insert(0.0) += count;
+        }
     }
 }
 
@@ -185,6 +192,10 @@ const COUNT_TIMEOUT: Duration = Duration::from_mins(20);
 const TUNABLES: &str = "glibc.cpu.x86_rep_movsb_threshold=0x7fffffffffffffff:\
                       glibc.cpu.x86_rep_stosb_threshold=0x7fffffffffffffff";
 
+/// Callgrind writes its counts and resets them before these functions. Otherwise a child would
+/// count its parent's work again, and a process would forget its own when it runs another program.
+const DUMP_BEFORE: [&str; 4] = ["fork", "vfork", "posix_spawn*", "execve"];
+
 /// Runs count scenarios.
 ///
 /// A count does not depend on the load of the machine. The external inputs that could affect it,
@@ -206,8 +217,9 @@ impl Counter<'_> {
         let dir = TempDir::new(&self.runs)?;
         let data = dir.path().join("data");
         fs::create_dir(&data).map_err(Error::file(&data))?;
-        let profile = dir.path().join("profile");
-        let [binary, kept, data_text, out] = [&build.binary, &build.dir, &data, &profile]
+        let profiles = dir.path().join("profiles");
+        fs::create_dir(&profiles).map_err(Error::file(&profiles))?;
+        let [binary, kept, data_text, out] = [&build.binary, &build.dir, &data, &profiles]
             .map(|path| path.to_string_lossy().into_owned());
         let number = number.to_string();
         let values = [
@@ -218,8 +230,16 @@ impl Counter<'_> {
         ];
         let mut command = Command::new("valgrind");
         command
-            .args(["--tool=callgrind", "--dump-instr=no"])
-            .arg(format!("--callgrind-out-file={out}"))
+            .args([
+                "--tool=callgrind",
+                "--dump-instr=no",
+                "--trace-children=yes",
+            ])
+            .arg(format!(
+                "--callgrind-out-file={}/%p",
+                out.replace('%', "%%")
+            ))
+            .args(DUMP_BEFORE.map(|it| format!("--dump-before={it}")))
             .args(count.only.iter().map(|it| format!("--toggle-collect={it}")))
             .arg("--")
             .args(count.run.iter().map(|argument| fill(argument, &values)))
@@ -240,14 +260,31 @@ impl Counter<'_> {
         if !finished.status.success() {
             return Ok(Err(without_valgrind(&finished.tail())));
         }
-        let text = fs::read(&profile).map_err(Error::file(&profile))?;
-        let profile = Profile::parse(&String::from_utf8_lossy(&text), &count.except);
-        let profile = profile.filter(|profile| profile.instructions > 0.0);
+        let Some(profile) = sum(&profiles, &count.except)? else {
+            let problem = "a child process was killed or is still running, so its instructions \
+                           cannot be counted";
+            return Ok(Err(problem.to_owned()));
+        };
+        let profile = (profile.instructions > 0.0).then_some(profile);
         Ok(profile.ok_or_else(|| match &count.only {
             Some(only) => format!("nothing was counted: does a function match {only}?"),
             None => "nothing was counted".to_owned(),
         }))
     }
+}
+
+/// Adds up the profiles of all processes, or returns `None` if one is incomplete.
+fn sum(dir: &Path, except: &[String]) -> Result<Option<Profile>, Error> {
+    let mut all = Profile::default();
+    for entry in fs::read_dir(dir).map_err(Error::file(dir))? {
+        let file = entry.map_err(Error::file(dir))?.path();
+        let text = fs::read(&file).map_err(Error::file(&file))?;
+        match Profile::parse(&String::from_utf8_lossy(&text), except) {
+            Some(profile) => all.add(profile),
+            None => return Ok(None),
+        }
+    }
+    Ok(Some(all))
 }
 
 /// Removes valgrind's own messages from `text`.

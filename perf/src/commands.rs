@@ -1,4 +1,4 @@
-//! The subcommands. Each returns `false` if a scenario regressed by more than is allowed.
+//! The subcommands. Each returns the outcome that its exit code reports.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -12,13 +12,13 @@ use crate::config::Config;
 use crate::error::Error;
 use crate::history;
 use crate::process::Interrupt;
-use crate::report::{Comparison, markdown, percent, text};
+use crate::report::{Allowance, Comparison, Outcome, Report, markdown, percent, table, text};
 use crate::repository::Repository;
 
 /// The default locations of the scenario file, relative to the repository root.
 const CONFIGS: &[&str] = &["perf.toml", "perf/scenarios.toml"];
 
-pub(crate) fn run(command: &Command) -> Result<bool, Error> {
+pub(crate) fn run(command: &Command) -> Result<Outcome, Error> {
     match command {
         Command::Compare(options) => compare(options),
         Command::Calibrate(options) => calibrate(options),
@@ -27,7 +27,7 @@ pub(crate) fn run(command: &Command) -> Result<bool, Error> {
     }
 }
 
-fn compare(options: &Compare) -> Result<bool, Error> {
+fn compare(options: &Compare) -> Result<Outcome, Error> {
     let comparison = with_comparator(&options.setup, |comparator| {
         let base = comparator.revision(&options.base)?;
         let head = comparator.revision(&options.head)?;
@@ -37,21 +37,24 @@ fn compare(options: &Compare) -> Result<bool, Error> {
         };
         comparator.compare(revisions, 1)
     })?;
-    let line = serde_json::to_string(&comparison)?;
+    let allowance = Allowance {
+        worse: options.allow / 100.0,
+        unmeasured: options.allow_unmeasured,
+    };
+    let report = Report::new(&comparison, allowance);
+    let line = serde_json::to_string(&report)?;
+    match options.format {
+        Format::Text => print!("{}", text(&report)),
+        Format::Markdown => print!("{}", markdown(&report)),
+        Format::Json => println!("{line}"),
+    }
     if let Some(file) = &options.append {
         append(file, &line)?;
     }
-    match options.format {
-        Format::Text => print!("{}", text(&comparison)),
-        Format::Markdown => print!("{}", markdown(&comparison)),
-        Format::Json => println!("{line}"),
-    }
-    let allowed = options.allow / 100.0;
-    let mut scenarios = comparison.scenarios.iter();
-    Ok(!scenarios.any(|scenario| scenario.is_worse_by(allowed)))
+    Ok(report.outcome)
 }
 
-fn calibrate(options: &Calibrate) -> Result<bool, Error> {
+fn calibrate(options: &Calibrate) -> Result<Outcome, Error> {
     let comparison: Comparison = with_comparator(&options.setup, |comparator| {
         let revision = comparator.revision(&options.revision)?;
         let revisions = Revisions {
@@ -60,11 +63,18 @@ fn calibrate(options: &Calibrate) -> Result<bool, Error> {
         };
         comparator.compare(revisions, 1)
     })?;
-    print!("{}", text(&comparison));
-    Ok(true)
+    let report = Report::new(&comparison, Allowance::default());
+    print!("{}", text(&report));
+    // Any pair of runs is a sample of the noise, and a false alarm is what calibration prevents.
+    let has_samples = comparison.scenarios.iter().all(|it| it.cost.is_some());
+    Ok(match report.outcome {
+        Outcome::Wrong => Outcome::Wrong,
+        _ if has_samples => Outcome::Passed,
+        _ => Outcome::Unmeasured,
+    })
 }
 
-fn find(options: &Bisect) -> Result<bool, Error> {
+fn find(options: &Bisect) -> Result<Outcome, Error> {
     let found = with_comparator(&options.setup, |comparator| {
         bisect(comparator, &options.good, &options.bad)
     })?;
@@ -76,11 +86,11 @@ fn find(options: &Bisect) -> Result<bool, Error> {
             revision.short()
         );
     }
-    print!("\n{}", text(&found.comparison));
-    Ok(true)
+    print!("\n{}", table(&found.comparison));
+    Ok(Outcome::Passed)
 }
 
-fn show(options: &History) -> Result<bool, Error> {
+fn show(options: &History) -> Result<Outcome, Error> {
     let all = history::read(&options.file)?;
     for series in &all {
         println!("{}: {} results", series.scenario, series.points.len());
@@ -93,7 +103,7 @@ fn show(options: &History) -> Result<bool, Error> {
     if let Some(file) = &options.html {
         fs::write(file, history::page(&all)).map_err(Error::file(file))?;
     }
-    Ok(true)
+    Ok(Outcome::Passed)
 }
 
 /// Opens the repository, the scenario file and the cache, and passes a [`Comparator`] to `work`.

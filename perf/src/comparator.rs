@@ -2,37 +2,27 @@
 
 use std::path::{Path, PathBuf};
 
-use perf::statistics::{interval, median};
-
 use crate::args::{self, Setup};
 use crate::builds::{Build, BuildFailure, Builds};
 use crate::cache::Cache;
 use crate::callgrind::Counter;
-use crate::config::{CPU_PER_GIB, Config, Count, Load, Recipe};
+use crate::config::{Config, Count, Load, Recipe, definition};
 use crate::error::Error;
-use crate::figures::{self, Figure};
-use crate::load::{Disturbance, LoadRunner};
-use crate::measurements::{Measured, Measurements, Run};
+use crate::figures::pairs_needed;
+use crate::judgement::{Deciding, judge};
+use crate::load::LoadRunner;
+use crate::measurements::{Measurements, Run};
 use crate::noise::Noise;
 use crate::pairs::Side;
 use crate::process::{Interrupt, unix_time};
-use crate::report::{Change, Comparison, Cost, Decided, FigureComparison, Kind, Machine, Scenario};
+use crate::report::{Comparison, Generator, Kind, Machine, Scenario};
 use crate::repository::{Repository, Revision};
-use crate::verdict::{ALPHA, Assessment, Rule, Verdict};
+use crate::verdict::Verdict;
+use crate::verification::Verification;
 
 /// The default numbers of pairs of runs.
 const LOAD_PAIRS: usize = 10;
 const COUNT_PAIRS: usize = 3;
-
-/// Replaces the default cost if the load has no cost per GiB, as with single records.
-const CPU_PER_REQUEST: &str = "/broker/cpu_us_per_request";
-
-/// Figures that are always reported.
-const SECONDARY_FIGURES: &[&str] = &["/latency/p50_us", "/latency/p99_us", "/mib_per_second"];
-
-/// The maximum number of changed functions to list, and the minimum change for one to be listed.
-const FUNCTIONS_MAX: usize = 5;
-const FUNCTION_SHARE_MIN: f64 = 0.001;
 
 /// Builds, measures and compares revisions.
 pub(crate) struct Comparator<'a> {
@@ -106,7 +96,10 @@ impl<'a> Comparator<'a> {
             eprintln!("measuring {name}");
             scenarios.push(self.compare_scenario(revisions, name, subject, subjects.len())?);
         }
+        let has_load = scenarios.iter().any(|it| it.kind == Kind::Load);
+        let generator = has_load.then(|| self.describe_generator(revisions.head));
         Ok(Comparison {
+            generator: generator.transpose()?,
             time: unix_time().as_secs(),
             base: revisions.base.clone(),
             head: revisions.head.clone(),
@@ -152,72 +145,73 @@ impl<'a> Comparator<'a> {
             Subject::Load(_) => Kind::Load,
             Subject::Count(_) => Kind::Count,
         };
-        let measurements = match self.measure_pairs(revisions, subject, scenarios)? {
-            Measured::Both(measurements) => measurements,
-            Measured::OnlyHead(problem) => {
-                return Ok(Scenario {
-                    name: name.to_owned(),
-                    kind,
-                    verdict: Verdict::New,
-                    cost: None,
-                    decided: Vec::new(),
-                    secondary: Vec::new(),
-                    functions: Vec::new(),
-                    notes: vec![format!("the base cannot do it: {problem}")],
-                });
-            }
+        let measurements = self.measure_pairs(revisions, subject, scenarios)?;
+        if let Some(scenario) = self.without_figures(revisions, name, kind, &measurements)? {
+            return Ok(scenario);
+        }
+        let Subject::Load(load) = subject else {
+            let deciding = Deciding::instructions();
+            return Ok(judge(name, &deciding, &measurements, |_| &[], scenarios));
         };
-        let (names, rule) = match subject {
-            Subject::Load(load) => (measured_figures(load, &measurements)?, Rule::LOAD),
-            Subject::Count(_) => (vec!["instructions"], Rule::COUNT),
-        };
-        let figures = names.iter().map(|&figure| Figure {
-            name: figure,
-            pairs: measurements.figure(figure),
-            noise: match subject {
-                Subject::Load(load) => self.noise.of(name, load, figure),
-                Subject::Count(_) => &[],
-            },
-        });
-        let assessments = figures::assess(&figures.collect::<Vec<_>>(), rule, scenarios);
-        if let Subject::Load(load) = subject
-            && revisions.base.tree == revisions.head.tree
-        {
-            for figure in &names {
+        let deciding = Deciding::of(load, &measurements)?;
+        let noise = |figure: &str| self.noise.of(name, load, figure);
+        let scenario = judge(name, &deciding, &measurements, noise, scenarios);
+        if revisions.base.tree == revisions.head.tree {
+            for figure in &deciding.names {
                 let pairs = measurements.figure(figure);
-                self.noise.add(
-                    name,
-                    load,
-                    figure,
-                    &[pairs.ratios(), pairs.noise()].concat(),
-                )?;
+                let ratios = [pairs.ratios(), pairs.noise()].concat();
+                self.noise.add(name, load, figure, &ratios)?;
             }
         }
-        let decided = names.iter().zip(&assessments);
-        let decided = decided.filter_map(|(figure, it)| decided_figure(&measurements, figure, it));
-        let decided: Vec<_> = decided.collect();
-        let mut notes = notes(&measurements, names[0], !decided.is_empty());
-        if (1..names.len()).contains(&decided.len()) {
-            let needed = figures::pairs_needed(scenarios * names.len());
-            let rest = names[decided.len()..].join(", ");
-            notes.push(format!("{needed} pairs are needed to decide on {rest} too"));
+        Ok(scenario)
+    }
+
+    /// Returns the result of a scenario in which a side was wrong or the base did not run. The
+    /// speed of a wrong broker means nothing, so none is reported.
+    fn without_figures(
+        &self,
+        revisions: Revisions<'_>,
+        name: &str,
+        kind: Kind,
+        measurements: &Measurements,
+    ) -> Result<Option<Scenario>, Error> {
+        let [base, head] = [Side::Base, Side::Head].map(|it| measurements.checks(it).records);
+        let mut scenario = Scenario::empty(name, kind, Verdict::Unmeasured);
+        scenario.verification = (head.checked > 0 || head.is_violated()).then_some(head);
+        scenario.base_violation = base.is_violated().then_some(base);
+        if head.is_violated() {
+            scenario.verdict = Verdict::Wrong;
+            scenario
+                .notes
+                .push(format!("the head {}", head.violations()));
+            let also = |it: Verification| format!("the base {}", it.violations());
+            scenario.notes.extend(scenario.base_violation.map(also));
+        } else if base.is_violated() {
+            scenario.lacks(format!("the base {}", base.violations()));
+        } else if let Some(problem) = &measurements.base_failure {
+            scenario
+                .notes
+                .push(format!("the base cannot run it: {problem}"));
+            if self.is_new(revisions, name)? {
+                scenario.verdict = Verdict::New;
+            } else {
+                scenario.unmeasured = Some("the base does not build or run".to_owned());
+            }
+        } else {
+            return Ok(None);
         }
-        Ok(Scenario {
-            name: name.to_owned(),
-            kind,
-            verdict: figures::overall(&assessments),
-            notes,
-            cost: decided.first().map(|it| it.cost.clone()),
-            decided,
-            secondary: match subject {
-                Subject::Load(_) => SECONDARY_FIGURES
-                    .iter()
-                    .filter_map(|it| compare_figure(&measurements, it))
-                    .collect(),
-                Subject::Count(_) => Vec::new(),
-            },
-            functions: changes(&measurements),
-        })
+        Ok(Some(scenario))
+    }
+
+    /// Returns whether the head's scenario file adds or changes a scenario. Nothing else excuses a
+    /// base that cannot run it.
+    fn is_new(&self, revisions: Revisions<'_>, name: &str) -> Result<bool, Error> {
+        let defined = |revision| -> Result<_, Error> {
+            let text = self.repository.read(revision, &self.config.file)?;
+            Ok(text.and_then(|text| definition(&text, name)))
+        };
+        let head = defined(revisions.head)?;
+        Ok(head.is_some() && head != defined(revisions.base)?)
     }
 
     /// Builds both sides and runs the scenario in pairs.
@@ -226,7 +220,7 @@ impl<'a> Comparator<'a> {
         revisions: Revisions<'_>,
         subject: Subject<'_>,
         scenarios: usize,
-    ) -> Result<Measured, Error> {
+    ) -> Result<Measurements, Error> {
         let named = match subject {
             Subject::Load(load) => &load.build,
             Subject::Count(count) => &count.build,
@@ -235,15 +229,10 @@ impl<'a> Comparator<'a> {
         let recipe = recipe.ok_or_else(|| Error::Usage("there is no build".to_owned()))?;
         let base = self.builds.get(revisions.base, recipe)?;
         let head = self.head_build(revisions.head, recipe)?;
-        let base = match base {
-            Ok(base) => base,
-            Err(BuildFailure(output)) => {
-                return Ok(Measured::OnlyHead(format!("it cannot be built\n{output}")));
-            }
-        };
-        let build = |side| match side {
-            Side::Base => &base,
-            Side::Head => &head,
+        let build = |side| match (side, &base) {
+            (Side::Head, _) => Ok(&head),
+            (Side::Base, Ok(base)) => Ok(base),
+            (Side::Base, Err(BuildFailure(output))) => Err(format!("the build failed\n{output}")),
         };
         let failed = |side, output: &str| Error::Head {
             what: "a run".to_owned(),
@@ -257,7 +246,6 @@ impl<'a> Comparator<'a> {
         match subject {
             Subject::Load(load) => {
                 let absolute = |file: &Path| file.canonicalize().map_err(Error::file(file));
-                let needed = figures::pairs_needed(scenarios * load.figures().len());
                 let runner = LoadRunner {
                     directory: self.repository.top(),
                     command_config: self
@@ -271,20 +259,27 @@ impl<'a> Comparator<'a> {
                     runs,
                     interrupt: self.interrupt,
                 };
-                let measure = |side, _| {
-                    let loaded = runner.run(load, build(side))?;
-                    Ok(loaded.map(Run::Load).map_err(|failure| failure.0))
+                let measure = |side, _| match build(side) {
+                    Ok(build) => Ok(runner.run(load, build)?.map(Run::Load).map_err(|it| it.0)),
+                    Err(problem) => Ok(Err(problem)),
                 };
-                Measurements::collect(self.pairs(LOAD_PAIRS.max(needed)), measure, failed)
+                // Only the results tell how many figures decide.
+                let wanted = |so_far: &Measurements| {
+                    let figures = Deciding::of(load, so_far)?.names.len();
+                    Ok(self.pairs(LOAD_PAIRS.max(pairs_needed(scenarios * figures))))
+                };
+                Measurements::collect(wanted, measure, failed)
             }
             Subject::Count(count) => {
                 let counter = Counter {
                     runs,
                     interrupt: self.interrupt,
                 };
-                let measure =
-                    |side, pair| Ok(counter.run(count, build(side), pair)?.map(Run::Count));
-                Measurements::collect(self.pairs(COUNT_PAIRS), measure, failed)
+                let measure = |side, pair| match build(side) {
+                    Ok(build) => Ok(counter.run(count, build, pair)?.map(Run::Count)),
+                    Err(problem) => Ok(Err(problem)),
+                };
+                Measurements::collect(|_| Ok(self.pairs(COUNT_PAIRS)), measure, failed)
             }
         }
     }
@@ -300,6 +295,19 @@ impl<'a> Comparator<'a> {
             what: format!("the build {}", recipe.0),
             revision: head.short().to_owned(),
             output,
+        })
+    }
+
+    fn describe_generator(&mut self, head: &Revision) -> Result<Generator, Error> {
+        Ok(match (&self.setup.generator, &self.config.generator) {
+            (None, Some(built)) => Generator {
+                program: built.program.clone(),
+                revision: Some(head.short().to_owned()),
+            },
+            _ => Generator {
+                program: self.generator(head)?.display().to_string(),
+                revision: None,
+            },
         })
     }
 
@@ -327,108 +335,3 @@ impl<'a> Comparator<'a> {
         Ok(sibling.unwrap_or_else(|| Path::new(NAME).to_owned()))
     }
 }
-
-/// Returns the scenario's cost, followed by the other deciding figures that the runs have.
-///
-/// Fails if `decide` names a figure that no run has, which would otherwise guard nothing.
-fn measured_figures<'a>(
-    load: &'a Load,
-    measurements: &Measurements,
-) -> Result<Vec<&'a str>, Error> {
-    let has = |figure: &str| !measurements.figure(figure).ratios().is_empty();
-    let mut figures = load.figures();
-    let mut cost = figures.remove(0);
-    if cost == CPU_PER_GIB && !has(cost) && has(CPU_PER_REQUEST) {
-        cost = CPU_PER_REQUEST;
-    }
-    if let Some(figure) = figures.iter().find(|it| !has(it))
-        && load.decide.is_some()
-        && has(cost)
-    {
-        return Err(Error::Usage(format!(
-            "`decide` names {figure}, but the results have no such figure"
-        )));
-    }
-    figures.retain(|it| has(it) && *it != cost);
-    figures.insert(0, cost);
-    Ok(figures)
-}
-
-fn decided_figure(measurements: &Measurements, figure: &str, it: &Assessment) -> Option<Decided> {
-    let compared = FigureComparison {
-        low: it.low,
-        high: it.high,
-        ..compare_figure(measurements, figure)?
-    };
-    Some(Decided {
-        verdict: it.verdict,
-        cost: Cost {
-            compared,
-            visible: it.visible,
-            pairs: it.pairs,
-        },
-    })
-}
-
-/// Compares one figure between base and head, or returns `None` if no pair has it.
-fn compare_figure(measurements: &Measurements, figure: &str) -> Option<FigureComparison> {
-    let pairs = measurements.figure(figure);
-    let ratios = pairs.ratios();
-    let interval = interval(&ratios, ALPHA)?;
-    Some(FigureComparison {
-        figure: figure.to_owned(),
-        base: median(&pairs.of(Side::Base))?,
-        head: median(&pairs.of(Side::Head))?,
-        ratio: median(&ratios)?.exp(),
-        low: interval.low.exp(),
-        high: interval.high.exp(),
-    })
-}
-
-/// Returns the functions whose instruction counts changed most, omitting negligible changes.
-fn changes(measurements: &Measurements) -> Vec<Change> {
-    let functions = measurements.functions();
-    let total: f64 = functions.values().map(|(base, _)| base).sum();
-    let change = |(name, (base, head)): (&str, (f64, f64))| Change {
-        function: name.to_owned(),
-        share: (head - base) / total,
-    };
-    let mut changes: Vec<Change> = functions.into_iter().map(change).collect();
-    changes.retain(|change| change.share.abs() >= FUNCTION_SHARE_MIN);
-    changes.sort_by(|a, b| b.share.abs().total_cmp(&a.share.abs()));
-    changes.truncate(FUNCTIONS_MAX);
-    changes
-}
-
-/// Describes discarded runs, missing figures and runs that were too short.
-fn notes(measurements: &Measurements, figure: &str, has_verdict: bool) -> Vec<String> {
-    let repeated = measurements.repeated.iter().map(|(disturbance, count)| {
-        let reason = match disturbance {
-            Disturbance::GeneratorLate => "the load generator was late",
-            Disturbance::Steal => "the host ran other machines",
-            Disturbance::OtherPrograms => "other programs were busy",
-        };
-        format!("runs that did not count because {reason}: {count}")
-    });
-    let mut notes: Vec<String> = repeated.collect();
-    if measurements.dropped > 0 {
-        notes.push(format!(
-            "pairs without a run that counts: {}",
-            measurements.dropped
-        ));
-    } else if !has_verdict {
-        notes.push(format!("no pair has a figure at {figure}"));
-    }
-    let cpu = measurements.figure("/broker/cpu_s");
-    let cpu_min = cpu.of(Side::Head).into_iter().fold(f64::INFINITY, f64::min);
-    if cpu_min < CPU_SECONDS_MIN {
-        notes.push(format!(
-            "a run takes only {cpu_min:.2} CPU-seconds, which the kernel counts in steps of 0.01: longer \
-             runs would show more"
-        ));
-    }
-    notes
-}
-
-/// Below this CPU time, the kernel's 10 ms accounting granularity exceeds 2 % of a run.
-const CPU_SECONDS_MIN: f64 = 0.5;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::num::NonZeroU8;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use toml::Spanned;
@@ -15,6 +15,9 @@ use crate::template;
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Config {
+    /// The absolute path of the file.
+    #[serde(skip)]
+    pub(crate) file: PathBuf,
     /// Build recipes by name.
     #[serde(default)]
     pub(crate) build: BTreeMap<String, Recipe>,
@@ -108,7 +111,7 @@ pub(crate) struct Load {
 /// The default cost.
 pub(crate) const CPU_PER_GIB: &str = "/broker/cpu_s_per_gib";
 
-/// The default of `decide`. Higher percentiles vary too much between runs.
+/// The default of `decide`, to which an open loop adds p99.
 const DECIDING: [&str; 3] = [
     "/latency/p50_us",
     "/records_per_second",
@@ -159,10 +162,13 @@ impl Config {
     /// Fails with [`Error::Config`], which includes the line number where possible.
     pub(crate) fn read(file: &Path) -> Result<Self, Error> {
         let text = fs::read_to_string(file).map_err(Error::file(file))?;
-        Self::parse(&text).map_err(|problem| Error::Config {
+        let config = Self::parse(&text).map_err(|problem| Error::Config {
             file: file.to_owned(),
             problem,
-        })
+        })?;
+        // A pipe has no canonical path, and is in no revision.
+        let file = file.canonicalize().unwrap_or_default();
+        Ok(Self { file, ..config })
     }
 
     fn parse(text: &str) -> Result<Self, String> {
@@ -220,6 +226,19 @@ impl Config {
         };
         found.map(|(name, recipe)| (name.as_str(), recipe))
     }
+}
+
+/// Returns the tables of a scenario and of its build in the scenario file of any revision.
+pub(crate) fn definition(text: &str, name: &str) -> Option<[toml::Value; 2]> {
+    let file: toml::Table = toml::from_str(text).ok()?;
+    let of_kind = |kind: &str| file.get(kind)?.get(name);
+    let scenario = of_kind("load").or_else(|| of_kind("count"))?;
+    let builds = file.get("build")?.as_table()?;
+    let build = match scenario.get("build") {
+        Some(named) => builds.get(named.as_str()?),
+        None => builds.values().next(),
+    };
+    Some([scenario.clone(), build?.clone()])
 }
 
 fn line_of(text: &str, span: Range<usize>) -> usize {

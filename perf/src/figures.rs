@@ -13,6 +13,19 @@ pub(crate) struct Figure<'a> {
     pub(crate) pairs: Pairs,
     /// Log-ratios between runs of one build, from earlier comparisons.
     pub(crate) noise: &'a [f64],
+    /// The resolution of the values, as a fraction.
+    pub(crate) step: f64,
+}
+
+/// The broker's CPU time in a run.
+pub(crate) const CPU_SECONDS: &str = "/broker/cpu_s";
+
+/// The resolution of CPU times in /proc.
+pub(crate) const CPU_STEP_S: f64 = 0.01;
+
+/// Returns whether a figure is derived from [`CPU_SECONDS`].
+pub(crate) fn is_cpu_time(figure: &str) -> bool {
+    figure.starts_with("/broker/cpu_") || figure == "/broker/cores_busy"
 }
 
 /// Returns whether a higher value of a figure is an improvement, as it is for every rate.
@@ -25,16 +38,26 @@ pub(crate) fn pairs_needed(figures: usize) -> usize {
     pairs_min(ALPHA / real(figures.max(1)))
 }
 
-/// Assesses the first figures, dividing the scenario's error probability among them.
+/// Assesses each figure that has enough pairs, dividing the scenario's error probability among
+/// them.
 ///
 /// Each further figure needs more pairs. If there are too few for all, the last figures are left
-/// out, so that they do not make the first one inconclusive.
-pub(crate) fn assess(figures: &[Figure<'_>], rule: Rule, scenarios: usize) -> Vec<Assessment> {
-    let pairs = figures.first().map_or(0, |it| it.pairs.ratios().len());
-    let is_enough = |count: &usize| pairs >= pairs_needed(scenarios * count);
+/// out, so that the first ones can still show a regression.
+pub(crate) fn assess(
+    figures: &[Figure<'_>],
+    rule: Rule,
+    scenarios: usize,
+) -> Vec<Option<Assessment>> {
+    let pairs = figures.iter().map(|it| it.pairs.ratios().len()).max();
+    let is_enough = |count: &usize| pairs >= Some(pairs_needed(scenarios * count));
     let count = (1..=figures.len()).rev().find(is_enough).unwrap_or(1);
-    let assess = |figure: &Figure<'_>| {
+    let assess = |(index, figure): (usize, &Figure<'_>)| {
+        if index >= count {
+            return None;
+        }
         let noise = [&figure.pairs.noise()[..], figure.noise];
+        let step = figure.step;
+        let rule = Rule { step, ..rule };
         let mut it = Assessment::of(&figure.pairs.ratios(), &noise, rule, scenarios * count)?;
         it.verdict = match it.verdict {
             Verdict::Worse if is_rate(figure.name) => Verdict::Better,
@@ -43,16 +66,17 @@ pub(crate) fn assess(figures: &[Figure<'_>], rule: Rule, scenarios: usize) -> Ve
         };
         Some(it)
     };
-    figures.iter().take(count).map_while(assess).collect()
+    figures.iter().enumerate().map(assess).collect()
 }
 
 /// Returns a scenario's verdict. An improvement in one figure never excuses a regression in
 /// another. Without either, the first figure decides.
-pub(crate) fn overall(assessments: &[Assessment]) -> Verdict {
-    let has = |verdict: &Verdict| assessments.iter().any(|it| it.verdict == *verdict);
-    let first = assessments.first().map(|it| it.verdict);
+pub(crate) fn overall(assessments: &[Option<Assessment>]) -> Verdict {
+    let verdicts = || assessments.iter().flatten().map(|it| it.verdict);
+    let has = |verdict: &Verdict| verdicts().any(|it| it == *verdict);
     let change = [Verdict::Worse, Verdict::Better].into_iter().find(has);
-    change.or(first).unwrap_or(Verdict::Inconclusive)
+    let first = verdicts().next();
+    change.or(first).unwrap_or(Verdict::Unmeasured)
 }
 
 #[cfg(test)]
@@ -69,7 +93,7 @@ mod tests {
 
     /// Simulates a comparison in which the head multiplies each figure by its factor. Runs vary
     /// by 6 %, and one in thirty is disturbed and up to twice as slow.
-    fn simulate(factors: [f64; 4], count: usize, random: &mut Random) -> Vec<Assessment> {
+    fn simulate(factors: [f64; 4], count: usize, random: &mut Random) -> Vec<Option<Assessment>> {
         let mut noise = || {
             let outlier = if random.below(30) == 0 {
                 random.uniform()
@@ -87,6 +111,7 @@ mod tests {
                 name,
                 pairs,
                 noise: &[],
+                step: 0.0,
             }
         };
         let figures: Vec<_> = NAMES.into_iter().zip(factors).map(figure).collect();
@@ -121,8 +146,9 @@ mod tests {
     #[test]
     fn few_pairs_decide_on_fewer_figures() {
         let assessed = |pairs| simulate([3.0; 4], pairs, &mut Random(24));
-        assert_eq!([2, 8, 9, 10].map(|it| assessed(it).len()), [1, 1, 2, 4]);
+        let decided = |pairs| assessed(pairs).iter().flatten().count();
+        assert_eq!([2, 8, 9, 10].map(decided), [0, 1, 2, 4]);
         assert_eq!(overall(&assessed(8)), Verdict::Worse);
-        assert_eq!(overall(&assessed(2)), Verdict::Inconclusive);
+        assert_eq!(overall(&assessed(2)), Verdict::Unmeasured);
     }
 }

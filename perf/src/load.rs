@@ -11,13 +11,27 @@ use crate::builds::Build;
 use crate::cache::TempDir;
 use crate::config::{Limits, Load};
 use crate::error::Error;
+use crate::figures::{CPU_SECONDS, CPU_STEP_S, is_cpu_time};
 use crate::process::{Interrupt, run};
+use crate::verification::Verification;
 
 /// The time limit for one call of the load generator.
 const LOAD_TIMEOUT: Duration = Duration::from_mins(20);
 
 /// The exit code of a load generator that was late, but has written its result.
 const EXIT_LATE: i32 = 3;
+
+/// A run with fewer steps of the CPU clock has no figure for CPU time.
+const CPU_STEPS_MIN: f64 = 10.0;
+
+/// The number of samples below which a percentile is merely the maximum.
+const SAMPLES_MIN: [(&str, u64); 5] = [
+    ("p90_us", 10),
+    ("p95_us", 20),
+    ("p99_us", 100),
+    ("p999_us", 1000),
+    ("p9999_us", 10_000),
+];
 
 /// Runs load scenarios.
 pub(crate) struct LoadRunner<'a> {
@@ -38,6 +52,8 @@ pub(crate) struct LoadResult {
     result: Value,
     /// Set if the run must be discarded.
     pub(crate) disturbed: Option<Disturbance>,
+    /// The violations include those that `prepare` found.
+    pub(crate) verification: Verification,
 }
 
 /// The reason for discarding a run.
@@ -54,37 +70,74 @@ pub(crate) enum Disturbance {
 impl LoadResult {
     #[cfg(test)]
     pub(crate) fn of(result: Value, disturbed: Option<Disturbance>) -> Self {
-        Self { result, disturbed }
+        Self {
+            verification: Verification::of(&result).unwrap(),
+            result,
+            disturbed,
+        }
     }
 
-    /// Looks up a figure by JSON pointer.
+    /// Looks up a figure by JSON pointer, whether or not the run resolves it.
     pub(crate) fn figure(&self, pointer: &str) -> Option<f64> {
         self.result.pointer(pointer)?.as_f64()
+    }
+
+    /// Returns the reason why the run was too short for a figure, if it was.
+    pub(crate) fn unresolved(&self, pointer: &str) -> Option<String> {
+        if is_cpu_time(pointer) {
+            let seconds_min = CPU_STEPS_MIN * CPU_STEP_S;
+            return (self.figure(CPU_SECONDS)? < seconds_min).then(|| {
+                format!("the broker used less than {seconds_min} s, which the kernel counts in steps of {CPU_STEP_S} s")
+            });
+        }
+        let (parent, name) = pointer.rsplit_once('/')?;
+        let (_, needed) = SAMPLES_MIN.iter().find(|(known, _)| *known == name)?;
+        let samples = self.result.pointer(parent)?.get("count")?.as_u64()?;
+        (samples < *needed).then(|| format!("it needs {needed} samples, not {samples}"))
+    }
+
+    pub(crate) fn is_open_loop(&self) -> bool {
+        self.result["latency_since"] == "due"
     }
 }
 
 impl LoadRunner<'_> {
+    /// Runs the scenario once. A run ends at the first violation, which is not a failure here.
     pub(crate) fn run(
         &self,
         load: &Load,
         build: &Build,
     ) -> Result<Result<LoadResult, BrokerFailure>, Error> {
-        let broker = match Cluster::start(load, build, &self.runs, self.interrupt)? {
+        let mut broker = match Cluster::start(load, build, &self.runs, self.interrupt)? {
             Ok(broker) => broker,
             Err(failure) => return Ok(Err(failure)),
         };
-        let mut result = None;
-        for arguments in load.prepare.iter().chain([&load.measure]) {
-            match self.generate(arguments, &broker, load.nodes())? {
-                Ok(output) => result = Some(output),
+        let mut verification = Verification::default();
+        let mut calls = load.prepare.iter();
+        let last = loop {
+            let preparation = calls.next();
+            let arguments = preparation.unwrap_or(&load.measure);
+            let result = match self.generate(arguments, &broker, load.nodes())? {
+                Ok(result) => result,
                 Err(problem) => return Ok(Err(broker.failure(&problem))),
+            };
+            verification.add(result.verification);
+            if preparation.is_none() || verification.is_violated() {
+                break result;
             }
+        };
+        // The generator survives the loss of a node, and a dead node costs nothing.
+        if !verification.is_violated()
+            && let Some(status) = broker.exited(Duration::ZERO, self.interrupt)?
+        {
+            let problem = format!("a broker exited during the run with {status}");
+            return Ok(Err(broker.failure(&problem)));
         }
         broker.stop()?;
-        let result = result.unwrap_or_default();
+        verification.checked = last.verification.checked;
         Ok(Ok(LoadResult {
-            disturbed: disturbance(&result, self.limits),
-            result,
+            verification,
+            ..last
         }))
     }
 
@@ -94,7 +147,7 @@ impl LoadRunner<'_> {
         arguments: &[String],
         broker: &Cluster,
         nodes: usize,
-    ) -> Result<Result<Value, String>, Error> {
+    ) -> Result<Result<LoadResult, String>, Error> {
         let mut command = Command::new(&self.generator);
         command
             .current_dir(self.directory)
@@ -109,14 +162,32 @@ impl LoadRunner<'_> {
         }
         let dir = TempDir::new(&self.runs)?;
         let finished = run(&mut command, dir.path(), LOAD_TIMEOUT, self.interrupt)?;
-        let last = finished.stdout.lines().last().unwrap_or_default();
-        Ok(match serde_json::from_str(last) {
-            Ok(result) if matches!(finished.status.code(), Some(0 | EXIT_LATE)) => Ok(result),
-            _ => {
-                let program = Path::new(&self.generator).display();
-                Err(format!("{program} failed: {}", finished.tail()))
+        let program = self.generator.display();
+        let lines = finished.stdout.lines();
+        let mut results: Vec<Value> = lines.flat_map(serde_json::from_str).collect();
+        let mut verification = Verification::default();
+        for result in &results {
+            match Verification::of(result) {
+                Ok(found) => verification.add(found),
+                Err(error) => {
+                    return Ok(Err(format!(
+                        "{program} printed an invalid `verification`: {error}"
+                    )));
+                }
             }
-        })
+        }
+        let code = finished.status.code();
+        // The generator fails after a violation, but has written its result.
+        let has_ended = matches!(code, Some(0 | EXIT_LATE)) || verification.is_violated();
+        let Some(result) = results.pop().filter(|_| has_ended) else {
+            return Ok(Err(format!("{program} failed: {}", finished.tail())));
+        };
+        let late = (code == Some(EXIT_LATE)).then_some(Disturbance::GeneratorLate);
+        Ok(Ok(LoadResult {
+            disturbed: late.or_else(|| disturbance(&result, self.limits)),
+            result,
+            verification,
+        }))
     }
 }
 

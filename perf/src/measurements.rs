@@ -6,6 +6,7 @@ use crate::callgrind::Profile;
 use crate::error::Error;
 use crate::load::{Disturbance, LoadResult};
 use crate::pairs::{Pairs, Side, order};
+use crate::verification::Verification;
 
 /// The maximum number of attempts per run.
 const ATTEMPTS: usize = 3;
@@ -20,15 +21,19 @@ pub(crate) enum Run {
 }
 
 impl Run {
-    fn disturbed(&self) -> Option<Disturbance> {
+    fn load(&self) -> Option<&LoadResult> {
         match self {
-            Self::Load(loaded) => loaded.disturbed,
+            Self::Load(loaded) => Some(loaded),
             Self::Count(_) => None,
         }
     }
 
+    fn unresolved(&self, pointer: &str) -> Option<String> {
+        self.load()?.unresolved(pointer)
+    }
+
     /// Looks up a figure by JSON pointer. A count run has only one figure and ignores the pointer.
-    pub(crate) fn figure(&self, pointer: &str) -> Option<f64> {
+    fn figure(&self, pointer: &str) -> Option<f64> {
         match self {
             Self::Load(loaded) => loaded.figure(pointer),
             Self::Count(profile) => Some(profile.instructions),
@@ -44,56 +49,64 @@ pub(crate) struct Measurements {
     /// The number of discarded runs, by reason.
     pub(crate) repeated: BTreeMap<Disturbance, usize>,
     /// The number of pairs in which one side had no valid run.
-    pub(crate) dropped: usize,
+    dropped: usize,
+    checks: BTreeMap<Side, Checks>,
+    /// The error message of a base that cannot run the scenario, although the head can.
+    pub(crate) base_failure: Option<String>,
 }
 
-/// The outcome of measuring one scenario.
-pub(crate) enum Measured {
-    Both(Measurements),
-    /// Only the head can run the scenario. Holds the base's error message.
-    OnlyHead(String),
+/// The checks of one side's records in all of its runs, including the discarded ones.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Checks {
+    pub(crate) records: Verification,
+    pub(crate) unchecked_runs: usize,
 }
 
 impl Measurements {
-    /// Measures until there are `pairs` valid pairs. `measure` takes a side and the pair number,
-    /// and its inner error describes a failure of that revision.
+    /// Measures until there are as many valid pairs as `wanted` asks for, or the head violates a
+    /// guarantee. `measure` takes a side and the pair number, and its inner error describes a
+    /// failure of that revision.
     pub(crate) fn collect(
-        pairs: usize,
+        wanted: impl Fn(&Self) -> Result<usize, Error>,
         mut measure: impl FnMut(Side, usize) -> Result<Result<Run, String>, Error>,
         failed: impl Fn(Side, &str) -> Error,
-    ) -> Result<Measured, Error> {
-        let mut measurements = Self::default();
-        for pair in 0.. {
-            if measurements.runs.len() == pairs || measurements.dropped == DROPPED_MAX {
-                break;
-            }
+    ) -> Result<Self, Error> {
+        let mut all = Self::default();
+        let mut pair = 0;
+        while pair - all.dropped < wanted(&all)? && all.dropped < DROPPED_MAX {
             let mut both = BTreeMap::new();
             for side in order(pair) {
-                match measurements.attempt(side, pair, &mut measure)? {
-                    Ok(run) => {
-                        both.insert(side, run);
-                    }
+                // Without a base there is nothing to compare, but the head's records still count.
+                if side == Side::Base && all.is_without_base() {
+                    continue;
+                }
+                match all.attempt(side, pair, &mut measure)? {
+                    Ok(run) => both.extend(run.map(|run| (side, run))),
                     Err(problem) if side == Side::Base && pair == 0 => {
-                        let head = measure(Side::Head, pair)?;
-                        return match head {
-                            Ok(_) => Ok(Measured::OnlyHead(problem)),
-                            Err(problem) => Err(failed(Side::Head, &problem)),
-                        };
+                        all.base_failure = Some(problem);
                     }
                     Err(problem) => return Err(failed(side, &problem)),
                 }
+                if all.checks(Side::Head).records.is_violated() {
+                    return Ok(all);
+                }
             }
             match (both.remove(&Side::Base), both.remove(&Side::Head)) {
-                (Some(Some(base)), Some(Some(head))) => {
-                    measurements.runs.insert(pair, (base, head));
+                (Some(base), Some(head)) => {
+                    all.runs.insert(pair, (base, head));
                 }
-                _ => measurements.dropped += 1,
+                // Only the records of a load can be wrong in one run and right in another.
+                (None, Some(Run::Count(_))) => break,
+                _ if all.is_without_base() => {}
+                _ => all.dropped += 1,
             }
+            pair += 1;
         }
-        Ok(Measured::Both(measurements))
+        Ok(all)
     }
 
-    /// Retries until a run is undisturbed. Returns `None` if all attempts are disturbed.
+    /// Retries until a run is undisturbed. Returns `None` if all attempts are disturbed, or if one
+    /// has a violation.
     fn attempt(
         &mut self,
         side: Side,
@@ -101,23 +114,71 @@ impl Measurements {
         measure: &mut impl FnMut(Side, usize) -> Result<Result<Run, String>, Error>,
     ) -> Result<Result<Option<Run>, String>, Error> {
         for _ in 0..ATTEMPTS {
-            let run = match measure(side, pair)? {
-                Ok(run) => run,
-                Err(problem) => return Ok(Err(problem)),
+            let loaded = match measure(side, pair)? {
+                Ok(Run::Load(loaded)) => loaded,
+                other => return Ok(other.map(Some)),
             };
-            let Some(disturbance) = run.disturbed() else {
-                return Ok(Ok(Some(run)));
+            let checks = self.checks.entry(side).or_default();
+            checks.records.add(loaded.verification);
+            checks.unchecked_runs += usize::from(loaded.verification.checked == 0);
+            if loaded.verification.is_violated() || self.is_without_base() {
+                break;
+            }
+            let Some(disturbance) = loaded.disturbed else {
+                return Ok(Ok(Some(Run::Load(loaded))));
             };
             *self.repeated.entry(disturbance).or_insert(0) += 1;
         }
         Ok(Ok(None))
     }
 
-    /// Extracts one figure from all pairs.
+    fn is_without_base(&self) -> bool {
+        self.base_failure.is_some() || self.checks(Side::Base).records.is_violated()
+    }
+
+    pub(crate) fn checks(&self, side: Side) -> Checks {
+        self.checks.get(&side).copied().unwrap_or_default()
+    }
+
+    /// Returns the number of valid pairs.
+    pub(crate) fn pairs(&self) -> usize {
+        self.runs.len()
+    }
+
+    fn both_sides(&self) -> impl Iterator<Item = &Run> {
+        self.runs.values().flat_map(|(base, head)| [base, head])
+    }
+
+    /// Returns whether any valid run reports a figure, even as zero.
+    pub(crate) fn has(&self, pointer: &str) -> bool {
+        self.both_sides().any(|run| run.figure(pointer).is_some())
+    }
+
+    pub(crate) fn is_open_loop(&self) -> bool {
+        let mut loads = self.both_sides().filter_map(Run::load);
+        loads.any(LoadResult::is_open_loop)
+    }
+
+    /// Returns the reason why a run was too short for a figure, if one was.
+    pub(crate) fn unresolved(&self, pointer: &str) -> Option<String> {
+        self.both_sides().find_map(|run| run.unresolved(pointer))
+    }
+
+    /// Returns the values of one figure on both sides, in the pairs that resolve it.
+    pub(crate) fn values(&self, pointer: &str) -> Vec<f64> {
+        let pairs = self.figure(pointer);
+        [pairs.of(Side::Base), pairs.of(Side::Head)].concat()
+    }
+
+    /// Extracts one figure from the pairs in which both runs resolve it.
     pub(crate) fn figure(&self, pointer: &str) -> Pairs {
+        let value = |run: &Run| {
+            let value = run.figure(pointer);
+            value.filter(|_| run.unresolved(pointer).is_none())
+        };
         let mut pairs = Pairs::default();
         for (&pair, (base, head)) in &self.runs {
-            if let (Some(base), Some(head)) = (base.figure(pointer), head.figure(pointer)) {
+            if let (Some(base), Some(head)) = (value(base), value(head)) {
                 pairs.add(pair, base, head);
             }
         }
@@ -157,15 +218,15 @@ mod tests {
     }
 
     #[test]
-    fn a_scenario_that_the_base_cannot_run_is_new() {
+    fn a_base_that_cannot_run_the_scenario_is_reported() {
         let measure = |side, _| {
             Ok(match side {
                 Side::Base => Err("no such work".to_owned()),
                 Side::Head => Ok(counted(1.0)),
             })
         };
-        let measured = Measurements::collect(3, measure, failed).unwrap();
-        assert!(matches!(measured, Measured::OnlyHead(why) if why == "no such work"));
+        let measured = Measurements::collect(|_| Ok(3), measure, failed).unwrap();
+        assert_eq!(measured.base_failure.as_deref(), Some("no such work"));
     }
 
     #[test]
@@ -179,7 +240,7 @@ mod tests {
                     Ok(counted(1.0))
                 })
             };
-            let measured = Measurements::collect(3, measure, failed);
+            let measured = Measurements::collect(|_| Ok(3), measure, failed);
             assert!(matches!(measured, Err(Error::Usage(it)) if it == "Head: crash"));
         }
     }
@@ -196,10 +257,7 @@ mod tests {
                 disturbed,
             ))))
         };
-        let Measured::Both(measurements) = Measurements::collect(3, measure, failed).unwrap()
-        else {
-            panic!("both revisions can run the scenario");
-        };
+        let measurements = Measurements::collect(|_| Ok(3), measure, failed).unwrap();
         assert_eq!(
             measurements.repeated,
             BTreeMap::from([(Disturbance::Steal, 1 + 3 + 3)])
@@ -224,10 +282,7 @@ mod tests {
                 Some(Disturbance::OtherPrograms),
             ))))
         };
-        let Measured::Both(measurements) = Measurements::collect(10, measure, failed).unwrap()
-        else {
-            panic!("both revisions can run the scenario");
-        };
+        let measurements = Measurements::collect(|_| Ok(10), measure, failed).unwrap();
         assert_eq!(
             (
                 measurements.dropped,
@@ -241,10 +296,7 @@ mod tests {
     #[test]
     fn functions_are_summed_on_each_side() {
         let measure = |side, _| Ok(Ok(counted(if side == Side::Base { 10.0 } else { 11.0 })));
-        let Measured::Both(measurements) = Measurements::collect(2, measure, failed).unwrap()
-        else {
-            panic!("both revisions can run the scenario");
-        };
+        let measurements = Measurements::collect(|_| Ok(2), measure, failed).unwrap();
         assert_eq!(
             measurements.functions(),
             BTreeMap::from([("work", (20.0, 22.0))])

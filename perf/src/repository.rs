@@ -134,6 +134,20 @@ impl Repository {
         output(command.current_dir(dir)).map(drop)
     }
 
+    /// Returns the text that a file of the working copy has in a revision, or `None` if it is not
+    /// part of that revision. `file` must be canonical.
+    pub(crate) fn read(&self, revision: &Revision, file: &Path) -> Result<Option<String>, Error> {
+        let Ok(path) = file.strip_prefix(&self.top) else {
+            return Ok(None);
+        };
+        let object = format!("{}:{}", revision.tree, path.display());
+        match self.query(["rev-parse", "--verify", "--quiet", &object]) {
+            Ok(blob) => self.query(["cat-file", "blob", &blob]).map(Some),
+            Err(Error::Git(message)) if message.is_empty() => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Returns the commits that are reachable from `bad` but not from any of `good`, best midpoint
     /// first.
     pub(crate) fn candidates(&self, bad: &str, good: &[String]) -> Result<Vec<String>, Error> {

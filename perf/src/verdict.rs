@@ -6,6 +6,8 @@
 //!   same          the whole interval is within the margin
 //!   inconclusive  anything else; more pairs or a quieter machine would help
 //! ```
+//!
+//! With too few pairs there is no verdict and no interval.
 
 use perf::statistics::{Interval, interval, median, pairs_min, visible};
 use serde::{Deserialize, Serialize};
@@ -20,8 +22,12 @@ pub(crate) enum Verdict {
     Worse,
     Same,
     Inconclusive,
-    /// The base cannot run the scenario.
+    /// The head adds or changes the scenario, and the base cannot run it.
     New,
+    /// The runs could not have shown a regression in every deciding figure.
+    Unmeasured,
+    /// The head lost, repeated, reordered or changed records.
+    Wrong,
 }
 
 impl Verdict {
@@ -32,6 +38,8 @@ impl Verdict {
             Self::Same => "same",
             Self::Inconclusive => "inconclusive",
             Self::New => "new at head",
+            Self::Unmeasured => "not measured",
+            Self::Wrong => "wrong",
         }
     }
 }
@@ -45,6 +53,8 @@ pub(crate) struct Rule {
     pub(crate) same_within: f64,
     /// Whether noise alone could put all pairs on the same side.
     pub(crate) is_noisy: bool,
+    /// The resolution of the values, as a fraction. Equal values can differ by half of it.
+    pub(crate) step: f64,
 }
 
 impl Rule {
@@ -53,6 +63,7 @@ impl Rule {
         visible_min: 0.01,
         same_within: 0.05,
         is_noisy: true,
+        step: 0.0,
     };
 
     /// For instruction counts of deterministic workloads.
@@ -60,6 +71,7 @@ impl Rule {
         visible_min: 0.002,
         same_within: 0.005,
         is_noisy: false,
+        step: 0.0,
     };
 }
 
@@ -71,11 +83,10 @@ pub(crate) struct Assessment {
     pub(crate) high: f64,
     /// The smallest change that is distinguishable from noise, as a ratio.
     pub(crate) visible: f64,
-    pub(crate) pairs: usize,
 }
 
 impl Assessment {
-    /// Assesses log-ratios, or returns `None` if there are none.
+    /// Assesses log-ratios, or returns `None` if there are too few.
     ///
     /// `noise` holds sets of log-ratios between runs of the same build, and a change must exceed
     /// the threshold of every set. The error probability is divided among the `scenarios` of the
@@ -87,19 +98,23 @@ impl Assessment {
         scenarios: usize,
     ) -> Option<Self> {
         let alpha = ALPHA / perf::statistics::real(scenarios.max(1));
+        if rule.is_noisy && ratios.len() < pairs_min(alpha) {
+            return None;
+        }
         let middle = median(ratios)?;
         let Interval { low, high } = interval(ratios, alpha)?;
+        let rounding = rule.step / 2.0;
+        let (low, high) = (low.min(middle - rounding), high.max(middle + rounding));
         let thresholds = noise
             .iter()
             .filter_map(|noise| visible(noise, ratios.len(), alpha));
-        let visible = thresholds.fold(rule.visible_min, f64::max);
-        let is_enough = !rule.is_noisy || ratios.len() >= pairs_min(alpha);
+        let visible = thresholds.fold(rule.visible_min.max(rounding), f64::max);
         let margin = rule.same_within;
-        let verdict = if is_enough && low > 0.0 && middle > visible {
+        let verdict = if low > 0.0 && middle > visible {
             Verdict::Worse
-        } else if is_enough && high < 0.0 && middle < -visible {
+        } else if high < 0.0 && middle < -visible {
             Verdict::Better
-        } else if is_enough && -margin <= low && high <= margin {
+        } else if -margin <= low && high <= margin {
             Verdict::Same
         } else {
             Verdict::Inconclusive
@@ -109,7 +124,6 @@ impl Assessment {
             low: low.exp(),
             high: high.exp(),
             visible: visible.exp(),
-            pairs: ratios.len(),
         })
     }
 }

@@ -3,7 +3,7 @@
 use perf::statistics::real;
 
 use super::series::{Change, Point, Series};
-use crate::report::{number, percent, title};
+use crate::report::{amount, percent, title};
 
 /// The size of a chart in SVG units. The chart is stretched to the width of the page.
 const WIDTH: f64 = 1000.0;
@@ -65,9 +65,9 @@ fn section(series: &Series) -> String {
         "<h2>{}</h2>\n<p>{}: latest {}, range {} to {}; {}</p>\n{}{changes}",
         escaped(&series.scenario),
         escaped(title(&series.figure)),
-        number(latest),
-        number(min),
-        number(max),
+        amount(&series.figure, latest),
+        amount(&series.figure, min),
+        amount(&series.figure, max),
         escaped(&series.processor),
         chart(series, min, max),
     )
@@ -109,7 +109,7 @@ fn chart(series: &Series, min: f64, max: f64) -> String {
             "<path class=\"point\" d=\"M{:.1} {:.1}h0\"><title>{} {} {}</title></path>\n",
             x(index),
             y(point.cost),
-            number(point.cost),
+            amount(&series.figure, point.cost),
             escaped(&point.revision),
             escaped(&point.subject)
         )

@@ -66,6 +66,10 @@ fn series(comparisons: &[Comparison]) -> Vec<Series> {
     for comparison in comparisons {
         for scenario in &comparison.scenarios {
             let Some(cost) = &scenario.cost else { continue };
+            // A result with too few pairs has no threshold, and would look like a change.
+            let Some(visible) = cost.visible else {
+                continue;
+            };
             let processor = comparison.machine.processor.clone();
             let key = (
                 scenario.name.clone(),
@@ -77,7 +81,7 @@ fn series(comparisons: &[Comparison]) -> Vec<Series> {
                 revision: revision.short().to_owned(),
                 subject: revision.subject.clone().unwrap_or_default(),
                 cost: cost_of,
-                visible: cost.visible.ln(),
+                visible: visible.ln(),
             };
             if points.is_empty() {
                 points.push(point(&comparison.base, cost.compared.base));

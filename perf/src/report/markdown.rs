@@ -1,27 +1,15 @@
 //! Formats a comparison as a pull request comment.
 
-use super::result::{Comparison, Scenario};
-use super::text::{change, evidence, figures, functions, sides};
+use super::result::Scenario;
+use super::summary::Report;
+use super::text::{change, checks, evidence, figures, functions, generator, sides};
 use crate::verdict::Verdict;
 
 /// Renders a comparison as GitHub-flavored Markdown.
-pub(crate) fn markdown(comparison: &Comparison) -> String {
-    let count = |verdict| {
-        let all = comparison.scenarios.iter();
-        all.filter(|scenario| scenario.verdict == verdict).count()
-    };
-    let verdicts = [
-        Verdict::Worse,
-        Verdict::Better,
-        Verdict::Same,
-        Verdict::Inconclusive,
-        Verdict::New,
-    ];
-    let counts = verdicts.map(|verdict| (count(verdict), verdict.word()));
-    let counts = counts.iter().filter(|(count, _)| *count > 0);
-    let counts: Vec<String> = counts
-        .map(|(count, word)| format!("{count} {word}"))
-        .collect();
+pub(crate) fn markdown(report: &Report<'_>) -> String {
+    let comparison = report.comparison;
+    let load = comparison.generator.iter().map(generator);
+    let load = load.map(|it| format!(", under load from {}", escaped(&it)));
     let [base, head] = [&comparison.base, &comparison.head].map(|it| escaped(it.short()));
     let rows: String = comparison.scenarios.iter().map(row).collect();
     let details: String = comparison.scenarios.iter().map(details).collect();
@@ -31,16 +19,19 @@ pub(crate) fn markdown(comparison: &Comparison) -> String {
         format!("\n<details><summary>Details</summary>\n\n{details}\n</details>\n")
     };
     format!(
-        "### Performance: {}\n\n{head} compared with {base}\n\n\
+        "**{}**\n\nPerformance of {head} compared with {base}{}:\n\n\
          | scenario | verdict | change | base -> head | evidence |\n|---|---|---|---|---|\n\
          {rows}{details}",
-        counts.join(", ")
+        escaped(&report.summary),
+        load.collect::<String>()
     )
 }
 
 fn row(scenario: &Scenario) -> String {
     let verdict = match scenario.verdict {
-        it @ (Verdict::Worse | Verdict::Better) => format!("**{}**", it.word()),
+        it @ (Verdict::Wrong | Verdict::Worse | Verdict::Better | Verdict::Unmeasured) => {
+            format!("**{}**", it.word())
+        }
         it => it.word().to_owned(),
     };
     let cells = scenario.reason().map(|cost| {
@@ -55,6 +46,7 @@ fn details(scenario: &Scenario) -> String {
     let figures = figures(scenario).into_iter();
     let notes = scenario.notes.iter().map(|note| note.replace('\n', " "));
     let lines = figures.chain(functions(scenario)).chain(notes);
+    let lines = lines.chain(checks(scenario));
     let line = |line: String| format!("- {}: {}\n", escaped(&scenario.name), escaped(&line));
     lines.map(line).collect()
 }

@@ -2,10 +2,14 @@
 
 mod markdown;
 mod result;
+mod summary;
 mod text;
+mod words;
 
 pub(crate) use markdown::markdown;
 pub(crate) use result::{
-    Change, Comparison, Cost, Decided, FigureComparison, Kind, Machine, Scenario,
+    Change, Comparison, Cost, Decided, FigureComparison, Generator, Kind, Machine, Scenario,
 };
-pub(crate) use text::{number, percent, text, title};
+pub(crate) use summary::{Allowance, Outcome, Report};
+pub(crate) use text::{table, text};
+pub(crate) use words::{amount, counted, percent, title};

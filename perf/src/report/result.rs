@@ -3,11 +3,14 @@
 
 use std::fs;
 
+use perf::statistics::median;
 use serde::{Deserialize, Serialize};
 
 use crate::figures::is_rate;
+use crate::pairs::{Pairs, Side};
 use crate::repository::Revision;
 use crate::verdict::Verdict;
+use crate::verification::Verification;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Comparison {
@@ -16,7 +19,19 @@ pub(crate) struct Comparison {
     pub(crate) base: Revision,
     pub(crate) head: Revision,
     pub(crate) machine: Machine,
+    /// Absent without load scenarios.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) generator: Option<Generator>,
     pub(crate) scenarios: Vec<Scenario>,
+}
+
+/// The program that loaded both revisions and checked their records.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Generator {
+    pub(crate) program: String,
+    /// The revision that it was built from, unless it is installed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) revision: Option<String>,
 }
 
 /// The machine that ran the comparison.
@@ -60,6 +75,15 @@ pub(crate) struct Scenario {
     pub(crate) name: String,
     pub(crate) kind: Kind,
     pub(crate) verdict: Verdict,
+    /// The first reason why the runs could have missed a regression.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unmeasured: Option<String>,
+    /// The sum over the head's runs. Absent if its records were not checked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) verification: Option<Verification>,
+    /// The sum over the base's runs, if they had wrong records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) base_violation: Option<Verification>,
     /// Absent if nothing could be compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cost: Option<Cost>,
@@ -90,8 +114,10 @@ pub(crate) struct Decided {
 pub(crate) struct Cost {
     #[serde(flatten)]
     pub(crate) compared: FigureComparison,
-    /// The smallest change that is distinguishable from noise, as a ratio.
-    pub(crate) visible: f64,
+    /// The smallest change that is distinguishable from noise, as a ratio. Absent if there are too
+    /// few pairs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) visible: Option<f64>,
     pub(crate) pairs: usize,
 }
 
@@ -104,8 +130,11 @@ pub(crate) struct FigureComparison {
     pub(crate) base: f64,
     pub(crate) head: f64,
     pub(crate) ratio: f64,
-    pub(crate) low: f64,
-    pub(crate) high: f64,
+    /// The interval is absent if there are too few pairs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) low: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) high: Option<f64>,
 }
 
 /// A function whose instruction count changed.
@@ -116,17 +145,64 @@ pub(crate) struct Change {
     pub(crate) share: f64,
 }
 
-impl Scenario {
-    /// Returns whether a figure is `worse` by more than the fraction `allowed`.
-    pub(crate) fn is_worse_by(&self, allowed: f64) -> bool {
-        let mut worse = self
-            .decided
-            .iter()
-            .filter(|it| it.verdict == Verdict::Worse);
-        worse.any(|it| match &it.cost.compared {
-            rate if is_rate(&rate.figure) => rate.ratio < 1.0 - allowed,
-            cost => cost.ratio > 1.0 + allowed,
+impl FigureComparison {
+    /// Compares the sides without an interval, or returns `None` if there are no pairs.
+    pub(crate) fn of(figure: &str, pairs: &Pairs) -> Option<Self> {
+        Some(Self {
+            figure: figure.to_owned(),
+            base: median(&pairs.of(Side::Base))?,
+            head: median(&pairs.of(Side::Head))?,
+            ratio: median(&pairs.ratios())?.exp(),
+            low: None,
+            high: None,
         })
+    }
+
+    /// Returns the fraction by which the head is worse.
+    pub(crate) fn badness(&self) -> f64 {
+        if is_rate(&self.figure) {
+            1.0 - self.ratio
+        } else {
+            self.ratio - 1.0
+        }
+    }
+}
+
+impl Scenario {
+    pub(crate) fn empty(name: &str, kind: Kind, verdict: Verdict) -> Self {
+        Self {
+            name: name.to_owned(),
+            kind,
+            verdict,
+            unmeasured: None,
+            verification: None,
+            base_violation: None,
+            cost: None,
+            decided: Vec::new(),
+            secondary: Vec::new(),
+            functions: Vec::new(),
+            notes: Vec::new(),
+        }
+    }
+
+    /// Records why the runs could have missed a regression. One that they did find still stands.
+    pub(crate) fn lacks(&mut self, reason: String) {
+        if self.verdict != Verdict::Worse {
+            self.verdict = Verdict::Unmeasured;
+        }
+        if !self.notes.contains(&reason) {
+            self.notes.push(reason.clone());
+        }
+        self.unmeasured.get_or_insert(reason);
+    }
+
+    /// Returns the worst of the figures that are `worse` by more than the fraction `allowed`.
+    pub(crate) fn worst(&self, allowed: f64) -> Option<&FigureComparison> {
+        let decided = self.decided.iter();
+        let worse = decided.filter(|it| it.verdict == Verdict::Worse);
+        let worse = worse.map(|it| &it.cost.compared);
+        let worst = worse.max_by(|a, b| a.badness().total_cmp(&b.badness()));
+        worst.filter(|it| it.badness() > allowed)
     }
 
     /// Returns the first figure that has the scenario's verdict.

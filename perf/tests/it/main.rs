@@ -13,3 +13,5 @@ mod compare;
 mod interrupt;
 mod misuse;
 mod support;
+mod unmeasured;
+mod wrong;

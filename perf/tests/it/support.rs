@@ -9,10 +9,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use serde_json::{Value, json};
+
 /// The environment variable that makes the test binary act as a broker.
 const PORT: &str = "STAND_IN_PORT";
 
 /// A stub for riverrun-bench. It reports the cost from the file named in the broker's environment.
+/// If that file holds a JSON object instead, it prints that, and fails if it has the key `fails`.
 const GENERATOR: &str = r#"#!/bin/sh
 while [ $# -gt 0 ]; do
     if [ "$1" = --pid ]; then pid=$2; fi
@@ -20,21 +23,52 @@ while [ $# -gt 0 ]; do
 done
 file=$(tr '\0' '\n' < "/proc/$pid/environ" | sed -n 's/^COST_FILE=//p')
 cost=$(cat "$file")
+case $cost in
+*'"fails"'*) echo "$cost"; exit 1 ;;
+'{'*) echo "$cost"; exit ;;
+esac
 printf '{"broker":{"cpu_s":2,"cpu_s_per_gib":%s},"latency":{"p50_us":100}}\n' "$cost"
 "#;
 
-/// A stub for valgrind. It reports the program's output as the instruction count.
+/// A stub for valgrind. Each word of the program's output is the instruction count of one process,
+/// and `killed` is a process that leaves an empty profile.
 const VALGRIND: &str = r#"#!/bin/sh
 for argument; do
     shift
     case $argument in
     --callgrind-out-file=*) out=${argument#*=} ;;
+    --trace-children=yes) children=yes ;;
     --) break ;;
     esac
 done
-count=$("$@") || exit
-printf 'fn=(1) work\n1 %s\ntotals: %s\n' "$count" "$count" > "$out"
+counts=$("$@") || exit
+for count in $counts; do
+    pid=$((${pid:-0} + 1))
+    file=$(echo "$out" | sed "s/%p/$pid/")
+    : > "$file"
+    [ "$count" = killed ] || printf 'fn=(1) work\n1 %s\ntotals: %s\n' "$count" "$count" > "$file"
+    [ "$children" ] || break
+done
 "#;
+
+/// Returns the result of a correct run in a closed loop, with the values at these pointers replaced.
+pub(crate) fn result(changes: &[(&str, Value)]) -> Value {
+    let mut result = json!({
+        "verification": {"checked": 1000, "lost": 0, "repeated": 0, "reordered": 0, "changed": 0},
+        "valid": true,
+        "broker": {"cpu_s": 2, "cpu_s_per_gib": 4},
+        "records_per_second": 500,
+        "latency_since": "sent",
+        "latency": {"count": 1000, "p50_us": 100, "p99_us": 1000},
+    });
+    for (pointer, value) in changes {
+        match result.pointer_mut(pointer) {
+            Some(old) => old.clone_from(value),
+            None => result[&pointer[1..]] = value.clone(),
+        }
+    }
+    result
+}
 
 /// A repository and the stub programs. They are removed on drop unless the test failed.
 pub(crate) struct Fixture {
@@ -57,6 +91,23 @@ impl Fixture {
         fixture.write("perf.toml", &Self::config());
         fixture.commit("100");
         fixture
+    }
+
+    /// Creates a repository in whose last two commits the generator prints these results.
+    pub(crate) fn with_results(name: &str, base: &Value, head: &Value) -> Self {
+        let fixture = Self::new(name);
+        fixture.commit(&base.to_string());
+        fixture.commit(&head.to_string());
+        fixture
+    }
+
+    /// Compares the last two commits in the load scenario.
+    pub(crate) fn gate(&self, more: &[&str]) -> Outcome {
+        self.compare(
+            "HEAD~1",
+            "HEAD",
+            &[&["--scenarios", "produce"], more].concat(),
+        )
     }
 
     /// Returns a scenario file with one scenario of each kind.
@@ -108,25 +159,39 @@ run = ["sh", "{{build}}/work.sh", "{{binary}}"]
         String::from_utf8(output.stdout).unwrap()
     }
 
-    fn program(&self, name: &str, text: &str) {
+    /// Writes a stub program.
+    pub(crate) fn program(&self, name: &str, text: &str) {
         let path = self.dir.join("bin").join(name);
         fs::write(&path, text).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     }
 
+    /// Returns a `riverrun-perf` command that finds the stub for valgrind.
+    fn perf(&self) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun-perf"));
+        let (own, path) = (self.dir.join("bin"), std::env::var("PATH").unwrap());
+        command
+            .env("PATH", format!("{}:{path}", own.display()))
+            .env_remove("CARGO_TARGET_DIR");
+        command
+    }
+
+    /// Runs `riverrun-perf` in the repository with exactly these arguments.
+    pub(crate) fn run(&self, arguments: &[&str]) -> Outcome {
+        let mut command = self.perf();
+        command.current_dir(self.repository()).args(arguments);
+        Outcome::of(&command.output().unwrap())
+    }
+
     /// Returns a `riverrun-perf` command that uses the stubs.
     pub(crate) fn command(&self, subcommand: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun-perf"));
-        let path = std::env::var("PATH").unwrap();
-        let own = self.dir.join("bin");
+        let mut command = self.perf();
         command
             .arg(subcommand)
             .arg("--repo")
             .arg(self.repository())
             .arg("--generator")
-            .arg(own.join("generator"))
-            .env("PATH", format!("{}:{path}", own.display()))
-            .env_remove("CARGO_TARGET_DIR");
+            .arg(self.dir.join("bin/generator"));
         command
     }
 
@@ -164,9 +229,15 @@ impl Outcome {
         }
     }
 
+    /// Returns the exit code and the first line of the report.
+    pub(crate) fn summary(&self) -> (i32, &str) {
+        let first = self.stdout.lines().next();
+        (self.code.unwrap(), first.unwrap_or(&self.stderr))
+    }
+
     /// Parses the JSON output and returns its single scenario.
-    pub(crate) fn scenario(&self) -> serde_json::Value {
-        let result: serde_json::Value = serde_json::from_str(&self.stdout).unwrap();
+    pub(crate) fn scenario(&self) -> Value {
+        let result: Value = serde_json::from_str(&self.stdout).unwrap();
         let scenarios = result["scenarios"].as_array().unwrap();
         assert_eq!(scenarios.len(), 1, "{self:?}");
         scenarios[0].clone()

@@ -1,0 +1,241 @@
+//! Turns the runs of one scenario into its result, which has only the figures that they support.
+
+use perf::statistics::{interval, median, pairs_min};
+
+use crate::config::{CPU_PER_GIB, Load};
+use crate::error::Error;
+use crate::figures::{self, CPU_SECONDS, CPU_STEP_S, Figure};
+use crate::load::Disturbance;
+use crate::measurements::Measurements;
+use crate::pairs::Side;
+use crate::report::{Change, Cost, Decided, FigureComparison, Kind, Scenario, counted, title};
+use crate::verdict::{ALPHA, Assessment, Rule, Verdict};
+
+/// Replaces the default cost if the load has no cost per GiB, as with single records.
+const CPU_PER_REQUEST: &str = "/broker/cpu_us_per_request";
+
+/// Figures that also decide by default in an open loop, if the runs resolve them. A closed loop
+/// sends nothing during a stall, so its high percentiles say little.
+const TAIL_FIGURES: [&str; 2] = ["/latency/p99_us", "/end_to_end/p99_us"];
+
+/// Figures that are always reported.
+const SECONDARY_FIGURES: &[&str] = &["/latency/p50_us", "/latency/p99_us", "/mib_per_second"];
+
+/// The maximum number of changed functions to list, and the minimum change for one to be listed.
+const FUNCTIONS_MAX: usize = 5;
+const FUNCTION_SHARE_MIN: f64 = 0.001;
+
+/// Below this CPU time, a step of the kernel's clock exceeds 2 % of a run.
+const CPU_SECONDS_ADVISED: f64 = 0.5;
+
+/// Runs that cannot rule out this factor between two costs have not measured them.
+const UNCERTAINTY_MAX: f64 = 2.0;
+
+/// The figures that decide a scenario, most important first.
+pub(crate) struct Deciding<'a> {
+    pub(crate) names: Vec<&'a str>,
+    /// The scenario is not measured unless this many of the first figures get a verdict.
+    required: usize,
+    kind: Kind,
+}
+
+impl<'a> Deciding<'a> {
+    pub(crate) fn instructions() -> Self {
+        Self {
+            names: vec!["instructions"],
+            required: 1,
+            kind: Kind::Count,
+        }
+    }
+
+    /// Returns the scenario's cost, followed by the other deciding figures that the runs have.
+    ///
+    /// Fails if `decide` names a figure that no run has, which would otherwise guard nothing.
+    pub(crate) fn of(load: &'a Load, measurements: &Measurements) -> Result<Self, Error> {
+        let has = |figure: &str| measurements.has(figure);
+        let mut names = load.figures();
+        let mut cost = names.remove(0);
+        if cost == CPU_PER_GIB && !has(cost) && has(CPU_PER_REQUEST) {
+            cost = CPU_PER_REQUEST;
+        }
+        // The generator omits a figure for which the run was too short.
+        let is_known = |figure: &str| has(figure) || measurements.unresolved(figure).is_some();
+        if let Some(figure) = names.iter().find(|it| !is_known(it))
+            && load.decide.is_some()
+            && measurements.pairs() > 0
+        {
+            return Err(Error::Usage(format!(
+                "`decide` names {figure}, but the results have no such figure"
+            )));
+        }
+        names.retain(|it| is_known(it) && *it != cost);
+        names.insert(0, cost);
+        let required = names.len();
+        if load.decide.is_none() && measurements.is_open_loop() {
+            names.extend(TAIL_FIGURES.iter().filter(|it| has(it) && **it != cost));
+        }
+        Ok(Self {
+            names,
+            required,
+            kind: Kind::Load,
+        })
+    }
+}
+
+/// Judges one of the comparison's `scenarios`. `noise` returns the recorded noise of a figure.
+pub(crate) fn judge<'a>(
+    name: &str,
+    deciding: &Deciding<'a>,
+    measurements: &Measurements,
+    noise: impl Fn(&str) -> &'a [f64],
+    scenarios: usize,
+) -> Scenario {
+    let cpu_s = measurements.values(CPU_SECONDS);
+    let figure = |&name: &&'a str| Figure {
+        name,
+        pairs: measurements.figure(name),
+        noise: noise(name),
+        step: median(&cpu_s)
+            .filter(|_| figures::is_cpu_time(name))
+            .map_or(0.0, |seconds| CPU_STEP_S / seconds),
+    };
+    let figures: Vec<_> = deciding.names.iter().map(figure).collect();
+    let rule = match deciding.kind {
+        Kind::Load => Rule::LOAD,
+        Kind::Count => Rule::COUNT,
+    };
+    let assessments = figures::assess(&figures, rule, scenarios);
+    let mut scenario = Scenario::empty(name, deciding.kind, figures::overall(&assessments));
+    for (index, (figure, assessment)) in figures.iter().zip(&assessments).enumerate() {
+        let cost = cost(figure, assessment.as_ref());
+        if index == 0 {
+            scenario.cost.clone_from(&cost);
+        }
+        if let (Some(cost), Some(it)) = (cost, assessment) {
+            let verdict = it.verdict;
+            scenario.decided.push(Decided { verdict, cost });
+        } else if index < deciding.required {
+            let needed = figures::pairs_needed(scenarios * deciding.required);
+            scenario.lacks(gap(figure, measurements, needed));
+        } else {
+            let needed = figures::pairs_needed(scenarios * figures.len());
+            let (title, gap) = (title(figure.name), gap(figure, measurements, needed));
+            let note = format!("{title} does not decide, because {gap}");
+            scenario.notes.push(note);
+        }
+    }
+    if let Some(Some(cost)) = assessments.first()
+        && cost.verdict == Verdict::Inconclusive
+        && is_too_uncertain(figures[0].name, cost)
+    {
+        let title = title(figures[0].name);
+        scenario.lacks(format!(
+            "the runs vary so much that {title} could be twice as bad"
+        ));
+    }
+    match deciding.kind {
+        Kind::Load => describe_load(&mut scenario, measurements),
+        Kind::Count => scenario.functions = changes(measurements),
+    }
+    scenario
+}
+
+fn is_too_uncertain(figure: &str, it: &Assessment) -> bool {
+    let worst = if figures::is_rate(figure) {
+        it.low.recip()
+    } else {
+        it.high
+    };
+    worst >= UNCERTAINTY_MAX
+}
+
+/// Explains why a figure has no verdict.
+fn gap(figure: &Figure<'_>, measurements: &Measurements, needed: usize) -> String {
+    let (title, pairs) = (title(figure.name), measurements.pairs());
+    if pairs == 0 {
+        "no pair of runs was valid".to_owned()
+    } else if figure.pairs.ratios().len() == pairs {
+        format!("a verdict needs {needed} valid pairs of runs, not {pairs}")
+    } else if let Some(reason) = measurements.unresolved(figure.name) {
+        format!("the runs are too short for {title}: {reason}")
+    } else if !measurements.has(figure.name) {
+        format!("the load generator's results have no {}", figure.name)
+    } else {
+        let lacking = counted(pairs - figure.pairs.ratios().len(), "pair");
+        format!("{title} is zero or missing in {lacking} of runs")
+    }
+}
+
+/// Compares a deciding figure, or returns `None` if no pair has it.
+fn cost(figure: &Figure<'_>, assessment: Option<&Assessment>) -> Option<Cost> {
+    let pairs = figure.pairs.ratios().len();
+    // One pair of instruction counts has a verdict, but no spread.
+    let spread = assessment.filter(|_| pairs > 1);
+    Some(Cost {
+        compared: FigureComparison {
+            low: spread.map(|it| it.low),
+            high: spread.map(|it| it.high),
+            ..FigureComparison::of(figure.name, &figure.pairs)?
+        },
+        visible: assessment.map(|it| it.visible),
+        pairs,
+    })
+}
+
+/// Adds the secondary figures, the result of checking the records, and remarks on the runs.
+fn describe_load(scenario: &mut Scenario, measurements: &Measurements) {
+    for figure in SECONDARY_FIGURES {
+        let pairs = measurements.figure(figure);
+        let ratios = pairs.ratios();
+        let interval = interval(&ratios, ALPHA).filter(|_| ratios.len() >= pairs_min(ALPHA));
+        let compared = FigureComparison::of(figure, &pairs).map(|it| FigureComparison {
+            low: interval.map(|it| it.low.exp()),
+            high: interval.map(|it| it.high.exp()),
+            ..it
+        });
+        scenario.secondary.extend(compared);
+    }
+    // Both sides have the same generator, so a head that escapes its check has prevented it.
+    let (base, head) = (
+        measurements.checks(Side::Base),
+        measurements.checks(Side::Head),
+    );
+    if head.unchecked_runs > 0 && base.records.checked + head.records.checked > 0 {
+        let runs = counted(head.unchecked_runs, "run");
+        scenario.lacks(format!("no record could be checked in {runs} of the head"));
+    } else if head.records.checked > 0 {
+        scenario.verification = Some(head.records);
+    }
+    for (disturbance, count) in &measurements.repeated {
+        let reason = match disturbance {
+            Disturbance::GeneratorLate => "the load generator was late",
+            Disturbance::Steal => "the host ran other machines",
+            Disturbance::OtherPrograms => "other programs were busy",
+        };
+        let note = format!("{} discarded because {reason}", counted(*count, "run"));
+        scenario.notes.push(note);
+    }
+    let cpu = measurements.figure(CPU_SECONDS).of(Side::Head);
+    let cpu_min = cpu.into_iter().fold(f64::INFINITY, f64::min);
+    if cpu_min < CPU_SECONDS_ADVISED {
+        scenario.notes.push(format!(
+            "a run takes only {cpu_min:.2} s of CPU time, which the kernel counts in steps of \
+             {CPU_STEP_S} s: longer runs would show more"
+        ));
+    }
+}
+
+/// Returns the functions whose instruction counts changed most, omitting negligible changes.
+fn changes(measurements: &Measurements) -> Vec<Change> {
+    let functions = measurements.functions();
+    let total: f64 = functions.values().map(|(base, _)| base).sum();
+    let change = |(name, (base, head)): (&str, (f64, f64))| Change {
+        function: name.to_owned(),
+        share: (head - base) / total,
+    };
+    let mut changes: Vec<Change> = functions.into_iter().map(change).collect();
+    changes.retain(|change| change.share.abs() >= FUNCTION_SHARE_MIN);
+    changes.sort_by(|a, b| b.share.abs().total_cmp(&a.share.abs()));
+    changes.truncate(FUNCTIONS_MAX);
+    changes
+}

@@ -1,0 +1,133 @@
+//! A comparison that could not have found a regression does not pass, and prints no figure that its
+//! runs do not support.
+
+use serde_json::{Value, json};
+
+use crate::support::{Fixture, Outcome, result};
+
+fn slow() -> Value {
+    result(&[("/latency/p50_us", json!(3700))])
+}
+
+#[test]
+fn discarded_runs_do_not_pass_unless_that_is_allowed() {
+    let late = result(&[("/valid", json!(false))]);
+    let fixture = Fixture::with_results("all discarded", &late, &late);
+    let sentence = "Not measured: in produce, no pair of runs was valid.";
+    assert_eq!(fixture.gate(&[]).summary(), (3, sentence));
+    let allowed = fixture.gate(&["--allow-unmeasured"]);
+    let says_so = allowed.summary().1.contains("no pair of runs was valid");
+    assert!(allowed.code == Some(0) && says_so, "{allowed:?}");
+    let mut calibrate = fixture.command("calibrate");
+    let calibration = Outcome::of(&calibrate.args(["--kind", "load"]).output().unwrap());
+    assert_eq!(calibration.summary(), (3, sentence));
+}
+
+#[test]
+fn too_few_pairs_have_no_verdict_and_no_interval() {
+    let fixture = Fixture::with_results("few", &result(&[]), &slow());
+    let text = fixture.gate(&["--pairs", "4"]);
+    let sentence = "Not measured: in produce, a verdict needs 10 valid pairs of runs, not 4.";
+    assert_eq!(text.summary(), (3, sentence));
+    assert!(!text.stdout.contains("% to ") && !text.stdout.contains("noise"));
+    let scenario = fixture
+        .gate(&["--pairs", "4", "--format", "json"])
+        .scenario();
+    assert_eq!(scenario["verdict"], "unmeasured");
+    for figure in [&scenario["cost"], &scenario["told"][0]] {
+        assert_eq!(
+            ["low", "high", "visible"].map(|it| figure.get(it)),
+            [None; 3]
+        );
+    }
+}
+
+#[test]
+fn pairs_that_suffice_for_the_cost_alone_can_fail_but_not_pass() {
+    let fixture = Fixture::with_results("cost alone", &result(&[]), &slow());
+    assert_eq!(fixture.gate(&["--pairs", "8"]).code, Some(3));
+    fixture.commit(&result(&[("/broker/cpu_s_per_gib", json!(5))]).to_string());
+    assert_eq!(fixture.gate(&["--pairs", "8"]).code, Some(1));
+    assert_eq!(
+        fixture.gate(&["--pairs", "8", "--allow", "30"]).code,
+        Some(3)
+    );
+}
+
+#[test]
+fn a_base_that_does_not_build_or_run_does_not_pass() {
+    let fixture = Fixture::new("broken base");
+    let build = "[\"sh\", \"-c\", \"! grep -q broken cost && cp cost kept\"]";
+    let config = Fixture::config().replace("[\"cp\", \"cost\", \"kept\"]", build);
+    fixture.write("perf.toml", &config);
+    for base in ["broken", "{\"fails\": true}"] {
+        fixture.commit(base);
+        fixture.commit("100");
+        let sentence = "Not measured: in produce, the base does not build or run.";
+        assert_eq!(fixture.gate(&[]).summary(), (3, sentence));
+    }
+}
+
+#[test]
+fn a_cost_below_the_resolution_of_the_clock_is_not_printed() {
+    let short = result(&[("/broker/cpu_s", json!(0.02))]);
+    let fixture = Fixture::with_results("resolution", &short, &short);
+    let outcome = fixture.gate(&["--format", "json"]);
+    let scenario = outcome.scenario();
+    assert_eq!((outcome.code, scenario.get("cost")), (Some(3), None));
+    let reason = scenario["unmeasured"].as_str().unwrap();
+    assert!(
+        reason.contains("too short for CPU time per GiB"),
+        "{reason}"
+    );
+}
+
+#[test]
+fn a_start_script_is_measured_together_with_the_listening_process() {
+    let fixture = Fixture::new("script");
+    let script = r#"start = ["sh", "-c", "\"$0\" \"$@\"; true", "#;
+    fixture.write("perf.toml", &Fixture::config().replace("start = [", script));
+    fixture.commit("100");
+    // The last argument lists the PIDs. The generator succeeds if the second is the first's parent.
+    let generator = "#!/bin/sh\nfor pids; do :; done\n\
+                     grep -q \"^PPid:.${pids#*,}$\" /proc/${pids%,*}/status && echo";
+    fixture.program("generator", &format!("{generator} '{}'\n", result(&[])));
+    assert_eq!(
+        fixture.gate(&[]).summary(),
+        (0, "Passed: no regression was found.")
+    );
+}
+
+#[test]
+fn an_interval_is_no_narrower_than_a_step_of_the_clock() {
+    let short = result(&[("/broker/cpu_s", json!(0.25))]);
+    let outcome = Fixture::with_results("step", &short, &short).gate(&[]);
+    let has_width = outcome.stdout.contains("+0.00 % (-2.0 % to +2.0 %)");
+    assert!(outcome.code == Some(0) && has_width, "{outcome:?}");
+}
+
+#[test]
+fn a_figure_that_the_head_lacks_does_not_pass() {
+    for (name, value) in [("zero", json!(0)), ("missing", Value::Null)] {
+        let head = result(&[("/records_per_second", value)]);
+        let fixture = Fixture::with_results(name, &result(&[]), &head);
+        let sentence =
+            "Not measured: in produce, record rate is zero or missing in 10 pairs of runs.";
+        assert_eq!(fixture.gate(&[]).summary(), (3, sentence));
+    }
+}
+
+#[test]
+fn runs_that_could_hide_twice_the_cost_do_not_pass() {
+    let fixture = Fixture::new("noisy");
+    fixture.commit("100");
+    let [cheap, costly] = [1, 9].map(|it| result(&[("/broker/cpu_s_per_gib", json!(it))]));
+    // The second run of every pair is the costly one.
+    let script = format!(
+        "#!/bin/sh\nif rm turn 2>/dev/null; then echo '{costly}'; else : > turn; echo '{cheap}'; fi\n"
+    );
+    fixture.program("generator", &script);
+    let sentence = "Not measured: in produce, the runs vary so much that CPU time per GiB could \
+                    be twice as bad.";
+    assert_eq!(fixture.gate(&[]).summary(), (3, sentence));
+}
