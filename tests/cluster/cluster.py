@@ -4,21 +4,12 @@ import re
 import signal
 import subprocess
 import time
-from collections.abc import Callable
 from pathlib import Path
 
+from launcher import Node
 from machine import CONTROLLERS, NODES, Hosts, Loopback
 
 START_SECONDS, STOP_SECONDS_MAX = 1, 30
-
-
-def until(done: Callable[[], bool], seconds: float, pause: float = 0.02) -> bool:
-    deadline = time.monotonic() + seconds
-    while not done():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(pause)
-    return True
 
 
 class Unavailable(Exception):
@@ -31,7 +22,7 @@ class Cluster:
         self.machine, self.scratch, self.cores = machine, scratch, cores
         self.controllers = [node for node in machine.nodes if node in CONTROLLERS]
         self.binaries = {node: binaries for node in machine.nodes}
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.processes: dict[int, Node] = {}
         self.started: dict[int, float] = {}
         # Violations observed in the nodes' behaviour.
         self.violations: list[str] = []
@@ -78,12 +69,9 @@ class Cluster:
 
     def start(self, node: int) -> None:
         self.configure(node)
-        # A node must not outlive the test.
-        words = [*self.machine.inside(node), "setpriv", "--pdeathsig", "KILL"]
-        words += [str(self.binaries[node][0]), "serve", "--config", str(self.file(node, "toml"))]
         self.started[node] = time.monotonic()
-        with open(self.file(node, "log"), "ab") as log:
-            self.processes[node] = subprocess.Popen(words, stdout=log, stderr=log)
+        binary, log, config = self.binaries[node][0], self.file(node, "log"), self.file(node, "toml")
+        self.processes[node] = Node(binary, log, config, prefix=self.machine.inside(node))
 
     def swap(self, node: int) -> None:
         """Makes a stopped node use the other binary at its next start."""
@@ -96,8 +84,7 @@ class Cluster:
 
     def kill(self, node: int) -> None:
         self.check_exited(node)
-        self.processes[node].kill()
-        self.processes[node].wait()
+        self.processes[node].end()
 
     def send(self, node: int, number: signal.Signals) -> None:
         self.processes[node].send_signal(number)

@@ -6,12 +6,12 @@ the process exits, for whatever reason.
 
 import fcntl
 import os
-import socket
 import struct
 import subprocess
 from collections import Counter
 from pathlib import Path
 
+from launcher import reserve_port
 from slow_link import SlowLink
 from stalling_disk import StallingDisk
 
@@ -41,21 +41,14 @@ class Loopback:
 
     def __init__(self, scratch: Path, nodes: tuple[int, ...] = NODES) -> None:
         self.scratch, self.nodes = scratch, nodes
-        names = [(node, use) for node in nodes for use in USES]
-        sockets = [socket.create_server(("127.0.0.1", 0)) for _ in names]
-        self.ports = {name: listener.getsockname()[1] for name, listener in zip(names, sockets, strict=True)}
-        for listener in sockets:
-            listener.close()
+        self.ports = {(node, use): reserve_port() for node in nodes for use in USES}
 
     def address(self, node: int, use: str) -> str:
         return f"127.0.0.1:{self.ports[node, use]}"
 
     def move(self, node: int, use: str) -> None:
         """Assigns an unused port to one of a node's listeners."""
-        taken = set(self.ports.values())
-        while self.ports[node, use] in taken:
-            with socket.create_server(("127.0.0.1", 0)) as listener:
-                self.ports[node, use] = listener.getsockname()[1]
+        self.ports[node, use] = reserve_port()
 
     def data(self, node: int) -> Path:
         return self.scratch / f"disk{node}"

@@ -19,14 +19,14 @@ from confluent_kafka.admin import AdminClient
 
 import operations
 import replicas
-from cluster import Cluster, Unavailable, until
+from cluster import Cluster, Unavailable
 from faults import KINDS, STALLING, Fault, draw, roll
 from history import check
+from launcher import holds_within, program
 from machine import CONTROLLERS, NODES, SPARE, Hosts, Loopback
 from operations import OPERATIONS, SESSION_TIMEOUT, Operation, Operator
 from traffic import CLIENT, PARTITIONS, TOPIC, Traffic
 
-ROOT = Path(__file__).resolve().parents[2]
 # Produce and fetch must work again within this time after a fault is healed, or after a lasting one has begun.
 SERVES_SECONDS_MAX = 10
 # A slower recovery is a failure, but the test continues if the cluster recovers within this time.
@@ -103,12 +103,12 @@ class Test:
             result = subprocess.run(create, check=False, capture_output=True, text=True)
             return result.returncode == 0
 
-        if not until(created, TIMEOUT_SECONDS):
+        if not holds_within(created, TIMEOUT_SECONDS):
             raise Unavailable(f"the topic cannot be created: {result.stderr}")
         if self.operator:
             self.operator.begin()
         self.traffic.start()
-        if not until(lambda: not self.traffic.missing(0), TIMEOUT_SECONDS):
+        if not holds_within(lambda: not self.traffic.missing(0), TIMEOUT_SECONDS):
             raise Unavailable(f"the cluster does not serve: {''.join(map(self.cluster.log_tail, NODES))}")
 
     def inject(self, fault: Fault, rng: random.Random) -> Fault:
@@ -116,7 +116,7 @@ class Test:
         if fault.leader_of is not None:
             leader, _ = self.partitions().get(fault.leader_of, (None, 0))
             fault = fault.targeting(leader) if leader in NODES else fault
-        if fault.is_lasting and not until(self.in_sync, TIMEOUT_SECONDS):
+        if fault.is_lasting and not holds_within(self.in_sync, TIMEOUT_SECONDS):
             raise Unavailable(f"not all replicas are in sync before {fault}")
         with ExitStack() as stack:
             for name, node in fault.parts:
@@ -135,7 +135,7 @@ class Test:
         limit = SERVES_SECONDS_MAX + max(sessions) / 1000
         while checks < LASTING_CHECKS or time.monotonic() < ends:
             since, checks = time.monotonic(), checks + 1
-            if not until(lambda: not self.traffic.missing(since), limit):
+            if not holds_within(lambda: not self.traffic.missing(since), limit):
                 missing = ", ".join(self.traffic.missing(since))
                 self.fail(f"during {fault}: not served for {limit:.0f} s: {missing}")
                 return
@@ -163,9 +163,9 @@ class Test:
         healed = time.monotonic()
         self.traffic.rewind()
         missing: list[str] = []
-        if not until(lambda: not self.traffic.missing(healed), SERVES_SECONDS_MAX):
+        if not holds_within(lambda: not self.traffic.missing(healed), SERVES_SECONDS_MAX):
             missing = self.traffic.missing(healed)
-        served = until(lambda: not self.traffic.missing(healed), TIMEOUT_SECONDS)
+        served = holds_within(lambda: not self.traffic.missing(healed), TIMEOUT_SECONDS)
         end = time.monotonic()
         outage = self.traffic.outage(began, end)
         self.outages[fault.kind].append(outage)
@@ -191,7 +191,7 @@ class Test:
             time.sleep(LONG_CUT_SECONDS)
         with KINDS["kill"].begin(self.cluster, 2, rng):
             healed = time.monotonic()
-            until(lambda: min(self.traffic.last_acknowledged.values()) > healed, TIMEOUT_SECONDS)
+            holds_within(lambda: min(self.traffic.last_acknowledged.values()) > healed, TIMEOUT_SECONDS)
             seconds = time.monotonic() - healed
         what = f"cut 1 for {LONG_CUT_SECONDS} s, then kill 2: outage {seconds:.2f} s"
         if seconds > SERVES_SECONDS_MAX:
@@ -207,7 +207,7 @@ class Test:
         """Checks the history and compares the replicas."""
         if self.operator:
             self.operator.end()
-        if not until(self.in_sync, TIMEOUT_SECONDS):
+        if not holds_within(self.in_sync, TIMEOUT_SECONDS):
             self.fail(f"not all replicas are in sync {TIMEOUT_SECONDS} s after the last fault")
         self.traffic.finish()
         topic = replicas.topic_id(self.admin, TOPIC)
@@ -257,9 +257,8 @@ def run(options: argparse.Namespace, scratch: Path) -> bool:
         random.Random(options.seed).shuffle(steps)
     kinds = ", ".join(sorted({step.kind for step in steps}))
     print(f"seed {options.seed}, {len(faults)} faults, {options.operations} operations: {kinds}", flush=True)
-    target = os.environ.get("CARGO_TARGET_DIR", str(ROOT / "target"))
     # A build during the run must not change what is tested.
-    binaries = [Path(shutil.copy(os.environ.get("RIVERRUN", f"{target}/release/riverrun"), scratch / "riverrun"))]
+    binaries = [Path(shutil.copy(program(), scratch / "riverrun"))]
     if options.roll_from:
         binaries.insert(0, Path(shutil.copy(options.roll_from, scratch / "riverrun-before")))
     test = Test(Cluster(binaries, machine, scratch, options.cores), options.in_flight, options.tiered)

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S python3 -B
 """Measures a failover in a cluster of three nodes with many topics, and with a tenth of them.
 
 Each topic has one partition with three replicas. One broker is killed, and started again afterwards. The script fails
@@ -15,11 +15,12 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from cluster import Cluster, Unavailable, until
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from cluster import Cluster, Unavailable
+from launcher import Failed, holds_within, program
 from machine import NODES, Loopback
 from protocol import Connection
 
-ROOT = Path(__file__).resolve().parents[2]
 FAILOVER_SECONDS_MAX = 3
 # The maximum growth in CPU time for ten times as many topics.
 CPU_GROWTH_MAX = 15
@@ -68,13 +69,12 @@ def await_idle(cluster: Cluster, nodes: list[int]) -> None:
         used = (cpu_seconds(cluster, node) - earlier for node, earlier in zip(nodes, before, strict=True))
         return max(used) < IDLE_SHARE * IDLE_SECONDS
 
-    if not until(is_idle, TIMEOUT_SECONDS, 0):
+    if not holds_within(is_idle, TIMEOUT_SECONDS, 0):
         raise Unavailable("the nodes stay busy")
 
 
 def connect(cluster: Cluster, node: int) -> Connection:
-    if not until(lambda: " ready" in cluster.log(node), TIMEOUT_SECONDS):
-        raise Unavailable(f"node {node} does not start: {cluster.log_tail(node)}")
+    cluster.processes[node].await_ready(TIMEOUT_SECONDS)
     return Connection(cluster.machine.address(node, "clients"))
 
 
@@ -83,7 +83,7 @@ def await_in_sync(connection: Connection, count: int) -> None:
         topics = connection.metadata(None).topics.values()
         return sum(len(it.in_sync) == len(NODES) for it in topics) == count
 
-    if not until(is_complete, TIMEOUT_SECONDS, 0.5):
+    if not holds_within(is_complete, TIMEOUT_SECONDS, 0.5):
         raise Unavailable("not all replicas get in sync")
 
 
@@ -98,7 +98,7 @@ def await_writes(connections: dict[int, Connection], names: list[str]) -> None:
                 waiting.difference_update(connection.produce(led))
         return not waiting
 
-    if not until(are_written, TIMEOUT_SECONDS, 0.01):
+    if not holds_within(are_written, TIMEOUT_SECONDS, 0.01):
         raise Unavailable(f"topics do not accept records: {sorted(waiting)}")
 
 
@@ -107,7 +107,7 @@ def measure(cluster: Cluster, count: int, kills_controller: bool) -> Measurement
         cluster.start(node)
     connections = {node: connect(cluster, node) for node in NODES}
     first = connections[NODES[0]]
-    until(lambda: len(first.metadata([]).brokers) == len(NODES), TIMEOUT_SECONDS)
+    holds_within(lambda: len(first.metadata([]).brokers) == len(NODES), TIMEOUT_SECONDS)
     began = time.monotonic()
     for start in range(0, count, TOPICS_PER_REQUEST):
         names = [f"topic-{number}" for number in range(start, min(start + TOPICS_PER_REQUEST, count))]
@@ -142,18 +142,15 @@ def measure(cluster: Cluster, count: int, kills_controller: bool) -> Measurement
 
 
 def run(options: argparse.Namespace, count: int) -> Measurement:
-    target = os.environ.get("CARGO_TARGET_DIR", str(ROOT / "target"))
-    binary = Path(os.environ.get("RIVERRUN", f"{target}/release/riverrun"))
     scratch = Path(tempfile.mkdtemp(prefix="many-topics-"))
-    cluster = Cluster([binary], Loopback(scratch), scratch, options.cores)
+    cluster = Cluster([program()], Loopback(scratch), scratch, options.cores)
     for node in NODES:
         cluster.settings[node]["shards.pinned"] = "false"
     try:
         measurement = measure(cluster, count, options.kill_controller)
     finally:
         for process in cluster.processes.values():
-            process.kill()
-            process.wait()
+            process.end()
         if options.keep:
             print(f"the nodes' data and logs are in {scratch}")
         else:
@@ -171,7 +168,7 @@ def main() -> None:
     options = parser.parse_args()
     try:
         few, many = run(options, options.topics // 10), run(options, options.topics)
-    except Unavailable as error:
+    except (Failed, Unavailable) as error:
         sys.exit(f"FAILED: {error}")
     growth = many.cpu_seconds / few.cpu_seconds
     print(f"ten times the topics cost {growth:.1f} times the controller's CPU")

@@ -13,7 +13,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from cluster import Cluster, Unavailable, until
+from cluster import Cluster, Unavailable
+from launcher import Failed, holds_within
 from machine import NODES, SPARE
 from traffic import TOPIC
 
@@ -102,7 +103,7 @@ class Operator:
             self.cluster.violations.append(f"{what}: {found}, not {wanted}")
 
     def await_value(self, what: str, read: Callable[[], object], wanted: object) -> None:
-        if not until(lambda: read() == wanted, TIMEOUT_SECONDS, RETRY_SECONDS):
+        if not holds_within(lambda: read() == wanted, TIMEOUT_SECONDS, RETRY_SECONDS):
             raise Unavailable(f"{what}: {read()}, not {wanted}, after {TIMEOUT_SECONDS} s")
 
     def await_health(self) -> None:
@@ -113,14 +114,11 @@ class Operator:
     def start(self, node: int) -> None:
         """Starts a node and waits until it serves."""
         cluster = self.cluster
-        known = len(cluster.log(node))
         cluster.start(node)
-
-        def is_over() -> bool:
-            return " ready" in cluster.log(node)[known:] or cluster.processes[node].poll() is not None
-
-        if not until(is_over, TIMEOUT_SECONDS) or cluster.processes[node].poll() is not None:
-            raise Unavailable(f"node {node} does not start: {cluster.log_tail(node)}")
+        try:
+            cluster.processes[node].await_ready(TIMEOUT_SECONDS)
+        except Failed as error:
+            raise Unavailable(f"node {node} does not start: {error}") from None
 
     def restart(self, node: int) -> None:
         self.cluster.terminate(node)
@@ -282,7 +280,7 @@ def restore_disk(operator: Operator) -> None:
     data, copy = cluster.data(node), cluster.scratch / "snapshot"
     cluster.send(node, signal.SIGSTOP)
     # A write that was submitted before the stop can still create or remove a file.
-    until(lambda: not subprocess.run(["cp", "-aT", "--sparse=always", data, copy]).returncode, TIMEOUT_SECONDS)
+    holds_within(lambda: not subprocess.run(["cp", "-aT", "--sparse=always", data, copy]).returncode, TIMEOUT_SECONDS)
     cluster.send(node, signal.SIGCONT)
     operator.await_health()
     operator.write()

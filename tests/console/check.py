@@ -4,15 +4,13 @@ usage: check.py RIVERRUN [--measure]   --measure also prints the time to first p
 """
 
 import os
-import re
-import subprocess
 import sys
 import tempfile
 import time
 import urllib.error
 import urllib.request
 
-from common import CHROMIUM, HOSTILE
+from common import CHROMIUM, HOSTILE, start_dev
 from kafka import KafkaProducer
 from kafka.admin import KafkaAdminClient, NewTopic
 from playwright.sync_api import expect, sync_playwright
@@ -34,36 +32,10 @@ PAGES = [
 ]
 
 
-class Node:
-    """A node with an admin port and its own data directory."""
-
-    def __init__(self, riverrun, folder, *arguments):
-        self.riverrun = riverrun
-        self.process = subprocess.Popen(
-            [riverrun, "dev", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--data", folder, *arguments],
-            stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
-            text=True,
-        )
-        for line in self.process.stdout:
-            if found := re.search(r"admin (http://\S+)", line):
-                self.admin = found[1]
-            if found := re.search(r"listening on (\S+)", line):
-                self.bootstrap = found[1]
-                return
-        raise AssertionError("the node did not start")
-
-    def run(self, *arguments):
-        subprocess.run([self.riverrun, *arguments, "-b", self.bootstrap], check=True, stdout=subprocess.DEVNULL)
-
-    def cpu_seconds(self):
-        with open(f"/proc/{self.process.pid}/stat") as stat:
-            fields = stat.read().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-    def end(self):
-        self.process.kill()
-        self.process.wait()
+def cpu_seconds(node):
+    with open(f"/proc/{node.pid}/stat") as stat:
+        fields = stat.read().rsplit(")", 1)[1].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def fill(node):
@@ -87,7 +59,7 @@ def fill(node):
     OPEN_PRODUCERS.append(abandoned)
     for number in range(GROUPS):
         name = HOSTILE if number == 0 else f"group-{number:03}"
-        node.run("group", "reset", name, "--topic", "records", "--to-offset", "1", "--execute")
+        node.run_ok("group", "reset", name, "--topic", "records", "--to-offset", "1", "--execute")
 
 
 def refused(address, host):
@@ -105,7 +77,7 @@ def check_pages(node, browser):
     page.on("pageerror", lambda error: faults.append(str(error)))
     page.on("console", lambda message: faults.append(message.text) if message.type == "error" else None)
 
-    page.goto(node.admin)
+    page.goto(node.admins[0])
     expect(page.get_by_text("All is well")).to_be_visible()
     expect(page.locator("dl")).to_contain_text("Produce, p99")
     expect(page.get_by_role("status")).to_contain_text("node 1")
@@ -164,7 +136,7 @@ def check_looks(node, browser):
         context = browser.new_context(viewport={"width": 360, "height": 740}, color_scheme=scheme)
         page = context.new_page()
         for path in PAGES:
-            page.goto(f"{node.admin}/{path}")
+            page.goto(f"{node.admins[0]}/{path}")
             expect(page.locator("main h1").first).to_be_visible()
             width = page.evaluate("document.documentElement.scrollWidth")
             assert width <= 360, f"{path} is {width} wide on a phone"
@@ -178,7 +150,7 @@ def measure(node, browser):
     for _ in range(5):
         context = browser.new_context(viewport={"width": 1280, "height": 900})
         page = context.new_page()
-        page.goto(f"{node.admin}/#/topics")
+        page.goto(f"{node.admins[0]}/#/topics")
         expect(page.get_by_role("row")).to_have_count(201)
         paints.append(page.evaluate("performance.getEntriesByName('first-contentful-paint')[0].startTime"))
         context.close()
@@ -186,35 +158,33 @@ def measure(node, browser):
     for path in [None, *PAGES]:
         page = browser.new_context().new_page()
         if path is not None:
-            page.goto(f"{node.admin}/{path}")
+            page.goto(f"{node.admins[0]}/{path}")
             time.sleep(5)
-        before, begun = node.cpu_seconds(), time.monotonic()
+        before, begun = cpu_seconds(node), time.monotonic()
         time.sleep(40)
-        share = (node.cpu_seconds() - before) / (time.monotonic() - begun)
+        share = (cpu_seconds(node) - before) / (time.monotonic() - begun)
         print(f"{path or 'no page open'}: {100 * share:.2f} % of a core")
         page.close()
 
 
 def main():
     expect.set_options(timeout=70_000)
-    riverrun = sys.argv[1]
     with tempfile.TemporaryDirectory(dir=os.environ.get("TMPDIR")) as folder, sync_playwright() as playwright:
-        closed = Node(riverrun, f"{folder}/closed", "--set", "admin.console=off")
-        assert refused(closed.admin, None)
-        assert refused(f"{closed.admin}/api/topics", None)
-        closed.end()
-        node = Node(riverrun, f"{folder}/open")
+        with start_dev(f"{folder}/closed", "--set", "admin.console=off") as closed:
+            assert refused(closed.admins[0], None)
+            assert refused(f"{closed.admins[0]}/api/topics", None)
+        node = start_dev(f"{folder}/open")
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
         try:
             # DNS rebinding: a foreign page whose host name resolves to this machine.
-            assert refused(f"{node.admin}/api/topics", "evil.example")
+            assert refused(f"{node.admins[0]}/api/topics", "evil.example")
             fill(node)
             check_pages(node, browser)
             check_looks(node, browser)
             if "--measure" in sys.argv:
                 measure(node, browser)
             page = browser.new_page()
-            page.goto(node.admin)
+            page.goto(node.admins[0])
             expect(page.get_by_text("All is well")).to_be_visible()
             node.end()
             expect(page.get_by_role("status")).to_have_text("the node is not responding")

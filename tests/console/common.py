@@ -2,13 +2,16 @@
 
 import contextlib
 import os
-import re
 import shlex
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
 from playwright.sync_api import expect
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from launcher import Dev
 
 CHROMIUM = "/usr/bin/chromium"
 HOSTILE = '<img src=x onerror="window.hacked=1">\'`&lt;%3Cb%3E'
@@ -16,43 +19,37 @@ RIVERRUN = sys.argv[1]
 SCREENSHOTS = sys.argv[2] if len(sys.argv) > 2 else None
 
 
+def start_dev(data, *arguments, **options):
+    """Starts `riverrun dev` with a console. Its log is the file DATA.log, unless `log` names another."""
+    log = Path(options.pop("log", f"{data}.log"))
+    return Dev(RIVERRUN, data, log, "--admin", "127.0.0.1:0", *arguments, **options)
+
+
 @contextlib.contextmanager
-def dev(data, *arguments, variables="", log=subprocess.DEVNULL):
+def dev(data, *arguments, variables="", **options):
     """Runs `riverrun dev`, and yields a function that runs commands against it and its first console's address.
 
     `variables` are assignments in the syntax of the shell. The function has the attributes `broker`, `process` and
     `start`, which runs a command in the background.
     """
-    command = [RIVERRUN, "dev", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--cores", "1", "--data", data]
     shell = ["sh", "-c", f'exec env -u KUBERNETES_SERVICE_HOST {variables} "$@"', "sh"]
-    process = subprocess.Popen([*shell, *command, *arguments], stdout=subprocess.PIPE, stderr=log, text=True)
-    login = ["--command-config", f"{data}/client.properties"] if "--secure" in arguments else []
-    started = [process]
-    try:
-        banner = ""
-        while not (broker := re.search(r"listening on ([^\s,]+)", banner)):
-            line = process.stdout.readline()
-            assert line, f"the node did not start: {banner}"
-            banner += line
+    with start_dev(data, "--cores", 1, *arguments, prefix=shell, **options) as node, contextlib.ExitStack() as started:
+        started.callback(node.stop)
+        if "--secure" in arguments:
+            node.client_options = ["--command-config", f"{data}/client.properties"]
 
         def run(words, lines=()):
-            text = "".join(f"{line}\n" for line in lines)
-            command = [RIVERRUN, *shlex.split(words), "-b", broker[1], *login]
-            return subprocess.run(command, input=text, text=True, check=True, stdout=subprocess.PIPE).stdout
+            return node.run_ok(*shlex.split(words), given="".join(f"{line}\n" for line in lines))
 
         def start(words):
-            command = [RIVERRUN, *shlex.split(words), "-b", broker[1], *login]
-            started.append(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
-            return started[-1]
+            quiet = subprocess.DEVNULL
+            process = subprocess.Popen(node.command(*shlex.split(words)), stdout=quiet, stderr=quiet)
+            started.enter_context(process)
+            started.callback(process.kill)
+            return process
 
-        run.broker, run.process, run.start = broker[1], process, start
-        yield run, re.search(r"admin (http://[^\s,]+)", banner)[1]
-    finally:
-        for command in started[1:]:
-            command.kill()
-            command.wait()
-        process.terminate()
-        process.wait()
+        run.broker, run.process, run.start = node.bootstrap, node, start
+        yield run, node.admins[0]
 
 
 def screenshot(page, name):

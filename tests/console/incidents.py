@@ -44,7 +44,7 @@ def check_restart_commands(page):
 
 
 def check_cluster(page, data):
-    with dev(data, "--nodes", "3") as (run, admin):
+    with dev(data, nodes=3) as (run, admin):
         run("topic create orders -p 6 -r 3 -c min.insync.replicas=2")
         page.goto(admin)
         expect(page.get_by_text("All is well")).to_be_visible()
@@ -200,7 +200,8 @@ def main():
         os.mkdir(small)
         subprocess.run(["mount", "-t", "tmpfs", "-o", "size=192m", "tmpfs", small], check=True)
         try:
-            with dev(f"{small}/data", "--set", "log.cleaner.backoff.ms=200") as (run, admin):
+            # The log must not be on the disk that fills up.
+            with dev(f"{small}/data", "--set", "log.cleaner.backoff.ms=200", log=f"{small}.log") as (run, admin):
                 # The transaction ages during the other checks.
                 producer = open_transaction(run)
                 check_records(page, run, admin)

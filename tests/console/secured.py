@@ -214,13 +214,13 @@ def check_nobody(nobody):
 
 def refusals(log):
     """Returns the lines of the nodes' log that report a missing permission."""
-    with open(log.name) as lines:
+    with open(log) as lines:
         return [line for line in lines if "audit:" in line and "denied" in line]
 
 
 def check_cluster(browser, data, log):
     kubernetes = "KUBERNETES_SERVICE_HOST=127.0.0.1"
-    with dev(data, "--nodes", "3", "--secure", variables=kubernetes, log=log) as (run, address):
+    with dev(data, "--secure", nodes=3, variables=kubernetes, log=log) as (run, address):
         with open(f"{data}/users") as users:
             password = users.read().strip().removeprefix("admin:")
         stuck = fill(run, data, password)
@@ -279,8 +279,7 @@ def main():
     with tempfile.TemporaryDirectory() as folder, sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
         try:
-            with open(f"{folder}/log", "w") as log:
-                check_cluster(browser, f"{folder}/cluster", log)
+            check_cluster(browser, f"{folder}/cluster", f"{folder}/log")
             check_systemd(browser, f"{folder}/single")
         finally:
             print(*FAULTS, sep="\n", end="")

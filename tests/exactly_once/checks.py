@@ -13,9 +13,8 @@ from harness.driver import expect
 from harness.groups import Group
 from harness.history import ownership_intervals
 from kafka import Running
-from nodes import until
+from launcher import reserve_port, until
 from programs import SMOKE_PARTITIONS, SMOKE_TOPICS
-from rest import free_port
 
 HERE = Path(__file__).resolve().parent
 
@@ -92,7 +91,7 @@ def streams(kafka, nodes, _):
 
 def connect(kafka, nodes, _):
     """Connect's file source has each line once, although its worker is killed in the middle of the file."""
-    topic, source, port, lines = nodes.topic("lines"), kafka.file(""), free_port(), []
+    topic, source, port, lines = nodes.topic("lines"), kafka.file(""), reserve_port(), []
     kinds = ("config", "offset", "status")
     properties = kafka.file(
         [

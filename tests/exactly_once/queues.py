@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from checks import franz_go_tests, kill, numbers, text
 from harness.bench import same
 from harness.driver import expect
-from nodes import until
+from launcher import until
 from share_groups import CONSUMER, GROUPS, lag
 
 FRANZ_GO_TESTS = ("TestShareGroup", "TestShareGroupAckOnClose", "TestShareGroupETL", "TestShareGroupOffsetsAdmin")

@@ -1,7 +1,6 @@
 """Runs each check against new nodes, and prints the results."""
 
 import argparse
-import os
 import sys
 import tempfile
 import time
@@ -13,7 +12,7 @@ import queues
 import upgrades
 from harness.bench import text_lines
 from kafka import Kafka
-from nodes import Nodes
+from launcher import REPLICATED, Nodes, program
 
 ROOT = Path(__file__).resolve().parents[2]
 CHECKS = {
@@ -41,26 +40,26 @@ def arguments():
 
 def run(name, options):
     """Returns whether the check passes."""
-    target = os.environ.get("CARGO_TARGET_DIR", ROOT / "target")
-    riverrun = ROOT / os.environ.get("RIVERRUN", f"{target}/release/riverrun")
+    settings = {"offsets.topic.num.partitions": 4, **(REPLICATED if options.nodes > 1 else {})}
     began = time.monotonic()
-    with tempfile.TemporaryDirectory(prefix="exactly-once-") as folder:
-        scratch = Path(folder)
-        nodes = Nodes(riverrun, scratch, options.nodes, options.upgrade_from)
+    with (
+        tempfile.TemporaryDirectory(prefix="exactly-once-") as folder,
+        Nodes(program(), Path(folder), options.nodes, settings) as nodes,
+    ):
         try:
+            nodes.start_all(options.upgrade_from)
             nodes.await_health()
-            if options.upgrade_from and upgrades.has_transactions(options.upgrade_from):
+            if options.upgrade_from and upgrades.has_command(options.upgrade_from, "txn"):
                 upgrades.check(nodes, options.upgrade_from, options.tools)
             elif options.upgrade_from:
                 checks.upgrade(nodes, options.upgrade_from)
             else:
-                CHECKS[name](Kafka(nodes.bootstrap, options.tools, scratch, text_lines(ROOT)), nodes, options.tools)
+                kafka = Kafka(nodes.bootstrap, options.tools, nodes.scratch, text_lines(ROOT))
+                CHECKS[name](kafka, nodes, options.tools)
             nodes.check_alive()
             outcome = "yes"
         except Exception:
             outcome = f"FAILED: {traceback.format_exc()}{nodes.run('txn', 'list').stdout}"
-        finally:
-            nodes.stop()
     print(f"  {name:16} {options.nodes} node(s) {time.monotonic() - began:5.1f} s  {outcome}", flush=True)
     return outcome == "yes"
 

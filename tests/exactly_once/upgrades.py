@@ -9,23 +9,24 @@ from pathlib import Path
 from typing import Any
 
 from harness.driver import expect
-from nodes import SECONDS, Nodes, until
+from launcher import SECONDS, Nodes, until
 
 INIT_PRODUCER_ID = 22
 ADD_PARTITIONS_TO_TXN = 24
 
 
-def has_transactions(binary: str) -> bool:
-    return subprocess.run([binary, "txn", "--help"], capture_output=True).returncode == 0
+def has_command(binary: str, name: str) -> bool:
+    return subprocess.run([binary, name, "--help"], capture_output=True).returncode == 0
 
 
 def check(nodes: Nodes, earlier: str, tools: Path) -> None:
     """The nodes run the earlier release at first."""
-    kill_in_every_state(nodes)
+    # The release that added mirrors also stopped beginning a transaction before the previous one is complete.
+    kill_in_every_state(nodes, can_overlap=not has_command(earlier, "mirror"))
     roll_under_load(nodes, earlier, tools)
 
 
-def kill_in_every_state(nodes: Nodes) -> None:
+def kill_in_every_state(nodes: Nodes, *, can_overlap: bool) -> None:
     """The nodes are killed with transactions in every state, and the new release finishes them."""
     safe, fragile = nodes.topic("safe"), "fragile"
     nodes.run_ok("topic", "create", fragile, "--partitions", 1, "--replication", 1)
@@ -44,16 +45,16 @@ def kill_in_every_state(nodes: Nodes) -> None:
             running[name].communicate(timeout=SECONDS)
             expect(running[name].returncode == 0, f"{name} did not commit")
         until(lambda: replace(nodes, "aborting").endswith(("Abort", "Empty")), "the transaction is aborted")
-        until(lambda: add_partition(nodes, "carried", safe) == "Ongoing", "the next transaction begins")
-        nodes.stop()
+        if can_overlap:
+            until(lambda: add_partition(nodes, "carried", safe) == "Ongoing", "the next transaction begins")
+        nodes.kill_all()
     finally:
         for process in running.values():
             process.kill()
             process.wait()
-    for node in nodes.addresses:
-        nodes.start(node)
+    nodes.start_all()
     nodes.await_health()
-    for name in ("ongoing", "carried"):
+    for name in ("ongoing", "carried") if can_overlap else ("ongoing",):
         until(lambda: describe(nodes, name).get("state") == "Ongoing", f"{name} is still open")
     for name in (*topics, "complete", "empty"):
         nodes.run_ok("produce", safe, "--transactional-id", name, given="next\n")

@@ -4,15 +4,14 @@ import base64
 import functools
 import os
 import subprocess
-import time
 
-import nodes
+import launcher
 from harness.driver import Failed
 from harness.secured import MODULES, Files, properties
-from rest import free_port
+from launcher import REPLICATED, Commands, Nodes, Process, reserve_address
 
 SECONDS = 420
-until = functools.partial(nodes.until, seconds=SECONDS)
+until = functools.partial(launcher.until, seconds=SECONDS)
 MECHANISM = "SCRAM-SHA-512"
 AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 # Four JVMs share the machine with riverrun, so each is kept small.
@@ -52,26 +51,31 @@ def java(tools, files):
 
 
 def target(riverrun, files):
-    folder = files.directory / "riverrun"
-    folder.mkdir()
-    first_user = files.write("first-user", f"admin:{files.password('admin')}\n")
-    settings = [
-        *(f"ssl.keystore.location={files['store.pem']}", f"sasl.enabled.mechanisms={MECHANISM}"),
-        *(f"sasl.scram.bootstrap.file={first_user}", f"authorizer.class.name={AUTHORIZER}", "super.users=User:admin"),
-    ]
-    return nodes.Nodes(riverrun, folder, 3, secured=(settings, files.properties("admin")))
+    """Returns the three riverrun nodes, which have not been started."""
+    settings = {
+        **REPLICATED,
+        "offsets.topic.num.partitions": 4,
+        "ssl.keystore.location": files["store.pem"],
+        "sasl.enabled.mechanisms": MECHANISM,
+        "sasl.scram.bootstrap.file": files.write("first-user", f"admin:{files.password('admin')}\n"),
+        "authorizer.class.name": AUTHORIZER,
+        "super.users": "User:admin",
+    }
+    nodes = Nodes(riverrun, files.directory / "riverrun", 3, settings, protocol="SASL_SSL")
+    nodes.client_options = ["--command-config", files.properties("admin")]
+    return nodes
 
 
-class KafkaNodes:
+class KafkaNodes(Commands):
     """Three Kafka nodes. They and the operator use a plaintext listener, whose clients are super users."""
+
+    command_seconds = SECONDS
 
     def __init__(self, riverrun, tools, files):
         self.riverrun, self.java, self.folder, self.processes = riverrun, java(tools, files), files.directory, {}
-        ports = set()
-        while len(ports) < 9:
-            ports.add(free_port())
-        clients, inside, voters = ({node: f"127.0.0.1:{ports.pop()}" for node in (1, 2, 3)} for _ in range(3))
-        self.bootstrap, self.inside = ",".join(clients.values()), ",".join(inside.values())
+        clients, inside, voters = ({node: reserve_address() for node in (1, 2, 3)} for _ in range(3))
+        # `bootstrap` is the operator's listener, and `secured` is that of all other clients.
+        self.secured, self.bootstrap = ",".join(clients.values()), ",".join(inside.values())
         cluster_id = base64.b64encode(os.urandom(16), b"AB").decode().rstrip("=")
         formatting = []
         for node in clients:
@@ -108,39 +112,27 @@ class KafkaNodes:
             raise Failed("kafka-storage format has failed")
 
     def start(self, node):
-        with open(self.folder / f"kafka-{node}.log", "ab") as log:
-            command = [*self.java, "kafka.Kafka", self.folder / f"kafka-{node}.properties"]
-            self.processes[node] = subprocess.Popen(command, stdout=log, stderr=log)
+        command = [*self.java, "kafka.Kafka", self.folder / f"kafka-{node}.properties"]
+        self.processes[node] = Process(command, self.folder / f"kafka-{node}.log")
 
     def start_all(self):
         for node in (1, 2, 3):
             self.start(node)
 
         def are_up():
-            if any(it.poll() is not None for it in self.processes.values()):
-                raise Failed("a Kafka node has exited")
-            return self.run("topic", "create", "started").returncode == 0 or time.sleep(1)
+            for process in self.processes.values():
+                process.check_alive()
+            return self.run("topic", "create", "started").returncode == 0
 
-        until(are_up, "three Kafka nodes are up")
+        until(are_up, "three Kafka nodes are up", pause=1)
         self.run_ok("topic", "delete", "started")
 
     def kill(self, node):
-        self.processes[node].kill()
-        self.processes[node].wait()
+        self.processes[node].end()
 
     def stop(self):
         for node in self.processes:
             self.kill(node)
-
-    def run(self, *arguments, given=""):
-        command = [self.riverrun, *map(str, arguments), "-b", self.inside]
-        return subprocess.run(command, input=given, capture_output=True, text=True, timeout=SECONDS)
-
-    def run_ok(self, *arguments, given=""):
-        ran = self.run(*arguments, given=given)
-        if ran.returncode != 0:
-            raise Failed(f"riverrun {arguments} on Kafka: {ran.stderr}")
-        return ran.stdout
 
     def refusals(self, user):
         """Returns the lines in which the authorizer has refused the user something."""

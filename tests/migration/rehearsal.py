@@ -8,7 +8,6 @@ import argparse
 import collections
 import contextlib
 import json
-import os
 import signal
 import subprocess
 import sys
@@ -21,8 +20,8 @@ from clients import Application, Load
 from clusters import SECONDS, until
 from harness.bench import same
 from harness.driver import Failed, expect
+from launcher import program
 
-ROOT = Path(__file__).resolve().parents[2]
 # The user `mirror` has exactly the permissions that docs/migration.md lists.
 MIRROR_ON_SOURCE = ["--operation read,describe-configs --topic *", "--operation describe --group * --cluster"]
 ACCESS_ON_SOURCE = "--operation describe-configs --cluster"
@@ -43,14 +42,14 @@ TOPICS = {"orders", "totals", "counter-counts-changelog", "counter-counts-repart
 
 class Rehearsal:
     def __init__(self, tools, scratch, stack):
-        target = os.environ.get("CARGO_TARGET_DIR", ROOT / "target")
-        self.riverrun = ROOT / os.environ.get("RIVERRUN", f"{target}/release/riverrun")
+        self.riverrun = program()
         self.began, self.stack, self.copier = time.monotonic(), stack, None
         self.files = clusters.Credentials(scratch)
         self.source = clusters.KafkaNodes(self.riverrun, tools, self.files)
         stack.callback(self.source.stop)
         self.target = clusters.target(self.riverrun, self.files)
-        stack.callback(self.target.stop)
+        stack.callback(self.target.kill_all)
+        self.target.start_all()
         self.load, self.application = Load(self.files), Application(tools, self.files)
         stack.callback(self.application.kill)
         stack.callback(self.load.is_over.set)
@@ -62,7 +61,7 @@ class Rehearsal:
         cluster.run_ok("user", "add", user, given=self.files.password(user))
 
     def command(self, verb, *options, user="mirror"):
-        source = ["--source", self.source.bootstrap, "--source-config", self.files.properties("mirror")]
+        source = ["--source", self.source.secured, "--source-config", self.files.properties("mirror")]
         target = ["-b", self.target.bootstrap, "--command-config", self.files.properties(user)]
         return [self.riverrun, "mirror", verb, *options, *source, *target]
 
@@ -109,8 +108,8 @@ class Rehearsal:
         self.add_user(self.target, "mirror")
         for acl in MIRROR_ON_TARGET:
             self.target.run_ok("acl", "add", "--principal", "mirror", *acl.split())
-        self.application.start(self.source.bootstrap)
-        self.load.start(self.source.bootstrap)
+        self.application.start(self.source.secured)
+        self.load.start(self.source.secured)
         self.await_outputs(self.source, 500)
 
     def copy(self):
@@ -141,7 +140,7 @@ class Rehearsal:
             command = [self.riverrun, "acl", "list", "--cluster", "-b", address]
             return b"DescribeConfigs" in subprocess.check_output(command, timeout=SECONDS)
 
-        until(lambda: all(map(is_known, self.source.inside.split(","))), "every Kafka node has the new ACL")
+        until(lambda: all(map(is_known, self.source.bootstrap.split(","))), "every Kafka node has the new ACL")
         expect("missing user: shop" in self.mirror("access", user="admin"), "a missing user is not listed")
         for user in ("shop", "counter"):
             self.add_user(self.target, user)

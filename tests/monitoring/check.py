@@ -7,26 +7,22 @@ usage: check.py RIVERRUN
 
 import json
 import os
-import re
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
 import time
 import urllib.parse
 import urllib.request
+from contextlib import ExitStack
 from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from launcher import Dev, Process, reserve_address
 
 MONITORING = Path(__file__).parents[2] / "packaging/monitoring"
 VARIABLES = {"$__rate_interval": "15s", "$job": "riverrun", "$node": ".*"}
 TIMEOUT_SECONDS = 90
-
-
-def free_port():
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return listener.getsockname()[1]
 
 
 def wait_for(what, condition, seconds=TIMEOUT_SECONDS):
@@ -46,15 +42,16 @@ class Prometheus:
         }
         # JSON is YAML.
         (folder / "prometheus.yml").write_text(json.dumps(config))
-        self.address = f"127.0.0.1:{free_port()}"
-        self.process = subprocess.Popen(
+        self.address = reserve_address()
+        self.process = Process(
             [
                 "prometheus",
                 f"--config.file={folder}/prometheus.yml",
                 f"--storage.tsdb.path={folder}/tsdb",
                 f"--web.listen-address={self.address}",
                 "--log.level=warn",
-            ]
+            ],
+            folder / "prometheus.log",
         )
 
     def get(self, path, **values):
@@ -81,58 +78,37 @@ def panels():
 
 
 def main():
-    riverrun = sys.argv[1]
-    with tempfile.TemporaryDirectory(dir=os.environ.get("TMPDIR")) as name:
+    with tempfile.TemporaryDirectory(dir=os.environ.get("TMPDIR")) as name, ExitStack() as stack:
         folder = Path(name)
-        listen = f"127.0.0.1:{free_port()}"
-        cluster = subprocess.Popen(
-            [riverrun, "dev", "--nodes", "3", "--listen", "127.0.0.1:0", "--data", f"{folder}/cluster"],
-            stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
-            text=True,
-        )
-        processes = [cluster]
-        try:
-            targets = []
-            for line in cluster.stdout:
-                if found := re.search(r"admin http://(\S+),", line):
-                    targets.append(found[1])
-                if found := re.search(r"listening on (\S+)", line):
-                    listen = found[1]
-                    break
-            assert len(targets) == 3, targets
+        cluster = stack.enter_context(Dev(sys.argv[1], folder / "cluster", folder / "cluster.log", nodes=3))
+        targets = [admin.removeprefix("http://") for admin in cluster.admins]
+        assert len(targets) == 3, targets
 
-            def run(*arguments, **more):
-                return subprocess.Popen([riverrun, *arguments, "-b", listen], stdout=subprocess.DEVNULL, **more)
+        configs = ["--config", "min.insync.replicas=2"]
+        cluster.run_ok("topic", "create", "orders", "--partitions", 6, "--replication", 3, *configs)
 
-            configs = ["--config", "min.insync.replicas=2"]
-            assert run("topic", "create", "orders", "--partitions", "6", "--replication", "3", *configs).wait() == 0
-            lines = subprocess.Popen(["yes", "an order of some length"], stdout=subprocess.PIPE)
-            load = run("produce", "orders", stdin=lines.stdout)
-            reader = run("consume", "orders", "--group", "billing")
-            processes += [lines, load, reader]
-            prometheus = Prometheus(folder, targets)
-            processes.append(prometheus.process)
-            wait_for("Prometheus responds", lambda: not is_up(prometheus))
-            wait_for(
-                "panels without data",
-                lambda: [panel for panel in panels() if not prometheus.has_data(panel[1])],
-            )
-            # The consumer may lag, and this machine's disk may be nearly full.
-            expected = {"RiverrunGroupBehind", "RiverrunDiskFillsUp"}
-            wait_for("alerts of a healthy cluster", lambda: prometheus.alerts() - expected)
+        def start(name, command, **options):
+            return stack.enter_context(Process(command, folder / f"{name}.log", **options))
 
-            os.kill(int((folder / "cluster/2/pid").read_text()), signal.SIGKILL)
-            wanted = {"RiverrunNodeDown", "RiverrunUnderReplicated"}
-            wait_for("alerts that do not fire", lambda: wanted - prometheus.alerts())
-        finally:
-            for process in reversed(processes):
-                process.terminate()
-                process.wait()
+        lines = start("lines", ["yes", "an order of some length"], stdout=subprocess.PIPE)
+        start("producer", cluster.command("produce", "orders"), stdin=lines.stdout)
+        start("consumer", cluster.command("consume", "orders", "--group", "billing"), stdout=subprocess.DEVNULL)
+        prometheus = Prometheus(folder, targets)
+        stack.enter_context(prometheus.process)
+        wait_for("Prometheus responds", lambda: not is_up(prometheus))
+        wait_for("panels without data", lambda: [panel for panel in panels() if not prometheus.has_data(panel[1])])
+        # The consumer may lag, and this machine's disk may be nearly full.
+        expected = {"RiverrunGroupBehind", "RiverrunDiskFillsUp"}
+        wait_for("alerts of a healthy cluster", lambda: prometheus.alerts() - expected)
+
+        os.kill(int((folder / "cluster/2/pid").read_text()), signal.SIGKILL)
+        wanted = {"RiverrunNodeDown", "RiverrunUnderReplicated"}
+        wait_for("alerts that do not fire", lambda: wanted - prometheus.alerts())
     print(f"{len(list(panels()))} queries have data, and the alerts detect a killed node")
 
 
 def is_up(prometheus):
+    prometheus.process.check_alive()
     try:
         return prometheus.has_data("up")
     except OSError:

@@ -2,7 +2,7 @@
 
 usage: partial_faults.py RIVERRUN [FOLDER]   saves a screenshot of each incident in FOLDER
 
-Run it as root in private network, mount and PID namespaces, with tests/cluster in PYTHONPATH.
+Run it as root in private network, mount and PID namespaces, with tests and tests/cluster in PYTHONPATH.
 """
 
 import json

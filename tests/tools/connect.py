@@ -4,7 +4,8 @@ import subprocess
 
 from harness import compacted
 from harness.bench import same
-from rest import Rest, free_port
+from launcher import reserve_port
+from rest import Rest
 
 CONVERTER = "org.apache.kafka.connect.storage.StringConverter"
 # The next compaction removes a tombstone, which would expose a deleted connector that comes back.
@@ -43,7 +44,7 @@ class Worker(Rest):
 
 def distributed(kafka):
     """Connectors and their offsets are the same after compactions and a restart; a deleted connector stays deleted."""
-    topic, source, port = kafka.topic(), kafka.file(""), free_port()
+    topic, source, port = kafka.topic(), kafka.file(""), reserve_port()
     state = {kind: kafka.topic(configs=CONFIGS) for kind in ("config", "offset", "status")}
     properties = [
         *(("bootstrap.servers", kafka.bootstrap), ("key.converter", CONVERTER), ("value.converter", CONVERTER)),

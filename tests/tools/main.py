@@ -104,7 +104,7 @@ def main():
         checks = {"schema registry": check}
     began = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="tools-") as scratch:
-        broker = Broker(ROOT, Path(scratch), options.bootstrap, options.nodes)
+        broker = Broker(Path(scratch), options.bootstrap, options.nodes)
         try:
             outcomes = run(
                 Kafka(broker.bootstrap, options.tools, Path(scratch), text_lines(ROOT)), checks, options.jobs

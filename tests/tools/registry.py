@@ -8,7 +8,8 @@ import subprocess
 from harness import compacted, wire
 from harness.bench import same
 from kafka import Running
-from rest import Rest, free_port
+from launcher import reserve_port
+from rest import Rest
 
 # The next compaction removes a tombstone, which would expose a deleted schema that comes back.
 CONFIGS = compacted.CONFIGS | {"delete.retention.ms": 1}
@@ -19,7 +20,7 @@ class Registry(Rest):
     """One Karapace process. The path of a configuration file is appended to `command`."""
 
     def __init__(self, kafka, command, topic):
-        port = free_port()
+        port = reserve_port()
         super().__init__(port)
         config = {"bootstrap_uri": kafka.bootstrap, "karapace_registry": True, "port": port}
         config |= {"topic_name": topic, "group_id": topic}

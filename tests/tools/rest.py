@@ -1,16 +1,10 @@
 """A minimal JSON-over-HTTP client for Connect and Karapace."""
 
 import json
-import socket
 import urllib.error
 import urllib.request
 
 from harness.driver import expect
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
 
 
 class Rest:

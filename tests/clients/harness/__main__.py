@@ -170,7 +170,7 @@ def main():
         sys.exit(1 if secured.run(ROOT, options, clients) else 0)
     began = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="clients-") as scratch:
-        broker = Broker(ROOT, Path(scratch), options.bootstrap, options.nodes)
+        broker = Broker(Path(scratch), options.bootstrap, options.nodes)
         matrix = Matrix(options, broker, Path(scratch))
         try:
             matrix.run(clients, cases, pairs)

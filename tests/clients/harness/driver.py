@@ -8,9 +8,7 @@ import subprocess
 import threading
 import time
 
-
-class Failed(Exception):
-    """A case observed an unexpected result."""
+from launcher import Failed
 
 
 def expect(condition, what):

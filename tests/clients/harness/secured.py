@@ -4,12 +4,13 @@ import base64
 import dataclasses
 import json
 import os
-import socket
 import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
+
+from launcher import Node, program, reserve_address
 
 from . import groups, page, records, wire
 from .bench import Bench, text_lines
@@ -110,11 +111,7 @@ class Cluster:
 
     def __init__(self, binary, files, count):
         names = ["PLAINTEXT", *dict.fromkeys(MODES.values()), "cluster"]
-        sockets = [{name: socket.create_server(("127.0.0.1", 0)) for name in names} for _ in range(count)]
-        nodes = [{name: f"127.0.0.1:{it.getsockname()[1]}" for name, it in node.items()} for node in sockets]
-        for node in sockets:
-            for reserved in node.values():
-                reserved.close()
+        nodes = [{name: reserve_address() for name in names} for _ in range(count)]
         self.addresses, self.processes = nodes[0], []
         shared = {
             "cores": 1,
@@ -134,26 +131,19 @@ class Cluster:
         if count > 1:
             shared["quorum.voters"] = ",".join(f"{at}@{node['cluster']}" for at, node in enumerate(nodes, 1))
             shared["cluster.secret.file"] = files["secret"]
-        self.logs = [Path(files[f"node-{at}.log"]) for at in range(1, count + 1)]
-        for at, (node, log) in enumerate(zip(nodes, self.logs), 1):
+        for at, node in enumerate(nodes, 1):
             listeners = ",".join(f"{name}://{node[name]}" for name in names[:-1])
             own = {"node.id": at, "log.dirs": files[f"data-{at}"], "listeners": listeners}
             config = files.write(f"node-{at}.properties", properties(shared | own))
-            with log.open("wb") as output:
-                self.processes.append(subprocess.Popen([binary, "serve", "--config", config], stderr=output))
+            self.processes.append(Node(binary, files.directory / f"node-{at}.log", config))
 
     def await_ready(self):
-        deadline = time.monotonic() + 60
-        for process, log in zip(self.processes, self.logs):
-            while " ready" not in log.read_text():
-                if process.poll() is not None or time.monotonic() > deadline:
-                    raise SystemExit(f"a node does not start:\n{log.read_text()}")
-                time.sleep(0.1)
+        for process in self.processes:
+            process.await_ready(60)
 
     def stop(self):
         for process in self.processes:
-            process.kill()
-            process.wait()
+            process.end()
 
 
 def use_client(bench):
@@ -195,12 +185,10 @@ def use_tools(tools, files, cluster, mode):
 
 def run(root, options, clients):
     """Prints the table, and returns the number of failures."""
-    target = os.environ.get("CARGO_TARGET_DIR", str(root / "target"))
-    binary = os.environ.get("RIVERRUN", f"{target}/release/riverrun")
     rows, notes = [], {}
     with tempfile.TemporaryDirectory(prefix="clients-") as scratch:
         files = Files(Path(scratch))
-        cluster = Cluster(binary, files, options.nodes)
+        cluster = Cluster(program(), files, options.nodes)
 
         def cell(name, client, mode):
             if reason := ABSENT.get((name, mode)):
