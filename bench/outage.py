@@ -24,6 +24,7 @@ from pathlib import Path
 
 from confluent_kafka import ElectionType, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from launcher import Process, holds_within
 from machine import NODES, Hosts
 from stopped_thread import stopped_thread
 
@@ -123,18 +124,18 @@ class Cluster:
         topic = NewTopic(TOPIC, num_partitions=3, replica_assignment=replicas, config={"min.insync.replicas": "2"})
         wait_for(
             "a topic with three replicas",
-            lambda: succeeds(self.admin.create_topics([topic])[TOPIC]),
+            lambda: self._check_alive() or succeeds(self.admin.create_topics([topic])[TOPIC]),
         )
         self.wait_until_healthy()
 
     def start(self, node):
         inside = self.hosts.inside(node) if self.hosts else []
-        self.processes[node] = subprocess.Popen([*inside, self.home / str(node) / "run"])
+        folder = self.home / str(node)
+        self.processes[node] = Process([folder / "run"], folder / "log", prefix=inside)
 
     def end(self):
         for process in self.processes.values():
-            process.kill()
-            process.wait()
+            process.end()
 
     def query(self, node, *command):
         """Runs a riverrun command against one node and returns its JSON output, or None if it fails."""
@@ -165,10 +166,12 @@ class Cluster:
     def wait_until_healthy(self):
         wait_for("all replicas in sync, with preferred leaders", self._is_healthy)
 
+    def _check_alive(self):
+        for process in self.processes.values():
+            process.check_alive()
+
     def _is_healthy(self):
-        ended = [node for node, process in self.processes.items() if process.poll() is not None]
-        if ended:
-            raise SystemExit(f"outage: nodes {ended} exited unexpectedly: see {self.home}")
+        self._check_alive()
         # Query every node, because one that was stopped may still have stale metadata.
         for node in NODES:
             topic = self.query(node, "topic", "describe", TOPIC)
@@ -244,11 +247,8 @@ def succeeds(future):
 
 
 def wait_for(what, condition):
-    deadline = time.monotonic() + WAIT_TIMEOUT_S
-    while not condition():
-        if time.monotonic() > deadline:
-            raise SystemExit(f"outage: waited {WAIT_TIMEOUT_S} s for {what}")
-        time.sleep(0.05)  # polling interval
+    if not holds_within(condition, WAIT_TIMEOUT_S, pause=0.05):
+        raise SystemExit(f"outage: waited {WAIT_TIMEOUT_S} s for {what}")
 
 
 def trial(cluster, case):

@@ -6,9 +6,12 @@ import subprocess
 import sys
 import tempfile
 import time
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests"))
+from launcher import REPLICATED, Dev, Nodes
 
 ROOT = Path(__file__).resolve().parents[2]
 TOOLS = os.environ.get("RIVERRUN_TOOLS", Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "riverrun-ci")
@@ -60,33 +63,26 @@ def process(*words, **options):
 @contextmanager
 def node(binary, parent, *flags, data=None, **options):
     """Runs a single node with its data under `parent`, or in the directory `data`, which outlives it."""
-    with tempfile.TemporaryDirectory(dir=parent) as home, tempfile.TemporaryFile("w+") as log:
-        listen = [] if any(str(it).startswith("listen=") for it in flags) else ["--listen", "127.0.0.1:0"]
+    with tempfile.TemporaryDirectory(dir=parent) as home:
+        if any(str(it).startswith("listen=") for it in flags):
+            options["listen"] = None
         data = data or f"{home}/data"
-        words = [binary, "dev", *listen, "--data", data, *flags]
-        with process(*words, stdout=subprocess.PIPE, stderr=log, text=True, **options) as child:
-            admin = ""
-            for line in child.stdout:
-                if "admin " in line:
-                    admin = line.split("admin ")[1].strip()
-                elif "listening on " in line:
-                    break
-            else:
-                log.seek(0)
-                sys.exit(f"bench: {binary} did not start:\n{log.read()}")
-            yield Cluster(line.split("listening on ")[1].strip().split("://")[-1], [child.pid], admin, data=data)
+        with Dev(binary, data, Path(home, "log"), *flags, start_new_session=True, **options) as dev:
+            yield Cluster(dev.bootstrap, [dev.pid], "".join(dev.admins), data=data)
 
 
 @contextmanager
 def three_nodes(binary, parent, cores=1, settings=(), **options):
-    with tempfile.TemporaryDirectory(dir=parent) as home, ExitStack() as nodes:
-        environment = {**os.environ, "RIVERRUN": str(binary)}
-        run(ROOT / "bench/nodes", "riverrun", home, f"cores={cores}", *settings, env=environment)
-        pids = [nodes.enter_context(process(f"{home}/{index}/run", **options)).pid for index in (1, 2, 3)]
-        address = Path(home, "1/address").read_text().strip()
-        create = [binary, "topic", "create", "started", "--replication", 3, "-b", address]
-        wait_for("three nodes to form a cluster", lambda: succeeds(*create))
-        yield Cluster(address, pids, logs=tuple(Path(home, f"{index}/log") for index in (1, 2, 3)))
+    common = {**REPLICATED, "cores": cores, **dict(it.split("=", 1) for it in settings)}
+    with (
+        tempfile.TemporaryDirectory(dir=parent) as home,
+        Nodes(binary, Path(home), 3, common, start_new_session=True, **options) as nodes,
+    ):
+        nodes.start_all()
+        create = [binary, "topic", "create", "started", "--replication", 3, "-b", nodes.addresses[1]]
+        nodes.until(lambda: succeeds(*create), "three nodes form a cluster")
+        processes = nodes.processes.values()
+        yield Cluster(nodes.addresses[1], [it.pid for it in processes], logs=tuple(it.log for it in processes))
 
 
 @contextmanager
