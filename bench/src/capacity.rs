@@ -18,6 +18,7 @@ use crate::presets::Load;
 use crate::report::Header;
 use crate::run::with_topic;
 use crate::topic::Topic;
+use crate::verification::Verification;
 
 /// The warm-up time at each rate.
 const WARM_UP: Duration = Duration::from_millis(500);
@@ -36,6 +37,7 @@ struct Report {
     rate_per_second: u32,
     /// All attempts, in order.
     attempts: Vec<Attempt>,
+    verification: Verification,
 }
 
 #[derive(Debug, Serialize)]
@@ -44,13 +46,14 @@ struct Attempt {
     held: bool,
     latency: Percentiles,
     slip: Slip,
+    verification: Verification,
 }
 
 pub(crate) fn run(options: &args::Capacity) -> Result<(), Error> {
     let report = with_topic(&options.target, &options.topic, "capacity", |topic| {
         measure(options, topic)
     })?;
-    options.target.print(&report)
+    options.target.print_verified(&report, &report.verification)
 }
 
 fn measure(options: &args::Capacity, topic: &Topic) -> Result<Report, Error> {
@@ -69,6 +72,7 @@ fn measure(options: &args::Capacity, topic: &Topic) -> Result<Report, Error> {
     Ok(Report {
         header: options.target.header("capacity", options)?,
         rate_per_second: highest.map_or(0, NonZeroU32::get),
+        verification: Verification::sum(attempts.iter().map(|it| &it.verification)),
         attempts,
     })
 }
@@ -87,6 +91,7 @@ fn attempt(options: &args::Capacity, topic: &Topic, rate: NonZeroU32) -> Result<
         held: latency.p99_us <= options.p99_ms * 1000.0,
         latency,
         slip: round.slips.slip(),
+        verification: round.verification,
     })
 }
 

@@ -29,6 +29,7 @@ use crate::threads;
 use crate::topic::Topic;
 use crate::units::mib;
 use crate::usage::{Usage, Work};
+use crate::verification::Verification;
 use crate::workload::Acks;
 
 /// The warm-up time of each round. History readers start when it ends.
@@ -47,6 +48,7 @@ struct Report {
     p99_ratio: Ratio,
     /// The same ratio for the median latency.
     p50_ratio: Ratio,
+    verification: Verification,
 }
 
 #[derive(Debug, Serialize)]
@@ -57,6 +59,7 @@ struct Round {
     slip: Slip,
     /// Bytes of history read.
     history_bytes: u64,
+    verification: Verification,
     #[serde(flatten)]
     usage: Usage,
 }
@@ -68,12 +71,12 @@ pub(crate) fn run(options: &args::Cold) -> Result<(), Error> {
     };
     let target = &options.target;
     let report = with_topic(target, &history, "history", |history| {
-        fill(options, history)?;
+        let filled = fill(options, history)?;
         with_topic(target, &TopicOptions::default(), "tail", |tail| {
-            measure(options, history, tail)
+            measure(options, history, tail, &filled)
         })
     })?;
-    target.print(&report)?;
+    target.print_verified(&report, &report.verification)?;
     match options.ratio_max {
         Some(bound) if report.p99_ratio.median > bound => Err(Error::RatioExceeded {
             ratio: report.p99_ratio.median,
@@ -84,11 +87,11 @@ pub(crate) fn run(options: &args::Cold) -> Result<(), Error> {
 }
 
 /// Fills the history topic if it is empty.
-fn fill(options: &args::Cold, history: &Topic) -> Result<(), Error> {
+fn fill(options: &args::Cold, history: &Topic) -> Result<Verification, Error> {
     let mut connection = Connection::open(&options.target.broker)?;
     let ranges = history.offset_ranges(&mut connection)?;
     if ranges.iter().any(|it| it.start < it.end) {
-        return Ok(());
+        return Ok(Verification::default());
     }
     presets::fill(&options.target, history, options.history)
 }
@@ -106,7 +109,12 @@ impl Side {
     const REVERSED: [Self; 2] = [Self::Disturbed, Self::Quiet];
 }
 
-fn measure(options: &args::Cold, history: &Topic, tail: &Topic) -> Result<Report, Error> {
+fn measure(
+    options: &args::Cold,
+    history: &Topic,
+    tail: &Topic,
+    filled: &Verification,
+) -> Result<Report, Error> {
     let mut rounds = Vec::new();
     let (mut quiet, mut disturbed) = (Latencies::new(), Latencies::new());
     let orders = [Side::BOTH, Side::REVERSED].into_iter().cycle();
@@ -127,6 +135,7 @@ fn measure(options: &args::Cold, history: &Topic, tail: &Topic) -> Result<Report
         disturbed: disturbed.percentiles(),
         p99_ratio: ratio(&rounds, |latency| latency.p99_us)?,
         p50_ratio: ratio(&rounds, |latency| latency.p50_us)?,
+        verification: Verification::sum(rounds.iter().map(|it| &it.verification).chain([filled])),
         rounds,
     })
 }
@@ -154,6 +163,7 @@ fn quiet_round(options: &args::Cold, tail: &Topic) -> Result<(Round, Latencies),
         end_to_end: round.end_to_end.latencies.percentiles(),
         slip: round.slips.slip(),
         history_bytes: 0,
+        verification: round.verification,
         usage: Usage::between(&round.first, &round.last, Work::default()),
     };
     Ok((summary, round.end_to_end.latencies))
@@ -199,7 +209,7 @@ fn read_until(mut reader: Reader, data: Option<&Path>, stop: &AtomicBool) -> Res
     let mut volume = Volume::default();
     clock::sleep(WARM_UP);
     while !stop.load(Ordering::Relaxed) {
-        volume.add(reader.fetch(|_| Ok(()))?);
+        volume.add(reader.fetch(|_, _| Ok(()))?);
         if reader.is_drained() {
             if let Some(directory) = data {
                 cache::evict(directory, Dirty::Keep)?;

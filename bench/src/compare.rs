@@ -11,6 +11,7 @@ use crate::args;
 use crate::error::Error;
 use crate::report;
 use crate::statistics::{Ratio, Spread};
+use crate::verification::{self, Judged};
 
 #[derive(Debug, Serialize)]
 struct Comparison {
@@ -63,7 +64,12 @@ pub(crate) fn run(options: &args::Compare) -> Result<(), Error> {
         other_cpu_s: sum("/machine/other_cpu_s"),
         seconds: sum("/seconds"),
     };
-    report::print(&comparison, options.json)
+    let judged = Judged {
+        failure: verification::recorded_failures(a.iter().chain(&b)),
+        result: &comparison,
+    };
+    report::print(&judged, options.json)?;
+    verification::check(judged.failure)
 }
 
 /// Reads a file with one line of JSON per run.

@@ -32,11 +32,9 @@ pub(crate) enum Error {
     },
     #[error("cannot parse a batch")]
     Batch(#[from] record::Malformed),
-    #[error("a batch is corrupt")]
-    Checksum(#[from] record::ChecksumMismatch),
-    /// A consumed record has no valid stamp from this run.
-    #[error("a record at the tail was not written by this run")]
-    ForeignRecord,
+    /// Records were lost, repeated, reordered or changed, or could not be read back.
+    #[error("{0}")]
+    Verification(String),
     #[error("cannot build a batch")]
     Build(#[from] BuildError),
     /// The broker's version of the API cannot express the request.

@@ -1,7 +1,10 @@
 //! `fetch` reads a topic from beginning to end.
+//!
+//! It does not know who wrote the records, so it checks only their offsets and checksums.
 
 use std::time::Duration;
 
+use record::Batch;
 use types::Monotonic;
 
 use crate::args::{self, Reads};
@@ -14,10 +17,13 @@ use crate::report::{Report, Since, Throughput};
 use crate::tally::{Counts, Window};
 use crate::threads;
 use crate::topic::{self, OffsetRange};
+use crate::topic_configs::TopicConfigs;
 use crate::usage::{Usage, Work};
+use crate::verification::Verification;
 
 pub(crate) fn run(options: &args::Fetch) -> Result<(), Error> {
-    options.target.print(&measure(options)?)
+    let report = measure(options)?;
+    options.target.print_verified(&report, &report.verification)
 }
 
 fn measure(options: &args::Fetch) -> Result<Report, Error> {
@@ -56,6 +62,23 @@ fn measure(options: &args::Fetch) -> Result<Report, Error> {
         || Ok(()),
     )?;
     let last = probe.sample()?;
+    let (per_thread, checks): (Vec<_>, Vec<_>) = per_thread.into_iter().unzip();
+    let mut verification = Verification::sum(&checks);
+    let mut control = Connection::open(broker)?;
+    let configs = TopicConfigs::fetch(&mut control, &topic.name);
+    if !options.verify && !options.target.no_read_back {
+        let ranges = topic.offset_ranges(&mut control)?.into_iter().zip(ranges);
+        let ranges = ranges.map(|(now, then)| OffsetRange {
+            end: then.end,
+            ..now
+        });
+        let reader = Reader::new(control, &topic, options.sizes.consumer(), ranges.collect());
+        verification.keep_highest(&drain(reader, &window, None, true)?.1);
+    }
+    if configs.may_compact() {
+        verification.removed = std::mem::take(&mut verification.lost);
+    }
+    verification.unnumbered = verification.checked;
     let (counts, elapsed) = Counts::sum(&window, &per_thread);
     let work = Work {
         requests: counts.requests,
@@ -69,6 +92,7 @@ fn measure(options: &args::Fetch) -> Result<Report, Error> {
         latency: Some(counts.latencies.percentiles()),
         end_to_end: None,
         slip: None,
+        verification,
         usage: Usage::between(&first, &last, work),
     })
 }
@@ -97,8 +121,8 @@ fn drain(
     window: &Window,
     repeat_until: Option<Monotonic>,
     verify: bool,
-) -> Result<Counts, Error> {
-    let mut counts = Counts::new();
+) -> Result<(Counts, Verification), Error> {
+    let (mut counts, mut verification) = (Counts::new(), Verification::default());
     loop {
         let sent_at = clock::now();
         let out_of_time = repeat_until.is_some_and(|end| sent_at >= end);
@@ -106,14 +130,25 @@ fn drain(
             reader.rewind();
         }
         if out_of_time || reader.is_drained() {
-            return Ok(counts);
+            return Ok((counts, verification));
         }
-        let volume = reader.fetch(|batch| {
-            if verify {
-                batch.check_crc()?;
-            }
+        let volume = reader.fetch(|at, batch| {
+            check(at.start, batch, verify, &mut verification);
             Ok(())
         })?;
         counts.count(window, volume, sent_at, clock::now());
+    }
+}
+
+/// Checks the batch that was fetched for offset `from`. Every offset without a record counts as
+/// lost, until the caller finds that the topic is compacted.
+fn check(from: i64, batch: &Batch<'_>, verify: bool, verification: &mut Verification) {
+    let header = batch.header();
+    let (base, records) = (header.base_offset().get(), header.record_count());
+    let inside = i64::from(header.last_offset_delta()) + 1 - i64::from(records);
+    verification.lost += (base - from).max(0).unsigned_abs() + inside.max(0).unsigned_abs();
+    verification.checked += u64::from(records.unsigned_abs());
+    if verify && batch.check_crc().is_err() {
+        verification.changed += u64::from(records.unsigned_abs());
     }
 }

@@ -38,9 +38,11 @@ mod statistics;
 mod tally;
 mod threads;
 mod topic;
+mod topic_configs;
 mod transactions;
 mod units;
 mod usage;
+mod verification;
 mod workload;
 
 use std::process::ExitCode;

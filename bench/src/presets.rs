@@ -16,6 +16,7 @@ use crate::run::with_topic;
 use crate::topic::Topic;
 use crate::units::{self, Size};
 use crate::usage::{Usage, Work};
+use crate::verification::Verification;
 use crate::workload::{Acks, Rate, Workload};
 use crate::{clock, interrupt, threads};
 
@@ -55,13 +56,18 @@ pub(crate) fn open_loop(options: &args::OpenLoop) -> Result<(), Error> {
 }
 
 /// Writes `size` bytes to a topic in large batches, as fast as possible.
-pub(crate) fn fill(target: &Target, topic: &Topic, size: Size) -> Result<(), Error> {
+pub(crate) fn fill(target: &Target, topic: &Topic, size: Size) -> Result<Verification, Error> {
     let mut load = Load::closed(NonZeroUsize::MIN, Size(ByteCount::kib(1)), Acks::All);
     load.workload.batch_size = Size(ByteCount::kib(512));
     load.workload.in_flight = NonZeroUsize::MIN.saturating_add(3);
     load.preset.bytes_max = size.0.0;
-    load.run(target, topic, Duration::ZERO, FILL_TIME_MAX)
-        .map(drop)
+    // Reading the history back would take as long as several rounds.
+    let target = Target {
+        no_read_back: true,
+        ..target.clone()
+    };
+    let outcome = load.run(&target, topic, Duration::ZERO, FILL_TIME_MAX)?;
+    Ok(outcome.verification)
 }
 
 /// A load on one topic of one broker.
@@ -134,6 +140,7 @@ impl Load {
             topics,
             topology: &topology,
             probe: target.probe(),
+            reads_back: !target.no_read_back,
         };
         job.run(|_| Ok(()))
     }
@@ -164,7 +171,7 @@ impl Load {
                 0
             },
         };
-        target.print(&Report {
+        let report = Report {
             header: target.header(name, options)?,
             seconds: outcome.elapsed.as_secs_f64(),
             throughput: Throughput::of(acked, outcome.elapsed),
@@ -174,6 +181,8 @@ impl Load {
                 .then(|| outcome.end_to_end.latencies.percentiles()),
             slip: is_open.then(|| outcome.slips.slip()),
             usage: Usage::between(&outcome.first, &outcome.last, work),
-        })
+            verification: outcome.verification,
+        };
+        target.print_verified(&report, &report.verification)
     }
 }

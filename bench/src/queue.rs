@@ -1,6 +1,7 @@
 //! `queue` runs the workers of one share group, either on a backlog or on records that are produced
 //! at a fixed rate.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,12 +18,14 @@ use crate::args::{self, AcquireMode};
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::latency::Percentiles;
+use crate::load::{Layout, Ranges, SentAs, Singles};
 use crate::report::{Header, Since};
 use crate::run::{sampled, with_topic};
 use crate::tally::{Counts, Window};
 use crate::topic::Topic;
 use crate::units::as_f64;
 use crate::usage::{Usage, Work};
+use crate::verification::Verification;
 use crate::{clock, interrupt, security};
 
 /// The longest wait of a fetch. The last acknowledgements of a backlog are confirmed only after it.
@@ -34,7 +37,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_mins(1);
 /// The default of Kafka's Java producer.
 const BATCH_SIZE: ByteCount = ByteCount::kib(16);
 
-/// The size of the due time at the start of each value.
+/// A value must have room for its due time.
 const DUE_SIZE: usize = 8;
 
 #[derive(Debug, Serialize)]
@@ -53,6 +56,7 @@ struct Report {
     latency_since: Since,
     /// With a rate, the time until a record's first delivery. Otherwise the time of a fetch.
     latency: Percentiles,
+    verification: Verification,
     /// Resource usage, where each record counts as one request.
     #[serde(flatten)]
     usage: Usage,
@@ -64,6 +68,17 @@ struct Load<'a> {
     topic: &'a Topic,
     window: Window,
     accepted: AtomicU64,
+    singles: &'a Singles<'a>,
+}
+
+/// What the share group has delivered to one or more workers.
+#[derive(Debug, Default)]
+struct Delivered {
+    /// The offsets that were accepted, by partition.
+    accepted: BTreeMap<i32, Ranges>,
+    /// The number of acceptances.
+    count: u64,
+    changed: u64,
 }
 
 pub(crate) fn run(options: &args::Queue) -> Result<(), Error> {
@@ -79,14 +94,19 @@ pub(crate) fn run(options: &args::Queue) -> Result<(), Error> {
         let deleted = Admin::new(&mut connect(options)?).delete_group(&group);
         report.and_then(|report| Ok(deleted.map(|()| report)?))
     })?;
-    target.print(&report)
+    target.print_verified(&report, &report.verification)
 }
 
 fn measure(options: &args::Queue, topic: &Topic, group: &str) -> Result<Report, Error> {
     start_at_the_end(options, topic, group)?;
+    let size = options.record_size.as_usize();
+    let layout = options
+        .rate
+        .map_or_else(|| Layout::numbered(size), |_| Layout::timed(size));
+    let singles = &Singles::new(&options.run.target, topic, 1, size, layout)?;
     if options.rate.is_none() {
         let backlog = (0..options.backlog).map(|_| Monotonic::ZERO);
-        produce(options, topic, backlog)?;
+        produce(options, topic, singles, backlog)?;
     }
     let workers = join(options, topic, group)?.into_iter().map(Some);
     let roles: Vec<_> = workers.chain(options.rate.map(|_| None)).collect();
@@ -96,8 +116,10 @@ fn measure(options: &args::Queue, topic: &Topic, group: &str) -> Result<Report, 
         topic,
         window: Window::new(clock::now(), length.warm_up(), length.measured()),
         accepted: AtomicU64::new(0),
+        singles,
     };
     let (per_thread, first, last) = sampled(probe, &load.window, roles, |it| load.play(it))?;
+    let (per_thread, delivered): (Vec<_>, Vec<_>) = per_thread.into_iter().unzip();
     let (counts, elapsed) = Counts::sum(&load.window, &per_thread);
     let records = counts.volume.records;
     if records == 0 {
@@ -120,8 +142,23 @@ fn measure(options: &args::Queue, topic: &Topic, group: &str) -> Result<Report, 
         bytes_per_record: as_f64(counts.volume.bytes) / as_f64(records),
         latency_since: options.rate.map_or(Since::Sent, |_| Since::Due),
         latency: counts.latencies.percentiles(),
+        verification: with_deliveries(singles.verify(SentAs::Acknowledged), &delivered),
         usage: Usage::between(&first, &last, work),
     })
+}
+
+/// Adds the faults of the deliveries to those of the log. A failed acknowledgement ends the run, so
+/// no record may be accepted twice.
+fn with_deliveries(mut log: Verification, workers: &[Delivered]) -> Verification {
+    let mut accepted: BTreeMap<i32, Ranges> = BTreeMap::new();
+    for (&partition, offsets) in workers.iter().flat_map(|it| &it.accepted) {
+        let all = accepted.entry(partition).or_default();
+        offsets.within(0..u64::MAX).for_each(|it| all.insert(it));
+    }
+    let distinct: u64 = accepted.values().map(Ranges::count).sum();
+    log.repeated += workers.iter().map(|it| it.count).sum::<u64>() - distinct;
+    log.changed = log.changed.max(workers.iter().map(|it| it.changed).sum());
+    log
 }
 
 fn connect(options: &args::Queue) -> Result<Cluster, Error> {
@@ -175,6 +212,7 @@ fn join(options: &args::Queue, topic: &Topic, group: &str) -> Result<Vec<ShareCo
 fn produce(
     options: &args::Queue,
     topic: &Topic,
+    singles: &Singles<'_>,
     times: impl Iterator<Item = Monotonic>,
 ) -> Result<(), Error> {
     let mut batching = ProducerOptions {
@@ -185,7 +223,7 @@ fn produce(
         batching.linger = Duration::ZERO;
     }
     let producer = &mut Producer::new(connect(options)?, batching);
-    let mut value = vec![b'x'; options.record_size.as_usize()];
+    let mut value = singles.value();
     let mut pending = 0;
     for (due, partition) in times.zip((0..topic.partitions).cycle()) {
         if interrupt::is_set() {
@@ -194,8 +232,7 @@ fn produce(
         while clock::now() < due {
             producer.poll(due.since(clock::now()))?;
         }
-        let nanos = u64::try_from(due.since_start().as_nanos()).unwrap_or(u64::MAX);
-        value[..DUE_SIZE].copy_from_slice(&nanos.to_be_bytes());
+        singles.stamp(0, partition, due, &mut value);
         let record = NewRecord {
             timestamp: clock::wall(),
             key: None,
@@ -231,7 +268,7 @@ fn take_outcomes(producer: &mut Producer) -> Result<usize, Error> {
 
 impl Load<'_> {
     /// With a rate, the thread that has no worker produces.
-    fn play(&self, worker: Option<ShareConsumer>) -> Result<Counts, Error> {
+    fn play(&self, worker: Option<ShareConsumer>) -> Result<(Counts, Delivered), Error> {
         if let Some(worker) = worker {
             return self.work(worker);
         }
@@ -241,11 +278,13 @@ impl Load<'_> {
         let due =
             |it| (*start.get_or_insert_with(clock::now)).after(Duration::from_secs(it) / rate);
         let times = (0..).map(due).take_while(|it| *it < self.window.end);
-        produce(self.options, self.topic, times).map(|()| Counts::new())
+        produce(self.options, self.topic, self.singles, times)?;
+        Ok((Counts::new(), Delivered::default()))
     }
 
-    fn work(&self, mut worker: ShareConsumer) -> Result<Counts, Error> {
+    fn work(&self, mut worker: ShareConsumer) -> Result<(Counts, Delivered), Error> {
         let (options, mut counts) = (self.options, Counts::new());
+        let mut delivered = Delivered::default();
         let is_drained =
             || options.rate.is_none() && self.accepted.load(Ordering::Relaxed) >= options.backlog;
         while clock::now() < self.window.end && !is_drained() && !interrupt::is_set() {
@@ -261,7 +300,8 @@ impl Load<'_> {
                 counts.volume.bytes += after.bytes - before.bytes;
                 counts.last = now;
                 if options.rate.is_some() {
-                    for due in deliveries.iter().filter_map(first_due) {
+                    let first = deliveries.iter().filter(|it| it.count == 1);
+                    for due in first.filter_map(|it| self.read(it)?.0) {
                         counts.latencies.record(now.since(due));
                     }
                 } else if !deliveries.is_empty() {
@@ -272,11 +312,28 @@ impl Load<'_> {
                 if let Some(time) = options.work {
                     clock::sleep(time.0);
                 }
-                worker.acknowledge(delivery, self.verdict(delivery));
+                let verdict = self.verdict(delivery);
+                worker.acknowledge(delivery, verdict);
+                let is_same = self
+                    .read(delivery)
+                    .map_or(!self.topic.is_temporary, |it| it.1);
+                delivered.changed += u64::from(!is_same);
+                if verdict == Verdict::Accept {
+                    let offset = delivery.record.offset.get().unsigned_abs();
+                    let offsets = delivered.accepted.entry(delivery.record.partition);
+                    offsets.or_default().insert(offset..offset + 1);
+                    delivered.count += 1;
+                }
             }
         }
         worker.close()?;
-        Ok(counts)
+        Ok((counts, delivered))
+    }
+
+    /// Returns the due time of a record of this run, and whether its value is unchanged.
+    fn read(&self, delivery: &Delivery) -> Option<(Option<Monotonic>, bool)> {
+        let record = &delivery.record;
+        self.singles.read(record.partition, record.value.as_ref()?)
     }
 
     /// Releases only first deliveries, so that no record is given up.
@@ -289,12 +346,6 @@ impl Load<'_> {
             Verdict::Accept
         }
     }
-}
-
-/// Returns the due time of a record, unless it has been delivered before.
-fn first_due(delivery: &Delivery) -> Option<Monotonic> {
-    let nanos = u64::from_be_bytes(*delivery.record.value.as_ref()?.first_chunk()?);
-    (delivery.count == 1).then(|| Monotonic::from_start(Duration::from_nanos(nanos)))
 }
 
 impl fmt::Display for Report {
@@ -310,6 +361,27 @@ impl fmt::Display for Report {
             self.seconds
         )?;
         writeln!(f, "  latency    {} ({})", self.latency, self.latency_since)?;
+        writeln!(f, "  checked    {}", self.verification)?;
         write!(f, "{}", self.usage)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_that_two_workers_accept_is_repeated() {
+        let worker = |partition, offsets: std::ops::Range<u64>| {
+            let mut it = Delivered {
+                count: offsets.end - offsets.start,
+                ..Delivered::default()
+            };
+            it.accepted.entry(partition).or_default().insert(offsets);
+            it
+        };
+        let workers = [worker(0, 0..10), worker(1, 0..10), worker(0, 7..20)];
+        let verification = with_deliveries(Verification::default(), &workers);
+        assert_eq!(verification.repeated, 3);
     }
 }

@@ -16,6 +16,7 @@ use crate::tally::Counts;
 use crate::threads;
 use crate::units::{as_f64, mib};
 use crate::usage::Usage;
+use crate::verification::Verification;
 
 pub(crate) fn print<R: Serialize + fmt::Display>(result: &R, json: bool) -> Result<(), Error> {
     let text = if json {
@@ -117,6 +118,7 @@ pub(crate) struct Report {
     /// The generator's delay behind its schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) slip: Option<Slip>,
+    pub(crate) verification: Verification,
     #[serde(flatten)]
     pub(crate) usage: Usage,
 }
@@ -176,6 +178,7 @@ impl fmt::Display for Report {
         if let Some(slip) = &self.slip {
             writeln!(f, "  slip       {slip}")?;
         }
+        writeln!(f, "  checked    {}", self.verification)?;
         write!(f, "{}", self.usage)
     }
 }

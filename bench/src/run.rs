@@ -15,6 +15,7 @@ use crate::report::{Environment, Header};
 use crate::tally::Window;
 use crate::topic::{self, Topic};
 use crate::usage::{Probe, Sample};
+use crate::verification::{self, Judged, Verification};
 use crate::{interrupt, report, threads};
 
 #[derive(Serialize)]
@@ -48,10 +49,24 @@ impl Target {
 
     /// Prints a result together with its origin.
     pub(crate) fn print<R: Serialize + fmt::Display>(&self, result: &R) -> Result<(), Error> {
+        self.print_verified(result, &Verification::default())
+    }
+
+    /// Like [`Self::print`], but the output starts with a failed verification, which is an error.
+    pub(crate) fn print_verified<R: Serialize + fmt::Display>(
+        &self,
+        result: &R,
+        verification: &Verification,
+    ) -> Result<(), Error> {
         let connection = Connection::open(&self.broker).ok();
         let origin =
             Origin::now(connection.map(|mut it| Software::find(&mut it, self.pid.as_slice())));
-        report::print(&WithOrigin { result, origin }, self.json)?;
+        let judged = Judged {
+            failure: verification.failure(),
+            result: &WithOrigin { result, origin },
+        };
+        report::print(&judged, self.json)?;
+        verification::check(judged.failure)?;
         interrupt::check()
     }
 
@@ -97,7 +112,10 @@ pub(crate) fn with_topic<T>(
     let ready = topic::create(&mut connection, new)
         .and_then(|()| Cluster::direct(&target.broker).wait_for_topics(&mut connection, &names));
     drop(connection);
-    let result = ready.and_then(|(topics, _)| run(&topics[0]));
+    let result = ready.and_then(|(mut topics, _)| {
+        topics[0].is_temporary = options.topic.is_none();
+        run(&topics[0])
+    });
     if options.topic.is_none() {
         // Reconnect, because an idle connection could have timed out during the run.
         let deleted =

@@ -11,12 +11,14 @@ use types::TransactionResult;
 
 use crate::error::Error;
 use crate::latency::Percentiles;
+use crate::load::{Layout, SentAs, Singles};
 use crate::report::{Header, Since};
 use crate::run::{sampled, with_topic};
 use crate::tally::{Counts, Volume, Window};
 use crate::topic::Topic;
 use crate::units::as_f64;
 use crate::usage::{Usage, Work};
+use crate::verification::Verification;
 use crate::{args, clock, interrupt, security};
 
 /// The delay of Kafka's Java producer after `CONCURRENT_TRANSACTIONS`.
@@ -36,6 +38,7 @@ struct Report {
     latency_since: Since,
     /// The time from a transaction's first record to the response to its commit.
     latency: Percentiles,
+    verification: Verification,
     /// Resource usage, where each transaction counts as one request.
     #[serde(flatten)]
     usage: Usage,
@@ -47,16 +50,26 @@ pub(crate) fn run(options: &args::Transactions) -> Result<(), Error> {
     let report = with_topic(target, topic, "transactions", |topic| {
         measure(options, topic)
     })?;
-    target.print(&report)
+    target.print_verified(&report, &report.verification)
 }
 
 fn measure(options: &args::Transactions, topic: &Topic) -> Result<Report, Error> {
     let producers = (0..options.producers.get()).map(|number| connect(options, topic, number));
     let producers = producers.collect::<Result<Vec<_>, _>>()?;
+    let size = options.record_size.as_usize();
+    let singles = Singles::new(
+        &options.run.target,
+        topic,
+        producers.len(),
+        size,
+        Layout::numbered(size),
+    )?;
     let (probe, length) = (options.run.target.probe(), &options.run.length);
     let window = Window::new(clock::now(), length.warm_up(), length.measured());
-    let commit = |producer| commit_until_end(producer, options, topic, &window);
-    let (per_thread, first, last) = sampled(probe, &window, producers, commit)?;
+    let commit =
+        |(number, producer)| commit_until_end(number, producer, options, topic, &singles, &window);
+    let (per_thread, first, last) =
+        sampled(probe, &window, producers.into_iter().enumerate(), commit)?;
     let (counts, elapsed) = Counts::sum(&window, &per_thread);
     let seconds = elapsed.as_secs_f64().max(f64::MIN_POSITIVE);
     let work = Work {
@@ -71,6 +84,7 @@ fn measure(options: &args::Transactions, topic: &Topic) -> Result<Report, Error>
         records_per_second: as_f64(counts.volume.records) / seconds,
         latency_since: Since::Sent,
         latency: counts.latencies.percentiles(),
+        verification: singles.verify(SentAs::Committed),
         usage: Usage::between(&first, &last, work),
     })
 }
@@ -100,12 +114,14 @@ fn connect(options: &args::Transactions, topic: &Topic, number: usize) -> Result
 }
 
 fn commit_until_end(
+    number: usize,
     mut producer: Producer,
     options: &args::Transactions,
     topic: &Topic,
+    singles: &Singles<'_>,
     window: &Window,
 ) -> Result<Counts, Error> {
-    let value = vec![b'x'; options.record_size.as_usize()];
+    let mut value = singles.value();
     let records = options.records.get();
     let volume = Volume {
         batches: 0,
@@ -116,14 +132,16 @@ fn commit_until_end(
     let mut counts = Counts::new();
     while clock::now() < window.end && !interrupt::is_set() {
         let began = clock::now();
-        let record = NewRecord {
-            timestamp: clock::wall(),
-            key: None,
-            value: Some(&value),
-            headers: &[],
-        };
-        for _ in 0..records {
-            let to = (topic.name.as_str(), partitions.next());
+        let timestamp = clock::wall();
+        for (_, partition) in (0..records).zip(&mut partitions) {
+            singles.stamp(number, partition, began, &mut value);
+            let record = NewRecord {
+                timestamp,
+                key: None,
+                value: Some(&value),
+                headers: &[],
+            };
+            let to = (topic.name.as_str(), Some(partition));
             while producer.offer_record(to, &record)?.is_none() {
                 producer.poll(RETRY_BACKOFF)?;
             }
@@ -145,6 +163,7 @@ impl fmt::Display for Report {
             self.commits_per_second, self.records_per_second, self.commits, self.seconds
         )?;
         writeln!(f, "  latency    {} (since the first record)", self.latency)?;
+        writeln!(f, "  checked    {}", self.verification)?;
         write!(f, "{}", self.usage)
     }
 }

@@ -52,6 +52,9 @@ pub(crate) struct LoadOptions {
     /// A label for the result
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,
+    /// Do not read the records back after the measurement; consumers still check what they read
+    #[arg(long)]
+    pub(crate) no_read_back: bool,
 }
 
 /// The files that results are written to.

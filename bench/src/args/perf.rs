@@ -42,6 +42,9 @@ pub(crate) struct ProducerPerf {
     /// Print a progress line at this interval, rounded up to whole seconds
     #[arg(long, value_name = "INTERVAL-MS", default_value_t = 5000, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) reporting_interval: u64,
+    /// Do not read the records back after the measurement
+    #[arg(long)]
+    pub(crate) no_read_back: bool,
     #[command(flatten)]
     pub(crate) unsupported: Unsupported,
 }

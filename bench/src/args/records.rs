@@ -92,7 +92,7 @@ pub(crate) struct Fetch {
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) sizes: FetchSizes,
-    /// Verify the checksum of every batch
+    /// Verify the checksum of every batch during the measurement [default: in one more pass after it]
     #[arg(long)]
     pub(crate) verify: bool,
     /// Evict the files under this directory from the page cache before reading
@@ -149,7 +149,7 @@ pub(crate) struct Pace {
     /// The number of connections to spread the records over
     #[arg(long, value_name = "COUNT", default_value = "1")]
     pub(crate) connections: NonZeroUsize,
-    /// Size of each record's value; at least 8 bytes, which hold its due time
+    /// Size of each record's value; at least 8 bytes, which identify the record
     #[arg(long, value_name = "SIZE", default_value = "100")]
     pub(crate) record_size: Size,
 }

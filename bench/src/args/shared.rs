@@ -41,6 +41,9 @@ pub(crate) struct Target {
     /// A label for the result
     #[arg(long, value_name = "WORD")]
     pub(crate) label: Option<String>,
+    /// Do not read the records back after the measurement; consumers still check what they read
+    #[arg(long)]
+    pub(crate) no_read_back: bool,
 }
 
 /// The topic that a run uses.

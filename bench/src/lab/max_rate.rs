@@ -13,6 +13,7 @@ use crate::capacity;
 use crate::error::Error;
 use crate::interrupt;
 use crate::output::{Heading, RunResult};
+use crate::verification::{self, Verification};
 use crate::workload::{self, Rate, Workload};
 
 /// The result of a search.
@@ -26,6 +27,7 @@ pub(crate) struct MaxRate {
     rate_per_second: u32,
     /// Whether the broker, rather than the generator, limited the rate.
     valid: bool,
+    verification: Verification,
     /// All runs, in order.
     points: Vec<RunResult>,
 }
@@ -60,6 +62,7 @@ pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
             let point = testbed.run(&workload.at_rate(rate), None, &mut |_| Ok(()))?;
             let held = passes(&point, bound);
             points.push(point);
+            verification::check(testbed.verification().failure())?;
             interrupt::check()?;
             if held {
                 highest = rate.get();
@@ -76,9 +79,11 @@ pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
         p99_us_max: bound.as_secs_f64() * 1e6,
         rate_per_second: highest,
         valid: is_broker_limited(&points, bound),
+        verification: testbed.verification(),
         points,
     };
-    write_result(&options.outputs, &result, &result.points)?;
+    let failure = result.verification.failure();
+    write_result(&options.outputs, &result, failure, &result.points)?;
     searched?;
     if result.valid {
         Ok(())
@@ -126,8 +131,8 @@ impl fmt::Display for MaxRate {
         }
         write!(
             f,
-            "{}: {} records/s with a p99 latency of at most {bound:?}\n{}",
-            self.heading.workload.name, self.rate_per_second, self.heading
+            "{}: {} records/s with a p99 latency of at most {bound:?}\n  checked    {}\n{}",
+            self.heading.workload.name, self.rate_per_second, self.verification, self.heading
         )
     }
 }

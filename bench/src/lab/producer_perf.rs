@@ -45,6 +45,7 @@ pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
     let load = LoadOptions {
         broker: options.bootstrap_server.clone(),
         topic: Some(options.topic.clone()),
+        no_read_back: options.no_read_back,
         ..LoadOptions::default()
     };
     let plan = Plan {
@@ -59,10 +60,10 @@ pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
         progress.add(second);
         Ok(())
     })?;
-    println!("{}", total(&result, size));
-    if let Some(count) = result.lost_records.filter(|&it| it > 0) {
-        eprintln!("riverrun-bench: {count} acknowledged records are not in the log");
+    if let Some(failure) = result.verification.failure() {
+        println!("{failure}");
     }
+    println!("{}", total(&result, size));
     if options.print_metrics {
         print_metrics(&result);
     }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::fs;
+use std::io::{self, IsTerminal};
 use std::path::Path;
 
 use serde::Serialize;
@@ -11,6 +12,7 @@ use super::testbed::{self, Plan, Testbed};
 use crate::args::{self, LoadOptions, Outputs};
 use crate::error::Error;
 use crate::output::{self, HistogramLog, RunResult};
+use crate::verification::{self, Judged};
 use crate::workload::{self, Driver};
 
 /// Runs each workload with each driver on each cluster. The result files are rewritten after every
@@ -29,38 +31,58 @@ pub(crate) fn run(options: &args::RunWorkload) -> Result<(), Error> {
         .as_deref()
         .map(HistogramLog::create)
         .transpose()?;
+    let outputs = &options.outputs;
+    // Text for a file or a pipe waits for the last run, so that it can start with any failure.
+    let is_held = plans.len() > 1 && !is_json(outputs) && !io::stdout().is_terminal();
     let mut results = Vec::new();
-    for (plan, driver) in &plans {
+    let ran = plans.iter().try_for_each(|(plan, driver)| {
         let testbed = Testbed::create(plan)?;
         let mut result = testbed.measure(&plan.workload, &mut |second| {
             log.as_mut().map_or(Ok(()), |log| log.add(second))
         })?;
         if plans.len() > 1 {
-            let first = result
-                .heading
-                .label
-                .take()
-                .unwrap_or_else(|| testbed.software.name.clone());
-            let parts = [Some(&first), driver.as_ref(), Some(&plan.workload.name)];
-            result.heading.label = Some(
-                parts
-                    .into_iter()
-                    .flatten()
-                    .cloned()
-                    .collect::<Vec<_>>()
-                    .join(", "),
-            );
+            let label = result.heading.label.take();
+            let first = label.unwrap_or_else(|| testbed.software.name.clone());
+            let parts = [
+                Some(first),
+                driver.clone(),
+                Some(plan.workload.name.clone()),
+            ];
+            let parts: Vec<_> = parts.into_iter().flatten().collect();
+            result.heading.label = Some(parts.join(", "));
         }
-        print(&options.outputs, &result)?;
+        if !is_held {
+            print(outputs, &judged(&result))?;
+        }
         results.push(result);
         let csv = match &results[..] {
             [only] if plans.len() == 1 => output::csv(&only.series),
             all => output::csv_of_runs(all)?,
         };
-        write_files(&options.outputs, &results, &csv)?;
+        write_files(
+            outputs,
+            &results.iter().map(judged).collect::<Vec<_>>(),
+            &csv,
+        )
+    });
+    let failure =
+        verification::named_failures(results.iter().map(|it| (it.name(), &it.verification)));
+    if is_held && !results.is_empty() {
+        let texts: Vec<_> = results.iter().map(ToString::to_string).collect();
+        let (failure, result) = (failure.clone(), &texts.join("\n"));
+        print(outputs, &Judged { failure, result })?;
     }
-    log.map_or(Ok(()), HistogramLog::finish)?;
+    log.map_or(Ok(()), |log| log.finish(failure.as_deref()))?;
+    verification::check(failure)?;
+    ran?;
     results.iter().try_for_each(testbed::check)
+}
+
+fn judged(result: &RunResult) -> Judged<'_, RunResult> {
+    Judged {
+        failure: verification::named_failures([(result.name(), &result.verification)]),
+        result,
+    }
 }
 
 /// Reads and checks all files before the first run. If there are several drivers, each plan comes
@@ -129,7 +151,8 @@ pub(crate) fn report(options: &args::Report) -> Result<(), Error> {
     if results.is_empty() {
         return Err(Error::Usage("the files contain no results"));
     }
-    write_file(&options.html, &output::page(&results)?)
+    write_file(&options.html, &output::page(&results)?)?;
+    verification::check(verification::recorded_failures(&results))
 }
 
 /// Fails before a run if the directory of a result file does not exist.
@@ -151,22 +174,33 @@ pub(crate) fn check_outputs(outputs: &Outputs) -> Result<(), Error> {
     Ok(())
 }
 
-/// Prints and writes a result that consists of several runs.
+/// Prints and writes a result that consists of several runs, and then fails if it has a failure.
 pub(crate) fn write_result<'a, R: Serialize + fmt::Display>(
     outputs: &Outputs,
     result: &R,
+    failure: Option<String>,
     runs: impl IntoIterator<Item = &'a RunResult>,
 ) -> Result<(), Error> {
-    print(outputs, result)?;
-    write_files(outputs, &[result], &output::csv_of_runs(runs)?)
+    let judged = [Judged { failure, result }];
+    print(outputs, &judged[0])?;
+    write_files(outputs, &judged, &output::csv_of_runs(runs)?)?;
+    verification::check(judged[0].failure.clone())
+}
+
+fn is_json(outputs: &Outputs) -> bool {
+    outputs.json.as_deref() == Some(Path::new("-"))
 }
 
 /// Prints a result as text, or as JSON if that goes to standard output.
 fn print<R: Serialize + fmt::Display>(outputs: &Outputs, result: &R) -> Result<(), Error> {
-    crate::report::print(result, outputs.json.as_deref() == Some(Path::new("-")))
+    crate::report::print(result, is_json(outputs))
 }
 
-fn write_files<R: Serialize>(outputs: &Outputs, results: &[R], csv: &str) -> Result<(), Error> {
+fn write_files<R: Serialize>(
+    outputs: &Outputs,
+    results: &[Judged<'_, R>],
+    csv: &str,
+) -> Result<(), Error> {
     if let Some(path) = outputs.json.as_deref().filter(|it| *it != Path::new("-")) {
         let lines: Vec<_> = results
             .iter()
@@ -174,14 +208,14 @@ fn write_files<R: Serialize>(outputs: &Outputs, results: &[R], csv: &str) -> Res
             .collect::<Result<_, _>>()?;
         write_file(path, &(lines.join("\n") + "\n"))?;
     }
+    let values = results.iter().map(serde_json::to_value);
+    let values = values.collect::<Result<Vec<_>, _>>()?;
     if let Some(path) = &outputs.csv {
-        write_file(path, csv)?;
+        let failure = verification::recorded_failures(&values);
+        let comment = failure.map_or_else(String::new, |it| format!("# {it}\n"));
+        write_file(path, &(comment + csv))?;
     }
     if let Some(path) = &outputs.html {
-        let values: Vec<_> = results
-            .iter()
-            .map(serde_json::to_value)
-            .collect::<Result<_, _>>()?;
         write_file(path, &output::page(&values)?)?;
     }
     Ok(())

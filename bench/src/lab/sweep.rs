@@ -10,6 +10,7 @@ use super::testbed::{self, Plan, Testbed};
 use crate::args;
 use crate::error::Error;
 use crate::output::{Heading, RunResult};
+use crate::verification::Verification;
 use crate::workload::{Rate, Workload};
 
 /// The maximum number of rates to try if `--rates` is not set.
@@ -23,6 +24,7 @@ const THROUGHPUT_FRACTION_MIN: f64 = 0.95;
 pub(crate) struct Sweep {
     #[serde(flatten)]
     heading: Heading,
+    verification: Verification,
     points: Vec<RunResult>,
 }
 
@@ -59,9 +61,11 @@ pub(crate) fn run(options: &args::Sweep) -> Result<(), Error> {
     }
     let sweep = Sweep {
         heading: testbed.heading("sweep", &plan.workload),
+        verification: testbed.verification(),
         points,
     };
-    write_result(&options.outputs, &sweep, &sweep.points)?;
+    let failure = sweep.verification.failure();
+    write_result(&options.outputs, &sweep, failure, &sweep.points)?;
     swept?;
     sweep.points.iter().try_for_each(testbed::check)
 }
@@ -108,6 +112,6 @@ impl fmt::Display for Sweep {
                 write!(f, "; the generator was late: INVALID")?;
             }
         }
-        write!(f, "\n{}", self.heading)
+        write!(f, "\n  checked    {}\n{}", self.verification, self.heading)
     }
 }

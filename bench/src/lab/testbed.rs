@@ -1,5 +1,6 @@
 //! Creates the topics of a workload, runs it, and deletes the topics afterwards.
 
+use std::cell::RefCell;
 use std::num::NonZeroU32;
 use std::path::Path;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use crate::load::{Cluster, Job, Payload, Second};
 use crate::output::{Heading, Probed, ProgressLine, Row, RunResult};
 use crate::topic::{self, Topic};
 use crate::usage::Probe;
+use crate::verification::{self, Verification};
 use crate::workload::{self, Driver, Rate, Workload};
 use crate::{capacity, clock, interrupt, security};
 
@@ -116,6 +118,8 @@ pub(crate) struct Testbed<'a> {
     temporary: Vec<String>,
     /// The baseline for results. It is only set if the brokers are on this machine.
     floor: Option<Floor>,
+    /// The sum over all runs, including those that no result shows.
+    verification: RefCell<Verification>,
 }
 
 /// A callback that receives the counts of each second during a run.
@@ -168,6 +172,7 @@ impl<'a> Testbed<'a> {
             topics: Vec::new(),
             temporary: Vec::new(),
             floor,
+            verification: RefCell::default(),
         };
         let base = options
             .topic
@@ -197,8 +202,15 @@ impl<'a> Testbed<'a> {
         }
         let (topics, topology) = testbed.cluster.wait_for_topics(&mut connection, &names)?;
         testbed.topics = topics;
+        for topic in &mut testbed.topics {
+            topic.is_temporary = options.topic.is_none();
+        }
         testbed.cluster.add_brokers(&topology);
         Ok(testbed)
+    }
+
+    pub(crate) fn verification(&self) -> Verification {
+        self.verification.borrow().clone()
     }
 
     /// Starts a result that describes this cluster.
@@ -241,6 +253,9 @@ impl<'a> Testbed<'a> {
             });
             Ok(held)
         })?;
+        if highest.is_none() {
+            verification::check(self.verification().failure())?;
+        }
         let highest = highest.ok_or(Error::Usage(
             "the cluster sustains none of the rates that were tried",
         ))?;
@@ -248,9 +263,11 @@ impl<'a> Testbed<'a> {
             rate: Rate::PerSecond(highest),
             ..workload.clone()
         };
+        let result = self.run(&found, None, on_second)?;
         Ok(RunResult {
             search,
-            ..self.run(&found, None, on_second)?
+            verification: self.verification(),
+            ..result
         })
     }
 
@@ -276,6 +293,7 @@ impl<'a> Testbed<'a> {
             probe: Probe {
                 brokers: &self.options.pid,
             },
+            reads_back: !self.options.no_read_back,
         };
         // Only `producer-perf` sets `records`, and it prints its own progress lines.
         let live = records
@@ -290,6 +308,7 @@ impl<'a> Testbed<'a> {
             series.push(row);
             on_second(second)
         })?;
+        self.verification.borrow_mut().add(&outcome.verification);
         let mut result = RunResult::new(self.heading("run", workload), &outcome, series);
         let p50_us = result.latency.as_ref().map(|latency| latency.p50_us);
         let broker = result.usage.broker.as_ref();
@@ -349,9 +368,10 @@ fn is_sustained(result: &RunResult) -> bool {
         && result.series.last().is_some_and(is_prompt)
 }
 
-/// Fails if the run was interrupted, or if the generator was late so often that the result does not
-/// describe the broker.
+/// Fails if the run's records were not intact, if it was interrupted, or if the generator was late so
+/// often that the result does not describe the broker.
 pub(crate) fn check(result: &RunResult) -> Result<(), Error> {
+    verification::check(result.verification.failure())?;
     interrupt::check()?;
     match result.slip {
         Some(slip) if !slip.valid => Err(Error::Slipped {

@@ -15,6 +15,7 @@ use crate::error::Error;
 use crate::identity::Software;
 use crate::output::{Heading, RunResult};
 use crate::statistics::{Ratio, Spread};
+use crate::verification::{self, Verification};
 
 /// The result of a comparison.
 #[derive(Clone, Debug, Serialize)]
@@ -23,6 +24,7 @@ pub(crate) struct Versus {
     heading: Heading,
     /// The figures that both sides reported, by name.
     ratios: BTreeMap<&'static str, Comparison>,
+    verification: Verification,
     a: Side,
     b: Side,
 }
@@ -32,6 +34,8 @@ pub(crate) struct Versus {
 struct Side {
     name: String,
     cluster: Option<Software>,
+    /// Includes the run that warmed the cluster up.
+    verification: Verification,
     runs: Vec<RunResult>,
 }
 
@@ -82,13 +86,16 @@ pub(crate) fn run(options: &args::Versus) -> Result<(), Error> {
         ..own.clone()
     };
     let mut runs = [Vec::new(), Vec::new()];
-    let alternated = alternate([&own, &peer], options.pairs.get(), &mut runs);
+    let mut checks = [Verification::default(), Verification::default()];
+    let alternated = alternate([&own, &peer], options.pairs.get(), &mut runs, &mut checks);
+    let total = Verification::sum(&checks);
+    let [a_checks, b_checks] = checks;
     let [a, b] = runs;
     if a.is_empty() {
-        return alternated;
+        return verification::check(total.failure()).and(alternated);
     }
     let ratios = ratios(&a, &b);
-    let side = |plan: &Plan, mut runs: Vec<RunResult>| {
+    let side = |plan: &Plan, mut runs: Vec<RunResult>, verification| {
         let name = plan
             .options
             .label
@@ -103,34 +110,45 @@ pub(crate) fn run(options: &args::Versus) -> Result<(), Error> {
             cluster: runs
                 .first()
                 .and_then(|it| it.heading.origin.cluster.clone()),
+            verification,
             runs,
         }
     };
     let versus = Versus {
         heading: Heading::new("versus", None, own.workload.clone(), None),
         ratios,
-        a: side(&own, a),
-        b: side(&peer, b),
+        verification: total,
+        a: side(&own, a, a_checks),
+        b: side(&peer, b, b_checks),
     };
     let mut all = versus.a.runs.iter().chain(&versus.b.runs);
-    write_result(&options.outputs, &versus, all.clone())?;
+    let sides = [&versus.a, &versus.b].map(|it| (it.name.as_str(), &it.verification));
+    let failure = verification::named_failures(sides);
+    write_result(&options.outputs, &versus, failure, all.clone())?;
     alternated?;
     all.try_for_each(testbed::check)
 }
 
 /// Adds the runs of `pairs` pairs, each with new topics. A run that a signal cut short is left out.
-fn alternate(sides: [&Plan; 2], pairs: usize, runs: &mut [Vec<RunResult>; 2]) -> Result<(), Error> {
-    let run_once = |plan: &Plan| {
+fn alternate(
+    sides: [&Plan; 2],
+    pairs: usize,
+    runs: &mut [Vec<RunResult>; 2],
+    checks: &mut [Verification; 2],
+) -> Result<(), Error> {
+    let mut run_once = |side: usize| {
+        let plan = sides[side];
         let result = Testbed::create(plan)?.measure(&plan.workload, &mut |_| Ok(()))?;
+        checks[side].add(&result.verification);
         crate::interrupt::check().map(|()| result)
     };
     // Warm up both sides with a run that is discarded.
-    for side in sides {
+    for side in 0..2 {
         run_once(side)?;
     }
     for pair in 0..pairs {
         for side in [pair % 2, 1 - pair % 2] {
-            runs[side].push(run_once(sides[side])?);
+            runs[side].push(run_once(side)?);
         }
     }
     Ok(())
@@ -189,6 +207,6 @@ impl fmt::Display for Versus {
                 write!(f, "\n  cluster {name}  {cluster}")?;
             }
         }
-        write!(f, "\n{}", self.heading)
+        write!(f, "\n  checked    {}\n{}", self.verification, self.heading)
     }
 }

@@ -292,6 +292,7 @@ fn describe(connection: &mut Connection, name: &str, deadline: Monotonic) -> Res
                 name: name.to_owned(),
                 id: topic.topic_id,
                 partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+                is_temporary: false,
             });
         }
         let unknown = ErrorCode::UnknownTopicOrPartition.code();

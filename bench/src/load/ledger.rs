@@ -19,7 +19,7 @@ use types::Monotonic;
 use super::cluster::PartitionKey;
 
 /// The ledgers of all partitions of a run, shared by the sender threads.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Ledger(BTreeMap<PartitionKey, Mutex<Partition>>);
 
 #[derive(Debug, Default)]
@@ -92,6 +92,10 @@ impl Ledger {
         }
         it.placed += ack.records;
         let (mut start, mut end) = (ack.offset, ack.offset.saturating_add_unsigned(ack.records));
+        if let Some(mut last) = it.ranges.last_entry().filter(|it| *it.get() == start) {
+            last.insert(end);
+            return;
+        }
         while let Some((&other_start, &other_end)) = it.ranges.range(..=end).next_back()
             && other_end >= start
         {
@@ -112,6 +116,11 @@ impl Ledger {
     /// and acknowledged nothing.
     pub(crate) fn longest_wait(&self) -> Option<(Duration, Monotonic)> {
         self.0.values().filter_map(|it| lock(it).longest).max()
+    }
+
+    /// Returns the log end offsets before the run.
+    pub(crate) fn starts(&self) -> impl Iterator<Item = (PartitionKey, i64)> {
+        self.0.iter().map(|(&key, it)| (key, lock(it).start))
     }
 
     /// Returns the offset after each partition's last acknowledged record.

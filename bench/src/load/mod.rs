@@ -2,10 +2,15 @@
 //!
 //! Start at `session`, which sets up the `sender` and `tail` threads. `batching` and `dispatcher`
 //! decide what to send and when. They use no sockets and no clock, so tests can simulate a stalled
-//! broker.
+//! broker. `checker` compares what is read with what was sent, and `audit` completes that after the
+//! run.
 
+mod audit;
 mod batching;
 mod channel;
+mod checker;
+#[cfg(test)]
+mod checker_tests;
 mod cluster;
 mod connector;
 mod control;
@@ -14,19 +19,26 @@ mod ledger;
 mod meter;
 mod payload;
 mod preset;
+mod ranges;
 mod reader;
 mod sender;
 mod session;
+mod singles;
 #[cfg(test)]
 mod stall_tests;
+mod stamp;
 mod subscriptions;
 mod tail;
 mod template;
 
+pub(crate) use audit::SentAs;
 pub(crate) use cluster::Cluster;
 pub(crate) use control::Drained;
 pub(crate) use meter::{INTERVAL, Second};
 pub(crate) use payload::Payload;
 pub(crate) use preset::Preset;
+pub(crate) use ranges::Ranges;
 pub(crate) use reader::Reader;
 pub(crate) use session::{Job, Outage, Outcome};
+pub(crate) use singles::Singles;
+pub(crate) use stamp::Layout;

@@ -59,6 +59,7 @@ mod tests {
 
     use super::*;
     use crate::load::payload::Payload;
+    use crate::load::stamp::Stamp;
     use crate::load::template::{Contents, Sequenced};
 
     fn shape(value_size: usize) -> RecordShape {
@@ -81,7 +82,7 @@ mod tests {
             let mut template = template.unwrap();
             let contents = Contents {
                 records,
-                stamp: 1,
+                stamp: Stamp::of(&[1]),
                 now: TimestampMs(1),
                 sequenced: Sequenced::NONE,
             };

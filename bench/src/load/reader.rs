@@ -3,8 +3,8 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
-use record::{Batch, Batches};
-use types::Monotonic;
+use record::{AbortedFilter, Batch, Batches};
+use types::{Monotonic, ProducerId};
 use wire::api::ApiKey;
 use wire::messages::fetch;
 
@@ -30,6 +30,8 @@ pub(crate) struct Reader {
     /// The original ranges, for [`Self::rewind`].
     initial: Vec<OffsetRange>,
     progress_at: Monotonic,
+    /// Set to leave out open and aborted transactions.
+    pub(crate) reads_committed: bool,
 }
 
 impl Reader {
@@ -47,6 +49,7 @@ impl Reader {
             positions: Vec::new(),
             initial: ranges,
             progress_at: clock::now(),
+            reads_committed: false,
         };
         reader.rewind();
         reader
@@ -84,12 +87,13 @@ impl Reader {
         self.positions.is_empty()
     }
 
-    /// Fetches once and passes each new, complete batch to `on_batch`.
+    /// Fetches once and passes each new, complete batch to `on_batch`, with
+    /// the range that was left to read before it.
     ///
     /// Fails with [`Error::Stalled`] after a minute without a batch.
     pub(crate) fn fetch(
         &mut self,
-        on_batch: impl FnMut(&Batch<'_>) -> Result<(), Error>,
+        on_batch: impl FnMut(&OffsetRange, &Batch<'_>) -> Result<(), Error>,
     ) -> Result<Volume, Error> {
         self.send()?;
         self.receive(on_batch)
@@ -100,14 +104,15 @@ impl Reader {
         self.connection.send(&self.request())
     }
 
-    /// Waits for a fetch response and passes each new, complete batch to `on_batch`.
+    /// Waits for a fetch response and passes each new, complete batch to `on_batch`, with
+    /// the range that was left to read before it.
     ///
     /// Fails with [`Error::Stalled`] after a minute without a batch.
     pub(crate) fn receive(
         &mut self,
-        mut on_batch: impl FnMut(&Batch<'_>) -> Result<(), Error>,
+        mut on_batch: impl FnMut(&OffsetRange, &Batch<'_>) -> Result<(), Error>,
     ) -> Result<Volume, Error> {
-        let positions = &mut self.positions;
+        let (positions, reads_committed) = (&mut self.positions, self.reads_committed);
         let volume = self.connection.receive(|response| {
             let response = response.decode::<fetch::Request>()?;
             Error::check(ApiKey::Fetch, response.error_code)?;
@@ -121,7 +126,15 @@ impl Reader {
                 let index = partition.partition_index;
                 let requested = positions.iter_mut().find(|it| it.partition == index);
                 if let (Some(position), Some(records)) = (requested, &partition.records) {
-                    volume.add(read_batches(records, position, &mut on_batch)?);
+                    let aborted = partition.aborted_transactions.iter().flatten();
+                    let aborted = aborted.map(|it| (it.first_offset, ProducerId(it.producer_id)));
+                    let mut filter = AbortedFilter::new(aborted);
+                    volume.add(read_batches(records, position, &mut |at, batch| {
+                        if reads_committed && !filter.admits(batch) {
+                            return Ok(());
+                        }
+                        on_batch(at, batch)
+                    })?);
                 }
             }
             Ok(volume)
@@ -161,6 +174,7 @@ impl Reader {
             ..Default::default()
         };
         fetch::Request {
+            isolation_level: self.reads_committed.into(),
             max_wait_ms: self.settings.wait_ms.into(),
             min_bytes: size(self.settings.fetch_min),
             max_bytes: size(self.settings.fetch_max),
@@ -178,7 +192,7 @@ impl Reader {
 fn read_batches(
     records: &[u8],
     position: &mut OffsetRange,
-    on_batch: &mut impl FnMut(&Batch<'_>) -> Result<(), Error>,
+    on_batch: &mut impl FnMut(&OffsetRange, &Batch<'_>) -> Result<(), Error>,
 ) -> Result<Volume, Error> {
     let mut volume = Volume::default();
     // The last batch of a response may be truncated. The iterator stops before it.
@@ -189,7 +203,7 @@ fn read_batches(
         if end <= position.start {
             continue;
         }
-        on_batch(&batch)?;
+        on_batch(position, &batch)?;
         position.start = end;
         volume.add(Volume {
             batches: 1,
@@ -228,7 +242,7 @@ mod tests {
     }
 
     fn read(bytes: &[u8], position: &mut OffsetRange) -> Volume {
-        read_batches(bytes, position, &mut |_| Ok(())).unwrap()
+        read_batches(bytes, position, &mut |_, _| Ok(())).unwrap()
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! a response arrives.
 
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
@@ -13,6 +14,7 @@ use wire::header::ResponseHeader;
 use wire::messages::produce;
 
 use super::channel::Channel;
+use super::checker::FlowLog;
 use super::cluster::{self, PartitionKey};
 use super::connector::{Lookup, Route};
 use super::control::Control;
@@ -20,7 +22,9 @@ use super::dispatcher::{Dispatcher, LoopMode, PendingBatch, Sent};
 use super::ledger::{Ack, Ledger};
 use super::meter::Meter;
 use super::preset::Preset;
-use super::template::{BatchTemplate, Contents, Envelope, Key, Sequenced};
+use super::ranges::Ranges;
+use super::stamp::{BatchId, Stamps};
+use super::template::{BatchTemplate, Contents, Envelope, Sequenced};
 use crate::clock;
 use crate::connection::{Connection, RESPONSE_TIMEOUT};
 use crate::error::Error;
@@ -55,18 +59,21 @@ const STALL_MAX: Duration = Duration::from_mins(2);
 /// The stream of batches from one producer to one partition.
 #[derive(Debug)]
 pub(crate) struct Flow {
+    /// Its index among all flows of the run.
+    pub(crate) id: usize,
     pub(crate) producer: usize,
     pub(crate) partition: PartitionKey,
     /// The partitions that get a batch in each request. Only a preset has more than `partition`.
     pub(crate) partitions: Vec<i32>,
-    /// The keys that map to this partition. Empty if records have no keys.
-    pub(crate) keys: Vec<Key>,
     /// Encoded for the leader's Produce version once the flow has a route.
     pub(crate) envelope: Option<Envelope>,
     /// The ID and epoch of an idempotent producer.
     pub(crate) identity: Option<(i64, i16)>,
     /// The batch that has sequence number 0 in the current epoch.
     pub(crate) epoch_start: u64,
+    /// Whether the broker must recognize the batches that are resent. A new epoch ends that.
+    pub(crate) is_deduplicated: bool,
+    pub(crate) log: FlowLog,
 }
 
 impl Flow {
@@ -104,6 +111,7 @@ pub(crate) struct RunContext<'a> {
     pub(crate) preset: Option<Preset>,
     pub(crate) control: &'a Control,
     pub(crate) ledger: &'a Ledger,
+    pub(crate) stamps: &'a Stamps,
     /// The due time of the first record.
     pub(crate) start: Monotonic,
     pub(crate) window: Window,
@@ -133,6 +141,8 @@ pub(crate) struct Outcome {
     pub(crate) in_doubt: u64,
     /// The number of records that were never acknowledged.
     pub(crate) unacked: u64,
+    /// The log of each flow, with its index in the run.
+    pub(crate) logs: Vec<(usize, FlowLog)>,
 }
 
 /// A sender thread's channels to and from the connector.
@@ -191,6 +201,7 @@ impl<'a> Sender<'a> {
                 resent: Volume::default(),
                 in_doubt: 0,
                 unacked: 0,
+                logs: Vec::new(),
             },
         })
     }
@@ -277,10 +288,20 @@ impl<'a> Sender<'a> {
                 }
             }
         }
-        if self.context.preset.is_some() && self.context.acks == Acks::None {
+        if self.context.acks == Acks::None {
             let mut links = self.links.into_iter().flatten();
-            links.try_for_each(|it| it.channel.wait_until_processed())?;
+            let processed = links.try_for_each(|it| it.channel.wait_until_processed());
+            if self.context.preset.is_some() {
+                processed?;
+            }
         }
+        let log = |mut flow: Flow| {
+            if flow.is_deduplicated {
+                flow.log.resent = Ranges::default();
+            }
+            (flow.id, flow.log)
+        };
+        self.outcome.logs = self.flows.into_iter().map(log).collect();
         self.meter.finish();
         self.outcome.slips = self.dispatcher.slips;
         Ok(self.outcome)
@@ -317,28 +338,27 @@ impl<'a> Sender<'a> {
 
     fn send(&mut self, index: usize, item: PendingBatch) -> Result<(), Error> {
         let now = clock::now();
-        let stamp = match self.mode {
-            LoopMode::Open(_) => self.dispatcher.first_index(item),
-            LoopMode::Closed(_) => nanos(item.since),
-        };
+        let (stamps, sequences) = (self.context.stamps, self.sequences(item));
         self.bytes_left = self.bytes_left.saturating_sub(self.volume(item).bytes);
         let timestamp = self.context.preset.and_then(|it| it.timestamp);
         let batch_records = self.mode.batch_records();
         let flow = &mut self.flows[item.flow];
         let link = self.links[index].as_mut().expect("the link is open");
+        flow.log.sent += item.records;
+        if item.is_sealed {
+            flow.log.resent.insert(sequences);
+        }
+        let id = BatchId {
+            flow: flow.id,
+            batch: item.batch,
+        };
         let contents = Contents {
             records: item.records,
-            stamp,
+            stamp: stamps.encode(id, item.since),
             now: timestamp.unwrap_or_else(clock::wall),
             sequenced: flow.sequenced(item.batch, batch_records),
         };
-        let skipped = usize::try_from(item.batch.wrapping_mul(batch_records)).unwrap_or_default();
-        let keys = flow
-            .keys
-            .iter()
-            .cycle()
-            .skip(skipped % flow.keys.len().max(1));
-        let batch = self.template.batch(contents, keys)?;
+        let batch = self.template.batch(contents, stamps.keys(id, 0))?;
         let envelope = flow
             .envelope
             .as_mut()
@@ -391,24 +411,23 @@ impl<'a> Sender<'a> {
                 .iter()
                 .flat_map(|it| &it.partition_responses);
             // If a request has several partitions, any error stands for all of them.
-            let partition = partitions.min_by_key(|it| it.error_code == 0);
+            let partition = partitions.clone().min_by_key(|it| it.error_code == 0);
             let (Some(partition), Some(sent)) = (partition, self.dispatcher.oldest(index)) else {
                 return Err(Error::Usage("the broker sent an unexpected response"));
             };
-            let ack = Ack {
-                node: link.node,
-                offset: partition.base_offset,
-                records: sent.item.records,
-            };
+            let node = link.node;
             if self.is_accepted(sent.item, partition.error_code)? {
                 self.dispatcher.pop_in_flight(index);
                 let since = sent.item.since.max(self.context.window.start);
-                self.context.ledger.acknowledge(
-                    self.flows[sent.item.flow].partition,
-                    ack,
-                    since,
-                    now,
-                );
+                for it in partitions {
+                    let key = (self.flows[sent.item.flow].partition.0, it.index);
+                    let ack = Ack {
+                        node,
+                        offset: it.base_offset,
+                        records: sent.item.records,
+                    };
+                    self.context.ledger.acknowledge(key, ack, since, now);
+                }
                 self.count(sent, now);
             } else if self.flows[sent.item.flow].identity.is_some() {
                 // Sequence numbers must arrive in order, so the batches behind this one are resent
@@ -434,6 +453,7 @@ impl<'a> Sender<'a> {
             ) if *epoch < i16::MAX => {
                 *epoch += 1;
                 flow.epoch_start = item.batch;
+                flow.is_deduplicated = false;
                 Ok(false)
             }
             _ => match Error::check(ApiKey::Produce, code) {
@@ -445,6 +465,10 @@ impl<'a> Sender<'a> {
 
     fn can_resend(&self, error: &Error) -> bool {
         self.context.preset.is_none() && cluster::is_retriable(error)
+    }
+
+    fn sequences(&self, item: PendingBatch) -> Range<u64> {
+        self.context.stamps.sequences(item.batch, 0..item.records)
     }
 
     /// Returns the size of the request that carries `item`.
@@ -460,6 +484,8 @@ impl<'a> Sender<'a> {
     /// Counts an acknowledged batch, unless it belongs to the warm-up.
     fn count(&mut self, sent: Sent, now: Monotonic) {
         self.progress_at = now;
+        let sequences = self.sequences(sent.item);
+        self.flows[sent.item.flow].log.acked.insert(sequences);
         let window = &self.context.window;
         let volume = self.volume(sent.item);
         self.context
@@ -505,6 +531,11 @@ impl<'a> Sender<'a> {
         self.outcome.resent.add(resent);
         self.unrouted_flows += flows.len();
         for flow in flows {
+            if self.context.acks == Acks::None {
+                // The broker may still process the old connection's requests after the new ones.
+                let log = &mut self.flows[flow].log;
+                log.resent.insert(0..log.acked.end());
+            }
             drop(self.connector.lookups.send(self.lookup(flow)));
         }
         Ok(())
@@ -579,9 +610,4 @@ impl<'a> Sender<'a> {
             connected: own_links.map(|link| link.node).collect(),
         }
     }
-}
-
-/// Converts a send time to the stamp used in a closed loop.
-fn nanos(at: Monotonic) -> u64 {
-    u64::try_from(at.since_start().as_nanos()).unwrap_or(u64::MAX)
 }

@@ -11,18 +11,21 @@ use types::Monotonic;
 use wire::api::ApiKey;
 use wire::messages::init_producer_id;
 
+use super::audit::{Audit, SentAs};
 use super::batching::{Batching, FlowSchedule, Partitioning};
+use super::checker::{Checker, FlowLog};
 use super::cluster::{Cluster, PartitionKey, Topology};
 use super::connector::{Connector, Lookup, Route};
 use super::control::{Backlog, Control, Drained};
 use super::dispatcher::{Adaptive, Closed, Dispatcher, LoopMode};
-use super::ledger::{Balance, Ledger};
+use super::ledger::Ledger;
 use super::meter::{Collector, Kind, Meter, Second, ThreadSample};
 use super::payload::Payload;
 use super::preset::Preset;
 use super::sender::{self, ConnectorHandle, DRAIN_TIMEOUT, Flow, RunContext, Sender};
+use super::stamp::{Layout, Stamps, Stream};
 use super::subscriptions::{Groups, Progress};
-use super::tail::{Assignment, Tail};
+use super::tail::{Assignment, Sources, Tail};
 use super::template::{self, BatchTemplate, RecordShape};
 use crate::clock;
 use crate::connection::Connection;
@@ -33,11 +36,11 @@ use crate::tally::{Counts, Window};
 use crate::threads;
 use crate::topic::{OffsetRange, Topic};
 use crate::usage::{Probe, Sample};
+use crate::verification::Verification;
 use crate::workload::{Acks, Rate, Workload};
 
 /// The time limit for the requests before and after a run, which may meet a leader change.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
-const AUDIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval at which the size of a backlog is checked.
 const BACKLOG_INTERVAL: Duration = Duration::from_millis(20);
@@ -61,6 +64,8 @@ pub(crate) struct Job<'a> {
     pub(crate) topics: &'a [Topic],
     pub(crate) topology: &'a Topology,
     pub(crate) probe: Probe<'a>,
+    /// Whether the records that no consumer has read are read after the measurement.
+    pub(crate) reads_back: bool,
 }
 
 /// The measurements of a run.
@@ -85,6 +90,7 @@ pub(crate) struct Outcome {
     /// The numbers of acknowledged records that are not in the log, and of records that are in it
     /// twice. Absent with acks=0, or if a partition had no leader after the run.
     pub(crate) lost_and_duplicated: Option<(u64, u64)>,
+    pub(crate) verification: Verification,
     pub(crate) backlog: Option<Drained>,
     pub(crate) first: Sample,
     pub(crate) last: Sample,
@@ -116,11 +122,11 @@ enum Worker<'a> {
     Groups(Box<Groups<'a>>, Receiver<Progress>),
 }
 
-/// The result of one thread. For consumers it is the number of unread records.
+/// The result of one thread. For consumers it starts with the number of unread records.
 enum WorkerResult {
     Sent(sender::Outcome),
     Nothing,
-    Read(u64),
+    Read(u64, Vec<Checker>),
 }
 
 /// The flows of one sender thread, and their dispatcher.
@@ -149,19 +155,15 @@ impl Job<'_> {
             .map_or_else(threads::cores, |it| it.threads)
             .min(self.producers());
         let starts = self.cluster.ends(self.topics, SETUP_TIMEOUT)?;
-        let ledger = self.ledger(&starts);
+        let ledger = Ledger::new(&starts);
         let control = Control::default();
         control.producing.store(thread_count, Ordering::Release);
         let identities = self.identities()?;
-        let (commits, progress) = mpsc::channel();
-        let mut workers = Vec::new();
-        let commits = (workload.groups && workload.subscriptions > 0).then_some(commits);
-        if commits.is_some() {
-            let groups = Groups::join(self.cluster, self.topics, workload)?;
-            workers.push(Worker::Groups(Box::new(groups), progress));
-        }
+        let (commits, groups) = self.groups()?.unzip();
         let usual = self.timing(full, 0).mode.batch_records();
         let flows = self.flows(full, usual, &identities);
+        let stamps = self.stamps(&flows, usual);
+        let schedules: Vec<_> = flows.iter().map(|it| it.1).collect();
         let routes = self.initial_routes(&flows, thread_count)?;
         let sizes = (usual, if workload.adaptive { full } else { usual });
         let template = self.template(shape, sizes)?;
@@ -174,19 +176,32 @@ impl Job<'_> {
             preset: self.preset,
             control: &control,
             ledger: &ledger,
+            stamps: &stamps,
             start: timing.start,
             window,
             deadline: window.end.after(drain),
         };
         let (sample_sender, samples) = mpsc::channel();
         let plans = self.sender_plans(flows, thread_count, &timing, full);
+        let mut workers = Vec::from_iter(groups);
         workers.extend(self.senders((context, mode), plans, routes, &template, &sample_sender)?);
         let mut meters = thread_count;
+        let sources = Sources {
+            mode,
+            schedules: &schedules,
+            template: &template,
+        };
         for assignments in self.consumers(&starts) {
             let meter = Meter::new(window, meters, Kind::EndToEnd, sample_sender.clone());
             meters += 1;
             let settings = (workload.consumer, commits.clone());
-            let tail = Tail::new(context, mode, self.cluster, settings, (assignments, meter))?;
+            let tail = Tail::new(
+                context,
+                sources,
+                self.cluster,
+                settings,
+                (assignments, meter),
+            )?;
             workers.push(Worker::Tail(Box::new(tail)));
         }
         drop((sample_sender, commits));
@@ -198,16 +213,39 @@ impl Job<'_> {
                 Ok((totals.inspect_err(|_| control.stop())?, self.sample()?))
             },
         )?;
-        self.summarize(results, totals, last, &context)
+        self.summarize(results, totals, last, &context, &template)
     }
 
-    /// A preset resends nothing, so it only needs a ledger to tell its consumer where to stop.
-    fn ledger(&self, starts: &BTreeMap<PartitionKey, i64>) -> Ledger {
-        if self.preset.is_some() && self.workload.subscriptions == 0 {
-            Ledger::default()
-        } else {
-            Ledger::new(starts)
+    /// Joins the consumer groups, if the workload has any.
+    fn groups(&self) -> Result<Option<(mpsc::Sender<Progress>, Worker<'_>)>, Error> {
+        if !self.workload.groups || self.workload.subscriptions == 0 {
+            return Ok(None);
         }
+        let (commits, progress) = mpsc::channel();
+        let groups = Groups::join(self.cluster, self.topics, self.workload)?;
+        Ok(Some((commits, Worker::Groups(Box::new(groups), progress))))
+    }
+
+    /// Chooses the stamps for batches of `usual` records.
+    fn stamps(&self, flows: &[(Flow, FlowSchedule)], usual: u64) -> Stamps {
+        let workload = self.workload;
+        let is_consumed = workload.subscriptions > 0;
+        // Compressing every batch anew would take the broker's CPU time.
+        let is_constant = workload.compression != Compression::None && workload.keys == 0;
+        let layout = match (is_consumed, workload.rate) {
+            (false, _) if is_constant => Layout::Constant,
+            // In an open loop, the due time follows from the number.
+            (true, Rate::Max) => Layout::timed(workload.record_size.as_usize()),
+            _ => Layout::numbered(workload.record_size.as_usize()),
+        };
+        let keys = template::keys_by_partition(workload.keys, self.partitions());
+        let stream = |(flow, _): &(Flow, _)| {
+            let (topic, partition) = flow.partition;
+            let keys = usize::try_from(partition).ok().and_then(|it| keys.get(it));
+            let partitions = flow.partitions.iter().map(|&it| (topic, it));
+            Stream::new(partitions.collect(), keys.cloned().unwrap_or_default())
+        };
+        Stamps::new(layout, flows.iter().map(stream).collect(), usual)
     }
 
     /// Returns the layout of the records, and their number in a full batch.
@@ -231,11 +269,7 @@ impl Job<'_> {
             Some(byte) => Payload::Fixed(vec![byte; shape.value_size]),
             None => Payload::of(workload)?,
         };
-        let mut template = BatchTemplate::new(shape, sizes, &payload, workload.compression)?;
-        if workload.subscriptions == 0 && workload.compression != Compression::None {
-            template.omit_stamps();
-        }
-        Ok(template)
+        BatchTemplate::new(shape, sizes, &payload, workload.compression)
     }
 
     /// Creates the sender threads' state, and the connector that serves them.
@@ -402,13 +436,15 @@ impl Job<'_> {
                     continue;
                 }
                 let flow = Flow {
+                    id: flows.len(),
                     producer,
                     partition: (index, partitions[0]),
                     partitions,
-                    keys: keys.clone(),
                     envelope: None,
                     identity: identities.get(producer).copied(),
                     epoch_start: 0,
+                    is_deduplicated: !identities.is_empty(),
+                    log: FlowLog::default(),
                 };
                 flows.push((flow, partitioning.flow_schedule(producer, turn, usual)));
             }
@@ -567,6 +603,7 @@ impl Job<'_> {
         totals: Totals,
         last: Sample,
         context: &RunContext<'_>,
+        template: &BatchTemplate,
     ) -> Result<Outcome, Error> {
         if totals.acked.requests == 0 && self.preset.is_none() {
             interrupt::check()?;
@@ -587,11 +624,14 @@ impl Job<'_> {
                 leader_changes: ledger.leader_changes(),
             }),
             lost_and_duplicated: None,
+            verification: Verification::default(),
             backlog: totals.backlog,
             first: totals.first.unwrap_or(last),
             last,
         };
         let (mut resent_records, mut in_doubt) = (0, 0);
+        let mut logs = BTreeMap::new();
+        let mut checkers = Vec::new();
         for result in results {
             match result {
                 WorkerResult::Sent(sent) => {
@@ -600,46 +640,45 @@ impl Job<'_> {
                     outcome.unacked += sent.unacked;
                     resent_records += sent.resent.records;
                     in_doubt += sent.in_doubt;
+                    logs.extend(sent.logs);
                 }
                 WorkerResult::Nothing => {}
-                WorkerResult::Read(unread) => outcome.unread += unread,
+                WorkerResult::Read(unread, read) => {
+                    outcome.unread += unread;
+                    checkers.extend(read);
+                }
             }
         }
-        if self.workload.acks != Acks::None && self.preset.is_none() {
-            outcome.lost_and_duplicated = self.audit(ledger).map(|it| {
-                // Any surplus beyond the resent records was written by somebody else.
-                (
-                    it.lost,
-                    it.surplus.saturating_sub(in_doubt).min(resent_records),
-                )
-            });
+        if checkers.is_empty() {
+            checkers.extend(
+                ledger
+                    .starts()
+                    .map(|(key, start)| Checker::new(0, key, start)),
+            );
         }
+        let logs: Vec<_> = logs.into_values().collect();
+        let (verification, balance) = self.audit(context, template).run(&logs, checkers);
+        let balance = balance.filter(|_| self.workload.acks != Acks::None);
+        // Any surplus beyond the resent records was written by somebody else.
+        let duplicated = balance.map(|it| it.surplus.saturating_sub(in_doubt).min(resent_records));
+        outcome.lost_and_duplicated = duplicated.map(|it| (verification.lost, it));
+        outcome.verification = verification;
         Ok(outcome)
     }
 
-    /// Compares the acknowledgements with the logs. The latest offset is the high watermark, which
-    /// trails the acknowledgements with acks=1, so a loss counts only if it persists.
-    fn audit(&self, ledger: &Ledger) -> Option<Balance> {
-        let deadline = clock::now().after(if interrupt::is_set() {
-            Duration::ZERO
-        } else {
-            AUDIT_TIMEOUT
-        });
-        let mut previous = None;
-        loop {
-            let ends = self
-                .cluster
-                .ends(self.topics, deadline.since(clock::now()))
-                .ok()?;
-            let balance = ledger.balance(&ends)?;
-            if balance.lost == 0 || previous == Some(balance) {
-                return Some(balance);
-            }
-            if previous.is_some() && clock::now() >= deadline {
-                return None;
-            }
-            previous = Some(balance);
-            clock::sleep(Duration::from_secs(1));
+    fn audit<'a>(&'a self, context: &RunContext<'a>, template: &'a BatchTemplate) -> Audit<'a> {
+        Audit {
+            cluster: self.cluster,
+            topics: self.topics,
+            stamps: context.stamps,
+            template,
+            ledger: context.ledger,
+            sent_as: match self.workload.acks {
+                Acks::None => SentAs::Unacknowledged,
+                Acks::Leader | Acks::All => SentAs::Acknowledged,
+            },
+            reads_back: self.reads_back,
+            start: context.start,
         }
     }
 }
@@ -656,7 +695,7 @@ impl Worker<'_> {
                 connector.run(&lookups, &routes);
                 Ok(WorkerResult::Nothing)
             }
-            Self::Tail(tail) => tail.run().map(WorkerResult::Read),
+            Self::Tail(tail) => tail.run().map(|it| WorkerResult::Read(it.0, it.1)),
             Self::Groups(mut groups, progress) => {
                 groups.run(&progress).map(|()| WorkerResult::Nothing)
             }

@@ -1,4 +1,4 @@
-//! Tail consumers, which measure the latency from a record's due time to its delivery.
+//! Tail consumers, which check the records and measure the latency from due time to delivery.
 //!
 //! One thread runs several consumers. Each has one long-polling fetch in flight per leader.
 
@@ -7,9 +7,10 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use record::{Batch, DECOMPRESSED_SIZE_MAX, Records};
 use types::{ErrorCode, Monotonic};
 
+use super::batching::FlowSchedule;
+use super::checker::{Checker, Expected, Span};
 use super::cluster::{self, Cluster};
 use super::dispatcher::LoopMode;
 use super::meter::Meter;
@@ -23,7 +24,6 @@ use crate::error::Error;
 use crate::poller::Poller;
 use crate::tally::Volume;
 use crate::topic::OffsetRange;
-use crate::units;
 use crate::workload::Consumer;
 
 /// The longest time that the thread sleeps.
@@ -49,11 +49,23 @@ struct Fetcher {
     reader: Reader,
 }
 
+/// What consumers know about the records of a run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sources<'a> {
+    pub(crate) mode: LoopMode,
+    /// The schedule of each flow.
+    pub(crate) schedules: &'a [FlowSchedule],
+    pub(crate) template: &'a BatchTemplate,
+}
+
 /// The state of one consumer thread.
 #[derive(Debug)]
 pub(crate) struct Tail<'a> {
     context: RunContext<'a>,
-    mode: LoopMode,
+    sources: Sources<'a>,
+    expected: Expected<'a>,
+    /// By consumer and partition.
+    checkers: BTreeMap<(usize, i32), Checker>,
     cluster: Cluster,
     settings: Consumer,
     /// Receives the offsets to commit, if subscriptions are groups.
@@ -77,14 +89,26 @@ impl<'a> Tail<'a> {
     /// Creates the thread's state. Consumers connect in [`Self::run`].
     pub(crate) fn new(
         context: RunContext<'a>,
-        mode: LoopMode,
+        sources: Sources<'a>,
         cluster: &Cluster,
         (settings, commits): (Consumer, Option<Sender<Progress>>),
         (assignments, meter): (Vec<Assignment>, Meter),
     ) -> Result<Self, Error> {
+        let mut checkers = BTreeMap::new();
+        for it in &assignments {
+            for range in &it.ranges {
+                let checker = Checker::new(it.consumer, (it.topic, range.partition), range.start);
+                checkers.insert((it.consumer, range.partition), checker);
+            }
+        }
         Ok(Self {
             context,
-            mode,
+            sources,
+            expected: Expected {
+                stamps: context.stamps,
+                template: sources.template.clone(),
+            },
+            checkers,
             cluster: cluster.clone(),
             settings,
             commits,
@@ -99,10 +123,11 @@ impl<'a> Tail<'a> {
         })
     }
 
-    /// Consumes until the final end offsets or the deadline. Returns the number of unread records.
+    /// Consumes until the final end offsets or the deadline. Returns the number of unread records,
+    /// and what was read.
     ///
     /// A preset has no fixed deadline. It fails on the first error, or if records stay unread.
-    pub(crate) fn run(mut self) -> Result<u64, Error> {
+    pub(crate) fn run(mut self) -> Result<(u64, Vec<Checker>), Error> {
         let mut ready = Vec::new();
         loop {
             let now = clock::now();
@@ -152,9 +177,8 @@ impl<'a> Tail<'a> {
                 .flat_map(|assignment| &assignment.ranges),
         );
         let unread = ranges.filter(|it| it.end < i64::MAX);
-        Ok(unread
-            .map(|it| (it.end - it.start).max(0).unsigned_abs())
-            .sum())
+        let unread = unread.map(|it| (it.end - it.start).max(0).unsigned_abs());
+        Ok((unread.sum(), self.checkers.into_values().collect()))
     }
 
     /// Handles a response and sends the next fetch.
@@ -162,7 +186,9 @@ impl<'a> Tail<'a> {
         let Self {
             meter,
             context,
-            mode,
+            sources,
+            expected,
+            checkers,
             ..
         } = self;
         let mut offsets = Vec::new();
@@ -170,9 +196,15 @@ impl<'a> Tail<'a> {
             .commits
             .as_ref()
             .map(|_| fetcher.reader.remaining().to_vec());
-        let volume = fetcher
-            .reader
-            .receive(|batch| record_batch(batch, mode, context.window.start, meter))?;
+        let volume = fetcher.reader.receive(|at, batch| {
+            let now = clock::now();
+            if let Some(checker) = checkers.get_mut(&(fetcher.consumer, at.partition)) {
+                checker.read(expected, at.start, batch, |span| {
+                    sources.measure(span, context.window.start, now, meter);
+                });
+            }
+            Ok(())
+        })?;
         context
             .control
             .consumed
@@ -349,52 +381,29 @@ impl<'a> Tail<'a> {
     }
 }
 
-/// Records the end-to-end latencies of a batch.
-///
-/// Only the first record is parsed. Its stamp is a schedule index, from which the due times of the
-/// other records follow.
-fn record_batch(
-    batch: &Batch<'_>,
-    mode: &LoopMode,
-    measured_from: Monotonic,
-    meter: &mut Meter,
-) -> Result<(), Error> {
-    let now = clock::now();
-    let body =
-        record::decompress(batch, DECOMPRESSED_SIZE_MAX).map_err(|_| Error::ForeignRecord)?;
-    let first = Records::new(batch.header(), &body).next();
-    let first = first.ok_or(Error::ForeignRecord)?;
-    let value = first.map_err(|_| Error::ForeignRecord)?.value;
-    let stamp = value.and_then(BatchTemplate::read_stamp);
-    let stamp = stamp.ok_or(Error::ForeignRecord)?;
-    let records = u64::from(batch.header().record_count().unsigned_abs());
-    let volume = Volume {
-        batches: 1,
-        records,
-        bytes: units::count(batch.bytes().len()),
-    };
-    match mode {
-        LoopMode::Open(batching) => {
-            if stamp >= batching.count {
-                return Err(Error::ForeignRecord);
-            }
-            if batching.due(stamp, 0) >= measured_from {
-                meter.count(volume, now);
-                for record in 0..records {
-                    meter.record(now.since(batching.due(stamp, record)), 1);
+impl Sources<'_> {
+    /// Records the end-to-end latencies of records that arrived at `now`.
+    fn measure(&self, span: &Span, start: Monotonic, now: Monotonic, meter: &mut Meter) {
+        let volume = Volume {
+            batches: 1,
+            records: span.records.end - span.records.start,
+            bytes: 0,
+        };
+        match (&self.mode, span.stamp.id, span.stamp.time) {
+            (LoopMode::Open(batching), Some(id), _) => {
+                let first = self.schedules[id.flow].first_index(id.batch);
+                if batching.due(first, 0) >= start {
+                    meter.count(volume, now);
+                    for record in span.records.clone() {
+                        meter.record(now.since(batching.due(first, record)), 1);
+                    }
                 }
             }
-        }
-        LoopMode::Closed(_) => {
-            let sent = Monotonic::from_start(Duration::from_nanos(stamp));
-            if sent > now {
-                return Err(Error::ForeignRecord);
-            }
-            if now >= measured_from {
+            (LoopMode::Closed(_), _, Some(sent)) if now >= start => {
                 meter.count(volume, now);
-                meter.record(now.since(sent), records);
+                meter.record(now.since(sent), volume.records);
             }
+            _ => {}
         }
     }
-    Ok(())
 }

@@ -11,9 +11,11 @@ use wire::messages::produce;
 use wire::primitive::Text;
 
 use super::payload::Payload;
+use super::stamp::{KEY_SIZE, Key, STAMP_SIZE_MAX, Stamp};
 use crate::connection::CLIENT_ID;
 use crate::error::Error;
 use crate::topic::Topic;
+use crate::units;
 use crate::workload::Acks;
 
 /// The time that a broker may wait for replicas to acknowledge.
@@ -21,13 +23,6 @@ const PRODUCE_TIMEOUT_MS: i32 = 30_000;
 
 /// The position of the correlation ID in a frame, after the length, API key and version.
 const CORRELATION_AT: std::ops::Range<usize> = 8..12;
-
-/// The length of a key, in decimal digits.
-const KEY_SIZE: usize = 8;
-
-/// The length of the stamp at the start of the first value. The stamp is the record's schedule
-/// index, or its send time in a closed loop. A shorter value has no stamp.
-const STAMP_SIZE: usize = 8;
 
 /// The position of the checksum, which covers everything after it. See
 /// docs/formats/record_batch.md.
@@ -67,13 +62,10 @@ impl Sequenced {
 pub(crate) struct Contents {
     /// At least one, and at most the template's number of records.
     pub(crate) records: u64,
-    pub(crate) stamp: u64,
+    pub(crate) stamp: Stamp,
     pub(crate) now: TimestampMs,
     pub(crate) sequenced: Sequenced,
 }
-
-/// A record key in ASCII digits.
-pub(crate) type Key = [u8; KEY_SIZE];
 
 /// The layout of the generated records.
 #[derive(Clone, Copy, Debug)]
@@ -89,13 +81,13 @@ pub(crate) struct BatchTemplate {
     bytes: Vec<u8>,
     /// The position after each record.
     ends: Vec<usize>,
-    stamp_at: Option<usize>,
+    value_size: usize,
     keys_at: Vec<usize>,
     suffix_crc: SuffixCrc,
     compression: Compression,
     compressed: Vec<u8>,
-    /// The number of records in `compressed`.
-    compressed_records: u64,
+    /// The number of records in `compressed`, and its stamp.
+    compressed_for: (u64, Stamp),
 }
 
 /// The precomputed checksum of the part of a batch that never changes. Without keys, only the
@@ -122,8 +114,12 @@ impl SuffixCrc {
         }
     }
 
-    /// Returns the checksum of the whole batch, given the checksum of the prefix.
-    fn append_to(&self, before: u32) -> u32 {
+    /// Returns the checksum of a batch that has the template's records.
+    fn of(&self, batch: &[u8], is_compressed: bool) -> u32 {
+        if batch.len() != self.end || is_compressed {
+            return crc32c::crc32c(&batch[CRC_AT.end..]);
+        }
+        let before = crc32c::crc32c(&batch[CRC_AT.end..self.start]);
         let bits = self.shifted.iter().enumerate();
         let set = bits.filter(|(bit, _)| before >> bit & 1 == 1);
         set.fold(self.crc, |sum, (_, shifted)| sum ^ shifted)
@@ -158,7 +154,7 @@ impl BatchTemplate {
         let (mut ends, mut usual_end) = (Vec::new(), 0);
         let mut value = vec![0; shape.value_size];
         let mut builder = BatchBuilder::new(Compression::None);
-        let (mut stamp_at, mut keys_at) = (None, Vec::new());
+        let (mut stamp_at, mut keys_at) = (0, Vec::new());
         for index in 0..records {
             payload.fill(index, &mut value);
             push(&mut builder, &value, shape.keyed.then_some(&[0; KEY_SIZE]))?;
@@ -168,8 +164,8 @@ impl BatchTemplate {
             if index < usual {
                 usual_end = builder.uncompressed_size();
             }
-            if index == 0 && value.len() >= STAMP_SIZE {
-                stamp_at = Some(value_at);
+            if index == 0 {
+                stamp_at = value_at;
             }
             if shape.keyed {
                 keys_at.push(value_at - varint_size(value.len()) - KEY_SIZE);
@@ -179,24 +175,33 @@ impl BatchTemplate {
         let changed = if shape.keyed {
             usual_end
         } else {
-            stamp_at.map_or(BATCH_HEADER_SIZE, |at| at + STAMP_SIZE)
+            stamp_at + shape.value_size.min(STAMP_SIZE_MAX)
         };
         Ok(Self {
             suffix_crc: SuffixCrc::new(&bytes[..usual_end], changed),
             bytes,
             ends,
-            stamp_at,
+            value_size: shape.value_size,
             keys_at,
             compression,
             compressed: Vec::new(),
-            compressed_records: 0,
+            compressed_for: (0, Stamp::default()),
         })
     }
 
-    /// Leaves out the stamps, which only consumers read. Batches without keys are then compressed
-    /// only once, so that the generator does not take the broker's CPU time.
-    pub(crate) fn omit_stamps(&mut self) {
-        self.stamp_at = None;
+    /// Returns the highest number of records in a batch.
+    pub(crate) fn records(&self) -> u64 {
+        units::count(self.ends.len())
+    }
+
+    pub(crate) fn is_keyed(&self) -> bool {
+        !self.keys_at.is_empty()
+    }
+
+    /// Returns the value of a record. That of the first one starts with the last stamp.
+    pub(crate) fn value(&self, index: u64) -> &[u8] {
+        let end = self.size(index + 1) - 1;
+        &self.bytes[end - self.value_size..end]
     }
 
     /// Returns the uncompressed size of a batch of `records` records.
@@ -213,22 +218,17 @@ impl BatchTemplate {
         let size = self.size(contents.records);
         let length = i32::try_from(size - LENGTH_END).expect("the builder limits the size");
         let count = i32::try_from(contents.records).expect("the builder limits the count");
+        self.patch(size, contents.stamp, keys);
         let bytes = &mut self.bytes[..size];
-        if let Some(at) = self.stamp_at {
-            bytes[at..at + STAMP_SIZE].copy_from_slice(&contents.stamp.to_be_bytes());
-        }
-        for (&at, key) in self.keys_at.iter().take_while(|&&at| at < size).zip(keys) {
-            bytes[at..at + KEY_SIZE].copy_from_slice(key);
-        }
         bytes[LENGTH_AT].copy_from_slice(&length.to_be_bytes());
         bytes[LAST_OFFSET_DELTA_AT].copy_from_slice(&(count - 1).to_be_bytes());
         bytes[RECORD_COUNT_AT].copy_from_slice(&count.to_be_bytes());
         let is_compressed = self.compression != Compression::None;
         let bytes = if is_compressed {
-            let is_constant = self.stamp_at.is_none() && self.keys_at.is_empty();
-            if !is_constant || self.compressed_records != contents.records {
+            let wanted = (contents.records, contents.stamp);
+            if !self.keys_at.is_empty() || self.compressed_for != wanted {
                 self.compressed = compress(bytes, self.compression)?;
-                self.compressed_records = contents.records;
+                self.compressed_for = wanted;
             }
             &mut self.compressed[..]
         } else {
@@ -244,19 +244,39 @@ impl BatchTemplate {
         bytes[PRODUCER_ID_AT].copy_from_slice(&producer_id.to_be_bytes());
         bytes[PRODUCER_EPOCH_AT].copy_from_slice(&epoch.to_be_bytes());
         bytes[SEQUENCE_AT].copy_from_slice(&sequence.to_be_bytes());
-        let crc = if size == self.suffix_crc.end && !is_compressed {
-            self.suffix_crc
-                .append_to(crc32c::crc32c(&bytes[CRC_AT.end..self.suffix_crc.start]))
-        } else {
-            crc32c::crc32c(&bytes[CRC_AT.end..])
-        };
+        let crc = self.suffix_crc.of(bytes, is_compressed);
         bytes[CRC_AT].copy_from_slice(&crc.to_be_bytes());
         Ok(bytes)
     }
 
-    /// Reads the stamp from a value. Returns `None` if the value is too short.
-    pub(crate) fn read_stamp(value: &[u8]) -> Option<u64> {
-        value.first_chunk().copied().map(u64::from_be_bytes)
+    /// Returns whether a fetched batch has exactly the records that were sent with this stamp and
+    /// these keys, and a correct checksum. `body` is its decompressed body.
+    pub(crate) fn matches<'a>(
+        &mut self,
+        batch: &Batch<'_>,
+        body: &[u8],
+        stamp: Stamp,
+        keys: impl Iterator<Item = &'a Key>,
+    ) -> bool {
+        let header = batch.header();
+        let records = u64::from(header.record_count().unsigned_abs());
+        if !(1..=self.records()).contains(&records) {
+            return false;
+        }
+        let size = self.size(records);
+        self.patch(size, stamp, keys);
+        let is_compressed = header.attributes().compression() != Ok(Compression::None);
+        self.bytes[BATCH_HEADER_SIZE..size] == *body
+            && self.suffix_crc.of(batch.bytes(), is_compressed) == header.crc()
+    }
+
+    /// Writes the stamp, and the keys within the first `size` bytes.
+    fn patch<'a>(&mut self, size: usize, stamp: Stamp, keys: impl Iterator<Item = &'a Key>) {
+        let (at, stamp) = (self.ends[0] - 1 - self.value_size, stamp.bytes());
+        self.bytes[at..at + stamp.len()].copy_from_slice(stamp);
+        for (&at, key) in self.keys_at.iter().take_while(|&&at| at < size).zip(keys) {
+            self.bytes[at..at + KEY_SIZE].copy_from_slice(key);
+        }
     }
 }
 
@@ -396,7 +416,6 @@ mod tests {
     use wire::header::RequestHeader;
 
     use super::*;
-    use crate::units;
 
     fn template(shape: RecordShape, records: u64) -> BatchTemplate {
         BatchTemplate::new(
@@ -416,7 +435,7 @@ mod tests {
         };
         Contents {
             records,
-            stamp: 77,
+            stamp: Stamp::of(&[77]),
             now: TimestampMs(123_456),
             sequenced,
         }
@@ -444,7 +463,7 @@ mod tests {
                         .map(Result::unwrap)
                         .collect();
                     assert_eq!(units::count(read.len()), records);
-                    assert_eq!(BatchTemplate::read_stamp(read[0].value.unwrap()), Some(77));
+                    assert!(read[0].value.unwrap().starts_with(&77_u64.to_be_bytes()));
                     for (record, key) in read.iter().zip(keys.iter().cycle()) {
                         assert_eq!(record.key, keyed.then_some(&key[..]));
                         assert_eq!(record.value.unwrap().len(), value_size);
@@ -455,14 +474,13 @@ mod tests {
     }
 
     #[test]
-    fn compressed_batches_without_stamps_follow_the_record_count() {
+    fn compressed_batches_with_the_same_stamp_follow_the_record_count() {
         let shape = RecordShape {
             value_size: 100,
             keyed: false,
         };
         let mut template =
             BatchTemplate::new(shape, (3, 9), &Payload::NOISE, Compression::Lz4).unwrap();
-        template.omit_stamps();
         for (records, now) in [(3, 1), (3, 2), (9, 3), (3, 4)] {
             let contents = Contents {
                 now: TimestampMs(now),
@@ -487,7 +505,11 @@ mod tests {
                 },
                 5,
             );
-            let batch = Batch::parse(template.batch(contents(5), [].iter()).unwrap()).unwrap();
+            let contents = Contents {
+                stamp: Stamp::default(),
+                ..contents(5)
+            };
+            let batch = Batch::parse(template.batch(contents, [].iter()).unwrap()).unwrap();
             batch.check_crc().unwrap();
             let sizes = Records::new(batch.header(), batch.body())
                 .map(|it| it.unwrap().value.unwrap().len());
@@ -516,6 +538,7 @@ mod tests {
             name: "t".to_owned(),
             id: TopicId::ZERO,
             partitions: 9,
+            is_temporary: false,
         };
         let shape = RecordShape {
             value_size: 50,

@@ -4,7 +4,7 @@
 //! Values are in nanoseconds. Acknowledgement latencies have no tag, and consumer latencies have
 //! the tag `end-to-end`.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -83,9 +83,15 @@ impl HistogramLog {
         self.write(&format!("{line}\n"))
     }
 
-    /// Flushes the file.
-    pub(crate) fn finish(mut self) -> Result<(), Error> {
-        self.file.flush().map_err(Error::file("write", &self.path))
+    /// Flushes the file, and puts a failure before its first line.
+    pub(crate) fn finish(mut self, failure: Option<&str>) -> Result<(), Error> {
+        let failed = Error::file("write", &self.path);
+        self.file.flush().map_err(failed)?;
+        let Some(failure) = failure.filter(|_| self.path.is_file()) else {
+            return Ok(());
+        };
+        let log = fs::read_to_string(&self.path).map_err(failed)?;
+        fs::write(&self.path, format!("#[{failure}]\n{log}")).map_err(failed)
     }
 
     fn write(&mut self, text: &str) -> Result<(), Error> {

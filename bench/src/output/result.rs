@@ -19,6 +19,7 @@ use crate::pacer::Slip;
 use crate::report::{Environment, Since, Throughput};
 use crate::units::mib;
 use crate::usage::{Usage, Work};
+use crate::verification::{self, Verification};
 use crate::workload::{Rate, Workload};
 
 /// The fields that every result starts with.
@@ -108,6 +109,7 @@ pub(crate) struct RunResult {
     pub(crate) slip: Option<Slip>,
     /// Whether the generator kept to its schedule.
     pub(crate) valid: bool,
+    pub(crate) verification: Verification,
     pub(crate) resent_batches: u64,
     /// Records that were not acknowledged in time. Their latency is the time that they had waited.
     pub(crate) unanswered_records: u64,
@@ -188,6 +190,7 @@ impl RunResult {
             end_to_end: outcome.end_to_end.latencies.distribution(),
             slip,
             valid: slip.is_none_or(|slip| slip.valid),
+            verification: outcome.verification.clone(),
             resent_batches: outcome.resent,
             unanswered_records: outcome.unacked,
             unread_records: outcome.unread,
@@ -200,6 +203,11 @@ impl RunResult {
             floor: None,
             series,
         }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        let heading = &self.heading;
+        heading.label.as_ref().unwrap_or(&heading.workload.name)
     }
 
     /// Writes the lines about the outage and its consequences, if anything went wrong.
@@ -234,11 +242,7 @@ impl RunResult {
 
 impl fmt::Display for RunResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Heading {
-            label, workload, ..
-        } = &self.heading;
-        let name = label.as_ref().unwrap_or(&workload.name);
-        writeln!(f, "{name}: {workload}")?;
+        writeln!(f, "{}: {}", self.name(), self.heading.workload)?;
         let throughput = &self.throughput;
         writeln!(
             f,
@@ -259,6 +263,7 @@ impl fmt::Display for RunResult {
         if let Some(slip) = &self.slip {
             writeln!(f, "  slip       {slip}")?;
         }
+        writeln!(f, "  checked    {}", self.verification)?;
         self.write_faults(f)?;
         if let Some(Drained {
             bytes,
@@ -405,12 +410,7 @@ pub(crate) fn csv_of_runs<'a>(
             Some(Value::String(text)) => csv_text(text),
             Some(value) => value.to_string(),
         };
-        let name = csv_text(
-            run.heading
-                .label
-                .as_ref()
-                .unwrap_or(&run.heading.workload.name),
-        );
+        let name = csv_text(run.name());
         writeln!(csv, "{name},{}", RUN_COLUMNS.map(cell).join(","))
             .expect("writing to a String cannot fail");
     }
@@ -436,7 +436,11 @@ const DATA_MARKER: &str = "__DATA__";
 pub(crate) fn page(results: &[Value]) -> Result<String, Error> {
     // Escape `<`, so that a name or label cannot close the script element that holds the data.
     let data = serde_json::to_string(results)?.replace('<', "\\u003c");
-    Ok(PAGE.replacen(DATA_MARKER, &data, 1))
+    let page = PAGE.replacen(DATA_MARKER, &data, 1);
+    Ok(match verification::recorded_failures(results) {
+        Some(failure) => format!("<!-- {} -->\n{page}", failure.replace(['<', '>'], " ")),
+        None => page,
+    })
 }
 
 #[cfg(test)]

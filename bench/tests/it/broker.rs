@@ -12,18 +12,20 @@ use types::ErrorCode;
 use wire::api::ApiKey;
 use wire::header::{RequestHeader, ResponseHeader};
 use wire::messages::{
-    api_versions, create_topics, delete_topics, fetch, list_offsets, metadata, produce,
+    api_versions, create_topics, delete_topics, describe_configs, fetch, list_offsets, metadata,
+    produce,
 };
 use wire::{Message, frame};
 
 /// The supported APIs, with their minimum and maximum versions.
-const SUPPORTED: [(ApiKey, i16, i16); 6] = [
+const SUPPORTED: [(ApiKey, i16, i16); 7] = [
     (ApiKey::Produce, 3, 9),
     (ApiKey::Fetch, 4, 11),
     (ApiKey::ListOffsets, 1, 5),
     (ApiKey::Metadata, 1, 9),
     (ApiKey::CreateTopics, 2, 4),
     (ApiKey::DeleteTopics, 1, 4),
+    (ApiKey::DescribeConfigs, 1, 3),
 ];
 
 /// A mock cluster whose nodes share one copy of the data.
@@ -42,6 +44,22 @@ pub(crate) enum Fault {
     Truncate(usize),
     /// The batch is rejected for good.
     Refuse,
+    /// The batch is acknowledged, and the log gets a copy of the previous one in its place.
+    Replace,
+    /// The batch is stored twice.
+    Repeat,
+    /// The batch is stored before the previous one.
+    Swap,
+    /// The last byte of the batch's last value changes, and the checksum with it.
+    Change,
+    /// That byte changes, but the checksum does not.
+    Corrupt,
+    /// The batch is acknowledged and uses up its offsets, but is not stored.
+    Skip,
+    /// The log start offset first moves to the end of the log.
+    Expire,
+    /// Another producer's batch is stored first.
+    Foreign,
 }
 
 #[derive(Default)]
@@ -56,11 +74,14 @@ struct State {
     lag: i64,
     /// The number of Fetch requests that will close their connection instead of getting a response.
     fetches_to_drop: u32,
+    /// The configs that topics were created with.
+    configs: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 #[derive(Default)]
 struct Log {
     leader: usize,
+    start: i64,
     end: i64,
     batches: Vec<(i64, Bytes)>,
 }
@@ -226,7 +247,12 @@ impl Cluster {
             ApiKey::CreateTopics => respond!(create_topics, |it| self.create(it)),
             ApiKey::DeleteTopics => respond!(delete_topics, |it| self.delete(it)),
             ApiKey::ListOffsets => respond!(list_offsets, |it| self.offsets(it)),
-            ApiKey::Produce => respond!(produce, |it| self.append(it, node, fault)),
+            ApiKey::DescribeConfigs => respond!(describe_configs, |it| self.configs(it)),
+            ApiKey::Produce => {
+                let response = respond!(produce, |it| self.append(it, node, fault));
+                let acks = produce::Request::decode(body, version).unwrap().acks;
+                if acks == 0 { Vec::new() } else { response }
+            }
             ApiKey::Fetch => respond!(fetch, |it| self.fetch(&it)),
             other => panic!("{other} was not advertised"),
         }
@@ -287,12 +313,49 @@ impl Cluster {
             };
             let logs = (0..count).map(log).collect();
             state.topics.entry(topic.name.clone()).or_insert(logs);
+            let given = topic.configs.into_iter();
+            let given = given.map(|it| (it.name, it.value.unwrap())).collect();
+            state.configs.entry(topic.name.clone()).or_insert(given);
             response.topics.push(create_topics::TopicResult {
                 name: topic.name,
                 ..Default::default()
             });
         }
         response
+    }
+
+    fn configs(&self, request: describe_configs::Request) -> describe_configs::Response {
+        let state = self.state.lock().unwrap();
+        let defaults = [
+            ("cleanup.policy", "delete"),
+            ("retention.bytes", "-1"),
+            ("retention.ms", "604800000"),
+        ];
+        let result = |resource: describe_configs::Resource| {
+            let mut all = BTreeMap::from(defaults.map(|it| (it.0.to_owned(), it.1.to_owned())));
+            all.extend(
+                state
+                    .configs
+                    .get(&resource.resource_name)
+                    .cloned()
+                    .unwrap_or_default(),
+            );
+            let config = |(name, value)| describe_configs::ConfigResult {
+                name,
+                value: Some(value),
+                ..Default::default()
+            };
+            describe_configs::ResourceResult {
+                resource_type: resource.resource_type,
+                resource_name: resource.resource_name,
+                configs: all.into_iter().map(config).collect(),
+                ..Default::default()
+            }
+        };
+        describe_configs::Response {
+            results: request.resources.into_iter().map(result).collect(),
+            ..Default::default()
+        }
     }
 
     fn delete(&self, request: delete_topics::Request) -> delete_topics::Response {
@@ -318,7 +381,7 @@ impl Cluster {
                 offset: if it.timestamp == list_offsets::LATEST {
                     logs[usize::try_from(it.partition_index).unwrap()].high_watermark(state.lag)
                 } else {
-                    0
+                    logs[usize::try_from(it.partition_index).unwrap()].start
                 },
                 ..Default::default()
             };
@@ -358,11 +421,14 @@ impl Cluster {
                 if let Some(Fault::Truncate(batches)) = fault {
                     log.end = log.batches.split_off(log.batches.len() - batches)[0].0;
                 }
+                if fault == Some(Fault::Foreign) {
+                    log.append(&foreign_batch());
+                }
                 let base_offset = log.end;
                 let code = if fault == Some(Fault::Refuse) {
                     ErrorCode::MessageTooLarge.code()
                 } else if log.leader == node {
-                    log.append(&data.records.unwrap());
+                    log.append_with(&data.records.unwrap(), fault);
                     0
                 } else {
                     ErrorCode::NotLeaderOrFollower.code()
@@ -398,7 +464,14 @@ impl Cluster {
             let logs = state.topics.get(&topic.topic);
             let partition = |it: &fetch::Partition| {
                 let log = logs.map(|logs| &logs[usize::try_from(it.partition).unwrap()]);
+                let is_outside =
+                    log.is_some_and(|log| !(log.start..=log.end).contains(&it.fetch_offset));
                 fetch::PartitionResponse {
+                    error_code: if is_outside {
+                        ErrorCode::OffsetOutOfRange.code()
+                    } else {
+                        0
+                    },
                     partition_index: it.partition,
                     records: log.map(|log| log.from(it.fetch_offset, state.lag)),
                     ..Default::default()
@@ -432,10 +505,48 @@ impl State {
     }
 }
 
+fn foreign_batch() -> Vec<u8> {
+    let mut builder = record::BatchBuilder::new(record::Compression::None);
+    let record = record::NewRecord {
+        timestamp: types::TimestampMs(1),
+        key: None,
+        value: Some(b"the record of another application"),
+        headers: &[],
+    };
+    builder.push(&record).unwrap();
+    builder.build().unwrap().into()
+}
+
 impl Log {
-    fn append(&mut self, records: &Bytes) {
+    fn append_with(&mut self, records: &[u8], fault: Option<Fault>) {
+        record::Batch::parse(records).unwrap().check_crc().unwrap();
+        let mut batch = records.to_vec();
+        match fault {
+            Some(Fault::Replace) => batch = self.batches.last().unwrap().1.to_vec(),
+            Some(Fault::Repeat) => self.append(records),
+            Some(Fault::Swap) => {
+                let (offset, previous) = self.batches.pop().unwrap();
+                (self.end, batch) = (offset, previous.to_vec());
+                self.append(records);
+            }
+            Some(Fault::Change | Fault::Corrupt) => {
+                batch[records.len() - 2] ^= 1;
+                if fault == Some(Fault::Change) {
+                    let crc = crc32c::crc32c(&batch[21..]);
+                    batch[17..21].copy_from_slice(&crc.to_be_bytes());
+                }
+            }
+            Some(Fault::Expire) => self.start = self.end,
+            _ => {}
+        }
+        self.append(&batch);
+        if fault == Some(Fault::Skip) {
+            self.batches.pop();
+        }
+    }
+
+    fn append(&mut self, records: &[u8]) {
         let batch = record::Batch::parse(records).unwrap();
-        batch.check_crc().unwrap();
         let mut bytes = records.to_vec();
         bytes[..8].copy_from_slice(&self.end.to_be_bytes());
         self.batches.push((self.end, bytes.into()));

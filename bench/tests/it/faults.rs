@@ -1,6 +1,6 @@
 //! Runs that meet a fault of the broker, or a signal.
 
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -10,7 +10,7 @@ use crate::{TempDir, assert_has_result, bench, number};
 
 const WORKLOAD: &str = "rate = 500\nwarm-up = 0\nduration = 1\n";
 
-fn run_with(name: &str, fault: Fault) -> Value {
+fn run_with(name: &str, fault: Fault) -> (Output, Value) {
     let dir = TempDir::new(name);
     let workload = dir.write(
         "w.toml",
@@ -24,8 +24,8 @@ fn run_with(name: &str, fault: Fault) -> Value {
             &["run", &workload, "-b", &cluster.address(0), "--json"],
         )
     });
-    assert_has_result(&output);
-    serde_json::from_slice(&output.stdout).unwrap()
+    let result = serde_json::from_slice(&output.stdout).unwrap();
+    (output, result)
 }
 
 fn lost_and_duplicated(result: &Value) -> [u64; 2] {
@@ -34,17 +34,18 @@ fn lost_and_duplicated(result: &Value) -> [u64; 2] {
 
 #[test]
 fn a_batch_that_is_stored_twice_is_reported() {
-    let result = run_with("twice", Fault::Disconnect);
+    let (output, result) = run_with("twice", Fault::Disconnect);
+    assert_has_result(&output);
+    assert_eq!(number(&result, "/verification/checked"), 501);
     assert_eq!(lost_and_duplicated(&result), [0, 1]);
     assert_eq!(number(&result, "/records"), 500);
 }
 
 #[test]
 fn acknowledged_records_that_vanish_are_reported() {
-    assert_eq!(
-        lost_and_duplicated(&run_with("vanish", Fault::Truncate(7))),
-        [7, 0]
-    );
+    let (output, result) = run_with("vanish", Fault::Truncate(7));
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert_eq!(lost_and_duplicated(&result), [7, 0]);
 }
 
 #[test]

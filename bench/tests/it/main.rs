@@ -12,6 +12,7 @@
 mod broker;
 mod faults;
 mod presets;
+mod verification;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,0 +1,305 @@
+//! The check after a run. It reads the records that no consumer has read, and judges all of them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use types::{ErrorCode, Monotonic};
+use wire::messages::list_offsets;
+
+use super::checker::{Checker, Circumstances, Expected, FlowLog};
+use super::cluster::{self, Cluster, PartitionKey};
+use super::ledger::{Balance, Ledger};
+use super::reader::Reader;
+use super::stamp::{Layout, Stamps};
+use super::template::BatchTemplate;
+use crate::connection::Connection;
+use crate::error::Error;
+use crate::topic::{OffsetRange, Topic};
+use crate::topic_configs::TopicConfigs;
+use crate::verification::Verification;
+use crate::workload::Consumer;
+use crate::{clock, interrupt, threads};
+
+/// The time limit for finding every partition's leader, and for a response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Reading fails after this long without a record. A follower that has stopped can hold back the
+/// high watermark for 1.5 times `replica.lag.time.max.ms`.
+const STALL_MAX: Duration = Duration::from_secs(50);
+
+/// The time for reading after a signal.
+const INTERRUPTED_TIMEOUT: Duration = Duration::from_secs(1);
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+type Offsets = BTreeMap<PartitionKey, i64>;
+
+/// What is known about a run that has ended.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Audit<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) topics: &'a [Topic],
+    pub(super) stamps: &'a Stamps,
+    pub(super) template: &'a BatchTemplate,
+    pub(super) ledger: &'a Ledger,
+    pub(super) sent_as: SentAs,
+    /// Unset with `--no-read-back`.
+    pub(super) reads_back: bool,
+    /// A time before the first record was sent.
+    pub(super) start: Monotonic,
+}
+
+/// The promise that the broker made for the records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SentAs {
+    Unacknowledged,
+    Acknowledged,
+    Committed,
+}
+
+impl Audit<'_> {
+    /// Completes and judges the checkers. `logs` has one entry per flow. The balance is absent if
+    /// the ends of the logs are unknown.
+    pub(super) fn run(
+        &self,
+        logs: &[FlowLog],
+        mut checkers: Vec<Checker>,
+    ) -> (Verification, Option<Balance>) {
+        let (ends, read) = match self.ends() {
+            Ok(ends) if self.reads_back => {
+                let read = self.read_back(&mut checkers, &ends);
+                (Some(ends), read)
+            }
+            Ok(ends) => (Some(ends), Ok(())),
+            Err(error) => (None, if self.reads_back { Err(error) } else { Ok(()) }),
+        };
+        let mut verification = self.judge(logs, &checkers, ends.as_ref());
+        // Offsets also show the loss of records that a consumer had read before.
+        let balance = ends.and_then(|it| self.ledger.balance(&it));
+        let overwritten = balance.or_else(|| self.ledger.balance(&self.ledger.ends()));
+        verification.lost = verification.lost.max(overwritten.map_or(0, |it| it.lost));
+        match read {
+            Err(error) if is_rejected(&error, ErrorCode::TopicAuthorizationFailed) => {
+                eprintln!("riverrun-bench: the records are not checked: {error}");
+            }
+            Ok(()) | Err(Error::Interrupted) => {}
+            Err(error) => {
+                let matters = verification.unchecked > 0 && !interrupt::is_set();
+                verification.error = matters.then(|| error.line());
+            }
+        }
+        (verification, balance)
+    }
+
+    /// Finds the end of each log. With acks=1, the latest offset is a high watermark that trails the
+    /// acknowledgements, and only a fetch shows whether the leader has the records beyond it.
+    fn ends(&self) -> Result<Offsets, Error> {
+        let limit = if interrupt::is_set() {
+            Duration::ZERO
+        } else {
+            REQUEST_TIMEOUT
+        };
+        let mut ends = self.cluster.ends(self.topics, limit)?;
+        for (key, acked) in self.ledger.ends() {
+            let end = ends.entry(key).or_insert(acked);
+            if *end >= acked {
+                continue;
+            }
+            let range = OffsetRange {
+                partition: key.1,
+                start: acked,
+                end: i64::MAX,
+            };
+            let fetched = self.cluster.retry(limit, |connection| {
+                let topology = self.cluster.topology(connection, self.topics)?;
+                let leader = topology.leaders.get(&key).ok_or(Error::Disconnected)?;
+                let connection = open(&topology.nodes[leader])?;
+                let mut reader = self.reader(connection, key.0, vec![range], 0);
+                reader.fetch(|_, _| Ok(()))
+            });
+            match fetched {
+                Err(error) if is_rejected(&error, ErrorCode::OffsetOutOfRange) => {}
+                Err(error) => return Err(error),
+                Ok(_) => *end = acked,
+            }
+        }
+        Ok(ends)
+    }
+
+    fn reader(
+        &self,
+        connection: Connection,
+        topic: usize,
+        ranges: Vec<OffsetRange>,
+        wait_ms: u16,
+    ) -> Reader {
+        let settings = Consumer {
+            wait_ms,
+            ..Consumer::default()
+        };
+        let mut reader = Reader::new(connection, &self.topics[topic], settings, ranges);
+        reader.reads_committed = self.sent_as == SentAs::Committed;
+        reader
+    }
+
+    fn read_back(&self, checkers: &mut [Checker], ends: &Offsets) -> Result<(), Error> {
+        let behind = checkers.iter_mut().filter(|it| is_behind(it, ends));
+        let mut behind: Vec<_> = behind.collect();
+        let per_thread = behind.len().div_ceil(threads::cores()).max(1);
+        let read = |checkers: &mut [&mut Checker]| self.read_to_ends(checkers, ends);
+        threads::run(behind.chunks_mut(per_thread), read, || Ok(())).map(drop)
+    }
+
+    /// Reads on through changes of leader and the advance of retention.
+    fn read_to_ends(&self, checkers: &mut [&mut Checker], ends: &Offsets) -> Result<(), Error> {
+        let mut expected = Expected {
+            stamps: self.stamps,
+            template: self.template.clone(),
+        };
+        let positions = |all: &[&mut Checker]| all.iter().map(|it| it.next).collect::<Vec<_>>();
+        let (began, mut progress_at) = (clock::now(), clock::now());
+        loop {
+            let before = positions(checkers);
+            let read = self.read_round(checkers, ends, &mut expected, began);
+            let Some(behind) = checkers.iter().find(|it| is_behind(it, ends)) else {
+                return Ok(());
+            };
+            let stalled = Error::Stalled {
+                partition: behind.partition.1,
+                offset: behind.next,
+                seconds: STALL_MAX.as_secs(),
+            };
+            let error = match read {
+                Ok(()) => stalled,
+                Err(error) if is_rejected(&error, ErrorCode::OffsetOutOfRange) => error,
+                Err(error) if cluster::is_retriable(&error) => error,
+                Err(error) => return Err(error),
+            };
+            check_interrupt(began)?;
+            if positions(checkers) != before {
+                progress_at = clock::now();
+            } else if clock::now().since(progress_at) > STALL_MAX {
+                return Err(error);
+            } else {
+                clock::sleep(RETRY_INTERVAL);
+            }
+        }
+    }
+
+    /// Reads from each leader for as long as it returns records.
+    fn read_round(
+        &self,
+        checkers: &mut [&mut Checker],
+        ends: &Offsets,
+        expected: &mut Expected<'_>,
+        began: Monotonic,
+    ) -> Result<(), Error> {
+        let describe = |it: &mut Connection| self.cluster.topology(it, self.topics);
+        let topology = self.cluster.retry(Duration::ZERO, describe)?;
+        let mut groups: BTreeMap<_, BTreeMap<i32, &mut Checker>> = BTreeMap::new();
+        for it in checkers.iter_mut().filter(|it| is_behind(it, ends)) {
+            if let Some(leader) = topology.leaders.get(&it.partition) {
+                let group = groups.entry((leader, it.partition.0, it.consumer));
+                group.or_default().insert(it.partition.1, it);
+            }
+        }
+        for ((leader, topic, _), mut group) in groups {
+            let mut connection = open(&topology.nodes[leader])?;
+            let partitions: Vec<_> = group.keys().copied().collect();
+            let starts =
+                self.topics[topic].offsets(&mut connection, &partitions, list_offsets::EARLIEST)?;
+            for (partition, start) in starts {
+                if let Some(checker) = group.get_mut(&partition) {
+                    checker.expire_before(start);
+                }
+            }
+            let ranges = group.values().map(|it| OffsetRange {
+                partition: it.partition.1,
+                start: it.next,
+                end: ends[&it.partition],
+            });
+            let wait_ms = Consumer::default().wait_ms;
+            let mut reader = self.reader(connection, topic, ranges.collect(), wait_ms);
+            while !reader.is_drained() {
+                check_interrupt(began)?;
+                let before = reader.remaining().iter().map(|it| it.start).sum::<i64>();
+                reader.fetch(|at, batch| {
+                    if let Some(checker) = group.get_mut(&at.partition) {
+                        checker.read(expected, at.start, batch, |_| {});
+                    }
+                    Ok(())
+                })?;
+                // The reader also moves past aborted batches, which no checker sees.
+                let left = reader.remaining().iter();
+                let left: BTreeMap<_, _> = left.map(|it| (it.partition, it.start)).collect();
+                for (partition, checker) in &mut group {
+                    let end = &ends[&checker.partition];
+                    checker.next = checker.next.max(*left.get(partition).unwrap_or(end));
+                }
+                if left.values().sum::<i64>() == before {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn judge(
+        &self,
+        logs: &[FlowLog],
+        checkers: &[Checker],
+        ends: Option<&Offsets>,
+    ) -> Verification {
+        let mut writers: BTreeMap<PartitionKey, Vec<_>> = BTreeMap::new();
+        for (flow, (stream, log)) in self.stamps.streams.iter().zip(logs).enumerate() {
+            for &partition in &stream.partitions {
+                writers.entry(partition).or_default().push((flow, log));
+            }
+        }
+        let (layout, age) = (self.stamps.layout, clock::now().since(self.start));
+        let mut configs = BTreeMap::new();
+        let mut partitions: BTreeMap<PartitionKey, Verification> = BTreeMap::new();
+        for checker in checkers {
+            let (key, topic) = (checker.partition, &self.topics[checker.partition.0]);
+            let configs = checker.has_holes().then(|| {
+                &*configs.entry(key.0).or_insert_with(|| {
+                    let connection = self.cluster.try_connect();
+                    let fetch = |mut it| TopicConfigs::fetch(&mut it, &topic.name);
+                    connection.map(fetch).unwrap_or_default()
+                })
+            });
+            let facts = Circumstances {
+                end: ends.and_then(|it| it.get(&key)).map_or(i64::MAX, |it| *it),
+                may_compact: self.template.is_keyed()
+                    && configs.is_some_and(TopicConfigs::may_compact),
+                may_expire: configs.is_some_and(|it| it.may_expire(age)),
+                is_acks_0: self.sent_as == SentAs::Unacknowledged,
+                may_have_lookalikes: layout == Layout::Empty && !topic.is_temporary,
+            };
+            let logs = writers.get(&key).map_or(&[][..], Vec::as_slice);
+            let verdict = checker.judge(layout, logs, facts);
+            partitions.entry(key).or_default().keep_highest(&verdict);
+        }
+        Verification::sum(partitions.values())
+    }
+}
+
+fn open(address: &str) -> Result<Connection, Error> {
+    Connection::open_with_timeout(address, REQUEST_TIMEOUT)
+}
+
+fn is_behind(checker: &Checker, ends: &Offsets) -> bool {
+    let end = ends.get(&checker.partition);
+    end.is_some_and(|&end| checker.next < end)
+}
+
+fn is_rejected(error: &Error, wanted: ErrorCode) -> bool {
+    matches!(error, Error::Rejected { code, .. } if *code == wanted.code())
+}
+
+fn check_interrupt(began: Monotonic) -> Result<(), Error> {
+    if clock::now().since(began) < INTERRUPTED_TIMEOUT {
+        return Ok(());
+    }
+    interrupt::check()
+}

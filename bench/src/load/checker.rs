@@ -1,0 +1,296 @@
+//! Compares the records that were read with those that were sent. This module uses no sockets.
+//!
+//! Reading only collects what was seen. [`Checker::judge`] decides after the run, when it is known
+//! which batches were acknowledged and which were sent more than once.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use record::{Batch, DECOMPRESSED_SIZE_MAX, Record, Records};
+
+use super::cluster::PartitionKey;
+use super::ranges::Ranges;
+use super::stamp::{Decoded, Layout, Stamps};
+use super::template::BatchTemplate;
+use crate::verification::Verification;
+
+/// What the producer of one flow knows, by sequence number.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FlowLog {
+    /// With acks=0, these are all records that were sent.
+    pub(crate) acked: Ranges,
+    /// Records that the producer itself may have repeated or reordered.
+    pub(crate) resent: Ranges,
+    /// The number of records that were sent, counting each attempt.
+    pub(crate) sent: u64,
+}
+
+/// What one consumer has read of one flow.
+#[derive(Debug, Default)]
+struct Seen {
+    all: Ranges,
+    repeated: Ranges,
+    /// Records that first appeared after one with a higher sequence number.
+    late: Ranges,
+}
+
+/// Consecutive records of one sent batch.
+#[derive(Clone, Debug)]
+pub(crate) struct Span {
+    pub(crate) stamp: Decoded,
+    /// Their indexes in that batch.
+    pub(crate) records: Range<u64>,
+}
+
+/// What one consumer has read of one partition.
+#[derive(Debug)]
+pub(crate) struct Checker {
+    pub(crate) consumer: usize,
+    pub(crate) partition: PartitionKey,
+    /// The offset after the last batch that was read.
+    pub(crate) next: i64,
+    flows: BTreeMap<usize, Seen>,
+    /// The last stamp and its offset. The rest of its batch may follow in another fetched batch,
+    /// because a broker need not keep the boundaries.
+    last_stamp: Option<(Decoded, i64)>,
+    /// The offset after the last record of this run.
+    attributed_end: i64,
+    checked: u64,
+    changed: u64,
+    /// Offsets without a record that can be attributed. Compaction leaves these.
+    unattributed: u64,
+    /// Offsets that were below the log start offset before they were read.
+    expired: u64,
+}
+
+/// The facts that can explain why records are missing or in surplus.
+#[derive(Clone, Copy, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is an independent fact")]
+pub(crate) struct Circumstances {
+    /// The log end offset after the run.
+    pub(crate) end: i64,
+    pub(crate) may_compact: bool,
+    pub(crate) may_expire: bool,
+    pub(crate) is_acks_0: bool,
+    /// Set if other programs' records could have been taken for those of the run.
+    pub(crate) may_have_lookalikes: bool,
+}
+
+/// The expected contents of the records, for the checkers of one thread.
+#[derive(Debug)]
+pub(crate) struct Expected<'a> {
+    pub(crate) stamps: &'a Stamps,
+    pub(crate) template: BatchTemplate,
+}
+
+impl Checker {
+    pub(crate) fn new(consumer: usize, partition: PartitionKey, start: i64) -> Self {
+        Self {
+            consumer,
+            partition,
+            next: start,
+            flows: BTreeMap::new(),
+            last_stamp: None,
+            attributed_end: start,
+            checked: 0,
+            changed: 0,
+            unattributed: 0,
+            expired: 0,
+        }
+    }
+
+    /// Skips the offsets below the log start offset.
+    pub(crate) fn expire_before(&mut self, start: i64) {
+        self.expired += distance(self.next, start);
+        self.next = self.next.max(start);
+    }
+
+    /// Checks the records of a batch from offset `from` on, and passes those of this run to
+    /// `on_span`.
+    pub(crate) fn read(
+        &mut self,
+        expected: &mut Expected<'_>,
+        from: i64,
+        batch: &Batch<'_>,
+        mut on_span: impl FnMut(&Span),
+    ) {
+        let (header, stamps) = (batch.header(), expected.stamps);
+        let base = header.base_offset().get();
+        let count = u64::from(header.record_count().unsigned_abs());
+        self.next = base.saturating_add(i64::from(header.last_offset_delta()) + 1);
+        let checked_before = self.checked;
+        let mut see = |checker: &mut Self, span: Span, is_intact| {
+            checker.see(stamps, &span, is_intact);
+            on_span(&span);
+        };
+        match record::decompress(batch, DECOMPRESSED_SIZE_MAX) {
+            _ if header.attributes().is_control() => return,
+            Err(_) => self.changed += count,
+            Ok(body) => {
+                let is_whole = base >= from && distance(base, self.next) == count;
+                let whole = is_whole.then(|| expected.whole(batch, &body, self.partition));
+                if let Some(stamp) = whole.flatten() {
+                    self.last_stamp = Some((stamp, base));
+                    let records = 0..count;
+                    see(self, Span { stamp, records }, true);
+                } else {
+                    let is_intact = batch.check_crc().is_ok();
+                    for record in Records::new(header, &body) {
+                        let Ok(record) = record else {
+                            self.changed += 1;
+                            break;
+                        };
+                        if record.offset.get() < from {
+                            continue;
+                        }
+                        match self.attribute(expected, &record, base.max(from)) {
+                            Some((span, is_same)) => see(self, span, is_same && is_intact),
+                            None => self.changed += u64::from(!is_intact),
+                        }
+                    }
+                }
+            }
+        }
+        let attributed = self.checked - checked_before;
+        self.unattributed += distance(from, self.next).saturating_sub(attributed);
+    }
+
+    /// Finds out which sent record this is, and whether it is unchanged. `base` is the first offset
+    /// of the fetched batch.
+    fn attribute(
+        &mut self,
+        expected: &Expected<'_>,
+        record: &Record<'_>,
+        base: i64,
+    ) -> Option<(Span, bool)> {
+        let offset = record.offset.get();
+        let span = |stamp, index| Span {
+            stamp,
+            records: index..index + 1,
+        };
+        let following = self.last_stamp.map(|it| (it.0, distance(it.1, offset)));
+        let following = following.filter(|it| it.1 > 0 && it.1 < expected.template.records());
+        let is_in_same_batch = self.last_stamp.is_some_and(|it| it.1 >= base);
+        if let Some((stamp, index)) = following
+            && (is_in_same_batch || self.attributed_end == offset)
+            && expected.is_record(record, &stamp, index)
+        {
+            return Some((span(stamp, index), true));
+        }
+        if let Some(stamp) = expected.stamp_of(record, self.partition) {
+            self.last_stamp = Some((stamp, offset));
+            return Some((span(stamp, 0), expected.is_record(record, &stamp, 0)));
+        }
+        let changed = following.filter(|_| is_in_same_batch);
+        if changed.is_none() {
+            self.last_stamp = None;
+        }
+        changed.map(|(stamp, index)| (span(stamp, index), false))
+    }
+
+    fn see(&mut self, stamps: &Stamps, span: &Span, is_intact: bool) {
+        let count = span.records.end - span.records.start;
+        self.checked += count;
+        let stamp_offset = self.last_stamp.map_or(0, |it| it.1);
+        self.attributed_end = stamp_offset.saturating_add_unsigned(span.records.end);
+        self.changed += if is_intact { 0 } else { count };
+        let Some(id) = span.stamp.id else { return };
+        let range = stamps.sequences(id.batch, span.records.clone());
+        let seen = self.flows.entry(id.flow).or_default();
+        let behind = range.start..range.end.min(seen.all.end());
+        if !behind.is_empty() {
+            for part in seen.all.within(behind.clone()) {
+                seen.repeated.insert(part);
+            }
+            seen.late.insert_except(behind, &seen.all);
+        }
+        seen.all.insert(range);
+    }
+
+    /// Returns whether the verdict depends on the topic's retention and compaction.
+    pub(crate) fn has_holes(&self) -> bool {
+        self.expired + self.unattributed > 0
+    }
+
+    /// Compares what was read with the logs of the flows that wrote to the partition.
+    pub(crate) fn judge(
+        &self,
+        layout: Layout,
+        logs: &[(usize, &FlowLog)],
+        facts: Circumstances,
+    ) -> Verification {
+        let mut it = Verification {
+            checked: self.checked,
+            changed: self.changed,
+            ..Verification::default()
+        };
+        let (mut missing, nothing) = (0, Seen::default());
+        if layout.is_numbered() {
+            for (flow, log) in logs {
+                let seen = self.flows.get(flow).unwrap_or(&nothing);
+                missing += log.acked.without(&seen.all).count();
+                it.repeated += seen.repeated.without(&log.resent).count();
+                it.reordered += seen.late.without(&log.resent).count();
+            }
+        } else {
+            let acked: u64 = logs.iter().map(|it| it.1.acked.count()).sum();
+            let sent: u64 = logs.iter().map(|it| it.1.sent).sum();
+            missing = acked.saturating_sub(self.checked);
+            it.unnumbered = self.checked;
+            if !facts.may_have_lookalikes {
+                it.repeated = self.checked.saturating_sub(sent);
+            }
+        }
+        let mut explain = |count: u64| {
+            let explained = missing.min(count);
+            missing -= explained;
+            explained
+        };
+        it.removed = explain(if facts.may_expire { self.expired } else { 0 });
+        if facts.may_compact {
+            it.removed += explain(self.unattributed);
+        }
+        it.unchecked = explain(distance(self.next, facts.end));
+        it.dropped = explain(if facts.is_acks_0 { u64::MAX } else { 0 });
+        it.lost = missing;
+        it
+    }
+}
+
+impl Expected<'_> {
+    /// Returns the stamp of a batch that is exactly as it was sent, which takes one comparison.
+    fn whole(&mut self, batch: &Batch<'_>, body: &[u8], at: PartitionKey) -> Option<Decoded> {
+        let first = Records::new(batch.header(), body).next()?.ok()?;
+        let stamp = self.stamps.decode(first.value?, at)?;
+        let keys = stamp.id.into_iter().flat_map(|it| self.stamps.keys(it, 0));
+        let is_same = self.template.matches(batch, body, stamp.stamp, keys);
+        is_same.then_some(stamp)
+    }
+
+    fn stamp_of(&self, record: &Record<'_>, at: PartitionKey) -> Option<Decoded> {
+        let stamp = self.stamps.decode(record.value?, at)?;
+        // Without a stamp, only the contents tell the run's records from others.
+        let is_own = self.stamps.layout != Layout::Empty || self.is_record(record, &stamp, 0);
+        is_own.then_some(stamp)
+    }
+
+    /// Returns whether a record has the contents that were sent at `index` of the stamp's batch.
+    fn is_record(&self, record: &Record<'_>, stamp: &Decoded, index: u64) -> bool {
+        let has_key = match stamp.id {
+            Some(id) => record.key == self.stamps.keys(id, index).next().map(|it| &it[..]),
+            None => record.key.is_some() == self.template.is_keyed(),
+        };
+        let skipped = if index == 0 {
+            stamp.stamp.bytes().len()
+        } else {
+            0
+        };
+        let value = record.value.and_then(|it| it.get(skipped..));
+        has_key && record.headers.len() == 0 && value == self.template.value(index).get(skipped..)
+    }
+}
+
+/// Returns the number of offsets from `from` up to `to`, or 0 if `to` is lower.
+fn distance(from: i64, to: i64) -> u64 {
+    to.saturating_sub(from).max(0).unsigned_abs()
+}

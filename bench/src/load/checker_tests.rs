@@ -1,0 +1,178 @@
+//! Checks logs that a broker has rearranged in permitted and in forbidden ways.
+
+use record::{Batch, BatchBuilder, Compression, NewRecord, Records};
+use types::{Monotonic, TimestampMs};
+
+use super::checker::{Checker, Circumstances, Expected, FlowLog};
+use super::payload::Payload;
+use super::stamp::{BatchId, Layout, Stamps, Stream};
+use super::template::{BatchTemplate, Contents, RecordShape, Sequenced};
+use crate::verification::Verification;
+
+type Pair = (Option<Vec<u8>>, Vec<u8>);
+
+/// One flow that has sent three batches of four records.
+struct Sent {
+    stamps: Stamps,
+    template: BatchTemplate,
+    records: Vec<Pair>,
+    log: FlowLog,
+}
+
+impl Sent {
+    fn new(layout: Layout, value_size: usize, keyed: bool) -> Self {
+        let keys = (0..if keyed { 5 } else { 0 }).map(|it| [it; _]).collect();
+        let stamps = Stamps::new(layout, vec![Stream::new(vec![(0, 0)], keys)], 4);
+        let shape = RecordShape { value_size, keyed };
+        let template = BatchTemplate::new(shape, (4, 4), &Payload::NOISE, Compression::None);
+        let (mut template, mut records) = (template.unwrap(), Vec::new());
+        for batch in 0..3 {
+            let id = BatchId { flow: 0, batch };
+            let contents = Contents {
+                records: 4,
+                stamp: stamps.encode(id, Monotonic::ZERO),
+                now: TimestampMs(1),
+                sequenced: Sequenced::NONE,
+            };
+            let batch =
+                Batch::parse(template.batch(contents, stamps.keys(id, 0)).unwrap()).unwrap();
+            let read = Records::new(batch.header(), batch.body()).map(Result::unwrap);
+            records.extend(read.map(|it| (it.key.map(<[u8]>::to_vec), it.value.unwrap().to_vec())));
+        }
+        let mut log = FlowLog {
+            sent: 12,
+            ..FlowLog::default()
+        };
+        log.acked.insert(0..12);
+        Self {
+            stamps,
+            template,
+            records,
+            log,
+        }
+    }
+
+    /// Judges a log of batches, each with its base offset and the indexes of its records.
+    fn judge(&self, batches: &[(i64, &[usize])], facts: Circumstances) -> Verification {
+        let mut expected = Expected {
+            stamps: &self.stamps,
+            template: self.template.clone(),
+        };
+        let mut checker = Checker::new(0, (0, 0), 0);
+        for (offset, indexes) in batches {
+            let mut builder = BatchBuilder::new(Compression::None);
+            for (key, value) in indexes.iter().map(|&it| &self.records[it]) {
+                let record = NewRecord {
+                    timestamp: TimestampMs(1),
+                    key: key.as_deref(),
+                    value: Some(value),
+                    headers: &[],
+                };
+                builder.push(&record).unwrap();
+            }
+            let mut bytes: Vec<u8> = builder.build().unwrap().into();
+            bytes[..8].copy_from_slice(&offset.to_be_bytes());
+            let batch = Batch::parse(&bytes).unwrap();
+            let from = checker.next;
+            checker.read(&mut expected, from, &batch, |_| {});
+        }
+        checker.judge(self.stamps.layout, &[(0, &self.log)], facts)
+    }
+
+    /// Returns the checked, lost, repeated, reordered and changed records.
+    fn counts(&self, batches: &[(i64, &[usize])]) -> [u64; 5] {
+        let it = self.judge(batches, Circumstances::default());
+        [it.checked, it.lost, it.repeated, it.reordered, it.changed]
+    }
+}
+
+const A: &[usize] = &[0, 1, 2, 3];
+const B: &[usize] = &[4, 5, 6, 7];
+const C: &[usize] = &[8, 9, 10, 11];
+
+#[test]
+fn a_broker_may_split_and_merge_batches_but_not_drop_or_repeat_them() {
+    for (layout, size, keyed) in [
+        (Layout::Numbered, 8, false),
+        (Layout::NumberedAndTimed, 50, true),
+        (Layout::Timed, 15, true),
+        (Layout::Constant, 50, false),
+        (Layout::Empty, 3, false),
+        (Layout::Empty, 0, false),
+    ] {
+        let sent = Sent::new(layout, size, keyed);
+        let intact = [12, 0, 0, 0, 0];
+        assert_eq!(sent.counts(&[(0, A), (4, B), (8, C)]), intact, "{layout:?}");
+        let regrouped = [
+            (0, &[0, 1][..]),
+            (2, &[2, 3, 4, 5, 6, 7, 8]),
+            (9, &[9, 10, 11]),
+        ];
+        assert_eq!(sent.counts(&regrouped), intact, "{layout:?}");
+        assert_eq!(
+            sent.counts(&[(0, A), (4, C)]),
+            [8, 4, 0, 0, 0],
+            "{layout:?}"
+        );
+        let twice = [(0, A), (4, B), (8, B), (12, C)];
+        assert_eq!(sent.counts(&twice), [16, 0, 4, 0, 0], "{layout:?}");
+    }
+}
+
+#[test]
+fn any_changed_byte_is_a_violation() {
+    let mut sent = Sent::new(Layout::NumberedAndTimed, 20, true);
+    for record in 4..8 {
+        for byte in 0..28 {
+            let flip = |sent: &mut Sent| {
+                let (key, value) = &mut sent.records[record];
+                let mut bytes = key.iter_mut().flatten().chain(value);
+                *bytes.nth(byte).unwrap() ^= 1;
+            };
+            flip(&mut sent);
+            let verdict = sent.judge(&[(0, A), (4, B), (8, C)], Circumstances::default());
+            assert!(verdict.failure().is_some(), "{record} {byte}");
+            flip(&mut sent);
+        }
+    }
+    assert_eq!(
+        sent.counts(&[(0, A), (4, &[4, 6, 5, 7]), (8, C)]),
+        [12, 0, 0, 0, 2]
+    );
+    assert_eq!(
+        sent.counts(&[(0, A), (4, &[4, 5, 6]), (8, C)]),
+        [11, 1, 0, 0, 0]
+    );
+}
+
+#[test]
+fn only_the_batches_that_were_resent_may_be_repeated_or_late() {
+    let mut sent = Sent::new(Layout::Numbered, 50, false);
+    let log = [(0, C), (4, A), (8, B), (12, B), (16, C)];
+    assert_eq!(sent.counts(&log), [20, 0, 8, 8, 0]);
+    sent.log.resent.insert(4..8);
+    assert_eq!(sent.counts(&log), [20, 0, 4, 4, 0]);
+}
+
+#[test]
+fn a_record_that_was_not_acknowledged_may_be_missing() {
+    let mut sent = Sent::new(Layout::Numbered, 50, false);
+    sent.log = FlowLog::default();
+    sent.log.acked.insert(0..4);
+    assert_eq!(sent.counts(&[(0, A), (4, C)]), [8, 0, 0, 0, 0]);
+}
+
+#[test]
+fn compaction_and_an_unread_end_explain_only_their_own_offsets() {
+    let sent = Sent::new(Layout::Numbered, 50, true);
+    let facts = Circumstances {
+        end: 12,
+        may_compact: true,
+        ..Circumstances::default()
+    };
+    // The second batch has lost the record with its stamp.
+    let it = sent.judge(&[(0, &[0, 1]), (6, &[6, 7]), (8, C)], facts);
+    assert_eq!([it.checked, it.removed, it.lost, it.changed], [6, 6, 0, 0]);
+    let it = sent.judge(&[(0, B)], Circumstances { end: 8, ..facts });
+    assert_eq!([it.removed, it.unchecked, it.lost], [0, 4, 4]);
+}

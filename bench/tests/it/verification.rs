@@ -1,0 +1,156 @@
+//! Planted faults fail a command, and the legitimate causes of missing records do not.
+
+use std::process::Output;
+
+use serde_json::Value;
+
+use crate::broker::{Cluster, Fault};
+use crate::{TempDir, assert_has_result, bench, number};
+
+const WORKLOAD: &str = "rate = 100\nwarm-up = 0\nduration = 1\n";
+
+/// Runs a command with a fault at its 21st request. `FILE` stands for the workload with `keys`.
+fn run(dir: &TempDir, command: &str, keys: &str, fault: Fault) -> Output {
+    let file = dir.write("w.toml", &format!("{WORKLOAD}{keys}"));
+    let cluster = Cluster::new(1);
+    cluster.fail_after(20, fault);
+    let address = cluster.address(0);
+    let command = format!("{command} -b {address}").replace("FILE", &file);
+    let command = command.replace("PEER", &address);
+    cluster.serve(|| bench(dir, &command.split(' ').collect::<Vec<_>>()))
+}
+
+/// Returns the counts of lost, repeated, reordered and changed records.
+fn violations(result: &Value) -> [u64; 4] {
+    ["lost", "repeated", "reordered", "changed"]
+        .map(|it| number(result, &format!("/verification/{it}")))
+}
+
+fn json(output: &Output) -> Value {
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
+}
+
+fn assert_violations(output: &Output, wanted: [u64; 4]) {
+    assert_eq!(violations(&json(output)), wanted, "{output:?}");
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(output.stdout.starts_with(b"{\"failure\":\"VIOLATION: "));
+}
+
+#[test]
+fn a_read_back_finds_every_kind_of_fault() {
+    let dir = TempDir::new("read-back");
+    for (fault, wanted) in [
+        (Fault::Skip, [1, 0, 0, 0]),
+        (Fault::Expire, [20, 0, 0, 0]),
+        (Fault::Replace, [1, 1, 0, 0]),
+        (Fault::Repeat, [0, 1, 0, 0]),
+        (Fault::Swap, [0, 0, 1, 0]),
+        (Fault::Change, [0, 0, 0, 1]),
+        (Fault::Corrupt, [0, 0, 0, 1]),
+    ] {
+        assert_violations(&run(&dir, "run FILE --json", "", fault), wanted);
+    }
+}
+
+#[test]
+fn consumers_find_faults_without_a_read_back() {
+    let (dir, command) = (TempDir::new("consumers"), "run FILE --json --no-read-back");
+    for (fault, wanted) in [
+        (Fault::Replace, [1, 1, 0, 0]),
+        (Fault::Change, [0, 0, 0, 1]),
+    ] {
+        let output = run(&dir, command, "subscriptions = 2\n", fault);
+        assert_violations(&output, wanted);
+    }
+}
+
+#[test]
+fn every_command_fails_on_a_violation() {
+    let dir = TempDir::new("commands");
+    for command in [
+        "produce --bytes 50KiB --batch-size 1KiB",
+        "produce --bytes 50KiB --batch-size 1 --record-size 0",
+        "unbatched --connections 2 --seconds 1",
+        "open-loop --rate 100 --seconds 1 --end-to-end",
+        "sweep FILE --rates 100",
+        "max-rate FILE --p99 5s",
+        // The fault is in the run that only warms up.
+        "versus FILE --peer PEER --pairs 1",
+    ] {
+        let output = run(&dir, &format!("{command} --json"), "", Fault::Repeat);
+        assert_violations(&output, [0, 1, 0, 0]);
+    }
+}
+
+#[test]
+fn a_violation_is_the_first_line_of_every_format() {
+    let dir = TempDir::new("formats");
+    let formats = ["json", "csv", "hlog", "html"];
+    let files = formats.map(|it| format!("--{it} {}", dir.path(it)));
+    let command = format!("run FILE {}", files.join(" "));
+    let output = run(&dir, &command, "", Fault::Skip);
+    let report = bench(
+        &dir,
+        &["report", &dir.path("json"), "--html", &dir.path("report")],
+    );
+    let json = dir.path("json");
+    let compare = bench(&dir, &["compare", &json, &json, "--field", "/records"]);
+    for it in [&output, &report, &compare] {
+        assert_eq!(it.status.code(), Some(1), "{it:?}");
+    }
+    let printed = [output, compare].map(|it| String::from_utf8(it.stdout).unwrap());
+    let written = formats.iter().chain(&["report"]).map(|it| dir.read(it));
+    for text in written.chain(printed) {
+        let first = text.lines().next().unwrap();
+        assert!(
+            first.contains("VIOLATION: 1 lost (99 records checked)"),
+            "{first}"
+        );
+    }
+}
+
+#[test]
+fn records_that_may_be_missing_or_extra_raise_no_alarm() {
+    let dir = TempDir::new("no-alarm");
+    let retention = "topic-config = { \"retention.bytes\" = \"1000\" }\n";
+    let compaction = "keys = 3\ntopic-config = { \"cleanup.policy\" = \"compact\" }\n";
+    for (keys, fault, field, wanted) in [
+        (retention, Fault::Expire, "removed", 20),
+        (compaction, Fault::Skip, "removed", 1),
+        ("acks = 0\n", Fault::Skip, "dropped", 1),
+        ("", Fault::Foreign, "checked", 100),
+        (
+            "subscriptions = 1\nrecord-size = 8\n",
+            Fault::Foreign,
+            "checked",
+            100,
+        ),
+        ("compression = \"lz4\"\n", Fault::Foreign, "unnumbered", 100),
+    ] {
+        let output = run(&dir, "run FILE --json", keys, fault);
+        assert_has_result(&output);
+        let result = json(&output);
+        assert_eq!(violations(&result), [0; 4], "{keys}");
+        assert_eq!(result["verification"][field], wanted, "{keys}");
+    }
+}
+
+#[test]
+fn fetch_finds_gaps_and_wrong_checksums_and_produce_ignores_older_records() {
+    let dir = TempDir::new("fetch");
+    for (fault, wanted) in [(Fault::Skip, [1, 0, 0, 0]), (Fault::Corrupt, [0, 0, 0, 1])] {
+        let cluster = Cluster::new(1);
+        cluster.fail_after(20, fault);
+        let call = |command: &str| {
+            let command = format!("{command} --topic t --json -b {}", cluster.address(0));
+            bench(&dir, &command.split(' ').collect::<Vec<_>>())
+        };
+        let produce = "produce --bytes 50KiB --batch-size 1KiB";
+        let [first, second, fetched] = cluster.serve(|| [produce, produce, "fetch"].map(call));
+        assert_violations(&first, wanted);
+        assert!(second.status.success(), "{second:?}");
+        let second = json(&second);
+        assert_eq!(second["verification"]["checked"], second["records"]);
+        assert_violations(&fetched, wanted);
+    }
+}
