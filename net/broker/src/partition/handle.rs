@@ -22,11 +22,10 @@ use types::{
 
 use super::role::{Role, Stall};
 use super::signals::SharedCount;
-use super::tiered::Tiered;
 use super::validator::{BatchValidator, ValidationError};
 use super::watchers::Watchers;
 use crate::mutants::{self, Mutant};
-use crate::remote::RemoteError;
+use crate::remote::{RemoteError, Tiered};
 
 /// A partition that this shard owns.
 pub struct Partition {

@@ -9,7 +9,6 @@ mod role;
 mod signals;
 #[cfg(test)]
 mod tests;
-mod tiered;
 mod tiers;
 mod transactional;
 mod validator;
@@ -26,6 +25,5 @@ pub use role::Isolation;
 pub use role::Role;
 pub(crate) use role::Stall;
 pub(crate) use signals::{Bell, SharedCount, SharedSlot, Wants};
-pub(crate) use tiered::{Backlog, Tiered};
 pub(crate) use waits::{GaveUp, WaitLimit};
 pub(crate) use watchers::{Subscriber, Subscription, Wakeup, WatchlistId};

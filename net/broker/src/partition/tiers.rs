@@ -11,8 +11,7 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::handle::{Partition, PartitionError};
 use super::role::Role;
-use super::tiered::Tiered;
-use crate::remote::RemoteError;
+use crate::remote::{RemoteError, Tiered};
 
 /// The interval at which the first commit looks whether earlier deletions have ended.
 const DELETION_CHECK_INTERVAL: Duration = Duration::from_millis(10);

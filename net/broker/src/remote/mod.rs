@@ -12,8 +12,10 @@ mod error;
 mod objects;
 mod read;
 mod service;
+mod tiered;
 mod time;
 
 pub use error::RemoteError;
 pub(crate) use objects::{Objects, borrowed};
 pub(crate) use service::{ClaimStatus, Remote};
+pub(crate) use tiered::{Backlog, Tiered};

@@ -9,8 +9,8 @@ use tier::{Attempt, Commit, Tier};
 use types::{LeaderEpoch, Offset};
 
 use crate::causes::with_causes;
-use crate::partition::{Partition, Role, Tiered};
-use crate::remote::Objects;
+use crate::partition::{Partition, Role};
+use crate::remote::{Objects, Tiered};
 use crate::replication::{Replicas, hand_over_gap};
 use crate::shard::Shard;
 

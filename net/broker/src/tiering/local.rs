@@ -10,8 +10,8 @@ use tier::{Admission, LocalLog, Tier};
 use types::{Offset, OffsetRange};
 
 use super::driver::Driver;
-use crate::partition::{PartitionError, Tiered};
-use crate::remote::RemoteError;
+use crate::partition::PartitionError;
+use crate::remote::{RemoteError, Tiered};
 
 /// The interval at which a held replica looks whether its last step as a follower has ended.
 const BUSY_CHECK_INTERVAL: Duration = Duration::from_millis(5);

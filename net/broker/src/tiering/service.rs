@@ -11,8 +11,8 @@ use tier::{LocalLog, Tier};
 use super::driver::{Driver, Reassign};
 use super::local::is_suspect;
 use crate::controller::ControllerClient;
-use crate::partition::{Partition, Tiered};
-use crate::remote::Objects;
+use crate::partition::Partition;
+use crate::remote::{Objects, Tiered};
 use crate::replication::Replicas;
 use crate::shard::Shard;
 

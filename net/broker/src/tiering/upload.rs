@@ -11,7 +11,8 @@ use types::{ByteCount, LeaderEpoch, Monotonic};
 use super::driver::Driver;
 use super::sweep::Sweeps;
 use crate::mutants::{Mutant, is_on};
-use crate::partition::{Backlog, PartitionError};
+use crate::partition::PartitionError;
+use crate::remote::Backlog;
 
 /// The pause after an upload. It doubles up to the task interval while nothing is due, so a busy
 /// partition is checked often, and appends need not wake this task.

@@ -8,7 +8,8 @@ use runtime::{Either, Queue, Semaphore, TaskGroup, Watch, oneshot, race};
 use tier::Tier;
 use types::{ByteCount, LeaderEpoch, Monotonic, Offset};
 
-use crate::remote::{Objects, RemoteError};
+use super::error::RemoteError;
+use super::objects::Objects;
 
 type Work<T> = Pin<Box<dyn Future<Output = T>>>;
 
@@ -83,12 +84,12 @@ impl Tiered {
     /// Runs the local part of a lookup or a deletion. A request that gives up drops its wait for the
     /// store, but the kernel cannot cancel a read, and a deletion must not stop halfway. Returns
     /// `None` if the shard is stopping.
-    pub(super) async fn on_disk<T: 'static>(&self, work: Work<T>) -> Option<T> {
+    pub(crate) async fn on_disk<T: 'static>(&self, work: Work<T>) -> Option<T> {
         run_to_end(&self.objects.remote.tasks, &self.disk, work).await
     }
 
     /// Describes what keeps the partition from being read or tiered.
-    pub(super) fn fault(&self, local_start: Offset) -> Option<String> {
+    pub(crate) fn fault(&self, local_start: Offset) -> Option<String> {
         let tier = self.tier();
         if let Err(error) = self.objects.remote.store() {
             return Some(error.to_string());
