@@ -9,7 +9,7 @@ mod role;
 mod signals;
 #[cfg(test)]
 mod tests;
-mod tiers;
+mod tiered;
 mod transactional;
 mod validator;
 mod waits;
