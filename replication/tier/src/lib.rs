@@ -10,7 +10,7 @@
 //! | the controller's node | in each task interval | [`Claim::next`], [`TierName::fate`] |
 //! | every node | in each task interval | [`Claim::is_among`] |
 //! | every replica | its tier or log has changed | [`Tier::deleted_below`], [`Tier::evictable_below`] |
-//! | every replica | before it takes a role | [`Tier::is_suspect`], [`Tier::admission`] |
+//! | every replica | before it takes a role | [`Epochs`] |
 //! | a leader | the tier is unverified | [`Adoption`] |
 //! | a leader | records are pending | [`Tier::may_upload`], [`Pending::is_due`], [`Tier::next_object`] |
 //! | a leader | it takes over, or deletes records | [`Tier::retained_from`], [`Tier::start_commit`] |
@@ -24,6 +24,7 @@ mod adoption;
 mod claim;
 mod directory;
 mod encoding;
+mod epochs;
 mod garbage;
 mod local;
 pub mod mutants;
@@ -34,6 +35,7 @@ mod upload;
 pub use adoption::Adoption;
 pub use claim::Claim;
 pub use directory::{Directory, Entry};
+pub use epochs::{Assignment, Comparison, Epochs, LogBounds};
 pub use garbage::{Fate, Retention, Verdict};
 pub use local::{Admission, LocalLog};
 pub use names::{CLAIMS, ClaimName, Key, TIERS, TierId, TierName};

@@ -26,7 +26,7 @@ impl Partition {
     /// Sets the partition's tier, or applies changes to it. The caller then assigns the role.
     pub(crate) fn set_tiered(&self, tiered: Option<Rc<Tiered>>) {
         let start = tiered.as_ref().and_then(|it| it.tier().start);
-        let awaits = |it: &Rc<Tiered>| !it.tier().is_verified || it.holds_log();
+        let awaits = |it: &Rc<Tiered>| it.epochs.borrow().is_held(&it.tier());
         let awaits = tiered.as_ref().is_some_and(awaits);
         let before = (
             self.tier_start.replace(start),
@@ -81,7 +81,7 @@ impl Partition {
     fn may_diverge_at(&self, from: Offset) -> bool {
         self.role() == Role::Follower
             && self.tiered().is_some_and(|it| {
-                from < it.tier().end() && Some(self.log().latest_epoch()) < it.unclean_epoch.get()
+                from < it.tier().end() && it.epochs.borrow().may_differ(self.log().latest_epoch())
             })
     }
 

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 
 use runtime::{Either, Queue, Semaphore, TaskGroup, Watch, oneshot, race};
-use tier::Tier;
+use tier::{Epochs, Tier};
 use types::{ByteCount, LeaderEpoch, Monotonic, Offset};
 
 use super::error::RemoteError;
@@ -18,16 +18,8 @@ pub(crate) struct Tiered {
     pub(crate) objects: Rc<Objects>,
     /// Set whenever the tasks of `tiering` may have something to do.
     pub(crate) changed: Watch<()>,
-    /// The leader epoch, if the metadata names this node as the leader.
-    pub(crate) elected: Cell<Option<LeaderEpoch>>,
-    /// The leader epoch for which the log is known to match the tier.
-    pub(crate) admitted: Cell<Option<LeaderEpoch>>,
-    /// The latest leader epoch in which this was the only replica.
-    pub(crate) sole_epoch: Cell<Option<LeaderEpoch>>,
-    /// The epoch of the latest election or recovery that may have lost records.
-    pub(crate) unclean_epoch: Cell<Option<LeaderEpoch>>,
-    /// The unclean epoch for which the log is no longer suspect.
-    pub(crate) compared: Cell<Option<LeaderEpoch>>,
+    /// Decides whether the replica may take its role.
+    pub(crate) epochs: RefCell<Epochs>,
     pub(crate) backlog: Cell<Option<Backlog>>,
     /// The reason why this replica cannot serve or upload.
     pub(crate) obstacle: RefCell<Option<String>>,
@@ -49,11 +41,7 @@ impl Tiered {
         Self {
             objects: Rc::new(objects),
             changed: Watch::new(()),
-            elected: Cell::new(None),
-            admitted: Cell::new(None),
-            sole_epoch: Cell::new(None),
-            unclean_epoch: Cell::new(None),
-            compared: Cell::new(None),
+            epochs: RefCell::default(),
             backlog: Cell::new(None),
             obstacle: RefCell::new(None),
             disk: Semaphore::new(1),
@@ -64,21 +52,9 @@ impl Tiered {
         self.objects.tier.get()
     }
 
-    /// Returns the epoch in which this node is to lead, until its log is known to match the tier.
-    pub(crate) fn awaits_admission(&self) -> Option<LeaderEpoch> {
-        let elected = self.elected.get();
-        elected.filter(|_| self.admitted.get() != elected)
-    }
-
-    /// Returns the unclean epoch, until the log is known not to be from another history.
-    pub(crate) fn awaits_comparison(&self) -> Option<LeaderEpoch> {
-        let unclean = self.unclean_epoch.get();
-        unclean.filter(|_| self.compared.get() != unclean)
-    }
-
-    /// Returns whether the replica takes no role until its log has been compared with the tier.
-    pub(crate) fn holds_log(&self) -> bool {
-        self.awaits_admission().is_some() || self.awaits_comparison().is_some()
+    /// Returns the leader epoch, if the metadata names this node as the leader.
+    pub(crate) fn elected(&self) -> Option<LeaderEpoch> {
+        self.epochs.borrow().elected()
     }
 
     /// Runs the local part of a lookup or a deletion. A request that gives up drops its wait for the
@@ -94,7 +70,7 @@ impl Tiered {
         if let Err(error) = self.objects.remote.store() {
             return Some(error.to_string());
         }
-        if self.elected.get().is_some() && tier.has_gap(local_start) {
+        if self.elected().is_some() && tier.has_gap(local_start) {
             return Some(format!(
                 "{}, and nothing is uploaded until the records below offset {local_start} are deleted",
                 RemoteError::Gap(tier.end())

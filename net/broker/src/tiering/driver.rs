@@ -34,11 +34,12 @@ pub(super) struct Driver {
 impl Driver {
     /// Does the leader's work in each epoch in which this node is elected.
     pub(super) async fn lead(&self) {
-        let (changed, elected) = (&self.tiered.changed, &self.tiered.elected);
+        let tiered = &self.tiered;
         self.shard.ready().await;
         while self.is_current() {
-            let known = elected.get();
-            let ended = changed.wait_until(|()| elected.get() != known || !self.is_current());
+            let known = tiered.elected();
+            let has_ended = |(): &()| tiered.elected() != known || !self.is_current();
+            let ended = tiered.changed.wait_until(has_ended);
             let Some(epoch) = known else {
                 ended.await;
                 continue;
@@ -50,8 +51,8 @@ impl Driver {
             };
             // The end of the epoch is polled first, so that nothing runs after it.
             race(ended, Box::pin(work)).await;
-            self.tiered.backlog.set(None);
-            self.tiered.obstacle.take();
+            tiered.backlog.set(None);
+            tiered.obstacle.take();
         }
     }
 

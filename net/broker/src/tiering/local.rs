@@ -1,17 +1,19 @@
 //! The task of every tiered replica. It admits a leader or a suspect follower once its log matches
 //! the tier, and deletes local records.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use runtime::{Either, race};
-use storage::{Log, ReadError};
-use tier::{Admission, LocalLog, Tier};
+use storage::ReadError;
+use tier::{Admission, LocalLog, LogBounds, Tier};
 use types::{Offset, OffsetRange};
 
 use super::driver::Driver;
-use crate::partition::PartitionError;
-use crate::remote::{RemoteError, Tiered};
+use crate::partition::{Partition, PartitionError};
+use crate::remote::RemoteError;
+use crate::replication::Replicas;
 
 /// The interval at which a held replica looks whether its last step as a follower has ended.
 const BUSY_CHECK_INTERVAL: Duration = Duration::from_millis(5);
@@ -22,7 +24,7 @@ impl Driver {
     pub(super) async fn maintain_log(&self) {
         while self.is_current() {
             let (changed, tier) = (self.tiered.changed.changed(), self.tier());
-            if tier.is_verified && self.tiered.holds_log() {
+            if self.tiered.epochs.borrow().needs_comparison(&tier) {
                 if let Err(error) = Box::pin(self.admit(tier)).await {
                     self.set_obstacle(Some(format!("its replica cannot start: {error}")));
                     self.back_off().await;
@@ -53,21 +55,19 @@ impl Driver {
     /// Lets the replica take its role, after a restart of its log if that does not match. Returns
     /// early if the metadata changes.
     async fn admit(&self, tier: Tier) -> Result<(), PartitionError> {
-        if self.replicas.is_busy(&self.partition) {
+        let bounds = log_bounds(&self.partition, &self.replicas);
+        if bounds.is_busy {
             runtime::sleep(BUSY_CHECK_INTERVAL).await;
             return Ok(());
         }
-        let tiered: &Tiered = &self.tiered;
-        let awaited = || (tiered.awaits_admission(), tiered.awaits_comparison());
-        let (known, leads) = (awaited(), tiered.elected.get().is_some());
-        // Any committed tier will do for a follower, which the leader's uploads would outrun.
+        let epochs = &self.tiered.epochs;
+        let comparison = epochs.borrow().begin_comparison(tier, &bounds);
         let is_outdated =
-            || !self.is_current() || awaited() != known || (leads && self.tier() != tier);
-        let outdated = tiered.changed.wait_until(|()| is_outdated());
-        let is_suspect = is_suspect(tiered, self.log());
-        let reads_batch = is_suspect || !self.partition.is_replicated();
+            || !self.is_current() || epochs.borrow().is_outdated(&comparison, &self.tier());
+        let outdated = self.tiered.changed.wait_until(|()| is_outdated());
+        let reads_batch = comparison.is_suspect() || !self.partition.is_replicated();
         let local = self.local_log(&tier, reads_batch).await?;
-        let admission = tier.admission(&local, leads, is_suspect);
+        let admission = comparison.admission(&local);
         if admission != Admission::Keep && !self.shard.is_ready() {
             // Only a registered node has the current tier.
             race(outdated, self.shard.ready()).await;
@@ -92,8 +92,7 @@ impl Driver {
             if is_outdated() {
                 return Ok(());
             }
-            tiered.admitted.set(tiered.elected.get());
-            tiered.compared.set(tiered.unclean_epoch.get());
+            epochs.borrow_mut().admit(&comparison, &self.tier(), &local);
         }
         self.set_obstacle(None);
         (self.reassign)(&self.shard, &self.partition);
@@ -133,14 +132,14 @@ impl Driver {
         let (mut epoch, mut crc) = (None, None);
         let last_batch = tier.live_head().and_then(|it| it.last_batch);
         let positions = log.positions();
-        let may_differ = Some(log.latest_epoch()) < self.tiered.unclean_epoch.get();
+        let may_differ = self.tiered.epochs.borrow().may_differ(log.latest_epoch());
         if last_batch.is_some() && positions.start < end && end <= positions.end {
             epoch = match log.epoch_before(end).await {
                 // Before the topic was tiered, compaction may have removed that epoch's batches.
                 _ if log.has_gaps() && !may_differ => last_batch.map(|it| it.epoch),
                 Err(ReadError::Corrupt { .. }) if !may_differ => last_batch.map(|it| it.epoch),
                 // A follower does not wait for a repair, because it can copy the log again.
-                Err(ReadError::Corrupt { .. }) if self.tiered.elected.get().is_none() => None,
+                Err(ReadError::Corrupt { .. }) if self.tiered.elected().is_none() => None,
                 found => found?,
             };
             if reads_batch {
@@ -198,10 +197,14 @@ impl Driver {
     }
 }
 
-/// Returns whether a log may be from another history than its verified tier.
-pub(super) fn is_suspect(tiered: &Tiered, log: &Log) -> bool {
-    let positions = log.positions();
-    let (start, end) = (positions.start, positions.end);
-    let (local, unclean) = (OffsetRange { start, end }, tiered.awaits_comparison());
-    tiered.tier().is_suspect(local, log.latest_epoch(), unclean)
+pub(super) fn log_bounds(partition: &Rc<Partition>, replicas: &Replicas) -> LogBounds {
+    let positions = partition.log().positions();
+    LogBounds {
+        offsets: OffsetRange {
+            start: positions.start,
+            end: positions.end,
+        },
+        latest_epoch: partition.log().latest_epoch(),
+        is_busy: replicas.is_busy(partition),
+    }
 }

@@ -31,7 +31,7 @@ pub(crate) fn report_tiering(shard: &Shard) -> Option<TieringReport> {
     let requests = shard.remote.store().map(Store::metrics).ok()?;
     let (now, mut topics) = (runtime::now(), BTreeMap::<_, TierReport>::new());
     for partition in shard.partitions() {
-        if let Some(tiered) = partition.tiered().filter(|it| it.elected.get().is_some()) {
+        if let Some(tiered) = partition.tiered().filter(|it| it.elected().is_some()) {
             let backlog = tiered.backlog.get();
             *topics.entry(partition.id().topic).or_default() += TierReport {
                 tiered: tiered.tier().root().map_or(0, |it| it.size.0),

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use controller::image;
 use runtime::{Queue, Semaphore};
-use tier::{LocalLog, Tier};
+use tier::{Assignment, Tier};
 
 use super::driver::{Driver, Reassign};
-use super::local::is_suspect;
+use super::local::log_bounds;
 use crate::controller::ControllerClient;
 use crate::partition::Partition;
 use crate::remote::{Objects, Tiered};
@@ -54,38 +54,23 @@ impl Tiering {
         };
         let known = partition.tiered().filter(|it| it.tier().id == tier.id);
         let tiered = known.unwrap_or_else(|| self.start(partition, tier));
+        let mut epochs = tiered.epochs.borrow_mut();
         // Until the node has registered, commits of its previous run may still arrive.
         if tiered.objects.tier.replace(tier) != tier && !self.shard.is_ready() {
-            tiered.admitted.set(None);
+            epochs.revoke_admission();
         }
-        let elected = (state.leader == Some(self.shard.node())).then_some(state.leader_epoch);
-        tiered.elected.set(elected);
-        tiered.unclean_epoch.set(state.unclean_epoch);
-        if state.replicas.len() == 1 {
-            tiered.sole_epoch.set(elected);
+        epochs.follow(Assignment {
+            elected: (state.leader == Some(self.shard.node())).then_some(state.leader_epoch),
+            unclean: state.unclean_epoch,
+            is_sole_replica: state.replicas.len() == 1,
+        });
+        if partition.is_online() {
+            epochs.admit_by_offsets(&tier, &log_bounds(partition, &self.replicas));
+        } else {
+            epochs.admit_offline();
         }
-        if tiered.awaits_admission().is_some() && self.matches_by_offsets(partition, &tier) {
-            tiered.admitted.set(elected);
-        }
-        if !partition.is_online() || (tier.is_verified && !is_suspect(&tiered, partition.log())) {
-            tiered.compared.set(state.unclean_epoch);
-        }
+        drop(epochs);
         partition.set_tiered(Some(tiered));
-    }
-
-    /// Returns whether a log matches whatever its records are, so that a leader need not pause.
-    fn matches_by_offsets(&self, partition: &Rc<Partition>, tier: &Tier) -> bool {
-        let positions = partition.log().positions();
-        let log = LocalLog {
-            start: positions.start,
-            end: positions.end,
-            epoch: None,
-            crc: None,
-            may_differ: true,
-        };
-        // An offline log serves nothing anyway, and clients should get its error.
-        !partition.is_online()
-            || (tier.is_verified && !self.replicas.is_busy(partition) && tier.matches(&log))
     }
 
     fn start(&self, partition: &Rc<Partition>, tier: Tier) -> Rc<Tiered> {

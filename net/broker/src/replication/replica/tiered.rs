@@ -14,7 +14,7 @@ impl ReplicaDriver {
     /// since.
     pub(super) fn was_sole_replica_in(&self, epoch: LeaderEpoch) -> bool {
         let tiered = self.partition.tiered();
-        tiered.is_some_and(|it| it.sole_epoch.get() == Some(epoch))
+        tiered.is_some_and(|it| it.epochs.borrow().was_sole_replica_in(epoch))
     }
 
     /// Returns whether this node leads, and an in-sync follower's log starts at or below `from`.
