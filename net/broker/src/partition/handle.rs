@@ -22,10 +22,11 @@ use types::{
 
 use super::role::{Role, Stall};
 use super::signals::SharedCount;
+use super::tier_link::TierLink;
 use super::validator::{BatchValidator, ValidationError};
 use super::watchers::Watchers;
 use crate::mutants::{self, Mutant};
-use crate::remote::{RemoteError, Tiered};
+use crate::remote::RemoteError;
 
 /// A partition that this shard owns.
 pub struct Partition {
@@ -62,15 +63,7 @@ pub struct Partition {
     pub(super) on_marker: RefCell<Option<MarkerListener>>,
     /// Set by the first fetch.
     pub(super) watchers: OnceCell<Rc<Watchers>>,
-    pub(super) tiered: RefCell<Option<Rc<Tiered>>>,
-    /// The log start offset of the tier, which every request needs.
-    pub(super) tier_start: Cell<Option<Offset>>,
-    /// Whether the tier is unverified, or this new leader has not compared its log with it yet.
-    pub(super) awaits_tier: Cell<bool>,
-    /// Whether a new leader is restarting its log at the tiered end.
-    pub(crate) is_restarting: Cell<bool>,
-    /// Each running deletion holds a clone.
-    pub(super) deletions: Rc<()>,
+    pub(super) tier_link: TierLink,
 }
 
 /// The record batch bytes that clients have produced and fetched since this node opened the
@@ -200,11 +193,7 @@ impl Partition {
             confirmations: RefCell::new((LeaderEpoch::ZERO, Confirmations::default())),
             on_marker: RefCell::new(None),
             watchers: OnceCell::new(),
-            tiered: RefCell::new(None),
-            tier_start: Cell::new(None),
-            awaits_tier: Cell::new(false),
-            is_restarting: Cell::new(false),
-            deletions: Rc::new(()),
+            tier_link: TierLink::default(),
         }
     }
 
@@ -337,12 +326,12 @@ impl Partition {
     /// offset instead, unless the partition is tiered.
     pub(crate) fn enforces_retention(&self) -> bool {
         let leads = self.is_sole_replica.get() || self.role() != Role::Follower;
-        self.is_online() && (leads || self.tiered.borrow().is_some())
+        self.is_online() && (leads || self.tier_link.is_tiered())
     }
 
     /// Deletes expired records, and notifies the followers of the new log start offset.
     pub(crate) async fn apply_retention(&self, now: TimestampMs) -> Result<(), storage::Error> {
-        if self.tiered.borrow().is_some() {
+        if self.tier_link.is_tiered() {
             self.wake_tiering();
             return Ok(());
         }

@@ -9,6 +9,7 @@ mod role;
 mod signals;
 #[cfg(test)]
 mod tests;
+mod tier_link;
 mod tiered;
 mod transactional;
 mod validator;

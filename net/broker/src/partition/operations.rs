@@ -94,7 +94,7 @@ impl Partition {
         start: Offset,
         deadline: Monotonic,
     ) -> Result<(), PartitionError> {
-        if !self.is_replicated() || self.tier_start.get() >= Some(start) {
+        if !self.is_replicated() || self.tier_link.start() >= Some(start) {
             return Ok(());
         }
         let deleted = self.low_watermark.wait_until(|&low| low >= start);

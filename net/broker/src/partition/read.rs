@@ -103,7 +103,7 @@ impl Partition {
         }
         let positions = self.log().positions();
         // A replica may learn of a deletion before it learns of the records' commit.
-        let of_tier = (self.tier_start.get()).map(|it| it.min(positions.high_watermark));
+        let of_tier = (self.tier_link.start()).map(|it| it.min(positions.high_watermark));
         Ok(PartitionData::empty(
             of_tier.unwrap_or(positions.start),
             positions.last_stable,

@@ -11,6 +11,7 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::handle::{Partition, PartitionError};
 use super::role::Role;
+use super::tier_link::DeletionGuard;
 use crate::remote::{RemoteError, Tiered};
 
 /// The interval at which the first commit looks whether earlier deletions have ended.
@@ -20,28 +21,25 @@ type Found = Result<Option<TimestampOffset>, PartitionError>;
 
 impl Partition {
     pub(crate) fn tiered(&self) -> Option<Rc<Tiered>> {
-        self.tiered.borrow().clone()
+        self.tier_link.current()
     }
 
     /// Sets the partition's tier, or applies changes to it. The caller then assigns the role.
     pub(crate) fn set_tiered(&self, tiered: Option<Rc<Tiered>>) {
-        let start = tiered.as_ref().and_then(|it| it.tier().start);
-        let awaits = |it: &Rc<Tiered>| it.epochs.borrow().is_held(&it.tier());
-        let awaits = tiered.as_ref().is_some_and(awaits);
-        let before = (
-            self.tier_start.replace(start),
-            self.awaits_tier.replace(awaits),
-        );
-        if before != (start, awaits) {
+        let before = self.tier_link.summary();
+        let previous = self.tier_link.replace(tiered);
+        if self.tier_link.summary() != before {
             self.interrupt_fetches();
         }
-        self.wake_tiering();
-        self.tiered.replace(tiered);
+        // The tasks of a new tier have not run yet, and those of a replaced one must end.
+        if let Some(previous) = previous {
+            previous.changed.set(());
+        }
     }
 
     /// Makes the tasks of a tiered partition look at it again.
     pub(crate) fn wake_tiering(&self) {
-        if let Some(tiered) = &*self.tiered.borrow() {
+        if let Some(tiered) = self.tiered() {
             tiered.changed.set(());
         }
     }
@@ -55,12 +53,17 @@ impl Partition {
     /// Returns whether the replica has no role and serves nothing, because its log may contradict
     /// the tier.
     pub fn is_held(&self) -> bool {
-        self.awaits_tier.get() || self.is_restarting.get()
+        self.tier_link.is_held()
+    }
+
+    /// Holds the replica while its log restarts at the tiered end. The caller then assigns the role.
+    pub(crate) async fn hold_during<T>(&self, restart: impl Future<Output = T>) -> T {
+        self.tier_link.hold_during(restart).await
     }
 
     /// Returns the log start offset that clients see.
     pub fn start_offset(&self) -> Offset {
-        (self.tier_start.get()).unwrap_or_else(|| self.log().positions().start)
+        (self.tier_link.start()).unwrap_or_else(|| self.log().positions().start)
     }
 
     /// Returns one line that names a damaged file or object, or another fault.
@@ -71,7 +74,7 @@ impl Partition {
 
     /// Returns whether a read at `from` must use [`Self::read_tiered`] instead of the log.
     pub(crate) fn is_tiered_at(&self, from: Offset) -> bool {
-        self.tier_start.get().is_some_and(|start| {
+        self.tier_link.start().is_some_and(|start| {
             from < start || self.log().is_deleted(from) || self.may_diverge_at(from)
         })
     }
@@ -181,7 +184,7 @@ impl Partition {
         epoch: LeaderEpoch,
     ) -> Result<(), PartitionError> {
         // A deletion from before the tier would otherwise leave a gap below the log.
-        while tiered.tier().start.is_none() && Rc::strong_count(&self.deletions) > 1 {
+        while tiered.tier().start.is_none() && self.tier_link.is_deleting() {
             runtime::sleep(DELETION_CHECK_INTERVAL).await;
         }
         let local_start = self.log().positions().start;
@@ -243,8 +246,8 @@ impl Partition {
     }
 
     /// Returns a guard for anything that may raise the local start offset.
-    pub(crate) fn begin_deletion(&self) -> Rc<()> {
-        Rc::clone(&self.deletions)
+    pub(crate) fn begin_deletion(&self) -> DeletionGuard {
+        self.tier_link.begin_deletion()
     }
 }
 

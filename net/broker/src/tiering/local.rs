@@ -79,9 +79,8 @@ impl Driver {
                 return Ok(());
             };
             let (state, confirmed) = planned?;
-            self.partition.is_restarting.set(true);
-            let restarted = Box::pin(self.restart(tier.end(), &state, confirmed)).await;
-            self.partition.is_restarting.set(false);
+            let restart = Box::pin(self.restart(tier.end(), &state, confirmed));
+            let restarted = self.partition.hold_during(restart).await;
             // The metadata may have changed meanwhile, so the replica needs its role in any case.
             (self.reassign)(&self.shard, &self.partition);
             restarted?;
