@@ -1,6 +1,7 @@
 //! Fetch, and the APIs that look up or delete offsets in a log.
 
 mod handler;
+mod memory;
 mod metrics;
 mod offsets;
 mod read;

@@ -16,6 +16,7 @@ use server::{Reservation, ResponseBudget};
 use types::limits::BATCH_SIZE_MAX_DEFAULT;
 use types::{ByteCount, ErrorCode, Monotonic, NodeId, Offset, ShardId, TopicPartition};
 
+use super::memory::{FirstBatch, Grant, MemoryNeed, Transfer};
 use super::session::{FetchParams, PartitionRef, TopicRef};
 use super::wake::subscribe;
 use super::watchlist::Watchlist;
@@ -23,7 +24,6 @@ use crate::api::{
     ByOwner, Group, RequestContext, check_epoch, check_leader, find_partition, on, op,
     partition_error_code, resolve,
 };
-use crate::mutants::{self, Mutant};
 use crate::partition::{Isolation, Partition, PartitionData, PartitionError};
 use crate::shard::{
     Delivery, READ_TIME_MAX, ReadBudget, ReadPart, Shard, ShardRequest, ShardResponse, WaitPart,
@@ -34,9 +34,6 @@ const PARTITION_HEAD_SIZE: usize = 48;
 
 /// The extra time allowed for an owning shard, which limits its reads itself.
 const OWNER_GRACE: Duration = Duration::from_secs(1);
-
-/// The longest wait for the memory of a tiered batch, before a response goes without it.
-const TIERED_WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// The replicas from which a consumer may read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,9 +162,8 @@ impl ReadPlan {
         positions
     }
 
-    /// Reads as much as fits in the available memory. If not even the first batch fits, it is sent
-    /// from its file. Waits for more memory only if that fails too. A tiered batch has no file, and
-    /// is left for the next fetch.
+    /// Reads as much as fits in the available memory, and reads again if not even the first batch
+    /// fits.
     pub(super) async fn gather_within(
         &self,
         shard: &Rc<Shard>,
@@ -175,38 +171,23 @@ impl ReadPlan {
         mut delivery: Option<Box<Delivery>>,
         response_budget: &ResponseBudget,
     ) -> (ReadResults, Reservation) {
-        let heads = ByteCount::from(self.parts.len() * PARTITION_HEAD_SIZE).0;
-        let (mut first_batch, mut is_tiered) = (ByteCount::ZERO, false);
-        let mut may_use_files = !mutants::is_on(Mutant::FetchWaitsForMemory);
+        let heads = ByteCount::from(self.parts.len() * PARTITION_HEAD_SIZE);
+        let mut need = MemoryNeed::new(heads, self.requested_size.min(self.size_max));
         loop {
-            let uses_files = first_batch > ByteCount::ZERO
-                && !response_budget.has_space_for_records(ByteCount(heads + first_batch.0))
-                && std::mem::take(&mut may_use_files);
-            let optional = self.requested_size.min(self.size_max);
-            let (memory, uses_files) = if uses_files && is_tiered {
-                Box::pin(reserve_tiered(
-                    response_budget,
-                    (heads, first_batch),
-                    optional,
-                ))
-                .await
-            } else {
-                let needed = ByteCount(heads + if uses_files { 0 } else { first_batch.0 });
-                (
-                    response_budget.for_fetch_response(needed, optional).await,
-                    uses_files,
-                )
-            };
+            let Grant { memory, transfer } = need.reserve(response_budget).await;
             let (mut outcomes, unknown) = self.look_up(watchlist, delivery.take());
             let owners = ByteCount::from(unknown.groups().len().max(1)).0;
-            let records = ByteCount(memory.size().0 - heads);
-            let checked_max = (records.0 / owners).max(first_batch.0).max(1);
+            let records = ByteCount(memory.size().0 - heads.0);
+            let checked_max = (records.0 / owners).max(need.first_batch_size().0).max(1);
             // Batches in the tail are already in memory, so they are charged only once it is known
             // which of them will be sent.
             let budget = ReadBudget {
                 size_max: self.size_max,
                 shared_max: records.max(response_budget.share()),
-                checked_max: ByteCount(if uses_files { 0 } else { checked_max }),
+                checked_max: match transfer {
+                    Transfer::FromMemory => ByteCount(checked_max),
+                    Transfer::FromFile | Transfer::Postponed => ByteCount::ZERO,
+                },
             };
             for (slots, results) in read_on_owners(shard, unknown, budget).await {
                 for (slot, result) in slots.into_iter().zip(results) {
@@ -218,10 +199,10 @@ impl ReadPlan {
             match (self.fit(outcomes)).within(records.max(response_budget.share())) {
                 Ok(mut gathered) => {
                     // Nothing would wake this fetch once there is memory.
-                    gathered.is_urgent |= uses_files && is_tiered;
+                    gathered.is_urgent |= transfer == Transfer::Postponed;
                     return (gathered, memory);
                 }
-                Err((size, tiered)) => (first_batch, is_tiered) = (first_batch.max(size), tiered),
+                Err(first_batch) => need.raise(first_batch),
             }
         }
     }
@@ -303,35 +284,21 @@ impl ReadPlan {
     }
 }
 
-/// Waits briefly for the memory of a tiered batch. Returns true if only that of the heads is granted.
-async fn reserve_tiered(
-    budget: &ResponseBudget,
-    (heads, batch): (u64, ByteCount),
-    optional: ByteCount,
-) -> (Reservation, bool) {
-    let whole = budget.for_fetch_response(ByteCount(heads + batch.0), optional);
-    match runtime::timeout(TIERED_WAIT_MAX, whole).await {
-        Ok(memory) => (memory, false),
-        Err(_) => (
-            budget.for_fetch_response(ByteCount(heads), optional).await,
-            true,
-        ),
-    }
-}
-
 impl ReadResults {
     /// Drops the chunks that exceed `memory_max`, because a slow client may pin the memory for a
     /// long time.
     ///
-    /// The first batch is never dropped (KIP-74). If it does not fit, this fails with the amount of
-    /// memory that it needs, and with whether it is tiered.
-    fn within(mut self, mut memory_max: ByteCount) -> Result<Self, (ByteCount, bool)> {
+    /// The first batch is never dropped (KIP-74). This fails if it does not fit.
+    fn within(mut self, mut memory_max: ByteCount) -> Result<Self, FirstBatch> {
         self.size = ByteCount::ZERO;
         for data in self.outcomes.iter_mut().flatten() {
             data.fit_memory(&mut memory_max);
             self.size.0 += data.size.0;
             if self.size == ByteCount::ZERO && data.needs_memory > ByteCount::ZERO {
-                return Err((data.needs_memory, data.is_tiered));
+                return Err(FirstBatch {
+                    size: data.needs_memory,
+                    is_tiered: data.is_tiered,
+                });
             }
         }
         Ok(self)
@@ -462,7 +429,10 @@ struct Reads<'a> {
 }
 
 /// The shares of `left` and `checked_left` that are reserved for one read.
-type Reserved = (ByteCount, ByteCount);
+struct Reserved {
+    size: ByteCount,
+    checked: ByteCount,
+}
 
 /// Serves the reads that a fetch on another shard has sent to this one.
 pub(crate) fn serve_read(
@@ -537,7 +507,11 @@ async fn read_each(
                 let read = Box::pin(async move { owned.read(from, size_max, memory_max).await });
                 shard.read_from_disk(&partition, deadline, read).await
             });
-            reads.in_flight.push((slot, (size_max, memory_max), read));
+            let reserved = Reserved {
+                size: size_max,
+                checked: memory_max,
+            };
+            reads.in_flight.push((slot, reserved, read));
         }
         runtime::yield_if_due().await;
     }
@@ -585,9 +559,9 @@ impl Reads<'_> {
     /// Waits for the reads in flight.
     async fn finish(&mut self) {
         let (mut slots, mut reads) = (Vec::new(), Vec::new());
-        for (slot, (size, memory), read) in self.in_flight.drain(..) {
-            self.left.0 += size.0;
-            self.checked_left.0 += memory.0;
+        for (slot, reserved, read) in self.in_flight.drain(..) {
+            self.left.0 += reserved.size.0;
+            self.checked_left.0 += reserved.checked.0;
             slots.push(slot);
             reads.push(read);
         }
