@@ -17,6 +17,8 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Write a first perf.toml
+    Init(Init),
     /// Compare two revisions
     Compare(Compare),
     /// Compare a revision with itself to measure the noise on this machine
@@ -25,6 +27,13 @@ pub(crate) enum Command {
     Bisect(Bisect),
     /// Show the lasting cost changes in a history file
     History(History),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Init {
+    /// Path to the Git repository
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    pub(crate) repo: PathBuf,
 }
 
 /// Options shared by all subcommands that run scenarios.
@@ -92,6 +101,10 @@ pub(crate) enum Format {
     Text,
     Markdown,
     Json,
+    /// The head's figures in the Bencher Metric Format, version 0
+    Bencher,
+    /// The same in version 1
+    BencherV1,
 }
 
 #[derive(Debug, Args)]
@@ -123,6 +136,9 @@ pub(crate) struct History {
     /// Write an HTML page with charts
     #[arg(long, value_name = "FILE")]
     pub(crate) html: Option<PathBuf>,
+    /// Write otava.yaml and CSV files for Apache Otava to this directory
+    #[arg(long, value_name = "DIR")]
+    pub(crate) otava: Option<PathBuf>,
 }
 
 /// Parses `5` or `5%`.

@@ -4,15 +4,18 @@ use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use crate::args::{Bisect, Calibrate, Command, Compare, Format, History, Setup};
+use crate::args::{Bisect, Calibrate, Command, Compare, Format, History, Init, Setup};
 use crate::bisect::bisect;
 use crate::cache::Cache;
 use crate::comparator::{Comparator, Revisions};
 use crate::config::Config;
 use crate::error::Error;
 use crate::history;
+use crate::init::init;
 use crate::process::Interrupt;
-use crate::report::{Allowance, Comparison, Outcome, Report, markdown, percent, table, text};
+use crate::report::{
+    Allowance, Comparison, Outcome, Report, Version, bencher, markdown, percent, table, text,
+};
 use crate::repository::Repository;
 
 /// The default locations of the scenario file, relative to the repository root.
@@ -20,11 +23,25 @@ const CONFIGS: &[&str] = &["perf.toml", "perf/scenarios.toml"];
 
 pub(crate) fn run(command: &Command) -> Result<Outcome, Error> {
     match command {
+        Command::Init(options) => start(options),
         Command::Compare(options) => compare(options),
         Command::Calibrate(options) => calibrate(options),
         Command::Bisect(options) => find(options),
         Command::History(options) => show(options),
     }
+}
+
+fn start(options: &Init) -> Result<Outcome, Error> {
+    let repository = Repository::find(&options.repo)?;
+    // A new file must not hide one in the other location.
+    let file = default_config(&repository).unwrap_or_else(|| repository.top().join(CONFIGS[0]));
+    init(repository.top(), &file)?;
+    println!(
+        "Wrote {}. Edit its build and start commands, and then run:\n\n    \
+         riverrun-perf compare --base HEAD",
+        file.display()
+    );
+    Ok(Outcome::Passed)
 }
 
 fn compare(options: &Compare) -> Result<Outcome, Error> {
@@ -43,10 +60,17 @@ fn compare(options: &Compare) -> Result<Outcome, Error> {
     };
     let report = Report::new(&comparison, allowance);
     let line = serde_json::to_string(&report)?;
+    // Bencher's format has no place for the sentence.
+    let export = |version| {
+        eprintln!("{}", report.summary);
+        println!("{}", bencher(&comparison, version));
+    };
     match options.format {
         Format::Text => print!("{}", text(&report)),
         Format::Markdown => print!("{}", markdown(&report)),
         Format::Json => println!("{line}"),
+        Format::Bencher => export(Version::Zero),
+        Format::BencherV1 => export(Version::One),
     }
     if let Some(file) = &options.append {
         append(file, &line)?;
@@ -91,9 +115,12 @@ fn find(options: &Bisect) -> Result<Outcome, Error> {
 }
 
 fn show(options: &History) -> Result<Outcome, Error> {
-    let all = history::read(&options.file)?;
-    for series in &all {
-        println!("{}: {} results", series.scenario, series.points.len());
+    let history = history::read(&options.file)?;
+    for violation in &history.violations {
+        println!("{violation}");
+    }
+    for series in &history.series {
+        println!("{}: {} results", series.name(), series.points.len());
         for change in &series.changes {
             let point = &series.points[change.at];
             let size = percent(change.ratio);
@@ -101,7 +128,10 @@ fn show(options: &History) -> Result<Outcome, Error> {
         }
     }
     if let Some(file) = &options.html {
-        fs::write(file, history::page(&all)).map_err(Error::file(file))?;
+        fs::write(file, history::page(&history)).map_err(Error::file(file))?;
+    }
+    if let Some(dir) = &options.otava {
+        history::otava(&history.series, dir)?;
     }
     Ok(Outcome::Passed)
 }
@@ -128,13 +158,18 @@ fn config_file(setup: &Setup, repository: &Repository) -> Result<PathBuf, Error>
     if let Some(file) = &setup.config {
         return Ok(file.clone());
     }
-    let mut files = CONFIGS.iter().map(|file| repository.top().join(file));
-    files.find(|file| file.exists()).ok_or_else(|| {
+    default_config(repository).ok_or_else(|| {
         let paths = CONFIGS.join(" or ");
         Error::Usage(format!(
-            "the repository has no {paths}; --config names another file"
+            "the repository has no {paths}; `riverrun-perf init` writes one, and --config names \
+             another file"
         ))
     })
+}
+
+fn default_config(repository: &Repository) -> Option<PathBuf> {
+    let mut files = CONFIGS.iter().map(|file| repository.top().join(file));
+    files.find(|file| file.exists())
 }
 
 fn cache_dir(setup: &Setup, repository: &Repository) -> PathBuf {

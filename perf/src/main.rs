@@ -27,6 +27,7 @@ mod config;
 mod error;
 mod figures;
 mod history;
+mod init;
 mod judgement;
 mod load;
 mod measurements;

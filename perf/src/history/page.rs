@@ -2,7 +2,8 @@
 
 use perf::statistics::real;
 
-use super::series::{Change, Point, Series};
+use super::series::{Change, History, Point, Series};
+use crate::figures::is_rate;
 use crate::report::{amount, percent, title};
 
 /// The size of a chart in SVG units. The chart is stretched to the width of the page.
@@ -17,8 +18,9 @@ const STYLE: &str = "\
 body { font: 1rem/1.5 system-ui, sans-serif; max-width: 60rem; margin: 0 auto; padding: 1rem; }
 h1 { font-size: 1.5rem; } h2 { font-size: 1.15rem; margin: 2.5rem 0 0; overflow-wrap: anywhere; }
 p { margin: .25rem 0; }
-svg { width: 100%; height: 12rem; display: block; margin: .5rem 0;
-  border: solid var(--faint); border-width: 1px 0; }
+.chart { width: calc(100% - 8rem); height: 12rem; display: block; margin: .5rem 0 2rem 8rem; overflow: visible; }
+.chart text { fill: currentColor; font-size: .8rem; }
+.grid { stroke: var(--faint); }
 svg * { vector-effect: non-scaling-stroke; fill: none; stroke-linecap: round; }
 .cost { stroke: var(--line); stroke-width: 1.5; }
 .point { stroke: var(--line); stroke-width: 7; }
@@ -28,8 +30,10 @@ ul { padding-left: 1.2rem; } li { overflow-wrap: anywhere; }
 code { font-size: .9em; }
 ";
 
-pub(crate) fn page(all: &[Series]) -> String {
-    let sections: String = all.iter().map(section).collect();
+pub(crate) fn page(history: &History) -> String {
+    let violation = |it: &String| format!("<p class=\"worse\"><b>{}</b></p>\n", escaped(it));
+    let violations: String = history.violations.iter().map(violation).collect();
+    let sections: String = history.series.iter().map(section).collect();
     let sections = if sections.is_empty() {
         "<p>There are no results.</p>\n".to_owned()
     } else {
@@ -38,8 +42,8 @@ pub(crate) fn page(all: &[Series]) -> String {
     format!(
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width\">\n<title>Performance</title>\n\
-         <style>\n{STYLE}</style>\n<h1>Performance</h1>\n\
-         <p>Lower is better. A dashed line marks a lasting change. Hover over a point to see its revision.</p>\n\
+         <style>\n{STYLE}</style>\n<h1>Performance</h1>\n{violations}\
+         <p>Lower is better, except for rates. A dashed line marks a lasting change. Hover over a point to see its revision.</p>\n\
          {sections}</html>\n"
     )
 }
@@ -53,7 +57,7 @@ fn section(series: &Series) -> String {
     let changes: String = series
         .changes
         .iter()
-        .map(|change| list_item(change, &series.points[change.at]))
+        .map(|change| list_item(series, change))
         .collect();
     let changes = if changes.is_empty() {
         "<p>No lasting changes.</p>\n".to_owned()
@@ -63,7 +67,7 @@ fn section(series: &Series) -> String {
     let latest = series.points.last().map_or(0.0, |point| point.cost);
     format!(
         "<h2>{}</h2>\n<p>{}: latest {}, range {} to {}; {}</p>\n{}{changes}",
-        escaped(&series.scenario),
+        escaped(&series.name()),
         escaped(title(&series.figure)),
         amount(&series.figure, latest),
         amount(&series.figure, min),
@@ -73,8 +77,9 @@ fn section(series: &Series) -> String {
     )
 }
 
-fn list_item(change: &Change, point: &Point) -> String {
-    let class = if change.ratio > 1.0 {
+fn list_item(series: &Series, change: &Change) -> String {
+    let point = &series.points[change.at];
+    let class = if (change.ratio < 1.0) == is_rate(&series.figure) {
         "worse"
     } else {
         "better"
@@ -106,22 +111,47 @@ fn chart(series: &Series, min: f64, max: f64) -> String {
     });
     let marks = points().map(|(index, point)| {
         format!(
-            "<path class=\"point\" d=\"M{:.1} {:.1}h0\"><title>{} {} {}</title></path>\n",
+            "<path class=\"point\" d=\"M{:.1} {:.1}h0\"><title>{} {} {} {}</title></path>\n",
             x(index),
             y(point.cost),
             amount(&series.figure, point.cost),
+            point.time.date(),
             escaped(&point.revision),
             escaped(&point.subject)
         )
     });
+    let values = [-0.5, 0.0, 0.5].map(|share| {
+        let value = f64::midpoint(min, max) + share * span;
+        let (y, label) = (y(value) / HEIGHT * 100.0, amount(&series.figure, value));
+        format!(
+            "<line class=\"grid\" x2=\"100%\" y1=\"{y:.1}%\" y2=\"{y:.1}%\"/>\
+             <text x=\"-8\" y=\"{y:.1}%\" dy=\".35em\" text-anchor=\"end\">{label}</text>\n"
+        )
+    });
+    // The labels are outside the inner element, which would stretch them.
     format!(
-        "<svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" preserveAspectRatio=\"none\" role=\"img\" aria-label=\"{}\">\n\
-         {}<polyline class=\"cost\" points=\"{}\"/>\n{}</svg>\n",
-        escaped(&format!("{} over time", series.scenario)),
+        "<svg class=\"chart\" role=\"img\" aria-label=\"{}\">\n{}{}\
+         <svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" preserveAspectRatio=\"none\">\n\
+         {}<polyline class=\"cost\" points=\"{}\"/>\n{}</svg></svg>\n",
+        escaped(&format!("{} over time", series.name())),
+        values.concat(),
+        dates(&series.points),
         changes.collect::<String>(),
         line.join(" "),
         marks.collect::<String>()
     )
+}
+
+/// Labels the horizontal axis with the dates of the first and the last point.
+fn dates(points: &[Point]) -> String {
+    let label = |(point, x, anchor): (Option<&Point>, u8, &str)| {
+        let date = point?.time.date();
+        Some(format!(
+            "<text x=\"{x}%\" y=\"100%\" dy=\"1em\" text-anchor=\"{anchor}\">{date}</text>\n"
+        ))
+    };
+    let ends = [(points.first(), 0, "start"), (points.last(), 100, "end")];
+    ends.into_iter().filter_map(label).collect()
 }
 
 /// Escapes text for HTML content and attribute values.
@@ -148,11 +178,12 @@ mod tests {
         let series = Series {
             scenario: "a\"b".to_owned(),
             figure: "instructions".to_owned(),
+            is_cost: true,
             processor: "x".to_owned(),
             points: Vec::new(),
             changes: Vec::new(),
         };
-        assert!(page(&[series]).contains("aria-label=\"a&quot;b over time\""));
+        assert!(section(&series).contains("aria-label=\"a&quot;b over time\""));
         assert_eq!(escaped("<script>&"), "&lt;script&gt;&amp;");
     }
 }

@@ -1,14 +1,16 @@
 //! Groups the results in a history file into one time series per scenario, figure and CPU model.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
 use perf::statistics::{median, real};
+use time::UtcDateTime;
 
 use super::changes::changes;
 use crate::error::Error;
-use crate::report::{Comparison, Kind};
+use crate::report::{Allowance, Comparison, Cost, Kind, Outcome, Report, Scenario, title};
 use crate::repository::Revision;
 
 /// The minimum number of results that establish a new level in a load scenario.
@@ -17,18 +19,39 @@ const LEVEL_MIN: usize = 3;
 /// 99 % of normally distributed values lie within this many standard deviations of the mean.
 const WITHIN_99: f64 = 2.576;
 
-/// The cost of one scenario over time.
+/// The contents of a history file.
+#[derive(Debug)]
+pub(crate) struct History {
+    /// One sentence for each head that had wrong records, and therefore no figures.
+    pub(crate) violations: Vec<String>,
+    pub(crate) series: Vec<Series>,
+}
+
+/// One deciding figure of a scenario over time.
 #[derive(Clone, Debug)]
 pub(crate) struct Series {
     pub(crate) scenario: String,
     pub(crate) figure: String,
+    /// Whether the figure is the scenario's main one.
+    pub(crate) is_cost: bool,
     pub(crate) processor: String,
     pub(crate) points: Vec<Point>,
     pub(crate) changes: Vec<Change>,
 }
 
+impl Series {
+    pub(crate) fn name(&self) -> String {
+        if self.is_cost {
+            return self.scenario.clone();
+        }
+        format!("{}, {}", self.scenario, title(&self.figure))
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Point {
+    /// The time of the comparison.
+    pub(crate) time: UtcDateTime,
     pub(crate) revision: String,
     pub(crate) subject: String,
     pub(crate) cost: f64,
@@ -46,7 +69,7 @@ pub(crate) struct Change {
 }
 
 /// Reads a history file, which has one JSON result per line.
-pub(crate) fn read(file: &Path) -> Result<Vec<Series>, Error> {
+pub(crate) fn read(file: &Path) -> Result<History, Error> {
     let text = fs::read_to_string(file).map_err(Error::file(file))?;
     let mut comparisons = Vec::new();
     for (index, line) in text.lines().enumerate() {
@@ -58,48 +81,75 @@ pub(crate) fn read(file: &Path) -> Result<Vec<Series>, Error> {
             comparisons.push(comparison);
         }
     }
-    Ok(series(&comparisons))
+    Ok(History {
+        violations: comparisons.iter().filter_map(violation).collect(),
+        series: series(&comparisons),
+    })
+}
+
+fn violation(comparison: &Comparison) -> Option<String> {
+    let report = Report::new(comparison, Allowance::default());
+    let head = comparison.head.short();
+    (report.outcome == Outcome::Wrong).then(|| format!("{head}: {}", report.summary))
 }
 
 fn series(comparisons: &[Comparison]) -> Vec<Series> {
     let mut all: BTreeMap<_, (Kind, Vec<Point>)> = BTreeMap::new();
     for comparison in comparisons {
+        let time = i64::try_from(comparison.time).ok();
+        let time = time.and_then(|it| UtcDateTime::from_unix_timestamp(it).ok());
         for scenario in &comparison.scenarios {
-            let Some(cost) = &scenario.cost else { continue };
-            // A result with too few pairs has no threshold, and would look like a change.
-            let Some(visible) = cost.visible else {
-                continue;
-            };
-            let processor = comparison.machine.processor.clone();
-            let key = (
-                scenario.name.clone(),
-                cost.compared.figure.clone(),
-                processor,
-            );
-            let (_, points) = all.entry(key).or_insert((scenario.kind, Vec::new()));
-            let point = |revision: &Revision, cost_of| Point {
-                revision: revision.short().to_owned(),
-                subject: revision.subject.clone().unwrap_or_default(),
-                cost: cost_of,
-                visible: visible.ln(),
-            };
-            if points.is_empty() {
-                points.push(point(&comparison.base, cost.compared.base));
+            for cost in figures(scenario) {
+                // A result with too few pairs has no threshold, and would look like a change.
+                let Some(visible) = cost.visible else {
+                    continue;
+                };
+                let (figure, processor) = (&cost.compared.figure, &comparison.machine.processor);
+                let key = (
+                    &scenario.name,
+                    Reverse(is_cost(scenario, cost)),
+                    figure,
+                    processor,
+                );
+                let (_, points) = all.entry(key).or_insert((scenario.kind, Vec::new()));
+                let point = |revision: &Revision, cost| Point {
+                    time: time.unwrap_or(UtcDateTime::MAX),
+                    revision: revision.short().to_owned(),
+                    subject: revision.subject.clone().unwrap_or_default(),
+                    cost,
+                    visible: visible.ln(),
+                };
+                if points.is_empty() {
+                    points.push(point(&comparison.base, cost.compared.base));
+                }
+                points.push(point(&comparison.head, cost.compared.head));
             }
-            points.push(point(&comparison.head, cost.compared.head));
         }
     }
     let mut series = Vec::new();
-    for ((scenario, figure, processor), (kind, points)) in all {
+    for ((scenario, Reverse(is_cost), figure, processor), (kind, points)) in all {
         series.push(Series {
-            scenario,
-            figure,
-            processor,
+            scenario: scenario.clone(),
+            figure: figure.clone(),
+            is_cost,
+            processor: processor.clone(),
             changes: significant_changes(kind, &points),
             points,
         });
     }
     series
+}
+
+/// Returns a scenario's cost, and then its other deciding figures.
+fn figures(scenario: &Scenario) -> impl Iterator<Item = &Cost> {
+    let others = scenario.decided.iter().map(|it| &it.cost);
+    let others = others.filter(|it| !is_cost(scenario, it));
+    scenario.cost.iter().chain(others)
+}
+
+fn is_cost(scenario: &Scenario, figure: &Cost) -> bool {
+    let cost = scenario.cost.as_ref();
+    cost.is_some_and(|it| it.compared.figure == figure.compared.figure)
 }
 
 /// Finds the changes that exceed the average detection threshold of the points.
@@ -131,6 +181,7 @@ mod tests {
 
     fn points(costs: &[f64]) -> Vec<Point> {
         let point = |&cost| Point {
+            time: UtcDateTime::UNIX_EPOCH,
             revision: String::new(),
             subject: String::new(),
             cost,

@@ -123,6 +123,7 @@ fn passed(all: &[Scenario], gap: Option<String>) -> String {
     let mut clauses = vec![match (regression(all, 0.0), &gap, better) {
         (Some(regression), ..) => format!("--allow accepts that {regression}"),
         (None, None, Some(better)) => better,
+        _ if all.iter().all(|it| it.decided.is_empty()) => "nothing was compared".to_owned(),
         (None, ..) => "no regression was found".to_owned(),
     }];
     clauses.extend(gap.map(|gap| format!("--allow-unmeasured accepts that {gap}")));

@@ -63,6 +63,13 @@ pub(crate) fn title(figure: &str) -> &str {
     }
 }
 
+/// Returns a name that is safe in other tools and as a file name, such as `latency-p99-us`.
+pub(crate) fn slug(name: &str) -> String {
+    let words = name.split(|c: char| !c.is_alphanumeric());
+    let words: Vec<_> = words.filter(|it| !it.is_empty()).collect();
+    words.join("-")
+}
+
 /// Formats a count with its noun, such as `1 pair` or `2 pairs`.
 pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })

@@ -10,6 +10,8 @@
 
 mod bisect_history;
 mod compare;
+mod exports;
+mod init;
 mod interrupt;
 mod misuse;
 mod support;

@@ -16,8 +16,9 @@ fn discarded_runs_do_not_pass_unless_that_is_allowed() {
     let sentence = "Not measured: in produce, no pair of runs was valid.";
     assert_eq!(fixture.gate(&[]).summary(), (3, sentence));
     let allowed = fixture.gate(&["--allow-unmeasured"]);
-    let says_so = allowed.summary().1.contains("no pair of runs was valid");
-    assert!(allowed.code == Some(0) && says_so, "{allowed:?}");
+    let accepted = "Passed: nothing was compared; --allow-unmeasured accepts that in produce, no \
+                    pair of runs was valid.";
+    assert_eq!(allowed.summary(), (0, accepted));
     let mut calibrate = fixture.command("calibrate");
     let calibration = Outcome::of(&calibrate.args(["--kind", "load"]).output().unwrap());
     assert_eq!(calibration.summary(), (3, sentence));
