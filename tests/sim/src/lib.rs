@@ -19,13 +19,14 @@ mod arguments;
 mod campaign;
 mod checkers;
 mod command;
+mod harness;
 mod history;
 mod mutant;
-mod node;
 mod outcome;
 mod payload;
 mod rng;
 mod run;
+mod scenarios;
 mod store;
 mod work;
 

@@ -7,7 +7,8 @@ use std::str::FromStr;
 
 use crate::checkers::Violation;
 use crate::outcome::{Outcome, Tally, Verbosity};
-use crate::{node, store};
+use crate::scenarios::{cluster, mirror, node, operations, tiered, transactions};
+use crate::store;
 
 thread_local! {
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
@@ -93,15 +94,17 @@ impl SimRun {
     /// Executes the run. A panic in the broker, such as a failed assertion, counts as a violation.
     pub(crate) fn execute(self, verbosity: Verbosity) -> Outcome {
         let result = panic::catch_unwind(AssertUnwindSafe(|| match self.kind {
-            Kind::Node => node::run_single(self.seed, verbosity),
+            Kind::Node => node::run(self.seed, verbosity),
             Kind::Storage => store::run(self.seed, verbosity),
-            Kind::Cluster => node::run_cluster(self.seed, verbosity),
-            Kind::Operations => node::run_operations(self.seed, verbosity),
-            Kind::Transactions => node::run_transactions(self.seed, verbosity),
-            Kind::Queues => node::run_queues(self.seed, verbosity),
-            Kind::Mirror => node::run_mirror(self.seed, verbosity),
-            Kind::Tiered if self.seed % 3 == 2 => node::run_tiered_queues(self.seed, verbosity),
-            Kind::Tiered => node::run_tiered(self.seed, verbosity),
+            Kind::Cluster => cluster::run(self.seed, verbosity),
+            Kind::Operations => operations::run_operations(self.seed, verbosity),
+            Kind::Transactions => transactions::run(self.seed, verbosity),
+            Kind::Queues => transactions::run_with_queues(self.seed, verbosity),
+            Kind::Mirror => mirror::run_mirror(self.seed, verbosity),
+            Kind::Tiered if self.seed % 3 == 2 => {
+                transactions::run_with_tiers(self.seed, verbosity)
+            }
+            Kind::Tiered => tiered::run_tiered(self.seed, verbosity),
         }));
         result.unwrap_or_else(|_| Outcome {
             violations: vec![Violation {

@@ -1,0 +1,6 @@
+//! A cluster run.
+
+mod clients;
+mod run;
+
+pub(crate) use run::run;

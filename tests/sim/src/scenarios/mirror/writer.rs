@@ -1,0 +1,358 @@
+//! Producers, some of which commit a group's offsets after their writes. A producer starts over with
+//! a new ID or epoch after any error, so it needs to understand none of them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use client::admin::{self, Committed, NAMES_VERSION_MAX, PartitionKey};
+use mirror::Side;
+use record::{BatchBuilder, Compression, Header, NewRecord};
+use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
+use wire::messages::find_coordinator::{KEY_GROUP, KEY_TRANSACTION};
+use wire::messages::{
+    add_offsets_to_txn, add_partitions_to_txn, end_txn, init_producer_id, produce,
+    txn_offset_commit,
+};
+
+use super::caller::Caller;
+use super::ledger::{Commit, Observation, Written};
+use super::logs::NUMBER_HEADER;
+use super::plan::{COMPACTED, RECREATED, TAKEN};
+use crate::harness::link::pause;
+
+const TRANSACTION_TIMEOUT_MS: i32 = 2_000;
+
+/// The number of keys that the source's producers use. Those of the target never repeat a key.
+const KEYS: usize = 12;
+
+/// The number of times that an idempotent producer sends a batch.
+const ATTEMPTS_MAX: usize = 8;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Plain,
+    Idempotent,
+    /// Has this transactional ID.
+    Transactional(&'static str),
+}
+
+pub(super) struct Writer {
+    caller: Caller,
+    kind: Kind,
+    pub(super) acks: i16,
+    group: Option<&'static str>,
+    identity: Option<(i64, i16)>,
+    /// Whether this instance uses version 1 of the transaction protocol, which keeps its epoch.
+    is_v1: bool,
+    sequences: BTreeMap<PartitionKey, Sequence>,
+    /// The last acknowledged offset in each partition that the target must get.
+    outputs: BTreeMap<PartitionKey, i64>,
+}
+
+impl Writer {
+    pub(super) fn new(caller: Caller, kind: Kind, group: Option<&'static str>) -> Self {
+        Self {
+            caller,
+            kind,
+            acks: -1,
+            group,
+            identity: None,
+            is_v1: true,
+            sequences: BTreeMap::new(),
+            outputs: BTreeMap::new(),
+        }
+    }
+
+    /// Works whenever its cluster is open, until its host is killed.
+    pub(super) async fn run(mut self) {
+        loop {
+            self.caller.begin().await;
+            if Box::pin(self.work()).await.is_none() || self.caller.rng.percent(10) {
+                self.identity = None;
+            }
+            self.caller.rest(self.caller.state.plan.idle_max_ms).await;
+        }
+    }
+
+    async fn work(&mut self) -> Option<()> {
+        if self.identity.is_none() && self.kind != Kind::Plain {
+            self.initialize().await?;
+        }
+        let state = self.caller.state.clone();
+        let transaction = self.next_transaction();
+        for _ in 0..self.caller.rng.between(1, 4) {
+            let key = self.caller.pick(&self.caller.site().partitions())?;
+            Box::pin(self.write(&key, transaction)).await?;
+            if transaction.is_some() && self.caller.rng.percent(state.plan.linger_percent) {
+                pause(&mut self.caller.rng, 0, 500).await;
+            }
+        }
+        if let Some(group) = self.group.filter(|_| !state.are_groups_stopped.get()) {
+            Box::pin(self.commit_offset(group)).await?;
+        }
+        let Some(transaction) = transaction else {
+            return Some(());
+        };
+        // A producer that vanishes leaves its transaction to its successor.
+        self.caller.rng.percent(95).then_some(())?;
+        let commits = self.caller.rng.percent(70);
+        state.ledger.borrow_mut().may_commit[transaction] = commits;
+        self.end(commits).await
+    }
+
+    /// Starts a new instance, which writes one batch and leaves its transaction open.
+    pub(super) async fn write_first(&mut self, key: &PartitionKey) -> Option<()> {
+        self.initialize().await?;
+        let transaction = self.next_transaction();
+        Box::pin(self.write(key, transaction)).await
+    }
+
+    fn next_transaction(&self) -> Option<usize> {
+        self.transactional_id()?;
+        let may_commit = &mut self.caller.state.ledger.borrow_mut().may_commit;
+        may_commit.push(false);
+        Some(may_commit.len() - 1)
+    }
+
+    fn transactional_id(&self) -> Option<&'static str> {
+        match self.kind {
+            Kind::Transactional(id) => Some(id),
+            Kind::Plain | Kind::Idempotent => None,
+        }
+    }
+
+    async fn initialize(&mut self) -> Option<()> {
+        let request = init_producer_id::Request {
+            transactional_id: self.transactional_id().map(str::to_owned),
+            transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
+            producer_id: -1,
+            producer_epoch: -1,
+        };
+        let succeeds = |it: &init_producer_id::Response| it.error_code == 0;
+        let response = if let Some(id) = self.transactional_id() {
+            let caller = &mut self.caller;
+            (caller.call_coordinator((KEY_TRANSACTION, id), (&request, 4), succeeds)).await?
+        } else {
+            self.caller.call_any(&request).await.filter(succeeds)?
+        };
+        self.identity = Some((response.producer_id, response.producer_epoch));
+        self.is_v1 = self.caller.rng.percent(60);
+        self.sequences.clear();
+        Some(())
+    }
+
+    /// Writes one batch, and returns `None` unless it was acknowledged.
+    pub(super) async fn write(
+        &mut self,
+        key: &PartitionKey,
+        transaction: Option<usize>,
+    ) -> Option<()> {
+        if transaction.is_some() && self.is_v1 {
+            self.add_partition(key).await?;
+        }
+        let (numbers, batch) = self.build(key, transaction);
+        let request = produce::Request {
+            transactional_id: self.transactional_id().map(str::to_owned),
+            acks: self.acks,
+            timeout_ms: 1_000,
+            topic_data: vec![produce::TopicData {
+                name: key.0.clone(),
+                partition_data: vec![produce::PartitionData {
+                    index: key.1,
+                    records: Some(batch),
+                }],
+                ..Default::default()
+            }],
+        };
+        let version_max = if self.is_v1 { 11 } else { 12 };
+        for _ in 0..self.identity.map_or(1, |_| ATTEMPTS_MAX) {
+            let leadership = self.caller.site().leadership(key);
+            let response = self.caller.call_leader(key, &request, version_max).await;
+            let topics = response.into_iter().flat_map(|it| it.responses);
+            let mut results = topics.flat_map(|it| it.partition_responses);
+            if let Some(result) = results.find(|it| it.error_code == 0) {
+                self.acknowledge(key, result.base_offset, numbers);
+                if let Some(&offset) = self.outputs.get(key).filter(|_| self.acks == 1) {
+                    let unreplicated = &mut self.caller.state.ledger.borrow_mut().unreplicated;
+                    unreplicated.insert((key.clone(), offset), leadership);
+                }
+                return Some(());
+            }
+            pause(&mut self.caller.rng, 5, 100).await;
+        }
+        None
+    }
+
+    /// Returns the numbers of a few new records, and their batch.
+    fn build(&mut self, key: &PartitionKey, transaction: Option<usize>) -> (Vec<usize>, Bytes) {
+        let (side, rng) = (self.caller.side, &mut self.caller.rng);
+        let count: u8 = rng.pick(&[1, 1, 1, 2, 5]);
+        let compression = rng.pick(&[Compression::None, Compression::None, Compression::Lz4]);
+        let mut builder = BatchBuilder::new(compression);
+        if let Some((id, epoch)) = self.identity {
+            let next = self.sequences.entry(key.clone()).or_insert(Sequence::ZERO);
+            builder = builder.with_producer(record::Producer {
+                id: ProducerId(id),
+                epoch: ProducerEpoch(epoch),
+                base_sequence: std::mem::replace(next, next.after(count.into())),
+            });
+        }
+        if transaction.is_some() {
+            builder = builder.transactional();
+        }
+        let written = &mut self.caller.state.ledger.borrow_mut().written;
+        let numbers: Vec<usize> = (written.len()..).take(count.into()).collect();
+        for &number in &numbers {
+            written.push(Written { side, transaction });
+            let record_key = match side {
+                Side::Source => rng.index(KEYS),
+                Side::Target => KEYS + number,
+            };
+            let is_tombstone = side == Side::Source && key.0 == COMPACTED && rng.percent(25);
+            let value = number.to_be_bytes().repeat(rng.pick(&[1, 1, 10, 80]));
+            let record = NewRecord {
+                timestamp: runtime::wall_clock(),
+                key: Some(&record_key.to_be_bytes()),
+                value: (!is_tombstone).then_some(&value),
+                headers: &[Header {
+                    key: NUMBER_HEADER,
+                    value: Some(&value[..size_of::<usize>()]),
+                }],
+            };
+            builder.push(&record).expect("a few records fit in a batch");
+        }
+        (numbers, builder.build().expect("the batch has records"))
+    }
+
+    fn acknowledge(&mut self, key: &PartitionKey, base_offset: i64, numbers: Vec<usize>) {
+        let state = &self.caller.state;
+        state.ledger.borrow_mut().batches += 1;
+        for (offset, number) in (base_offset..).zip(numbers) {
+            if self.caller.side == Side::Target {
+                let log = state.target.log(key);
+                let log = log.expect("a topic that accepts records is never deleted");
+                state.observe(Observation::Acknowledged(log, offset, number));
+            } else if key.0 != RECREATED && key.0 != TAKEN {
+                self.outputs.insert(key.clone(), offset);
+            }
+        }
+    }
+
+    async fn add_partition(&mut self, (name, index): &PartitionKey) -> Option<()> {
+        let (id, identity) = (self.transactional_id()?, self.identity?);
+        let request = add_partitions_to_txn::Request {
+            v3_and_below_transactional_id: id.to_owned(),
+            v3_and_below_producer_id: identity.0,
+            v3_and_below_producer_epoch: identity.1,
+            v3_and_below_topics: vec![add_partitions_to_txn::Topic {
+                name: name.clone(),
+                partitions: vec![*index],
+            }],
+        };
+        let succeeds = |response: &add_partitions_to_txn::Response| {
+            let topics = response.results_by_topic_v3_and_below.iter();
+            let mut results = topics.flat_map(|it| &it.results_by_partition);
+            results.any(|it| it.partition_error_code == 0)
+        };
+        let added = (self.caller).call_coordinator((KEY_TRANSACTION, id), (&request, 3), succeeds);
+        added.await.map(drop)
+    }
+
+    /// Commits an offset near the end of a partition. Some offsets go back, and some lie beyond it.
+    pub(super) async fn commit_offset(&mut self, group: &'static str) -> Option<()> {
+        let key = self.caller.pick(&self.caller.site().partitions())?;
+        let site = self.caller.site();
+        let (log, (_, leader_epoch)) = (site.log(&key)?, site.leadership(&key)?);
+        let distance = self.caller.rng.pick(&[0, 0, 0, 0, 0, -1, -1, -2, -20, 3]);
+        let committed = {
+            let mut ledger = self.caller.state.ledger.borrow_mut();
+            let offset = Offset::new(ledger.bounds(log).high_watermark + distance);
+            let offset = offset.unwrap_or(Offset::ZERO);
+            ledger.commits.push(Commit {
+                side: self.caller.side,
+                group,
+                log,
+                offset: offset.get(),
+                outputs: self.outputs.clone(),
+            });
+            Committed {
+                offset,
+                leader_epoch: LeaderEpoch::new(leader_epoch),
+                metadata: (ledger.commits.len() - 1).to_string(),
+            }
+        };
+        if self.transactional_id().is_some() {
+            return self.commit_in_transaction(group, key, committed).await;
+        }
+        let request = admin::commit_offsets(group, &BTreeMap::from([(key, committed)]));
+        let call = (&request, NAMES_VERSION_MAX);
+        let committed = self
+            .caller
+            .call_coordinator((KEY_GROUP, group), call, |it| {
+                it.topics[0].partitions[0].error_code == 0
+            });
+        committed.await.map(drop)
+    }
+
+    async fn commit_in_transaction(
+        &mut self,
+        group: &str,
+        (name, partition_index): PartitionKey,
+        committed: Committed,
+    ) -> Option<()> {
+        let (id, (producer_id, producer_epoch)) = (self.transactional_id()?, self.identity?);
+        let caller = &mut self.caller;
+        if self.is_v1 {
+            let request = add_offsets_to_txn::Request {
+                transactional_id: id.to_owned(),
+                producer_id,
+                producer_epoch,
+                group_id: group.to_owned(),
+            };
+            let coordinated = (KEY_TRANSACTION, id);
+            (caller.call_coordinator(coordinated, (&request, 3), |it| it.error_code == 0)).await?;
+        }
+        let request = txn_offset_commit::Request {
+            transactional_id: id.to_owned(),
+            group_id: group.to_owned(),
+            producer_id,
+            producer_epoch,
+            generation_id: -1,
+            member_id: String::new(),
+            group_instance_id: None,
+            topics: vec![txn_offset_commit::Topic {
+                name,
+                partitions: vec![txn_offset_commit::Partition {
+                    partition_index,
+                    committed_offset: committed.offset.get(),
+                    committed_leader_epoch: committed.leader_epoch.map_or(-1, LeaderEpoch::get),
+                    committed_metadata: Some(committed.metadata),
+                }],
+            }],
+        };
+        let call = (&request, if self.is_v1 { 4 } else { 5 });
+        let sent = caller.call_coordinator((KEY_GROUP, group), call, |it| {
+            it.topics[0].partitions[0].error_code == 0
+        });
+        sent.await.map(drop)
+    }
+
+    pub(super) async fn end(&mut self, committed: bool) -> Option<()> {
+        let (id, (producer_id, producer_epoch)) = (self.transactional_id()?, self.identity?);
+        let request = end_txn::Request {
+            transactional_id: id.to_owned(),
+            producer_id,
+            producer_epoch,
+            committed,
+        };
+        let (coordinated, version_max) = ((KEY_TRANSACTION, id), if self.is_v1 { 4 } else { 5 });
+        let call = (&request, version_max);
+        let ended = (self.caller).call_coordinator(coordinated, call, |it| it.error_code == 0);
+        let response = ended.await?;
+        if !self.is_v1 {
+            self.identity = Some((response.producer_id, response.producer_epoch));
+            self.sequences.clear();
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,118 @@
+//! The choices for one share group, and the state that its clients share.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use types::TopicId;
+
+use super::feeder::Fed;
+use super::jobs::{Jobs, Moment};
+use crate::rng::Rng;
+use crate::scenarios::transactions::caller::{Caller, Shared, name};
+use crate::scenarios::transactions::topics::{self, LOSSY_JOBS, Partition, RECREATED, SOLE_JOBS};
+
+/// The node settings for share groups.
+pub(crate) const SETTINGS: [&str; 5] = [
+    "group.share.min.record.lock.duration.ms=1000",
+    "group.share.record.lock.duration.ms=1000",
+    "group.share.max.delivery.count.limit=25",
+    "group.share.session.timeout.ms=1000",
+    "group.share.heartbeat.interval.ms=200",
+];
+
+#[derive(Debug)]
+pub(super) struct Choices {
+    pub(super) number: u32,
+    pub(super) topics: Vec<&'static str>,
+    /// The partition at which every second session begins.
+    pub(super) favorite: Partition,
+    pub(super) is_read_committed: bool,
+    pub(super) starts_at_latest: bool,
+    /// A high limit leaves no doubt that a record was skipped rather than given up.
+    pub(super) delivery_limit: i16,
+    /// Whether the group has the lowest limit on record locks. The default is never reached.
+    pub(super) has_few_locks: bool,
+    pub(super) workers: u32,
+    /// The share of fetches during which a worker vanishes.
+    pub(super) vanish_percent: u64,
+    /// The share of heartbeats after which the group is reset or deleted.
+    pub(super) change_percent: u64,
+}
+
+pub(super) struct Group {
+    pub(super) choices: Choices,
+    pub(super) shared: Rc<Shared>,
+    pub(super) fed: Rc<Fed>,
+    pub(super) topic_ids: RefCell<BTreeMap<&'static str, TopicId>>,
+    /// Omits the topic that is deleted and created again.
+    pub(super) jobs: BTreeMap<Partition, RefCell<Jobs>>,
+    member_count: Cell<u32>,
+}
+
+impl Group {
+    pub(super) fn draw(number: u32, shared: &Rc<Shared>, fed: &Rc<Fed>, rng: &mut Rng) -> Self {
+        let mut topics = shared.plan.all_topics();
+        let certain = rng.pick(&topics);
+        topics.retain(|&it| it == certain || rng.percent(40));
+        let choices = Choices {
+            number,
+            topics,
+            favorite: (certain, 0),
+            is_read_committed: rng.percent(60),
+            starts_at_latest: rng.percent(30),
+            delivery_limit: rng.pick(&[2, 3, 6, 25, 25, 25]),
+            has_few_locks: rng.percent(40),
+            workers: rng.pick(&[2, 3, 5]),
+            vanish_percent: rng.pick(&[0, 0, 2]),
+            change_percent: rng.pick(&[0, 0, 3, 10]),
+        };
+        let lasting = choices.topics.iter().filter(|it| **it != RECREATED);
+        let jobs = lasting.flat_map(|it| topics::partitions(it)).map(|it| {
+            let may_lose_records = matches!(it.0, SOLE_JOBS | LOSSY_JOBS);
+            let mut jobs = Jobs::new(choices.delivery_limit, may_lose_records);
+            jobs.has_slow_reads = shared.plan.has_slow_reads(it.0);
+            (it, RefCell::new(jobs))
+        });
+        Self {
+            jobs: jobs.collect(),
+            choices,
+            shared: Rc::clone(shared),
+            fed: Rc::clone(fed),
+            topic_ids: RefCell::default(),
+            member_count: Cell::new(0),
+        }
+    }
+
+    pub(super) fn name(&self) -> String {
+        name(self.choices.number)
+    }
+
+    pub(super) fn partitions(&self) -> Vec<Partition> {
+        let topics = self.choices.topics.iter().copied();
+        topics.flat_map(topics::partitions).collect()
+    }
+
+    pub(super) fn new_member(&self) -> u32 {
+        self.member_count.replace(self.member_count.get() + 1)
+    }
+
+    /// Returns `None` for a partition whose deliveries are not followed.
+    pub(super) fn with_jobs<T>(
+        &self,
+        partition: Partition,
+        work: impl FnOnce(&mut Jobs) -> T,
+    ) -> Option<T> {
+        Some(work(&mut self.jobs.get(&partition)?.borrow_mut()))
+    }
+
+    pub(super) fn moment(&self) -> Moment {
+        let now = runtime::now();
+        let troubled = self.shared.faults.borrow().last_active(now);
+        Moment { now, troubled }
+    }
+
+    pub(super) fn violation(&self, caller: &Caller, what: &str) {
+        caller.violation(&format!("share group {}: {what}", self.choices.number));
+    }
+}

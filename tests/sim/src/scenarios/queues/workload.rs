@@ -1,0 +1,169 @@
+//! Starts the share groups of a run, and audits their work.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use runtime::sim::{NodeHandle, Simulation};
+use runtime::{Mesh, Queue, TaskGroup};
+use wire::messages::{fetch, list_offsets};
+
+use super::admin::Admin;
+use super::feeder;
+use super::group::Group;
+use super::records::{Entry, decode};
+use super::worker::Worker;
+use crate::harness::link::pause;
+use crate::rng::Rng;
+use crate::scenarios::transactions::caller::{Caller, NAMES_VERSION_MAX, Shared, Target};
+use crate::scenarios::transactions::reader;
+use crate::scenarios::transactions::topics::{COMPACTED, COMPACTED_JOBS, JOB_TOPICS, Partition};
+
+/// The number of the first share group, which no other group has.
+const GROUP_FIRST: u32 = 100;
+
+/// The time in which one worker must be able to finish all records in a healthy cluster.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Clone)]
+pub(crate) struct Queues {
+    shared: Rc<Shared>,
+    fed: Rc<feeder::Fed>,
+    groups: Vec<Rc<Group>>,
+    rng: Rng,
+}
+
+impl Queues {
+    pub(crate) fn draw(shared: &Rc<Shared>, mut rng: Rng) -> Self {
+        let (fed, numbers) = (Rc::default(), GROUP_FIRST..GROUP_FIRST + 2);
+        let groups = numbers.map(|it| Rc::new(Group::draw(it, shared, &fed, &mut rng)));
+        Self {
+            shared: Rc::clone(shared),
+            groups: groups.collect(),
+            fed,
+            rng,
+        }
+    }
+
+    /// Returns the number of records that were sent to [`SOLE_JOBS`].
+    pub(crate) fn sole_job_count(&self) -> usize {
+        self.fed.sole_count.get()
+    }
+
+    /// Starts a host that runs the clients until the run finishes. The topics must exist.
+    pub(crate) fn spawn(&self, simulation: &Simulation) -> NodeHandle {
+        self.shared.context.begin();
+        let queues = self.clone();
+        let main = move |_: Mesh<(), ()>| {
+            let queues = queues.clone();
+            Box::pin(async move {
+                queues.run().await;
+                queues.shared.context.end();
+            })
+        };
+        simulation.spawn_node("queues", 1, main)
+    }
+
+    async fn run(&self) {
+        let (clients, mut rng) = (TaskGroup::new(), self.rng.clone());
+        let is_read = |it: &&str| {
+            self.groups
+                .iter()
+                .any(|all| all.choices.topics.contains(it))
+        };
+        for topic in JOB_TOPICS.into_iter().filter(is_read) {
+            let caller = Caller::new(&self.shared, rng.fork());
+            let feeder = feeder::run(caller, topic, Rc::clone(&self.fed));
+            clients.spawn(Queue::Latency, Box::pin(feeder));
+        }
+        for group in &self.groups {
+            let mut admin = Admin::new(group, Caller::new(&self.shared, rng.fork()));
+            Box::pin(admin.create()).await;
+            clients.spawn(Queue::Latency, Box::pin(admin.run()));
+            for _ in 0..group.choices.workers {
+                let worker = Worker::new(group, rng.fork());
+                clients.spawn(Queue::Latency, Box::pin(worker.run()));
+            }
+        }
+        clients.join_all().await;
+    }
+
+    /// Finishes all records, and checks that none was skipped. The transactions must have been
+    /// audited, which reveals their outcomes.
+    pub(crate) async fn audit(&self) {
+        let mut rng = self.rng.clone();
+        let mut caller = Caller::new(&self.shared, rng.fork());
+        for group in &self.groups {
+            let mut admin = Admin::new(group, Caller::new(&self.shared, rng.fork()));
+            let mut worker = Worker::new(group, rng.fork());
+            let deadline = runtime::now().after(DRAIN_TIME_MAX);
+            loop {
+                let lagging = Box::pin(admin.describe()).await;
+                if lagging.is_empty() {
+                    break;
+                } else if runtime::now() > deadline {
+                    return group.violation(&caller, &format!("{lagging:?} keep their lag"));
+                }
+                for partition in lagging {
+                    Box::pin(worker.drain(partition)).await;
+                }
+                pause(&mut rng, 50, 200).await;
+            }
+            for (&partition, jobs) in &group.jobs {
+                let log = Box::pin(read_all(&mut caller, partition)).await;
+                let due = log.map(|it| due_jobs(group, partition, it));
+                let check = |job| jobs.borrow().check_finished(job);
+                if let Err(what) = due.and_then(|it| it.into_iter().try_for_each(check)) {
+                    group.violation(&caller, &format!("in {partition:?}, {what}"));
+                }
+            }
+        }
+    }
+}
+
+/// Returns the records of a log that a group has to deliver, whichever replicas have led.
+fn due_jobs(group: &Group, partition: Partition, log: BTreeMap<i64, Entry>) -> Vec<(i64, usize)> {
+    let ledger = group.shared.ledger.borrow();
+    // Another replica may have compacted more, and then also lacks the aborted records.
+    let is_compacted = matches!(partition.0, COMPACTED | COMPACTED_JOBS);
+    let includes_aborted = !group.choices.is_read_committed && !is_compacted;
+    let mut due = BTreeMap::new();
+    for (offset, entry) in log {
+        if let Entry::Record { number, key } = entry
+            && (JOB_TOPICS.contains(&partition.0) || includes_aborted || ledger.is_visible(number))
+        {
+            let slot = if is_compacted { key.into() } else { offset };
+            due.insert(slot, (offset, number));
+        }
+    }
+    due.into_values().collect()
+}
+
+/// Reads a partition from its leader, with `read_uncommitted`.
+async fn read_all(
+    caller: &mut Caller,
+    partition: Partition,
+) -> Result<BTreeMap<i64, Entry>, String> {
+    let (mut log, mut next) = (BTreeMap::new(), 0);
+    loop {
+        let request = fetch::Request {
+            isolation_level: 0,
+            ..reader::request(&[(partition, next)], 1 << 20)
+        };
+        let response = caller.call_once(Target::Leader(partition), &request, NAMES_VERSION_MAX);
+        let topics = response.await.map(|it| it.responses).unwrap_or_default();
+        let mut results = topics.into_iter().flat_map(|it| it.partitions);
+        let Some(found) = results.find(|it| it.error_code == 0) else {
+            caller.forget(Target::Leader(partition));
+            pause(&mut caller.rng, 5, 50).await;
+            let log_start = reader::list_offset(caller, partition, list_offsets::EARLIEST).await;
+            next = next.max(log_start.unwrap_or(0));
+            continue;
+        };
+        log.append(&mut decode(&found.records.unwrap_or_default())?);
+        next = next.max(log.last_key_value().map_or(0, |it| it.0 + 1));
+        if next >= found.high_watermark {
+            return Ok(log);
+        }
+    }
+}
