@@ -90,7 +90,11 @@ pub(crate) fn hunt(mutant: Mutant, set: &RunSet) -> io::Result<()> {
         kinds: mutant::kinds(mutant).unwrap_or_else(|| set.kinds.clone()),
         ..set.clone()
     };
-    for run in set.runs() {
+    let known = mutant::known_catch(mutant).filter(|&it| set.runs().any(|run| run == it));
+    for run in known
+        .into_iter()
+        .chain(set.runs().filter(|&it| Some(it) != known))
+    {
         report(&format!("begin {run}"))?;
         let violations = execute(run, true);
         report("done 0 0 0 0")?;
@@ -138,7 +142,7 @@ pub(crate) fn hunt_all(
 ) -> io::Result<Vec<(Mutant, Summary)>> {
     let mut summaries = Vec::new();
     for wave in mutants.chunks(jobs) {
-        let start = |&mutant| worker(set, &["--hunt", "--mutant", mutant::name(mutant)]);
+        let start = |&mutant| worker(set, &["--hunt", "--mutant", &mutant::name(mutant)]);
         let workers: Vec<_> = wave.iter().map(start).collect::<io::Result<_>>()?;
         for (mutant, worker) in wave.iter().zip(workers) {
             let mut summary = Summary::default();
@@ -234,12 +238,7 @@ fn parse_seed_line(text: &str) -> Option<SimRun> {
     if text.is_empty() {
         return None;
     }
-    let run = text.split_once(' ').and_then(|(kind, seed)| {
-        Some(SimRun {
-            kind: kind.parse().ok()?,
-            seed: seed.trim().parse().ok()?,
-        })
-    });
+    let run = text.parse::<SimRun>();
     Some(run.expect("a line of seeds.txt is a kind of run and a seed, such as `cluster 7`"))
 }
 

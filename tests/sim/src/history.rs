@@ -86,7 +86,7 @@ pub(crate) enum Delivery {
 
 /// The cause of an unclean shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum Shutdown {
     PowerFailure,
     Kill,
     /// The process shut down while its disk was failing or full.
@@ -201,7 +201,7 @@ pub(crate) enum Event {
     },
     Group(GroupNumber, GroupEvent),
     /// A node shut down uncleanly.
-    Failed(Fault),
+    Failed(Shutdown),
     /// An action of the driver. Checkers ignore it; it helps a person read the history.
     Action(String),
     /// All writes have stopped, and every log is about to be read in full.
@@ -281,7 +281,7 @@ impl History {
     /// topics with `durability=os` that began before the last power failure.
     pub(crate) fn reliable_events(&self) -> impl Iterator<Item = (Mark, &Event)> {
         let durabilities = self.durabilities();
-        let is_power_failure = |event: &Event| *event == Event::Failed(Fault::PowerFailure);
+        let is_power_failure = |event: &Event| *event == Event::Failed(Shutdown::PowerFailure);
         let last_failure = self.events.iter().rposition(is_power_failure).map(Mark);
         self.events().filter(move |(_, event)| match event {
             Event::Read {

@@ -1,13 +1,11 @@
 //! A deterministic simulator that runs the broker under injected faults and checks its guarantees.
 //! A seed determines the entire run.
 //!
-//! A *node* run starts the real broker on the simulated machine of `runtime`. Clients use the Kafka
-//! protocol over simulated TCP while the broker goes through crashes, power failures, slow or
-//! failing disks, connection resets and restarts with different shard counts. Checkers then verify
-//! the history that the clients recorded. *Cluster* and *operations* runs do the same with several
-//! nodes, and *transactions* runs with clients that act like Kafka's transactional producers. A
-//! *mirror* run copies one cluster to another, and a *tiered* run has an object store. A *storage*
-//! run drives the stores without a broker, which also covers truncation.
+//! The [`scenarios`] start real brokers on the simulated machine of `runtime`, through the
+//! [`harness`]. Clients use the Kafka protocol over simulated TCP while the nodes go through
+//! crashes, power failures, slow or failing disks, cut links and restarts with different shard
+//! counts. Checkers verify what the clients have observed. A *storage* run drives the stores
+//! without a broker, which also covers truncation.
 //!
 //! ```text
 //!   command ─► campaign (many seeds, many processes) ─► run ─► history ─► checkers ─► outcome

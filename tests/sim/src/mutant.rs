@@ -14,7 +14,7 @@ use storage::mutants::Mutant as Storage;
 use tier::mutants::Mutant as Tier;
 use transaction::Mutant as Transaction;
 
-use crate::run::Kind;
+use crate::run::{Kind, SimRun};
 
 /// A mutant of any crate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,474 +36,159 @@ pub(crate) enum Mutant {
     Tier(Tier),
 }
 
-/// The mutants that node and storage runs catch, by name. The remaining coordinator mutants need
+/// The mutants that node and storage runs catch. The remaining coordinator mutants need
 /// longer runs or other clients, and are covered by the coordinator's own simulation.
-const NODE_MUTANTS: &[(&str, Mutant)] = &[
-    (
-        "acknowledge-before-sync",
-        Mutant::Storage(Storage::AcknowledgeBeforeSync),
-    ),
-    (
-        "checkpoint-without-segment-sync",
-        Mutant::Storage(Storage::CheckpointWithoutSegmentSync),
-    ),
-    (
-        "stale-frame-accepted",
-        Mutant::Storage(Storage::StaleFrameAccepted),
-    ),
-    (
-        "frame-kept-until-response",
-        Mutant::Broker(Broker::FrameKeptUntilResponse),
-    ),
-    (
-        "fetch-waits-for-memory",
-        Mutant::Broker(Broker::FetchWaitsForMemory),
-    ),
-    (
-        "fetch-parks-after-change",
-        Mutant::Broker(Broker::FetchParksAfterChange),
-    ),
-    (
-        "fetch-checks-changes-late",
-        Mutant::Broker(Broker::FetchChecksChangesLate),
-    ),
-    (
-        "directories-share-append-queue",
-        Mutant::Broker(Broker::DirectoriesShareAppendQueue),
-    ),
-    (
-        "append-waits-without-limit",
-        Mutant::Broker(Broker::AppendWaitsWithoutLimit),
-    ),
-    (
-        "marker-waits-without-limit",
-        Mutant::Broker(Broker::MarkerWaitsWithoutLimit),
-    ),
-    (
-        "refused-plain-batch-overtaken",
-        Mutant::Broker(Broker::RefusedPlainBatchOvertaken),
-    ),
-    ("padded-redo", Mutant::Storage(Storage::PaddedRedo)),
-    (
-        "stale-sync-moves-durable",
-        Mutant::Storage(Storage::StaleSyncMovesDurable),
-    ),
-    (
-        "directory-not-synced",
-        Mutant::Storage(Storage::DirectoryNotSynced),
-    ),
-    (
-        "checksums-without-secret",
-        Mutant::Storage(Storage::ChecksumsWithoutSecret),
-    ),
-    (
-        "damaged-head-passed-over",
-        Mutant::Storage(Storage::DamagedHeadPassedOver),
-    ),
-    (
-        "direct-frame-before-sync",
-        Mutant::Storage(Storage::DirectFrameBeforeSync),
-    ),
-    (
-        "freed-before-written",
-        Mutant::Storage(Storage::FreedBeforeWritten),
-    ),
-    (
-        "deletion-told-early",
-        Mutant::Storage(Storage::DeletionToldEarly),
-    ),
-    (
-        "unknown-log-removed",
-        Mutant::Storage(Storage::UnknownLogRemoved),
-    ),
-    (
-        "tombstone-removed-early",
-        Mutant::Storage(Storage::TombstoneRemovedEarly),
-    ),
-    (
-        "compacted-before-sync",
-        Mutant::Storage(Storage::CompactedBeforeSync),
-    ),
-    ("copy-restamped", Mutant::Storage(Storage::CopyRestamped)),
-    (
-        "older-epoch-dropped",
-        Mutant::Storage(Storage::OlderEpochDropped),
-    ),
-    (
-        "watermark-ahead-of-sync",
-        Mutant::Storage(Storage::WatermarkAheadOfSync),
-    ),
-    (
-        "commit-before-durable",
-        Mutant::Group(Group::AcknowledgeBeforeDurable),
-    ),
-    (
-        "sync-before-durable",
-        Mutant::Group(Group::SyncBeforeDurable),
-    ),
-    (
-        "sessions-forgotten-at-load",
-        Mutant::Group(Group::SessionsForgottenAtLoad),
-    ),
-    ("first-commit-stays", Mutant::Group(Group::FirstCommitStays)),
-    ("generation-stays", Mutant::Group(Group::GenerationStays)),
-    (
-        "missing-segment-skipped",
-        Mutant::Storage(Storage::MissingSegmentSkipped),
-    ),
-    (
-        "truncation-forgets-producers",
-        Mutant::Storage(Storage::TruncationForgetsProducers),
-    ),
-    (
-        "discarded-group-is-clean",
-        Mutant::Storage(Storage::DiscardedGroupIsClean),
-    ),
-    (
-        "repair-keeps-aborted",
-        Mutant::Storage(Storage::RepairKeepsAborted),
-    ),
-    (
-        "last-stable-guessed",
-        Mutant::Storage(Storage::LastStableGuessed),
-    ),
+const NODE_MUTANTS: &[Mutant] = &[
+    Mutant::Storage(Storage::AcknowledgeBeforeSync),
+    Mutant::Storage(Storage::CheckpointWithoutSegmentSync),
+    Mutant::Storage(Storage::StaleFrameAccepted),
+    Mutant::Broker(Broker::FrameKeptUntilResponse),
+    Mutant::Broker(Broker::FetchWaitsForMemory),
+    Mutant::Broker(Broker::FetchParksAfterChange),
+    Mutant::Broker(Broker::FetchChecksChangesLate),
+    Mutant::Broker(Broker::DirectoriesShareAppendQueue),
+    Mutant::Broker(Broker::AppendWaitsWithoutLimit),
+    Mutant::Broker(Broker::MarkerWaitsWithoutLimit),
+    Mutant::Broker(Broker::RefusedPlainBatchOvertaken),
+    Mutant::Storage(Storage::PaddedRedo),
+    Mutant::Storage(Storage::StaleSyncMovesDurable),
+    Mutant::Storage(Storage::DirectoryNotSynced),
+    Mutant::Storage(Storage::ChecksumsWithoutSecret),
+    Mutant::Storage(Storage::DamagedHeadPassedOver),
+    Mutant::Storage(Storage::DirectFrameBeforeSync),
+    Mutant::Storage(Storage::FreedBeforeWritten),
+    Mutant::Storage(Storage::DeletionToldEarly),
+    Mutant::Storage(Storage::UnknownLogRemoved),
+    Mutant::Storage(Storage::TombstoneRemovedEarly),
+    Mutant::Storage(Storage::CompactedBeforeSync),
+    Mutant::Storage(Storage::CopyRestamped),
+    Mutant::Storage(Storage::OlderEpochDropped),
+    Mutant::Storage(Storage::WatermarkAheadOfSync),
+    Mutant::Group(Group::AcknowledgeBeforeDurable),
+    Mutant::Group(Group::SyncBeforeDurable),
+    Mutant::Group(Group::SessionsForgottenAtLoad),
+    Mutant::Group(Group::FirstCommitStays),
+    Mutant::Group(Group::GenerationStays),
+    Mutant::Storage(Storage::MissingSegmentSkipped),
+    Mutant::Storage(Storage::TruncationForgetsProducers),
+    Mutant::Storage(Storage::DiscardedGroupIsClean),
+    Mutant::Storage(Storage::RepairKeepsAborted),
+    Mutant::Storage(Storage::LastStableGuessed),
 ];
 
 /// The mutants that only cluster runs catch.
-const CLUSTER_MUTANTS: &[(&str, Mutant)] = &[
-    (
-        "power-failure-ignored",
-        Mutant::Replica(Replica::PowerFailureIgnored),
-    ),
-    (
-        "newer-leader-ignored",
-        Mutant::Replica(Replica::NewerLeaderIgnored),
-    ),
-    (
-        "hung-shard-keeps-lease",
-        Mutant::Broker(Broker::HungShardKeepsLease),
-    ),
-    (
-        "hung-shard-keeps-clients",
-        Mutant::Broker(Broker::HungShardKeepsClients),
-    ),
-    (
-        "deaf-broker-keeps-lease",
-        Mutant::Broker(Broker::DeafBrokerKeepsLease),
-    ),
-    (
-        "hung-disk-keeps-lease",
-        Mutant::Broker(Broker::HungDiskKeepsLease),
-    ),
-    (
-        "isolated-leader-serves",
-        Mutant::Broker(Broker::IsolatedLeaderServes),
-    ),
-    (
-        "followers-not-probed",
-        Mutant::Broker(Broker::FollowersNotProbed),
-    ),
-    (
-        "stale-metadata-keeps-clients",
-        Mutant::Broker(Broker::StaleMetadataKeepsClients),
-    ),
-    (
-        "stale-leader-hinted",
-        Mutant::Broker(Broker::StaleLeaderHinted),
-    ),
-    (
-        "leader-without-followers-stays",
-        Mutant::Broker(Broker::LeaderWithoutFollowersStays),
-    ),
-    ("slow-leader-stays", Mutant::Broker(Broker::SlowLeaderStays)),
-    (
-        "follower-disks-ignored",
-        Mutant::Broker(Broker::FollowerDisksIgnored),
-    ),
+const CLUSTER_MUTANTS: &[Mutant] = &[
+    Mutant::Replica(Replica::PowerFailureIgnored),
+    Mutant::Replica(Replica::NewerLeaderIgnored),
+    Mutant::Broker(Broker::HungShardKeepsLease),
+    Mutant::Broker(Broker::HungShardKeepsClients),
+    Mutant::Broker(Broker::DeafBrokerKeepsLease),
+    Mutant::Broker(Broker::HungDiskKeepsLease),
+    Mutant::Broker(Broker::IsolatedLeaderServes),
+    Mutant::Broker(Broker::FollowersNotProbed),
+    Mutant::Broker(Broker::StaleMetadataKeepsClients),
+    Mutant::Broker(Broker::StaleLeaderHinted),
+    Mutant::Broker(Broker::LeaderWithoutFollowersStays),
+    Mutant::Broker(Broker::SlowLeaderStays),
+    Mutant::Broker(Broker::FollowerDisksIgnored),
 ];
 
 /// The mutants that only operations runs catch.
-const OPERATIONS_MUTANTS: &[(&str, Mutant)] = &[
-    (
-        "restored-disk-trusted",
-        Mutant::Broker(Broker::RestoredDiskTrusted),
-    ),
-    (
-        "new-log-start-not-sent",
-        Mutant::Broker(Broker::NewLogStartNotSent),
-    ),
-    (
-        "progress-outlives-replica",
-        Mutant::Replica(Replica::ProgressOutlivesReplica),
-    ),
-    (
-        "electable-follower-emptied",
-        Mutant::Replica(Replica::ElectableFollowerEmptied),
-    ),
-    (
-        "missed-tombstone-ignored",
-        Mutant::Replica(Replica::MissedTombstoneIgnored),
-    ),
-    (
-        "tombstone-removed-past-damage",
-        Mutant::Storage(Storage::TombstoneRemovedPastDamage),
-    ),
-    (
-        "emptied-segment-kept",
-        Mutant::Storage(Storage::EmptiedSegmentKept),
-    ),
-    (
-        "recreated-epochs-restart",
-        Mutant::Controller(Controller::RecreatedEpochsRestart),
-    ),
-    (
-        "lost-entries-not-reported",
-        Mutant::Quorum(Quorum::LostEntriesNotReported),
-    ),
-    (
-        "restored-voter-votes-freely",
-        Mutant::Quorum(Quorum::RestoredVoterVotesFreely),
-    ),
-    ("older-copy-votes", Mutant::Quorum(Quorum::OlderCopyVotes)),
-    ("term-ids-ignored", Mutant::Quorum(Quorum::TermIdsIgnored)),
-    (
-        "rolled-back-leader-stays",
-        Mutant::Quorum(Quorum::RolledBackLeaderStays),
-    ),
-    (
-        "stalled-leader-stays",
-        Mutant::Quorum(Quorum::StalledLeaderStays),
-    ),
-    (
-        "undone-epochs-reused",
-        Mutant::Controller(Controller::UndoneEpochsReused),
-    ),
-    (
-        "controller-gets-replicas",
-        Mutant::Controller(Controller::ControllerGetsReplicas),
-    ),
-    (
-        "demoted-voter-removed",
-        Mutant::Broker(Broker::DemotedVoterRemoved),
-    ),
-    (
-        "removed-broker-stays-member",
-        Mutant::Broker(Broker::RemovedBrokerStaysMember),
-    ),
-    (
-        "one-address-dialed",
-        Mutant::Broker(Broker::OneAddressDialed),
-    ),
-    ("lone-member-waits", Mutant::Broker(Broker::LoneMemberWaits)),
-    (
-        "recovery-keeps-image",
-        Mutant::Broker(Broker::RecoveryKeepsImage),
-    ),
-    (
-        "recovery-applied-while-running",
-        Mutant::Broker(Broker::RecoveryAppliedWhileRunning),
-    ),
-    (
-        "forward-falls-back",
-        Mutant::Broker(Broker::ForwardFallsBack),
-    ),
-    (
-        "min-isr-shown-not-enforced",
-        Mutant::Config(Config::MinIsrShownNotEnforced),
-    ),
-    (
-        "forwarded-client-trusted",
-        Mutant::Broker(Broker::ForwardedClientTrusted),
-    ),
-    (
-        "serves-before-metadata",
-        Mutant::Broker(Broker::ServesBeforeMetadata),
-    ),
-    (
-        "login-before-metadata",
-        Mutant::Broker(Broker::LoginBeforeMetadata),
-    ),
+const OPERATIONS_MUTANTS: &[Mutant] = &[
+    Mutant::Broker(Broker::RestoredDiskTrusted),
+    Mutant::Broker(Broker::NewLogStartNotSent),
+    Mutant::Replica(Replica::ProgressOutlivesReplica),
+    Mutant::Replica(Replica::ElectableFollowerEmptied),
+    Mutant::Replica(Replica::MissedTombstoneIgnored),
+    Mutant::Storage(Storage::TombstoneRemovedPastDamage),
+    Mutant::Storage(Storage::EmptiedSegmentKept),
+    Mutant::Controller(Controller::RecreatedEpochsRestart),
+    Mutant::Quorum(Quorum::LostEntriesNotReported),
+    Mutant::Quorum(Quorum::RestoredVoterVotesFreely),
+    Mutant::Quorum(Quorum::OlderCopyVotes),
+    Mutant::Quorum(Quorum::TermIdsIgnored),
+    Mutant::Quorum(Quorum::RolledBackLeaderStays),
+    Mutant::Quorum(Quorum::StalledLeaderStays),
+    Mutant::Controller(Controller::UndoneEpochsReused),
+    Mutant::Controller(Controller::ControllerGetsReplicas),
+    Mutant::Broker(Broker::DemotedVoterRemoved),
+    Mutant::Broker(Broker::RemovedBrokerStaysMember),
+    Mutant::Broker(Broker::OneAddressDialed),
+    Mutant::Broker(Broker::LoneMemberWaits),
+    Mutant::Broker(Broker::RecoveryKeepsImage),
+    Mutant::Broker(Broker::RecoveryAppliedWhileRunning),
+    Mutant::Broker(Broker::ForwardFallsBack),
+    Mutant::Config(Config::MinIsrShownNotEnforced),
+    Mutant::Broker(Broker::ForwardedClientTrusted),
+    Mutant::Broker(Broker::ServesBeforeMetadata),
+    Mutant::Broker(Broker::LoginBeforeMetadata),
 ];
 
 /// The mutants that transactions runs catch. The transaction crate's own simulation catches all of
 /// its mutants, and those here show that whole nodes and real clients would notice them too.
-const TRANSACTIONS_MUTANTS: &[(&str, Mutant)] = &[
-    (
-        "ongoing-before-markers",
-        Mutant::Transaction(Transaction::OngoingBeforeMarkers),
-    ),
-    (
-        "previous-markers-sent-again",
-        Mutant::Transaction(Transaction::PreviousMarkersSentAgain),
-    ),
-    (
-        "previous-partitions-inherited",
-        Mutant::Transaction(Transaction::PreviousPartitionsInherited),
-    ),
-    (
-        "inherited-connections-closed",
-        Mutant::Transaction(Transaction::InheritedConnectionsClosed),
-    ),
-    (
-        "connection-outlives-epoch",
-        Mutant::Transaction(Transaction::ConnectionOutlivesEpoch),
-    ),
-    (
-        "end-on-older-connection",
-        Mutant::Transaction(Transaction::EndOnOlderConnection),
-    ),
-    (
-        "marker-restarts-sequences",
-        Mutant::Transaction(Transaction::MarkerRestartsSequences),
-    ),
-    (
-        "deletion-restarts-sequences",
-        Mutant::Transaction(Transaction::DeletionRestartsSequences),
-    ),
-    (
-        "only-sequence-zero-comes-first",
-        Mutant::Broker(Broker::OnlySequenceZeroComesFirst),
-    ),
-    (
-        "high-watermark-not-sent",
-        Mutant::Broker(Broker::HighWatermarkNotSent),
-    ),
+const TRANSACTIONS_MUTANTS: &[Mutant] = &[
+    Mutant::Transaction(Transaction::OngoingBeforeMarkers),
+    Mutant::Transaction(Transaction::PreviousMarkersSentAgain),
+    Mutant::Transaction(Transaction::PreviousPartitionsInherited),
+    Mutant::Transaction(Transaction::InheritedConnectionsClosed),
+    Mutant::Transaction(Transaction::ConnectionOutlivesEpoch),
+    Mutant::Transaction(Transaction::EndOnOlderConnection),
+    Mutant::Transaction(Transaction::MarkerRestartsSequences),
+    Mutant::Transaction(Transaction::DeletionRestartsSequences),
+    Mutant::Broker(Broker::OnlySequenceZeroComesFirst),
+    Mutant::Broker(Broker::HighWatermarkNotSent),
 ];
 
 /// The mutants that queues runs catch. The simulation of the coordinator catches all those of the
 /// share crate, and those here show that whole nodes would reveal them too.
-const QUEUES_MUTANTS: &[(&str, Mutant)] = &[
-    (
-        "window-survives-reset",
-        Mutant::Share(Share::WindowSurvivesReset),
-    ),
-    (
-        "old-deadline-ends-new-lock",
-        Mutant::Share(Share::OldDeadlineEndsNewLock),
-    ),
-    ("wake-up-lost", Mutant::Serving(Serving::WakeUpLost)),
-    (
-        "aborted-list-read-later",
-        Mutant::Serving(Serving::AbortedListReadLater),
-    ),
-    (
-        "acknowledged-before-stored",
-        Mutant::Share(Share::AcknowledgedBeforeStored),
-    ),
-    (
-        "snapshot-omits-acquired",
-        Mutant::Share(Share::SnapshotOmitsAcquired),
-    ),
-    (
-        "aborted-delivered",
-        Mutant::Serving(Serving::AbortedDelivered),
-    ),
-    (
-        "acquired-beyond-response",
-        Mutant::Serving(Serving::AcquiredBeyondResponse),
-    ),
+const QUEUES_MUTANTS: &[Mutant] = &[
+    Mutant::Share(Share::WindowSurvivesReset),
+    Mutant::Share(Share::OldDeadlineEndsNewLock),
+    Mutant::Serving(Serving::WakeUpLost),
+    Mutant::Serving(Serving::AbortedListReadLater),
+    Mutant::Share(Share::AcknowledgedBeforeStored),
+    Mutant::Share(Share::SnapshotOmitsAcquired),
+    Mutant::Serving(Serving::AbortedDelivered),
+    Mutant::Serving(Serving::AcquiredBeyondResponse),
 ];
 
 /// The mutants that only mirror runs catch.
-const MIRROR_MUTANTS: &[(&str, Mutant)] = &[
-    ("producer-id-kept", Mutant::Broker(Broker::ProducerIdKept)),
-    ("source-epoch-kept", Mutant::Broker(Broker::SourceEpochKept)),
-    ("end-not-checked", Mutant::Broker(Broker::EndNotChecked)),
-    (
-        "sweep-aborts-mirror",
-        Mutant::Broker(Broker::SweepAbortsMirror),
-    ),
-    (
-        "late-commit-accepted",
-        Mutant::Broker(Broker::LateCommitAccepted),
-    ),
-    (
-        "skipped-marker-left-open",
-        Mutant::Mirror(Mirror::SkippedMarkerLeftOpen),
-    ),
-    (
-        "resume-not-compared",
-        Mutant::Mirror(Mirror::ResumeNotCompared),
-    ),
-    ("source-id-ignored", Mutant::Mirror(Mirror::SourceIdIgnored)),
-    (
-        "offsets-before-records",
-        Mutant::Mirror(Mirror::OffsetsBeforeRecords),
-    ),
-    (
-        "offsets-before-replication",
-        Mutant::Mirror(Mirror::OffsetsBeforeReplication),
-    ),
-    (
-        "promoted-while-behind",
-        Mutant::Mirror(Mirror::PromotedWhileBehind),
-    ),
-    (
-        "unreplicated-ignored",
-        Mutant::Mirror(Mirror::UnreplicatedIgnored),
-    ),
+const MIRROR_MUTANTS: &[Mutant] = &[
+    Mutant::Broker(Broker::ProducerIdKept),
+    Mutant::Broker(Broker::SourceEpochKept),
+    Mutant::Broker(Broker::EndNotChecked),
+    Mutant::Broker(Broker::SweepAbortsMirror),
+    Mutant::Broker(Broker::LateCommitAccepted),
+    Mutant::Mirror(Mirror::SkippedMarkerLeftOpen),
+    Mutant::Mirror(Mirror::ResumeNotCompared),
+    Mutant::Mirror(Mirror::SourceIdIgnored),
+    Mutant::Mirror(Mirror::OffsetsBeforeRecords),
+    Mutant::Mirror(Mirror::OffsetsBeforeReplication),
+    Mutant::Mirror(Mirror::PromotedWhileBehind),
+    Mutant::Mirror(Mirror::UnreplicatedIgnored),
 ];
 
 /// The mutants that only tiered runs catch. The others of `tier` need rarer interleavings, and are
 /// covered by the controller's simulation and the crate's own tests.
-const TIERED_MUTANTS: &[(&str, Mutant)] = &[
-    (
-        "upload-above-stable",
-        Mutant::Storage(Storage::UploadAboveStable),
-    ),
-    (
-        "aborts-by-marker-only",
-        Mutant::Storage(Storage::AbortsByMarkerOnly),
-    ),
-    (
-        "restart-drops-producers",
-        Mutant::Storage(Storage::RestartDropsProducers),
-    ),
-    (
-        "delete-local-before-commit",
-        Mutant::Broker(Broker::DeleteLocalBeforeCommit),
-    ),
-    (
-        "size-counts-overlap",
-        Mutant::Broker(Broker::SizeCountsOverlap),
-    ),
-    (
-        "fetch-awaits-store",
-        Mutant::Broker(Broker::FetchAwaitsStore),
-    ),
-    (
-        "leader-compares-only-offsets",
-        Mutant::Tier(Tier::LeaderComparesOnlyOffsets),
-    ),
-    (
-        "unknown-tier-deleted",
-        Mutant::Tier(Tier::UnknownTierDeleted),
-    ),
-    ("claim-ignored", Mutant::Tier(Tier::ClaimIgnored)),
-    (
-        "recovery-trusts-pointer",
-        Mutant::Tier(Tier::RecoveryTrustsPointer),
-    ),
-    ("suspect-log-trusted", Mutant::Tier(Tier::SuspectLogTrusted)),
-    (
-        "claim-moves-in-cluster",
-        Mutant::Tier(Tier::ClaimMovesInCluster),
-    ),
-    (
-        "restart-keeps-no-copy",
-        Mutant::Broker(Broker::RestartKeepsNoCopy),
-    ),
-    (
-        "allocated-tier-deleted",
-        Mutant::Broker(Broker::AllocatedTierDeleted),
-    ),
-    (
-        "inherited-claim-trusted",
-        Mutant::Broker(Broker::InheritedClaimTrusted),
-    ),
+const TIERED_MUTANTS: &[Mutant] = &[
+    Mutant::Storage(Storage::UploadAboveStable),
+    Mutant::Storage(Storage::AbortsByMarkerOnly),
+    Mutant::Storage(Storage::RestartDropsProducers),
+    Mutant::Broker(Broker::DeleteLocalBeforeCommit),
+    Mutant::Broker(Broker::SizeCountsOverlap),
+    Mutant::Broker(Broker::FetchAwaitsStore),
+    Mutant::Tier(Tier::LeaderComparesOnlyOffsets),
+    Mutant::Tier(Tier::UnknownTierDeleted),
+    Mutant::Tier(Tier::ClaimIgnored),
+    Mutant::Tier(Tier::RecoveryTrustsPointer),
+    Mutant::Tier(Tier::SuspectLogTrusted),
+    Mutant::Tier(Tier::ClaimMovesInCluster),
+    Mutant::Broker(Broker::RestartKeepsNoCopy),
+    Mutant::Broker(Broker::AllocatedTierDeleted),
+    Mutant::Broker(Broker::InheritedClaimTrusted),
 ];
 
-fn all() -> impl Iterator<Item = &'static (&'static str, Mutant)> {
+fn all() -> impl Iterator<Item = Mutant> {
     NODE_MUTANTS
         .iter()
         .chain(CLUSTER_MUTANTS)
@@ -512,19 +197,36 @@ fn all() -> impl Iterator<Item = &'static (&'static str, Mutant)> {
         .chain(QUEUES_MUTANTS)
         .chain(MIRROR_MUTANTS)
         .chain(TIERED_MUTANTS)
+        .copied()
 }
 
-/// Returns a mutant's name on the command line.
-pub(crate) fn name(mutant: Mutant) -> &'static str {
-    let found = all().find(|(_, it)| *it == mutant);
-    found.map_or("an unnamed mutant", |(name, _)| name)
+/// Returns a mutant's name on the command line, such as `padded-redo` for `Storage(PaddedRedo)`.
+pub(crate) fn name(mutant: Mutant) -> String {
+    let path = format!("{mutant:?}");
+    let variant = path.split(['(', ')']).nth(1).unwrap_or_default();
+    let mut name = String::new();
+    for letter in variant.chars() {
+        if letter.is_ascii_uppercase() && !name.is_empty() {
+            name.push('-');
+        }
+        name.push(letter.to_ascii_lowercase());
+    }
+    name
 }
 
 /// Looks up a mutant by name. `all` selects every mutant.
 pub(crate) fn named(text: &str) -> Option<Vec<Mutant>> {
-    let found = all().filter(|(name, _)| text == "all" || text == *name);
-    let found: Vec<Mutant> = found.map(|(_, mutant)| *mutant).collect();
+    let found = all().filter(|&it| text == "all" || text == name(it));
+    let found: Vec<Mutant> = found.collect();
     (!found.is_empty()).then_some(found)
+}
+
+/// Returns the run that `mutants.txt` gives for a mutant. It is only a hint, because any change to
+/// the broker or to a scenario may change that run.
+pub(crate) fn known_catch(mutant: Mutant) -> Option<SimRun> {
+    let (name, mut lines) = (name(mutant), include_str!("../mutants.txt").lines());
+    let run = lines.find_map(|it| it.strip_prefix(&name)?.strip_prefix(' '))?;
+    run.parse().ok()
 }
 
 /// Returns the kinds of run that can catch a mutant, or `None` if the default kinds can.
@@ -537,7 +239,7 @@ pub(crate) fn kinds(mutant: Mutant) -> Option<Vec<Kind>> {
         (MIRROR_MUTANTS, Kind::Mirror),
         (TIERED_MUTANTS, Kind::Tiered),
     ];
-    let has_it = |(table, _): &(&[(&str, Mutant)], Kind)| table.iter().any(|(_, it)| *it == mutant);
+    let has_it = |(table, _): &(&[Mutant], Kind)| table.contains(&mutant);
     tables.into_iter().find(has_it).map(|(_, kind)| vec![kind])
 }
 
@@ -574,12 +276,16 @@ mod tests {
 
     #[test]
     fn every_mutant_is_found_by_its_name() {
-        for &(text, mutant) in all() {
-            assert_eq!(named(text), Some(vec![mutant]));
-            assert_eq!(name(mutant), text);
+        assert_eq!(name(Mutant::Storage(Storage::PaddedRedo)), "padded-redo");
+        for mutant in all() {
+            assert_eq!(named(&name(mutant)), Some(vec![mutant]));
         }
         assert_eq!(named("all").map(|all| all.len()), Some(all().count()));
-        let storage = all().filter(|(_, it)| matches!(it, Mutant::Storage(_)));
+    }
+
+    #[test]
+    fn every_mutant_belongs_to_a_campaign() {
+        let storage = all().filter(|it| matches!(it, Mutant::Storage(_)));
         // The transaction tests of the storage crate catch these.
         let of_transactions = [
             Storage::StableBeforeMarkerCommitted,
@@ -599,13 +305,13 @@ mod tests {
         ];
         let elsewhere = of_transactions.len() + of_tiering.len();
         assert_eq!(storage.count() + elsewhere, Storage::ALL.len());
-        let broker = all().filter(|(_, it)| matches!(it, Mutant::Broker(_)));
+        let broker = all().filter(|it| matches!(it, Mutant::Broker(_)));
         assert_eq!(broker.count(), Broker::ALL.len());
-        let serving = all().filter(|(_, it)| matches!(it, Mutant::Serving(_)));
+        let serving = all().filter(|it| matches!(it, Mutant::Serving(_)));
         assert_eq!(serving.count(), Serving::ALL.len());
-        let config = all().filter(|(_, it)| matches!(it, Mutant::Config(_)));
+        let config = all().filter(|it| matches!(it, Mutant::Config(_)));
         assert_eq!(config.count(), Config::ALL.len());
-        let mirror = all().filter(|(_, it)| matches!(it, Mutant::Mirror(_)));
+        let mirror = all().filter(|it| matches!(it, Mutant::Mirror(_)));
         assert_eq!(mirror.count(), Mirror::ALL.len());
     }
 }

@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use crate::checkers::Violation;
 use crate::outcome::{Outcome, Tally, Verbosity};
-use crate::scenarios::{cluster, mirror, node, operations, tiered, transactions};
+use crate::scenarios::{cluster, lasting, mirror, node, operations, queues, tiered, transactions};
 use crate::store;
 
 thread_local! {
@@ -21,7 +21,7 @@ pub(crate) enum Kind {
     Node,
     /// The stores of a node, without a broker.
     Storage,
-    /// Several nodes with clients.
+    /// Several nodes with clients. One seed in eight is a lasting run.
     Cluster,
     /// A cluster with several topics and with operators.
     Operations,
@@ -90,21 +90,32 @@ impl fmt::Display for SimRun {
     }
 }
 
+impl FromStr for SimRun {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (kind, seed) = text.split_once(' ').ok_or(())?;
+        Ok(Self {
+            kind: kind.parse()?,
+            seed: seed.trim().parse().map_err(drop)?,
+        })
+    }
+}
+
 impl SimRun {
     /// Executes the run. A panic in the broker, such as a failed assertion, counts as a violation.
     pub(crate) fn execute(self, verbosity: Verbosity) -> Outcome {
         let result = panic::catch_unwind(AssertUnwindSafe(|| match self.kind {
             Kind::Node => node::run(self.seed, verbosity),
             Kind::Storage => store::run(self.seed, verbosity),
+            Kind::Cluster if self.seed % 8 == 2 => lasting::run(self.seed, verbosity),
             Kind::Cluster => cluster::run(self.seed, verbosity),
-            Kind::Operations => operations::run_operations(self.seed, verbosity),
+            Kind::Operations => operations::run(self.seed, verbosity),
             Kind::Transactions => transactions::run(self.seed, verbosity),
-            Kind::Queues => transactions::run_with_queues(self.seed, verbosity),
-            Kind::Mirror => mirror::run_mirror(self.seed, verbosity),
-            Kind::Tiered if self.seed % 3 == 2 => {
-                transactions::run_with_tiers(self.seed, verbosity)
-            }
-            Kind::Tiered => tiered::run_tiered(self.seed, verbosity),
+            Kind::Queues => queues::run(self.seed, verbosity),
+            Kind::Mirror => mirror::run(self.seed, verbosity),
+            Kind::Tiered if self.seed % 3 == 2 => queues::run_with_tiers(self.seed, verbosity),
+            Kind::Tiered => tiered::run(self.seed, verbosity),
         }));
         result.unwrap_or_else(|_| Outcome {
             violations: vec![Violation {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Durability, Event, Fault, Fingerprint, History, LogName, RecordId, Seen};
+use crate::history::{Durability, Event, Fingerprint, History, LogName, RecordId, Seen, Shutdown};
 
 /// The contents of one log according to the audit.
 #[derive(Debug, Default)]
@@ -98,7 +98,7 @@ fn acked_batches(history: &History) -> Vec<AckedBatch<'_>> {
                     });
                 }
             }
-            Event::Failed(Fault::PowerFailure) => {
+            Event::Failed(Shutdown::PowerFailure) => {
                 acked_batches.retain(|acked| !is_weak(acked.log));
                 // A client may receive an acknowledgement after the power failure that voided it.
                 batches.retain(|(stream, _), _| !is_weak(streams[stream].0));
@@ -188,9 +188,9 @@ mod tests {
         events[0] = created(Durability::Os);
         events.truncate(9);
         assert_eq!(check(&events.clone().into()), [] as [String; 0]);
-        events[7] = Event::Failed(Fault::Kill);
+        events[7] = Event::Failed(Shutdown::Kill);
         assert_eq!(check(&events.clone().into()).len(), 2);
-        events[7] = Event::Failed(Fault::PowerFailure);
+        events[7] = Event::Failed(Shutdown::PowerFailure);
         events.swap(6, 7);
         assert_eq!(
             check(&events.into()),

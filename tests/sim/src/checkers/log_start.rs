@@ -80,7 +80,7 @@ fn check_start(start: &Start, log: LogName, requested_at: Mark, log_start: i64) 
 mod tests {
     use super::super::samples::*;
     use super::*;
-    use crate::history::Fault;
+    use crate::history::Shutdown;
 
     fn deletion(below: i64) -> [Event; 2] {
         [
@@ -108,7 +108,7 @@ mod tests {
         let mut events = valid_history();
         events.extend([requested, ends(13, 2, 3), ends(14, 0, 3)]);
         assert_eq!(check(&events.clone().into()).len(), 1);
-        events.insert(14, Event::Failed(Fault::Kill));
+        events.insert(14, Event::Failed(Shutdown::Kill));
         assert_eq!(check(&events.clone().into()), [] as [String; 0]);
         events.insert(14, deleted);
         events.push(ends(16, 0, 3));

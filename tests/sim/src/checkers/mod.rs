@@ -17,4 +17,4 @@ mod watermark;
 #[cfg(test)]
 mod samples;
 
-pub(crate) use violation::{Violation, check};
+pub(crate) use violation::{Checked, Violation, check, fail};

@@ -5,8 +5,8 @@ use std::time::Duration;
 use types::TopicId;
 
 use crate::history::{
-    CommitNumber, Delivery, Durability, Event, Fault, Fingerprint, FoundOffset, GroupEvent,
-    GroupNumber, LogName, Mark, RecordId, Seen, StreamId,
+    CommitNumber, Delivery, Durability, Event, Fingerprint, FoundOffset, GroupEvent, GroupNumber,
+    LogName, Mark, RecordId, Seen, Shutdown, StreamId,
 };
 
 pub(super) const TOPIC: TopicId = TopicId([1; 16]);
@@ -155,7 +155,7 @@ pub(super) fn valid_history() -> Vec<Event> {
         read(4, 2, &[seen(0, 0), seen(1, 1)]),
         sent(2, 1),
         acknowledged(2, 2),
-        Event::Failed(Fault::PowerFailure),
+        Event::Failed(Shutdown::PowerFailure),
         Event::AuditBegan,
         ends(9, 0, 3),
         read(10, 3, &[seen(0, 0), seen(1, 1), seen(2, 2)]),

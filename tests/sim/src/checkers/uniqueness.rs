@@ -47,7 +47,7 @@ pub(super) fn check_duplicates(history: &History) -> Vec<String> {
 mod tests {
     use super::super::samples::*;
     use super::*;
-    use crate::history::{Durability, Fault};
+    use crate::history::{Durability, Shutdown};
 
     #[test]
     fn a_different_record_at_a_previously_read_offset_is_found() {
@@ -59,7 +59,7 @@ mod tests {
     #[test]
     fn a_power_failure_may_change_unsynced_records() {
         let mut events = valid_history();
-        events.push(Event::Failed(Fault::PowerFailure));
+        events.push(Event::Failed(Shutdown::PowerFailure));
         events.push(read(events.len(), 3, &[seen(1, 2)]));
         assert_eq!(check_agreement(&events.clone().into()).len(), 1);
         events[0] = created(Durability::Os);

@@ -24,6 +24,13 @@ impl fmt::Display for Violation {
     }
 }
 
+/// The result of a step of a run that ends at its first violation.
+pub(crate) type Checked<T = ()> = Result<T, Violation>;
+
+pub(crate) fn fail<T>(checker: &'static str, what: String) -> Checked<T> {
+    Err(Violation { checker, what })
+}
+
 type Checker = fn(&History) -> Vec<String>;
 
 const CHECKERS: &[(&str, Checker)] = &[

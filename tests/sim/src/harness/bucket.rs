@@ -13,7 +13,7 @@ use controller::Image;
 use object_store::{Backend, Cause, Error, Listing, Page, Range, Request, Response, Store};
 use storage::Footer;
 use tier::{TIERS, TierName};
-use types::{ByteCount, Monotonic, PartitionIndex, TopicId, TopicPartition};
+use types::{ByteCount, Monotonic, NodeId, PartitionIndex, TopicId, TopicPartition};
 
 use super::census::Census;
 use crate::outcome::TierEvent;
@@ -33,14 +33,14 @@ pub(crate) struct Conditions {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outage {
     /// `None` affects every node.
-    pub(crate) node: Option<i32>,
+    pub(crate) node: Option<NodeId>,
     /// Whether requests wait for the end of the outage instead of failing.
     pub(crate) hangs: bool,
 }
 
 impl Outage {
     /// Draws an outage for one of `nodes` or for all.
-    pub(crate) fn draw(nodes: &[i32], rng: &mut Rng) -> Self {
+    pub(crate) fn draw(nodes: &[NodeId], rng: &mut Rng) -> Self {
         Self {
             node: rng.percent(50).then(|| rng.pick(nodes)),
             hangs: rng.percent(50),
@@ -70,7 +70,7 @@ pub(crate) struct Bucket {
 #[derive(Clone)]
 pub(crate) struct Access {
     pub(crate) bucket: Rc<Bucket>,
-    pub(crate) node: i32,
+    pub(crate) node: NodeId,
 }
 
 impl Access {
@@ -152,7 +152,7 @@ impl Bucket {
         self.advance(now.after(Duration::from_millis(LATENESS_MAX_MS)));
     }
 
-    async fn serve(&self, node: i32, request: Request) -> Result<Response, Error> {
+    async fn serve(&self, node: NodeId, request: Request) -> Result<Response, Error> {
         let outage = || (self.outage.get()).filter(|it| it.node.is_none_or(|it| it == node));
         while outage().is_some_and(|it| it.hangs) {
             runtime::sleep(HANG_CHECK_INTERVAL).await;

@@ -6,7 +6,7 @@ use std::rc::{Rc, Weak};
 
 use broker::shard::Shard;
 use tier::TierId;
-use types::{PartitionIndex, TopicPartition};
+use types::{NodeId, PartitionIndex, TopicPartition};
 
 use crate::outcome::{TierCounts, TierEvent};
 
@@ -16,7 +16,7 @@ type Partition = (&'static str, i32);
 #[derive(Default)]
 pub(crate) struct Census {
     /// Each with its node, in the order in which they have started.
-    shards: RefCell<Vec<(i32, Weak<Shard>)>>,
+    shards: RefCell<Vec<(NodeId, Weak<Shard>)>>,
     /// The highest sequence that each tier's head has had.
     sequences: RefCell<BTreeMap<(TierId, TopicPartition), u64>>,
     ends: RefCell<BTreeMap<Partition, i64>>,
@@ -24,7 +24,7 @@ pub(crate) struct Census {
 }
 
 impl Census {
-    pub(crate) fn add_shard(&self, node: i32, shard: &Rc<Shard>) {
+    pub(crate) fn add_shard(&self, node: NodeId, shard: &Rc<Shard>) {
         self.shards.borrow_mut().push((node, Rc::downgrade(shard)));
     }
 
@@ -40,7 +40,7 @@ impl Census {
     }
 
     /// Counts a record that a node has served, if that node has it only in the store.
-    pub(crate) fn count_served(&self, event: TierEvent, node: i32, place: (Partition, i64)) {
+    pub(crate) fn count_served(&self, event: TierEvent, node: NodeId, place: (Partition, i64)) {
         let (partition, offset) = place;
         let shards = self.shards.borrow();
         let own = shards.iter().rev().filter(|it| it.0 == node);

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use types::ErrorCode;
+use types::{ErrorCode, Monotonic};
 
 use super::clients::group::Group;
 use crate::history::{
@@ -27,6 +27,8 @@ pub(crate) struct ClientContext {
     pub(crate) brokers: Vec<SocketAddr>,
     /// Whether a replica has corrupt records. Reads of them fail until they are repaired.
     pub(crate) has_damage: Cell<bool>,
+    /// The topics of a workload that has joined the run, and does not use the history.
+    pub(crate) guest_topics: Cell<&'static [&'static str]>,
     history: RefCell<History>,
     phase: Cell<Phase>,
     streams: Cell<u32>,
@@ -41,6 +43,7 @@ impl ClientContext {
             address: Cell::new(address),
             brokers: Vec::new(),
             has_damage: Cell::new(false),
+            guest_topics: Cell::new(&[]),
             history: RefCell::default(),
             phase: Cell::new(Phase::Work),
             streams: Cell::new(0),
@@ -70,6 +73,13 @@ impl ClientContext {
     /// Appends an event to the history.
     pub(crate) fn record_event(&self, event: Event) {
         self.history.borrow_mut().push(event);
+    }
+
+    /// Adds a line to the history, which `--history` prints, and to the log, which `--log` prints.
+    pub(crate) fn trace(&self, now: Monotonic, what: &str) {
+        let line = format!("{:.3?} {what}", now.since_start());
+        tracing::info!("{line}");
+        self.record_event(Event::Action(line));
     }
 
     /// Appends a group event to the history.

@@ -1,40 +1,60 @@
-//! Damages the disk of a node while its process is down.
+//! Finds the segments on a node's disk, and damages them.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
+use runtime::sim::{DiskImage, NodeHandle};
 use runtime::{AlignedBuffer, File, OpenMode};
+use storage::LogId;
 use types::size::block_floor;
-use types::{BLOCK_SIZE, ByteCount, TopicId};
+use types::{BLOCK_SIZE, ByteCount};
 
 use crate::rng::Rng;
-use crate::scenarios::node::script::FIRST_DIRECTORY;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DiskDamage {
-    /// The disk is replaced with an empty one.
-    Replaced,
-    /// A byte is changed or a block is zeroed in one of the topic's segments.
-    Corrupted,
+/// A segment file on a node's disk.
+#[derive(Clone, Debug)]
+pub(crate) struct Segment {
+    pub(crate) log: LogId,
+    pub(crate) base_offset: i64,
+    pub(crate) path: PathBuf,
+    pub(crate) size: u64,
 }
 
-pub(crate) async fn apply(damage: DiskDamage, topic: TopicId, mut rng: Rng) -> io::Result<()> {
-    let data = Path::new(FIRST_DIRECTORY);
-    if damage == DiskDamage::Replaced {
-        runtime::remove_dir_all(data).await?;
-        return runtime::sync_dir(Path::new("/")).await;
-    }
-    let segments = segments(&data.join("logs"), topic).await?;
-    if segments.is_empty() {
-        return Ok(());
-    }
-    let path = &segments[rng.index(segments.len())];
-    let file = File::open(path, OpenMode::Existing).await?;
+/// Lists the segments in one subdirectory of every data directory, such as `logs`. They are sorted
+/// by log and base offset.
+pub(crate) fn segments(host: &NodeHandle, folder: &str) -> Vec<Segment> {
+    let segment = |(path, size): (PathBuf, u64)| {
+        let names: Vec<&str> = path.to_str()?.split('/').collect();
+        let ["", _, parent, log, file] = names[..] else {
+            return None;
+        };
+        Some(Segment {
+            log: LogId::from_directory_name(log).filter(|_| parent == folder)?,
+            base_offset: file.strip_suffix(".log")?.parse().ok()?,
+            path,
+            size,
+        })
+    };
+    let mut segments: Vec<Segment> = host.files().into_iter().filter_map(segment).collect();
+    segments.sort_by_key(|it| (it.log, it.base_offset));
+    segments
+}
+
+/// Removes a file or a directory from a node that is down.
+pub(super) fn delete(host: &NodeHandle, path: &Path) {
+    let mut image = host.copy_disk();
+    image.replace_directory(path, &DiskImage::default());
+    host.restore_disk(&image);
+}
+
+/// Changes a byte or zeroes a block of a segment on the caller's host.
+pub(super) async fn corrupt(path: PathBuf, mut rng: Rng) -> io::Result<()> {
+    let file = File::open(&path, OpenMode::Existing).await?;
     let size = file.size().await?;
     if size > 0 {
         let mut position = rng.between(0, size - 1);
         if rng.percent(50) {
-            let bytes = runtime::read_file(path, ByteCount(size)).await?;
+            let bytes = runtime::read_file(&path, ByteCount(size)).await?;
             position = in_header(&bytes, &mut rng).unwrap_or(position);
         }
         let (start, length) = (block_floor(position), ByteCount(BLOCK_SIZE).as_usize());
@@ -65,18 +85,4 @@ fn in_header(segment: &[u8], rng: &mut Rng) -> Option<u64> {
     let start = ByteCount::from(rng.pick(&[last, any])).0;
     // These bytes span the fields from the base offset to the last offset delta.
     Some(start + rng.between(0, 26))
-}
-
-async fn segments(logs: &Path, topic: TopicId) -> io::Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for log in runtime::list_dir(logs).await? {
-        let id = storage::LogId::from_directory_name(&log.name);
-        if id.is_some_and(|id| id.partition.topic == topic) {
-            let directory = logs.join(&log.name);
-            let files = runtime::list_dir(&directory).await?;
-            let paths = files.iter().map(|file| directory.join(&file.name));
-            found.extend(paths.filter(|path| path.extension().is_some_and(|it| it == "log")));
-        }
-    }
-    Ok(found)
 }

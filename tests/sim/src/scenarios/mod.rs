@@ -1,4 +1,5 @@
-//! The simulations of whole nodes.
+//! The simulations of whole nodes. Each has its own plan, clients, ledger and audit, and takes its
+//! nodes and their faults from [`crate::harness`].
 
 pub(crate) mod cluster;
 pub(crate) mod lasting;
@@ -6,5 +7,7 @@ pub(crate) mod mirror;
 pub(crate) mod node;
 pub(crate) mod operations;
 pub(crate) mod queues;
+#[cfg(test)]
+mod table;
 pub(crate) mod tiered;
 pub(crate) mod transactions;

@@ -170,7 +170,7 @@ impl Admin {
         found.map(|topic| topic.topic_id)
     }
 
-    /// Lists all topics except internal ones and those of transactions, which have their own audit.
+    /// Lists all topics except internal ones and those of a guest, which have their own audit.
     pub(crate) async fn topics(&mut self) -> Vec<metadata::Topic> {
         let request = metadata::Request {
             topics: None,
@@ -178,7 +178,7 @@ impl Admin {
             ..metadata::Request::default()
         };
         let mut topics = self.call(&request).await.topics;
-        let is_audited = |name: &str| !crate::scenarios::transactions::TOPICS.contains(&name);
+        let is_audited = |name: &str| !self.context.guest_topics.get().contains(&name);
         topics.retain(|it| !it.is_internal && it.name.as_deref().is_none_or(is_audited));
         topics
     }

@@ -13,9 +13,9 @@ use super::offsets;
 use super::operator::{observe_configs, observe_topics};
 use crate::harness::context::{ClientContext, error_name, is_transient};
 use crate::harness::link::pause;
+use crate::harness::settings::FIRST_DIRECTORY;
 use crate::history::{Event, LogName};
 use crate::rng::Rng;
-use crate::scenarios::node::script::FIRST_DIRECTORY;
 
 /// The most consecutive empty Fetch responses that are tolerated below the high watermark. They
 /// take at most 10 s.

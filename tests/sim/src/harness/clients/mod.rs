@@ -1,4 +1,5 @@
-//! The clients that record their observations in the history.
+//! The clients that record their observations in the history, for the checkers. They follow one address,
+//! which is that of the only node or of the current leader.
 
 pub(crate) mod admin;
 pub(crate) mod audit;

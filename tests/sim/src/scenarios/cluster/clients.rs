@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use types::NodeId;
 use wire::messages::{
     alter_partition_reassignments as reassign, delete_records, elect_leaders, metadata,
 };
@@ -15,22 +16,21 @@ use crate::harness::link::{Link, pause};
 use crate::rng::Rng;
 
 /// The only topic of a cluster run. It has one partition.
-pub(crate) const TOPIC: &str = "t";
+pub(super) const TOPIC: &str = "t";
 
 /// The most recently observed state of the cluster.
 #[derive(Debug, Default)]
-pub(crate) struct View {
+pub(super) struct View {
     /// The number of active brokers.
-    pub(crate) brokers: Cell<usize>,
-    /// The leader's index in the list of brokers.
-    pub(crate) leader: Cell<Option<usize>>,
+    pub(super) brokers: Cell<usize>,
+    pub(super) leader: Cell<Option<NodeId>>,
     leader_epoch: Cell<i32>,
     /// The size of the ISR.
-    pub(crate) in_sync: Cell<usize>,
+    pub(super) in_sync: Cell<usize>,
 }
 
 /// Polls every broker for metadata forever, and points the other clients at the leader.
-pub(crate) async fn track_leader(context: Rc<ClientContext>, view: Rc<View>, mut rng: Rng) {
+pub(super) async fn track_leader(context: Rc<ClientContext>, view: Rc<View>, mut rng: Rng) {
     let addresses = &context.brokers;
     let mut links: Vec<Option<Link>> = addresses.iter().map(|_| None).collect();
     loop {
@@ -65,7 +65,7 @@ fn update_view(context: &ClientContext, view: &View, response: &metadata::Respon
     view.leader_epoch.set(partition.leader_epoch);
     view.in_sync.set(partition.isr_nodes.len());
     let leader = usize::try_from(partition.leader_id - 1).ok();
-    view.leader.set(leader);
+    view.leader.set(leader.map(|_| NodeId(partition.leader_id)));
     if let Some(address) = leader.and_then(|leader| context.brokers.get(leader)) {
         context.address.set(*address);
     }
@@ -73,7 +73,7 @@ fn update_view(context: &ClientContext, view: &View, response: &metadata::Respon
 
 /// Keeps reassigning the partition to at least `fewest` brokers, cancelling reassignments and
 /// electing preferred leaders, regardless of faults. Runs until its host is killed.
-pub(crate) async fn reassign_forever(context: Rc<ClientContext>, fewest: usize, mut rng: Rng) {
+pub(super) async fn reassign_forever(context: Rc<ClientContext>, fewest: usize, mut rng: Rng) {
     let mut admin = Admin::new(&context, rng.fork());
     loop {
         pause(&mut rng, 1, 800).await;
@@ -92,7 +92,7 @@ pub(crate) async fn reassign_forever(context: Rc<ClientContext>, fewest: usize, 
 }
 
 /// Reassigns the partition to all brokers.
-pub(crate) async fn restore_replicas(mut admin: Admin) {
+pub(super) async fn restore_replicas(mut admin: Admin) {
     let replicas = all_brokers(&admin.context);
     while !reassign_to(&mut admin, Some(replicas.clone())).await {
         pause(&mut admin.rng, 10, 50).await;
@@ -123,7 +123,7 @@ async fn reassign_to(admin: &mut Admin, replicas: Option<Vec<i32>>) -> bool {
 }
 
 /// Deletes all records. Returns whether every live replica has done so within `timeout`.
-pub(crate) async fn delete_all(admin: &mut Admin, timeout: Duration) -> bool {
+pub(super) async fn delete_all(admin: &mut Admin, timeout: Duration) -> bool {
     let request = delete_records::Request {
         topics: vec![delete_records::Topic {
             name: TOPIC.to_owned(),

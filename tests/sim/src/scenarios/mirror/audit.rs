@@ -7,14 +7,16 @@ use std::time::Duration;
 use client::admin::PartitionKey;
 use mirror::{Side, State, TopicStatus};
 
-use super::ledger::{Checked, Ledger, OFFSETS, RECORDS, TRANSACTIONS, fail};
+use super::ledger::{Ledger, OFFSETS, RECORDS, TRANSACTIONS};
 use super::logs::{Content, Found, Log};
 use super::plan::{CHANGED_CONFIG, COMPACTED, GROUPS, TAKEN};
 use super::reader::{self, Contents};
-use super::run::{COPIERS, HEALING_TIMEOUT, Run};
+use super::run::{COPIERS, Run};
 use super::{copier, operator, verify};
+use crate::checkers::{Checked, fail};
+use crate::harness::driver::Driver;
 
-impl Run<'_> {
+impl Run {
     /// Ends all faults, stops the source's clients and audits the copy. Then deletes the mirrors
     /// that cannot go on, and audits their successors.
     pub(super) fn settle(&mut self) -> Checked {
@@ -57,12 +59,12 @@ impl Run<'_> {
         }
         // A transaction that never ends holds back the offsets of every group.
         if broken.is_empty() && self.is_stable(Side::Source) {
-            let deadline = self.simulation.now().after(HEALING_TIMEOUT);
+            let deadline = self.simulation().now().after(Self::PATIENCE);
             while let Some(what) = self.group_behind()? {
-                if self.simulation.now() > deadline {
+                if self.simulation().now() > deadline {
                     return fail(OFFSETS, what);
                 }
-                self.wait(400)?;
+                self.wait(0, 400)?;
             }
         }
         Ok(broken)
@@ -70,7 +72,7 @@ impl Run<'_> {
 
     /// Waits until both copiers and `status` give every topic a state that fits the clusters.
     fn await_copy(&mut self) -> Checked<Vec<TopicStatus>> {
-        let deadline = self.simulation.now().after(HEALING_TIMEOUT);
+        let deadline = self.simulation().now().after(Self::PATIENCE);
         loop {
             let monitors = self.copiers.values().map(|it| it.1.progress().topics);
             let monitors: Vec<Vec<TopicStatus>> = monitors.collect();
@@ -87,10 +89,10 @@ impl Run<'_> {
                     Err(problem) => fail("progress", format!("status fails: {problem}")),
                 };
             }
-            if self.simulation.now() > deadline {
+            if self.simulation().now() > deadline {
                 checked?;
             }
-            self.wait(200)?;
+            self.wait(0, 200)?;
         }
     }
 

@@ -17,10 +17,11 @@ use wire::api::ApiKey;
 use wire::header::RequestHeader;
 use wire::messages::{fetch, mirror_append, offset_commit};
 
-use super::ledger::{Checked, Observation, PROMOTION, RECORDS, fail};
+use super::ledger::{Observation, PROMOTION, RECORDS};
 use super::logs;
 use super::plan::TAKEN;
 use super::state::{Site, State};
+use crate::checkers::{Checked, fail};
 use crate::harness::link::{Link, pause};
 use crate::rng::Rng;
 
@@ -85,7 +86,7 @@ pub(super) async fn drive<T>(
     loop {
         let output = machine.poll(runtime::now());
         while let Some(notice) = machine.next_notice() {
-            (network.state).trace(runtime::now(), &format!("{name}: {}", notice.text));
+            (network.state.context).trace(runtime::now(), &format!("{name}: {}", notice.text));
         }
         if let Some(output) = output {
             return output;

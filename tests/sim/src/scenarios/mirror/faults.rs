@@ -1,6 +1,7 @@
 //! The faults of a mirror run. Each one is over when its method returns, but a cluster may still be
 //! recovering from it.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use client::admin::{self, ConfigChange, ConfigResource, Election, PartitionKey};
@@ -9,38 +10,33 @@ use runtime::sim::{Crash, DiskPlan, NodeHandle};
 use types::NodeId;
 
 use super::copier::CHANGES;
-use super::ledger::{Checked, fail};
 use super::operator::TIMEOUT;
-use super::plan::TAKEN;
+use super::plan::{Plan, TAKEN};
 use super::run::{COPIERS, Run};
+use crate::checkers::Checked;
+use crate::harness::driver::Driver;
+use crate::harness::fault::Fault;
 use crate::harness::link::pause;
-use crate::history::{Event, Fault};
-use crate::scenarios::node::script::InjectedFault;
+use crate::harness::selection::{Exclusion, Faults};
 
-#[derive(Clone, Copy, Debug)]
-enum NodeFault {
-    Crash(Crash),
-    /// All nodes of the cluster lose power.
-    Blackout,
-    Stop,
-    /// The node's connections are reset.
-    Reset,
-    Pause,
-    SlowDisk,
-    /// The node and some of the others cannot reach each other. Clients can still reach every node.
-    Partition,
-}
-
-const NODE_FAULTS: [NodeFault; 8] = [
-    NodeFault::Crash(Crash::Process),
-    NodeFault::Crash(Crash::Power),
-    NodeFault::Blackout,
-    NodeFault::Stop,
-    NodeFault::Reset,
-    NodeFault::Pause,
-    NodeFault::SlowDisk,
-    NodeFault::Partition,
-];
+pub(crate) const FAULTS: Faults<Plan> = Faults {
+    weights: &[
+        (Fault::Kill, 20),
+        (Fault::PowerFailure, 20),
+        (Fault::Blackout, 20),
+        (Fault::Stop, 20),
+        (Fault::Pause, 20),
+        (Fault::SlowDisk, 20),
+        (Fault::Reset, 20),
+        (Fault::Partition, 20),
+    ],
+    exclusions: &[Exclusion {
+        faults: Fault::is_damage,
+        when: Some(|plan| plan.loses_records),
+        reason: "Not in runs that lose records by design, because the other replica may then lack the \
+                 damaged ones.",
+    }],
+};
 
 #[derive(Clone, Copy, Debug)]
 enum CopierFault {
@@ -61,14 +57,14 @@ const COPIER_FAULTS: [CopierFault; 6] = [
     CopierFault::Stuck,
 ];
 
-impl Run<'_> {
+impl Run {
     pub(super) fn inject_fault(&mut self) -> Checked {
         if self.rng.percent(50) {
             return self.disturb_copiers(|run| {
                 if run.rng.percent(30) {
                     run.disturb_node()?;
                 }
-                run.wait(2_500)
+                run.wait(0, 2_500)
             });
         }
         self.disturb_node()
@@ -87,7 +83,7 @@ impl Run<'_> {
         let mut links = Vec::new();
         match fault {
             CopierFault::Kill => chosen.iter().for_each(|&it| self.kill_copier(it)),
-            CopierFault::Pause => hosts.iter().for_each(|it| self.simulation.pause(it)),
+            CopierFault::Pause => hosts.iter().for_each(|it| self.simulation().pause(it)),
             CopierFault::Partition(side) => links = self.cut(&hosts, side),
             CopierFault::Stuck => self.state.stuck.set(Some(self.rng.pick(&CHANGES))),
         }
@@ -96,7 +92,7 @@ impl Run<'_> {
         self.state.stuck.set(None);
         self.restore(&links);
         for host in &hosts {
-            self.simulation.resume(host);
+            self.simulation().resume(host);
         }
         for &index in chosen {
             self.start_copier(index);
@@ -105,75 +101,32 @@ impl Run<'_> {
     }
 
     pub(super) fn disturb_node(&mut self) -> Checked {
-        let (fault, side) = (self.rng.pick(&NODE_FAULTS), self.rng.pick(&Side::BOTH));
-        let count = self.cluster(side).nodes.len();
-        let index = self.rng.index(count);
-        self.trace(&format!("{fault:?}, node {} of {side}", index + 1));
-        self.start_node(side, index);
-        let host = self.cluster(side).nodes[index].node.clone();
-        match fault {
-            NodeFault::Crash(crash) => {
-                self.crash(side, index, crash);
-                self.wait(1_500)?;
-                self.start_node(side, index);
-            }
-            NodeFault::Blackout => {
-                (0..count).for_each(|index| self.crash(side, index, Crash::Power));
-                for index in 0..count {
-                    self.wait(100)?;
-                    self.start_node(side, index);
-                }
-            }
-            NodeFault::Stop => {
-                self.cluster(side).nodes[index].request_stop();
-                self.expect("a node does not stop", |_| !host.is_running())?;
-                if let Some(failure) = self.cluster(side).nodes[index].failure() {
-                    return fail("progress", format!("a node stopped with {failure}"));
-                }
-                self.wait(500)?;
-                self.start_node(side, index);
-            }
-            NodeFault::Reset => {
-                self.simulation.reset_connections(&host);
-            }
-            NodeFault::Pause => {
-                self.simulation.pause(&host);
-                self.wait(2_000)?;
-                self.simulation.resume(&host);
-            }
-            NodeFault::SlowDisk => {
-                host.set_disk(InjectedFault::SlowDisk.disk());
-                self.wait(1_000)?;
-                host.set_disk(DiskPlan::default());
-            }
-            NodeFault::Partition => {
-                let links = self.cut(&[host], side);
-                self.wait(3_000)?;
-                self.restore(&links);
-            }
-        }
-        Ok(())
+        let side = self.rng.pick(&Side::BOTH);
+        let cluster = Rc::clone(self.cluster(side));
+        let fault = cluster.draw_fault(&FAULTS, &self.state.plan, &mut self.rng);
+        let node = self.rng.pick(&cluster.ids());
+        cluster.start(node);
+        self.disturb(&cluster, cluster.draw(node, fault))
     }
 
-    /// Cuts most links between some hosts and the other nodes of a cluster, and returns them.
+    /// Cuts most links between some copiers and the nodes of a cluster, and returns them.
     fn cut(&mut self, hosts: &[NodeHandle], side: Side) -> Vec<(NodeHandle, NodeHandle)> {
         let mut links = Vec::new();
         for near in hosts {
-            let nodes = self.cluster(side).nodes.iter().map(|it| &it.node);
-            for far in nodes.filter(|it| it.address(0) != near.address(0)) {
+            for far in self.cluster(side).nodes().map(|it| &it.1.host) {
                 links.extend([(near.clone(), far.clone()), (far.clone(), near.clone())]);
             }
         }
         links.retain(|_| self.rng.percent(70));
         for (from, to) in &links {
-            self.simulation.cut_link(from, to);
+            self.simulation().cut_link(from, to);
         }
         links
     }
 
     fn restore(&self, links: &[(NodeHandle, NodeHandle)]) {
         for (from, to) in links {
-            self.simulation.restore_link(from, to);
+            self.simulation().restore_link(from, to);
         }
     }
 
@@ -192,20 +145,18 @@ impl Run<'_> {
             let replicas = topic.partitions[index].replicas.iter();
             replicas.map(|it| it.node).collect()
         };
-        let leader = self.state.source.leadership(key).map(|it| NodeId(it.0));
+        let leader = self.state.source.leadership(key).map(|it| it.0);
         nodes.sort_by_key(|&it| Some(it) != leader);
         self.trace(&format!("node {} stalls as a follower", nodes[1].0));
-        let indexes = [nodes[0], nodes[1]];
-        let indexes = indexes.map(|it| usize::try_from(it.0 - 1).expect("node IDs start at 1"));
-        let [leader, follower] =
-            indexes.map(|it| self.cluster(Side::Source).nodes[it].node.clone());
+        let source = Rc::clone(self.cluster(Side::Source));
+        let [leader, follower] = [nodes[0], nodes[1]].map(|it| source.host(it).clone());
         let mut links = Vec::new();
         if self.rng.percent(50) {
             self.require_both_replicas(&key.0)?;
-            self.crash(Side::Source, indexes[1], Crash::Process);
+            source.crash(nodes[1], Crash::Process);
             self.until(Duration::from_millis(1_500), |_| false)?;
         } else if self.rng.percent(70) {
-            self.simulation.cut_link(&leader, &follower);
+            self.simulation().cut_link(&leader, &follower);
             links.push((leader, follower.clone()));
         } else {
             let sync_time = Duration::from_secs(2);
@@ -239,21 +190,6 @@ impl Run<'_> {
         })
     }
 
-    pub(super) fn crash(&self, side: Side, index: usize, crash: Crash) {
-        let (state, plan) = (&self.state, &self.state.plan);
-        state.context.record_event(Event::Failed(match crash {
-            Crash::Process => Fault::Kill,
-            Crash::Power => Fault::PowerFailure,
-        }));
-        // The topics of such a source have `durability=os`.
-        let is_fragile = side == Side::Source && plan.loses_records && plan.source_nodes == 1;
-        if is_fragile && crash == Crash::Power {
-            let names = state.source.partitions().into_iter().map(|it| it.0);
-            state.ledger.borrow_mut().lossy.extend(names);
-        }
-        self.cluster(side).nodes[index].crash(crash);
-    }
-
     /// Makes the source lose records that a copier may have read. The copiers often miss the
     /// moment, so that the source has other records at those offsets when they return.
     pub(super) fn lose_records(&mut self) -> Checked {
@@ -268,7 +204,7 @@ impl Run<'_> {
         let recover = |run: &mut Self| {
             run.elect_uncleanly(&elected)?;
             run.heal(Side::Source)?;
-            run.wait(3_000)
+            run.wait(0, 3_000)
         };
         if self.rng.percent(70) {
             return self.disturb_copiers(recover);
@@ -277,14 +213,14 @@ impl Run<'_> {
     }
 
     fn lose_power(&mut self) -> Checked {
-        let host = self.cluster(Side::Source).nodes[0].node.clone();
+        let host = self.cluster(Side::Source).host(NodeId(1)).clone();
         let sync_time = Duration::from_millis(self.rng.between(100, 800));
         host.set_disk(DiskPlan {
             sync_latency: (sync_time, sync_time),
             ..DiskPlan::default()
         });
-        self.wait(1_000)?;
-        self.crash(Side::Source, 0, Crash::Power);
+        self.wait(0, 1_000)?;
+        self.cluster(Side::Source).crash(NodeId(1), Crash::Power);
         host.set_disk(DiskPlan::default());
         Ok(())
     }
@@ -305,13 +241,12 @@ impl Run<'_> {
         let nodes = replicas_of(&keys[self.rng.index(keys.len())]).expect("the partition exists");
         keys.retain(|it| replicas_of(it).as_ref() == Some(&nodes));
         let behind = self.rng.index(2);
-        let [behind, ahead] = [nodes[behind], nodes[1 - behind]]
-            .map(|it| usize::try_from(it.0 - 1).expect("node IDs start at 1"));
-        self.crash(Side::Source, behind, Crash::Process);
+        let [behind, ahead] = [nodes[behind], nodes[1 - behind]];
+        self.cluster(Side::Source).crash(behind, Crash::Process);
         self.until(Duration::from_millis(800), |_| false)?;
-        self.wait(1_500)?;
-        self.crash(Side::Source, ahead, Crash::Process);
-        self.start_node(Side::Source, behind);
+        self.wait(0, 1_500)?;
+        self.cluster(Side::Source).crash(ahead, Crash::Process);
+        self.cluster(Side::Source).start(behind);
         Ok(keys)
     }
 
@@ -324,13 +259,11 @@ impl Run<'_> {
         self.state.ledger.borrow_mut().lossy.extend(names);
         let mut caller = self.caller(Side::Source);
         let request = admin::elect_leaders(Election::Unclean, Some(keys), TIMEOUT);
-        let nodes = &self.cluster(Side::Source).nodes;
+        let source = self.cluster(Side::Source);
         let is_led = |key: &PartitionKey| {
             let site = &self.state.source;
-            let leader = site
-                .leadership(key)
-                .and_then(|it| usize::try_from(it.0).ok());
-            site.log(key).is_none() || leader.is_some_and(|it| nodes[it - 1].node.is_running())
+            let leader = site.leadership(key);
+            site.log(key).is_none() || leader.is_some_and(|it| source.host(it.0).is_running())
         };
         self.finish("an unclean election", async {
             while !keys.iter().all(is_led) {

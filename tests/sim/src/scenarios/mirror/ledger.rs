@@ -5,22 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::{Committed, PartitionKey};
 use mirror::Side;
-use types::{TopicId, TransactionResult};
+use types::{NodeId, TopicId, TransactionResult};
 
 use super::logs::{Content, Entry, Found, Log};
-use crate::checkers::Violation;
+use crate::checkers::{Checked, Violation, fail};
 
 /// The checkers, by the name that their violations have.
 pub(super) const RECORDS: &str = "records";
 pub(super) const TRANSACTIONS: &str = "transactions";
 pub(super) const OFFSETS: &str = "offsets";
 pub(super) const PROMOTION: &str = "promotion";
-
-pub(super) type Checked<T = ()> = Result<T, Violation>;
-
-pub(super) fn fail<T>(checker: &'static str, what: String) -> Checked<T> {
-    Err(Violation { checker, what })
-}
 
 /// Something that a client has seen.
 #[derive(Debug)]
@@ -101,7 +95,7 @@ pub(super) struct Ledger {
     pub(super) overtaken: BTreeSet<TopicId>,
     /// The outputs that the source has acknowledged with `acks=1`, with the leader and the epoch
     /// that each was sent to. That is `None` after an election, which may have lost the output.
-    pub(super) unreplicated: BTreeMap<(PartitionKey, i64), Option<(i32, i32)>>,
+    pub(super) unreplicated: BTreeMap<(PartitionKey, i64), Option<(NodeId, i32)>>,
     /// The number of each record that the target has acknowledged.
     pub(super) acknowledged: BTreeMap<(Log, i64), usize>,
     /// What the source has shown to the copiers, with each leader epoch in which it was written.

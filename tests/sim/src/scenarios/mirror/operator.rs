@@ -75,7 +75,7 @@ pub(super) async fn create(caller: &mut Caller, name: &str) {
         replication: None,
         configs: std::collections::BTreeMap::new(),
     };
-    if caller.side == Side::Source {
+    if caller.state.side == Side::Source {
         let configs = caller.state.plan.configs(name).into_iter();
         (topic.configs).extend(configs.map(|(key, value)| (key.to_owned(), value.to_owned())));
     }
@@ -89,7 +89,7 @@ pub(super) async fn create(caller: &mut Caller, name: &str) {
 /// Deletes a topic, however long that takes. Its ID keeps a late request from deleting a successor.
 pub(super) async fn delete(caller: &mut Caller, name: &str, topic_id: TopicId) {
     caller.trace(&format!("deletes {name}"));
-    if caller.side == Side::Target {
+    if caller.state.side == Side::Target {
         let restarted = &mut caller.state.ledger.borrow_mut().restarted;
         restarted.insert(name.to_owned());
     }

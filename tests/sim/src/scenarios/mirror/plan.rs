@@ -47,7 +47,7 @@ pub(super) enum Ending {
 
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each one is a choice")]
-pub(super) struct Plan {
+pub(crate) struct Plan {
     pub(super) source_nodes: i32,
     pub(super) target_nodes: i32,
     pub(super) actions: Vec<Action>,

@@ -14,11 +14,13 @@ use wire::api::ApiKey;
 
 use super::audit::{Difference, check_copy, only_verify_can_tell};
 use super::copier::{self, CHANGES};
-use super::ledger::{Checked, PROMOTION, TRANSACTIONS, fail};
+use super::ledger::{PROMOTION, TRANSACTIONS};
 use super::logs::Content;
 use super::plan::{COMPACTED, PLAIN, TAKEN};
 use super::run::Run;
 use super::writer::{Kind, Writer};
+use crate::checkers::{Checked, fail};
+use crate::harness::driver::Driver;
 
 type Promoted = Result<Promotion, PromotionError>;
 
@@ -28,7 +30,7 @@ struct Command {
     result: Rc<Cell<Option<Promoted>>>,
 }
 
-impl Run<'_> {
+impl Run {
     /// Promotes without force. A first attempt often comes too early. Returns whether the mirrors
     /// were promoted, which a hanging transaction in the source prevents.
     pub(super) fn promote(&mut self) -> Checked<bool> {
@@ -66,11 +68,11 @@ impl Run<'_> {
         // Offsets that are behind would refuse the promotion even if the records were not checked.
         if self.rng.percent(60) {
             self.state.are_groups_stopped.set(true);
-            self.wait(4_000)?;
+            self.wait(0, 4_000)?;
         }
         let (mut ends, mut result) = (BTreeMap::new(), None);
         self.disturb_copiers(|run| {
-            run.wait(1_000)?;
+            run.wait(0, 1_000)?;
             if stops_clients {
                 run.close(Side::Source)?;
             }
@@ -149,17 +151,15 @@ impl Run<'_> {
         let stuck = [ApiKey::OffsetCommit, self.rng.pick(&CHANGES)];
         let stuck = self.rng.percent(70).then(|| self.rng.pick(&stuck));
         self.state.stuck.set(stuck);
-        self.wait(1_500)?;
+        self.wait(0, 1_500)?;
         if self.rng.percent(40) {
-            for index in 0..self.cluster(Side::Source).nodes.len() {
-                self.crash(Side::Source, index, Crash::Power);
-            }
+            self.cluster(Side::Source).crash_all(Crash::Power);
         }
         let command = self.start_force();
         if self.rng.percent(10) {
             // The command dies before it has aborted the open transactions.
-            self.until(Duration::from_secs(5), |it| it.has_promoted())?;
-            self.simulation.crash(&command.host, Crash::Process);
+            self.until(Duration::from_secs(5), Self::has_promoted)?;
+            self.simulation().crash(&command.host, Crash::Process);
             if self.has_promoted() {
                 self.wait_for_sweeps()?;
                 self.seal();
@@ -358,7 +358,7 @@ impl Run<'_> {
                     runtime::sleep(Duration::from_millis(20)).await;
                 }
             })?;
-            let is_stable = |run: &mut Self| {
+            let is_stable = |run: &Self| {
                 let leaders = run.leaders(Side::Target);
                 leaders.get(&log).is_some_and(|it| it.last_stable == it.end)
             };

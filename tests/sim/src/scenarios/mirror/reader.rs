@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use client::admin::{self, Committed, NAMES_VERSION_MAX, OffsetQuery, PartitionKey};
 use mirror::Side;
-use wire::messages::find_coordinator::KEY_GROUP;
 use wire::messages::{fetch, offset_fetch};
 
 use super::caller::Caller;
@@ -12,6 +11,7 @@ use super::ledger::{Observation, RECORDS};
 use super::logs::{self, Found, Log};
 use super::plan::GROUPS;
 use crate::checkers::Violation;
+use crate::harness::caller::Route;
 use crate::harness::link::pause;
 
 const FETCH_SIZE: i32 = 1 << 20;
@@ -81,12 +81,12 @@ pub(super) async fn offsets(
     let request = admin::offsets_of_group(group, NAMES_VERSION_MAX);
     let succeeds = |it: &offset_fetch::Response| it.groups.iter().all(|it| it.error_code == 0);
     let call = (&request, NAMES_VERSION_MAX);
-    let response = caller.call_coordinator((KEY_GROUP, group), call, succeeds);
+    let response = caller.call_route(Route::Group(group.to_owned()), call, succeeds);
     let mut offsets = BTreeMap::new();
     for (key, committed) in admin::committed_offsets(response.await?).ok()? {
         let committed = committed.ok()?;
         // The response names the topic, so it must not have been replaced meanwhile.
-        if caller.side == Side::Target
+        if caller.state.side == Side::Target
             && let Some(&log) = logs.get(&key)
             && state.target.log(&key) == Some(log)
         {
@@ -145,13 +145,13 @@ async fn read(
     match logs::decode(&response, is_read_committed) {
         Ok((mut found, end)) => {
             found.retain(|it| it.offset >= from);
-            if caller.side == Side::Target {
+            if caller.state.side == Side::Target {
                 (caller.state).observe(Observation::Fetched(log, found.clone()));
             }
             Some((response, found, end.unwrap_or(from)))
         }
         Err(what) => {
-            let what = format!("{key:?} of the {:?} from {from}: {what}", caller.side);
+            let what = format!("{key:?} of the {:?} from {from}: {what}", caller.state.side);
             let checker = RECORDS;
             (caller.state).observe(Observation::Violation(Violation { checker, what }));
             None

@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use mirror::Side;
-use runtime::sim::Simulation;
 use runtime::{Queue, TaskGroup};
 
-use super::ledger::Checked;
 use super::plan::{COMPACTED, Ending, GROUPS, PLAIN, RECREATED, TAKEN, TRIMMED};
 use super::run::{COPIERS, Run};
 use super::writer::{Kind, Writer};
 use super::{operator, reader};
+use crate::checkers::Checked;
+use crate::harness::driver::Driver;
 use crate::outcome::{Outcome, Verbosity};
-use crate::rng::Rng;
 
 /// A kind of producer, and the group whose offsets it commits.
 type Client = (Kind, Option<&'static str>);
@@ -30,23 +29,16 @@ const CLIENTS: [Client; 5] = [
 const INTRUDERS: [Client; 2] = [(Kind::Plain, None), (Kind::Transactional("intruder"), None)];
 
 /// Executes a mirror run, which ends at its first violation.
-pub(crate) fn run_mirror(seed: u64, verbosity: Verbosity) -> Outcome {
-    let simulation = Simulation::new(seed);
-    let mut run = Run::new(&simulation, Rng::new(seed));
+pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
+    let mut run = Run::new(seed);
     let checked = run.execute();
-    let history = run.state.context.take_history();
-    if verbosity == Verbosity::History {
-        history.print();
-    }
-    let mut outcome = Outcome::from_history(&history, simulation.trace_hash(), simulation.now());
-    outcome.violations.extend(checked.err());
-    run.end();
+    let mut outcome = run.cluster(Side::Source).outcome(checked, verbosity);
     let ledger = run.state.ledger.borrow();
     (outcome.tally.acknowledged, outcome.tally.read) = (ledger.batches, ledger.reads);
     outcome
 }
 
-impl Run<'_> {
+impl Run {
     fn execute(&mut self) -> Checked {
         let plan = self.state.plan.clone();
         self.trace(&format!("{plan:?}"));
@@ -54,7 +46,7 @@ impl Run<'_> {
         let count = self.rng.between(1, 4);
         let (loss_at, outage_at) = (self.rng.between(1, count), self.rng.between(1, count));
         for step in 1..=count {
-            self.wait(1_500)?;
+            self.wait(0, 1_500)?;
             if plan.has_long_outage && step == outage_at {
                 self.long_outage()?;
             }
@@ -64,7 +56,7 @@ impl Run<'_> {
                 self.inject_fault()?;
             }
         }
-        self.wait(1_500)?;
+        self.wait(0, 1_500)?;
         match plan.ending {
             Ending::Standby => {
                 self.settle()?;
@@ -78,7 +70,7 @@ impl Run<'_> {
         self.start_clients(Side::Target, &CLIENTS);
         // Some clients may not have moved, and the copiers still run.
         self.state.source.is_open.set(self.rng.percent(60));
-        self.wait(1_500)?;
+        self.wait(0, 1_500)?;
         for _ in 0..self.rng.between(0, 2) {
             self.inject_fault()?;
         }
@@ -106,7 +98,7 @@ impl Run<'_> {
         self.spawn(reader::follow_logs(logs));
         self.spawn(reader::follow_groups(groups));
         for index in COPIERS {
-            self.wait(1_000)?;
+            self.wait(0, 1_000)?;
             self.start_copier(index);
         }
         Ok(())

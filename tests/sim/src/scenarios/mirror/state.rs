@@ -8,14 +8,13 @@ use std::rc::Rc;
 use client::admin::PartitionKey;
 use controller::Image;
 use mirror::Side;
-use types::{Monotonic, TopicId};
+use types::{NodeId, TopicId};
 use wire::api::ApiKey;
 
 use super::ledger::{Ledger, Observation};
 use super::logs::Log;
 use super::plan::Plan;
 use crate::harness::context::ClientContext;
-use crate::history::Event;
 
 /// One cluster, as its clients know it.
 pub(super) struct Site {
@@ -66,11 +65,11 @@ impl Site {
     }
 
     /// Returns a partition's leader and its epoch.
-    pub(super) fn leadership(&self, (name, index): &PartitionKey) -> Option<(i32, i32)> {
+    pub(super) fn leadership(&self, (name, index): &PartitionKey) -> Option<(NodeId, i32)> {
         let image = self.image.borrow();
         let partitions = &image.topic_named(name)?.partitions;
         let partition = partitions.get(usize::try_from(*index).ok()?)?;
-        Some((partition.leader?.0, partition.leader_epoch.get()))
+        Some((partition.leader?, partition.leader_epoch.get()))
     }
 
     pub(super) fn config(&self, topic: &str, key: &str) -> Option<String> {
@@ -108,11 +107,5 @@ impl State {
 
     pub(super) fn observe(&self, observation: Observation) {
         self.observations.borrow_mut().push(observation);
-    }
-
-    /// Adds a line to the history for whoever reads it.
-    pub(super) fn trace(&self, now: Monotonic, what: &str) {
-        let line = format!("{:.3?} {what}", now.since_start());
-        self.context.record_event(Event::Action(line));
     }
 }

@@ -8,7 +8,6 @@ use client::admin::{self, Committed, NAMES_VERSION_MAX, PartitionKey};
 use mirror::Side;
 use record::{BatchBuilder, Compression, Header, NewRecord};
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
-use wire::messages::find_coordinator::{KEY_GROUP, KEY_TRANSACTION};
 use wire::messages::{
     add_offsets_to_txn, add_partitions_to_txn, end_txn, init_producer_id, produce,
     txn_offset_commit,
@@ -18,6 +17,7 @@ use super::caller::Caller;
 use super::ledger::{Commit, Observation, Written};
 use super::logs::NUMBER_HEADER;
 use super::plan::{COMPACTED, RECREATED, TAKEN};
+use crate::harness::caller::Route;
 use crate::harness::link::pause;
 
 const TRANSACTION_TIMEOUT_MS: i32 = 2_000;
@@ -131,7 +131,7 @@ impl Writer {
         let succeeds = |it: &init_producer_id::Response| it.error_code == 0;
         let response = if let Some(id) = self.transactional_id() {
             let caller = &mut self.caller;
-            (caller.call_coordinator((KEY_TRANSACTION, id), (&request, 4), succeeds)).await?
+            (caller.call_route(Route::Transactions(id.to_owned()), (&request, 4), succeeds)).await?
         } else {
             self.caller.call_any(&request).await.filter(succeeds)?
         };
@@ -185,7 +185,7 @@ impl Writer {
 
     /// Returns the numbers of a few new records, and their batch.
     fn build(&mut self, key: &PartitionKey, transaction: Option<usize>) -> (Vec<usize>, Bytes) {
-        let (side, rng) = (self.caller.side, &mut self.caller.rng);
+        let (side, rng) = (self.caller.state.side, &mut self.caller.rng);
         let count: u8 = rng.pick(&[1, 1, 1, 2, 5]);
         let compression = rng.pick(&[Compression::None, Compression::None, Compression::Lz4]);
         let mut builder = BatchBuilder::new(compression);
@@ -228,7 +228,7 @@ impl Writer {
         let state = &self.caller.state;
         state.ledger.borrow_mut().batches += 1;
         for (offset, number) in (base_offset..).zip(numbers) {
-            if self.caller.side == Side::Target {
+            if self.caller.state.side == Side::Target {
                 let log = state.target.log(key);
                 let log = log.expect("a topic that accepts records is never deleted");
                 state.observe(Observation::Acknowledged(log, offset, number));
@@ -254,7 +254,8 @@ impl Writer {
             let mut results = topics.flat_map(|it| &it.results_by_partition);
             results.any(|it| it.partition_error_code == 0)
         };
-        let added = (self.caller).call_coordinator((KEY_TRANSACTION, id), (&request, 3), succeeds);
+        let added =
+            (self.caller).call_route(Route::Transactions(id.to_owned()), (&request, 3), succeeds);
         added.await.map(drop)
     }
 
@@ -269,7 +270,7 @@ impl Writer {
             let offset = Offset::new(ledger.bounds(log).high_watermark + distance);
             let offset = offset.unwrap_or(Offset::ZERO);
             ledger.commits.push(Commit {
-                side: self.caller.side,
+                side: self.caller.state.side,
                 group,
                 log,
                 offset: offset.get(),
@@ -288,7 +289,7 @@ impl Writer {
         let call = (&request, NAMES_VERSION_MAX);
         let committed = self
             .caller
-            .call_coordinator((KEY_GROUP, group), call, |it| {
+            .call_route(Route::Group(group.to_owned()), call, |it| {
                 it.topics[0].partitions[0].error_code == 0
             });
         committed.await.map(drop)
@@ -309,8 +310,8 @@ impl Writer {
                 producer_epoch,
                 group_id: group.to_owned(),
             };
-            let coordinated = (KEY_TRANSACTION, id);
-            (caller.call_coordinator(coordinated, (&request, 3), |it| it.error_code == 0)).await?;
+            let coordinated = Route::Transactions(id.to_owned());
+            (caller.call_route(coordinated, (&request, 3), |it| it.error_code == 0)).await?;
         }
         let request = txn_offset_commit::Request {
             transactional_id: id.to_owned(),
@@ -331,7 +332,7 @@ impl Writer {
             }],
         };
         let call = (&request, if self.is_v1 { 4 } else { 5 });
-        let sent = caller.call_coordinator((KEY_GROUP, group), call, |it| {
+        let sent = caller.call_route(Route::Group(group.to_owned()), call, |it| {
             it.topics[0].partitions[0].error_code == 0
         });
         sent.await.map(drop)
@@ -345,9 +346,12 @@ impl Writer {
             producer_epoch,
             committed,
         };
-        let (coordinated, version_max) = ((KEY_TRANSACTION, id), if self.is_v1 { 4 } else { 5 });
+        let (coordinated, version_max) = (
+            Route::Transactions(id.to_owned()),
+            if self.is_v1 { 4 } else { 5 },
+        );
         let call = (&request, version_max);
-        let ended = (self.caller).call_coordinator(coordinated, call, |it| it.error_code == 0);
+        let ended = (self.caller).call_route(coordinated, call, |it| it.error_code == 0);
         let response = ended.await?;
         if !self.is_v1 {
             self.identity = Some((response.producer_id, response.producer_epoch));

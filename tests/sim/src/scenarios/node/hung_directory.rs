@@ -11,9 +11,9 @@ use wire::messages::{
     describe_log_dirs, end_txn, find_coordinator, init_producer_id, list_offsets, produce,
 };
 
-use super::script::FIRST_DIRECTORY;
 use crate::harness::context::{ClientContext, error_name};
 use crate::harness::link::Link;
+use crate::harness::settings::FIRST_DIRECTORY;
 use crate::rng::Rng;
 
 /// The last version of Produce that takes topic names. It also adds partitions to a transaction.
@@ -27,7 +27,7 @@ const MARKER_TIME_MAX: Duration = Duration::from_secs(1);
 /// The time in which a directory that has resumed must accept a batch.
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(20);
 
-pub(crate) struct Writer {
+pub(super) struct Writer {
     context: Rc<ClientContext>,
     rng: Rng,
     topic: &'static str,
@@ -38,7 +38,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// Returns an idempotent producer that no partition remembers.
-    pub(crate) fn forgotten(context: &Rc<ClientContext>, topic: &'static str, rng: Rng) -> Self {
+    pub(super) fn forgotten(context: &Rc<ClientContext>, topic: &'static str, rng: Rng) -> Self {
         Self {
             context: Rc::clone(context),
             rng,
@@ -51,7 +51,7 @@ impl Writer {
 
     /// Opens a transaction in these partitions. Returns `None` if the first directory has no
     /// coordinator.
-    pub(crate) async fn begin(mut self, partitions: i32) -> Option<Self> {
+    pub(super) async fn begin(mut self, partitions: i32) -> Option<Self> {
         let request = init_producer_id::Request {
             transactional_id: Some(self.healthy_id().await?),
             transaction_timeout_ms: 600_000,
@@ -98,7 +98,7 @@ impl Writer {
     }
 
     /// Commits the transaction. The healthy partitions must not wait for the others.
-    pub(crate) async fn commit(mut self, healthy: &[i32]) {
+    pub(super) async fn commit(mut self, healthy: &[i32]) {
         let request = end_txn::Request {
             transactional_id: self.transactional_id.clone().unwrap_or_default(),
             producer_id: self.id.0,
@@ -142,7 +142,7 @@ impl Writer {
 
     /// Sends one batch to a hung partition and the next after `resume`. Both must then succeed when
     /// they are repeated in order.
-    pub(crate) async fn write_across(mut self, partition: i32, resume: impl FnOnce()) {
+    pub(super) async fn write_across(mut self, partition: i32, resume: impl FnOnce()) {
         self.send(partition, 100).await;
         resume();
         runtime::sleep(Duration::from_secs(1)).await;

@@ -14,17 +14,23 @@ use bytes::Bytes;
 use record::{BatchBuilder, Compression, NewRecord};
 use runtime::sim::{NetworkPlan, Simulation};
 use runtime::{Queue, TaskGroup};
-use types::{ByteCount, TopicId};
+use types::{ByteCount, NodeId, TopicId};
 use wire::messages::{describe_log_dirs, fetch, metadata, produce};
 
 use super::hung_directory::Writer;
-use super::script::{self, Directories, FIRST_DIRECTORY, SECOND_DIRECTORY};
-use crate::harness::broker::{Broker, PORT, draw_config, hosts};
+use super::script;
 use crate::harness::clients::admin::Admin;
+use crate::harness::cluster::Cluster;
 use crate::harness::context::{ClientContext, error_name};
+use crate::harness::fault::Fault;
+use crate::harness::injection::Injection;
 use crate::harness::link::{Link, LinkError, pause};
+use crate::harness::settings::{Directories, FIRST_DIRECTORY, SECOND_DIRECTORY, draw_config};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
+
+/// The only node.
+pub(super) const NODE: NodeId = NodeId(1);
 
 const TOPIC: &str = "shared";
 const PARTITIONS: i32 = 8;
@@ -57,9 +63,16 @@ struct Target {
     hung: Vec<i32>,
 }
 
+/// Creates a node that stands alone.
+pub(super) fn single_node(simulation: &Rc<Simulation>, rng: &Rng) -> Cluster {
+    Cluster::new(simulation, 1, rng, |all| {
+        Rc::new(ClientContext::new(all[0]))
+    })
+}
+
 /// Executes an isolation run.
-pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
-    let simulation = Simulation::new(seed);
+pub(super) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
+    let simulation = Rc::new(Simulation::new(seed));
     let mut rng = Rng::new(seed).fork();
     simulation.set_network(NetworkPlan {
         window: ByteCount::from(WINDOW),
@@ -69,29 +82,22 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     config.request_memory_max = POOL_SIZE;
     // A fetch falls back on memory if it cannot keep its file open.
     config.segment_files_max = 1024;
-    let host = hosts(&simulation, 1).remove(0);
-    let mut broker = Broker::member(&simulation, host, config);
-    let shards = script::shards(&mut rng);
+    let cluster = single_node(&simulation, &rng);
+    let (broker, shards) = (cluster.node(NODE), script::shards(&mut rng));
+    broker.configure(config);
     broker.start(shards);
-    let context = Rc::new(ClientContext::new(broker.node.address(PORT)));
-    let outcome = broker.wait_ready().and_then(|()| {
-        simulation.block_on(Box::pin(disturb(&broker, &context, shards, rng)));
-        broker.node.resume_directory(Path::new(SECOND_DIRECTORY));
+    let checked = broker.wait_ready().and_then(|()| {
+        simulation.block_on(Box::pin(disturb(&cluster, shards, rng)));
+        broker.host.resume_directory(Path::new(SECOND_DIRECTORY));
         broker.request_stop();
         broker.wait_stopped()
     });
-    if let Err(error) = outcome {
-        context.unexpected(error.to_string());
-    }
-    let history = context.take_history();
-    if verbosity == Verbosity::History {
-        history.print();
-    }
-    Outcome::from_history(&history, simulation.trace_hash(), simulation.now())
+    cluster.outcome(checked.map_err(Into::into), verbosity)
 }
 
 /// Starts the faults, and probes the node while they last.
-async fn disturb(broker: &Broker<'_>, context: &Rc<ClientContext>, shards: u16, mut rng: Rng) {
+async fn disturb(cluster: &Cluster, shards: u16, mut rng: Rng) {
+    let context = &cluster.context;
     let Some(target) = Target::create(context, rng.fork()).await.map(Rc::new) else {
         return;
     };
@@ -110,8 +116,13 @@ async fn disturb(broker: &Broker<'_>, context: &Rc<ClientContext>, shards: u16, 
         }
     }
     runtime::sleep(WARM_UP).await;
+    let hang = hangs.then(|| {
+        cluster.inject(Injection {
+            directory: SECOND_DIRECTORY,
+            ..cluster.draw(NODE, Fault::HungDisk)
+        })
+    });
     if hangs {
-        broker.node.hang_directory(Path::new(SECOND_DIRECTORY));
         for _ in 0..rng.between(1, 3) {
             stalled.spawn(Queue::Latency, Rc::clone(&target).stall(rng.fork()));
         }
@@ -132,7 +143,7 @@ async fn disturb(broker: &Broker<'_>, context: &Rc<ClientContext>, shards: u16, 
         Box::pin(transaction.commit(&target.healthy)).await;
     }
     stalled.join_all().await;
-    let resume = || broker.node.resume_directory(Path::new(SECOND_DIRECTORY));
+    let resume = || hang.into_iter().for_each(|it| cluster.heal(it));
     Box::pin(idempotent.write_across(target.hung[0], resume)).await;
 }
 

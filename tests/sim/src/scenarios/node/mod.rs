@@ -1,4 +1,4 @@
-//! Runs that simulate whole nodes: the real broker on one simulated machine, and clients on others.
+//! A node run: the real broker on one simulated machine, and clients on others.
 //!
 //! ```text
 //!   driver ── starts, crashes, stops ──► broker (broker::node::run, n shards, one disk)
@@ -12,13 +12,24 @@
 //!                                  every observation goes into the history
 //! ```
 //!
-//! At the end all faults are lifted, producers finish their retries, and an audit reads every log.
-//! [`cluster`], [`operations`], [`transactions`], [`mirror`] and [`tiered`] run several nodes with
-//! the same building blocks.
+//! A simulated node has one to four shards, one or two data directories, and limits small enough to
+//! be reached often. Producers, consumers, groups and administrators use it over simulated TCP. The
+//! node is stopped, killed or powered off, and restarts with a different shard count. Disks become
+//! slow, fill up or fail, and connections break.
+//!
+//! When the faults end, producers finish their retries, and an audit reads every log, topic, config
+//! and offset, before and after a clean restart. The checkers in [`crate::checkers`] then judge the
+//! history.
+//!
+//! Every eighth seed also runs a node with a 1 MiB pool for requests, beside slow readers, slow
+//! senders and producers that write to a hung directory. While these faults last, another client
+//! must connect, write and read within a second, and the stalled producers must get their
+//! responses. A commit must reach the healthy partitions within a second, and a batch that the hung
+//! directory has refused must not be overtaken.
 
 mod hung_directory;
 mod isolation;
 mod run;
-pub(crate) mod script;
+pub(super) mod script;
 
 pub(crate) use run::run;

@@ -4,44 +4,28 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::Mesh;
-use runtime::sim::{Crash, DiskPlan, NetworkPlan, Simulation};
+use runtime::sim::{Crash, Simulation};
 
-use super::isolation;
-use super::script::{self, Directories, Ending, Epoch, InjectedFault};
-use crate::harness::broker::{Broker, LifecycleError, PORT};
+use super::isolation::{self, NODE, single_node};
+use super::script::{self, Epoch};
+use crate::checkers::{Checked, fail};
+use crate::harness::broker::{Broker, LifecycleError};
 use crate::harness::clients::audit::{audit, check_directories};
 use crate::harness::clients::tenant;
-use crate::harness::context::ClientContext;
-use crate::history::{Event, Fault};
+use crate::harness::cluster::Cluster;
+use crate::harness::driver::{Driver, PROGRESS};
+use crate::harness::fault::{Class, Fault};
+use crate::harness::injection::{Injected, Injection};
+use crate::harness::settings::{Directories, draw_config};
+use crate::history::{Event, Shutdown};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
-
-/// The timeout for clients to finish their pending work once the broker is healthy.
-const FINISH_TIMEOUT: Duration = Duration::from_mins(2);
-
-const AUDIT_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// One in this many node runs is followed by an isolation run.
 const ISOLATION_PERIOD: u64 = 8;
 
-/// The reason why a run could not be completed.
-#[derive(Debug, thiserror::Error)]
-enum RunError {
-    #[error(transparent)]
-    LifecycleError(#[from] LifecycleError),
-    #[error("clients do not finish on a healthy broker")]
-    ClientsDoNotFinish,
-    #[error("the audit does not finish on a healthy broker")]
-    AuditDoesNotFinish,
-    #[error("a node with one failing directory does not respond")]
-    DirectoryCheckTimedOut,
-}
-
-struct Driver<'a> {
-    simulation: &'a Simulation,
-    broker: Broker<'a>,
-    context: Rc<ClientContext>,
+struct Run {
+    cluster: Cluster,
     rng: Rng,
 }
 
@@ -57,167 +41,131 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
 }
 
 fn run_epochs(seed: u64, verbosity: Verbosity) -> Outcome {
-    let simulation = Simulation::new(seed);
     let mut rng = Rng::new(seed);
     let directories = Directories::draw(&mut rng);
-    let epochs = script::epochs(&mut rng, directories);
-    let shards = script::shards(&mut rng);
-    let broker = Broker::spawn(&simulation, directories, shards, &mut rng);
-    let context = Rc::new(ClientContext::new(broker.node.address(PORT)));
-    start_clients(&simulation, &context, &mut rng);
-    let mut driver = Driver {
-        simulation: &simulation,
-        broker,
-        context: Rc::clone(&context),
-        rng,
-    };
-    if let Err(error) = driver.run(&epochs) {
-        context.unexpected(error.to_string());
+    let epochs = script::epochs(&mut rng);
+    let cluster = single_node(&Rc::new(Simulation::new(seed)), &rng);
+    (cluster.node(NODE)).configure(draw_config(directories, &[], &mut rng));
+    for plan in script::tenants(&mut rng) {
+        cluster.context.begin();
+        cluster.spawn(tenant::run(Rc::clone(&cluster.context), plan, rng.fork()));
     }
-    let history = context.take_history();
-    if verbosity == Verbosity::History {
-        history.print();
-    }
-    Outcome::from_history(&history, simulation.trace_hash(), simulation.now())
+    let mut run = Run { cluster, rng };
+    let checked = epochs.iter().try_for_each(|it| run.run_epoch(it));
+    let checked = checked.and_then(|()| run.conclude());
+    run.cluster.outcome(checked, verbosity)
 }
 
-fn start_clients(simulation: &Simulation, context: &Rc<ClientContext>, rng: &mut Rng) {
-    for plan in script::tenants(rng) {
-        let (context, rng) = (Rc::clone(context), rng.fork());
-        context.begin();
-        let name = format!("client of {}", plan.name);
-        let main = move |_: Mesh<(), ()>| {
-            let context = Rc::clone(&context);
-            tenant::run(context, plan.clone(), rng.clone())
-        };
-        simulation.spawn_node(&name, 1, main);
+impl Driver for Run {
+    const PATIENCE: Duration = Duration::from_mins(2);
+    const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+    fn simulation(&self) -> &Simulation {
+        &self.cluster.simulation
+    }
+
+    fn rng(&mut self) -> &mut Rng {
+        &mut self.rng
+    }
+
+    fn diagnose(&self) -> String {
+        format!("the node's failure is {:?}", self.broker().failure())
     }
 }
 
-impl Driver<'_> {
-    fn run(&mut self, epochs: &[Epoch]) -> Result<(), RunError> {
-        for (number, epoch) in epochs.iter().enumerate() {
-            if number > 0 {
-                self.start(epoch.shards);
-            }
-            self.context
-                .record_event(Event::Action(format!("{epoch:?}")));
-            self.simulation.set_network(epoch.fault.network());
-            self.broker.node.set_disk(epoch.fault.disk());
-            self.run_epoch(epoch);
-            if epoch.fault.affects_one_directory() {
-                self.check_failing_directory()?;
-            }
-            self.end(epoch)?;
-            self.simulation.set_network(NetworkPlan::default());
-            self.broker.node.set_disk(DiskPlan::default());
-        }
-        self.conclude()
+impl Run {
+    fn broker(&self) -> &Broker {
+        self.cluster.node(NODE)
     }
 
-    /// Runs the simulation for the length of an epoch.
-    fn run_epoch(&self, epoch: &Epoch) {
-        let before = epoch.reset_after.unwrap_or(epoch.length / 2);
-        self.simulation.run_for(before);
-        if epoch.reset_after.is_some() {
-            self.simulation.reset_connections(&self.broker.node);
-        }
-        let node = &self.broker.node;
-        node.limit_descriptors(epoch.fault.descriptors_left());
-        self.simulation.run_for(epoch.length.saturating_sub(before));
-        node.limit_descriptors(None);
+    fn inject(&self, fault: Fault) -> Injected {
+        self.cluster.inject(self.cluster.draw(NODE, fault))
     }
 
-    /// Ends an epoch's process as scripted.
-    fn end(&mut self, epoch: &Epoch) -> Result<(), RunError> {
-        if let Some(failure) = self.broker.failure()
-            && !epoch.fault.excuses_failure()
-        {
-            return Err(LifecycleError::DoesNotStart(failure).into());
+    /// Runs one process, from its start to its scripted end.
+    fn run_epoch(&mut self, epoch: &Epoch) -> Checked {
+        self.cluster.trace(&format!("{epoch:?}"));
+        self.broker().start(epoch.shards);
+        self.simulation().run_for(epoch.onset);
+        let mut injected = epoch.fault.map(|it| self.inject(it));
+        let mut rest = epoch.length.saturating_sub(epoch.onset);
+        if let Some(before) = epoch.reset_after {
+            self.simulation().run_for(before);
+            self.cluster.heal(self.inject(Fault::Reset));
+            rest = rest.saturating_sub(before);
         }
-        match epoch.ending {
-            Ending::PowerFailure => self.fail_power(),
-            Ending::Kill => {
-                self.context.record_event(Event::Failed(Fault::Kill));
-                self.broker.crash(Crash::Process);
+        self.simulation().run_for(rest);
+        let injection = injected.as_ref().map(|it| &it.injection);
+        if injection.is_some_and(Injection::fails_second_directory) {
+            self.check_first_directory()?;
+        }
+        if let Some(failure) = self.cluster.failures().pop() {
+            return fail(PROGRESS, failure);
+        }
+        if epoch.ending == Fault::Stop {
+            let stall = injected.take_if(|it| it.injection.fault.class() == Class::Stall);
+            if let Some(stall) = stall {
+                self.cluster.heal(stall);
             }
-            Ending::Stop => {
-                self.stop(&epoch.fault)?;
-            }
-            Ending::InterruptedStop { after } => {
-                self.broker.request_stop();
-                self.simulation.run_for(after);
-                self.fail_power();
-            }
+            self.stop(epoch.fault.is_some_and(Fault::fails_disk))?;
+        } else {
+            // The next epoch starts the node.
+            self.cluster.lift(self.inject(epoch.ending));
+        }
+        if let Some(injected) = injected {
+            self.cluster.heal(injected);
         }
         Ok(())
     }
 
-    fn start(&mut self, shards: u16) {
-        self.context
-            .record_event(Event::Action(format!("start with {shards} shards")));
-        self.broker.start(shards);
-    }
-
-    fn fail_power(&self) {
-        self.context
-            .record_event(Event::Failed(Fault::PowerFailure));
-        self.broker.crash(Crash::Power);
-    }
-
     /// Shuts the broker down cleanly. In half of the cases the power fails immediately afterwards.
-    fn stop(&mut self, fault: &InjectedFault) -> Result<(), RunError> {
-        self.broker.request_stop();
-        match self.broker.wait_stopped() {
-            Err(LifecycleError::StopFailed(_)) if fault.excuses_failure() => {}
+    fn stop(&mut self, is_disk_failing: bool) -> Checked {
+        self.broker().request_stop();
+        match self.broker().wait_stopped() {
+            Err(LifecycleError::StopFailed(_)) if self.broker().may_fail() => {}
             stopped => stopped?,
         }
-        if fault.excuses_dirty_stop() {
-            self.context.record_event(Event::Failed(Fault::DirtyStop));
+        if is_disk_failing {
+            (self.cluster.context).record_event(Event::Failed(Shutdown::DirtyStop));
         }
         if self.rng.percent(50) {
-            self.fail_power();
+            self.cluster.crash(NODE, Crash::Power);
         }
         Ok(())
     }
 
     /// Lets the clients finish on a healthy broker, then audits it before and after a clean
     /// restart.
-    fn conclude(&mut self) -> Result<(), RunError> {
-        let shards = script::shards(&mut self.rng);
-        self.start(shards);
-        self.broker.wait_ready()?;
-        let quiet_us = self.rng.between(20_000, 200_000);
-        self.simulation.run_for(Duration::from_micros(quiet_us));
-        self.context.finish();
-        let finished = self
-            .simulation
-            .run_until(FINISH_TIMEOUT, || self.context.is_idle());
-        finished.map_err(|_| RunError::ClientsDoNotFinish)?;
+    fn conclude(&mut self) -> Checked {
+        self.start()?;
+        self.wait(20, 200)?;
+        self.cluster.context.finish();
+        self.expect("clients do not finish on a healthy broker", |it| {
+            it.cluster.context.is_idle()
+        })?;
         self.audit()?;
-        self.stop(&InjectedFault::None)?;
-        let shards = script::shards(&mut self.rng);
-        self.start(shards);
-        self.broker.wait_ready()?;
+        self.stop(false)?;
+        self.start()?;
         self.audit()?;
-        self.stop(&InjectedFault::None)
+        self.stop(false)
+    }
+
+    fn start(&mut self) -> Checked {
+        let shards = script::shards(&mut self.rng);
+        self.cluster.trace(&format!("start with {shards} shards"));
+        self.broker().start(shards);
+        Ok(self.broker().wait_ready()?)
     }
 
     /// Checks that the node still serves the partitions outside the failing directory.
-    fn check_failing_directory(&mut self) -> Result<(), RunError> {
-        self.broker.wait_ready()?;
-        let check = check_directories(Rc::clone(&self.context), self.rng.fork());
-        let checked = self
-            .simulation
-            .block_on(runtime::timeout(AUDIT_TIMEOUT, Box::pin(check)));
-        checked.map_err(|_| RunError::DirectoryCheckTimedOut)
+    fn check_first_directory(&mut self) -> Checked {
+        self.broker().wait_ready()?;
+        let check = check_directories(Rc::clone(&self.cluster.context), self.rng.fork());
+        self.finish("a request to a node with one failing directory", check)
     }
 
-    fn audit(&mut self) -> Result<(), RunError> {
-        let audit = audit(Rc::clone(&self.context), self.rng.fork());
-        let audited = self
-            .simulation
-            .block_on(runtime::timeout(AUDIT_TIMEOUT, Box::pin(audit)));
-        audited.map_err(|_| RunError::AuditDoesNotFinish)
+    fn audit(&mut self) -> Checked {
+        let audit = audit(Rc::clone(&self.cluster.context), self.rng.fork());
+        self.finish("the audit of a healthy broker", audit)
     }
 }

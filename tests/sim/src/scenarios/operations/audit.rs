@@ -6,19 +6,20 @@ use std::time::Duration;
 use client::admin::{self, ConfigResource};
 use types::NodeId;
 
-use super::caller::{Caller, REQUEST_TIMEOUT};
+use super::caller::Caller;
 use super::ledger::Read;
 use super::operator::MIN_ISR;
 use super::plan::{Cleanup, RETENTION_MS};
 use super::run::{Checked, Run};
 use super::state::Partition;
+use crate::harness::caller::REQUEST_TIMEOUT;
 use crate::harness::link::pause;
 
 /// The number of reads without progress after which a replica counts as unreadable. They take about
 /// 30 seconds.
 const ATTEMPTS_MAX: u32 = 600;
 
-impl Run<'_> {
+impl Run {
     /// Audits a healthy cluster in which every record that was sent has been acknowledged.
     pub(super) fn audit(&mut self) -> Checked {
         self.trace("audit");
@@ -38,9 +39,9 @@ impl Run<'_> {
             }
         })?;
         let limit = Duration::from_millis(RETENTION_MS.cast_unsigned()) + Duration::from_secs(5);
-        let deadline = self.simulation.now().after(limit);
+        let deadline = self.cluster.simulation.now().after(limit);
         while let Some(what) = self.deleted_data() {
-            if self.simulation.now() >= deadline {
+            if self.cluster.simulation.now() >= deadline {
                 return self.fail("deletion", what);
             }
             self.wait_until(Duration::from_millis(200), |_| false)?;
@@ -157,7 +158,7 @@ async fn audit_replica(
 async fn reported_min_isr(caller: &mut Caller, node: NodeId, topic: &str) -> Option<usize> {
     let request =
         admin::describe_configs(&[ConfigResource::Topic(topic.to_owned())], Some(&[MIN_ISR]));
-    let response = caller.call(node, &request, REQUEST_TIMEOUT).await?;
+    let response = caller.call_within(node, &request, REQUEST_TIMEOUT).await?;
     response
         .results
         .first()?

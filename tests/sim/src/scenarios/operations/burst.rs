@@ -21,7 +21,7 @@ const ACTIONS: &[Action] = &[
     Action::Options,
 ];
 
-impl Run<'_> {
+impl Run {
     pub(super) fn burst(&mut self) -> Checked {
         let partitions = self.state.live_partitions();
         let leader = |run: &Self, partition| run.state.metadata(partition)?.leader;
@@ -38,7 +38,11 @@ impl Run<'_> {
             partition.name, partition.index
         ));
         if self.rng.percent(70) {
-            let until = self.simulation.now().after(Duration::from_millis(2_500));
+            let until = self
+                .cluster
+                .simulation
+                .now()
+                .after(Duration::from_millis(2_500));
             partition.idle_until.set(Some(until));
             self.wait_until(Duration::from_millis(350), |_| false)?;
         }
@@ -104,8 +108,8 @@ impl Run<'_> {
         self.await_changes(controller, partition, 2);
         self.wait(50)?;
         for (from, to) in [(leader, controller), (controller, leader)] {
-            let (from, to) = (self.fleet.handle(from), self.fleet.handle(to));
-            self.simulation.restore_link(&from, &to);
+            let (from, to) = (self.cluster.host(from), self.cluster.host(to));
+            self.cluster.simulation.restore_link(from, to);
         }
         Ok(true)
     }
@@ -142,6 +146,7 @@ impl Run<'_> {
         for _ in 0..count {
             let before = epoch();
             if self
+                .cluster
                 .simulation
                 .run_until(Duration::from_millis(400), || epoch() != before)
                 .is_err()
@@ -152,6 +157,6 @@ impl Run<'_> {
     }
 
     fn is_available(&self, node: NodeId) -> bool {
-        !self.has_fault(node) && self.fleet.select(|it| it.is_started).contains(&node)
+        !self.has_fault(node) && self.fleet.started().contains(&node)
     }
 }

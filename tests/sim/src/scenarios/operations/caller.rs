@@ -1,79 +1,29 @@
-//! A client's connections to the nodes of the cluster.
+//! What the clients of an operations run add to the harness's caller.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use record::{Batches, DECOMPRESSED_SIZE_MAX, Records, check_stored, decompress};
 use types::{ErrorCode, NodeId};
-use wire::Call;
 use wire::messages::fetch;
 
 use super::ledger::{Read, Record};
 use super::state::{Partition, State};
-use crate::harness::link::Link;
-use crate::rng::Rng;
+use crate::harness::caller::{self, Client, REQUEST_TIMEOUT};
+use crate::harness::context::ClientContext;
 
-/// The request timeout of producers and consumers.
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
+pub(super) type Caller = caller::Caller<Rc<State>>;
 
-pub(super) struct Caller {
-    pub(super) state: Rc<State>,
-    pub(super) rng: Rng,
-    links: BTreeMap<NodeId, Link>,
+impl Client for State {
+    fn context(&self) -> &ClientContext {
+        &self.context
+    }
 }
 
 impl Caller {
-    pub(super) fn new(state: &Rc<State>, rng: Rng) -> Self {
-        Self {
-            state: Rc::clone(state),
-            rng,
-            links: BTreeMap::new(),
-        }
-    }
-
-    /// Sends a request once. Returns `None` if there is no response in time.
-    pub(super) async fn call<C: Call>(
-        &mut self,
-        node: NodeId,
-        request: &C,
-        timeout: Duration,
-    ) -> Option<C::Response> {
-        let context = &self.state.context;
-        let address = *context.brokers.get(usize::try_from(node.0 - 1).ok()?)?;
-        let link = self.links.remove(&node);
-        let exchange = async {
-            let mut link = match link {
-                Some(link) => link,
-                None => Link::dial_at(context, address, i16::MAX).await.ok()?,
-            };
-            link.set_request_timeout(timeout);
-            let response = link.call(context, request).await.ok()?;
-            Some((link, response))
-        };
-        let (link, response) = runtime::timeout(timeout, Box::pin(exchange)).await.ok()??;
-        self.links.insert(node, link);
-        Some(response)
-    }
-
-    /// Makes the next request to a node use this connection.
-    pub(super) fn adopt(&mut self, node: NodeId, link: Link) {
-        self.links.insert(node, link);
-    }
-
-    /// Closes every connection, so that a stale one cannot make the next request fail.
-    pub(super) fn disconnect(&mut self) {
-        self.links.clear();
-    }
-
     /// Returns a random registered broker.
     pub(super) fn any_broker(&mut self) -> NodeId {
         let brokers = self.state.brokers();
         self.pick(&brokers).unwrap_or(NodeId(1))
-    }
-
-    pub(super) fn pick<T: Clone>(&mut self, items: &[T]) -> Option<T> {
-        (!items.is_empty()).then(|| items[self.rng.index(items.len())].clone())
     }
 
     /// Looks up a partition's leader through a random broker. Like Kafka's clients, it ignores
@@ -81,7 +31,9 @@ impl Caller {
     pub(super) async fn leader(&mut self, partition: &Partition) -> Option<NodeId> {
         let request = client::metadata::request(Some(&[&partition.name]), false);
         let broker = self.any_broker();
-        let response = self.call(broker, &request, REQUEST_TIMEOUT / 3).await?;
+        let response = self
+            .call_within(broker, &request, REQUEST_TIMEOUT / 3)
+            .await?;
         let mut partitions = response.topics.first()?.partitions.iter();
         let found = partitions.find(|it| it.partition_index == partition.index)?;
         partition
@@ -95,7 +47,9 @@ impl Caller {
     pub(super) async fn isr(&mut self, partition: &Partition) -> Vec<NodeId> {
         let request = client::metadata::request(Some(&[&partition.name]), false);
         let broker = self.any_broker();
-        let response = self.call(broker, &request, REQUEST_TIMEOUT / 3).await;
+        let response = self
+            .call_within(broker, &request, REQUEST_TIMEOUT / 3)
+            .await;
         let topics = response.into_iter().flat_map(|it| it.topics);
         let mut partitions = topics.flat_map(|it| it.partitions);
         let found = partitions.find(|it| it.partition_index == partition.index);
@@ -161,7 +115,9 @@ impl Caller {
             }],
             ..fetch::Request::default()
         };
-        let response = self.call(node, &request, REQUEST_TIMEOUT / 3).await?;
+        let response = self
+            .call_within(node, &request, REQUEST_TIMEOUT / 3)
+            .await?;
         response
             .responses
             .into_iter()

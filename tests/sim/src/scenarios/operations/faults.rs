@@ -1,30 +1,22 @@
 //! Process, network and disk faults. A lasting fault schedules its own repair, and the run
 //! continues in the meantime.
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use runtime::sim::{Crash, DiskImage};
-use storage::LogId;
+use runtime::sim::Crash;
 use types::NodeId;
 
 use super::fleet::Backup;
 use super::plan::{Cleanup, Step};
 use super::run::{Checked, Repair, Run};
-use crate::scenarios::node::script::{FIRST_DIRECTORY, InjectedFault};
+use crate::harness::damage::{self, Segment};
+use crate::harness::fault::{Class, Fault};
+use crate::harness::injection::{Direction, Injection};
 
-/// A segment file on a node's disk.
-pub(super) struct Segment {
-    pub(super) log: LogId,
-    pub(super) base_offset: i64,
-    pub(super) path: PathBuf,
-    pub(super) size: u64,
-}
-
-impl Run<'_> {
+impl Run {
     /// Draws a running node that has no fault, favoring partition leaders and the controller.
     pub(super) fn draw_node(&mut self) -> Option<NodeId> {
-        let mut nodes = self.fleet.select(|it| it.is_started);
+        let mut nodes = self.fleet.started();
         nodes.retain(|&it| !self.has_fault(it));
         let partitions = self.state.live_partitions();
         let leaders = partitions
@@ -46,7 +38,44 @@ impl Run<'_> {
         let time = Duration::from_millis(self.rng.between(0, most_ms));
         self.state.healthy_since.borrow_mut().remove(&node);
         self.repairs
-            .push((self.simulation.now().after(time), node, repair));
+            .push((self.cluster.simulation.now().after(time), node, repair));
+    }
+
+    /// Injects a fault, which lasts for a random time.
+    pub(super) fn suffer(&mut self, node: NodeId, fault: Fault) -> Checked {
+        match fault {
+            Fault::Stop => {
+                self.stop(node)?;
+                self.repair_within(2_500, node, Repair::Start);
+            }
+            Fault::Blackout => self.blackout(),
+            Fault::Pause => self.pause(node, 3_500),
+            Fault::Partition => self.cut(node),
+            Fault::ReplacedDisk => self.lose_disk(node, Step::Fault(fault))?,
+            Fault::DamagedSegment => self.damage_segment(node)?,
+            _ if fault.is_damage() && !self.can_lose_disk()? => {}
+            _ => {
+                let mut injection = self.cluster.draw(node, fault);
+                if fault.class() == Class::Disk {
+                    injection.time_max_ms = 2_000;
+                }
+                self.inject(injection);
+            }
+        }
+        Ok(())
+    }
+
+    /// Injects a fault, and schedules its repair.
+    fn inject(&mut self, injection: Injection) {
+        let (node, time_max_ms) = (injection.node, injection.time_max_ms);
+        let injected = self.cluster.inject(injection);
+        if injected.down.is_empty() {
+            return self.repair_within(time_max_ms, node, Repair::Heal(injected));
+        }
+        // Other steps postpone or cancel a start, so each is a repair of its own.
+        for node in self.cluster.lift(injected) {
+            self.repair_within(time_max_ms, node, Repair::Start);
+        }
     }
 
     pub(super) fn crash(&mut self, node: NodeId) {
@@ -54,16 +83,11 @@ impl Run<'_> {
         self.kill(node, crash);
     }
 
-    pub(super) fn pause(&mut self, node: NodeId, most_ms: u64) {
-        self.simulation.pause(&self.fleet.handle(node));
-        self.repair_within(most_ms, node, Repair::Resume);
-    }
-
-    pub(super) fn slow_disk(&mut self, node: NodeId) {
-        self.fleet
-            .handle(node)
-            .set_disk(InjectedFault::SlowDisk.disk());
-        self.repair_within(2_000, node, Repair::Disk);
+    pub(super) fn pause(&mut self, node: NodeId, time_max_ms: u64) {
+        self.inject(Injection {
+            time_max_ms,
+            ..self.cluster.draw(node, Fault::Pause)
+        });
     }
 
     /// Partitions a node from one or all of the others, in one or both directions. Clients can
@@ -78,29 +102,27 @@ impl Run<'_> {
     }
 
     pub(super) fn cut_from(&mut self, node: NodeId, others: &[NodeId]) {
-        let (outgoing, incoming) = self.rng.pick(&[(true, true), (true, false), (false, true)]);
-        let mut pairs: Vec<_> = others
-            .iter()
-            .filter(|_| outgoing)
-            .map(|&it| (node, it))
-            .collect();
-        pairs.extend(others.iter().filter(|_| incoming).map(|&it| (it, node)));
-        self.cut_links(node, pairs, 3_500);
+        let links = Direction::draw(&mut self.rng).links(node, others);
+        self.cut_links(node, links, 3_500);
     }
 
-    /// Cuts each link in one direction for up to `most_ms`, as a fault of `node`.
-    pub(super) fn cut_links(&mut self, node: NodeId, pairs: Vec<(NodeId, NodeId)>, most_ms: u64) {
-        self.trace(&format!("cut: {pairs:?}"));
-        for &(from, to) in &pairs {
-            self.simulation
-                .cut_link(&self.fleet.handle(from), &self.fleet.handle(to));
-        }
-        self.repair_within(most_ms, node, Repair::Join(pairs));
+    /// Cuts each link in one direction for a while, as a fault of `node`.
+    pub(super) fn cut_links(
+        &mut self,
+        node: NodeId,
+        links: Vec<(NodeId, NodeId)>,
+        time_max_ms: u64,
+    ) {
+        self.inject(Injection {
+            time_max_ms,
+            links,
+            ..self.cluster.draw(node, Fault::Partition)
+        });
     }
 
     /// Crashes every running node.
     pub(super) fn blackout(&mut self) {
-        for node in self.fleet.select(|it| it.is_started) {
+        for node in self.fleet.started() {
             self.crash(node);
             self.repair_within(400, node, Repair::Start);
         }
@@ -126,7 +148,7 @@ impl Run<'_> {
         let voters = self.voters();
         let host = self.fleet.host(node);
         host.backup = Some(Backup {
-            disk: host.broker.node.copy_disk(),
+            disk: self.cluster.host(node).copy_disk(),
             starts: Some(host.starts),
             voters,
         });
@@ -165,7 +187,7 @@ impl Run<'_> {
             // Take another node down first, so that it lacks data that the lost disk had.
             let (outage, now) = (
                 Duration::from_millis(self.rng.between(100, 2_500)),
-                self.simulation.now(),
+                self.cluster.simulation.now(),
             );
             self.crash(other);
             self.repairs
@@ -188,13 +210,13 @@ impl Run<'_> {
     /// Replaces the disk or the metadata of a node that is down.
     pub(super) fn roll_back(&mut self, node: NodeId, step: Step) {
         let backup = self.fleet.host(node).backup.clone();
-        let backup = backup.filter(|_| step != Step::ReplaceDisk);
+        let backup = backup.filter(|_| step != Step::Fault(Fault::ReplacedDisk));
         match &backup {
             None => self.fleet.replace_disk(node),
             Some(backup) if step == Step::RestoreMetadata => {
                 self.fleet.replace_metadata(node, &backup.disk);
             }
-            Some(backup) => self.fleet.handle(node).restore_disk(&backup.disk),
+            Some(backup) => self.cluster.host(node).restore_disk(&backup.disk),
         }
         self.trace(&format!("node {node} has lost data: {step:?}"));
         self.begin_rollback(node, backup.as_ref(), step);
@@ -212,27 +234,26 @@ impl Run<'_> {
         for node in nodes {
             let is_start = |it: &(_, NodeId, Repair)| it.1 == node && matches!(it.2, Repair::Start);
             if self.repairs.extract_if(.., |it| is_start(it)).count() == 0 {
-                if self.has_fault(node) || !self.fleet.host(node).is_started {
+                if self.has_fault(node) || !self.cluster.node(node).is_started() {
                     continue;
                 }
                 self.crash(node);
             }
             let outage = Duration::from_millis(self.rng.between(1_000, 8_000));
-            self.repairs
-                .push((self.simulation.now().after(outage), node, Repair::Start));
+            self.repairs.push((
+                self.cluster.simulation.now().after(outage),
+                node,
+                Repair::Start,
+            ));
         }
     }
 
-    /// Inverts a byte in a closed segment while its node is down, preferring compacted topics.
-    ///
-    /// The node must be down because, like Kafka, a running node sends verified segments without
-    /// reading them.
+    /// Damages a closed segment while its node is down, preferring compacted topics.
     pub(super) fn damage_segment(&mut self, node: NodeId) -> Checked {
         if !self.can_lose_disk()? {
             return Ok(());
         }
         self.crash(node);
-        self.repair_within(300, node, Repair::Start);
         let segments = self.segments(node, "logs");
         let closed = segments
             .windows(2)
@@ -248,7 +269,9 @@ impl Run<'_> {
         if closed.iter().any(is_compacted) {
             closed.retain(is_compacted);
         }
-        if !closed.is_empty() {
+        if closed.is_empty() {
+            self.repair_within(300, node, Repair::Start);
+        } else {
             // Favor the newest segments, which hold values whose tombstones have not been compacted
             // yet.
             let newest = closed.iter().filter(|it| {
@@ -262,14 +285,12 @@ impl Run<'_> {
             } else {
                 &closed
             };
-            let segment = self.rng.pick(candidates);
-            let position = self.rng.between(0, segment.size - 1);
-            self.trace(&format!(
-                "node {node}: byte {position} of {} is damaged",
-                segment.path.display()
-            ));
-            self.state.context.has_damage.set(true);
-            self.fleet.handle(node).corrupt(&segment.path, position);
+            let segment = Some(self.rng.pick(candidates).path.clone());
+            self.inject(Injection {
+                time_max_ms: 300,
+                segment,
+                ..self.cluster.draw(node, Fault::DamagedSegment)
+            });
             if self.rng.percent(50)
                 && self.wait_until(Duration::from_secs(3), |run| {
                     run.fleet.shards().contains_key(&node)
@@ -284,43 +305,9 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Deletes a segment, or its whole log directory, while its node is down.
-    pub(super) fn delete_files(&mut self, node: NodeId) -> Checked {
-        if !self.can_lose_disk()? {
-            return Ok(());
-        }
-        self.crash(node);
-        self.repair_within(300, node, Repair::Start);
-        let segments = self.segments(node, "logs");
-        if let Some(segment) = segments.get(self.rng.index(segments.len().max(1))) {
-            let folder = segment.path.parent().filter(|_| self.rng.percent(40));
-            let path = folder.unwrap_or(&segment.path);
-            self.trace(&format!("node {node}: {} is deleted", path.display()));
-            self.state.context.has_damage.set(true);
-            let handle = self.fleet.handle(node);
-            let mut image = handle.copy_disk();
-            image.replace_directory(path, &DiskImage::default());
-            handle.restore_disk(&image);
-        }
-        Ok(())
-    }
-
     /// Lists the segments in a subdirectory of a node's data directory, sorted by log and base
     /// offset.
     pub(super) fn segments(&self, node: NodeId, folder: &str) -> Vec<Segment> {
-        let folder = Path::new(FIRST_DIRECTORY).join(folder);
-        let segment = |(path, size): (PathBuf, u64)| {
-            let (log, file) = path.strip_prefix(&folder).ok()?.to_str()?.split_once('/')?;
-            Some(Segment {
-                log: LogId::from_directory_name(log)?,
-                base_offset: file.strip_suffix(".log")?.parse().ok()?,
-                path,
-                size,
-            })
-        };
-        let files = self.fleet.handle(node).files().into_iter();
-        let mut segments: Vec<Segment> = files.filter_map(segment).collect();
-        segments.sort_by_key(|it| (it.log, it.base_offset));
-        segments
+        damage::segments(self.cluster.host(node), folder)
     }
 }

@@ -13,11 +13,13 @@ use types::{Incarnation, NodeId, TopicId};
 use super::plan::Step;
 use super::run::{Checked, HEALING_TIMEOUT, Repair, Run};
 use super::state::Partition;
+use crate::harness::fault::Fault;
+use crate::harness::injection::{Direction, Injection};
 
 /// The time for which a restarted node is awaited.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Run<'_> {
+impl Run {
     pub(super) fn provoke_fork(&mut self) -> Checked {
         self.heal()?;
         let (placed, partitions) = (self.placements(), self.state.live_partitions());
@@ -49,7 +51,7 @@ impl Run<'_> {
 
         self.crash(restored);
         self.repair_within(300, restored, Repair::Start);
-        let now = self.simulation.now();
+        let now = self.cluster.simulation.now();
         for &node in &lagging {
             let end = now.after(Duration::from_millis(self.rng.between(0, 1_000)));
             let faults = self.repairs.iter_mut().filter(|it| it.1 == node);
@@ -112,25 +114,20 @@ impl Run<'_> {
     /// ends the fault.
     fn leave_behind(&mut self, node: NodeId) {
         self.state.healthy_since.borrow_mut().remove(&node);
-        let (end, handle) = (
-            self.simulation.now().after(HEALING_TIMEOUT),
-            self.fleet.handle(node),
-        );
+        let end = self.cluster.simulation.now().after(HEALING_TIMEOUT);
         if self.rng.percent(65) {
             self.crash(node);
             self.repairs.push((end, node, Repair::Start));
             return;
         }
-        self.trace(&format!("node {node} is frozen"));
-        self.simulation.pause(&handle);
-        // A frozen machine's kernel receives nothing that the node could read later.
-        let others = self.fleet.members().into_iter().filter(|&it| it != node);
-        let pairs: Vec<_> = others.map(|it| (it, node)).collect();
-        for &(from, _) in &pairs {
-            self.simulation.cut_link(&self.fleet.handle(from), &handle);
+        for fault in [Fault::Partition, Fault::Pause] {
+            let injected = self.cluster.inject(Injection {
+                // A frozen machine's kernel receives nothing that the node could read later.
+                links: Direction::In.links(node, &self.cluster.others(node)),
+                ..self.cluster.draw(node, fault)
+            });
+            self.repairs.push((end, node, Repair::Heal(injected)));
         }
-        self.repairs.push((end, node, Repair::Join(pairs)));
-        self.repairs.push((end, node, Repair::Resume));
     }
 
     /// Lets the operators work, and restarts some nodes so that terms and leader epochs advance.

@@ -8,12 +8,13 @@ use wire::messages::unregister_broker;
 
 use super::operator::Operator;
 use super::run::{Checked, HEALING_TIMEOUT, Repair, Run};
+use crate::harness::fault::Fault;
 use crate::harness::link::pause;
 
 /// The timeout for a change to the set of voters or brokers.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-impl Run<'_> {
+impl Run {
     /// Demotes a voter to an observer, or promotes an observer to a voter.
     pub(super) fn change_vote(&mut self, node: NodeId) -> Checked {
         if self.is_degraded {
@@ -83,9 +84,9 @@ impl Run<'_> {
     /// Unregisters a node that is only paused. It then resumes, and receives requests before it has
     /// registered again.
     fn remove_paused_node(&mut self, node: NodeId) -> Checked {
-        self.simulation.pause(&self.fleet.handle(node));
-        let resumption = self.simulation.now().after(TIMEOUT);
-        self.repairs.push((resumption, node, Repair::Resume));
+        let paused = self.cluster.inject(self.cluster.draw(node, Fault::Pause));
+        let resumption = self.cluster.simulation.now().after(TIMEOUT);
+        self.repairs.push((resumption, node, Repair::Heal(paused)));
         let is_fenced = |run: &Self| {
             run.state
                 .image
@@ -111,7 +112,7 @@ impl Run<'_> {
             let mut others = operator.caller.state.brokers();
             others.retain(|&it| it != node);
             if let Some(broker) = operator.caller.pick(&others) {
-                operator.caller.call(broker, &request, TIMEOUT).await;
+                operator.caller.call_within(broker, &request, TIMEOUT).await;
             }
         })?;
         self.needs_election |= self.has_replicas(node);
@@ -146,7 +147,7 @@ impl Run<'_> {
     /// configuration from its next start.
     pub(super) fn change_address(&mut self, node: NodeId) -> Checked {
         self.stop(node)?;
-        self.fleet.host(node).cluster_port += 1;
+        self.cluster.node(node).cluster_port.update(|port| port + 1);
         self.repair_within(500, node, Repair::Start);
         Ok(())
     }
@@ -162,12 +163,13 @@ impl Run<'_> {
         self.stop(node)?;
         self.trace(&format!("node {node} starts without quorum.voters"));
         let config = self.fleet.config(node, false);
-        let host = self.fleet.host(node);
-        host.broker.configure(config);
-        host.broker.start(1);
-        let handle = host.broker.node.clone();
+        let broker = self.cluster.node(node);
+        broker.configure(config);
+        broker.start(1);
+        broker.leave_down();
+        let handle = broker.host.clone();
         self.wait_until(HEALING_TIMEOUT / 6, |_| !handle.is_running())?;
-        let broker = &self.fleet.host(node).broker;
+        let broker = self.cluster.node(node);
         if broker.is_ready() || broker.failure().is_none() {
             return self.fail(
                 "nodes",
@@ -186,7 +188,7 @@ async fn set_vote(operator: &mut Operator, node: NodeId, should_vote: bool) -> O
     let caller = &mut operator.caller;
     let broker = caller.any_broker();
     let quorum = caller
-        .call(broker, &admin::describe_quorum(), TIMEOUT)
+        .call_within(broker, &admin::describe_quorum(), TIMEOUT)
         .await?;
     let quorum = admin::quorum_described(quorum).ok()?;
     let member = quorum
@@ -197,11 +199,11 @@ async fn set_vote(operator: &mut Operator, node: NodeId, should_vote: bool) -> O
     for _ in 0..caller.rng.pick(&[1, 1, 2]) {
         if should_vote {
             caller
-                .call(broker, &admin::add_voter(member, TIMEOUT), TIMEOUT)
+                .call_within(broker, &admin::add_voter(member, TIMEOUT), TIMEOUT)
                 .await;
         } else {
             caller
-                .call(broker, &admin::remove_voter(member), TIMEOUT)
+                .call_within(broker, &admin::remove_voter(member), TIMEOUT)
                 .await;
         }
     }

@@ -120,9 +120,9 @@ impl Operator {
         if self.caller.rng.percent(12) {
             // Simulate an operator who interrupts the command and repeats it.
             let timeout = Duration::from_millis(self.caller.rng.between(1, 30));
-            self.caller.call(node, request, timeout).await;
+            self.caller.call_within(node, request, timeout).await;
         }
-        let response = self.caller.call(node, request, RESPONSE_MAX).await;
+        let response = self.caller.call_within(node, request, RESPONSE_MAX).await;
         let healthy_since = self.state.healthy_since.borrow().get(&node).copied();
         if response.is_none() && healthy_since.is_some_and(|since| since < sent) {
             let what = format!("node {node} is healthy, but did not respond in time: {what}");
@@ -174,7 +174,7 @@ impl Operator {
         let mut request = admin::alter_configs(resource, &[change]);
         request.validate_only = validate_only;
         self.caller.disconnect();
-        let response = self.caller.call(node, &request, RESPONSE_MAX).await;
+        let response = self.caller.call_within(node, &request, RESPONSE_MAX).await;
         self.finished(response.and_then(|it| Some(it.responses.first()?.error_code)));
     }
 
@@ -425,7 +425,10 @@ impl Operator {
             }],
             timeout_ms: TIMEOUT_MS,
         };
-        let response = self.caller.call(leader, &request, RESPONSE_MAX).await?;
+        let response = self
+            .caller
+            .call_within(leader, &request, RESPONSE_MAX)
+            .await?;
         self.state
             .pending_deletions
             .borrow_mut()
@@ -486,15 +489,15 @@ impl Operator {
             coordinator_keys: vec!["any".to_owned()],
             ..Default::default()
         };
-        self.caller.call(node, &request, timeout).await;
+        self.caller.call_within(node, &request, timeout).await;
         self.caller
-            .call(node, &client::metadata::request(None, false), timeout)
+            .call_within(node, &client::metadata::request(None, false), timeout)
             .await;
         self.caller
-            .call(node, &admin::describe_quorum(), timeout)
+            .call_within(node, &admin::describe_quorum(), timeout)
             .await;
         self.caller
-            .call(node, &describe_log_dirs::Request { topics: None }, timeout)
+            .call_within(node, &describe_log_dirs::Request { topics: None }, timeout)
             .await;
         init_producer(&mut self.caller).await;
     }

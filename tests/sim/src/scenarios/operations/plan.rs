@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use types::NodeId;
 
+use crate::harness::fault::Fault;
+use crate::harness::selection::{Exclusion, Faults};
 use crate::rng::Rng;
 
 /// The `retention.ms` of topics with time-based retention.
@@ -50,12 +52,9 @@ pub(super) enum Action {
 /// A fault, or maintenance that needs access to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    Kill,
-    Stop,
-    Pause,
-    Cut,
-    SlowDisk,
-    Blackout,
+    Fault(Fault),
+    /// A kill or a power failure.
+    Crash,
     Burst,
     ChangeVote,
     AddNode,
@@ -64,11 +63,8 @@ pub(super) enum Step {
     ChangeAddress,
     StartAlone,
     RecoverQuorum,
-    ReplaceDisk,
     RestoreDisk,
     RestoreMetadata,
-    DamageSegment,
-    DeleteFiles,
 }
 
 const ACTIONS: &[Action] = &[
@@ -85,14 +81,33 @@ const ACTIONS: &[Action] = &[
     Action::Query,
 ];
 
+/// Each run enables a subset of these, in addition to the faults in the lists of steps below.
+pub(crate) const FAULTS: Faults<Plan> = Faults {
+    weights: &[],
+    exclusions: &[
+        Exclusion {
+            faults: Fault::is_damage,
+            when: Some(|plan| plan.copies_min == 1),
+            reason: "Not in runs in which a record may be synced to only one disk, because it would \
+                     be lost.",
+        },
+        Exclusion {
+            faults: |it| it == Fault::ClockJump,
+            when: Some(|plan| (plan.topics.iter()).any(|it| it.cleanup == Cleanup::Retention)),
+            reason: "Not in runs with retention by time, which would rightly delete records before \
+                     they expire by the clients' clock.",
+        },
+    ],
+};
+
 /// Each step with the percentage of runs that enable it.
 const STEPS: &[(Step, u64)] = &[
-    (Step::Kill, 60),
-    (Step::Stop, 30),
-    (Step::Pause, 45),
-    (Step::Cut, 45),
-    (Step::SlowDisk, 15),
-    (Step::Blackout, 15),
+    (Step::Crash, 60),
+    (Step::Fault(Fault::Stop), 30),
+    (Step::Fault(Fault::Pause), 45),
+    (Step::Fault(Fault::Partition), 45),
+    (Step::Fault(Fault::SlowDisk), 15),
+    (Step::Fault(Fault::Blackout), 15),
     (Step::Burst, 60),
     (Step::ChangeVote, 25),
     (Step::AddNode, 15),
@@ -106,15 +121,15 @@ const STEPS: &[(Step, u64)] = &[
 /// Steps that destroy data on one disk. They are enabled only in runs that keep two copies of every
 /// record.
 const DESTRUCTIVE_STEPS: &[(Step, u64)] = &[
-    (Step::ReplaceDisk, 30),
+    (Step::Fault(Fault::ReplacedDisk), 30),
     (Step::RestoreDisk, 60),
     (Step::RestoreMetadata, 25),
-    (Step::DamageSegment, 35),
-    (Step::DeleteFiles, 25),
+    (Step::Fault(Fault::DamagedSegment), 35),
+    (Step::Fault(Fault::DeletedFiles), 25),
 ];
 
 #[derive(Clone, Debug)]
-pub(super) struct Plan {
+pub(crate) struct Plan {
     /// The initial number of nodes. There is one spare host, unless there are already seven.
     pub(super) nodes: i32,
     pub(super) voters: i32,
@@ -150,7 +165,7 @@ impl Plan {
         let steps = steps.filter(|(_, percent)| rng.percent(*percent));
         let mut steps: Vec<Step> = steps.map(|(step, _)| *step).collect();
         if steps.is_empty() {
-            steps.push(Step::Kill);
+            steps.push(Step::Crash);
         }
         let is_distant = rng.percent(25);
         let topics = (0..rng.between(2, 3)).map(|number| TopicPlan {
@@ -193,6 +208,8 @@ impl Plan {
         if copies_min == 2 && layout.percent(40) {
             plan.fork_after = Some(layout.between(0, 2));
         }
+        let faults = FAULTS.draw_subset(&plan, &mut layout);
+        plan.steps.extend(faults.into_iter().map(Step::Fault));
         plan
     }
 
@@ -221,11 +238,15 @@ mod tests {
 
     #[test]
     fn every_step_and_action_occurs_and_disks_are_lost_only_where_records_have_two_copies() {
-        let plans: Vec<Plan> = (0..100)
+        let plans: Vec<Plan> = (0..300)
             .map(|seed| Plan::draw(&mut Rng::new(seed)))
             .collect();
         for (step, _) in STEPS.iter().chain(DESTRUCTIVE_STEPS) {
             assert!(plans.iter().any(|it| it.steps.contains(step)), "{step:?}");
+        }
+        for &fault in Fault::ALL {
+            let step = Step::Fault(fault);
+            assert!(plans.iter().any(|it| it.steps.contains(&step)), "{fault:?}");
         }
         for action in ACTIONS {
             assert!(

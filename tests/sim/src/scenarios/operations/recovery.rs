@@ -1,11 +1,9 @@
 //! Exercises `riverrun recover-quorum`: all voters go down, and one of them becomes the sole voter.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::Mesh;
 use runtime::sim::Crash;
 use storage::LogId;
 use types::NodeId;
@@ -15,7 +13,7 @@ use super::run::{Checked, HEALING_TIMEOUT, Run};
 use super::workload::init_producer;
 use crate::history::Mark;
 
-impl Run<'_> {
+impl Run {
     /// Recovers the quorum on a voter that is either up to date, which loses nothing, or behind.
     pub(super) fn recover_quorum(&mut self) -> Checked {
         self.heal()?;
@@ -31,7 +29,7 @@ impl Run<'_> {
             self.fleet.members()
         };
         for &node in &stopped {
-            if self.fleet.host(node).is_started {
+            if self.cluster.node(node).is_started() {
                 self.kill(node, Crash::Process);
             }
         }
@@ -42,7 +40,7 @@ impl Run<'_> {
         self.monitor.is_suspended = true;
         self.run_recovery_command(survivor)?;
         for node in self.fleet.members() {
-            if !self.fleet.host(node).is_started {
+            if !self.cluster.node(node).is_started() {
                 self.start(node);
                 self.wait(200)?;
             }
@@ -66,7 +64,7 @@ impl Run<'_> {
 
     /// Discards the backups, which belong to a different history of the metadata.
     pub(super) fn forget_backups(&mut self) {
-        for node in self.fleet.select(|_| true) {
+        for node in self.cluster.ids() {
             self.fleet.host(node).backup = None;
         }
     }
@@ -114,25 +112,8 @@ impl Run<'_> {
         self.quiesce()
     }
 
-    pub(super) fn run_recovery_command(&mut self, survivor: NodeId) -> Checked {
-        self.trace(&format!("recover-quorum on node {survivor}"));
-        let broker = &self.fleet.host(survivor).broker;
-        let (config, handle) = (broker.config(), broker.node.clone());
-        let failure = Rc::new(RefCell::new(None));
-        let reported = Rc::clone(&failure);
-        handle.set_shards(1);
-        self.simulation.restart(&handle, move |_: Mesh<(), ()>| {
-            let (config, reported) = (config.clone(), Rc::clone(&reported));
-            async move {
-                let recovered = broker::node::recover_quorum(&config).await;
-                reported.replace(recovered.err().map(|error| error.to_string()));
-            }
-        });
-        self.simulation.join(&handle);
-        match failure.take() {
-            Some(reason) => self.fail("recovery", format!("recover-quorum has failed: {reason}")),
-            None => Ok(()),
-        }
+    pub(super) fn run_recovery_command(&self, survivor: NodeId) -> Checked {
+        (self.cluster.recover_quorum(survivor)).or_else(|what| self.fail("recovery", what))
     }
 
     /// Waits until every member has the survivor's metadata, then resumes the monitor.
@@ -156,7 +137,7 @@ impl Run<'_> {
         let image = self.fleet.shards()[&survivor][0].image().clone();
         self.monitor.is_suspended = false;
         self.monitor
-            .adopt(&self.state, &image, self.simulation.now());
+            .adopt(&self.state, &image, self.cluster.simulation.now());
         Ok(())
     }
 

@@ -38,7 +38,7 @@ const EXITS: [(Exit, &str); 3] = [
     (Exit::ClusterExists, "has started a new cluster"),
 ];
 
-impl Run<'_> {
+impl Run {
     /// Starts to follow a node whose metadata has just been replaced by a backup, or by nothing.
     pub(super) fn begin_rollback(&mut self, node: NodeId, backup: Option<&Backup>, step: Step) {
         self.monitor.epochs.forget(node);
@@ -107,17 +107,14 @@ impl Run<'_> {
         if shards.contains_key(&rollback.node) && !self.monitor.is_suspended {
             return;
         }
-        let now = self.simulation.now();
-        let is_running = self.fleet.host(rollback.node).is_started;
+        let now = self.cluster.simulation.now();
+        let is_running = self.cluster.node(rollback.node).is_started();
         rollback.started = is_running.then(|| rollback.started.unwrap_or(now));
         // A node that has only just started has not been heard yet.
         let is_missing = |&node: &NodeId| {
             let started = self.state.rules.borrow().started.get(&node).copied();
             let is_new = started.is_none_or(|it| now.since(it) < STARTUP_WAIT / 2);
-            let is_down = self
-                .fleet
-                .hosts()
-                .any(|it| it.0 == node && !it.1.is_started);
+            let is_down = !self.cluster.node(node).is_started();
             node != rollback.node && (is_new || is_down)
         };
         if rollback.risk == Risk::Possible
@@ -149,7 +146,7 @@ impl Run<'_> {
             return false;
         }
         rollback.exits.push((node, exit));
-        self.fleet.host(node).is_started = false;
+        self.cluster.node(node).leave_down();
         true
     }
 
@@ -212,7 +209,7 @@ impl Run<'_> {
         let (node, survivor) = (rollback.node, rollback.survivor);
         rollback.exits.clear();
         for stopped in self.voters().into_iter().chain([node, survivor]) {
-            if self.fleet.host(stopped).is_started {
+            if self.cluster.node(stopped).is_started() {
                 self.kill(stopped, Crash::Process);
             }
         }
@@ -224,8 +221,10 @@ impl Run<'_> {
             self.fleet.guide = Some(node);
         }
         self.start(survivor);
-        for member in self.fleet.select(|it| it.is_member && !it.is_started) {
-            self.start(member);
+        for member in self.fleet.members() {
+            if !self.cluster.node(member).is_started() {
+                self.start(member);
+            }
         }
         self.forget_backups();
         Ok(())
@@ -237,7 +236,7 @@ impl Run<'_> {
         let listed = self.fleet.listed();
         let sole = (listed.len() == 1).then(|| listed[0]);
         if let (Some(_), Some(node)) = (self.fleet.also_listed, self.fleet.guide.take().or(sole))
-            && self.fleet.host(node).is_started
+            && self.cluster.node(node).is_started()
         {
             self.wait_until(HEALING_TIMEOUT, |run| {
                 run.fleet.shards().contains_key(&node)

@@ -1,7 +1,6 @@
 //! The driver of an operations run. It advances time under the monitor, starts and stops nodes, and
 //! waits for the cluster to heal.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,8 +9,7 @@ use broker::controller::wanted_voters;
 use broker::node::StartError;
 use client::admin::ConfigResource;
 use controller::image::{self, DRAINED, ReplicaState};
-use runtime::Mesh;
-use runtime::sim::{Crash, DiskPlan, NodeHandle, Simulation};
+use runtime::sim::{Crash, NodeHandle};
 use types::{Monotonic, NodeId};
 use wire::messages::elect_leaders::ELECTION_UNCLEAN;
 
@@ -21,6 +19,9 @@ use super::monitor::{Monitor, describe};
 use super::operator::{Operator, THROTTLE};
 use super::restored::Rollback;
 use super::state::State;
+use crate::harness::cluster::Cluster;
+use crate::harness::fault::Fault;
+use crate::harness::injection::Injected;
 use crate::history::Mark;
 use crate::rng::Rng;
 
@@ -43,16 +44,13 @@ pub(super) type Checked<T = ()> = Result<T, Violated>;
 #[derive(Debug)]
 pub(super) enum Repair {
     Start,
-    Resume,
-    /// Restores the links between these pairs of nodes.
-    Join(Vec<(NodeId, NodeId)>),
-    Disk,
+    Heal(Injected),
 }
 
-pub(super) struct Run<'a> {
-    pub(super) simulation: &'a Simulation,
+pub(super) struct Run {
+    pub(super) cluster: Rc<Cluster>,
     pub(super) state: Rc<State>,
-    pub(super) fleet: Fleet<'a>,
+    pub(super) fleet: Fleet,
     pub(super) monitor: Monitor,
     pub(super) rng: Rng,
     /// The active faults, each with its end time and its node.
@@ -66,18 +64,12 @@ pub(super) struct Run<'a> {
     pub(super) rollback: Option<Rollback>,
     /// The point in the history from which the loss of records has been accepted.
     pub(super) lossy_since: Option<Mark>,
-    clients: Vec<NodeHandle>,
 }
 
-impl<'a> Run<'a> {
-    pub(super) fn new(
-        simulation: &'a Simulation,
-        state: &Rc<State>,
-        fleet: Fleet<'a>,
-        rng: Rng,
-    ) -> Self {
+impl Run {
+    pub(super) fn new(cluster: Rc<Cluster>, state: &Rc<State>, fleet: Fleet, rng: Rng) -> Self {
         Self {
-            simulation,
+            cluster,
             state: Rc::clone(state),
             fleet,
             monitor: Monitor::default(),
@@ -87,12 +79,11 @@ impl<'a> Run<'a> {
             needs_election: false,
             rollback: None,
             lossy_since: None,
-            clients: Vec::new(),
         }
     }
 
     pub(super) fn trace(&self, text: &str) {
-        self.state.trace(self.simulation.now(), text);
+        self.cluster.trace(text);
     }
 
     pub(super) fn fail<T>(&self, checker: &'static str, what: String) -> Checked<T> {
@@ -106,11 +97,7 @@ impl<'a> Run<'a> {
         F: Future<Output = ()> + 'static,
     {
         let operator = Operator::new(Caller::new(&self.state, self.rng.fork()));
-        let future = RefCell::new(Some(Box::pin(client(operator))));
-        let main = move |_: Mesh<(), ()>| future.take().expect("a client is started once");
-        let host = self.simulation.spawn_node("client", 1, main);
-        self.clients.push(host.clone());
-        host
+        self.cluster.spawn(client(operator))
     }
 
     /// Runs a client to completion.
@@ -123,15 +110,6 @@ impl<'a> Run<'a> {
             self.tick()?;
         }
         Ok(())
-    }
-
-    /// Kills every process, because one that is still running would keep the whole simulation in
-    /// memory.
-    pub(super) fn end(&self) {
-        let nodes = self.fleet.hosts().map(|(_, host)| &host.broker.node);
-        for host in nodes.chain(&self.clients) {
-            self.simulation.crash(host, Crash::Process);
-        }
     }
 
     /// Advances time by a random amount of up to `most_ms`.
@@ -147,9 +125,9 @@ impl<'a> Run<'a> {
         limit: Duration,
         condition: impl Fn(&Self) -> bool,
     ) -> Checked<bool> {
-        let deadline = self.simulation.now().after(limit);
+        let deadline = self.cluster.simulation.now().after(limit);
         while !condition(self) {
-            if self.simulation.now() >= deadline {
+            if self.cluster.simulation.now() >= deadline {
                 return Ok(false);
             }
             self.tick()?;
@@ -158,17 +136,17 @@ impl<'a> Run<'a> {
     }
 
     fn tick(&mut self) -> Checked {
-        self.simulation.run_for(TICK);
-        let now = self.simulation.now();
+        self.cluster.simulation.run_for(TICK);
+        let now = self.cluster.simulation.now();
         while let Some(index) = self.repairs.iter().position(|(due, ..)| *due <= now) {
             let (_, node, repair) = self.repairs.remove(index);
-            self.repair(node, &repair);
+            self.repair(node, repair);
         }
-        for node in self
-            .fleet
-            .select(|it| it.is_started && !it.broker.node.is_running())
-        {
-            self.exited(node)?;
+        for node in self.fleet.started() {
+            let broker = self.cluster.node(node);
+            if !broker.host.is_running() && !broker.may_fail() {
+                self.exited(node)?;
+            }
         }
         let shards = self.fleet.shards();
         self.watch_rollback(&shards);
@@ -181,7 +159,7 @@ impl<'a> Run<'a> {
     /// Handles a node that exited on its own. That is allowed only after a recovery of the quorum or
     /// a rollback, and only with an error that names the cause.
     fn exited(&mut self, node: NodeId) -> Checked {
-        let reason = self.fleet.host(node).broker.failure().unwrap_or_default();
+        let reason = self.cluster.node(node).failure().unwrap_or_default();
         self.trace(&format!("node {node} has exited: {reason}"));
         if self.monitor.is_suspended && reason == StartError::QuorumRecovered.to_string() {
             // The real command line restarts the node within the same process.
@@ -195,10 +173,15 @@ impl<'a> Run<'a> {
     /// Updates `healthy_since`. No node counts as healthy during a network partition, because any
     /// node may be separated from the controller.
     fn update_health(&self, shards: &Shards) {
-        let is_cut = self
-            .repairs
-            .iter()
-            .any(|it| matches!(it.2, Repair::Join(_)));
+        let splits = |it: Fault| {
+            matches!(
+                it,
+                Fault::Partition | Fault::BlockedPort | Fault::FlakyNetwork
+            )
+        };
+        let mut repairs = self.repairs.iter();
+        let is_cut =
+            repairs.any(|it| matches!(&it.2, Repair::Heal(it) if splits(it.injection.fault)));
         let is_healthy = |node: &NodeId| {
             !is_cut
                 && !self.monitor.is_suspended
@@ -208,7 +191,9 @@ impl<'a> Run<'a> {
         let mut since = self.state.healthy_since.borrow_mut();
         since.retain(|node, _| is_healthy(node));
         for &node in shards.keys().filter(|it| is_healthy(it)) {
-            since.entry(node).or_insert_with(|| self.simulation.now());
+            since
+                .entry(node)
+                .or_insert_with(|| self.cluster.simulation.now());
         }
     }
 
@@ -216,17 +201,12 @@ impl<'a> Run<'a> {
         self.repairs.iter().any(|it| it.1 == node)
     }
 
-    fn repair(&mut self, node: NodeId, repair: &Repair) {
-        self.trace(&format!("node {node}: {repair:?}"));
-        let handle = self.fleet.handle(node);
+    fn repair(&mut self, node: NodeId, repair: Repair) {
         match repair {
             Repair::Start => self.start(node),
-            Repair::Resume => self.simulation.resume(&handle),
-            Repair::Disk => handle.set_disk(DiskPlan::default()),
-            Repair::Join(pairs) => {
-                for &(from, to) in pairs {
-                    self.simulation
-                        .restore_link(&self.fleet.handle(from), &self.fleet.handle(to));
+            Repair::Heal(injected) => {
+                for node in self.cluster.lift(injected) {
+                    self.start(node);
                 }
             }
         }
@@ -239,32 +219,26 @@ impl<'a> Run<'a> {
             self.rng.pick(&[1, 1, 1, 2, 3]),
         );
         self.trace(&format!("node {node} starts with {shards} shards"));
-        let now = self.simulation.now();
+        let now = self.cluster.simulation.now();
         self.state.rules.borrow_mut().started.insert(node, now);
+        self.cluster.node(node).configure(config);
+        self.cluster.node(node).start(shards);
         let host = self.fleet.host(node);
-        host.broker.configure(config);
-        host.broker.start(shards);
         host.starts += 1;
-        (host.is_member, host.is_started) = (true, true);
+        host.is_member = true;
     }
 
-    pub(super) fn kill(&mut self, node: NodeId, crash: Crash) {
-        self.trace(&format!("node {node} crashes: {crash:?}"));
-        self.state.count(|tally| tally.failures += 1);
+    pub(super) fn kill(&self, node: NodeId, crash: Crash) {
         self.state.healthy_since.borrow_mut().remove(&node);
-        let host = self.fleet.host(node);
-        host.is_started = false;
-        host.broker.crash(crash);
+        self.cluster.crash(node, crash);
     }
 
     /// Sends SIGTERM and waits for the node to exit.
     pub(super) fn stop(&mut self, node: NodeId) -> Checked {
         self.trace(&format!("node {node} gets SIGTERM"));
         self.state.healthy_since.borrow_mut().remove(&node);
-        let host = self.fleet.host(node);
-        host.is_started = false;
-        host.broker.request_stop();
-        let handle = host.broker.node.clone();
+        self.cluster.node(node).request_stop();
+        let handle = self.cluster.host(node).clone();
         if !self.wait_until(STOP_TIMEOUT, |_| !handle.is_running())? {
             return self.fail("nodes", format!("node {node} ignores SIGTERM"));
         }
@@ -286,9 +260,9 @@ impl<'a> Run<'a> {
         self.quiesce()?;
         self.resolve_rollback()?;
         self.restore_usual_voters()?;
-        let deadline = self.simulation.now().after(HEALING_TIMEOUT);
+        let deadline = self.cluster.simulation.now().after(HEALING_TIMEOUT);
         while let Some(problem) = self.problem() {
-            if self.simulation.now() >= deadline {
+            if self.cluster.simulation.now() >= deadline {
                 return self.fail("healing", problem);
             }
             self.finish_operations()?;
@@ -302,7 +276,7 @@ impl<'a> Run<'a> {
     fn finish_operations(&mut self) -> Checked {
         let image = self.state.image.borrow().clone();
         for node in self.needed() {
-            if !self.fleet.host(node).is_started {
+            if !self.cluster.node(node).is_started() {
                 self.start(node);
             }
         }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use runtime::sim::{Crash, NodeHandle, Simulation};
+use runtime::sim::{Crash, NodeHandle};
 use types::NodeId;
 
 use super::fleet::Fleet;
@@ -11,12 +11,11 @@ use super::plan::{Plan, Step};
 use super::run::{Checked, HEALING_TIMEOUT, Repair, Run};
 use super::state::State;
 use super::{logins, security, workload};
-use crate::harness::broker::PORT;
 use crate::harness::clients::committer;
 use crate::harness::clients::group::Group;
 use crate::harness::clients::offsets;
 use crate::harness::clients::topic::Topic;
-use crate::harness::context::ClientContext;
+use crate::harness::cluster::Cluster;
 use crate::history::{Durability, Event, History, Mark};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
@@ -26,17 +25,14 @@ use crate::scenarios::transactions::Workload;
 const FAULTS_MAX: usize = 2;
 
 /// Executes an operations run.
-pub(crate) fn run_operations(seed: u64, verbosity: Verbosity) -> Outcome {
-    let simulation = Simulation::new(seed);
+pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let mut rng = Rng::new(seed);
     let plan = Plan::draw(&mut rng);
-    let fleet = Fleet::new(&simulation, &plan, &mut rng);
-    let brokers = fleet
-        .hosts()
-        .map(|(_, host)| host.broker.node.address(PORT));
-    let context = Rc::new(ClientContext::for_cluster(brokers.collect()));
+    let cluster = Rc::new(Cluster::with_seed(seed, plan.hosts(), &rng));
+    let fleet = Fleet::new(&cluster, &plan, &mut rng);
+    let context = Rc::clone(&cluster.context);
     let state = Rc::new(State::new(plan, Rc::clone(&context)));
-    let mut run = Run::new(&simulation, &state, fleet, rng);
+    let mut run = Run::new(cluster, &state, fleet, rng);
     run.trace(&format!("{:?}", state.plan));
     let transactions = Workload::draw(&context, seed, 4);
     let transactions = transactions.map(|it| it.with_latency(state.plan.latency));
@@ -47,14 +43,10 @@ pub(crate) fn run_operations(seed: u64, verbosity: Verbosity) -> Outcome {
     if let Some(since) = run.lossy_since {
         history = excuse_transactions(&history, since);
     }
-    if verbosity == Verbosity::History {
-        history.print();
-    }
-    let mut outcome = Outcome::from_history(&history, simulation.trace_hash(), simulation.now());
-    outcome.violations.extend(state.violation());
-    state.count(|tally| tally.virtual_ms = outcome.tally.virtual_ms);
-    outcome.tally = state.tally.get();
-    run.end();
+    let checked = state.violation().map_or(Ok(()), Err);
+    let mut outcome = run.cluster.outcome_of(&history, checked, verbosity);
+    let tally = state.tally.get();
+    (outcome.tally.acknowledged, outcome.tally.read) = (tally.acknowledged, tally.read);
     outcome
 }
 
@@ -73,7 +65,7 @@ fn excuse_transactions(history: &History, since: Mark) -> History {
     excused
 }
 
-impl Run<'_> {
+impl Run {
     fn execute(&mut self, transactions: Option<Workload>) -> Checked {
         self.add_latency();
         for node in self.fleet.members() {
@@ -127,7 +119,7 @@ impl Run<'_> {
         )?;
         if let (Some(transactions), Some(copiers)) = (transactions, copiers) {
             if self.lossy_since.is_some() {
-                self.simulation.crash(&copiers, Crash::Process);
+                self.cluster.simulation.crash(&copiers, Crash::Process);
                 self.await_closed_transactions()?;
             } else {
                 self.await_client(&copiers, "transactions or a group do not finish")?;
@@ -149,14 +141,14 @@ impl Run<'_> {
 
     /// Adds latency to all links of one node, and to a few other links.
     fn add_latency(&mut self) {
-        let (latency, hosts) = (self.state.plan.latency, self.fleet.select(|_| true));
+        let (latency, hosts) = (self.state.plan.latency, self.cluster.ids());
         let distant = self.rng.pick(&self.fleet.members());
         for (index, &near) in hosts.iter().enumerate() {
             for &far in &hosts[..index] {
                 if !latency.is_zero() && ([near, far].contains(&distant) || self.rng.percent(10)) {
                     self.trace(&format!("nodes {near} and {far} are {latency:?} apart"));
-                    let ends = [&self.fleet.handle(near), &self.fleet.handle(far)];
-                    self.simulation.set_latency(ends, latency);
+                    let ends = [self.cluster.host(near), self.cluster.host(far)];
+                    self.cluster.simulation.set_latency(ends, latency);
                 }
             }
         }
@@ -164,19 +156,12 @@ impl Run<'_> {
 
     fn take(&mut self, step: Step, node: NodeId) -> Checked {
         match step {
-            Step::Kill => {
+            Step::Fault(fault) => self.suffer(node, fault)?,
+            Step::Crash => {
                 self.crash(node);
                 self.repair_within(2_500, node, Repair::Start);
             }
-            Step::Stop => {
-                self.stop(node)?;
-                self.repair_within(2_500, node, Repair::Start);
-            }
-            Step::Pause => self.pause(node, 3_500),
             Step::Burst => self.burst()?,
-            Step::Cut => self.cut(node),
-            Step::SlowDisk => self.slow_disk(node),
-            Step::Blackout => self.blackout(),
             Step::ChangeVote => self.change_vote(node)?,
             Step::AddNode => self.add_node()?,
             Step::RemoveNode => self.remove_node(node)?,
@@ -184,11 +169,7 @@ impl Run<'_> {
             Step::ChangeAddress => self.change_address(node)?,
             Step::StartAlone => self.start_alone(node)?,
             Step::RecoverQuorum => self.recover_quorum()?,
-            Step::ReplaceDisk | Step::RestoreDisk | Step::RestoreMetadata => {
-                self.lose_disk(node, step)?;
-            }
-            Step::DeleteFiles => self.delete_files(node)?,
-            Step::DamageSegment => self.damage_segment(node)?,
+            Step::RestoreDisk | Step::RestoreMetadata => self.lose_disk(node, step)?,
         }
         Ok(())
     }
@@ -196,7 +177,7 @@ impl Run<'_> {
     fn start_security(&mut self) {
         if self.state.plan.has_acls {
             self.spawn(|it| security::change(it.caller));
-            let mut nodes = self.fleet.select(|_| true);
+            let mut nodes = self.cluster.ids();
             nodes.retain(|&it| self.state.plan.is_broker(it));
             for node in nodes {
                 self.spawn(|it| security::probe(it.caller, node));

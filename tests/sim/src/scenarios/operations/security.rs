@@ -15,8 +15,9 @@ use wire::messages::{
     describe_user_scram_credentials, incremental_alter_configs as configs,
 };
 
-use super::caller::{Caller, REQUEST_TIMEOUT};
+use super::caller::Caller;
 use super::rules::{Change, Entry, Kind, user_name};
+use crate::harness::caller::REQUEST_TIMEOUT;
 
 /// The settings of the nodes in a run that changes ACLs.
 pub(super) const SETTINGS: [&str; 2] = [
@@ -99,7 +100,7 @@ async fn send(caller: &mut Caller, entry: &Entry) -> Option<i16> {
                 ..Default::default()
             }];
             let response = caller
-                .call(node, &create_acls::Request { creations }, REQUEST_TIMEOUT)
+                .call_within(node, &create_acls::Request { creations }, REQUEST_TIMEOUT)
                 .await?;
             Some(response.results.first()?.error_code)
         }
@@ -114,7 +115,7 @@ async fn send(caller: &mut Caller, entry: &Entry) -> Option<i16> {
                 ..Default::default()
             }];
             let response = caller
-                .call(node, &delete_acls::Request { filters }, REQUEST_TIMEOUT)
+                .call_within(node, &delete_acls::Request { filters }, REQUEST_TIMEOUT)
                 .await?;
             // A controller that has been replaced may not know the ACL, and then deletes nothing.
             Some(
@@ -150,7 +151,7 @@ async fn send(caller: &mut Caller, entry: &Entry) -> Option<i16> {
                     salted_password: salted_password.into(),
                 });
             }
-            let response = caller.call(node, &request, REQUEST_TIMEOUT).await?;
+            let response = caller.call_within(node, &request, REQUEST_TIMEOUT).await?;
             Some(response.results.first()?.error_code)
         }
     }
@@ -190,7 +191,10 @@ pub(super) async fn ask_acls(caller: &mut Caller, node: NodeId, since: Monotonic
     let (count, names) = denied_topics(caller);
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let request = client::metadata::request(Some(&names), false);
-    let topics = caller.call(node, &request, REQUEST_TIMEOUT).await?.topics;
+    let topics = caller
+        .call_within(node, &request, REQUEST_TIMEOUT)
+        .await?
+        .topics;
     let denied = topics.into_iter().filter(|it| it.error_code == FORBIDDEN);
     check(
         caller,
@@ -206,7 +210,7 @@ async fn ask(caller: &mut Caller, node: NodeId, since: Monotonic) -> Option<()> 
     let count = caller.state.rules.borrow().entries.len();
     ask_acls(caller, node, since).await?;
     let request = describe_user_scram_credentials::Request { users: None };
-    let response = caller.call(node, &request, REQUEST_TIMEOUT).await?;
+    let response = caller.call_within(node, &request, REQUEST_TIMEOUT).await?;
     let users = response.results.into_iter().map(|it| it.user).collect();
     check(caller, node, (Kind::User, count), &users, since);
     Some(())
@@ -223,7 +227,9 @@ async fn ask_controller(caller: &mut Caller, node: NodeId, since: Monotonic) -> 
         resources: names.into_iter().map(resource).collect(),
         validate_only: true,
     };
-    let response = caller.call(node, &request, 10 * REQUEST_TIMEOUT).await?;
+    let response = caller
+        .call_within(node, &request, 10 * REQUEST_TIMEOUT)
+        .await?;
     let denied = response
         .responses
         .into_iter()

@@ -12,7 +12,6 @@ use super::plan::{Plan, TopicPlan};
 use super::rules::Rules;
 use crate::checkers::Violation;
 use crate::harness::context::ClientContext;
-use crate::history::Event;
 use crate::outcome::Tally;
 
 /// One incarnation of a topic in the plan.
@@ -85,9 +84,7 @@ impl State {
 
     /// Adds a line to the history, which `--history` prints, and to the log, which `--log` prints.
     pub(super) fn trace(&self, now: Monotonic, text: &str) {
-        let line = format!("{} ms: {text}", now.since_start().as_millis());
-        tracing::info!("{line}");
-        self.context.record_event(Event::Action(line));
+        self.context.trace(now, text);
     }
 
     /// Records a violation, unless there is an earlier one.

@@ -10,9 +10,10 @@ use runtime::{Queue, TaskGroup};
 use types::{ErrorCode, NodeId, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use wire::messages::{init_producer_id, produce};
 
-use super::caller::{Caller, REQUEST_TIMEOUT};
+use super::caller::Caller;
 use super::ledger::Record;
 use super::state::{Partition, State};
+use crate::harness::caller::REQUEST_TIMEOUT;
 use crate::harness::context::error_name;
 use crate::harness::link::pause;
 use crate::rng::Rng;
@@ -69,7 +70,9 @@ pub(super) async fn init_producer(caller: &mut Caller) -> Option<record::Produce
         producer_epoch: -1,
     };
     let broker = caller.any_broker();
-    let response = caller.call(broker, &request, REQUEST_TIMEOUT / 3).await;
+    let response = caller
+        .call_within(broker, &request, REQUEST_TIMEOUT / 3)
+        .await;
     let response = response.filter(|it| it.error_code == 0)?;
     caller.state.record_producer_id(response.producer_id);
     Some(record::Producer {
@@ -171,7 +174,10 @@ impl Producer {
                 }],
             }],
         };
-        let response = self.caller.call(leader, &request, REQUEST_TIMEOUT).await?;
+        let response = self
+            .caller
+            .call_within(leader, &request, REQUEST_TIMEOUT)
+            .await?;
         let response = response.responses.first()?.partition_responses.first()?;
         let (state, mut ledger) = (&self.caller.state, partition.ledger.borrow_mut());
         match ErrorCode::from_wire(response.error_code) {

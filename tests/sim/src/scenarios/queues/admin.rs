@@ -18,7 +18,7 @@ use super::jobs::Jobs;
 use crate::harness::context::{error_name, is_transient};
 use crate::harness::link::pause;
 use crate::scenarios::transactions::caller::{Caller, Target};
-use crate::scenarios::transactions::faults::Cause;
+use crate::scenarios::transactions::periods::Cause;
 use crate::scenarios::transactions::topics::{self, Partition};
 
 const EPOCH_JOIN: i32 = 0;
@@ -104,7 +104,7 @@ impl Admin {
                 if found.any(|it| it.value.as_ref() == Some(&limit)) {
                     break;
                 }
-                self.caller.call_any(&alter, i16::MAX).await;
+                self.caller.call_any(&alter).await;
                 pause(&mut self.caller.rng, 5, 50).await;
             }
         }

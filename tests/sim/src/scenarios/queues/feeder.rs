@@ -7,8 +7,9 @@ use record::{BatchBuilder, Compression, NewRecord};
 use types::Monotonic;
 use wire::messages::produce;
 
+use crate::harness::caller::NAMES_VERSION_MAX;
 use crate::harness::link::pause;
-use crate::scenarios::transactions::caller::{Caller, NAMES_VERSION_MAX, Target};
+use crate::scenarios::transactions::caller::{Caller, Target};
 use crate::scenarios::transactions::topics::{self, Partition, SOLE_JOBS};
 
 const KEYS: [u8; 12] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11];

@@ -13,7 +13,7 @@ use crate::scenarios::transactions::caller::{Caller, Shared, name};
 use crate::scenarios::transactions::topics::{self, LOSSY_JOBS, Partition, RECREATED, SOLE_JOBS};
 
 /// The node settings for share groups.
-pub(crate) const SETTINGS: [&str; 5] = [
+pub(super) const SETTINGS: [&str; 5] = [
     "group.share.min.record.lock.duration.ms=1000",
     "group.share.record.lock.duration.ms=1000",
     "group.share.max.delivery.count.limit=25",

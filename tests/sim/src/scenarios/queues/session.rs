@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use types::{ErrorCode, Monotonic, TopicId};
+use types::{ErrorCode, Monotonic, NodeId, TopicId};
 use wire::messages::share_acknowledge::{
     self, AcknowledgementBatch, EPOCH_OPEN, GAP, RELEASE, RENEW,
 };
@@ -267,7 +267,11 @@ impl Session {
             return Ok(());
         };
         if let Some(bucket) = self.group.shared.bucket.get() {
-            (bucket.census).count_served(TierEvent::Delivery, self.node, (partition, offset));
+            (bucket.census).count_served(
+                TierEvent::Delivery,
+                NodeId(self.node),
+                (partition, offset),
+            );
         }
         let offered = self.check_record((partition, offset), number)?;
         let deliver = |it: &mut Jobs| it.deliver(((offset, number), count), request, offered, at);

@@ -39,8 +39,8 @@ impl Worker {
     pub(super) fn new(group: &Rc<Group>, mut rng: Rng) -> Self {
         Self {
             group: Rc::clone(group),
-            caller: Caller::new(&group.shared, rng.fork()),
-            other: Caller::new(&group.shared, rng.fork()),
+            caller: Caller::draw(&group.shared, rng.fork()),
+            other: Caller::draw(&group.shared, rng.fork()),
             rng,
             member: group.new_member(),
         }
@@ -106,7 +106,7 @@ impl Worker {
         // A member that comes back at once may replace its session, and so keep its locks.
         let comes_back = matches!(end, End::Left) && self.rng.percent(50);
         session.end(!comes_back);
-        self.caller = Caller::new(&self.group.shared, self.rng.fork());
+        self.caller = Caller::draw(&self.group.shared, self.rng.fork());
         self.trace(session, format_args!("disconnects"));
         if !comes_back {
             self.member = self.group.new_member();
@@ -162,7 +162,7 @@ impl Worker {
 
     /// Opens a session on a new connection. One that it replaces leaves it its locks.
     async fn open(&mut self, session: &mut Session, first: Partition) -> Result<(), End> {
-        let new = Caller::new(&self.group.shared, self.rng.fork());
+        let new = Caller::draw(&self.group.shared, self.rng.fork());
         let _closed_afterwards = std::mem::replace(&mut self.caller, new);
         session.epoch = EPOCH_OPEN;
         session.added.clear();

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::sim::{NodeHandle, Simulation};
-use runtime::{Mesh, Queue, TaskGroup};
+use runtime::{Queue, TaskGroup};
 use wire::messages::{fetch, list_offsets};
 
 use super::admin::Admin;
@@ -13,9 +12,11 @@ use super::feeder;
 use super::group::Group;
 use super::records::{Entry, decode};
 use super::worker::Worker;
+use crate::harness::caller::NAMES_VERSION_MAX;
+use crate::harness::cluster::Cluster;
 use crate::harness::link::pause;
 use crate::rng::Rng;
-use crate::scenarios::transactions::caller::{Caller, NAMES_VERSION_MAX, Shared, Target};
+use crate::scenarios::transactions::caller::{Caller, Shared, Target};
 use crate::scenarios::transactions::reader;
 use crate::scenarios::transactions::topics::{COMPACTED, COMPACTED_JOBS, JOB_TOPICS, Partition};
 
@@ -26,7 +27,7 @@ const GROUP_FIRST: u32 = 100;
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
-pub(crate) struct Queues {
+pub(super) struct Queues {
     shared: Rc<Shared>,
     fed: Rc<feeder::Fed>,
     groups: Vec<Rc<Group>>,
@@ -34,7 +35,7 @@ pub(crate) struct Queues {
 }
 
 impl Queues {
-    pub(crate) fn draw(shared: &Rc<Shared>, mut rng: Rng) -> Self {
+    pub(super) fn draw(shared: &Rc<Shared>, mut rng: Rng) -> Self {
         let (fed, numbers) = (Rc::default(), GROUP_FIRST..GROUP_FIRST + 2);
         let groups = numbers.map(|it| Rc::new(Group::draw(it, shared, &fed, &mut rng)));
         Self {
@@ -46,22 +47,18 @@ impl Queues {
     }
 
     /// Returns the number of records that were sent to [`SOLE_JOBS`].
-    pub(crate) fn sole_job_count(&self) -> usize {
+    pub(super) fn sole_job_count(&self) -> usize {
         self.fed.sole_count.get()
     }
 
     /// Starts a host that runs the clients until the run finishes. The topics must exist.
-    pub(crate) fn spawn(&self, simulation: &Simulation) -> NodeHandle {
+    pub(super) fn start(&self, cluster: &Cluster) {
         self.shared.context.begin();
         let queues = self.clone();
-        let main = move |_: Mesh<(), ()>| {
-            let queues = queues.clone();
-            Box::pin(async move {
-                queues.run().await;
-                queues.shared.context.end();
-            })
-        };
-        simulation.spawn_node("queues", 1, main)
+        cluster.spawn(async move {
+            Box::pin(queues.run()).await;
+            queues.shared.context.end();
+        });
     }
 
     async fn run(&self) {
@@ -72,12 +69,12 @@ impl Queues {
                 .any(|all| all.choices.topics.contains(it))
         };
         for topic in JOB_TOPICS.into_iter().filter(is_read) {
-            let caller = Caller::new(&self.shared, rng.fork());
+            let caller = Caller::draw(&self.shared, rng.fork());
             let feeder = feeder::run(caller, topic, Rc::clone(&self.fed));
             clients.spawn(Queue::Latency, Box::pin(feeder));
         }
         for group in &self.groups {
-            let mut admin = Admin::new(group, Caller::new(&self.shared, rng.fork()));
+            let mut admin = Admin::new(group, Caller::draw(&self.shared, rng.fork()));
             Box::pin(admin.create()).await;
             clients.spawn(Queue::Latency, Box::pin(admin.run()));
             for _ in 0..group.choices.workers {
@@ -90,11 +87,11 @@ impl Queues {
 
     /// Finishes all records, and checks that none was skipped. The transactions must have been
     /// audited, which reveals their outcomes.
-    pub(crate) async fn audit(&self) {
+    pub(super) async fn audit(&self) {
         let mut rng = self.rng.clone();
-        let mut caller = Caller::new(&self.shared, rng.fork());
+        let mut caller = Caller::draw(&self.shared, rng.fork());
         for group in &self.groups {
-            let mut admin = Admin::new(group, Caller::new(&self.shared, rng.fork()));
+            let mut admin = Admin::new(group, Caller::draw(&self.shared, rng.fork()));
             let mut worker = Worker::new(group, rng.fork());
             let deadline = runtime::now().after(DRAIN_TIME_MAX);
             loop {

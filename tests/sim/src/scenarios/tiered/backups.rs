@@ -1,23 +1,22 @@
 //! Starts the cluster from backups, lets it serve clients for a while, and recovers its quorum.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
-use std::rc::Rc;
 use std::time::Duration;
 
-use broker::node::{StartError, recover_quorum};
+use broker::node::StartError;
 use controller::Image;
-use runtime::Mesh;
-use runtime::sim::DiskImage;
+use runtime::sim::{Crash, DiskImage};
 use tier::{CLAIMS, ClaimName, TierName};
-use types::ByteCount;
+use types::{ByteCount, NodeId};
 
-use super::ledger::{COPIES, Checked, Found, OBJECTS, PROGRESS, decode, fail};
+use super::ledger::{COPIES, Found, OBJECTS, decode};
 use super::operator::ENABLE;
-use super::run::{HEALING_TIMEOUT, Run};
+use super::run::Run;
 use super::state::PARTITIONS;
+use crate::checkers::{Checked, fail};
+use crate::harness::driver::{Driver, PROGRESS};
 
 /// A tiered topic that only the lost history has.
 const LOST_TOPIC: &str = "lost";
@@ -31,22 +30,27 @@ struct Adopted {
     trimmed: Range<i64>,
 }
 
-impl Run<'_> {
+impl Run {
     /// The cluster may have one voter afterwards.
     pub(super) fn restore_backups(&mut self) -> Checked {
         self.heal()?;
-        self.trace("the nodes are backed up");
+        self.cluster.trace("the nodes are backed up");
         let revision = self.state.image.borrow().revision();
-        let backups: Vec<DiskImage> = self.nodes.iter().map(|it| it.node.copy_disk()).collect();
+        let backups: Vec<DiskImage> = self
+            .cluster
+            .nodes()
+            .map(|(_, it)| it.host.copy_disk())
+            .collect();
         let lost_tier = self.run_lost_history(revision)?;
         self.begin_loss()?;
-        self.crash_all();
-        for (node, backup) in self.nodes.iter().zip(&backups) {
-            node.node.restore_disk(backup);
+        self.cluster.crash_all(Crash::Process);
+        for ((_, broker), backup) in self.cluster.nodes().zip(&backups) {
+            broker.host.restore_disk(backup);
         }
-        self.state.bucket.calm(self.simulation.now());
+        self.state.bucket.calm(self.simulation().now());
         self.plant_object(lost_tier);
-        let earlier: Vec<_> = (self.ids().into_iter().map(|it| self.copies_of(it))).collect();
+        let earlier: Vec<_> =
+            (self.cluster.ids().into_iter().map(|it| self.copies_of(it))).collect();
         if self.rng.percent(70) {
             self.serve_without_recovery()?;
         }
@@ -57,9 +61,9 @@ impl Run<'_> {
         }
         self.end_loss()?;
         self.settle()?;
-        self.crash_all();
+        self.cluster.crash_all(Crash::Process);
         let mut copied = BTreeSet::new();
-        for (node, earlier) in (1..).zip(earlier) {
+        for (node, earlier) in self.cluster.ids().into_iter().zip(earlier) {
             let found = self.read_files(node, &self.copies_of(node) - &earlier)?;
             for partition in &adopted {
                 self.check_copy_is_small(node, partition, &found)?;
@@ -78,7 +82,7 @@ impl Run<'_> {
     fn run_lost_history(&mut self, revision: u64) -> Checked<TierName> {
         if self.rng.percent(70) {
             // The backups begin with a restart too, so both histories use the same epochs.
-            self.crash_all();
+            self.cluster.crash_all(Crash::Process);
             self.heal()?;
         }
         self.create(LOST_TOPIC, 1, &[(ENABLE, "true")])?;
@@ -92,7 +96,7 @@ impl Run<'_> {
             self.delete_all_records(index)?;
         }
         self.close()?;
-        self.state.bucket.calm(self.simulation.now());
+        self.state.bucket.calm(self.simulation().now());
         self.expect("the claim is not renewed", |run| {
             let prefix = run.state.bucket.name(CLAIMS).unwrap_or_default();
             let names = run.state.bucket.names(&prefix);
@@ -107,7 +111,7 @@ impl Run<'_> {
 
     /// Lets the restored cluster use the offsets and IDs of the lost history again.
     fn serve_without_recovery(&mut self) -> Checked {
-        self.trace("the backups start without a recovery");
+        self.cluster.trace("the backups start without a recovery");
         let changes = self.state.bucket.changes.get();
         self.state.ledger.borrow_mut().is_forked = true;
         self.begin_history();
@@ -117,7 +121,7 @@ impl Run<'_> {
         let most_ms = self.rng.pick(&[500, 5_000]);
         self.wait(most_ms / 2, most_ms)?;
         self.close()?;
-        self.crash_all();
+        self.cluster.crash_all(Crash::Process);
         self.state.ledger.borrow_mut().is_forked = false;
         if self.state.bucket.changes.get() > changes {
             let what = "a cluster with an old claim changes the store";
@@ -149,8 +153,8 @@ impl Run<'_> {
     }
 
     /// Lists the files with the records that a node has set aside.
-    fn copies_of(&self, node: i32) -> BTreeSet<PathBuf> {
-        let paths = self.node(node).node.files().into_iter().map(|it| it.0);
+    fn copies_of(&self, node: NodeId) -> BTreeSet<PathBuf> {
+        let paths = self.cluster.host(node).files().into_iter().map(|it| it.0);
         let is_copy = |path: &PathBuf| {
             path.iter().any(|it| it == "removed") && path.extension().is_some_and(|it| it == "log")
         };
@@ -158,27 +162,21 @@ impl Run<'_> {
     }
 
     /// Decodes files of a node that is not running.
-    fn read_files(&self, node: i32, paths: BTreeSet<PathBuf>) -> Checked<Vec<Found>> {
-        let (host, paths) = (&self.node(node).node, Rc::new(paths));
-        let bytes = Rc::new(RefCell::new(Vec::<u8>::new()));
-        let read = Rc::clone(&bytes);
-        host.set_shards(1);
-        self.simulation.restart(host, move |_: Mesh<(), ()>| {
-            let (paths, read) = (Rc::clone(&paths), Rc::clone(&read));
-            async move {
-                for path in &*paths {
-                    let content = runtime::read_file(path, ByteCount::mib(64)).await;
-                    (read.borrow_mut()).extend(content.expect("the disk is healthy"));
-                }
+    fn read_files(&self, node: NodeId, paths: BTreeSet<PathBuf>) -> Checked<Vec<Found>> {
+        let bytes = self.cluster.run_tool(node, async move {
+            let mut bytes = Vec::<u8>::new();
+            for path in paths {
+                let content = runtime::read_file(&path, ByteCount::mib(64)).await;
+                bytes.extend(content.expect("the disk is healthy"));
             }
+            bytes
         });
-        self.simulation.join(host);
-        let found = decode(&bytes.take(), None);
+        let found = decode(&bytes, None);
         found.or_else(|what| fail(COPIES, format!("a copy on node {node}: {what}")))
     }
 
     /// Checks that a node has copied the records of at most one adopted object.
-    fn check_copy_is_small(&self, node: i32, partition: &Adopted, found: &[Found]) -> Checked {
+    fn check_copy_is_small(&self, node: NodeId, partition: &Adopted, found: &[Found]) -> Checked {
         let index = partition.index;
         let tier = self.state.tier(index).expect("it is settled");
         let live = self.state.reach(index, tier.start_or_zero())?;
@@ -213,50 +211,37 @@ impl Run<'_> {
     }
 
     /// Nothing is inspected until all nodes have the recovered metadata.
-    fn recover(&mut self) -> Checked {
-        self.trace("recover-quorum on node 1");
-        let (config, host) = (self.node(1).config(), self.node(1).node.clone());
-        let failure = Rc::new(RefCell::new(None));
-        let reported = Rc::clone(&failure);
-        host.set_shards(1);
-        self.simulation.restart(&host, move |_: Mesh<(), ()>| {
-            let (config, reported) = (config.clone(), Rc::clone(&reported));
-            async move {
-                let recovered = recover_quorum(&config).await;
-                reported.replace(recovered.err().map(|error| error.to_string()));
-            }
-        });
-        self.simulation.join(&host);
-        if let Some(reason) = failure.take() {
-            return fail(PROGRESS, format!("recover-quorum has failed: {reason}"));
-        }
-        let deadline = self.simulation.now().after(HEALING_TIMEOUT);
+    fn recover(&self) -> Checked {
+        (self.cluster.recover_quorum(NodeId(1))).or_else(|what| fail(PROGRESS, what))?;
+        let deadline = self.simulation().now().after(Self::PATIENCE);
         let restarts = StartError::QuorumRecovered.to_string();
-        for node in self.ids() {
-            self.start(node);
-        }
+        self.cluster.start_all();
         while !self.has_one_history() {
-            for node in self.ids() {
-                if let Some(reason) = self.node(node).failure().filter(|it| *it != restarts) {
+            for node in self.cluster.ids() {
+                if let Some(reason) = self
+                    .cluster
+                    .node(node)
+                    .failure()
+                    .filter(|it| *it != restarts)
+                {
                     return fail(PROGRESS, format!("node {node} has exited: {reason}"));
                 }
-                self.start(node);
+                self.cluster.start(node);
             }
-            if self.simulation.now() > deadline {
+            if self.simulation().now() > deadline {
                 return fail(
                     PROGRESS,
                     "the nodes do not agree after a recovery".to_owned(),
                 );
             }
-            self.simulation.run_for(Duration::from_millis(20));
+            self.simulation().run_for(Duration::from_millis(20));
         }
         self.begin_history();
         self.heal()
     }
 
     fn has_one_history(&self) -> bool {
-        let shards = self.shards();
-        self.nodes.iter().all(|it| it.shards().is_some())
-            && shards.iter().all(|it| *it.image() == *shards[0].image())
+        let shards = self.cluster.shards();
+        self.cluster.is_ready() && shards.iter().all(|it| *it.image() == *shards[0].image())
     }
 }

@@ -1,134 +1,75 @@
 //! The faults of a tiered run. Each one is over when its method returns, but the cluster may still
 //! be recovering from it.
 
-use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
 use client::admin::{self, Election};
 use runtime::Either;
 use runtime::sim::{Crash, DiskPlan};
-use types::{Offset, ShardId};
+use types::{NodeId, Offset};
 
 use super::caller::Caller;
-use super::ledger::{Checked, DELETIONS, OBJECTS, PROGRESS, fail};
+use super::ledger::{DELETIONS, OBJECTS};
 use super::operator::TIMEOUT;
 use super::reader::{self, Replica};
 use super::run::Run;
-use super::state::{PARTITIONS, State, TOPIC};
-use crate::harness::broker::CLUSTER_PORT;
+use super::state::{PARTITIONS, Plan, State, TOPIC};
+use crate::checkers::{Checked, fail};
 use crate::harness::bucket::{Bucket, Conditions, Outage};
-use crate::history::{Event, Fault};
-use crate::scenarios::node::script::InjectedFault;
+use crate::harness::driver::{Driver, PROGRESS};
+use crate::harness::fault::Fault;
+use crate::harness::selection::{Exclusion, Faults};
 
 /// The time in which a node learns which objects fail, and then the limit on a read of the others.
 const UNREADABLE_TIME: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Copy, Debug)]
-enum NodeFault {
-    Crash(Crash),
-    /// All nodes lose power.
-    Blackout,
-    Stop,
-    Pause,
-    SlowDisk,
-    /// The node and the others cannot reach each other. It still reaches clients and the store.
-    Partition,
-    HungDisk,
-    HungShard,
-    /// The other nodes cannot connect to it.
-    BlockedPort,
-}
+pub(crate) const FAULTS: Faults<Plan> = Faults {
+    weights: &[
+        (Fault::Kill, 15),
+        (Fault::PowerFailure, 15),
+        (Fault::Blackout, 15),
+        (Fault::Stop, 15),
+        (Fault::Pause, 15),
+        (Fault::HungShard, 15),
+        (Fault::HungDisk, 15),
+        (Fault::SlowDisk, 15),
+        (Fault::FullDisk, 15),
+        (Fault::Partition, 15),
+        (Fault::BlockedPort, 15),
+    ],
+    exclusions: &[Exclusion {
+        faults: Fault::is_damage,
+        when: Some(|plan| plan.loses_records),
+        reason: "Not in runs that lose records by design, because the other replica may then lack the \
+                 damaged ones.",
+    }],
+};
 
-const NODE_FAULTS: [NodeFault; 10] = [
-    NodeFault::Crash(Crash::Process),
-    NodeFault::Crash(Crash::Power),
-    NodeFault::Blackout,
-    NodeFault::Stop,
-    NodeFault::Pause,
-    NodeFault::SlowDisk,
-    NodeFault::Partition,
-    NodeFault::HungDisk,
-    NodeFault::HungShard,
-    NodeFault::BlockedPort,
-];
-
-impl Run<'_> {
+impl Run {
     /// Disturbs a node, sometimes during an outage of the store.
     pub(super) fn disturb_node(&mut self) -> Checked {
-        let all = self.ids();
-        let (fault, node) = (self.rng.pick(&NODE_FAULTS), self.rng.pick(&all));
-        let outage = (self.rng.percent(30)).then(|| Outage::draw(&all, &mut self.rng));
-        self.trace(&format!("{fault:?}, node {node}, {outage:?}"));
+        let (cluster, all) = (Rc::clone(&self.cluster), self.cluster.ids());
+        let fault = cluster.draw_fault(&FAULTS, &self.state.plan, &mut self.rng);
+        let mut injection = cluster.draw(self.rng.pick(&all), fault);
+        injection.time_max_ms = self.rng.pick(&[2_000, 2_000, 5_000]);
+        // A replica that has lost its log waits for the store.
+        let has_outage = self.rng.percent(30) && !fault.is_damage();
+        let outage = has_outage.then(|| Outage::draw(&all, &mut self.rng));
+        cluster.trace(&format!("the store has {outage:?}"));
         self.state.bucket.outage.set(outage);
-        let (host, root) = (self.node(node).node.clone(), Path::new("/"));
-        match fault {
-            NodeFault::Crash(crash) => self.crash(node, crash),
-            NodeFault::Blackout => all.iter().for_each(|&it| self.crash(it, Crash::Power)),
-            NodeFault::Stop => {
-                self.node(node).request_stop();
-                self.expect("a node does not stop", |_| !host.is_running())?;
-            }
-            NodeFault::Pause => self.simulation.pause(&host),
-            NodeFault::SlowDisk => host.set_disk(InjectedFault::SlowDisk.disk()),
-            NodeFault::Partition => self.set_links(node, true),
-            NodeFault::HungDisk => host.hang_directory(root),
-            NodeFault::HungShard => {
-                let count = self.node(node).shards().map_or(1, |it| it.len());
-                let shard = u16::try_from(self.rng.index(count)).expect("a node has few shards");
-                self.simulation.pause_shard(&host, ShardId(shard));
-            }
-            NodeFault::BlockedPort => self.simulation.block_port(&host, CLUSTER_PORT),
-        }
-        // A partial fault takes seconds to be noticed.
-        let most_ms = self.rng.pick(&[2_000, 2_000, 5_000]);
-        self.wait(0, most_ms)?;
-        host.resume_directory(root);
-        self.simulation.unblock_port(&host, CLUSTER_PORT);
-        self.simulation.resume(&host);
-        host.set_disk(DiskPlan::default());
-        self.set_links(node, false);
-        for node in all {
-            self.start(node);
-        }
+        self.disturb(&cluster, injection)?;
         self.wait(0, 500)?;
         self.state.bucket.outage.set(None);
         Ok(())
-    }
-
-    fn set_links(&self, node: i32, is_cut: bool) {
-        for other in self.ids().into_iter().filter(|&it| it != node) {
-            let [near, far] = [node, other].map(|it| &self.node(it).node);
-            for (from, to) in [(near, far), (far, near)] {
-                if is_cut {
-                    self.simulation.cut_link(from, to);
-                } else {
-                    self.simulation.restore_link(from, to);
-                }
-            }
-        }
-    }
-
-    pub(super) fn crash(&self, node: i32, crash: Crash) {
-        self.state.context.record_event(Event::Failed(match crash {
-            Crash::Process => Fault::Kill,
-            Crash::Power => Fault::PowerFailure,
-        }));
-        self.node(node).crash(crash);
-    }
-
-    pub(super) fn crash_all(&self) {
-        for node in self.ids() {
-            self.crash(node, Crash::Process);
-        }
     }
 
     /// Restarts the leader of a partition, which causes a clean election if it has a follower.
     pub(super) fn restart_leader(&mut self, index: i32) -> Checked {
         self.heal()?;
         if let Some((leader, _)) = self.state.leadership(index) {
-            self.trace(&format!("node {leader} restarts"));
-            self.crash(leader, Crash::Process);
+            self.cluster.trace(&format!("node {leader} restarts"));
+            self.cluster.crash(leader, Crash::Process);
         }
         self.wait(0, 1_500)?;
         self.heal()
@@ -138,21 +79,20 @@ impl Run<'_> {
     /// to it nor delete local records. The cluster must have its claim.
     pub(super) fn use_wrong_store(&mut self) -> Checked {
         self.heal()?;
-        let all = self.ids();
+        let all = self.cluster.ids();
         let mut wrong = vec![self.rng.pick(&all), self.rng.pick(&all)];
         wrong.dedup();
         let other = Rc::new(Bucket::new(Conditions::default(), self.rng.fork()));
-        self.trace(&format!("nodes {wrong:?} get another store"));
+        self.cluster
+            .trace(&format!("nodes {wrong:?} get another store"));
         for &node in &wrong {
             self.restart_with_store(node, &other);
         }
         // Any node may be the next controller.
         let restarted = self.rng.pick(&all);
-        self.crash(restarted, Crash::Process);
-        self.start(restarted);
-        self.expect("a node does not start", |run| {
-            run.nodes.iter().all(|it| it.shards().is_some())
-        })?;
+        self.cluster.crash(restarted, Crash::Process);
+        self.cluster.start(restarted);
+        self.expect("a node does not start", |it| it.cluster.is_ready())?;
         let before = PARTITIONS.map(|it| self.local_starts(&wrong, it));
         self.wait(500, 1_500)?;
         self.state.is_open.set(true);
@@ -181,12 +121,18 @@ impl Run<'_> {
     pub(super) fn use_copied_store(&mut self) -> Checked {
         self.heal()?;
         // A controller with the copy would rightly make it the cluster's store.
-        let controls = |it| self.node(it).controller().is_some_and(|it| it.leads());
+        let controls = |it| {
+            self.cluster
+                .node(it)
+                .controller()
+                .is_some_and(|it| it.leads())
+        };
         let preferred = PARTITIONS.map(|it| self.state.replicas(it)[0]);
         let Some(wrong) = preferred.into_iter().find(|&it| !controls(it)) else {
             return Ok(());
         };
-        self.trace(&format!("node {wrong} gets a copy of the store"));
+        self.cluster
+            .trace(&format!("node {wrong} gets a copy of the store"));
         let (right, node, hangs) = (Rc::clone(&self.state.bucket), None, false);
         right.outage.set(Some(Outage { node, hangs }));
         self.wait(300, 500)?;
@@ -217,10 +163,10 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn restart_with_store(&mut self, node: i32, bucket: &Rc<Bucket>) {
-        self.crash(node, Crash::Process);
-        self.set_store(node, bucket);
-        self.start(node);
+    fn restart_with_store(&self, node: NodeId, bucket: &Rc<Bucket>) {
+        self.cluster.crash(node, Crash::Process);
+        self.cluster.set_store(node, bucket);
+        self.cluster.start(node);
     }
 
     /// Empties a tier again and again while its leader's disk responds unevenly. Retention may then
@@ -228,9 +174,10 @@ impl Run<'_> {
     pub(super) fn refill_on_slow_disk(&mut self) -> Checked {
         self.heal()?;
         let index = self.rng.pick(&PARTITIONS);
-        let leader = self.state.leadership(index).map_or(1, |it| it.0);
-        self.trace(&format!("the disk of node {leader} is uneven"));
-        let host = self.node(leader).node.clone();
+        let leader = self.state.leadership(index).map_or(NodeId(1), |it| it.0);
+        self.cluster
+            .trace(&format!("the disk of node {leader} is uneven"));
+        let host = self.cluster.host(leader).clone();
         host.set_disk(DiskPlan {
             latency: (Duration::from_micros(50), Duration::from_millis(8)),
             slow_permille: 100,
@@ -247,7 +194,7 @@ impl Run<'_> {
     /// Checks that a store that hangs delays no fetch and no producer.
     pub(super) fn hang_store(&mut self) -> Checked {
         self.heal()?;
-        self.trace("the store hangs");
+        self.cluster.trace("the store hangs");
         let (node, hangs) = (None, true);
         self.state.bucket.outage.set(Some(Outage { node, hangs }));
         let (mut caller, batches) = (self.caller(), self.state.ledger.borrow().batches);
@@ -255,9 +202,9 @@ impl Run<'_> {
             let node = self.rng.pick(&self.state.replicas(index));
             let from = reader::draw_offset(&mut caller, index);
             let reading = reader::read(&mut caller, (node, index), from, false);
-            let began = self.simulation.now();
+            let began = self.simulation().now();
             self.finish("a fetch", reading)?;
-            if self.simulation.now().since(began) > Duration::from_secs(1) {
+            if self.simulation().now().since(began) > Duration::from_secs(1) {
                 let what = format!("node {node} does not respond while the store hangs");
                 return fail(PROGRESS, what);
             }
@@ -280,7 +227,8 @@ impl Run<'_> {
         };
         let node = self.rng.pick(&nodes);
         let stall = Duration::from_millis(self.rng.pick(&[1, 1_000]));
-        self.trace(&format!("gets of partition {bad} fail after {stall:?}"));
+        self.cluster
+            .trace(&format!("gets of partition {bad} fail after {stall:?}"));
         // Other readers, and random failures of the good objects, would leave no useful bound.
         self.close()?;
         let conditions = state.bucket.conditions.take();
@@ -342,11 +290,11 @@ impl Run<'_> {
         let (index, returns) = (self.rng.pick(&PARTITIONS), self.rng.percent(50));
         let (nodes, behind) = (self.state.replicas(index), self.rng.index(2));
         let (behind, ahead) = (nodes[behind], nodes[1 - behind]);
-        self.trace(&format!("node {behind} falls behind"));
+        self.cluster.trace(&format!("node {behind} falls behind"));
         // Without the store, that node neither tiers nor deletes its records.
         let (node, hangs) = (Some(ahead), false);
         (self.state.bucket.outage).set(returns.then_some(Outage { node, hangs }));
-        self.crash(behind, Crash::Process);
+        self.cluster.crash(behind, Crash::Process);
         self.wait(800, 2_500)?;
         self.replace_leader(index, ahead, behind)?;
         self.wait(0, 2_000)?;
@@ -364,11 +312,12 @@ impl Run<'_> {
     }
 
     /// Kills a node, and starts and elects another, whatever records that one lacks.
-    fn replace_leader(&mut self, index: i32, old: i32, new: i32) -> Checked {
-        self.trace(&format!("node {new} replaces {old} in partition {index}"));
+    fn replace_leader(&mut self, index: i32, old: NodeId, new: NodeId) -> Checked {
+        self.cluster
+            .trace(&format!("node {new} replaces {old} in partition {index}"));
         self.begin_loss()?;
-        self.crash(old, Crash::Process);
-        self.start(new);
+        self.cluster.crash(old, Crash::Process);
+        self.cluster.start(new);
         let (mut caller, key) = (self.caller(), (TOPIC.to_owned(), index));
         let request = admin::elect_leaders(Election::Unclean, Some(&[key]), TIMEOUT);
         let leads = |state: &State| state.leadership(index).is_some_and(|it| it.0 == new);

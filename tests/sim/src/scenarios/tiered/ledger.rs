@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use record::{AbortedFilter, Batches, DECOMPRESSED_SIZE_MAX, Records, check_stored, decompress};
 use tier::{Key, Tier};
 
-use crate::checkers::Violation;
+use crate::checkers::{Checked, fail};
 
 /// The checkers, by the name that their violations have.
 pub(super) const RECORDS: &str = "records";
@@ -14,13 +14,6 @@ pub(super) const LOOKUPS: &str = "lookups";
 pub(super) const DELETIONS: &str = "deletions";
 pub(super) const OBJECTS: &str = "objects";
 pub(super) const COPIES: &str = "copies";
-pub(super) const PROGRESS: &str = "progress";
-
-pub(super) type Checked<T = ()> = Result<T, Violation>;
-
-pub(super) fn fail<T>(checker: &'static str, what: String) -> Checked<T> {
-    Err(Violation { checker, what })
-}
 
 /// A record's number, which is unique in the run, or `None` for a marker.
 pub(super) type Content = Option<usize>;

@@ -5,8 +5,9 @@ use storage::Footer;
 use tier::{Directory, Entry, Tier, TierName};
 use types::{ByteCount, Offset};
 
-use super::ledger::{Checked, DELETIONS, OBJECTS, decode, fail};
+use super::ledger::{DELETIONS, OBJECTS, decode};
 use super::state::State;
+use crate::checkers::{Checked, fail};
 
 /// An object that a head reaches.
 pub(super) struct Live {

@@ -7,18 +7,20 @@ use runtime::sim::Crash;
 use types::{NodeId, Offset};
 use wire::messages::delete_records;
 
-use super::ledger::{Checked, DELETIONS, RECORDS, fail};
+use super::ledger::{DELETIONS, RECORDS};
 use super::reader;
 use super::run::Run;
 use super::state::{LOCAL_SIZE, PARTITIONS, State, TOPIC};
 use super::writer::Writer;
+use crate::checkers::{Checked, fail};
 use crate::harness::bucket::Outage;
+use crate::harness::driver::Driver;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) const ENABLE: &str = "remote.storage.enable";
 
-impl Run<'_> {
+impl Run {
     pub(super) fn create_topic(&mut self) -> Checked {
         let (key, value) = self.state.plan.local_retention;
         let value = value.to_string();
@@ -56,7 +58,7 @@ impl Run<'_> {
     }
 
     fn set_config(&mut self, name: &str, value: Option<&str>) -> Checked {
-        self.trace(&format!("{name} becomes {value:?}"));
+        self.cluster.trace(&format!("{name} becomes {value:?}"));
         let change = ConfigChange {
             name: name.to_owned(),
             value: value.map(str::to_owned),
@@ -80,7 +82,8 @@ impl Run<'_> {
     }
 
     pub(super) fn delete_below(&mut self, index: i32, offset: i64) -> Checked {
-        self.trace(&format!("partition {index} is trimmed to {offset}"));
+        self.cluster
+            .trace(&format!("partition {index} is trimmed to {offset}"));
         {
             let mut ledger = self.state.ledger.borrow_mut();
             let log = ledger.log(index);
@@ -168,14 +171,17 @@ impl Run<'_> {
         self.wait(500, 1_000)?;
         let index = self.rng.pick(&PARTITIONS);
         let old = self.state.replicas(index);
-        let new = self.ids().into_iter().find(|it| !old.contains(it));
+        let new = self.cluster.ids().into_iter().find(|it| !old.contains(it));
         let new = new.filter(|_| self.rng.percent(70));
         if let Some(new) = new {
             // Its log starts at the tiered end.
             self.reassign(index, &[old[0], new])?;
         }
         for index in PARTITIONS {
-            let highest = self.local_starts(&self.ids(), index).into_iter().max();
+            let highest = self
+                .local_starts(&self.cluster.ids(), index)
+                .into_iter()
+                .max();
             let mut ledger = self.state.ledger.borrow_mut();
             let log = ledger.log(index);
             log.start = log.start.max(highest.map_or(0, Offset::get));
@@ -194,7 +200,7 @@ impl Run<'_> {
     /// Checks that the leader keeps its records, and that elections lose only those that a replica
     /// lacks.
     fn toggle_with_elections(&mut self, index: i32) -> Checked {
-        let starts = |run: &Self| PARTITIONS.map(|it| run.local_starts(&run.ids(), it));
+        let starts = |run: &Self| PARTITIONS.map(|it| run.local_starts(&run.cluster.ids(), it));
         let of_leader = |run: &Self| {
             let (leader, epoch) = run.state.leadership(index)?;
             Some((epoch, run.local_starts(&[leader], index)))
@@ -224,9 +230,10 @@ impl Run<'_> {
 
     /// Lets a replica miss the time without a tier, and elects it before the new tier has reached
     /// the start of its log.
-    fn toggle_without(&mut self, absent: i32, index: i32) -> Checked {
-        self.trace(&format!("node {absent} is absent, and the store fails"));
-        self.crash(absent, Crash::Process);
+    fn toggle_without(&mut self, absent: NodeId, index: i32) -> Checked {
+        self.cluster
+            .trace(&format!("node {absent} is absent, and the store fails"));
+        self.cluster.crash(absent, Crash::Process);
         let (node, hangs) = (None, false);
         self.state.bucket.outage.set(Some(Outage { node, hangs }));
         self.wait(1_000, 1_500)?;
@@ -244,7 +251,7 @@ impl Run<'_> {
         self.heal()?;
         let index = self.rng.pick(&PARTITIONS);
         let (old, mut writer) = (self.state.replicas(index), Writer::new(self.caller(), None));
-        let new = self.ids().into_iter().find(|it| !old.contains(it));
+        let new = self.cluster.ids().into_iter().find(|it| !old.contains(it));
         let new = new.expect("one node has no replica");
         let batch = self.finish("starting a producer", async {
             while writer.initialize().await.is_none() {
@@ -278,9 +285,10 @@ impl Run<'_> {
         self.reassign(index, &[new, other])
     }
 
-    fn reassign(&mut self, index: i32, nodes: &[i32]) -> Checked {
-        self.trace(&format!("partition {index} moves to {nodes:?}"));
-        let target = nodes.iter().copied().map(NodeId).collect();
+    fn reassign(&mut self, index: i32, nodes: &[NodeId]) -> Checked {
+        self.cluster
+            .trace(&format!("partition {index} moves to {nodes:?}"));
+        let target = nodes.to_vec();
         let targets = Targets::from([((TOPIC.to_owned(), index), Some(target))]);
         let (mut caller, request) = (self.caller(), admin::reassign(&targets, TIMEOUT));
         let has_begun = |state: &State| nodes.iter().all(|it| state.replicas(index).contains(it));

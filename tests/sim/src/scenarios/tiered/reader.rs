@@ -2,7 +2,7 @@
 
 use client::admin::{self, OffsetQuery};
 use client::consumer::aborted_filter;
-use types::ErrorCode;
+use types::{ErrorCode, NodeId};
 use wire::messages::{fetch, list_offsets};
 
 use super::caller::Caller;
@@ -16,7 +16,7 @@ const MAX_WAIT_MS: i32 = 100;
 const FETCHES_MAX: usize = 30;
 
 /// A node, and one of its partitions.
-pub(super) type Replica = (i32, i32);
+pub(super) type Replica = (NodeId, i32);
 
 /// Works whenever clients may, until its host is killed.
 pub(super) async fn run(mut caller: Caller) {
@@ -101,7 +101,9 @@ pub(super) async fn read(
             }
         }
         Some(ErrorCode::OffsetOutOfRange) => Observation::OutOfRange(from),
-        Some(ErrorCode::CorruptMessage) => invalid("the records are reported as corrupt"),
+        Some(ErrorCode::CorruptMessage) if !caller.state.context.has_damage.get() => {
+            invalid("the records are reported as corrupt")
+        }
         _ => return Some(from),
     };
     caller.state.observe(index, observation);

@@ -3,40 +3,34 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use runtime::sim::Simulation;
+use runtime::sim::Crash;
 use tier::{Key, TIERS, TierId, TierName};
 use types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
-use super::ledger::{Checked, OBJECTS, RECORDS, fail};
+use super::ledger::{OBJECTS, RECORDS};
 use super::reader;
 use super::run::Run;
 use super::state::PARTITIONS;
 use super::writer::Writer;
+use crate::checkers::{Checked, fail};
+use crate::harness::driver::Driver;
 use crate::outcome::{Outcome, Verbosity};
-use crate::rng::Rng;
 
 /// Executes a tiered run, which ends at its first violation.
-pub(crate) fn run_tiered(seed: u64, verbosity: Verbosity) -> Outcome {
-    let simulation = Simulation::new(seed);
-    let mut run = Run::new(&simulation, Rng::new(seed));
+pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
+    let mut run = Run::new(seed);
     let checked = run.execute();
-    let history = run.state.context.take_history();
-    if verbosity == Verbosity::History {
-        history.print();
-    }
-    let mut outcome = Outcome::from_history(&history, simulation.trace_hash(), simulation.now());
-    outcome.violations.extend(checked.err());
+    let mut outcome = run.cluster.outcome(checked, verbosity);
     outcome.tally.tiers = run.state.bucket.census.counts();
-    run.end();
     let ledger = run.state.ledger.borrow();
     (outcome.tally.acknowledged, outcome.tally.read) = (ledger.batches, ledger.reads);
     outcome
 }
 
-impl Run<'_> {
+impl Run {
     fn execute(&mut self) -> Checked {
         let plan = self.state.plan;
-        self.trace(&format!("{plan:?}"));
+        self.cluster.trace(&format!("{plan:?}"));
         self.begin()?;
         self.plant_object(TierName {
             id: TierId(1 << 62),
@@ -74,11 +68,11 @@ impl Run<'_> {
         }
         for id in ids {
             let writer = Writer::new(self.caller(), id);
-            self.spawn(writer.run());
+            self.cluster.spawn(writer.run());
         }
         for _ in 0..2 {
             let caller = self.caller();
-            self.spawn(reader::run(caller));
+            self.cluster.spawn(reader::run(caller));
         }
         if self.state.plan.nodes > 1 && self.rng.percent(20) {
             // No object ties the cluster to its store yet.
@@ -112,14 +106,14 @@ impl Run<'_> {
 
     /// Checks that every replica serves every record, and that the bucket has no garbage.
     fn audit(&mut self) -> Checked {
-        self.trace("the faults end");
-        self.state.bucket.calm(self.simulation.now());
+        self.cluster.trace("the faults end");
+        self.state.bucket.calm(self.simulation().now());
         self.close()?;
         // Even a transaction without records gets its markers when it times out.
         self.wait(3_000, 3_000)?;
         self.settle()?;
         // Only a new leader, or the daily sweep, finds an upload that has arrived late.
-        self.crash_all();
+        self.cluster.crash_all(Crash::Process);
         self.settle()?;
         for index in PARTITIONS {
             self.read_all(index)?;

@@ -5,13 +5,12 @@ use std::rc::Rc;
 
 use controller::Image;
 use tier::Tier;
-use types::{Monotonic, PartitionIndex, TopicPartition};
+use types::{NodeId, PartitionIndex, TopicPartition};
 
 use super::ledger::{Ledger, Observation};
 use crate::harness::bucket::Bucket;
 use crate::harness::context::ClientContext;
 use crate::harness::tuning::Tuning;
-use crate::history::Event;
 use crate::rng::Rng;
 
 pub(super) const TOPIC: &str = "tiered";
@@ -22,7 +21,7 @@ pub(super) const PARTITIONS: [i32; 2] = [0, 1];
 pub(super) const LOCAL_SIZE: u64 = 4_000;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Plan {
+pub(crate) struct Plan {
     pub(super) nodes: i32,
     /// Whether untiered records get lost. Such a run has no transactions, because one whose marker
     /// is lost stays open for minutes.
@@ -48,7 +47,7 @@ impl Plan {
 }
 
 pub(super) struct State {
-    pub(super) context: ClientContext,
+    pub(super) context: Rc<ClientContext>,
     pub(super) plan: Plan,
     pub(super) bucket: Rc<Bucket>,
     /// The newest metadata that any node has applied.
@@ -78,17 +77,17 @@ impl State {
     }
 
     /// Returns a partition's leader and its epoch.
-    pub(super) fn leadership(&self, index: i32) -> Option<(i32, i32)> {
+    pub(super) fn leadership(&self, index: i32) -> Option<(NodeId, i32)> {
         let image = self.image.borrow();
         let partition = image.partition(self.id(index)?)?;
-        Some((partition.leader?.0, partition.leader_epoch.get()))
+        Some((partition.leader?, partition.leader_epoch.get()))
     }
 
-    pub(super) fn replicas(&self, index: i32) -> Vec<i32> {
+    pub(super) fn replicas(&self, index: i32) -> Vec<NodeId> {
         let image = self.image.borrow();
         let partition = self.id(index).and_then(|id| image.partition(id));
         let replicas = partition.into_iter().flat_map(|it| &it.replicas);
-        replicas.map(|it| it.node.0).collect()
+        replicas.map(|it| it.node).collect()
     }
 
     pub(super) fn config(&self, key: &str) -> Option<String> {
@@ -98,11 +97,5 @@ impl State {
 
     pub(super) fn observe(&self, index: i32, observation: Observation) {
         self.observations.borrow_mut().push((index, observation));
-    }
-
-    /// Adds a line to the history for whoever reads it.
-    pub(super) fn trace(&self, now: Monotonic, what: &str) {
-        let line = format!("{:.3?} {what}", now.since_start());
-        self.context.record_event(Event::Action(line));
     }
 }

@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use client::admin;
 use record::{BatchBuilder, Compression, NewRecord};
 use types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use wire::Call;
-use wire::messages::{end_txn, find_coordinator, init_producer_id, produce};
+use wire::messages::{end_txn, init_producer_id, produce};
 
 use super::caller::Caller;
 use super::ledger::{Fate, Found, Observation, Written};
 use super::state::{PARTITIONS, TOPIC};
+use crate::harness::caller::Route;
 use crate::harness::link::pause;
 
 const TRANSACTION_TIMEOUT_MS: i32 = 2_000;
@@ -203,11 +203,11 @@ impl Writer {
         let Some(id) = self.transactional_id else {
             return self.caller.call_any(request).await;
         };
-        let find = find_coordinator::Request {
-            key_type: find_coordinator::KEY_TRANSACTION,
-            ..admin::find_coordinator(id, i16::MAX)
-        };
-        let node = admin::coordinator_found(self.caller.call_any(&find).await?).ok()?;
-        self.caller.call(node.0, request, version_max).await
+        let route = Route::Transactions(id.to_owned());
+        self.caller.forget(route.clone());
+        (self
+            .caller
+            .call_route(route, (request, version_max), |_| true))
+        .await
     }
 }

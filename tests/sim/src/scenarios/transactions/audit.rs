@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::caller::{Caller, NAMES_VERSION_MAX};
+use super::caller::Caller;
 use super::ledger::{Ledger, RecordNumber};
 use super::producer::TIMEOUT;
 use super::reader;
 use super::topics::{COMPACTED, PURGED, Partition, RECREATED};
+use crate::harness::caller::NAMES_VERSION_MAX;
 use crate::harness::link::pause;
 
 /// The time that a healthy cluster has to end a transaction after its timeout.
@@ -28,7 +29,7 @@ pub(crate) async fn audit(mut caller: Caller) {
     // The timeout of the last transaction may still be running, and a commit may lack its markers.
     runtime::sleep(TIMEOUT + Duration::from_secs(1)).await;
     let mut replicas = Vec::new();
-    for partition in caller.shared.plan.partitions() {
+    for partition in caller.state.plan.partitions() {
         let described = loop {
             match caller.describe(partition).await {
                 Some(described) if described.leader_id > 0 => break described,
@@ -45,12 +46,12 @@ pub(crate) async fn audit(mut caller: Caller) {
             replicas.push(replica);
         }
     }
-    let sources = caller.shared.ledger.borrow().sources();
+    let sources = caller.state.ledger.borrow().sources();
     let mut positions = Vec::new();
     for source in sources {
         positions.push((source, caller.position(source).await));
     }
-    let ledger = caller.shared.ledger.borrow();
+    let ledger = caller.state.ledger.borrow();
     let mut results = vec![ledger.check_commits()];
     for it in replicas.iter().filter(|it| it.partition.0 != RECREATED) {
         let log_start = if it.partition.0 == PURGED {
@@ -126,7 +127,7 @@ async fn read_all(
         // A former leader keeps a deletion that it could not replicate, so its log can start after
         // that of its successor. The start is found one offset at a time.
         let deleted = caller
-            .shared
+            .state
             .ledger
             .borrow()
             .deletions

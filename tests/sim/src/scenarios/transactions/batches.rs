@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use record::{BatchBuilder, Compression, NewRecord};
-use types::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, Sequence};
+use types::{ErrorCode, Monotonic, NodeId, ProducerEpoch, ProducerId, Sequence};
 use wire::messages::produce;
 
 use super::caller::{Target, name};
@@ -54,7 +54,7 @@ pub(crate) async fn write(
     }
     let began = runtime::now();
     while !queues.is_empty() {
-        let mut by_leader: BTreeMap<Option<i32>, Vec<Partition>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<Option<NodeId>, Vec<Partition>> = BTreeMap::new();
         for &partition in queues.keys() {
             let leader = Box::pin(producer.caller.find(Target::Leader(partition))).await;
             by_leader.entry(leader).or_default().push(partition);
@@ -78,7 +78,7 @@ pub(crate) async fn write(
 
 fn build(producer: &mut Producer, transaction: usize, partition: Partition) -> Batch {
     let key = producer.caller.rng.pick(&KEYS);
-    let record = (producer.caller.shared.ledger.borrow_mut()).write(transaction, partition, key);
+    let record = (producer.caller.state.ledger.borrow_mut()).write(transaction, partition, key);
     let next = producer
         .sequences
         .entry(partition)
@@ -125,11 +125,11 @@ fn take_requests(
         let taken = queue.drain(..queue.len().min(requests.len()));
         for (request, mut batch) in requests.iter_mut().zip(taken) {
             batch.attempts += 1;
-            let percent = producer.caller.shared.plan.damage_percent;
+            let percent = producer.caller.state.plan.damage_percent;
             batch.is_damaged =
                 percent > 0 && batch.attempts == 1 && producer.caller.rng.percent(percent);
             if batch.attempts > 1 && loses_batches(partition.0) {
-                producer.caller.shared.ledger.borrow_mut().records[batch.record].may_repeat = true;
+                producer.caller.state.ledger.borrow_mut().records[batch.record].may_repeat = true;
             }
             request.push(batch);
         }
@@ -143,7 +143,7 @@ fn take_requests(
 async fn send(
     producer: &mut Producer,
     transaction: usize,
-    leader: Option<i32>,
+    leader: Option<NodeId>,
     requests: Vec<Vec<Batch>>,
     began: Monotonic,
 ) -> Result<Vec<Batch>, Reaction> {
@@ -156,12 +156,11 @@ async fn send(
     let gap_max_ms = producer.caller.rng.pick(&[0, 0, 5, 150]);
     let version_max = producer.client.version_max(api);
     let responses = match leader {
-        Some(node) => {
-            producer
-                .caller
-                .pipeline(node, &messages, version_max, gap_max_ms)
-                .await
-        }
+        Some(node) => producer
+            .caller
+            .pipeline(node, &messages, version_max, gap_max_ms)
+            .await
+            .map_err(|_| Failure::NotSent),
         None => Err(Failure::NotSent),
     };
     let (mut failed, mut behind_failure) = (Vec::new(), BTreeSet::new());
@@ -216,7 +215,7 @@ fn may_be_stored(result: Result<i64, Failure>) -> bool {
 
 fn excuses(producer: &Producer, batch: &Batch, follows_failure: bool) -> Vec<Excuse> {
     // Only a deletion up to the high watermark can remove a batch of an open transaction.
-    let ledger = producer.caller.shared.ledger.borrow();
+    let ledger = producer.caller.state.ledger.borrow();
     let may_be_deleted =
         batch.partition.0 == RECREATED || ledger.deletions.get(&batch.partition) == Some(&i64::MAX);
     let all = [
@@ -228,7 +227,7 @@ fn excuses(producer: &Producer, batch: &Batch, follows_failure: bool) -> Vec<Exc
 }
 
 fn acknowledge(producer: &Producer, transaction: usize, batch: &Batch, offset: i64) {
-    let mut ledger = producer.caller.shared.ledger.borrow_mut();
+    let mut ledger = producer.caller.state.ledger.borrow_mut();
     ledger.acknowledged_batches += 1;
     ledger.transactions[transaction]
         .opened

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::batches;
 use super::clients::{Client, Reaction};
-use super::faults::Cause;
 use super::ledger::{Source, Stage, Transaction};
+use super::periods::Cause;
 use super::producer::{Membership, Producer, TIMEOUT_MS};
 use super::topics::{self, PLAIN, Partition, UNREPLICATED};
 use crate::harness::link::pause;
@@ -50,7 +50,7 @@ async fn run_instance(producer: &mut Producer) -> Option<()> {
         };
         position = Box::pin(transact(producer, input)).await?;
         if producer.caller.rng.percent(50) {
-            let idle_max_ms = producer.caller.shared.plan.idle_max_ms;
+            let idle_max_ms = producer.caller.state.plan.idle_max_ms;
             pause(&mut producer.caller.rng, 0, idle_max_ms).await;
         }
     }
@@ -59,7 +59,7 @@ async fn run_instance(producer: &mut Producer) -> Option<()> {
 
 /// Runs one transaction. Returns the next position, or `None` if the instance has ended.
 pub(crate) async fn transact(producer: &mut Producer, input: Input) -> Option<u32> {
-    let number = producer.caller.shared.ledger.borrow_mut().begin();
+    let number = producer.caller.state.ledger.borrow_mut().begin();
     let (id, position) = (producer.number, input.position);
     producer
         .caller
@@ -82,7 +82,7 @@ pub(crate) async fn transact(producer: &mut Producer, input: Input) -> Option<u3
 }
 
 fn update(producer: &Producer, number: usize, change: impl FnOnce(&mut Transaction)) {
-    change(&mut producer.caller.shared.ledger.borrow_mut().transactions[number]);
+    change(&mut producer.caller.state.ledger.borrow_mut().transactions[number]);
 }
 
 /// Writes a transaction's records and offsets, and returns the position after it.
@@ -102,7 +102,7 @@ async fn fill(producer: &mut Producer, number: usize, input: Input) -> Result<u3
             it.needs_unreplicated |= needs_unreplicated;
         });
         written?;
-        let linger_percent = producer.caller.shared.plan.linger_percent;
+        let linger_percent = producer.caller.state.plan.linger_percent;
         if !is_member && producer.caller.rng.percent(linger_percent) {
             pause(&mut producer.caller.rng, 0, u64::from(TIMEOUT_MS) * 2 / 5).await;
         }
@@ -122,7 +122,7 @@ async fn fill(producer: &mut Producer, number: usize, input: Input) -> Result<u3
 
 /// Draws the partition of each batch of one round of writes.
 fn draw_partitions(producer: &mut Producer, is_first: bool, is_member: bool) -> Vec<Partition> {
-    let (shared, rng) = (&producer.caller.shared, &mut producer.caller.rng);
+    let (shared, rng) = (&producer.caller.state, &mut producer.caller.rng);
     let is_offline = shared
         .faults
         .borrow()

@@ -222,7 +222,7 @@ impl Member<'_> {
                 group_id: name(GROUP),
                 member_id: self.id.clone(),
                 member_epoch: self.epoch,
-                rebalance_timeout_ms: group_timeout_ms(self.caller.shared.latency.get()),
+                rebalance_timeout_ms: group_timeout_ms(self.caller.state.latency.get()),
                 subscribed_topic_names: Some(vec![SHARED.to_owned()]),
                 server_assignor: Some(assignor.to_owned()),
                 topic_partitions: Some(owned.into_iter().collect()),
@@ -230,7 +230,7 @@ impl Member<'_> {
             };
             let response = self
                 .caller
-                .call(COORDINATOR, (&request, i16::MAX), |it| it.error_code);
+                .insist(COORDINATOR, (&request, i16::MAX), |it| it.error_code);
             let response = response
                 .await
                 .map_err(|code| ("ConsumerGroupHeartbeat", code))?;
@@ -247,7 +247,7 @@ impl Member<'_> {
                 request.member_epoch = -1;
                 let left = self
                     .caller
-                    .call(COORDINATOR, (&request, i16::MAX), |it| it.error_code);
+                    .insist(COORDINATOR, (&request, i16::MAX), |it| it.error_code);
                 left.await
                     .map_err(|code| ("ConsumerGroupHeartbeat", code))?;
             }
@@ -276,8 +276,8 @@ impl Member<'_> {
         };
         let request = join_group::Request {
             group_id: name(GROUP),
-            session_timeout_ms: group_timeout_ms(self.caller.shared.latency.get()),
-            rebalance_timeout_ms: group_timeout_ms(self.caller.shared.latency.get()),
+            session_timeout_ms: group_timeout_ms(self.caller.state.latency.get()),
+            rebalance_timeout_ms: group_timeout_ms(self.caller.state.latency.get()),
             member_id: self.id.clone(),
             protocol_type: PROTOCOL_TYPE.to_owned(),
             protocols: vec![join_group::Protocol {
@@ -288,7 +288,7 @@ impl Member<'_> {
         };
         let joined = self
             .caller
-            .call(COORDINATOR, (&request, JOIN_VERSION), |it| it.error_code);
+            .insist(COORDINATOR, (&request, JOIN_VERSION), |it| it.error_code);
         let joined = joined.await.map_err(|code| ("JoinGroup", code))?;
         (self.id, self.epoch) = (joined.member_id, joined.generation_id);
         let request = sync_group::Request {
@@ -300,7 +300,7 @@ impl Member<'_> {
         };
         let synced = self
             .caller
-            .call(COORDINATOR, (&request, JOIN_VERSION), |it| it.error_code);
+            .insist(COORDINATOR, (&request, JOIN_VERSION), |it| it.error_code);
         let synced = synced.await.map_err(|code| ("SyncGroup", code))?;
         let topics = Assignment::decode(&synced.assignment)
             .unwrap_or_default()
@@ -315,7 +315,7 @@ impl Member<'_> {
         while self.work().await {
             let beat = self
                 .caller
-                .call(COORDINATOR, (&request, i16::MAX), |it| it.error_code);
+                .insist(COORDINATOR, (&request, i16::MAX), |it| it.error_code);
             beat.await.map_err(|code| ("Heartbeat", code))?;
         }
         Ok(())
@@ -333,7 +333,7 @@ impl Member<'_> {
         let is_finishing = self.caller.is_finishing();
         let stalls = !is_finishing && self.caller.rng.percent(3);
         let stall_ms =
-            u64::from(group_timeout_ms(self.caller.shared.latency.get()).unsigned_abs()) * 5 / 2;
+            u64::from(group_timeout_ms(self.caller.state.latency.get()).unsigned_abs()) * 5 / 2;
         pause(
             &mut self.caller.rng,
             20,
@@ -378,7 +378,7 @@ impl Member<'_> {
         let code_of = |it: &offset_commit::Response| it.topics[0].partitions[0].error_code;
         let committed = self
             .caller
-            .call(COORDINATOR, (&request, COMMIT_VERSION), code_of);
+            .insist(COORDINATOR, (&request, COMMIT_VERSION), code_of);
         if let (Ok(_), Some(successor)) = (committed.await, successor) {
             let id = &self.id;
             let what = format!("{id} committed partition {partition_index} of {successor}");

@@ -10,7 +10,7 @@ use wire::messages::{
 };
 
 use super::caller::{Caller, Target};
-use super::faults::Cause;
+use super::periods::Cause;
 use super::plan::Action;
 use super::reader;
 use super::topics::{
@@ -54,11 +54,11 @@ impl Operator {
         };
         loop {
             if topic == RECREATED && !self.recreated.is_zero() {
-                self.caller.call_any(&delete, i16::MAX).await;
+                self.caller.call_any(&delete).await;
                 let gap_max_ms = self.caller.rng.pick(&[0, 50]);
                 pause(&mut self.caller.rng, 0, gap_max_ms).await;
             }
-            self.caller.call_any(&create, i16::MAX).await;
+            self.caller.call_any(&create).await;
             if let Some(found) = self.caller.describe_topic(topic).await
                 && self.created.insert(found.topic_id)
             {
@@ -91,7 +91,7 @@ impl Operator {
             SOLE_JOBS | LOSSY_JOBS => vec![("durability", "os")],
             _ => Vec::new(),
         };
-        if self.caller.shared.plan.is_tiered(topic) {
+        if self.caller.state.plan.is_tiered(topic) {
             configs.push(("remote.storage.enable", "true"));
             configs.push(("local.retention.ms", rng.pick(&["1", "1", "200"])));
             if configs.iter().all(|it| it.0 != "segment.ms") {
@@ -102,7 +102,7 @@ impl Operator {
             name: name.to_owned(),
             value: Some(value.to_owned()),
         };
-        let node = self.caller.shared.plan.sole_node();
+        let node = self.caller.state.plan.sole_node();
         let node = topics::is_unreplicated(topic).then_some(node);
         let assign = |node| create_topics::Assignment {
             partition_index: 0,
@@ -123,7 +123,7 @@ impl Operator {
 
     /// Takes the plan's actions at random times until the run finishes.
     pub(crate) async fn run(mut self) {
-        let shared = self.caller.shared.clone();
+        let shared = self.caller.state.clone();
         let pause_max_ms = self.caller.rng.pick(&[500, 2_500]);
         while !shared.plan.actions.is_empty() {
             pause(&mut self.caller.rng, 1, pause_max_ms).await;
@@ -149,7 +149,7 @@ impl Operator {
         if action == Action::Recreate {
             self.create(RECREATED).await;
         } else if action == Action::MovePartition {
-            let mut movable = self.caller.shared.plan.all_topics();
+            let mut movable = self.caller.state.plan.all_topics();
             movable.retain(|it| !topics::is_unreplicated(it));
             let partitions: Vec<_> = movable.into_iter().flat_map(topics::partitions).collect();
             let partition = self.caller.rng.pick(&partitions);
@@ -191,7 +191,7 @@ impl Operator {
             "DeleteRecords of {partition:?} below {offset}"
         ));
         {
-            let mut ledger = self.caller.shared.ledger.borrow_mut();
+            let mut ledger = self.caller.state.ledger.borrow_mut();
             let highest = ledger.deletions.entry(partition).or_default();
             // Without an offset, the request deletes up to a high watermark that is not known here.
             *highest = if offset < 0 {
@@ -243,8 +243,8 @@ impl Operator {
             timeout_ms: 1_000,
             ..reassign::Request::default()
         };
-        self.caller.call_any(&request, i16::MAX).await?;
-        let (is_tiered, mut polls) = (self.caller.shared.plan.is_tiered(partition.0), 0);
+        self.caller.call_any(&request).await?;
+        let (is_tiered, mut polls) = (self.caller.state.plan.is_tiered(partition.0), 0);
         while polls < POLLS_MAX {
             let current = self.caller.describe(partition).await?.replica_nodes;
             if current == replicas {
@@ -262,6 +262,6 @@ impl Operator {
             }]),
             timeout_ms: 1_000,
         };
-        self.caller.call_any(&elect, i16::MAX).await.map(drop)
+        self.caller.call_any(&elect).await.map(drop)
     }
 }

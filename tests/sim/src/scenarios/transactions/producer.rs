@@ -15,9 +15,9 @@ use wire::messages::{
 
 use super::caller::{Caller, Target, name};
 use super::clients::{Api, Client, Excuse, Failure, Reaction, means_fenced};
-use super::faults::Cause;
 use super::id::{IdHistory, Init};
 use super::ledger::Source;
+use super::periods::Cause;
 use super::topics::{Partition, UNREPLICATED};
 use crate::harness::link::{Link, pause};
 
@@ -228,7 +228,7 @@ impl Producer {
         let Some((request, mut link, abandoned)) = self.late.take() else {
             return;
         };
-        let (shared, version_max) = (&self.caller.shared, self.client.version_max(Api::EndTxn));
+        let (shared, version_max) = (&self.caller.state, self.client.version_max(Api::EndTxn));
         let is_active = |cause| shared.faults.borrow().was_active(cause, abandoned);
         let may_have_moved = is_active(Cause::Failure) || is_active(Cause::Move);
         let sent = link
@@ -330,7 +330,7 @@ impl Producer {
     }
 
     fn was_overdue(&self, began: Monotonic) -> bool {
-        let (history, faults) = (self.history.borrow(), self.caller.shared.faults.borrow());
+        let (history, faults) = (self.history.borrow(), self.caller.state.faults.borrow());
         let span = [began.max(history.released()), runtime::now()];
         faults.was_overdue(span, history.needs_unreplicated())
     }
@@ -367,7 +367,7 @@ impl Producer {
     }
 
     fn excuses(&self, sent: Monotonic) -> Vec<Excuse> {
-        let (history, faults) = (self.history.borrow(), self.caller.shared.faults.borrow());
+        let (history, faults) = (self.history.borrow(), self.caller.state.faults.borrow());
         let has_expired = |started| {
             faults.may_move_clocks() || runtime::now().since(started) + ROUNDING_MAX >= TIMEOUT
         };

@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use client::consumer::aborted_filter;
 use record::{Batches, Records};
-use types::ErrorCode;
+use types::{ErrorCode, NodeId};
 use wire::messages::{fetch, list_offsets};
 
-use super::caller::{Caller, NAMES_VERSION_MAX, Shared, Target};
+use super::caller::{Caller, Shared, Target};
 use super::ledger::RecordNumber;
 use super::producer::TIMEOUT;
 use super::stable::Offsets;
 use super::topics::{COMPACTED, Partition, RECREATED};
+use crate::harness::caller::NAMES_VERSION_MAX;
 use crate::harness::link::pause;
 use crate::outcome::TierEvent;
 
@@ -29,7 +30,7 @@ pub(crate) struct Read {
 
 /// Follows all partitions on random nodes until the run finishes, and sometimes starts over.
 pub(crate) async fn follow(mut caller: Caller) {
-    let all = caller.shared.plan.partitions();
+    let all = caller.state.plan.partitions();
     let mut positions: BTreeMap<Partition, i64> = all.iter().map(|&it| (it, 0)).collect();
     while !caller.is_finishing() {
         pause(&mut caller.rng, 5, 80).await;
@@ -39,7 +40,7 @@ pub(crate) async fn follow(mut caller: Caller) {
         let mut wanted: Vec<(Partition, i64)> = positions.clone().into_iter().collect();
         wanted.rotate_left(caller.rng.index(all.len()));
         let version_max = caller.rng.pick(&[LEADER_VERSION_MAX, NAMES_VERSION_MAX]);
-        let node = caller.any_node();
+        let node = caller.any_node().0;
         for (partition, read) in Box::pin(read(&mut caller, node, &wanted, version_max)).await {
             positions.insert(partition, read.next);
             if version_max == LEADER_VERSION_MAX {
@@ -51,7 +52,7 @@ pub(crate) async fn follow(mut caller: Caller) {
 
 /// Checks that the transaction at a leader's last stable offset should not have timed out.
 fn check_progress(caller: &Caller, partition: Partition, offsets: Offsets) {
-    let (ledger, faults) = (caller.shared.ledger.borrow(), caller.shared.faults.borrow());
+    let (ledger, faults) = (caller.state.ledger.borrow(), caller.state.faults.borrow());
     if offsets.last_stable < offsets.high_watermark
         && let Some(number) = ledger.transaction_at(partition, offsets.last_stable)
         && let transaction = &ledger.transactions[number]
@@ -92,12 +93,14 @@ pub(crate) async fn read(
             if response.error_code == ErrorCode::OffsetOutOfRange.code() {
                 reads.extend(reset(caller, partition).await.map(|it| (partition, it)));
             } else if response.error_code == 0 {
-                match decode(&caller.shared, (partition, from), response) {
+                match decode(&caller.state, (partition, from), response) {
                     Ok(read) => {
-                        if let Some(bucket) = caller.shared.bucket.get() {
+                        if let Some(bucket) = caller.state.bucket.get() {
                             for &(offset, _) in &read.visible {
                                 let place = (partition, offset);
-                                bucket.census.count_served(TierEvent::Fetch, node, place);
+                                bucket
+                                    .census
+                                    .count_served(TierEvent::Fetch, NodeId(node), place);
                             }
                         }
                         reads.push((partition, read));

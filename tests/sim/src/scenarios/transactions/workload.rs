@@ -4,16 +4,16 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::sim::{NodeHandle, Simulation};
-use runtime::{Mesh, Queue, TaskGroup};
+use runtime::{Queue, TaskGroup};
 
 use super::caller::{Caller, Shared};
-use super::faults::Faults;
 use super::operator::Operator;
+use super::periods::Periods;
 use super::plan::{Commits, Plan};
 use super::producer::Producer;
-use super::topics::SHARED;
+use super::topics::{SHARED, TOPICS};
 use super::{audit, copier, members, reader};
+use crate::harness::cluster::Cluster;
 use crate::harness::context::ClientContext;
 use crate::rng::{Rng, mix};
 
@@ -33,10 +33,11 @@ impl Workload {
     pub(crate) fn draw(context: &Rc<ClientContext>, seed: u64, one_in: u64) -> Option<Self> {
         let mut rng = Rng::new(mix(seed));
         let plan = Plan::for_guest(&mut rng);
-        (seed % one_in == 1).then(|| Self::new(context, plan, Faults::unknown(), rng))
+        (seed % one_in == 1).then(|| Self::new(context, plan, Periods::unknown(), rng))
     }
 
-    pub(crate) fn new(context: &Rc<ClientContext>, plan: Plan, faults: Faults, rng: Rng) -> Self {
+    pub(crate) fn new(context: &Rc<ClientContext>, plan: Plan, faults: Periods, rng: Rng) -> Self {
+        context.guest_topics.set(&TOPICS);
         let shared = Rc::new(Shared {
             context: Rc::clone(context),
             plan,
@@ -58,33 +59,24 @@ impl Workload {
     }
 
     /// Starts a host that runs the clients until the run finishes.
-    pub(crate) fn start(&self, simulation: &Simulation) {
-        self.spawn(simulation);
-    }
-
-    /// Like [`Self::start`], and returns the host.
-    pub(crate) fn spawn(&self, simulation: &Simulation) -> NodeHandle {
+    pub(crate) fn start(&self, cluster: &Cluster) {
         self.shared.context.begin();
         let workload = self.clone();
-        let main = move |_: Mesh<(), ()>| {
-            let workload = workload.clone();
-            Box::pin(async move {
-                workload.run().await;
-                workload.shared.context.end();
-            })
-        };
-        simulation.spawn_node("transactions", 1, main)
+        cluster.spawn(async move {
+            Box::pin(workload.run()).await;
+            workload.shared.context.end();
+        });
     }
 
     /// Audits the copies once the clients have finished. The cluster must be healthy.
     pub(crate) async fn audit(&self) {
-        Box::pin(audit::audit(Caller::new(&self.shared, self.rng.clone()))).await;
+        Box::pin(audit::audit(Caller::draw(&self.shared, self.rng.clone()))).await;
     }
 
     /// Creates the topics and runs the clients until the run finishes.
     pub(crate) async fn run(&self) {
         let (plan, mut rng) = (&self.shared.plan, self.rng.clone());
-        let mut caller = || Caller::new(&self.shared, rng.fork());
+        let mut caller = || Caller::draw(&self.shared, rng.fork());
         let (mut operator, clients) = (Operator::new(caller()), TaskGroup::new());
         for topic in plan.all_topics() {
             Box::pin(operator.create(topic)).await;

@@ -34,38 +34,45 @@ struct Period {
 
 /// The periods of a run's faults, in the order in which they began.
 #[derive(Debug, Default)]
-pub(crate) struct Faults {
-    periods: Vec<Period>,
+pub(crate) struct Periods {
+    all: Vec<Period>,
     is_unknown: bool,
+    /// Whether a node's wall clock has jumped.
+    has_moved_clock: bool,
 }
 
-impl Faults {
+impl Periods {
     /// Returns the faults of a run that does not record them. Any of them may be active at any
     /// time, and clocks may jump.
     pub(crate) fn unknown() -> Self {
         Self {
-            periods: Vec::new(),
+            all: Vec::new(),
             is_unknown: true,
+            has_moved_clock: true,
         }
     }
 
     pub(crate) fn may_move_clocks(&self) -> bool {
-        self.is_unknown
+        self.has_moved_clock
+    }
+
+    pub(crate) fn move_clock(&mut self) {
+        self.has_moved_clock = true;
     }
 
     pub(crate) fn begin(&mut self, cause: Cause, from: Monotonic) {
         let until = None;
-        self.periods.push(Period { cause, from, until });
+        self.all.push(Period { cause, from, until });
     }
 
     pub(crate) fn end(&mut self, cause: Cause, now: Monotonic) {
-        for period in self.periods.iter_mut().filter(|it| it.cause == cause) {
+        for period in self.all.iter_mut().filter(|it| it.cause == cause) {
             period.until.get_or_insert_with(|| now.after(AFTERMATH));
         }
     }
 
     pub(crate) fn is_active(&self, cause: Cause) -> bool {
-        self.periods
+        self.all
             .iter()
             .any(|it| it.cause == cause && it.until.is_none())
     }
@@ -73,12 +80,12 @@ impl Faults {
     /// Returns whether a cause had effects at any time from `since` on.
     pub(crate) fn was_active(&self, cause: Cause, since: Monotonic) -> bool {
         let is_recent = |it: &Period| it.cause == cause && it.until.is_none_or(|end| end >= since);
-        self.is_unknown || self.periods.iter().any(is_recent)
+        self.is_unknown || self.all.iter().any(is_recent)
     }
 
     /// Returns the last time up to `now` at which any cause had effects.
     pub(crate) fn last_active(&self, now: Monotonic) -> Monotonic {
-        let ends = self.periods.iter().map(|it| it.until.unwrap_or(now));
+        let ends = self.all.iter().map(|it| it.until.unwrap_or(now));
         ends.max().unwrap_or_default().min(now)
     }
 
@@ -92,7 +99,7 @@ impl Faults {
             it.cause == Cause::Failure || (needs_all_nodes && it.cause == Cause::Outage)
         };
         let (mut calms, mut start) = (Vec::new(), from);
-        for period in self.periods.iter().filter(delays) {
+        for period in self.all.iter().filter(delays) {
             calms.push(period.from.max(start).since(start));
             start = start.max(period.until.unwrap_or(now));
         }
@@ -122,7 +129,7 @@ mod tests {
 
     #[test]
     fn an_outage_excuses_only_the_delay_of_those_who_need_the_node() {
-        let mut faults = Faults::default();
+        let mut faults = Periods::default();
         faults.begin(Cause::Failure, at(2));
         faults.begin(Cause::Outage, at(2));
         faults.end(Cause::Failure, at(3));
@@ -134,12 +141,12 @@ mod tests {
         assert!(faults.was_overdue([0, 10].map(at), false));
         assert!(!faults.is_overdue([0, 10].map(at), false));
         assert!(!faults.was_overdue([6, 20].map(at), false));
-        assert!(!Faults::unknown().was_overdue([0, 60].map(at), false));
+        assert!(!Periods::unknown().was_overdue([0, 60].map(at), false));
     }
 
     #[test]
     fn a_restart_excuses_only_the_loss_of_older_connections_to_that_node() {
-        let mut faults = Faults::default();
+        let mut faults = Periods::default();
         faults.begin(Cause::Disconnect(1), at(2));
         assert!(faults.was_active(Cause::Disconnect(1), at(9)));
         faults.end(Cause::Disconnect(1), at(3));
