@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use client::admin;
+use runtime::sim::Crash;
 use types::NodeId;
 use wire::messages::unregister_broker;
 
 use super::operator::Operator;
 use super::run::{Checked, HEALING_TIMEOUT, Repair, Run};
+use crate::harness::broker::CLUSTER_PORT;
 use crate::harness::fault::Fault;
 use crate::harness::link::pause;
 
@@ -149,6 +151,16 @@ impl Run {
         self.stop(node)?;
         self.cluster.node(node).cluster_port.update(|port| port + 1);
         self.repair_within(500, node, Repair::Start);
+        // A node that has moved too, and has not registered yet, cannot be found by the only voter.
+        // It must find the voter, so it needs the new address.
+        for other in self.fleet.started() {
+            let broker = self.cluster.node(other);
+            let is_unknown = broker.cluster_port.get() != CLUSTER_PORT && !broker.is_ready();
+            if is_unknown && self.voters() == [node] {
+                self.kill(other, Crash::Process);
+                self.start(other);
+            }
+        }
         Ok(())
     }
 

@@ -43,6 +43,9 @@ pub(super) struct Monitor {
     leaderships: BTreeMap<(String, usize), Leadership>,
     topics_seen: BTreeSet<TopicId>,
     pub(super) epochs: Epochs,
+    /// The latest time without a controller, from its first tick to its last.
+    vacancy: Option<[Monotonic; 2]>,
+    is_vacant: bool,
     /// Set during a quorum recovery or a rollback, while nodes may have diverging metadata logs.
     pub(super) is_suspended: bool,
 }
@@ -57,6 +60,12 @@ impl Monitor {
     ) {
         for (&node, of_node) in shards {
             self.epochs.check(state, node, &of_node[0].image());
+        }
+        let is_vacant = !controllers.values().any(|it| it.leads());
+        let was_vacant = std::mem::replace(&mut self.is_vacant, is_vacant);
+        if is_vacant {
+            let earlier = self.vacancy.filter(|_| was_vacant);
+            self.vacancy = Some([earlier.map_or(now, |it| it[0]), now]);
         }
         if self.is_suspended {
             return;
@@ -81,7 +90,7 @@ impl Monitor {
     /// Checks a newer metadata image and makes it the run's current image.
     pub(super) fn adopt(&mut self, state: &State, image: &Image, now: Monotonic) {
         let before = state.image.replace(image.clone());
-        check_fencing(state, [&before, image], now);
+        check_fencing(state, [&before, image], self.vacancy, now);
         for topic in image.topics() {
             let earlier = before.topic(topic.id);
             for (index, partition) in topic.partitions.iter().enumerate() {
@@ -158,7 +167,12 @@ pub(super) fn describe(partition: &image::Partition) -> String {
 }
 
 /// Checks that no node is fenced after it has been healthy for a long time.
-fn check_fencing(state: &State, [before, after]: [&Image; 2], now: Monotonic) {
+fn check_fencing(
+    state: &State,
+    [before, after]: [&Image; 2],
+    vacancy: Option<[Monotonic; 2]>,
+    now: Monotonic,
+) {
     for (node, broker) in after.brokers() {
         let was_fenced = before.broker(node).is_none_or(|it| it.is_fenced);
         if broker.is_fenced == was_fenced {
@@ -166,6 +180,12 @@ fn check_fencing(state: &State, [before, after]: [&Image; 2], now: Monotonic) {
         }
         state.trace(now, &format!("node {node} is fenced: {}", broker.is_fenced));
         let healthy_since = state.healthy_since.borrow().get(&node).copied();
+        // A decision from the time of the fault waits for the next controller to commit it.
+        let delayed = |since| match vacancy {
+            Some([first, last]) if first <= since => last.max(since),
+            _ => since,
+        };
+        let healthy_since = healthy_since.map(delayed);
         if broker.is_fenced && healthy_since.is_some_and(|it| now.since(it) > FENCING_DELAY_MAX) {
             state.violate("fencing", format!("node {node} is healthy, but was fenced"));
         }

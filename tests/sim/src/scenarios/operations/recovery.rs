@@ -13,6 +13,9 @@ use super::run::{Checked, HEALING_TIMEOUT, Run};
 use super::workload::init_producer;
 use crate::history::Mark;
 
+/// The time in which a leader finds and aborts a transaction whose coordinator has lost it.
+const SWEEP_TIME: Duration = Duration::from_secs(125);
+
 impl Run {
     /// Recovers the quorum on a voter that is either up to date, which loses nothing, or behind.
     pub(super) fn recover_quorum(&mut self) -> Checked {
@@ -86,7 +89,7 @@ impl Run {
                 Some(format!("{name}-{} on node {node}", id.partition))
             })
         };
-        self.wait_until(HEALING_TIMEOUT, |run| open(run).is_none())?;
+        self.wait_until(HEALING_TIMEOUT + SWEEP_TIME, |run| open(run).is_none())?;
         open(self).map_or(Ok(()), |place| {
             self.fail("recovery", format!("a transaction stays open in {place}"))
         })
