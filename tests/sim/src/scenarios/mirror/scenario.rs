@@ -150,6 +150,9 @@ impl Run {
         self.until(Duration::from_secs(1), |it| it.is_stable(Side::Source))?;
         let mut caller = self.caller(Side::Source);
         self.finish("a trim", operator::delete_records(&mut caller))?;
+        // A transaction that stays open shows only in the records that it holds back.
+        let mut writer = Writer::new(caller, Kind::Plain, None);
+        self.finish("a write after the trim", writer.write(&key, None))?;
         self.settle()
     }
 
