@@ -45,7 +45,8 @@ tls:
   # A key of that Secret that has both the private key and the certificates in PEM, to use instead. Only such a file is
   # reloaded without a restart.
   keystore: ""
-  # Whether clients need a certificate that ca.crt in that Secret trusts: none, requested or required.
+  # Whether clients need a certificate that ca.crt in that Secret trusts: none, requested or required. With
+  # required, nobody can log in to the console.
   clientAuth: none
 
 sasl:
@@ -104,6 +105,7 @@ update:
   # How long a ready node puts off its stop while another node is not ready.
   waitSeconds: 600
   # How long a restarted node must be ready before the next one stops, so that clients find its new address.
+  # Before Kubernetes 1.34, every stop of a ready node is put off for this long instead, within waitSeconds.
   minReadySeconds: 30
 
 clusterDomain: cluster.local

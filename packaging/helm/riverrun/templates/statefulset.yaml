@@ -113,6 +113,10 @@ spec:
                   - /etc/riverrun/chart/wait-for-others
                   - {{ $name }}
                   - {{ include "riverrun.domain" . }}
+                  {{- /* With the policy Parallel, an update ignores minReadySeconds before this version. */}}
+                  {{- if semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version }}
+                  - {{ int .Values.update.minReadySeconds | quote }}
+                  {{- end }}
           terminationMessagePolicy: FallbackToLogsOnError
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext:

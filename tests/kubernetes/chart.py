@@ -1,0 +1,50 @@
+"""Checks what the chart renders for other versions and values. It needs only Helm."""
+
+import re
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+CHART = Path(__file__).resolve().parents[2] / "packaging/helm/riverrun"
+
+
+def helm(*words: str) -> str:
+    return subprocess.check_output(["helm", *words], text=True)
+
+
+def pause_of_hook(version: str, replicas: int) -> int:
+    """Returns the seconds for which the preStop hook waits while all nodes are ready."""
+    manifest = helm("template", str(CHART), f"--kube-version={version}", "--show-only=templates/statefulset.yaml")
+    command = manifest.partition("/wait-for-others\n")[2].partition("terminationMessagePolicy")[0]
+    arguments = re.findall(r'^ *- "?([^"\n]*)', command, re.MULTILINE)
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        hook = shutil.copy(CHART / "wait-for-others", folder)
+        (folder / "replicas").write_text(str(replicas))
+        # The hook sends its requests through `timeout`, so none leaves this test.
+        for program, script in {"timeout": "true", "getent": "true", "sleep": 'echo "$1"'}.items():
+            (folder / program).write_text(f"#!/bin/sh\n{script}\n")
+            (folder / program).chmod(0o700)
+        variables = {"PATH": f"{folder}:/usr/bin:/bin", "POD_NAME": f"{arguments[0]}-0"}
+        slept = subprocess.check_output(["bash", hook, *arguments], env=variables, text=True, timeout=60)
+    return sum(map(int, slept.split()))
+
+
+def notes_offer_console(*values: str) -> bool:
+    notes = helm("install", "riverrun", str(CHART), "--dry-run=client", *(f"--set={it}" for it in values))
+    return "port-forward" in notes.partition("NOTES:")[2]
+
+
+def main() -> None:
+    assert [pause_of_hook(it, 3) for it in ("1.28.0", "1.33.9-eks-1", "1.34.0-gke.1")] == [30, 30, 0]
+    assert pause_of_hook("1.28.0", 1) == 0
+    tls, sasl = "tls.secretName=certificate", "sasl.secretName=users"
+    assert notes_offer_console() and notes_offer_console(tls, sasl, "tls.clientAuth=requested")
+    assert not notes_offer_console(tls, sasl, "tls.clientAuth=required")
+    assert not notes_offer_console(tls, "tls.clientAuth=required")
+    print("chart: passed")
+
+
+if __name__ == "__main__":
+    main()
