@@ -4,6 +4,7 @@
 //! `config.providers`. Kafka leaves a placeholder that it cannot resolve in the value, where its
 //! text can become a password. Here that is an error.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -17,8 +18,11 @@ const LIST: &str = "config.providers";
 
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 
-/// The maximum size of a file with secrets.
+/// The maximum size of a file with settings or secrets.
 const FILE_SIZE_MAX: u64 = 16 << 20;
+
+/// The maximum size of what the placeholders of one configuration read. A file counts each time.
+const READ_SIZE_MAX: usize = 64 << 20;
 
 /// An invalid setting of a provider.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,9 +33,13 @@ pub struct InvalidProvider {
     pub reason: String,
 }
 
-/// The configured providers, by normalized name.
+/// The providers of one configuration.
 #[derive(Clone, Debug, Default)]
-pub struct Providers(BTreeMap<String, Provider>);
+pub struct Providers {
+    /// By normalized name.
+    all: BTreeMap<String, Provider>,
+    read_size: Cell<usize>,
+}
 
 #[derive(Clone, Debug)]
 enum Provider {
@@ -43,9 +51,9 @@ enum Provider {
     Directory(AllowedPaths),
 }
 
-/// The files and directories that a provider may read. An empty list allows all.
+/// The files and directories that a provider may read. `None` allows all.
 #[derive(Clone, Debug)]
-struct AllowedPaths(Vec<PathBuf>);
+struct AllowedPaths(Option<Vec<PathBuf>>);
 
 /// Returns whether a setting configures providers.
 pub fn is_setting(name: &str) -> bool {
@@ -113,7 +121,10 @@ impl Providers {
                          file and dir have param.allowed.paths"
                     .to_owned(),
             }),
-            None => Ok(Self(providers)),
+            None => Ok(Self {
+                all: providers,
+                read_size: Cell::new(0),
+            }),
         }
     }
 
@@ -126,7 +137,9 @@ impl Providers {
         {
             resolved.push_str(before);
             if let Some((alias, reference)) = inside.split_once(':') {
-                let text = self.provider(alias)?.get(reference)?;
+                let text = self
+                    .provider(alias)?
+                    .get(reference, &|text| self.count(text))?;
                 found(&text);
                 resolved.push_str(&text);
             } else {
@@ -138,8 +151,20 @@ impl Providers {
         Ok(resolved + rest)
     }
 
+    /// Passes on a variable or the content of a file, unless too much has been read.
+    fn count(&self, text: String) -> Result<String, String> {
+        self.read_size.update(|it| it.saturating_add(text.len()));
+        if self.read_size.get() > READ_SIZE_MAX {
+            let limit = READ_SIZE_MAX >> 20;
+            return Err(format!(
+                "the placeholders read more than {limit} MiB in total"
+            ));
+        }
+        Ok(text)
+    }
+
     fn provider(&self, alias: &str) -> Result<&Provider, String> {
-        self.0.get(&normalized(alias)).ok_or_else(|| {
+        self.all.get(&normalized(alias)).ok_or_else(|| {
             // Any other name may be a part of a password that only looks like a placeholder.
             let class = match alias {
                 "env" => "EnvVar",
@@ -191,16 +216,19 @@ impl Provider {
             }
         };
         let key = "param.allowed.paths";
-        let paths: Vec<_> = properties::split_list(take(key).unwrap_or_default())
-            .map(PathBuf::from)
-            .collect();
-        if paths.iter().any(|it| it.is_relative()) {
+        let split = |text| properties::split_list(text).map(PathBuf::from).collect();
+        let paths: Option<Vec<_>> = take(key).map(split);
+        if paths.iter().flatten().any(|it| it.is_relative()) {
             return Err(invalid(key, "the paths must be absolute"));
         }
         Ok(with_paths(AllowedPaths(paths)))
     }
 
-    fn get(&self, reference: &str) -> Result<String, String> {
+    fn get(
+        &self,
+        reference: &str,
+        count: &dyn Fn(String) -> Result<String, String>,
+    ) -> Result<String, String> {
         let split = || {
             let parts = reference
                 .split_once(':')
@@ -211,15 +239,16 @@ impl Provider {
             Self::Environment(variables) => {
                 let name = reference.strip_prefix(':').unwrap_or(reference);
                 let value = variables.get(name).map(|it| it.expose().to_owned());
-                value.ok_or_else(|| {
+                count(value.ok_or_else(|| {
                     format!(
                         "the variable {name:?} is not set, or is not in the provider's allow list"
                     )
-                })
+                })?)
             }
             Self::File(allowed) => {
                 let (path, key) = split()?;
-                let mut all = properties::parse(&allowed.read(Path::new(path))?).into_iter();
+                let mut all =
+                    properties::parse(&count(allowed.read(Path::new(path))?)?).into_iter();
                 let value = all.rfind(|it| it.name == key).map(|it| it.value);
                 value.ok_or_else(|| format!("{path} has no property {key:?}"))
             }
@@ -228,7 +257,7 @@ impl Provider {
                 if name.contains('/') {
                     return Err(format!("{name:?} is not the name of a file in {directory}"));
                 }
-                let text = allowed.read(&Path::new(directory).join(name))?;
+                let text = count(allowed.read(&Path::new(directory).join(name))?)?;
                 // Editors and `echo` end a file with a line feed, which is never a part of a secret.
                 Ok(text.trim_end_matches(['\r', '\n']).to_owned())
             }
@@ -241,8 +270,12 @@ impl AllowedPaths {
     fn read(&self, path: &Path) -> Result<String, String> {
         let unreadable = |error: io::Error| format!("cannot read {}: {error}", path.display());
         let real = path.canonicalize().map_err(unreadable)?;
-        let mut allowed = self.0.iter().filter_map(|it| it.canonicalize().ok());
-        if !self.0.is_empty() && !allowed.any(|it| real.starts_with(it)) {
+        let mut allowed = self
+            .0
+            .iter()
+            .flatten()
+            .filter_map(|it| it.canonicalize().ok());
+        if self.0.is_some() && !allowed.any(|it| real.starts_with(it)) {
             return Err(format!(
                 "{} is not in the provider's allowed paths",
                 path.display()
@@ -258,13 +291,20 @@ pub fn read_text(path: &Path) -> io::Result<String> {
     if !path.metadata()?.is_file() {
         return Err(io::Error::other("this is not a regular file"));
     }
-    let mut text = String::new();
-    let mut file = File::open(path)?.take(FILE_SIZE_MAX);
-    file.read_to_string(&mut text)?;
-    if file.limit() == 0 {
-        return Err(io::ErrorKind::FileTooLarge.into());
-    }
+    let text = io::read_to_string(&read_bytes(path)?[..])?;
     Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// Reads a file with settings or secrets, which may also be a pipe or a device.
+pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let mut file = File::open(path)?.take(FILE_SIZE_MAX);
+    file.read_to_end(&mut bytes)?;
+    if file.limit() == 0 {
+        let text = format!("file too large: the limit is {} MiB", FILE_SIZE_MAX >> 20);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
+    }
+    Ok(bytes)
 }
 
 #[cfg(test)]
@@ -332,6 +372,29 @@ mod tests {
                 (other, _) => panic!("{value}: {other:?}"),
             }
         }
+    }
+
+    #[test]
+    fn files_are_read_within_the_limits_and_a_list_without_paths_allows_none() {
+        let root = tempfile::tempdir().unwrap();
+        File::create(root.path().join("f"))
+            .unwrap()
+            .set_len(15 << 20)
+            .unwrap();
+        let placeholder = format!("${{my-dir:{}:f}}", root.path().display());
+        let resolve = |providers: &Providers| providers.resolve(&placeholder, &mut |_| ());
+        let open = providers(&[]).unwrap();
+        for _ in 0..4 {
+            assert_eq!(resolve(&open).unwrap().len(), 15 << 20);
+        }
+        assert!(resolve(&open).unwrap_err().contains("more than 64 MiB"));
+
+        let closed = providers(&[("config.providers.my-dir.param.allowed.paths", ",")]);
+        let error = resolve(&closed.unwrap()).err().unwrap();
+        assert!(error.contains("allowed paths"));
+
+        let endless = read_bytes(Path::new("/dev/zero")).err().unwrap();
+        assert_eq!(endless.kind(), io::ErrorKind::FileTooLarge);
     }
 
     #[test]
