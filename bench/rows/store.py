@@ -89,7 +89,7 @@ class Handler(BaseHTTPRequestHandler):
                 left -= file.write(chunk[:received])
         self.server.files[key] = file.name
         self.server.count(puts=1, uploaded=size)
-        self.respond(200)
+        self.respond(200, ETag='"0"')
 
     def get(self, key: str) -> None:
         if not (path := self.server.files.get(key)):

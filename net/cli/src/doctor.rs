@@ -216,11 +216,16 @@ fn check_remote_store(config: &NodeConfig) -> Option<Check> {
     let _scratch = ScratchDirectory {
         created: Vec::from_iter(new_directory),
     };
-    Some(match object_store::probe(&store) {
-        Ok(()) => {
-            let detail = format!("wrote, read, listed and deleted an object in {store}");
+    // A full object also has its footer and the producers' state.
+    let size = ByteCount(config.remote.object_size_max.0 + ByteCount::mib(1).0);
+    Some(match object_store::probe(&store, size) {
+        Ok(None) => {
+            let size = size.0 >> 20;
+            let detail =
+                format!("wrote, read, listed and deleted an object of {size} MiB in {store}");
             Check::new(NAME, Outcome::ok(detail))
         }
+        Ok(Some(warning)) => Check::new(NAME, Outcome::warning(warning)),
         Err((operation, error)) => {
             let what = format!("cannot {} in {store}: {error}", operation.name());
             failed(

@@ -250,7 +250,7 @@ fn static_entry(key: &Key, node: &NodeConfig) -> ConfigEntry {
         value,
     };
     let given = node
-        .given(key.name)
+        .shown(key.name)
         .map(|value| layer(ConfigSource::File, value));
     let default = key.default.map(|value| layer(ConfigSource::Default, value));
     let layers: Vec<_> = given.into_iter().chain(default).collect();

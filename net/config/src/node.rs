@@ -482,9 +482,17 @@ impl NodeConfig {
         })
     }
 
-    /// Returns each explicitly set key with its value.
+    /// Returns each explicitly set key with its value, or with `[hidden]` in place of a secret.
     pub fn all_given(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        self.given.iter().map(|(&key, text)| (key, text.as_str()))
+        let keys = self.given.keys();
+        keys.filter_map(|&key| Some((key, self.shown(key)?)))
+    }
+
+    /// Returns the value of an explicitly set key in the form that may be shown.
+    pub(crate) fn shown(&self, name: &str) -> Option<&str> {
+        let text = self.given(name)?;
+        let is_secret = object_store::is_secret_address(name, text);
+        Some(if is_secret { "[hidden]" } else { text })
     }
 
     /// Returns the value of a key if it was explicitly set.

@@ -43,8 +43,21 @@ pub(super) const REMOTE_KEYS: &[Key] = &[
         "remote.storage.endpoint",
         Kind::Text,
         None,
-        "The address of an S3 service other than Amazon's, such as `https://s3.example.com:9000`. \
-         Requests then have the bucket in their path.",
+        "The address of an S3 service other than Amazon's, such as `https://s3.example.com:9000`.",
+    ),
+    key(
+        "remote.storage.addressing",
+        Kind::Choice(&["auto", "path", "virtual"]),
+        Some("auto"),
+        "Whether requests have the bucket in their `path`, or in a `virtual` host name. `auto` \
+         uses the path with `remote.storage.endpoint`, and for a bucket with a dot in its name.",
+    ),
+    key(
+        "remote.storage.proxy",
+        Kind::Text,
+        None,
+        "An HTTP proxy that opens tunnels to S3 and to STS, as `http://host:port` or \
+         `http://user:password@host:port`. Variables such as `HTTPS_PROXY` have no effect.",
     ),
     key(
         "remote.storage.region",

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Release};
@@ -16,6 +16,9 @@ use crate::request::{Listing, Page, Range, Request, Response, random_name};
 
 /// As in S3.
 const PAGE_LENGTH_MAX: usize = if cfg!(test) { 3 } else { 1_000 };
+
+/// Objects have the same records as segments, and so the same permissions.
+const PERMISSIONS: u32 = 0o640;
 
 /// Files are written in the root under this prefix, and then renamed.
 const TEMPORARY_PREFIX: &str = ".upload-";
@@ -87,7 +90,7 @@ impl Directory {
         let was_mounted = self.was_mounted.load(Acquire);
         if self.root.join(cluster).try_exists()? {
             self.was_mounted.store(true, Release);
-        } else if is_in_tier(request) || (matches!(request, Request::Put { .. }) && was_mounted) {
+        } else if request.is_in_tier() || (matches!(request, Request::Put { .. }) && was_mounted) {
             return Err(io::Error::other("the cluster's directory is missing"));
         }
         Ok(())
@@ -101,13 +104,17 @@ impl Directory {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             Err(error) => return Err(error),
         }
-        if !is_in_tier(request) {
+        if !request.is_in_tier() {
             self.remove_abandoned();
         }
         let temporary = self
             .root
             .join(format!("{TEMPORARY_PREFIX}{}", random_name()));
-        let mut file = File::create_new(&temporary)?;
+        let mut file = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(PERMISSIONS)
+            .open(&temporary)?;
         let written = (parts.iter().try_for_each(|part| file.write_all(part)))
             .and_then(|()| file.sync_data())
             // The first check may have preceded an unmount, which the open file now prevents.
@@ -193,11 +200,6 @@ impl Directory {
         let parents = path.ancestors().skip(1);
         parents.take_while(|&it| it != self.root && it.starts_with(&self.root))
     }
-}
-
-/// Returns whether a request is for something deeper than a claim, `<cluster ID>/claims/<name>`.
-fn is_in_tier(request: &Request) -> bool {
-    request.name().matches('/').count() > 2
 }
 
 fn get(path: &Path, range: Range, buffer: &mut Vec<u8>) -> io::Result<Bytes> {

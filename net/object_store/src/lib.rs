@@ -23,5 +23,5 @@ pub use error::{Cause, Error};
 pub use metrics::{Counters, Metrics};
 pub use probe::probe;
 pub use request::{Backend, Listing, Operation, Page, Range, Request, Response};
-pub use settings::{InvalidSettings, S3Settings, Settings};
+pub use settings::{InvalidSettings, S3Settings, Settings, is_secret_address};
 pub use store::Store;

@@ -1,21 +1,42 @@
 //! Tries every operation on a store, for `riverrun doctor`.
 
 use bytes::Bytes;
+use types::ByteCount;
 
 use crate::client::Client;
 use crate::error::{Cause, Error};
 use crate::request::{Listing, Operation, Range, Request, Response, random_name};
 use crate::settings::Settings;
 
-const CONTENT: &[u8] = b"riverrun doctor";
+/// A small object goes first, so that a mistake in the settings shows at once on a slow network.
+const SMALL_SIZE: usize = 16;
 
 /// A store may fail single requests although it works.
 const ATTEMPTS_MAX: usize = 3;
 
-/// Writes, reads, lists and deletes an object, and returns the first operation that goes wrong.
-/// This blocks, and needs no shard.
-pub fn probe(settings: &Settings) -> Result<(), (Operation, Error)> {
-    let client = Client::new(settings);
+const KEEPS_VERSIONS: &str = "the bucket has versioning, and each renewal of the claim will leave \
+    a version and a delete marker, which slow listings down; allow s3:DeleteObjectVersion for \
+    claims, or add lifecycle rules that remove both";
+
+/// Writes, reads, lists and deletes a small object and one of `size`. Returns a warning, if there
+/// is one, or else the first operation that goes wrong. This blocks, and needs no shard.
+pub fn probe(
+    settings: &Settings,
+    size: ByteCount,
+) -> Result<Option<&'static str>, (Operation, Error)> {
+    let mut keeps_versions = false;
+    for size in [SMALL_SIZE, size.as_usize().max(SMALL_SIZE)] {
+        let mut content = vec![0; size];
+        aws_lc_rs::rand::fill(&mut content).expect("the kernel has random numbers");
+        // The previous client would take the removal of its directory for an unmount.
+        let client = Client::new(settings);
+        try_object(&client, &content.into())?;
+        keeps_versions |= matches!(client, Client::S3(bucket) if bucket.keeps_versions());
+    }
+    Ok(keeps_versions.then_some(KEEPS_VERSIONS))
+}
+
+fn try_object(client: &Client, content: &Bytes) -> Result<(), (Operation, Error)> {
     let execute = |request: &Request| {
         let is_final = |result: &Result<_, Error>| {
             result.as_ref().err().and_then(Error::cause) != Some(Cause::Unavailable)
@@ -39,12 +60,11 @@ pub fn probe(settings: &Settings) -> Result<(), (Operation, Error)> {
     let prefix = format!("doctor/{}/", random_name());
     let key = || format!("{prefix}probe");
     let get = |range| Request::Get { key: key(), range };
-    let read = |range, wanted: &'static [u8]| {
-        expect(get(range), &|result| {
-            *result == Ok(Response::Bytes(wanted.into()))
-        })
+    let read = |range, wanted: Bytes| {
+        let wanted = Ok(Response::Bytes(wanted));
+        expect(get(range), &|result| *result == wanted)
     };
-    let parts = vec![Bytes::from_static(CONTENT)];
+    let parts = vec![content.clone()];
     expect(Request::Put { key: key(), parts }, &Result::is_ok)?;
     let list = Request::List {
         prefix: prefix.clone(),
@@ -56,9 +76,14 @@ pub fn probe(settings: &Settings) -> Result<(), (Operation, Error)> {
             position: 5,
             size: 3,
         },
-        b"run",
+        content.slice(5..8),
     )
-    .and_then(|()| read(Range::Last(1_000), CONTENT))
+    .and_then(|()| {
+        read(
+            Range::Last(ByteCount::of(content).0 + 1_000),
+            content.clone(),
+        )
+    })
     .and_then(|()| {
         expect(
             list,

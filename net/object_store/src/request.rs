@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use types::ByteCount;
 
 use crate::error::Error;
 
@@ -115,6 +116,19 @@ impl Request {
         match self {
             Self::Put { key, .. } | Self::Get { key, .. } | Self::Delete { key } => key,
             Self::List { prefix, .. } => prefix,
+        }
+    }
+
+    /// Returns whether this is for something deeper than a claim, `<cluster ID>/claims/<name>`.
+    pub(crate) fn is_in_tier(&self) -> bool {
+        self.name().matches('/').count() > 2
+    }
+
+    /// Returns the size of the object that a put stores, and otherwise zero.
+    pub(crate) fn payload_size(&self) -> u64 {
+        match self {
+            Self::Put { parts, .. } => parts.iter().map(|it| ByteCount::of(it).0).sum(),
+            _ => 0,
         }
     }
 }

@@ -1,12 +1,16 @@
 //! The `remote.storage.*` keys of a node, which name a store.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
+use ureq::Proxy;
 use ureq::http::Uri;
 
 const URL: &str = "remote.storage.url";
 const ENDPOINT: &str = "remote.storage.endpoint";
+const ADDRESSING: &str = "remote.storage.addressing";
+const PROXY: &str = "remote.storage.proxy";
 const REGION: &str = "remote.storage.region";
 const SOURCE: &str = "remote.storage.credentials.source";
 const FILE: &str = "remote.storage.credentials.file";
@@ -23,6 +27,7 @@ pub enum Settings {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct S3Settings {
+    pub(crate) bucket: String,
     /// The HTTP address of the bucket, without a final slash.
     pub(crate) bucket_url: String,
     /// Empty, or with a final slash.
@@ -30,6 +35,8 @@ pub struct S3Settings {
     pub(crate) region: String,
     pub(crate) source: Source,
     pub(crate) truststore: Option<String>,
+    /// Its `Debug` omits the password.
+    pub(crate) proxy: Option<Proxy>,
 }
 
 /// The one source of credentials. There is no fallback to another.
@@ -66,7 +73,7 @@ impl Settings {
         let root =
             root.ok_or_else(|| invalid(URL, "must be s3://bucket/prefix or file:///path"))?;
         // Records would otherwise go to a local directory while the operator expects them in a bucket.
-        match [ENDPOINT, REGION, FILE, TRUSTSTORE]
+        match [ENDPOINT, PROXY, REGION, FILE, TRUSTSTORE]
             .into_iter()
             .find(|key| get(key).is_some())
         {
@@ -98,23 +105,8 @@ impl S3Settings {
                 "must name the region of the bucket, such as us-east-1",
             )
         })?;
-        let domain = match region.split('-').next() {
-            Some("cn") => "amazonaws.com.cn",
-            Some("eusc") => "amazonaws.eu",
-            _ => "amazonaws.com",
-        };
-        let bucket_url = match get(ENDPOINT).map(|it| it.trim_end_matches('/')) {
-            Some(endpoint) if is_endpoint(endpoint) => format!("{endpoint}/{bucket}"),
-            Some(_) => {
-                return Err(invalid(
-                    ENDPOINT,
-                    "must be http://host:port or https://host:port",
-                ));
-            }
-            // Amazon's certificates do not cover a host name with further dots.
-            None if bucket.contains('.') => format!("https://s3.{region}.{domain}/{bucket}"),
-            None => format!("https://{bucket}.s3.{region}.{domain}"),
-        };
+        let bucket_url = bucket_url(bucket, region, get)?;
+        let proxy = get(PROXY).map(proxy).transpose()?;
         let source = match (get(SOURCE).unwrap_or("static"), get(FILE)) {
             ("static", Some(path)) => Source::File(path.into()),
             ("static", None) => Source::Environment,
@@ -130,13 +122,71 @@ impl S3Settings {
             }
         };
         Ok(Self {
+            bucket: bucket.to_owned(),
             bucket_url,
             prefix,
             region: region.to_owned(),
             source,
             truststore: get(TRUSTSTORE).map(str::to_owned),
+            proxy,
         })
     }
+}
+
+fn bucket_url<'a>(
+    bucket: &str,
+    region: &str,
+    get: &dyn Fn(&str) -> Option<&'a str>,
+) -> Result<String, InvalidSettings> {
+    let domain = match region.split('-').next() {
+        Some("cn") => "amazonaws.com.cn",
+        Some("eusc") => "amazonaws.eu",
+        _ => "amazonaws.com",
+    };
+    let amazon = format!("https://s3.{region}.{domain}");
+    let endpoint = get(ENDPOINT).map_or(&*amazon, |it| it.trim_end_matches('/'));
+    let (Some(host), Some((scheme, authority))) = (host_of(endpoint), endpoint.split_once("://"))
+    else {
+        let reason = "must be http://host:port or https://host:port";
+        return Err(invalid(ENDPOINT, reason));
+    };
+    let is_virtual = match get(ADDRESSING).map(str::to_ascii_lowercase).as_deref() {
+        // Amazon's certificates do not cover a host name with further dots.
+        None | Some("auto") => get(ENDPOINT).is_none() && !bucket.contains('.'),
+        Some("path") => false,
+        Some("virtual") if host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok() => {
+            let reason = "cannot be virtual, because remote.storage.endpoint has an IP address";
+            return Err(invalid(ADDRESSING, reason));
+        }
+        Some("virtual") => true,
+        Some(_) => return Err(invalid(ADDRESSING, "must be auto, path or virtual")),
+    };
+    Ok(if is_virtual {
+        format!("{scheme}://{bucket}.{authority}")
+    } else {
+        format!("{endpoint}/{bucket}")
+    })
+}
+
+fn proxy(text: &str) -> Result<Proxy, InvalidSettings> {
+    let is_valid = |rest: &str| {
+        let (login, address) = rest.rsplit_once('@').unwrap_or(("", rest));
+        // With one of these, a part of the password would become the host.
+        !login.contains(['/', '?', '#']) && host_of(&format!("http://{address}")).is_some()
+    };
+    let rest = text.trim_end_matches('/').strip_prefix("http://");
+    let proxy = rest
+        .filter(|it| is_valid(it))
+        .and_then(|_| Proxy::new(text).ok());
+    let reason =
+        "must be http://host:port or http://user:password@host:port, with percent-encoding";
+    proxy.ok_or_else(|| invalid(PROXY, reason))
+}
+
+/// Returns whether the value of a key is an address that may have a password or a token in it.
+pub fn is_secret_address(key: &str, value: &str) -> bool {
+    let is_path = key == URL && tls::file_of_url(value.trim()).is_some_and(|it| it.is_absolute());
+    [URL, ENDPOINT, PROXY].contains(&key) && !is_path && value.contains(['@', '?', '#'])
 }
 
 /// Shows where the objects are.
@@ -159,14 +209,13 @@ fn is_plain(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && name.bytes().all(is_allowed)
 }
 
-fn is_endpoint(text: &str) -> bool {
+/// Returns the host of an HTTP address that has only a host and a port.
+fn host_of(text: &str) -> Option<String> {
     let authority = text
         .strip_prefix("http://")
-        .or_else(|| text.strip_prefix("https://"));
-    let is_valid = |uri: Uri| {
-        let has_port = uri.port_u16().is_some() || uri.host() == authority;
-        has_port && uri.host().is_some_and(|host| !host.is_empty())
-    };
-    authority.is_some_and(|it| !it.contains(['@', '/', '?', '#']))
-        && text.parse().is_ok_and(is_valid)
+        .or_else(|| text.strip_prefix("https://"))
+        .filter(|it| !it.contains(['@', '/', '?', '#']))?;
+    let uri: Uri = text.parse().ok()?;
+    let host = uri.host().filter(|it| !it.is_empty())?;
+    (uri.port_u16().is_some() || host == authority).then(|| host.to_owned())
 }

@@ -177,10 +177,7 @@ impl Store {
             Operation::List => &inner.lists,
             Operation::Delete => &inner.deletes,
         };
-        let sent: usize = match &request {
-            Request::Put { parts, .. } => parts.iter().map(Bytes::len).sum(),
-            _ => 0,
-        };
+        let sent = request.payload_size();
         let (_running, pause) = lane.admit().await;
         let started = runtime::now();
         let result = runtime::timeout(TIMEOUT, inner.backend.execute(request)).await;
@@ -197,7 +194,7 @@ impl Store {
                     counters.succeeded += 1;
                     counters.bytes += match response {
                         Response::Bytes(bytes) => ByteCount::of(bytes).0,
-                        Response::Done | Response::Page(_) => ByteCount::from(sent).0,
+                        Response::Done | Response::Page(_) => sent,
                     };
                 }
                 Err(Error::Missing) => counters.missing += 1,

@@ -1,4 +1,5 @@
-//! A blocking HTTP client for identity providers and object stores. It follows no redirects and uses no proxy.
+//! A blocking HTTP client for identity providers and object stores. It follows no redirects, and
+//! ignores the proxy variables of the environment.
 
 use std::io::{self, Read as _, Write as _};
 use std::path::PathBuf;
@@ -11,10 +12,10 @@ use ureq::http::{Response, Uri};
 use ureq::typestate::AgentScope;
 use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver};
 use ureq::unversioned::transport::{
-    Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, TcpConnector,
-    Transport, TransportAdapter,
+    Buffers, ConnectProxyConnector, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout,
+    TcpConnector, Transport, TransportAdapter,
 };
-use ureq::{Agent, Body};
+use ureq::{Agent, Body, Proxy};
 
 use crate::client::{ClientStream, ClientTls};
 use crate::error::{Error, explain};
@@ -47,23 +48,28 @@ fn has_scheme(url: &str, scheme: &str) -> bool {
 }
 
 /// Creates an agent that returns responses of every status. It speaks HTTPS only if it has settings,
-/// whose stores are read now. The host name is always verified.
+/// whose stores are read now. The host name is always verified, also through a `proxy`, which is
+/// asked for a tunnel.
 ///
 /// The host is looked up for each new connection. That takes a thread only with `timeout_resolve`.
 pub fn http_agent(
     config: ConfigBuilder<AgentScope>,
     settings: Option<&Settings>,
+    proxy: Option<Proxy>,
 ) -> Result<Agent, Error> {
     let tls = settings.map(|settings| {
         let mut settings = settings.clone();
         settings.verifies_host = true;
         ClientTls::new(&settings)
     });
-    let connector = HostConnector(DefaultResolver::default()).chain(TlsConnector(tls.transpose()?));
+    let connector =
+        ().chain(ConnectProxyConnector::default())
+            .chain(HostConnector(DefaultResolver::default()))
+            .chain(TlsConnector(tls.transpose()?));
     let config = config
         .max_redirects(0)
         .http_status_as_error(false)
-        .proxy(None);
+        .proxy(proxy);
     Ok(Agent::with_parts(config.build(), connector, NoLookup))
 }
 
@@ -83,7 +89,11 @@ impl HttpClient {
             .timeout_resolve(Some(TIMEOUT))
             .max_idle_connections(0);
         Ok(Self {
-            agent: http_agent(config, has_scheme(url, "https://").then_some(settings))?,
+            agent: http_agent(
+                config,
+                has_scheme(url, "https://").then_some(settings),
+                None,
+            )?,
             url: url.into(),
         })
     }
@@ -108,15 +118,23 @@ impl std::fmt::Debug for HttpClient {
     }
 }
 
+/// Converts the error of a request. The result quotes neither the URL nor the response.
+pub fn explain_http(error: ureq::Error) -> io::Error {
+    match error {
+        ureq::Error::BadUri(_) => io::Error::other("the URL is not valid"),
+        ureq::Error::Protocol(_) => io::Error::other("the response is not valid HTTP"),
+        other => explain(other.into_io()),
+    }
+}
+
 fn body(response: Result<Response<Body>, ureq::Error>) -> io::Result<Vec<u8>> {
-    let to_io = |error: ureq::Error| explain(error.into_io());
-    let mut response = response.map_err(to_io)?;
+    let mut response = response.map_err(explain_http)?;
     if response.status() != 200 {
         let reason = format!("the server responded with status {}", response.status());
         return Err(io::Error::other(reason));
     }
     let body = response.body_mut().with_config().limit(BODY_SIZE_MAX);
-    body.read_to_vec().map_err(to_io)
+    body.read_to_vec().map_err(explain_http)
 }
 
 /// Leaves the lookup to [`HostConnector`], because ureq asks its resolver for every request, even if
@@ -135,18 +153,21 @@ impl Resolver for NoLookup {
     }
 }
 
-/// Looks up the host, and connects to it over TCP.
+/// Looks up the host, and connects to it over TCP, unless there is a tunnel to it.
 #[derive(Debug)]
 struct HostConnector<R>(R);
 
-impl<R: Resolver> Connector<()> for HostConnector<R> {
-    type Out = <TcpConnector as Connector<()>>::Out;
+impl<R: Resolver, T: Transport> Connector<T> for HostConnector<R> {
+    type Out = <TcpConnector as Connector<T>>::Out;
 
     fn connect(
         &self,
         details: &ConnectionDetails<'_>,
-        chained: Option<()>,
+        chained: Option<T>,
     ) -> Result<Option<Self::Out>, ureq::Error> {
+        if chained.is_some() {
+            return TcpConnector::default().connect(details, chained);
+        }
         // With a time limit, ureq starts a thread for the lookup, and panics if it cannot.
         let limit = if details.config.timeouts().resolve.is_some() {
             details.timeout
@@ -249,6 +270,12 @@ mod tests {
             self.0.lock().unwrap().push(timeout.not_zero().is_some());
             DefaultResolver::default().resolve(uri, config, timeout)
         }
+    }
+
+    #[test]
+    fn an_error_does_not_quote_the_url() {
+        let error = explain_http(ureq::Error::BadUri("//user:hunter2@host".to_owned()));
+        assert_eq!(error.to_string(), "the URL is not valid");
     }
 
     #[test]

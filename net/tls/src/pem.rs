@@ -6,6 +6,7 @@ use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::pki_types::PrivateKeyDer;
 use types::Secret;
 
+use crate::cost::Budget;
 use crate::entries::Entries;
 use crate::pkcs12;
 
@@ -15,6 +16,7 @@ const DASHES: &str = "-----";
 /// Parses PEM text. Keys are skipped if `passwords` is `None`, and so is text between the sections.
 pub(crate) fn parse(text: &str, passwords: Option<&[Secret]>) -> Result<Entries, String> {
     let mut entries = Entries::default();
+    let mut budget = Budget::default();
     for section in text.split(BEGIN).skip(1) {
         let (label, rest) = section.split_once(DASHES).unwrap_or_default();
         let body = rest.split_once("-----END ").map(|(body, _)| body);
@@ -24,7 +26,7 @@ pub(crate) fn parse(text: &str, passwords: Option<&[Secret]>) -> Result<Entries,
                 entries.certificates.push(decode(body)?.into());
             }
             (label, Some(passwords)) if label.ends_with("PRIVATE KEY") => {
-                entries.keys.push(key(label, body, passwords)?);
+                entries.keys.push(key(label, body, passwords, &mut budget)?);
             }
             _ => {}
         }
@@ -41,7 +43,12 @@ fn decode(body: &str) -> Result<Vec<u8>, String> {
     decoded.map_err(|_| "a PEM section is not valid Base64".to_owned())
 }
 
-fn key(label: &str, body: &str, passwords: &[Secret]) -> Result<PrivateKeyDer<'static>, String> {
+fn key(
+    label: &str,
+    body: &str,
+    passwords: &[Secret],
+    budget: &mut Budget,
+) -> Result<PrivateKeyDer<'static>, String> {
     const CONVERT: &str = "convert it with `openssl pkcs8 -topk8 -in KEY -out NEW`";
     if body.contains("DEK-Info") {
         return Err(format!(
@@ -57,6 +64,7 @@ fn key(label: &str, body: &str, passwords: &[Secret]) -> Result<PrivateKeyDer<'s
             Err("the key is encrypted, but ssl.key.password is not set".to_owned())
         }
         "ENCRYPTED PRIVATE KEY" => {
+            budget.charge(&der)?;
             let found = passwords.iter().find_map(|it| decrypt(&der, it.expose()));
             let key = found.ok_or_else(|| {
                 format!(

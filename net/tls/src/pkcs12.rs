@@ -5,6 +5,7 @@ use p12_keystore::{CertificateBag, Pkcs12Archive};
 use rustls::pki_types::PrivateKeyDer;
 use types::Secret;
 
+use crate::cost::Budget;
 use crate::der::{children, content, sequence, tagged};
 use crate::entries::{Entries, Purpose};
 use crate::settings::Store;
@@ -14,6 +15,7 @@ const KEY_BAG: &[u8] = b"\x06\x0b\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x0a\x01\x02";
 const VERSION_3: &[u8] = b"\x02\x01\x03";
 
 pub(crate) fn parse(store: &Store, bytes: &[u8], purpose: Purpose) -> Result<Entries, String> {
+    Budget::default().charge(bytes)?;
     let archive = open(store, bytes, purpose)?;
     let has_keys = archive.certs.iter().any(|it| it.local_key_id.is_some());
     // OpenSSL marks no certificate as trusted, so all count in a store without keys.

@@ -31,7 +31,9 @@ impl StoreContents {
             None => Ok(Vec::new()),
             Some(store) => match &store.source {
                 Source::Inline(text) => Ok(text.expose().as_bytes().to_vec()),
-                Source::File(path) => read_file(path).map_err(|reason| store.error(reason)),
+                Source::File(path) => {
+                    read_file(path, SIZE_MAX).map_err(|reason| store.error(reason))
+                }
             },
         };
         Ok(Self {
@@ -41,17 +43,20 @@ impl StoreContents {
     }
 }
 
-fn read_file(path: &Path) -> Result<Vec<u8>, String> {
+/// Reads a regular file of up to `size_max` bytes. This blocks.
+pub fn read_file(path: &Path, size_max: u64) -> Result<Vec<u8>, String> {
     let unreadable = |error: std::io::Error| format!("the file cannot be read: {error}");
     // Opening a pipe could block forever.
     if !path.metadata().map_err(unreadable)?.is_file() {
         return Err("this is not a regular file".to_owned());
     }
     let mut bytes = Vec::new();
-    let mut file = File::open(path).map_err(unreadable)?.take(SIZE_MAX);
+    let mut file = File::open(path).map_err(unreadable)?.take(size_max + 1);
     file.read_to_end(&mut bytes).map_err(unreadable)?;
     if file.limit() == 0 {
-        return Err("the file is too large for a key store or trust store".to_owned());
+        return Err(format!(
+            "the file is too large: the limit is {size_max} bytes"
+        ));
     }
     Ok(bytes)
 }

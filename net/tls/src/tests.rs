@@ -213,6 +213,7 @@ openssl pkcs12 -export -inkey key -in cert -out old.p12 $P \
   -keypbe PBE-SHA1-3DES -certpbe PBE-SHA1-3DES -macalg sha1
 openssl pkcs8 -topk8 -in key $P | cat - cert > pbes2.pem
 openssl pkcs8 -topk8 -in key -v1 PBE-SHA1-3DES $P | cat cert - > 3des.pem
+openssl pkcs8 -topk8 -in key -scrypt $P | cat - cert > scrypt.pem
 openssl ec -in key | cat - cert > sec1.pem
 openssl ec -in key -aes128 $P | cat - cert > traditional.pem
 openssl req -x509 -key key -utf8 -multivalue-rdn -outform DER -out name.der \
@@ -252,6 +253,7 @@ fn stores_are_recognized_by_content_and_errors_name_the_file() {
         ("pbes2.pem", "s3cret", ""),
         ("3des.pem", "s3cret", ""),
         ("sec1.pem", "", ""),
+        ("scrypt.pem", "s3cret", ""),
         ("new.p12", "s3cret ", "ssl.keystore.password is wrong"),
         ("pbes2.pem", "s3cret!", "ssl.key.password is wrong"),
         ("3des.pem", "s3cret!", "ssl.key.password is wrong"),
@@ -365,6 +367,43 @@ fn an_identity_provider_must_have_a_trusted_certificate_for_its_name() {
     assert!(misnamed.contains("is not for the host name"), "{misnamed}");
     let foreign = get(&Authority::new("Other").unwrap(), "localhost").unwrap_err();
     assert!(foreign.contains("is not in the trust store"), "{foreign}");
+}
+
+#[test]
+fn a_tunnel_through_a_proxy_verifies_the_server_behind_it() {
+    let root = Authority::new("Root").unwrap();
+    let port = serve_https(listener(&root, ClientAuth::None));
+    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+    let tunnel = || {
+        let mut client = proxy.accept().unwrap().0;
+        let lines = io::BufRead::lines(io::BufReader::new(&client)).map(Result::unwrap);
+        let head: Vec<_> = lines.take_while(|it| !it.is_empty()).collect();
+        let server = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| io::copy(&mut &server, &mut &client));
+            io::copy(&mut &client, &mut &server).ok();
+            server.shutdown(std::net::Shutdown::Both).ok();
+        });
+        head[0].clone()
+    };
+    let settings = settings(&stores(None, &root)).unwrap();
+    let address = ureq::Proxy::new(&format!("http://{}", proxy.local_addr().unwrap())).ok();
+    let config = ureq::Agent::config_builder().max_idle_connections(0);
+    let agent = crate::http_agent(config, Some(&settings), address).unwrap();
+    for (host, want) in [
+        ("localhost", "keys"),
+        ("127.0.0.1", "is not for the host name"),
+    ] {
+        std::thread::scope(|scope| {
+            let line = scope.spawn(tunnel);
+            let response = agent.get(format!("https://{host}:1/")).call();
+            let body = response.and_then(|it| it.into_body().read_to_string());
+            let text = body.unwrap_or_else(|it| crate::explain_http(it).to_string());
+            assert!(text.contains(want), "{text}");
+            assert_eq!(line.join().unwrap(), format!("CONNECT {host}:1 HTTP/1.1"));
+        });
+    }
 }
 
 /// Runs a shell script in a new directory.

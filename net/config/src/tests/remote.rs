@@ -101,3 +101,28 @@ fn a_rate_can_be_set_in_the_file_and_at_runtime() {
     let checked = Schema::new(Arc::new(node)).check(ResourceKind::Broker, key, "7");
     assert_eq!(checked.as_deref(), Ok("7"));
 }
+
+#[test]
+fn an_address_that_may_have_a_password_is_hidden_even_if_the_feature_is_disabled() {
+    for (key, value, is_hidden) in [
+        ("remote.storage.endpoint", "http://key:hunter2@store", true),
+        (
+            "remote.storage.endpoint",
+            "http://store?token=hunter2",
+            true,
+        ),
+        ("remote.storage.url", "s3://key:hunter2@bucket", true),
+        ("remote.storage.url", "file://user:hunter2@host/a", true),
+        ("remote.storage.proxy", "http://user:hunter2@proxy:1", true),
+        ("remote.storage.proxy", "http://proxy:1", false),
+        ("remote.storage.url", "file:///mnt/a@b", false),
+    ] {
+        let node = NodeConfig::parse("", &[format!("{key}={value}")]).unwrap();
+        let want = if is_hidden { "[hidden]" } else { value };
+        assert_eq!(node.all_given().collect::<Vec<_>>(), [(key, want)]);
+        let entries = crate::describe::describe_broker(&node, &Image::empty(), 1);
+        let entry = entries.iter().find(|it| it.name == key).unwrap();
+        assert_eq!(entry.value.as_deref(), Some(want));
+        assert!(!format!("{entries:?}").contains("hunter2"));
+    }
+}

@@ -1,16 +1,16 @@
-//! The persistent HTTP connections to a store and to its source of credentials.
+//! The persistent HTTP connections to a store, or to its source of credentials.
 
 use std::io::{self, Read as _};
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
 use types::ByteCount;
 use ureq::http::{Request, Response};
-use ureq::{Agent, AsSendBody};
+use ureq::{Agent, AsSendBody, Proxy};
 
 use crate::request::TIMEOUT;
-use crate::settings::{S3Settings, Source, TRUSTSTORE};
+use crate::settings::{S3Settings, TRUSTSTORE};
 
 /// A request fails after this long without progress.
 const STALL_MAX: Duration = Duration::from_secs(10);
@@ -19,21 +19,24 @@ const STALL_MAX: Duration = Duration::from_secs(10);
 /// keys has about 1.3 MiB.
 pub(super) const DOCUMENT_SIZE_MAX: u64 = 4 << 20;
 
-/// Clones share the connections.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Connections {
-    settings: S3Settings,
+    truststore: Option<String>,
+    proxy: Option<Proxy>,
     idle_max: usize,
-    /// Created by the first request, because it reads the trust store.
-    agent: Arc<OnceLock<Agent>>,
+    http: OnceLock<Agent>,
+    /// Created by the first request that needs it, because it reads the trust store.
+    https: OnceLock<Agent>,
 }
 
 impl Connections {
-    pub(super) fn new(settings: &S3Settings, idle_max: usize) -> Self {
+    pub(super) fn new(settings: &S3Settings, proxy: Option<Proxy>, idle_max: usize) -> Self {
         Self {
-            settings: settings.clone(),
+            truststore: settings.truststore.clone(),
+            proxy,
             idle_max,
-            agent: Arc::default(),
+            http: OnceLock::new(),
+            https: OnceLock::new(),
         }
     }
 
@@ -45,10 +48,9 @@ impl Connections {
         size_max: u64,
         buffer: &mut Vec<u8>,
     ) -> io::Result<Response<Bytes>> {
-        let response = self.agent()?.run(request);
-        let (head, body) = response
-            .map_err(|it| tls::explain(it.into_io()))?
-            .into_parts();
+        let needs_tls = request.uri().scheme_str() == Some("https");
+        let response = self.agent(needs_tls)?.run(request);
+        let (head, body) = response.map_err(tls::explain_http)?.into_parts();
         let size = body.content_length().unwrap_or(0).min(size_max);
         let mut error = Vec::new();
         let bytes = if head.status.is_success() {
@@ -61,8 +63,9 @@ impl Connections {
         Ok(Response::from_parts(head, std::mem::take(bytes).into()))
     }
 
-    fn agent(&self) -> io::Result<&Agent> {
-        if let Some(agent) = self.agent.get() {
+    fn agent(&self, needs_tls: bool) -> io::Result<&Agent> {
+        let cell = if needs_tls { &self.https } else { &self.http };
+        if let Some(agent) = cell.get() {
             return Ok(agent);
         }
         let config = Agent::config_builder()
@@ -72,21 +75,14 @@ impl Connections {
             .timeout_per_write(Some(STALL_MAX))
             .max_idle_connections(self.idle_max)
             .max_idle_connections_per_host(self.idle_max);
-        let S3Settings {
-            bucket_url,
-            source,
-            truststore,
-            ..
-        } = &self.settings;
-        let needs_tls = bucket_url.starts_with("https:")
-            || matches!(source, Source::WebIdentity | Source::Container);
         let key = "ssl.truststore.location";
-        let tls =
-            tls::Settings::from_properties(|name| truststore.as_deref().filter(|_| name == key));
-        let agent = tls.and_then(|tls| tls::http_agent(config, needs_tls.then_some(&tls)));
+        let truststore = self.truststore.as_deref();
+        let tls = tls::Settings::from_properties(|name| truststore.filter(|_| name == key));
+        let proxy = self.proxy.clone();
+        let agent = tls.and_then(|tls| tls::http_agent(config, needs_tls.then_some(&tls), proxy));
         let agent =
             agent.map_err(|it| io::Error::other(it.to_string().replace(key, TRUSTSTORE)))?;
-        Ok(self.agent.get_or_init(|| agent))
+        Ok(cell.get_or_init(|| agent))
     }
 }
 

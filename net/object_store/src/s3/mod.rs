@@ -2,8 +2,11 @@
 
 mod bucket;
 mod connections;
+mod cursor;
+mod redirect;
 mod responses;
 mod signer;
+mod versions;
 
 pub(crate) use bucket::Bucket;
 #[cfg(test)]

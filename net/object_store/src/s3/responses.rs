@@ -1,7 +1,8 @@
 //! Interprets the responses of S3.
 //!
-//! A missing object and the end of a listing lead to deletions and to errors for consumers. Both are
-//! therefore reported only if the store says so explicitly, and never for a proxy's error page.
+//! A stored object, a missing one, the end of an object and the end of a listing lead to deletions
+//! and to errors for consumers. A gateway may send a page of its own with any status, so none of
+//! these is concluded from the status alone.
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -9,11 +10,17 @@ use serde::de::DeserializeOwned;
 use types::ByteCount;
 use ureq::http;
 
-use crate::error::{Cause, Error};
-use crate::request::{Listing, Page, Range, Request, Response};
+use crate::error::{Cause, Error, quoted};
+use crate::request::{Range, Request, Response};
 
-/// The number of characters of a server's explanation that are kept.
-const EXPLANATION_LENGTH_MAX: usize = 300;
+pub(super) type HttpResponse = http::Response<Bytes>;
+
+/// A successful response to a put, a get or a deletion.
+pub(super) enum Outcome {
+    Certain(Response),
+    /// It lacks what Amazon sends, and counts only if a listing [`confirms`] it.
+    Doubtful(Response),
+}
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -24,87 +31,128 @@ struct ErrorDocument {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct ListBucketResult {
+pub(super) struct ListBucketResult {
+    prefix: Option<String>,
     is_truncated: bool,
-    next_continuation_token: Option<String>,
+    pub(super) next_continuation_token: Option<String>,
     #[serde(default)]
-    contents: Vec<Entry>,
+    pub(super) contents: Vec<Entry>,
     #[serde(default)]
-    common_prefixes: Vec<Entry>,
+    pub(super) common_prefixes: Vec<Entry>,
 }
 
 #[derive(Deserialize)]
-struct Entry {
+pub(super) struct Entry {
     #[serde(rename = "Key", alias = "Prefix")]
-    name: String,
+    pub(super) name: String,
+    #[serde(rename = "Size")]
+    size: Option<u64>,
 }
 
-/// Returns the result of a request to a store whose keys start with `root`.
-pub(super) fn interpret(
-    request: &Request,
-    root: &str,
-    response: &http::Response<Bytes>,
-) -> Result<Response, Error> {
+/// Interprets the response to a request for one object.
+pub(super) fn interpret(request: &Request, response: &HttpResponse) -> Result<Outcome, Error> {
     let (status, body) = (response.status().as_u16(), response.body());
+    let is_blank = || body.trim_ascii().is_empty();
     match (request, status) {
-        (Request::Put { .. }, 200) | (Request::Delete { .. }, 200 | 204) => Ok(Response::Done),
-        (Request::Get { range, .. }, 200 | 206) => {
-            // Status 200 comes with the whole object. Amazon responds so if that is empty.
-            let is_range = status == 206 || !matches!(range, Range::At { position: 1.., .. });
-            if !is_range || ByteCount::of(body).0 > range.size() {
-                return Err(Error::failed(
-                    Cause::Endpoint,
-                    "the server has ignored the range of a request",
-                ));
+        (Request::Put { .. }, 200) if is_blank() && header(response, "etag").is_some() => {
+            Ok(Outcome::Certain(Response::Done))
+        }
+        (Request::Delete { .. }, 204) => Ok(Outcome::Certain(Response::Done)),
+        (Request::Get { range, .. }, 206) => part(*range, response),
+        (_, 200) if !error_document(body).code.is_empty() => Err(error(response)),
+        (Request::Put { .. } | Request::Delete { .. }, 200) => {
+            Ok(Outcome::Doubtful(Response::Done))
+        }
+        // This should be the whole object. Amazon responds so if that is empty.
+        (Request::Get { range, .. }, 200) => {
+            if matches!(range, Range::At { position: 1.., .. })
+                || ByteCount::of(body).0 > range.size()
+            {
+                return Err(invalid("the server has ignored the range of a request"));
             }
-            Ok(Response::Bytes(body.clone()))
+            Ok(Outcome::Doubtful(Response::Bytes(body.clone())))
         }
-        // The object ends before the range.
-        (Request::Get { .. }, 416) => Ok(Response::Bytes(Bytes::new())),
-        (
-            Request::List {
-                prefix,
-                listing,
-                token,
-            },
-            200,
-        ) => {
-            let page = page(body, root, *listing).filter(|page| {
-                let advances = page.next.is_none() || page.next != *token;
-                advances && page.names.iter().all(|name| name.starts_with(prefix))
-            });
-            let invalid = || Error::failed(Cause::Endpoint, "the response is not a valid listing");
-            page.map(Response::Page).ok_or_else(invalid)
+        // The object should end before the range.
+        (Request::Get { .. }, 416) => Ok(Outcome::Doubtful(Response::Bytes(Bytes::new()))),
+        (Request::Get { .. } | Request::Delete { .. }, 404)
+            if error_document(body).code == "NoSuchKey" =>
+        {
+            Err(Error::Missing)
         }
-        _ => Err(error(request, response)),
+        _ => Err(error(response)),
     }
 }
 
-fn page(body: &[u8], root: &str, listing: Listing) -> Option<Page> {
-    let result: ListBucketResult = parse(body)?;
-    let entries = match listing {
-        Listing::Keys => result.contents,
-        Listing::Prefixes => result.common_prefixes,
+/// Checks that a response with status 206 has all that the object has in a range.
+fn part(range: Range, response: &HttpResponse) -> Result<Outcome, Error> {
+    let size = ByteCount::of(response.body()).0;
+    let bytes = Response::Bytes(response.body().clone());
+    let is_right = match header(response, "content-range").and_then(content_range) {
+        Some((sent, length)) => sent == range.within(length) && size == sent.end - sent.start,
+        None if size < range.size() => return Ok(Outcome::Doubtful(bytes)),
+        None => size == range.size(),
     };
-    let relative = |entry: &Entry| entry.name.strip_prefix(root).map(str::to_owned);
-    let next = result.next_continuation_token.filter(|it| !it.is_empty());
-    Some(Page {
-        names: entries.iter().map(relative).collect::<Option<_>>()?,
-        next: if result.is_truncated {
-            Some(next?)
-        } else {
-            None
-        },
-    })
+    if !is_right {
+        return Err(invalid("the response does not have the requested range"));
+    }
+    Ok(Outcome::Certain(bytes))
 }
 
-fn error(request: &Request, response: &http::Response<Bytes>) -> Error {
-    let ErrorDocument { code, message } = parse(response.body()).unwrap_or_default();
+/// Parses `bytes FIRST-LAST/LENGTH` into the positions and the object's length.
+fn content_range(text: &str) -> Option<(std::ops::Range<u64>, u64)> {
+    let (positions, length) = text.strip_prefix("bytes ")?.split_once('/')?;
+    let (first, last) = positions.split_once('-')?;
+    let end = last.parse::<u64>().ok()?.checked_add(1)?;
+    Some((first.parse().ok()?..end, length.parse().ok()?))
+}
+
+/// Returns whether an object's entry in a listing, or its absence, agrees with a doubtful response.
+pub(super) fn confirms(listed: Option<&Entry>, request: &Request, response: &HttpResponse) -> bool {
+    let received = ByteCount::of(response.body()).0;
+    match (request, listed.map(|it| it.size)) {
+        (Request::Delete { .. }, None) => true,
+        (Request::Put { .. }, Some(size)) => size.is_none_or(|it| it == request.payload_size()),
+        (Request::Get { range, .. }, Some(size)) => {
+            let expected = size.map(|it| range.within(it)).map(|it| it.end - it.start);
+            match response.status().as_u16() {
+                200 => size == Some(received),
+                206 => expected.is_none_or(|it| it == received),
+                _ => expected == Some(0),
+            }
+        }
+        _ => false,
+    }
+}
+
+/// Parses a page of the listing of `prefix`. It has a token if and only if more follows.
+pub(super) fn listing(prefix: &str, response: &HttpResponse) -> Result<ListBucketResult, Error> {
+    let result = (response.status() == 200).then(|| parse::<ListBucketResult>(response.body()));
+    let Some(mut result) = result.flatten() else {
+        return Err(error(response));
+    };
+    let token = result.next_continuation_token.take();
+    result.next_continuation_token = token.filter(|it| result.is_truncated && !it.is_empty());
+    // A cache that ignores the query responds with the listing of another prefix.
+    let named = result
+        .prefix
+        .as_deref()
+        .unwrap_or_default()
+        .trim_matches('/');
+    let mut entries = result.contents.iter().chain(&result.common_prefixes);
+    let is_valid = result.is_truncated == result.next_continuation_token.is_some()
+        && (named.is_empty() || named == prefix.trim_matches('/'))
+        && entries.all(|it| it.name.starts_with(prefix));
+    if !is_valid {
+        return Err(invalid("the response is not a valid listing"));
+    }
+    Ok(result)
+}
+
+pub(super) fn error(response: &HttpResponse) -> Error {
+    let ErrorDocument { code, message } = error_document(response.body());
     let status = response.status().as_u16();
     let cause = match (status, code.as_str()) {
-        (404, "NoSuchKey") if matches!(request, Request::Get { .. } | Request::Delete { .. }) => {
-            return Error::Missing;
-        }
+        (200, "") => return invalid("the response has status 200, but is not one of S3"),
         (_, "NoSuchBucket" | "InvalidBucketName") => Cause::Bucket,
         (
             _,
@@ -122,28 +170,37 @@ fn error(request: &Request, response: &http::Response<Bytes>) -> Error {
         ) => Cause::Credentials,
         (_, "InvalidObjectState") => Cause::Archived,
         (_, "RequestTimeTooSkewed") => Cause::Clock,
-        (408 | 429 | 500.., _) | (_, "RequestTimeout" | "TemporaryRedirect") => Cause::Unavailable,
+        (413, _) | (_, "EntityTooLarge") => Cause::TooLarge,
+        (_, "SecondLevelDomainForbidden" | "PathStyleDomainForbidden") => Cause::Endpoint,
+        (408 | 429 | 500.., _) | (_, "RequestTimeout" | "InternalError" | "SlowDown") => {
+            Cause::Unavailable
+        }
         (_, "") => Cause::Endpoint,
         (_, "AccessDenied" | "AllAccessDisabled") => Cause::Permission,
         _ => Cause::Rejected,
     };
-    let region = response.headers().get("x-amz-bucket-region");
-    let region = region
-        .and_then(|it| it.to_str().ok())
-        .filter(|_| cause == Cause::Region);
+    let region = header(response, "x-amz-bucket-region").filter(|_| cause == Cause::Region);
     let region = region
         .map(|it| format!("(the bucket is in {it})"))
         .unwrap_or_default();
     let text = format!("the server responded with status {status} {code} {region} {message}");
-    let words: Vec<&str> = text.split_whitespace().collect();
-    let text = words.join(" ");
-    let shown = text
-        .chars()
-        .filter(|it| !it.is_control())
-        .take(EXPLANATION_LENGTH_MAX);
-    Error::failed(cause, shown.collect::<String>())
+    Error::failed(cause, quoted(&text))
 }
 
-fn parse<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
+pub(super) fn invalid(text: impl Into<String>) -> Error {
+    Error::failed(Cause::Endpoint, text)
+}
+
+/// Returns the value of a header, unless it is empty.
+pub(super) fn header<'a>(response: &'a HttpResponse, name: &str) -> Option<&'a str> {
+    let value = response.headers().get(name)?.to_str().ok();
+    value.filter(|it| !it.is_empty())
+}
+
+fn error_document(body: &[u8]) -> ErrorDocument {
+    parse(body).unwrap_or_default()
+}
+
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
     quick_xml::de::from_str(str::from_utf8(body).ok()?).ok()
 }

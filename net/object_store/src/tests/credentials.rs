@@ -1,8 +1,11 @@
 //! The sources of credentials, against a mock that never opens a socket.
 
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
+use reqsign_core::time::Timestamp;
 use ureq::http::{Request, Response};
 
 use super::support::settings;
@@ -44,8 +47,7 @@ impl reqsign_core::HttpSend for Mock {
     }
 }
 
-/// Signs two requests, and returns the second's access key and the number of calls to the source.
-fn sign(setting: &str, variables: &[(&str, &str)]) -> (Result<String, Error>, usize) {
+fn signer(setting: &str, variables: &[(&str, &str)], http: impl reqsign_core::HttpSend) -> Signer {
     let lines = [
         "url=s3://b",
         "region=us-east-1",
@@ -55,29 +57,37 @@ fn sign(setting: &str, variables: &[(&str, &str)]) -> (Result<String, Error>, us
     let Ok(Settings::S3(settings)) = settings(&lines) else {
         panic!("{setting} is invalid");
     };
-    let mock = Mock::default();
     let variables = variables
         .iter()
         .map(|&(name, value)| (name.to_owned(), value.to_owned()));
-    let signer = Signer::new(&settings, variables, mock.clone());
-    let [_, second] = [(); 2].map(|()| {
-        let (mut head, ()) = Request::get("http://127.0.0.1:1/b/k")
-            .body(())
-            .unwrap()
-            .into_parts();
-        signer.sign(&mut head)?;
-        let key = head.headers["authorization"]
-            .to_str()
-            .unwrap()
-            .split(['=', '/'])
-            .nth(1)
-            .unwrap();
-        assert_eq!(
-            head.headers.contains_key("x-amz-security-token"),
-            key == "issued"
-        );
-        Ok(key.to_owned())
-    });
+    Signer::new(&settings, variables, http)
+}
+
+/// Signs a request, and returns its access key.
+fn access_key(signer: &Signer) -> Result<String, Error> {
+    let (mut head, ()) = Request::get("http://127.0.0.1:1/b/k")
+        .body(())
+        .unwrap()
+        .into_parts();
+    signer.sign(&mut head)?;
+    let key = head.headers["authorization"]
+        .to_str()
+        .unwrap()
+        .split(['=', '/'])
+        .nth(1)
+        .unwrap();
+    assert_eq!(
+        head.headers.contains_key("x-amz-security-token"),
+        key == "issued"
+    );
+    Ok(key.to_owned())
+}
+
+/// Signs two requests, and returns the second's access key and the number of calls to the source.
+fn sign(setting: &str, variables: &[(&str, &str)]) -> (Result<String, Error>, usize) {
+    let mock = Mock::default();
+    let signer = signer(setting, variables, mock.clone());
+    let [_, second] = [(); 2].map(|()| access_key(&signer));
     let calls = mock.0.lock().unwrap().len();
     (second, calls)
 }
@@ -147,4 +157,99 @@ fn a_source_without_credentials_does_not_fall_back_to_another() {
         );
         assert!(!error.to_string().contains("hunter2"));
     }
+}
+
+#[test]
+fn an_empty_session_token_is_not_sent() {
+    let variables = [STATIC[0], STATIC[1], ("AWS_SESSION_TOKEN", "")];
+    let found = sign("credentials.source=static", &variables);
+    assert_eq!(found, (Ok("static".to_owned()), 0));
+}
+
+#[test]
+fn a_file_with_credentials_or_a_token_has_a_limit() {
+    let large = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(large.path(), format!("key:{}", "s".repeat(64 << 10))).unwrap();
+    let large = large.path().to_str().unwrap();
+    for (path, wanted) in [(large, "too large"), ("/dev/null", "not a regular file")] {
+        let variables = [CONTAINER, ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", path)];
+        for setting in [
+            &format!("credentials.file={path}"),
+            "credentials.source=container",
+        ] {
+            let text = sign(setting, &variables).0.unwrap_err().to_string();
+            assert!(text.contains(wanted), "{text}");
+        }
+    }
+}
+
+const CONTAINER: (&str, &str) = ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1:1/");
+
+/// Reports each request, and waits for the status and the body of its response.
+#[derive(Debug)]
+struct Scripted(Sender<()>, Mutex<Receiver<(u16, String)>>);
+
+impl reqsign_core::HttpSend for Scripted {
+    fn http_send(
+        &self,
+        _: Request<Bytes>,
+    ) -> impl Future<Output = reqsign_core::Result<Response<Bytes>>> + Send {
+        self.0.send(()).unwrap();
+        let next = self.1.lock().unwrap().recv_timeout(Duration::from_mins(1));
+        let (status, body) = next.unwrap();
+        let response = Response::builder().status(status).body(body.into());
+        std::future::ready(Ok(response.unwrap()))
+    }
+}
+
+fn scripted() -> (Signer, Receiver<()>, Sender<(u16, String)>) {
+    let ((report, requests), (respond, responses)) = (channel(), channel());
+    let source = Scripted(report, Mutex::new(responses));
+    let signer = signer("credentials.source=container", &[CONTAINER], source);
+    (signer, requests, respond)
+}
+
+fn issued(expiry: &str) -> String {
+    format!(
+        r#"{{"AccessKeyId": "issued", "SecretAccessKey": "hunter2", "Token": "t",
+             "Expiration": "{expiry}"}}"#
+    )
+}
+
+#[test]
+fn an_error_does_not_quote_the_response_of_a_source() {
+    let (signer, _requests, respond) = scripted();
+    let sts = "<E><Error><Code>AccessDenied</Code><Message>hunter2</Message></Error></E>";
+    for (status, body, wanted) in [
+        (203, issued(LATER), "status 203"),
+        (502, "Bad Gateway\nhunter2".to_owned(), "status 502"),
+        (403, sts.to_owned(), "status 403 AccessDenied"),
+        (200, "\"hunter2\"".to_owned(), "credentials response"),
+        (200, issued("hunter2"), "expiration"),
+    ] {
+        respond.send((status, body)).unwrap();
+        let text = access_key(&signer).unwrap_err().to_string();
+        assert!(
+            text.ends_with(wanted) && !text.contains("hunter2"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_source_that_hangs_delays_one_request_while_the_credentials_last() {
+    let (signer, requests, respond) = scripted();
+    let expiry = (Timestamp::now() + Duration::from_secs(110)).format_rfc3339_zulu();
+    respond.send((200, issued(&expiry))).unwrap();
+    let check = || assert_eq!(access_key(&signer).unwrap(), "issued");
+    check();
+    requests.recv().unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(check);
+        requests.recv().unwrap();
+        check();
+        respond.send((504, String::new())).unwrap();
+    });
+    check();
+    assert_eq!(requests.try_iter().count(), 0);
 }

@@ -1,7 +1,10 @@
 //! The directory backend, and the settings.
 
 use std::fs::File;
+use std::os::unix::fs::MetadataExt as _;
 use std::time::SystemTime;
+
+use types::ByteCount;
 
 use super::support::{delete, get, list, put, settings};
 use crate::client::Client;
@@ -35,6 +38,12 @@ fn a_directory_lists_in_pages_and_is_empty_after_the_last_deletion() {
     for key in keys.iter().rev() {
         client.execute(&put(key, &["ab", "", "cde"])).unwrap();
     }
+    let mode = root.path().join("c/e").metadata().unwrap().mode();
+    assert_eq!(
+        mode & 0o777 & !0o640,
+        0,
+        "objects are as private as segments"
+    );
     assert_eq!(listed(&client, "c/", Listing::Keys), keys);
     assert_eq!(
         listed(&client, "c/", Listing::Prefixes),
@@ -60,7 +69,7 @@ fn a_directory_lists_in_pages_and_is_empty_after_the_last_deletion() {
         client.execute(&get("c/e", Range::Last(1))),
         Err(Error::Missing)
     );
-    assert_eq!(probe(&settings), Ok(()));
+    assert_eq!(probe(&settings, ByteCount::mib(1)), Ok(None));
     assert_eq!(root.path().read_dir().unwrap().count(), 0);
 }
 
@@ -155,6 +164,34 @@ fn settings_lead_to_one_address_or_name_the_wrong_key() {
     ] {
         let parsed = settings(&lines.split(' ').collect::<Vec<_>>());
         let found = parsed
+            .map(|it| it.to_string())
+            .map_err(|it| &it.key["remote.storage.".len()..]);
+        assert_eq!(found, wanted.map(str::to_owned), "{lines}");
+    }
+}
+
+#[test]
+fn the_style_of_addresses_and_a_proxy_can_be_chosen() {
+    for (lines, wanted) in [
+        ("addressing=path", Ok("https://s3.r.amazonaws.com/b/")),
+        ("addressing=auto endpoint=https://s:9", Ok("https://s:9/b/")),
+        (
+            "addressing=Virtual endpoint=https://s:9/",
+            Ok("https://b.s:9/"),
+        ),
+        (
+            "addressing=virtual endpoint=http://[::1]",
+            Err("addressing"),
+        ),
+        ("addressing=other", Err("addressing")),
+        ("endpoint=http://s proxy=http://u:p@p:1/", Ok("http://s/b/")),
+        ("proxy=p:1", Err("proxy")),
+        ("proxy=socks5://p:1", Err("proxy")),
+        ("proxy=http://p:99999", Err("proxy")),
+        ("proxy=http://u:1/2@p:1", Err("proxy")),
+    ] {
+        let all = lines.split(' ').chain(["url=s3://b", "region=r"]);
+        let found = settings(&all.collect::<Vec<_>>())
             .map(|it| it.to_string())
             .map_err(|it| &it.key["remote.storage.".len()..]);
         assert_eq!(found, wanted.map(str::to_owned), "{lines}");

@@ -2,6 +2,9 @@
 
 mod credentials;
 mod directory;
+mod evidence;
 mod s3;
+mod server;
+mod services;
 mod store;
 mod support;
