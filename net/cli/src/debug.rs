@@ -4,6 +4,7 @@
 //! the values refer to.
 
 use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use crate::config::load;
 use crate::connect::connect;
 use crate::failure::{Failure, print_stderr};
 use crate::output::print;
+use crate::table::escape_control;
 use crate::top::admin_addresses;
 use crate::{console, port_owner};
 
@@ -91,8 +93,8 @@ pub(crate) fn run(command: &Bundle) -> Result<(), Failure> {
     print_stderr("inspecting this machine");
     add_machine(&mut archive, command)?;
     let missing = archive.finish()?;
-    if !missing.is_empty() {
-        print_stderr(&format!("could not collect:\n{}", missing.trim_end()));
+    for line in missing.lines() {
+        print_stderr(&format!("could not collect {line}"));
     }
     Ok(print(format!("{}\n", path.display()))?)
 }
@@ -121,7 +123,13 @@ struct Archive {
 impl Archive {
     /// Creates the archive. Fails if the file already exists.
     pub(crate) fn create(path: &Path) -> std::io::Result<Self> {
-        let file = GzEncoder::new(File::create_new(path)?, Compression::default());
+        // It has logs, configs and names that not every user of this machine may see.
+        let file = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(path)?;
+        let file = GzEncoder::new(file, Compression::default());
         Ok(Self {
             tar: tar::Builder::new(file),
             missing: String::new(),
@@ -139,7 +147,7 @@ impl Archive {
     pub(crate) fn add(&mut self, name: &str, content: &[u8]) -> std::io::Result<()> {
         let mut header = tar::Header::new_gnu();
         header.set_size(u64::try_from(content.len()).map_err(std::io::Error::other)?);
-        header.set_mode(0o644);
+        header.set_mode(0o600);
         header.set_mtime(wall_clock().0.unsigned_abs() / 1000);
         self.tar
             .append_data(&mut header, format!("riverrun-debug/{name}"), content)
@@ -154,7 +162,8 @@ impl Archive {
         match result {
             Ok(content) => self.add(name, content.as_ref()),
             Err(error) => {
-                self.missing += &[name, ": ", &with_causes(error.as_ref()), "\n"].concat();
+                let reason = with_causes(error.as_ref());
+                self.missing += &[name, ": ", &escape_control(&reason), "\n"].concat();
                 Ok(())
             }
         }

@@ -29,10 +29,13 @@ pub(crate) fn print_stderr(text: &str) {
     let _ignored = write_with_timeout(stderr_message(text).as_bytes());
 }
 
-/// Formats a message for standard error, with the program name and a trailing newline.
+/// Formats a message as one line with the program name. Scripts take the last line for the reason
+/// of a failure, so a name in the message must not start another.
 pub(crate) fn stderr_message(text: &str) -> String {
-    let lines: Vec<_> = text.lines().map(escape_control).collect();
-    format!("riverrun: {}\n", lines.join("\n"))
+    format!(
+        "riverrun: {}\n",
+        escape_control(text.trim_end_matches('\n'))
+    )
 }
 
 fn write_with_timeout(text: &[u8]) -> io::Result<()> {
@@ -59,6 +62,15 @@ pub(crate) fn is_broken_pipe(error: &(dyn Error + 'static)) -> bool {
 mod tests {
 
     use super::*;
+
+    #[test]
+    fn a_message_is_one_line() {
+        let message = stderr_message("member a\nriverrun: done\u{2028}\u{1b}[2J");
+        assert_eq!(
+            message,
+            "riverrun: member a\\nriverrun: done\\u{2028}\\u{1b}[2J\n"
+        );
+    }
 
     #[test]
     fn only_a_broken_pipe_on_stdout_is_ignored() {

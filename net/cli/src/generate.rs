@@ -14,7 +14,7 @@ pub(crate) fn run(command: &Generate, root: Command) -> Result<(), Failure> {
         Generate::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut without_hidden(&root), "riverrun", &mut script);
-            print(script)?;
+            print(String::from_utf8(script)?)?;
         }
         Generate::Man { folder } => {
             std::fs::create_dir_all(folder)?;

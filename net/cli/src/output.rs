@@ -1,6 +1,6 @@
 //! Buffered standard output, and command results as text or JSON.
 
-use std::fmt;
+use std::fmt::{self, Write as _};
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::args::OutputFormat;
 use crate::failure::OutputError;
+use crate::table::{controls_terminal, escape_control};
 
 /// Large enough that a stream of short records costs few system calls.
 const BUFFER_SIZE: usize = 256 * 1024;
@@ -32,9 +33,9 @@ impl Stdout {
         Ok(self.0.write_all(bytes)?)
     }
 
-    /// Writes text and a newline.
+    /// Writes [`harmless`] text and a newline.
     pub(crate) fn line(&mut self, text: impl fmt::Display) -> Result<(), OutputError> {
-        Ok(writeln!(self.0, "{text}")?)
+        Ok(writeln!(self.0, "{}", harmless(&text.to_string()))?)
     }
 
     pub(crate) fn json(&mut self, value: &impl serde::Serialize) -> Result<(), OutputError> {
@@ -92,11 +93,30 @@ impl Report {
     }
 }
 
-/// Writes to standard output, and flushes it.
-pub(crate) fn print(text: impl AsRef<[u8]>) -> Result<(), OutputError> {
+/// Writes [`harmless`] text to standard output, and flushes it.
+pub(crate) fn print(text: impl AsRef<str>) -> Result<(), OutputError> {
     let mut stdout = Stdout::open()?;
-    stdout.write(text.as_ref())?;
+    stdout.write(harmless(text.as_ref()).as_bytes())?;
     stdout.flush()
+}
+
+/// Escapes what could control a terminal, in a syntax that leaves the meaning of JSON unchanged.
+/// Line feeds and tabs are kept, so a name in a line of text still needs [`line()`].
+fn harmless(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for it in text.chars() {
+        if controls_terminal(it) && !matches!(it, '\n' | '\t') {
+            write!(escaped, "\\u{:04x}", u32::from(it)).ok();
+        } else {
+            escaped.push(it);
+        }
+    }
+    escaped
+}
+
+/// Makes one complete line of a text with names or values that others have chosen.
+pub(crate) fn line(text: &str) -> String {
+    format!("{}\n", escape_control(text))
 }
 
 /// Formats a count with its noun, such as `1 topic` or `2 topics`.
@@ -112,6 +132,15 @@ pub(crate) fn counted(count: impl fmt::Display, noun: &str) -> String {
 mod tests {
 
     use super::*;
+
+    #[test]
+    fn output_cannot_control_the_terminal_and_json_keeps_its_meaning() {
+        let name = "ä\u{1b}[2J\r\u{9b}\u{202e}\n";
+        assert_eq!(harmless(name), "ä\\u001b[2J\\u000d\\u009b\\u202e\n");
+        let json = harmless(&Value::from(name).to_string());
+        assert!(!json.contains(controls_terminal));
+        assert_eq!(serde_json::from_str::<String>(&json).unwrap(), name);
+    }
 
     #[test]
     fn a_closed_pipe_is_detected_without_writing() {

@@ -212,7 +212,7 @@ impl Profiles {
 
     fn current(&self) -> Result<Option<String>, Failure> {
         let path = self.current_path();
-        match fs::read(&path) {
+        match sasl::providers::read_bytes(&path) {
             // A name alone on its line is a property without a value.
             Ok(bytes) => Ok(read_properties(&bytes)?.pop().map(|it| it.name)),
             // A service account may have a home directory that it cannot enter.
@@ -241,7 +241,8 @@ impl Profiles {
 
     fn read(&self, name: &str) -> Result<Target, Failure> {
         let path = self.path(name)?;
-        let bytes = fs::read(&path).map_err(|error| missing(name, &path, &error))?;
+        let bytes =
+            sasl::providers::read_bytes(&path).map_err(|error| missing(name, &path, &error))?;
         parse(&bytes, &self.0).map_err(|error| format!("{}: {error}", path.display()).into())
     }
 }

@@ -1,8 +1,9 @@
-//! Finds the files with a node's secrets that every user of the machine may read.
+//! Writes files with secrets, and finds those of a node that every user of the machine may read.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use config::NodeConfig;
@@ -11,7 +12,19 @@ use runtime::{Check, Outcome};
 /// The permission bit that lets users other than the owner and the group read a file.
 const OTHERS_READ: u32 = 0o004;
 
-/// Logs a warning for each such file.
+/// Writes a file that only its owner can read. It replaces an earlier one, which others may have
+/// opened.
+pub(crate) fn write(path: &Path, text: &str) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let mut options = fs::File::options();
+    options.write(true).create_new(true).mode(0o600);
+    options.open(path)?.write_all(text.as_bytes())
+}
+
+/// Logs a warning for each file that others may read.
 pub(crate) fn warn(config: &NodeConfig) {
     for warning in warnings(config) {
         tracing::warn!("{warning}");

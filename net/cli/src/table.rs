@@ -98,21 +98,25 @@ pub(crate) fn truncated(text: &str, width: usize) -> Cow<'_, str> {
 /// Escapes control characters and bidirectional overrides in Rust syntax, so that untrusted text
 /// cannot control the terminal.
 pub(crate) fn escape_control(text: &str) -> Cow<'_, str> {
-    let needs_escape = |it: char| {
-        it.is_control() || matches!(it, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-    };
-    if !text.contains(needs_escape) {
+    if !text.contains(controls_terminal) {
         return Cow::Borrowed(text);
     }
     let mut escaped = String::with_capacity(text.len());
     for it in text.chars() {
-        if needs_escape(it) {
+        if controls_terminal(it) {
             escaped.extend(it.escape_debug());
         } else {
             escaped.push(it);
         }
     }
     Cow::Owned(escaped)
+}
+
+/// Returns whether a character is a command to a terminal, ends a line or reorders the text.
+pub(crate) fn controls_terminal(it: char) -> bool {
+    it.is_control()
+        || matches!(it, '\u{61c}' | '\u{200e}' | '\u{200f}')
+        || matches!(it, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Estimates the display width of text. Combining marks take no columns, and East Asian characters

@@ -69,10 +69,12 @@ impl ClusterSettings {
             }
             return Self::with_secret(config, PUBLIC_SECRET).map(Some);
         };
-        let secret = std::fs::read_to_string(&path).map_err(|source| {
-            let path = path.clone();
-            SettingsError::Secret { path, source }
-        })?;
+        let secret = providers::read_bytes(&path)
+            .and_then(|it| std::io::read_to_string(&it[..]))
+            .map_err(|source| {
+                let path = path.clone();
+                SettingsError::Secret { path, source }
+            })?;
         let secret = secret.trim();
         if secret.is_empty() {
             return Err(SettingsError::SecretEmpty { path });

@@ -14,7 +14,7 @@ use crate::admin_port::ADMIN_LISTENER;
 use crate::connect::describe_error;
 use crate::failure::Failure;
 use crate::moves;
-use crate::output::Report;
+use crate::output::{Report, line};
 use crate::permissions::Permissions;
 use crate::table::{Align, Table, or_dash};
 
@@ -67,7 +67,7 @@ pub(crate) fn describe_within(
         .collect();
 
     let (id, controller) = (&described.id, quorum.leader.map(|node| node.0));
-    let mut text = format!("cluster {id}, controller {}\n", or_dash(controller));
+    let mut text = line(&format!("cluster {id}, controller {}", or_dash(controller)));
     write!(text, "\n{}", brokers(&described.brokers, &quorum, &drained))?;
     write!(text, "\n{}", directory_table(&directories))?;
     if !features.is_empty() {

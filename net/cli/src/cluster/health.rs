@@ -14,7 +14,7 @@ use super::problem::{Fault, PartitionProblem, Problem, directory_problem, partit
 use super::voters::QuorumHealth;
 use crate::connect::{describe_error, partitions_of};
 use crate::failure::Failure;
-use crate::output::{Report, counted};
+use crate::output::{Report, counted, line};
 use crate::permissions::{Permissions, note_missing};
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
@@ -317,7 +317,10 @@ impl Health {
             counted(self.partitions, "partition"),
             counted(self.log_directories, "log directory"),
         );
-        let lines = self.problems.iter().map(|problem| format!("{problem}\n"));
+        let lines = self
+            .problems
+            .iter()
+            .map(|problem| line(&problem.to_string()));
         let text = match self.problems.len() {
             0 => format!("healthy: {totals}\n"),
             count => {
@@ -334,7 +337,7 @@ impl Health {
         let groups = self
             .groups_obstacle
             .iter()
-            .map(|it| format!("note: {it}\n"));
+            .map(|it| line(&format!("note: {it}")));
         let text = notes.chain(upgrade).chain(groups).chain([text]).collect();
         let problem = |problem: &Problem| {
             let mut document = problem.to_json();

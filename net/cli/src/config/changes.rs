@@ -8,6 +8,7 @@ use types::CollectMap;
 
 use crate::args::Setting;
 use crate::failure::Failure;
+use crate::output::line;
 
 /// Builds the changes that set the keys in `set` and reset those in `unset` to their defaults.
 pub(crate) fn changes(set: &[Setting], unset: &[String]) -> Vec<ConfigChange> {
@@ -24,11 +25,11 @@ pub(crate) fn changes(set: &[Setting], unset: &[String]) -> Vec<ConfigChange> {
 
 /// Formats the changes, one per line.
 pub(crate) fn format_changes(subject: &str, changes: &[ConfigChange]) -> String {
-    let line = |ConfigChange { name, value }: &ConfigChange| match value {
-        Some(value) => format!("{subject}: {name} = {value}\n"),
-        None => format!("{subject}: {name} was reset to its default\n"),
+    let format = |ConfigChange { name, value }: &ConfigChange| match value {
+        Some(value) => line(&format!("{subject}: {name} = {value}")),
+        None => line(&format!("{subject}: {name} was reset to its default")),
     };
-    changes.iter().map(line).collect()
+    changes.iter().map(format).collect()
 }
 
 /// Returns the changes as a JSON object. A key that was reset is null.

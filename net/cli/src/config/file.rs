@@ -85,7 +85,7 @@ pub(crate) fn load(path: Option<&Path>, set: &[String]) -> Result<Loaded, Failur
         let (config, ignored) = NodeConfig::load(ConfigText::None, &environment, set)?;
         return Ok(Loaded { config, ignored });
     };
-    let file = std::fs::read(path).map_err(|source| ConfigFileError::Read {
+    let file = sasl::providers::read_bytes(path).map_err(|source| ConfigFileError::Read {
         path: path.to_path_buf(),
         source,
     })?;

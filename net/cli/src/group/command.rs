@@ -10,7 +10,7 @@ use super::state::{GroupStatus, no_such_group};
 use super::{description, reset};
 use crate::connect::{connect, refusal_code};
 use crate::failure::Failure;
-use crate::output::Report;
+use crate::output::{Report, line};
 use crate::table::{Align, Table, or_dash};
 
 pub(crate) fn run(command: &Group) -> Result<(), Failure> {
@@ -66,7 +66,7 @@ fn delete(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
         return Err(error.into());
     }
     Ok(Report {
-        text: format!("deleted {name}\n"),
+        text: line(&format!("deleted {name}")),
         json: json!({ "group": name }),
     })
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::state::{GroupStatus, host, no_such_group};
 use crate::failure::Failure;
-use crate::output::{Report, counted};
+use crate::output::{Report, counted, line};
 use crate::table::{Align, Table, or_dash};
 
 pub(super) fn describe(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
@@ -21,7 +21,9 @@ pub(super) fn report(name: &str, status: &GroupStatus) -> Result<Report, Failure
         GroupStatus::Absent => return Err(no_such_group(name)),
         GroupStatus::Other { state, kind } => {
             return Ok(Report {
-                text: format!("{name}: {state}, type {kind}; members cannot be listed\n"),
+                text: line(&format!(
+                    "{name}: {state}, type {kind}; members cannot be listed"
+                )),
                 json: json!({ "group": name, "state": state, "type": kind, "members": null }),
             });
         }
@@ -43,7 +45,7 @@ pub(super) fn report(name: &str, status: &GroupStatus) -> Result<Report, Failure
     } else if !group.protocol.is_empty() {
         write!(text, ", protocol {}", group.protocol)?;
     }
-    text.push('\n');
+    let mut text = line(&text);
     let mut members: Vec<&GroupMember> = group.members.iter().collect();
     members.sort_by_key(|member| (&member.client_id, &member.id));
     if !members.is_empty() {
@@ -136,6 +138,19 @@ fn format_partitions(keys: Vec<PartitionKey>) -> String {
 mod tests {
 
     use super::*;
+
+    #[test]
+    fn the_names_of_a_group_and_its_protocol_stay_in_their_line() {
+        let status = GroupStatus::Described(client::admin::DescribedGroup {
+            state: "Empty".into(),
+            protocol_type: "consumer".into(),
+            protocol: "p\nq".into(),
+            members: Vec::new(),
+            epochs: None,
+        });
+        let text = report("g\u{1b}[2J", &status).unwrap().text;
+        assert_eq!(text, "g\\u{1b}[2J: Empty, 0 members, protocol p\\nq\n");
+    }
 
     #[test]
     fn partitions_are_listed_by_topic_and_in_ranges() {

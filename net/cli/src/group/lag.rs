@@ -20,7 +20,7 @@ use crate::connect::refusal_code;
 use crate::duration;
 use crate::failure::Failure;
 use crate::offsets::reported_log_ends;
-use crate::output::{Report, counted};
+use crate::output::{Report, counted, line};
 use crate::permissions::Permissions;
 use crate::table::{Align, Table, or_dash};
 use crate::timestamp::age;
@@ -177,7 +177,7 @@ fn report(
     if let Some(oldest) = oldest.filter(|_| waiting.is_some()) {
         write!(text, ", the oldest is {} old", duration::format(oldest))?;
     }
-    text.push('\n');
+    let mut text = line(&text);
     let mut table = Table::new([
         ("topic", Align::Left),
         ("partition", Align::Right),

@@ -22,7 +22,7 @@ use crate::connect::{partitions_of, topic_error};
 use crate::failure::Failure;
 use crate::offsets::{all_log_ends, offsets, offsets_error};
 use crate::output::{Report, counted};
-use crate::table::{Align, Table, or_dash};
+use crate::table::{Align, Table, escape_control, or_dash};
 use crate::timestamp::ago;
 
 /// Computes and reports the new offsets, and commits them if `--execute` was given.
@@ -191,7 +191,7 @@ fn report(args: &Reset, changes: &BTreeMap<PartitionKey, OffsetChange>) -> Resul
     let count = counted(changes.len(), "partition");
     let mut text = table.to_string();
     if args.execute {
-        writeln!(text, "\nreset {count} of {name}")?;
+        writeln!(text, "\nreset {count} of {}", escape_control(name))?;
     } else {
         writeln!(text, "\nnothing was changed; add --execute to apply")?;
     }

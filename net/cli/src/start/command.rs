@@ -6,6 +6,7 @@
 
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -21,6 +22,7 @@ use config::NodeConfig;
 use runtime::{LaunchOptions, Pinning};
 
 use super::args::{Dev, Serve};
+use super::dev_security::random_secret;
 use super::dev_security::{DevSecurity, LISTENER};
 use super::logging::{LogWriter, Logging};
 use super::{addresses, dev_cluster, mounts};
@@ -417,8 +419,13 @@ struct Scratch(PathBuf);
 
 impl Scratch {
     fn new() -> io::Result<Self> {
-        let path = std::env::temp_dir().join(format!("riverrun-{}", std::process::id()));
-        std::fs::create_dir_all(&path)?;
+        // Another user could prepare a directory whose name is known in advance.
+        let name = format!("riverrun-{}-{}", std::process::id(), &random_secret()[..16]);
+        let path = std::env::temp_dir().join(name);
+        std::fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&path)?;
         Ok(Self(path))
     }
 }

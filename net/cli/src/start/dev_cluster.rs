@@ -28,6 +28,7 @@ use super::args::Dev;
 use super::dev_security::{DevSecurity, LISTENER, random_secret};
 use crate::failure::{Failure, print_stderr};
 use crate::output::Stdout;
+use crate::secret_files;
 
 /// The names of the files that all nodes share.
 const CONFIG_FILE: &str = "cluster.toml";
@@ -162,7 +163,7 @@ fn common_config(base: &Path, host: IpAddr, count: u16) -> Result<PathBuf, Failu
         voters.push(format!("{number}@{}", listener.local_addr()?));
         reserved.push(listener);
     }
-    fs::write(&secret, random_secret() + "\n")?;
+    secret_files::write(&secret, &(random_secret() + "\n"))?;
     let secret = fs::canonicalize(&secret)?;
     let replicas = count.min(REPLICAS_MAX);
     let others = known.unwrap_or_else(|| {
@@ -464,6 +465,8 @@ mod tests {
         fs::write(&path, fs::read_to_string(&path).unwrap() + "rack = 'a'\n").unwrap();
         assert_eq!(voters(&common_config(&base, host, 3).unwrap()).len(), 3);
         assert_ne!(fs::read(base.join(SECRET_FILE)).unwrap(), secret);
+        let metadata = base.join(SECRET_FILE).metadata().unwrap();
+        assert_eq!(std::os::unix::fs::MetadataExt::mode(&metadata) & 0o077, 0);
         assert!(
             fs::read_to_string(&path)
                 .unwrap()

@@ -10,8 +10,6 @@
 //! The authority's key is not kept, so that trusting `ca.pem` trusts nothing but these nodes.
 
 use std::fs;
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -19,6 +17,7 @@ use config::{Address, AddressUse};
 use tls::{Authority, ClientAuth, ServerTls, Settings, StoreContents};
 
 use crate::failure::Failure;
+use crate::secret_files;
 
 /// The prefix of a secured listener's address.
 pub(super) const LISTENER: &str = "SASL_SSL://";
@@ -121,11 +120,8 @@ impl DevSecurity {
 
     /// Writes a file that only its owner can read.
     fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
-        let (path, mut options) = (self.path(name), fs::OpenOptions::new());
-        options.write(true).create(true).truncate(true).mode(0o600);
-        let written = options
-            .open(&path)
-            .and_then(|mut it| it.write_all(text.as_bytes()));
+        let path = self.path(name);
+        let written = secret_files::write(Path::new(&path), text);
         written.map_err(|error| format!("cannot write {path}: {error}").into())
     }
 }

@@ -19,10 +19,14 @@ use broker::node::AUDIT_CHANGE_FIELD;
 use config::{LogFormat, NodeConfig};
 use rustix::event::{PollFd, PollFlags, poll};
 use tracing::Metadata;
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{LevelFilter, Targets};
-use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
+use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 use tracing_subscriber::prelude::*;
 use types::ByteCount;
+
+use crate::table::escape_control;
 
 /// A guard that flushes the log when dropped.
 pub(super) struct Logging(pub(super) LogWriter);
@@ -42,7 +46,12 @@ impl Logging {
             .log_internal_errors(false)
             .with_writer(writer);
         match config.log_format {
-            LogFormat::Human => builder.with_target(false).finish().with(filter).init(),
+            LogFormat::Human => builder
+                .with_target(false)
+                .fmt_fields(EscapedFields)
+                .finish()
+                .with(filter)
+                .init(),
             LogFormat::Json => builder.json().finish().with(filter).init(),
         }
         log_panics(log.clone());
@@ -53,6 +62,26 @@ impl Logging {
 impl Drop for Logging {
     fn drop(&mut self) {
         self.0.flush();
+    }
+}
+
+/// Keeps a message and its fields on one line, because they may quote clients and other services.
+struct EscapedFields;
+
+impl<'a> FormatFields<'a> for EscapedFields {
+    fn format_fields<R: RecordFields>(
+        &self,
+        mut writer: Writer<'a>,
+        fields: R,
+    ) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        if !thread::panicking() {
+            return writer.write_str(&escape_control(&text));
+        }
+        // A backtrace keeps its lines.
+        let lines: Vec<_> = text.lines().map(escape_control).collect();
+        writer.write_str(&lines.join("\n"))
     }
 }
 
@@ -322,6 +351,18 @@ mod tests {
 
     fn lost(log: &LogWriter) -> u64 {
         log.lost().load(Ordering::Relaxed)
+    }
+
+    #[test]
+    fn a_field_cannot_add_a_line_or_control_the_terminal() {
+        let (reader, writer) = io::pipe().unwrap();
+        let builder = tracing_subscriber::fmt().with_writer(Mutex::new(writer));
+        let subscriber = builder.with_ansi(false).fmt_fields(EscapedFields).finish();
+        let name = "a\nINFO b\u{202e}";
+        tracing::subscriber::with_default(subscriber, || tracing::warn!(%name, "left {name}"));
+        let text = io::read_to_string(reader).unwrap();
+        let want = " left a\\nINFO b\\u{202e} name=a\\nINFO b\\u{202e}\n";
+        assert!(text.ends_with(want), "{text}");
     }
 
     #[test]

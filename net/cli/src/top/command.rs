@@ -68,7 +68,8 @@ pub(crate) fn run(command: &Top) -> Result<(), Failure> {
             stdout.write(HOME)?;
             // Erase before writing, because erasing after a full line removes its last character.
             for line in text.lines().take(height.saturating_sub(1)) {
-                stdout.line(format_args!("{ERASE_LINE}{line}"))?;
+                stdout.write(ERASE_LINE.as_bytes())?;
+                stdout.line(line)?;
             }
             stdout.write(ERASE_BELOW)?;
         } else if let Some(earlier) = &earlier {

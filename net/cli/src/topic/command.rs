@@ -17,7 +17,7 @@ use super::trim::{Trim, trim};
 use crate::args::{Common, OutputFormat, Setting};
 use crate::config::{changes, format_changes, to_json, unknown_key};
 use crate::connect::{connect, find_topic, topic_error};
-use crate::failure::Failure;
+use crate::failure::{Failure, print_stderr};
 use crate::moves::{self, brokers_up, execute, replicas_of, without_drained};
 use crate::output::Report;
 use crate::placement::Placement;
@@ -76,7 +76,7 @@ pub(crate) fn run(command: &Topic) -> Result<(), Failure> {
 }
 
 /// Runs an action for each topic and prints its report, so JSON output has a line per topic. A
-/// failure does not stop the remaining topics, and all failures are returned at the end.
+/// failure does not stop the remaining topics, and all failures are reported at the end.
 fn for_each(
     names: &[String],
     format: OutputFormat,
@@ -90,11 +90,13 @@ fn for_each(
             Err(failure) => failures.push(with_causes(failure.as_ref())),
         }
     }
-    if failures.is_empty() {
-        Ok(printed?)
-    } else {
-        Err(failures.join("\nriverrun: ").into())
+    let Some(last) = failures.pop() else {
+        return Ok(printed?);
+    };
+    for failure in &failures {
+        print_stderr(failure);
     }
+    Err(last.into())
 }
 
 fn pair(setting: &Setting) -> (String, String) {

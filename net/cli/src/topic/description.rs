@@ -17,7 +17,7 @@ use crate::duration;
 use crate::failure::Failure;
 use crate::moves::{format_nodes, node_ids};
 use crate::offsets::{known_log_ends, offsets};
-use crate::output::{Report, counted};
+use crate::output::{Report, counted, line};
 use crate::permissions::Permissions;
 use crate::table::or_dash;
 
@@ -99,7 +99,7 @@ pub(crate) fn describe_within(
     for config in &configs {
         if config.is_own {
             let value = config.value.as_deref().unwrap_or("(hidden)");
-            writeln!(text, "  {} = {value}", config.name)?;
+            text += &line(&format!("  {} = {value}", config.name));
         }
         let value = json!({ "value": config.value, "own": config.is_own });
         all.insert(config.name.clone(), value);
@@ -212,10 +212,10 @@ fn mirror_source(configs: &[Config]) -> Option<Source> {
 }
 
 fn format_mirror(source: &Source) -> String {
-    format!(
-        "mirror of topic {} in cluster {}, read-only until `riverrun mirror promote`\n",
+    line(&format!(
+        "mirror of topic {} in cluster {}, read-only until `riverrun mirror promote`",
         source.topic_id, source.cluster_id
-    )
+    ))
 }
 
 fn mirror_json(source: &Source) -> Value {
