@@ -56,6 +56,10 @@ impl TierLink {
         self.summary.get().is_held || self.is_restarting.get()
     }
 
+    pub(super) fn is_restarting(&self) -> bool {
+        self.is_restarting.get()
+    }
+
     /// Sets the tier, or applies changes to the same one. Returns the previous one.
     pub(super) fn replace(&self, tiered: Option<Rc<Tiered>>) -> Option<Rc<Tiered>> {
         let summary = tiered.as_ref().map(|it| Summary {
@@ -112,9 +116,9 @@ mod tests {
         let mut context = Context::from_waker(Waker::noop());
         assert!(restart.as_mut().poll(&mut context).is_pending());
         link.replace(None);
-        assert!(link.is_held());
+        assert!(link.is_held() && link.is_restarting());
         progress.set(Poll::Ready(()));
         assert!(restart.poll(&mut context).is_ready());
-        assert!(!link.is_held());
+        assert!(!link.is_held() && !link.is_restarting());
     }
 }

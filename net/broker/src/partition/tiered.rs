@@ -61,6 +61,11 @@ impl Partition {
         self.tier_link.hold_during(restart).await
     }
 
+    /// Returns whether the log is being restarted, possibly for a tier that has been replaced.
+    pub(crate) fn is_restarting(&self) -> bool {
+        self.tier_link.is_restarting()
+    }
+
     /// Returns the log start offset that clients see.
     pub fn start_offset(&self) -> Offset {
         (self.tier_link.start()).unwrap_or_else(|| self.log().positions().start)

@@ -204,6 +204,7 @@ pub(super) fn log_bounds(partition: &Rc<Partition>, replicas: &Replicas) -> LogB
             end: positions.end,
         },
         latest_epoch: partition.log().latest_epoch(),
-        is_busy: replicas.is_busy(partition),
+        // A restart for a former tier would empty a log that was admitted meanwhile.
+        is_busy: replicas.is_busy(partition) || partition.is_restarting(),
     }
 }
