@@ -16,7 +16,7 @@ const ATTEMPTS_MAX: usize = 3;
 
 const KEEPS_VERSIONS: &str = "the bucket has versioning, and each renewal of the claim will leave \
     a version and a delete marker, which slow listings down; allow s3:DeleteObjectVersion for \
-    claims, or add lifecycle rules that remove both";
+    claims and for doctor/*, or add lifecycle rules that remove both";
 
 /// Writes, reads, lists and deletes a small object and one of `size`. Returns a warning, if there
 /// is one, or else the first operation that goes wrong. This blocks, and needs no shard.

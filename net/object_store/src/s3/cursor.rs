@@ -17,15 +17,11 @@ const OBJECT_PAGES_MAX: usize = 10_000;
 /// The number of pages with claims or with the prefixes of topics, which callers keep in memory.
 const OTHER_PAGES_MAX: usize = 1_000;
 
-/// The number of empty pages in a row. Delete markers cause some in a versioned bucket.
-const EMPTY_PAGES_MAX: usize = 200;
-
 const TOKEN_LENGTH_MAX: usize = 8 << 10;
 
 #[derive(Default)]
 pub(super) struct Cursor<'a> {
     pages: usize,
-    empty_pages: usize,
     /// The hash of a name on an earlier page. It moves on after 1, 2, 4 and so on pages, which
     /// finds a cycle of any length (Brent's algorithm). The order of the names would show that
     /// sooner, but not every service sorts them by their bytes.
@@ -38,10 +34,9 @@ impl<'a> Cursor<'a> {
     /// Panics unless [`Self::advance`] has returned the text.
     pub(super) fn parse(text: &'a str) -> Self {
         let parse = || {
-            let mut parts = text.splitn(4, ' ');
+            let mut parts = text.splitn(3, ' ');
             Some(Self {
                 pages: parts.next()?.parse().ok()?,
-                empty_pages: parts.next()?.parse().ok()?,
                 landmark: parts.next()?.parse().ok()?,
                 token: parts.next()?,
             })
@@ -63,10 +58,9 @@ impl<'a> Cursor<'a> {
             return Ok(None);
         };
         let pages = self.pages + names.len().div_ceil(PAGE_LENGTH).max(1);
-        let (empty_pages, landmark) = match names.first() {
-            None => (self.empty_pages + 1, self.landmark),
-            Some(name) if pages.is_power_of_two() || self.landmark == 0 => (0, hash(name)),
-            Some(_) => (0, self.landmark),
+        let landmark = match names.first() {
+            Some(name) if pages.is_power_of_two() || self.landmark == 0 => hash(name),
+            _ => self.landmark,
         };
         let pages_max = if request.is_in_tier() {
             OBJECT_PAGES_MAX
@@ -78,16 +72,10 @@ impl<'a> Cursor<'a> {
                 "a listing has more than {pages_max} pages"
             )));
         }
-        if empty_pages >= EMPTY_PAGES_MAX {
-            return Err(invalid(format!(
-                "a listing has {EMPTY_PAGES_MAX} empty pages in a row; a versioned bucket needs a \
-                 rule that removes expired delete markers"
-            )));
-        }
         if next.len() > TOKEN_LENGTH_MAX {
             return Err(invalid("the token of a listing is too long"));
         }
-        Ok(Some(format!("{pages} {empty_pages} {landmark} {next}")))
+        Ok(Some(format!("{pages} {landmark} {next}")))
     }
 }
 

@@ -30,6 +30,9 @@ pub(super) fn bucket_url_in(
     if authority.as_str().contains('@') || domain(&host) != domain(&own_host) {
         return Err("leaves the domain of the endpoint");
     }
+    if domain(&host).contains(&"amazonaws") && !is_amazon_bucket(&host, bucket) {
+        return Err("leads to another bucket or object");
+    }
     let new_path = to.path().trim_end_matches('/');
     let path = path.trim_end_matches('/');
     match new_path.strip_suffix(path) {
@@ -40,6 +43,17 @@ pub(super) fn bucket_url_in(
             Ok(format!("{scheme}://{authority}{base}"))
         }
         _ => Err("leads to another bucket or object"),
+    }
+}
+
+/// Amazon's customers share its domain, so only `[bucket.]s3[-x][.dualstack][.region]` is ours.
+fn is_amazon_bucket(host: &str, bucket: &str) -> bool {
+    let service = host.strip_prefix(&format!("{bucket}.")).unwrap_or(host);
+    let mut labels = service.split('.').take_while(|it| *it != "amazonaws");
+    let is_s3 = |label: &str| label == "s3" || label.starts_with("s3-");
+    labels.next().is_some_and(is_s3) && {
+        let rest: Vec<_> = labels.filter(|it| *it != "dualstack").collect();
+        rest.len() <= 1 && !rest.into_iter().any(is_s3)
     }
 }
 
@@ -60,11 +74,15 @@ fn domain(host: &str) -> Vec<&str> {
 mod tests {
     use super::*;
 
+    const AMAZON: &str = "https://b.s3.amazonaws.com";
+
     #[test]
     fn a_redirect_may_change_the_host_the_port_and_the_style() {
         for (from, path, to, rest) in [
             ("https://b.s3.a.test", "/k", "https://b.s4.a.test", "/k?x"),
             ("https://s3.a.test/b", "/", "https://b.n.A.test", "/?x"),
+            (AMAZON, "/k", "https://b.s3.eu-west-1.amazonaws.com", "/k"),
+            (AMAZON, "/k", "https://s3-eu-west-1.amazonaws.com/b", "/k"),
             ("http://[::1]:1/b", "/", "https://[::1]:2/b", "?x"),
             ("http://s3.a.com.cn/b", "/k", "http://n.a.com.cn/b", "/k"),
         ] {
@@ -85,6 +103,10 @@ mod tests {
             (usual, "/k", "https://s3.a.test/login", "object"),
             (usual, "/k", "https://s3.a.test/c/k", "object"),
             (usual, "/", "https://www.a.test/", "object"),
+            (AMAZON, "/k", "https://c.s3.amazonaws.com/b/k", "bucket"),
+            (AMAZON, "/k", "https://b.c.s3.amazonaws.com/k", "bucket"),
+            (AMAZON, "/k", "https://s3-c.s3.amazonaws.com/b/k", "bucket"),
+            (AMAZON, "/k", "https://x.api.r.amazonaws.com/b/k", "bucket"),
             (usual, "/k", "/b/k", "absolute"),
             (usual, "/k", "", "valid"),
         ] {

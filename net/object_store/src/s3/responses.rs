@@ -53,8 +53,11 @@ pub(super) struct Entry {
 pub(super) fn interpret(request: &Request, response: &HttpResponse) -> Result<Outcome, Error> {
     let (status, body) = (response.status().as_u16(), response.body());
     let is_blank = || body.trim_ascii().is_empty();
+    // A web server gives a static error page an ETag too, but also the time of its file.
+    let has_upload_tag =
+        || header(response, "etag").is_some() && header(response, "last-modified").is_none();
     match (request, status) {
-        (Request::Put { .. }, 200) if is_blank() && header(response, "etag").is_some() => {
+        (Request::Put { .. }, 200) if is_blank() && has_upload_tag() => {
             Ok(Outcome::Certain(Response::Done))
         }
         (Request::Delete { .. }, 204) => Ok(Outcome::Certain(Response::Done)),

@@ -23,9 +23,15 @@ fn an_upload_needs_an_etag_or_an_entry_in_a_listing() {
     let bare = response(200, "");
     let maintenance = response(200, MAINTENANCE);
     let tagged = |body| with_header(200, "etag: \"1\"", body);
+    let blank_file = with_header(
+        200,
+        "etag: \"1\"\r\nlast-modified: Fri, 01 Jan 2021 00:00:00 GMT",
+        "",
+    );
     let failure = "<Error><Code>InternalError</Code></Error>";
     for (responses, wanted) in [
         (vec![stored()], Ok(())),
+        (vec![blank_file, absent()], Err(Cause::Endpoint)),
         (vec![bare.clone(), sized(3)], Ok(())),
         (vec![tagged("<Result/>"), sized(3)], Ok(())),
         (vec![bare.clone(), sized(2)], Err(Cause::Endpoint)),
@@ -141,7 +147,13 @@ fn a_listing_ends_although_the_server_continues_it() {
     check(follow(claims, 9, |n| (Some(n), 7)), 2, "repeat");
     check(follow(claims, 9, |n| (Some(0), n)), 2, "repeat");
     check(follow(claims, 99, |n| (Some(n % 5), n % 5)), 13, "repeat");
-    check(follow(claims, 300, |n| (None, n % 2)), 200, "empty pages");
+    // Delete markers cause long runs of empty pages in a versioned bucket.
+    check(follow(claims, 300, |n| (None, n)), 300, "");
+    check(
+        follow(claims, 1_001, |n| (None, n % 2)),
+        1_000,
+        "1000 pages",
+    );
     check(follow(claims, 1_001, |n| (Some(n), n)), 1_000, "1000 pages");
     // The names need not ascend, and a partition has a higher limit.
     let sparse = |n| ((n % 200 == 0).then_some(2_000 - n), n);
