@@ -11,6 +11,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::args;
+use crate::description::Description;
 use crate::error::Error;
 use crate::latency::Percentiles;
 use crate::pacer::Slip;
@@ -33,6 +34,7 @@ const RATE_MAX: u32 = 4_000_000;
 struct Report {
     #[serde(flatten)]
     header: Header,
+    topic: Description,
     /// The highest passing rate, or 0 if none passed.
     rate_per_second: u32,
     /// All attempts, in order.
@@ -71,6 +73,7 @@ fn measure(options: &args::Capacity, topic: &Topic) -> Result<Report, Error> {
     })?;
     Ok(Report {
         header: options.target.header("capacity", options)?,
+        topic: Description::fetch(&options.target.broker, topic)?,
         rate_per_second: highest.map_or(0, NonZeroU32::get),
         verification: Verification::sum(attempts.iter().map(|it| &it.verification)),
         attempts,

@@ -11,6 +11,7 @@ use crate::args::{self, Reads};
 use crate::cache::{self, Dirty};
 use crate::clock;
 use crate::connection::Connection;
+use crate::description::Description;
 use crate::error::Error;
 use crate::load::{Cluster, Reader};
 use crate::report::{Report, Since, Throughput};
@@ -83,9 +84,11 @@ fn measure(options: &args::Fetch) -> Result<Report, Error> {
     let work = Work {
         requests: counts.requests,
         bytes: counts.volume.bytes,
+        payload_bytes: 0,
     };
     Ok(Report {
         header: options.target.header("fetch", options)?,
+        topic: Description::fetch(broker, &topic)?,
         seconds: elapsed.as_secs_f64(),
         throughput: Throughput::of(&counts, elapsed),
         latency_since: Since::Sent,

@@ -15,6 +15,7 @@ mod clock;
 mod cold;
 mod compare;
 mod connection;
+mod description;
 mod error;
 mod fetch;
 mod floor;

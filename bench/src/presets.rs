@@ -9,6 +9,7 @@ use types::ByteCount;
 
 use crate::args::{self, Pace, Target};
 use crate::connection::Connection;
+use crate::description::Description;
 use crate::error::Error;
 use crate::load::{Cluster, Job, Outcome, Preset};
 use crate::report::{Report, Since, Throughput};
@@ -157,13 +158,20 @@ impl Load {
             topic,
             length,
         } = run;
-        let outcome = with_topic(target, topic, name, |topic| {
-            self.run(target, topic, length.warm_up(), length.measured())
+        let (topic, outcome) = with_topic(target, topic, name, |topic| {
+            let description = Description::fetch(&target.broker, topic)?;
+            let outcome = self.run(target, topic, length.warm_up(), length.measured())?;
+            Ok((description, outcome))
         })?;
         let (workload, acked) = (&self.workload, &outcome.acked);
         let is_open = workload.rate != Rate::Max;
         let work = Work {
             requests: acked.requests,
+            payload_bytes: if name == "produce" {
+                acked.volume.payload_bytes
+            } else {
+                0
+            },
             // A cost per GiB is meaningless for single records.
             bytes: if name == "produce" {
                 acked.volume.bytes
@@ -173,8 +181,9 @@ impl Load {
         };
         let report = Report {
             header: target.header(name, options)?,
+            topic,
             seconds: outcome.elapsed.as_secs_f64(),
-            throughput: Throughput::of(acked, outcome.elapsed),
+            throughput: Throughput::produced(acked, outcome.elapsed),
             latency_since: if is_open { Since::Due } else { Since::Sent },
             latency: (workload.acks != Acks::None).then(|| acked.latencies.percentiles()),
             end_to_end: (workload.subscriptions > 0)

@@ -16,6 +16,7 @@ use types::{ByteCount, CollectMap, Monotonic, Offset};
 
 use crate::args::{self, AcquireMode};
 use crate::connection::Connection;
+use crate::description::Description;
 use crate::error::Error;
 use crate::latency::Percentiles;
 use crate::load::{Layout, Ranges, SentAs, Singles};
@@ -44,6 +45,7 @@ const DUE_SIZE: usize = 8;
 struct Report {
     #[serde(flatten)]
     header: Header,
+    topic: Description,
     /// The time from the end of the warm-up to the last acknowledgement.
     seconds: f64,
     /// The records whose acceptance the broker has confirmed.
@@ -132,9 +134,11 @@ fn measure(options: &args::Queue, topic: &Topic, group: &str) -> Result<Report, 
     let work = Work {
         requests: records,
         bytes: 0,
+        payload_bytes: 0,
     };
     Ok(Report {
         header: options.run.target.header("queue", options)?,
+        topic: Description::fetch(&options.run.target.broker, topic)?,
         seconds,
         records,
         records_per_second: as_f64(records) / seconds,
@@ -361,6 +365,7 @@ impl fmt::Display for Report {
             self.seconds
         )?;
         writeln!(f, "  latency    {} ({})", self.latency, self.latency_since)?;
+        writeln!(f, "  topic      {}", self.topic)?;
         writeln!(f, "  checked    {}", self.verification)?;
         write!(f, "{}", self.usage)
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::description::Description;
 use crate::error::Error;
 use crate::latency::Percentiles;
 use crate::pacer::Slip;
@@ -104,6 +105,7 @@ impl fmt::Display for Header {
 pub(crate) struct Report {
     #[serde(flatten)]
     pub(crate) header: Header,
+    pub(crate) topic: Description,
     /// The time from the end of the warm-up to the last response.
     pub(crate) seconds: f64,
     #[serde(flatten)]
@@ -134,7 +136,13 @@ pub(crate) struct Throughput {
     pub(crate) records_per_second: f64,
     /// Bytes of record batches, excluding request overhead.
     pub(crate) bytes: u64,
+    /// The rate of `payload_bytes` if they are known, and otherwise that of `bytes`.
     pub(crate) mib_per_second: f64,
+    /// Bytes of record values. They are unknown to `fetch`, which does not parse records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) payload_bytes: Option<u64>,
+    /// The rate of `bytes`.
+    pub(crate) wire_mib_per_second: f64,
 }
 
 impl Throughput {
@@ -151,7 +159,30 @@ impl Throughput {
             records_per_second: as_f64(volume.records) / seconds,
             bytes: volume.bytes,
             mib_per_second: mib(volume.bytes) / seconds,
+            payload_bytes: None,
+            wire_mib_per_second: mib(volume.bytes) / seconds,
         }
+    }
+
+    /// Like [`Self::of`], for records whose values are known.
+    pub(crate) fn produced(counts: &Counts, elapsed: Duration) -> Self {
+        let seconds = elapsed.as_secs_f64().max(f64::MIN_POSITIVE);
+        Self {
+            mib_per_second: mib(counts.volume.payload_bytes) / seconds,
+            payload_bytes: Some(counts.volume.payload_bytes),
+            ..Self::of(counts, elapsed)
+        }
+    }
+}
+
+impl fmt::Display for Throughput {
+    /// Formats the data rates.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let digits = if self.mib_per_second < 1.0 { 3 } else { 1 };
+        if self.payload_bytes.is_some() {
+            write!(f, "{:.digits$} MiB/s of values, ", self.mib_per_second)?;
+        }
+        write!(f, "{:.digits$} MiB/s of batches", self.wire_mib_per_second)
     }
 }
 
@@ -161,8 +192,7 @@ impl fmt::Display for Report {
         write!(f, "{}", self.header)?;
         writeln!(
             f,
-            ": {:.1} MiB/s, {:.0} requests/s, {:.0} batches/s, {:.0} records/s; {:.1} MiB in {:.2} s",
-            throughput.mib_per_second,
+            ": {throughput}, {:.0} requests/s, {:.0} batches/s, {:.0} records/s; {:.1} MiB in {:.2} s",
             throughput.requests_per_second,
             throughput.batches_per_second,
             throughput.records_per_second,
@@ -178,6 +208,7 @@ impl fmt::Display for Report {
         if let Some(slip) = &self.slip {
             writeln!(f, "  slip       {slip}")?;
         }
+        writeln!(f, "  topic      {}", self.topic)?;
         writeln!(f, "  checked    {}", self.verification)?;
         write!(f, "{}", self.usage)
     }

@@ -13,6 +13,8 @@ pub(crate) struct Volume {
     pub(crate) records: u64,
     /// The encoded size of the batches.
     pub(crate) bytes: u64,
+    /// The size of the values. Only producers count it.
+    pub(crate) payload_bytes: u64,
 }
 
 impl Volume {
@@ -20,6 +22,7 @@ impl Volume {
         self.batches += other.batches;
         self.records += other.records;
         self.bytes += other.bytes;
+        self.payload_bytes += other.payload_bytes;
     }
 }
 
@@ -112,6 +115,7 @@ mod tests {
             batches: 1,
             records: 10,
             bytes: 100,
+            payload_bytes: 0,
         };
         let (mut one, mut other) = (Counts::new(), Counts::new());
         one.count(&window, volume, at(1400), at(1499));

@@ -19,6 +19,8 @@ pub(crate) struct Topic {
     pub(crate) id: TopicId,
     /// The number of partitions.
     pub(crate) partitions: i32,
+    /// The lowest number of replicas of a partition.
+    pub(crate) replicas: usize,
     /// Set if this process created the topic for itself.
     pub(crate) is_temporary: bool,
 }

@@ -9,6 +9,7 @@ use record::NewRecord;
 use serde::Serialize;
 use types::TransactionResult;
 
+use crate::description::Description;
 use crate::error::Error;
 use crate::latency::Percentiles;
 use crate::load::{Layout, SentAs, Singles};
@@ -30,6 +31,7 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_mins(1);
 struct Report {
     #[serde(flatten)]
     header: Header,
+    topic: Description,
     /// The time from the end of the warm-up to the last commit.
     seconds: f64,
     commits: u64,
@@ -75,9 +77,11 @@ fn measure(options: &args::Transactions, topic: &Topic) -> Result<Report, Error>
     let work = Work {
         requests: counts.requests,
         bytes: 0,
+        payload_bytes: 0,
     };
     Ok(Report {
         header: options.run.target.header("transactions", options)?,
+        topic: Description::fetch(&options.run.target.broker, topic)?,
         seconds,
         commits: counts.requests,
         commits_per_second: as_f64(counts.requests) / seconds,
@@ -127,6 +131,7 @@ fn commit_until_end(
         batches: 0,
         records: records.into(),
         bytes: 0,
+        payload_bytes: 0,
     };
     let mut partitions = (0..topic.partitions).cycle();
     let mut counts = Counts::new();
@@ -163,6 +168,7 @@ impl fmt::Display for Report {
             self.commits_per_second, self.records_per_second, self.commits, self.seconds
         )?;
         writeln!(f, "  latency    {} (since the first record)", self.latency)?;
+        writeln!(f, "  topic      {}", self.topic)?;
         writeln!(f, "  checked    {}", self.verification)?;
         write!(f, "{}", self.usage)
     }

@@ -102,6 +102,8 @@ pub(crate) struct Work {
     pub(crate) requests: u64,
     /// Bytes of record batches.
     pub(crate) bytes: u64,
+    /// Bytes of record values.
+    pub(crate) payload_bytes: u64,
 }
 
 /// The resources used between two samples.
@@ -122,6 +124,9 @@ pub(crate) struct BrokerUsage {
     /// CPU time per GiB of record batches.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cpu_s_per_gib: Option<f64>,
+    /// CPU time per GiB of record values, which does not reward small batches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cpu_s_per_payload_gib: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cpu_us_per_request: Option<f64>,
     /// The average number of busy cores.
@@ -184,6 +189,8 @@ impl BrokerUsage {
         Self {
             cpu_s,
             cpu_s_per_gib: (work.bytes > 0).then(|| cpu_s / gib(work.bytes)),
+            cpu_s_per_payload_gib: (work.payload_bytes > 0)
+                .then(|| cpu_s / gib(work.payload_bytes)),
             cpu_us_per_request: (work.requests > 0).then(|| cpu_s * 1e6 / as_f64(work.requests)),
             cores_busy: cpu_s / elapsed.as_secs_f64().max(f64::MIN_POSITIVE),
             resident_bytes_before: first.memory.resident_bytes,
@@ -289,6 +296,7 @@ mod tests {
         let work = Work {
             requests: 1_000_000,
             bytes: 4 << 30,
+            payload_bytes: 0,
         };
         let usage = Usage::between(&first, &last, work);
         let broker = usage.broker.unwrap();

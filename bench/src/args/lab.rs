@@ -57,6 +57,51 @@ pub(crate) struct LoadOptions {
     pub(crate) no_read_back: bool,
 }
 
+/// A second cluster to compare with.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct PeerOptions {
+    /// Bootstrap brokers of a second cluster, which gets the same load
+    #[arg(long, value_name = "HOST:PORT,...")]
+    peer: Option<String>,
+    /// Process IDs of that cluster's brokers
+    #[arg(
+        id = "peer_pid",
+        long = "peer-pid",
+        value_name = "PID,...",
+        value_delimiter = ',',
+        requires = "peer"
+    )]
+    pid: Vec<u32>,
+    /// A name for that cluster in the results [default: its software]
+    #[arg(
+        id = "peer_label",
+        long = "peer-label",
+        value_name = "TEXT",
+        requires = "peer"
+    )]
+    label: Option<String>,
+    /// A file of Kafka client properties for that cluster [default: --command-config]
+    #[arg(long = "peer-command-config", value_name = "FILE", requires = "peer")]
+    properties: Option<PathBuf>,
+}
+
+impl PeerOptions {
+    /// Returns the options of the first cluster, and those of the peer if there is one.
+    pub(crate) fn clusters(&self, own: &LoadOptions) -> Vec<LoadOptions> {
+        let peer = self.peer.as_ref().map(|peer| LoadOptions {
+            broker: Some(peer.clone()),
+            pid: self.pid.clone(),
+            label: self.label.clone(),
+            command_config: self
+                .properties
+                .clone()
+                .or_else(|| own.command_config.clone()),
+            ..own.clone()
+        });
+        [own.clone()].into_iter().chain(peer).collect()
+    }
+}
+
 /// The files that results are written to.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Outputs {
@@ -79,12 +124,8 @@ pub(crate) struct RunWorkload {
     pub(crate) workloads: Vec<PathBuf>,
     #[command(flatten)]
     pub(crate) load: LoadOptions,
-    /// Bootstrap brokers of a second cluster, on which every workload also runs
-    #[arg(long, value_name = "HOST:PORT,...")]
-    pub(crate) peer: Option<String>,
-    /// Process IDs of that cluster's brokers
-    #[arg(long, value_name = "PID,...", value_delimiter = ',', requires = "peer")]
-    pub(crate) peer_pid: Vec<u32>,
+    #[command(flatten)]
+    pub(crate) peer: PeerOptions,
     #[command(flatten)]
     pub(crate) outputs: Outputs,
     /// Write per-second latencies as an HdrHistogram log
@@ -137,21 +178,15 @@ pub(crate) struct MaxRate {
 
 /// Options of `versus`.
 #[derive(Clone, Debug, Args)]
+#[command(mut_arg("peer", |it| it.required(true)))]
 pub(crate) struct Versus {
     /// A workload file, as for `run`
     #[arg(value_name = "FILE")]
     pub(crate) workload: PathBuf,
     #[command(flatten)]
     pub(crate) load: LoadOptions,
-    /// Bootstrap brokers of the cluster to compare with
-    #[arg(long, value_name = "HOST:PORT,...")]
-    pub(crate) peer: String,
-    /// Process IDs of that cluster's brokers
-    #[arg(long, value_name = "PID,...", value_delimiter = ',')]
-    pub(crate) peer_pid: Vec<u32>,
-    /// A label for that cluster's results
-    #[arg(long, value_name = "TEXT")]
-    pub(crate) peer_label: Option<String>,
+    #[command(flatten)]
+    pub(crate) peer: PeerOptions,
     /// Pairs of runs, in the order A B B A; each run uses new topics
     #[arg(long, value_name = "COUNT", default_value = "10")]
     pub(crate) pairs: NonZeroUsize,

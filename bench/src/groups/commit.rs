@@ -102,6 +102,7 @@ fn measure(options: &args::Commit, topic: &Topic, workers: &mut [Worker]) -> Res
     let work = Work {
         requests: counts.requests,
         bytes: 0, // Commits carry no records.
+        payload_bytes: 0,
     };
     let seconds = elapsed.as_secs_f64();
     Ok(Report {

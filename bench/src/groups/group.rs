@@ -93,6 +93,7 @@ impl Group {
             name: TOPIC.to_owned(),
             id: TopicId::ZERO,
             partitions: i32::try_from(size).unwrap_or(i32::MAX),
+            replicas: 1,
             is_temporary: false,
         }]);
         let options = MemberOptions {

@@ -86,6 +86,7 @@ impl RebalanceStats {
         let work = Work {
             requests: self.requests.total(),
             bytes: 0, // Rebalances carry no records.
+            payload_bytes: 0,
         };
         Phase {
             seconds: self.elapsed().as_secs_f64(),

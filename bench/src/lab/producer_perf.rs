@@ -216,6 +216,7 @@ mod tests {
             batches: 1,
             records: 50_000,
             bytes: 1,
+            payload_bytes: 0,
         };
         acked.latencies.record(Duration::from_millis(2));
         acked.last = Monotonic::ZERO;

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::testbed::{self, Plan, Testbed};
-use crate::args::{self, LoadOptions, Outputs};
+use crate::args::{self, Outputs};
 use crate::error::Error;
 use crate::output::{self, HistogramLog, RunResult};
 use crate::verification::{self, Judged};
@@ -105,13 +105,8 @@ fn plans(options: &args::RunWorkload) -> Result<Vec<(Plan, Option<String>)>, Err
     if drivers.is_empty() {
         drivers.push((None, None));
     }
-    let peer = options.peer.as_ref().map(|peer| LoadOptions {
-        broker: Some(peer.clone()),
-        pid: options.peer_pid.clone(),
-        label: None,
-        ..options.load.clone()
-    });
-    let mut plans = Vec::new();
+    let clusters = options.peer.clusters(&options.load);
+    let mut all = Vec::new();
     for path in &options.workloads {
         let mut workload = workload::load(path)?;
         // Published workloads share names too.
@@ -120,13 +115,16 @@ fn plans(options: &args::RunWorkload) -> Result<Vec<(Plan, Option<String>)>, Err
             workload.name = format!("{stem} ({})", workload.name);
         }
         for (driver, name) in &drivers {
-            for cluster in std::iter::once(&options.load).chain(&peer) {
-                plans.push((
-                    Plan::new(workload.clone(), driver.as_ref(), cluster)?,
-                    name.clone(),
-                ));
-            }
+            let sides = clusters
+                .iter()
+                .map(|it| Plan::new(workload.clone(), driver.as_ref(), it));
+            all.push((sides.collect::<Result<Vec<_>, _>>()?, name));
         }
+    }
+    let mut plans = Vec::new();
+    for (mut sides, name) in all {
+        Plan::name_sides(&mut sides)?;
+        plans.extend(sides.into_iter().map(|it| (it, name.clone())));
     }
     Ok(plans)
 }

@@ -11,7 +11,7 @@ use crate::args;
 use crate::error::Error;
 use crate::output::{Heading, RunResult};
 use crate::verification::Verification;
-use crate::workload::{Rate, Workload};
+use crate::workload::{self, Rate, Workload};
 
 /// The maximum number of rates to try if `--rates` is not set.
 const STEPS_MAX: usize = 16;
@@ -31,7 +31,7 @@ pub(crate) struct Sweep {
 /// Runs `sweep`. If the generator was late at a requested rate, this writes the result and then
 /// fails with [`Error::Slipped`].
 pub(crate) fn run(options: &args::Sweep) -> Result<(), Error> {
-    let plan = Plan::load(&options.workload, &options.load)?;
+    let plan = Plan::with_one_driver(workload::load(&options.workload)?, &options.load)?;
     check_outputs(&options.outputs)?;
     let rates: Vec<_> = match plan.workload.rate {
         _ if !options.rates.is_empty() => options.rates.clone(),

@@ -1,8 +1,7 @@
 //! Creates the topics of a workload, runs it, and deletes the topics afterwards.
 
 use std::cell::RefCell;
-use std::num::NonZeroU32;
-use std::path::Path;
+use std::num::{NonZeroU16, NonZeroU32};
 use std::time::Duration;
 
 use client::admin::NewTopic;
@@ -10,15 +9,17 @@ use client::properties::Properties;
 use types::ErrorCode;
 
 use crate::args::LoadOptions;
+use crate::description::Description;
 use crate::error::Error;
 use crate::floor::{self, Floor};
 use crate::identity::Software;
 use crate::load::{Cluster, Job, Payload, Second};
 use crate::output::{Heading, Probed, ProgressLine, Row, RunResult};
 use crate::topic::{self, Topic};
+use crate::topic_configs::TopicConfigs;
 use crate::usage::Probe;
 use crate::verification::{self, Verification};
-use crate::workload::{self, Driver, Rate, Workload};
+use crate::workload::{Driver, Rate, Workload};
 use crate::{capacity, clock, interrupt, security};
 
 const DEFAULT_BROKER: &str = "127.0.0.1:9092";
@@ -44,9 +45,45 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Loads a workload file, with at most one driver file.
-    pub(crate) fn load(path: &Path, options: &LoadOptions) -> Result<Self, Error> {
-        Self::with_one_driver(workload::load(path)?, options)
+    /// Returns one plan for each cluster. With two, each has a label that tells it from the other.
+    pub(crate) fn for_clusters(
+        workload: &Workload,
+        clusters: &[LoadOptions],
+    ) -> Result<Vec<Self>, Error> {
+        let plans = clusters
+            .iter()
+            .map(|it| Self::with_one_driver(workload.clone(), it));
+        let mut plans = plans.collect::<Result<Vec<_>, _>>()?;
+        Self::name_sides(&mut plans)?;
+        Ok(plans)
+    }
+
+    /// Labels the plans of two clusters with their software, or else with their addresses.
+    pub(crate) fn name_sides(plans: &mut [Self]) -> Result<(), Error> {
+        let [own, peer] = plans else { return Ok(()) };
+        let name = |plan: &Self| match &plan.options.label {
+            Some(label) => Ok(label.clone()),
+            None => plan.connect().map(|it| it.1.name),
+        };
+        let mut names = [name(own)?, name(peer)?];
+        if names[0] == names[1] && own.broker() != peer.broker() {
+            names = [&own, &peer].map(|it| format!("{} at {}", names[0], it.broker()));
+        } else if names[0] == names[1] {
+            names[1].push_str(" (peer)");
+        }
+        [own.options.label, peer.options.label] = names.map(Some);
+        Ok(())
+    }
+
+    /// Switches to this cluster's security settings, and waits for its brokers.
+    fn connect(&self) -> Result<(Cluster, Software), Error> {
+        security::set(&self.properties)?;
+        let cluster = Cluster::new(self.broker());
+        if let Some(count) = self.options.wait_for_brokers {
+            cluster.wait_for_brokers(count)?;
+        }
+        let software = Software::find(&mut cluster.connect()?, &self.options.pid);
+        Ok((cluster, software))
     }
 
     pub(crate) fn with_one_driver(
@@ -114,6 +151,8 @@ pub(crate) struct Testbed<'a> {
     cluster: Cluster,
     pub(crate) software: Software,
     topics: Vec<Topic>,
+    /// Those of the first topic.
+    configs: TopicConfigs,
     /// The names of the topics to delete.
     temporary: Vec<String>,
     /// The baseline for results. It is only set if the brokers are on this machine.
@@ -144,11 +183,8 @@ impl<'a> Testbed<'a> {
         replication: Option<i16>,
     ) -> Result<Self, Error> {
         let Plan {
-            options,
-            workload,
-            properties,
+            options, workload, ..
         } = plan;
-        security::set(properties)?;
         let floor = if floor::is_local(plan.broker()) {
             Floor::find(options.floor.as_deref())?
         } else {
@@ -158,11 +194,7 @@ impl<'a> Testbed<'a> {
             brokers: &options.pid,
         }
         .sample()?;
-        let cluster = Cluster::new(plan.broker());
-        if let Some(count) = options.wait_for_brokers {
-            cluster.wait_for_brokers(count)?;
-        }
-        let software = Software::find(&mut cluster.connect()?, &options.pid);
+        let (cluster, software) = plan.connect()?;
         let mut connection = cluster.connect()?;
         interrupt::listen()?;
         let mut testbed = Self {
@@ -170,6 +202,7 @@ impl<'a> Testbed<'a> {
             cluster,
             software,
             topics: Vec::new(),
+            configs: TopicConfigs::default(),
             temporary: Vec::new(),
             floor,
             verification: RefCell::default(),
@@ -201,6 +234,15 @@ impl<'a> Testbed<'a> {
                 .extend(options.topic.is_none().then(|| name.clone()));
         }
         let (topics, topology) = testbed.cluster.wait_for_topics(&mut connection, &names)?;
+        if topics
+            .iter()
+            .any(|it| it.partitions != topics[0].partitions)
+        {
+            return Err(Error::Usage(
+                "the topics exist with different numbers of partitions",
+            ));
+        }
+        testbed.configs = TopicConfigs::fetch(&mut connection, &names[0]);
         testbed.topics = topics;
         for topic in &mut testbed.topics {
             topic.is_temporary = options.topic.is_none();
@@ -215,12 +257,54 @@ impl<'a> Testbed<'a> {
 
     /// Starts a result that describes this cluster.
     pub(crate) fn heading(&self, work: &'static str, workload: &Workload) -> Heading {
-        Heading::new(
-            work,
-            self.options.label.as_ref(),
-            workload.clone(),
-            Some(self.software.clone()),
-        )
+        let topic = Description::new(&self.topics[0], &self.configs, &self.software);
+        let effective = self.effective(workload, &topic);
+        let software = Some(self.software.clone());
+        let mut heading = Heading::new(work, self.options.label.as_ref(), effective, software);
+        heading.topic = Some(topic);
+        heading
+    }
+
+    /// Returns the workload with the settings that its topic really has, and a note for each one
+    /// that differs.
+    fn effective(&self, workload: &Workload, topic: &Description) -> Workload {
+        let mut it = workload.clone();
+        let mut differences = Vec::new();
+        it.partitions = NonZeroU32::new(topic.partitions.unsigned_abs()).unwrap_or(it.partitions);
+        if it.partitions != workload.partitions {
+            differences.push(format!(
+                "partitions {}, not {}",
+                it.partitions, workload.partitions
+            ));
+        }
+        let replicas = u16::try_from(topic.replication_factor).ok();
+        let replicas = replicas
+            .and_then(NonZeroU16::new)
+            .unwrap_or(it.replication_factor);
+        if replicas != it.replication_factor {
+            differences.push(format!(
+                "replicas {replicas}, not {}",
+                it.replication_factor
+            ));
+            it.replication_factor = replicas;
+        }
+        // A new topic has the configs, although the broker may spell their values differently.
+        for (name, wanted) in it
+            .topic_config
+            .iter_mut()
+            .filter(|_| self.options.topic.is_some())
+        {
+            if let Some(real) = self.configs.get(name).filter(|it| it != wanted) {
+                differences.push(format!("{name}={real}, not {wanted}"));
+                real.clone_into(wanted);
+            }
+        }
+        let name = &self.topics[0].name;
+        let notes = differences
+            .iter()
+            .map(|it| format!("the topic {name} has {it}"));
+        it.notes.extend(notes);
+        it
     }
 
     /// Runs the workload, after searching for its rate if it asks for that.

@@ -10,12 +10,14 @@ use serde::Serialize;
 
 use super::run::{check_outputs, write_result};
 use super::testbed::{self, Plan, Testbed};
-use crate::args::{self, LoadOptions};
+use crate::args;
+use crate::description::Description;
 use crate::error::Error;
 use crate::identity::Software;
 use crate::output::{Heading, RunResult};
 use crate::statistics::{Ratio, Spread};
 use crate::verification::{self, Verification};
+use crate::workload;
 
 /// The result of a comparison.
 #[derive(Clone, Debug, Serialize)]
@@ -33,7 +35,9 @@ pub(crate) struct Versus {
 #[derive(Clone, Debug, Serialize)]
 struct Side {
     name: String,
+    address: String,
     cluster: Option<Software>,
+    topic: Option<Description>,
     /// Includes the run that warmed the cluster up.
     verification: Verification,
     runs: Vec<RunResult>,
@@ -74,20 +78,15 @@ const FIGURES: [Figure; 7] = [
 /// Runs `versus`. If the generator was late in any run, this writes the result and then fails with
 /// [`Error::Slipped`].
 pub(crate) fn run(options: &args::Versus) -> Result<(), Error> {
-    let own = Plan::load(&options.workload, &options.load)?;
+    let workload = workload::load(&options.workload)?;
     check_outputs(&options.outputs)?;
-    let peer = Plan {
-        options: LoadOptions {
-            broker: Some(options.peer.clone()),
-            pid: options.peer_pid.clone(),
-            label: options.peer_label.clone(),
-            ..options.load.clone()
-        },
-        ..own.clone()
+    let plans = Plan::for_clusters(&workload, &options.peer.clusters(&options.load))?;
+    let [own, peer] = &plans[..] else {
+        return Err(Error::Usage("--peer is missing"));
     };
     let mut runs = [Vec::new(), Vec::new()];
     let mut checks = [Verification::default(), Verification::default()];
-    let alternated = alternate([&own, &peer], options.pairs.get(), &mut runs, &mut checks);
+    let alternated = alternate([own, peer], options.pairs.get(), &mut runs, &mut checks);
     let total = Verification::sum(&checks);
     let [a_checks, b_checks] = checks;
     let [a, b] = runs;
@@ -95,31 +94,28 @@ pub(crate) fn run(options: &args::Versus) -> Result<(), Error> {
         return verification::check(total.failure()).and(alternated);
     }
     let ratios = ratios(&a, &b);
-    let side = |plan: &Plan, mut runs: Vec<RunResult>, verification| {
-        let name = plan
-            .options
-            .label
-            .as_deref()
-            .unwrap_or_else(|| plan.broker())
-            .to_owned();
-        for run in &mut runs {
-            run.heading.label = Some(name.clone());
-        }
-        Side {
-            name,
-            cluster: runs
-                .first()
-                .and_then(|it| it.heading.origin.cluster.clone()),
-            verification,
-            runs,
-        }
+    // The first run knows the topic's real shape.
+    let mut effective = a[0].heading.workload.clone();
+    effective.rate = own.workload.rate;
+    let notes = b.iter().take(1).flat_map(|it| it.heading.notes.clone());
+    let notes: Vec<_> = notes.filter(|it| !effective.notes.contains(it)).collect();
+    effective.notes.extend(notes);
+    let side = |plan: &Plan, runs: Vec<RunResult>, verification| Side {
+        name: plan.options.label.clone().unwrap_or_default(),
+        address: plan.broker().to_owned(),
+        cluster: runs
+            .first()
+            .and_then(|it| it.heading.origin.cluster.clone()),
+        topic: runs.first().and_then(|it| it.heading.topic.clone()),
+        verification,
+        runs,
     };
     let versus = Versus {
-        heading: Heading::new("versus", None, own.workload.clone(), None),
+        heading: Heading::new("versus", None, effective, None),
         ratios,
         verification: total,
-        a: side(&own, a, a_checks),
-        b: side(&peer, b, b_checks),
+        a: side(own, a, a_checks),
+        b: side(peer, b, b_checks),
     };
     let mut all = versus.a.runs.iter().chain(&versus.b.runs);
     let sides = [&versus.a, &versus.b].map(|it| (it.name.as_str(), &it.verification));
@@ -203,8 +199,8 @@ impl fmt::Display for Versus {
             )?;
         }
         for (name, side) in [("a", &self.a), ("b", &self.b)] {
-            if let Some(cluster) = &side.cluster {
-                write!(f, "\n  cluster {name}  {cluster}")?;
+            if let Some((cluster, topic)) = side.cluster.as_ref().zip(side.topic.as_ref()) {
+                write!(f, "\n  cluster {name}  {cluster}; {topic}")?;
             }
         }
         write!(f, "\n  checked    {}\n{}", self.verification, self.heading)

@@ -147,6 +147,7 @@ mod tests {
             name: "t".to_owned(),
             id: TopicId::ZERO,
             partitions: 9,
+            replicas: 1,
             is_temporary: false,
         };
         let mut envelope = Envelope::new(&topic, &[7], Acks::All, 9).unwrap();

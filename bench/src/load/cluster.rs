@@ -288,10 +288,12 @@ fn describe(connection: &mut Connection, name: &str, deadline: Monotonic) -> Res
         let topic = response.topics.into_iter().next();
         let code = topic.as_ref().map(|topic| topic.error_code);
         if let Some(topic) = topic.filter(|it| it.error_code == 0 && !it.partitions.is_empty()) {
+            let replicas = topic.partitions.iter().map(|it| it.replica_nodes.len());
             return Ok(Topic {
                 name: name.to_owned(),
                 id: topic.topic_id,
                 partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+                replicas: replicas.min().unwrap_or_default(),
                 is_temporary: false,
             });
         }

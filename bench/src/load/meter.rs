@@ -196,6 +196,7 @@ mod tests {
             batches: 1,
             records: 5,
             bytes: 500,
+            payload_bytes: 0,
         };
         let mut collector = Collector::new(2);
         let take_complete = |collector: &mut Collector| -> Vec<(u64, u64, u64)> {

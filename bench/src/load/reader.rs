@@ -209,6 +209,7 @@ fn read_batches(
             batches: 1,
             records: u64::from(header.record_count().unsigned_abs()),
             bytes: units::count(batch.bytes().len()),
+            payload_bytes: 0,
         });
     }
     Ok(volume)

@@ -478,6 +478,7 @@ impl<'a> Sender<'a> {
             batches,
             records: batches * item.records,
             bytes: batches * units::count(self.template.size(item.records)),
+            payload_bytes: batches * self.template.payload_size(item.records),
         }
     }
 

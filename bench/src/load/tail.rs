@@ -388,6 +388,7 @@ impl Sources<'_> {
             batches: 1,
             records: span.records.end - span.records.start,
             bytes: 0,
+            payload_bytes: 0,
         };
         match (&self.mode, span.stamp.id, span.stamp.time) {
             (LoopMode::Open(batching), Some(id), _) => {

@@ -204,6 +204,11 @@ impl BatchTemplate {
         &self.bytes[end - self.value_size..end]
     }
 
+    /// Returns the size of the values in a batch of `records` records.
+    pub(crate) fn payload_size(&self, records: u64) -> u64 {
+        records * units::count(self.value_size)
+    }
+
     /// Returns the uncompressed size of a batch of `records` records.
     pub(crate) fn size(&self, records: u64) -> usize {
         self.ends[usize::try_from(records - 1).expect("the template fits in memory")]
@@ -538,6 +543,7 @@ mod tests {
             name: "t".to_owned(),
             id: TopicId::ZERO,
             partitions: 9,
+            replicas: 1,
             is_temporary: false,
         };
         let shape = RecordShape {

@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::clock;
+use crate::description::Description;
 use crate::error::Error;
 use crate::floor::Distance;
 use crate::identity::{Origin, Software};
@@ -40,6 +41,9 @@ pub(crate) struct Heading {
     /// Remarks for the reader, such as settings without effect.
     pub(crate) notes: Vec<String>,
     pub(crate) workload: Workload,
+    /// The first topic. Absent in a comparison, whose sides each have one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) topic: Option<Description>,
     environment: Environment,
 }
 
@@ -60,6 +64,7 @@ impl Heading {
             interrupted: interrupt::is_set(),
             notes: workload.notes.clone(),
             workload,
+            topic: None,
             environment: Environment::here(),
         }
     }
@@ -68,6 +73,9 @@ impl Heading {
 impl fmt::Display for Heading {
     /// Formats the lines that end every result.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(topic) = &self.topic {
+            writeln!(f, "  topic      {topic}")?;
+        }
         if self.interrupted {
             writeln!(f, "  note       interrupted: these are the results so far")?;
         }
@@ -151,7 +159,7 @@ pub(crate) struct Row {
 
 impl Row {
     pub(crate) fn of(second: &Second) -> Self {
-        let throughput = Throughput::of(&second.acked, INTERVAL);
+        let throughput = Throughput::produced(&second.acked, INTERVAL);
         let percentiles =
             |it: &crate::latency::Latencies| (it.count() > 0).then(|| it.percentiles());
         Self {
@@ -167,16 +175,14 @@ impl Row {
 impl RunResult {
     pub(crate) fn new(heading: Heading, outcome: &Outcome, series: Vec<Row>) -> Self {
         let (rate, acked) = (heading.workload.rate, &outcome.acked);
-        let throughput = Throughput::of(acked, outcome.elapsed);
+        let throughput = Throughput::produced(acked, outcome.elapsed);
         let slip = matches!(rate, Rate::PerSecond(_)).then(|| outcome.slips.slip());
+        // A cost per GiB is meaningless for single records.
+        let batched = Some(acked.volume).filter(|it| it.batches < it.records);
         let work = Work {
             requests: throughput.requests,
-            // A cost per GiB is meaningless for single records.
-            bytes: if acked.volume.batches < throughput.records {
-                throughput.bytes
-            } else {
-                0
-            },
+            bytes: batched.map_or(0, |it| it.bytes),
+            payload_bytes: batched.map_or(0, |it| it.payload_bytes),
         };
         Self {
             heading,
@@ -246,12 +252,8 @@ impl fmt::Display for RunResult {
         let throughput = &self.throughput;
         writeln!(
             f,
-            "  produced   {:.0} records/s, {:.1} MiB/s; {} records, {:.1} MiB in {:.2} s",
-            throughput.records_per_second,
-            throughput.mib_per_second,
-            throughput.records,
-            mib(throughput.bytes),
-            self.seconds
+            "  produced   {:.0} records/s, {throughput}; {} records in {:.2} s",
+            throughput.records_per_second, throughput.records, self.seconds
         )?;
         let since = self.latency_since;
         if let Some(latency) = &self.latency {
@@ -376,7 +378,7 @@ pub(crate) fn csv(series: &[Row]) -> String {
 }
 
 /// The columns of a table of runs after the name, as JSON pointers into a result.
-const RUN_COLUMNS: [(&str, &str); 19] = [
+const RUN_COLUMNS: [(&str, &str); 21] = [
     ("rate", "/workload/rate"),
     ("records_per_second", "/records_per_second"),
     ("mib_per_second", "/mib_per_second"),
@@ -396,6 +398,8 @@ const RUN_COLUMNS: [(&str, &str); 19] = [
     ("broker_version", "/cluster/version"),
     ("date", "/date"),
     ("command", "/command"),
+    ("wire_mib_per_second", "/wire_mib_per_second"),
+    ("durability", "/topic/durability"),
 ];
 
 /// Formats several runs as CSV, with one row for each.

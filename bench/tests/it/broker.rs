@@ -276,6 +276,7 @@ impl Cluster {
             let partition = |(index, log): (usize, &Log)| metadata::Partition {
                 partition_index: i32::try_from(index).unwrap(),
                 leader_id: i32::try_from(log.leader).unwrap(),
+                replica_nodes: vec![i32::try_from(log.leader).unwrap()],
                 ..Default::default()
             };
             metadata::Topic {

@@ -10,6 +10,7 @@
 )]
 
 mod broker;
+mod description;
 mod faults;
 mod presets;
 mod verification;
@@ -74,6 +75,15 @@ fn bench(dir: &TempDir, arguments: &[&str]) -> Output {
 fn assert_has_result(output: &Output) {
     let code = output.status.code();
     assert!(matches!(code, Some(0 | 3)), "{output:?}");
+}
+
+/// Runs a command whose arguments are separated by spaces, and parses each line of its output.
+fn results(dir: &TempDir, command: &str) -> (Output, Vec<Value>) {
+    let output = bench(dir, &command.split(' ').collect::<Vec<_>>());
+    let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
+    let results = lines.collect::<Result<_, _>>();
+    let results = results.unwrap_or_else(|_| panic!("{output:?}"));
+    (output, results)
 }
 
 fn number(result: &Value, pointer: &str) -> u64 {
@@ -175,10 +185,10 @@ fn documented(page: &str, mark: &str) -> BTreeSet<String> {
     found
 }
 
-/// Collects the paths of all leaf values. The workload and the curves each count as one field.
+/// Collects the paths of all leaf values. The workload, the configs and the curves each count as one field.
 fn fields(value: &Value, path: &str, found: &mut BTreeSet<String>) {
     match value {
-        Value::Object(fields_of) if path != "workload" => {
+        Value::Object(fields_of) if !["workload", "topic.configs"].contains(&path) => {
             for (name, value) in fields_of {
                 let dot = if path.is_empty() { "" } else { "." };
                 fields(value, &format!("{path}{dot}{name}"), found);
