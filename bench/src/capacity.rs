@@ -89,6 +89,9 @@ fn attempt(options: &args::Capacity, topic: &Topic, rate: NonZeroU32) -> Result<
     let round =
         Load::open(&pace, options.acks, false)?.run(&options.target, topic, WARM_UP, duration)?;
     let latency = round.acked.latencies.percentiles();
+    if latency.count == 0 {
+        return Err(Error::NothingMeasured);
+    }
     Ok(Attempt {
         rate_per_second: rate.get(),
         held: latency.p99_us <= options.p99_ms * 1000.0,

@@ -242,17 +242,10 @@ impl fmt::Display for Report {
         }
         writeln!(f, "tail, all quiet rounds      {}", self.quiet)?;
         writeln!(f, "tail, all disturbed rounds  {}", self.disturbed)?;
-        let Ratio {
-            median,
-            low,
-            high,
-            pairs,
-        } = self.p99_ratio;
         write!(
             f,
-            "cold: p99 at the tail with readers / without: {median:.2} [{low:.2}, {high:.2}] over \
-             {pairs} pairs; p50: {:.2}",
-            self.p50_ratio.median
+            "cold: p99 at the tail with readers / without: {}; p50: {:.2}",
+            self.p99_ratio, self.p50_ratio.median
         )
     }
 }

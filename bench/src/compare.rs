@@ -93,20 +93,11 @@ fn figures(file: &Path, results: &[Value], field: &str) -> Result<Vec<f64>, Erro
 
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Ratio {
-            median,
-            low,
-            high,
-            pairs,
-        } = self.ratio;
         let side = |it: Spread| format!("{:.4} ({:.4}-{:.4})", it.median, it.min, it.max);
         writeln!(f, "{}", self.title)?;
         writeln!(f, "  a      {}", side(self.a))?;
         writeln!(f, "  b      {}", side(self.b))?;
-        write!(
-            f,
-            "  ratio  {median:.3} [{low:.3}, {high:.3}] over {pairs} pairs"
-        )?;
+        write!(f, "  ratio  {:.3}", self.ratio)?;
         if self.seconds == 0.0 {
             return Ok(());
         }

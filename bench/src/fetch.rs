@@ -81,6 +81,9 @@ fn measure(options: &args::Fetch) -> Result<Report, Error> {
     }
     verification.unnumbered = verification.checked;
     let (counts, elapsed) = Counts::sum(&window, &per_thread);
+    if counts.requests == 0 {
+        return Err(Error::NothingMeasured);
+    }
     let work = Work {
         requests: counts.requests,
         bytes: counts.volume.bytes,

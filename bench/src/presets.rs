@@ -17,7 +17,7 @@ use crate::run::with_topic;
 use crate::topic::Topic;
 use crate::units::{self, Size};
 use crate::usage::{Usage, Work};
-use crate::verification::Verification;
+use crate::verification::{self, Verification};
 use crate::workload::{Acks, Rate, Workload};
 use crate::{clock, interrupt, threads};
 
@@ -164,6 +164,11 @@ impl Load {
             Ok((description, outcome))
         })?;
         let (workload, acked) = (&self.workload, &outcome.acked);
+        if acked.requests == 0 {
+            verification::check(outcome.verification.failure())?;
+            interrupt::check()?;
+            return Err(Error::NothingMeasured);
+        }
         let is_open = workload.rate != Rate::Max;
         let work = Work {
             requests: acked.requests,

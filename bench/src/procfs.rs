@@ -13,7 +13,8 @@ const TICK: Duration = Duration::from_millis(10);
 /// The CPU time and thread count of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Process {
-    /// User and system time of all threads, including those that have exited.
+    /// User and system time of all threads, including those that have exited, and of the children
+    /// that it has waited for.
     pub(crate) cpu: Duration,
     /// The number of live threads.
     pub(crate) threads: u64,
@@ -21,16 +22,23 @@ pub(crate) struct Process {
 
 /// Parses /proc/PID/stat.
 pub(crate) fn process(stat: &str) -> Option<Process> {
-    // The second field is the command name in parentheses, and it can contain any character.
-    let (_, after_name) = stat.rsplit_once(')')?;
-    let field = |number: usize| -> Option<u64> {
-        after_name.split_whitespace().nth(number - 3)?.parse().ok()
-    };
-    let (user, kernel) = (field(14)?, field(15)?);
+    let field = |number| stat_field(stat, number);
+    let mut times = (14..=17).map(field);
     Some(Process {
-        cpu: ticks(user.checked_add(kernel)?)?,
+        cpu: ticks(times.try_fold(0_u64, |sum, it| sum.checked_add(it?))?)?,
         threads: field(20)?,
     })
+}
+
+/// Parses the ID of the parent process from /proc/PID/stat.
+pub(crate) fn parent(stat: &str) -> Option<u32> {
+    stat_field(stat, 4)?.try_into().ok()
+}
+
+fn stat_field(stat: &str, number: usize) -> Option<u64> {
+    // The second field is the command name in parentheses, and it can contain any character.
+    let (_, after_name) = stat.rsplit_once(')')?;
+    after_name.split_whitespace().nth(number - 3)?.parse().ok()
 }
 
 /// The resident memory of a process.
@@ -122,7 +130,7 @@ mod tests {
     fn process_times_are_parsed_with_any_command_name() {
         let stat = |name: &str| {
             format!(
-                "4242 ({name}) S 1 4242 4242 0 -1 4194560 90210 0 12 0 1234 66 0 0 20 0 37 0 5511 \
+                "4242 ({name}) S 1 4242 4242 0 -1 4194560 90210 0 12 0 1034 66 150 50 20 0 37 0 5511 \
                  3957276672 101922 18446744073709551615 1 1 0 0 0 0 0 4096 81920 0 0 0 17 1 0 0 0 0 0"
             )
         };

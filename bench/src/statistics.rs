@@ -4,10 +4,15 @@
 //! with the adjacent run of the other side. The result is the median of those ratios, with a
 //! bootstrap confidence interval.
 
-use perf::statistics::{interval, median};
+use std::fmt;
+
+use perf::statistics::{interval, median, pairs_min};
 use serde::Serialize;
 
 use crate::units::as_f64;
+
+/// The probability that an interval misses the true median.
+const ALPHA: f64 = 0.05;
 
 /// The median and range of a set of values.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -34,10 +39,13 @@ impl Spread {
 pub(crate) struct Ratio {
     /// The median of the pairs' ratios, computed on their logarithms.
     pub(crate) median: f64,
-    /// The lower bound of the median's 95% bootstrap confidence interval.
-    pub(crate) low: f64,
+    /// The lower bound of the median's 95% bootstrap confidence interval. Absent if there are too
+    /// few pairs for one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) low: Option<f64>,
     /// The upper bound of that interval.
-    pub(crate) high: f64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) high: Option<f64>,
     /// The number of pairs.
     pub(crate) pairs: usize,
 }
@@ -50,13 +58,34 @@ impl Ratio {
             return None;
         }
         let logs: Vec<f64> = pairs.iter().map(|(a, b)| (a / b).ln()).collect();
-        let interval = interval(&logs, 0.05)?;
+        let interval = interval(&logs, ALPHA).filter(|_| pairs.len() >= Self::pairs_min());
         Some(Self {
             median: median(&logs)?.exp(),
-            low: interval.low.exp(),
-            high: interval.high.exp(),
+            low: interval.map(|it| it.low.exp()),
+            high: interval.map(|it| it.high.exp()),
             pairs: pairs.len(),
         })
+    }
+
+    /// Returns the number of pairs that an interval needs.
+    pub(crate) fn pairs_min() -> usize {
+        pairs_min(ALPHA)
+    }
+}
+
+impl fmt::Display for Ratio {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { median, pairs, .. } = self;
+        let digits = f.precision().unwrap_or(2);
+        write!(f, "{median:.digits$} ")?;
+        match self.low.zip(self.high) {
+            Some((low, high)) => write!(f, "[{low:.digits$}, {high:.digits$}] over {pairs} pairs"),
+            None => write!(
+                f,
+                "over {pairs} of the {} pairs that an interval needs",
+                Self::pairs_min()
+            ),
+        }
     }
 }
 
@@ -87,10 +116,31 @@ mod tests {
 
     #[test]
     fn a_constant_ratio_has_a_zero_width_interval() {
-        let pairs = [(1.0, 4.0), (2.0, 8.0), (0.5, 2.0), (100.0, 400.0)];
+        let pairs = [
+            (1.0, 4.0),
+            (2.0, 8.0),
+            (0.5, 2.0),
+            (100.0, 400.0),
+            (3.0, 12.0),
+            (4.0, 16.0),
+        ];
         let ratio = Ratio::of(&pairs).unwrap();
-        assert!(near(ratio.median, 0.25) && near(ratio.low, 0.25) && near(ratio.high, 0.25));
-        assert_eq!(ratio.pairs, 4);
+        assert!(
+            near(ratio.median, 0.25)
+                && near(ratio.low.unwrap(), 0.25)
+                && near(ratio.high.unwrap(), 0.25)
+        );
+        assert_eq!(ratio.to_string(), "0.25 [0.25, 0.25] over 6 pairs");
+    }
+
+    #[test]
+    fn five_pairs_have_no_interval() {
+        let ratio = Ratio::of(&[(1.0, 4.0); 5]).unwrap();
+        assert_eq!([ratio.low, ratio.high], [None; 2]);
+        assert_eq!(
+            ratio.to_string(),
+            "0.25 over 5 of the 6 pairs that an interval needs"
+        );
     }
 
     #[test]
@@ -99,8 +149,8 @@ mod tests {
         let swapped: Vec<_> = pairs.iter().map(|&(a, b)| (b, a)).collect();
         let (ratio, inverse) = (Ratio::of(&pairs).unwrap(), Ratio::of(&swapped).unwrap());
         assert!(near(ratio.median * inverse.median, 1.0));
-        assert!(near(ratio.low * inverse.high, 1.0));
-        assert!(near(ratio.high * inverse.low, 1.0));
+        assert!(near(ratio.low.unwrap() * inverse.high.unwrap(), 1.0));
+        assert!(near(ratio.high.unwrap() * inverse.low.unwrap(), 1.0));
     }
 
     #[test]
@@ -121,8 +171,11 @@ mod tests {
         ]);
         let ratio = Ratio::of(&pairs).unwrap();
         assert!(near(ratio.median, 0.30), "{ratio:?}");
-        assert!(ratio.low <= ratio.median && ratio.median <= ratio.high);
-        assert!(ratio.low >= 0.28 && ratio.high <= 0.32, "{ratio:?}");
+        assert!(ratio.low.unwrap() <= ratio.median && ratio.median <= ratio.high.unwrap());
+        assert!(
+            ratio.low.unwrap() >= 0.28 && ratio.high.unwrap() <= 0.32,
+            "{ratio:?}"
+        );
     }
 
     #[test]

@@ -73,6 +73,10 @@ fn measure(options: &args::Transactions, topic: &Topic) -> Result<Report, Error>
     let (per_thread, first, last) =
         sampled(probe, &window, producers.into_iter().enumerate(), commit)?;
     let (counts, elapsed) = Counts::sum(&window, &per_thread);
+    if counts.requests == 0 {
+        interrupt::check()?;
+        return Err(Error::NothingMeasured);
+    }
     let seconds = elapsed.as_secs_f64().max(f64::MIN_POSITIVE);
     let work = Work {
         requests: counts.requests,

@@ -1,6 +1,7 @@
 //! Measures the CPU time and memory used during a run by the broker, the generator and the rest of
 //! the machine.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs;
 use std::time::Duration;
@@ -13,10 +14,14 @@ use crate::error::Error;
 use crate::procfs::{self, Machine, Memory, Process, Storage};
 use crate::units::{as_f64, gib, mib};
 
+/// The kernel counts CPU time in steps of 10 ms, so less than this gives no cost per unit of work.
+const CPU_TIME_MIN: Duration = Duration::from_millis(100);
+
 /// Samples the resource counters of the machine and of any known broker processes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Probe<'a> {
-    /// The process IDs of the brokers. Their usage is summed.
+    /// The process IDs of the brokers. Their usage is summed with that of their descendants,
+    /// because a process may only be the script that started the broker.
     pub(crate) brokers: &'a [u32],
 }
 
@@ -46,6 +51,13 @@ impl Probe<'_> {
             let one = BrokerSample::of(pid)?;
             broker = Some(broker.map_or(one, |sum| sum.plus(one)));
         }
+        // A descendant may exit at any time. Its CPU time then goes to its parent.
+        for one in descendants(self.brokers)
+            .into_iter()
+            .flat_map(BrokerSample::of)
+        {
+            broker = broker.map(|sum| sum.plus(one));
+        }
         Ok(Sample {
             at: clock::now(),
             broker,
@@ -53,6 +65,31 @@ impl Probe<'_> {
             machine: parsed("/proc/stat", procfs::machine)?,
         })
     }
+}
+
+/// Returns the descendants of `roots`, without the roots and without this process.
+fn descendants(roots: &[u32]) -> Vec<u32> {
+    if roots.is_empty() {
+        return Vec::new();
+    }
+    let mut children: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    for pid in entries.filter_map(|it| it.file_name().to_str()?.parse().ok()) {
+        if pid != std::process::id()
+            && !roots.contains(&pid)
+            && let Ok(parent) = parsed(&format!("/proc/{pid}/stat"), procfs::parent)
+        {
+            children.entry(parent).or_default().push(pid);
+        }
+    }
+    let mut found = Vec::new();
+    let mut parents = roots.to_vec();
+    while let Some(parent) = parents.pop() {
+        let own = children.remove(&parent).unwrap_or_default();
+        parents.extend(&own);
+        found.extend(own);
+    }
+    found
 }
 
 impl BrokerSample {
@@ -182,16 +219,17 @@ impl Usage {
 impl BrokerUsage {
     fn of(first: &BrokerSample, last: &BrokerSample, elapsed: Duration, work: Work) -> Self {
         let cpu_s = cpu(first, last).as_secs_f64();
+        let is_resolved = cpu(first, last) >= CPU_TIME_MIN;
+        let per = |units: f64| (is_resolved && units > 0.0).then(|| cpu_s / units);
         let storage = first.storage.zip(last.storage);
         let delta = |count: fn(Storage) -> u64| {
             storage.map(|(first, last)| count(last).saturating_sub(count(first)))
         };
         Self {
             cpu_s,
-            cpu_s_per_gib: (work.bytes > 0).then(|| cpu_s / gib(work.bytes)),
-            cpu_s_per_payload_gib: (work.payload_bytes > 0)
-                .then(|| cpu_s / gib(work.payload_bytes)),
-            cpu_us_per_request: (work.requests > 0).then(|| cpu_s * 1e6 / as_f64(work.requests)),
+            cpu_s_per_gib: per(gib(work.bytes)),
+            cpu_s_per_payload_gib: per(gib(work.payload_bytes)),
+            cpu_us_per_request: per(as_f64(work.requests) / 1e6),
             cores_busy: cpu_s / elapsed.as_secs_f64().max(f64::MIN_POSITIVE),
             resident_bytes_before: first.memory.resident_bytes,
             resident_bytes_after: last.memory.resident_bytes,
@@ -226,7 +264,12 @@ impl fmt::Display for Usage {
 
 impl fmt::Display for BrokerUsage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:.2} CPU-s ({:.2} cores)", self.cpu_s, self.cores_busy)?;
+        let least = CPU_TIME_MIN.as_secs_f64();
+        if self.cpu_s < least {
+            write!(f, "less than {least} CPU-s, which is too little to measure")?;
+        } else {
+            write!(f, "{:.2} CPU-s ({:.2} cores)", self.cpu_s, self.cores_busy)?;
+        }
         if let Some(cpu_s_per_gib) = self.cpu_s_per_gib {
             write!(f, ", {cpu_s_per_gib:.3} CPU-s/GiB")?;
         }
@@ -254,6 +297,9 @@ impl fmt::Display for BrokerUsage {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
+    use std::process::{Command, Stdio};
+
     use super::*;
 
     fn broker(cpu_s: u64, resident_bytes: u64) -> BrokerSample {
@@ -320,6 +366,51 @@ mod tests {
             (broker.cpu_s_per_gib, broker.cpu_us_per_request),
             (None, None)
         );
+    }
+
+    #[test]
+    fn a_few_steps_of_the_cpu_clock_give_no_unit_cost() {
+        let work = Work {
+            requests: 1000,
+            bytes: 1 << 30,
+            payload_bytes: 1 << 29,
+        };
+        let costs = |millis| {
+            let mut last = broker(0, 0);
+            last.process.cpu = Duration::from_millis(millis);
+            let it = BrokerUsage::of(&broker(0, 0), &last, Duration::from_secs(1), work);
+            [
+                it.cpu_s_per_gib,
+                it.cpu_s_per_payload_gib,
+                it.cpu_us_per_request,
+            ]
+        };
+        assert_eq!([costs(0), costs(90)], [[None; 3]; 2]);
+        assert_eq!(costs(500), [Some(0.5), Some(1.0), Some(500.0)]);
+    }
+
+    #[test]
+    fn a_script_counts_together_with_its_descendants() {
+        let mut script = Command::new("sh")
+            .args(["-c", "sh -c 'echo; read line; true'; true"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        script.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        let threads = |brokers: &[u32]| {
+            Probe { brokers }
+                .sample()
+                .unwrap()
+                .broker
+                .unwrap()
+                .process
+                .threads
+        };
+        let child = descendants(&[script.id()]);
+        let counts = [threads(&[script.id()]), threads(&[script.id(), child[0]])];
+        script.wait().unwrap();
+        assert_eq!(counts, [2, 2]);
     }
 
     #[test]

@@ -169,7 +169,8 @@ pub(crate) struct MaxRate {
     pub(crate) workload: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) load: LoadOptions,
-    /// The target for p99 latency, measured from due time to acknowledgement
+    /// The target for p99 latency, measured from due time to acknowledgement, or with acks 0 to
+    /// consumption
     #[arg(long, value_name = "TIME", default_value = "10ms")]
     pub(crate) p99: Time,
     #[command(flatten)]

@@ -12,9 +12,10 @@ use crate::args;
 use crate::capacity;
 use crate::error::Error;
 use crate::interrupt;
+use crate::latency::Distribution;
 use crate::output::{Heading, RunResult};
 use crate::verification::{self, Verification};
-use crate::workload::{self, Rate, Workload};
+use crate::workload::{self, Acks, Rate, Workload};
 
 /// The result of a search.
 #[derive(Clone, Debug, Serialize)]
@@ -52,6 +53,11 @@ pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
             "the search needs a numeric starting rate, not max",
         ));
     };
+    if workload.acks == Acks::None && workload.subscriptions == 0 {
+        return Err(Error::Usage(
+            "with acks = 0, only a subscription has a latency to search by",
+        ));
+    }
     let bound = options.p99.0;
     let testbed = Testbed::create(&plan)?;
     let mut points: Vec<RunResult> = Vec::new();
@@ -92,9 +98,21 @@ pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
     }
 }
 
+/// Returns the latency that decides. With acks=0, only consumers have one.
+fn latency(point: &RunResult) -> Option<&Distribution> {
+    match point.heading.workload.acks {
+        Acks::None => point.end_to_end.as_ref(),
+        Acks::Leader | Acks::All => point.latency.as_ref(),
+    }
+}
+
 fn passes(point: &RunResult, bound: Duration) -> bool {
-    let p99_us = point.latency.as_ref().map(|latency| latency.p99_us);
-    point.unanswered_records == 0 && p99_us.is_some_and(|it| it <= bound.as_secs_f64() * 1e6)
+    let is_complete = match point.heading.workload.acks {
+        Acks::None => point.unread_records + point.verification.dropped == 0,
+        Acks::Leader | Acks::All => true,
+    };
+    let is_prompt = latency(point).is_some_and(|it| it.p99_us <= bound.as_secs_f64() * 1e6);
+    point.unanswered_records == 0 && is_complete && is_prompt
 }
 
 /// Returns whether the lowest failing rate still misses the target after subtracting the
@@ -111,9 +129,11 @@ fn is_broker_limited(points: &[RunResult], bound: Duration) -> bool {
         .peekable();
     lowest.peek().is_none()
         || lowest.any(|point| {
-            let latency_us = point.latency.as_ref().map_or(0.0, |it| it.p99_us);
+            let latency_us = latency(point).map_or(0.0, |it| it.p99_us);
             let slip_us = point.slip.map_or(0.0, |slip| slip.p99_us);
-            latency_us - slip_us > bound.as_secs_f64() * 1e6
+            // A rate that failed within the bound had records that never arrived.
+            let bound_us = bound.as_secs_f64() * 1e6;
+            latency_us <= bound_us || latency_us - slip_us > bound_us
         })
 }
 
@@ -124,7 +144,7 @@ impl fmt::Display for MaxRate {
             let verdict = if passes(it, bound) { "held" } else { "failed" };
             let rate = it.heading.workload.rate.to_string();
             write!(f, "{rate:>9}/s {verdict:6}  ")?;
-            if let Some(latency) = &it.latency {
+            if let Some(latency) = latency(it) {
                 write!(f, "{latency}")?;
             }
             writeln!(f)?;

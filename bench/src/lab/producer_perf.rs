@@ -16,7 +16,7 @@ use crate::report::Throughput;
 use crate::security;
 use crate::tally::Counts;
 use crate::units::{Size, as_f64, mib};
-use crate::workload::{self, Rate, Workload};
+use crate::workload::{self, Acks, Rate, Workload};
 
 pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
     if let Some(name) = options.unsupported.given().first() {
@@ -38,6 +38,10 @@ pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
         return Err(Error::Usage(
             "no broker specified: use --producer-props bootstrap.servers=HOST:PORT",
         ));
+    }
+    if workload.acks == Acks::None {
+        let note = "with acks=0 no latency is measured, and the output has zeros in its place";
+        workload.notes.push(note.to_owned());
     }
     for note in &workload.notes {
         eprintln!("riverrun-bench: {note}");

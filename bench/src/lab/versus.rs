@@ -186,16 +186,10 @@ impl fmt::Display for Versus {
             )?;
         }
         for (name, it) in &self.ratios {
-            let Ratio {
-                median,
-                low,
-                high,
-                pairs,
-            } = it.ratio;
             write!(
                 f,
-                "\n  {name:19} a {:<10.1} b {:<10.1} a/b {median:.2} [{low:.2}, {high:.2}] over {pairs} pairs",
-                it.a.median, it.b.median
+                "\n  {name:19} a {:<10.1} b {:<10.1} a/b {}",
+                it.a.median, it.b.median, it.ratio
             )?;
         }
         for (name, side) in [("a", &self.a), ("b", &self.b)] {

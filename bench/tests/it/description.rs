@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::broker::Cluster;
+use crate::broker::{Cluster, Fault};
 use crate::{TempDir, assert_has_result, number, results};
 
 const WORKLOAD: &str = "rate = 50\nwarm-up = 0\nduration = 1\n";
@@ -100,4 +100,47 @@ fn only_the_peer_uses_its_client_properties() {
             .to_lowercase()
             .contains("sasl")
     );
+}
+
+#[test]
+fn a_load_that_ends_within_its_warm_up_has_no_result() {
+    let dir = TempDir::new("nothing");
+    let cluster = Cluster::new(1);
+    let command = format!(
+        "produce --bytes 1 --warm-up 600 --json -b {}",
+        cluster.address(0)
+    );
+    let (output, printed) = cluster.serve(|| results(&dir, &command));
+    assert_eq!(
+        (output.status.code(), printed.len()),
+        (Some(1), 0),
+        "{output:?}"
+    );
+}
+
+#[test]
+fn without_acknowledgements_the_consumers_latency_decides_the_highest_rate() {
+    let dir = TempDir::new("no-acks");
+    let keys = "rate = 50\nacks = 0\nwarm-up = 0\nduration = 1\n";
+    let files = [
+        ("alone.toml", keys),
+        ("read.toml", &format!("{keys}subscriptions = 1\n")),
+    ];
+    let files = files.map(|(name, text)| dir.write(name, text));
+    let cluster = Cluster::new(1);
+    // This ends the search at its second rate.
+    cluster.fail_after(60, Fault::Repeat);
+    let search = |it| {
+        results(
+            &dir,
+            &format!("max-rate {it} --p99 60s --json -b {}", cluster.address(0)),
+        )
+    };
+    let [alone, read] = cluster.serve(|| files.map(search));
+    assert!(
+        String::from_utf8(alone.0.stderr)
+            .unwrap()
+            .contains("acks = 0")
+    );
+    assert_eq!(number(&read.1[0], "/rate_per_second"), 50);
 }

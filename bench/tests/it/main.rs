@@ -24,6 +24,7 @@ use broker::Cluster;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
+use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
 
 /// A temporary directory that is deleted on drop.
@@ -137,10 +138,13 @@ fn a_run_writes_the_documented_fields_and_all_file_formats() {
         let (hlog, html) = (dir.path("run.hlog"), dir.path("run.html"));
         let outputs = ["--json", &json, "--csv", &csv, "--hlog", &hlog];
         let more = ["--html", &html, "--floor", &floor];
-        bench(
-            &dir,
-            &[&["run", &workload][..], &options, &outputs, &more].concat(),
-        )
+        std::thread::scope(|scope| {
+            scope.spawn(|| spend_cpu_time(&cluster));
+            bench(
+                &dir,
+                &[&["run", &workload][..], &options, &outputs, &more].concat(),
+            )
+        })
     });
     assert_has_result(&output);
     assert_eq!(cluster.topic_count(), 0, "the run's topic is deleted");
@@ -157,6 +161,12 @@ fn a_run_writes_the_documented_fields_and_all_file_formats() {
     assert_eq!(dir.read("run.csv").lines().count(), 1 + 2);
     assert_eq!(logged(dir.read("run.hlog").as_bytes()), [4000, 4000]);
     assert!(!dir.read("run.html").contains("<b>"), "labels are escaped");
+}
+
+/// Makes the mock's process use enough CPU time during a run to have a cost per unit of work.
+fn spend_cpu_time(cluster: &Cluster) {
+    cluster.wait_for_records(100);
+    while clock_gettime(ClockId::ThreadCPUTime).tv_nsec < 130_000_000 {}
 }
 
 fn docs() -> PathBuf {
