@@ -1,7 +1,6 @@
 //! `compare` computes the ratio of one field over two sets of alternating runs.
 
 use std::fmt;
-use std::fs;
 use std::path::Path;
 
 use serde::Serialize;
@@ -10,6 +9,7 @@ use serde_json::Value;
 use crate::args;
 use crate::error::Error;
 use crate::report;
+use crate::saved;
 use crate::statistics::{Ratio, Spread};
 use crate::verification::{self, Judged};
 
@@ -28,7 +28,8 @@ struct Comparison {
 }
 
 pub(crate) fn run(options: &args::Compare) -> Result<(), Error> {
-    let (a, b) = (results(&options.a)?, results(&options.b)?);
+    let a = saved::read(&options.a, Value::is_object)?;
+    let b = saved::read(&options.b, Value::is_object)?;
     let values = |file: &Path, results: &[Value]| figures(file, results, &options.field);
     let (a_values, b_values) = (values(&options.a, &a)?, values(&options.b, &b)?);
     let unpaired = Error::Unpaired {
@@ -70,13 +71,6 @@ pub(crate) fn run(options: &args::Compare) -> Result<(), Error> {
     };
     report::print(&judged, options.json)?;
     verification::check(judged.failure)
-}
-
-/// Reads a file with one line of JSON per run.
-fn results(file: &Path) -> Result<Vec<Value>, Error> {
-    let text = fs::read_to_string(file).map_err(Error::file("read", file))?;
-    let lines = text.lines().filter(|line| !line.trim().is_empty());
-    Ok(lines.map(serde_json::from_str).collect::<Result<_, _>>()?)
 }
 
 fn figures(file: &Path, results: &[Value], field: &str) -> Result<Vec<f64>, Error> {

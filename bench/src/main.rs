@@ -34,6 +34,7 @@ mod procfs;
 mod queue;
 mod report;
 mod run;
+mod saved;
 mod security;
 mod statistics;
 mod tally;

@@ -48,12 +48,12 @@ impl Serialize for Size {
     }
 }
 
-/// A duration such as `10ms`, `500us` or `2s`.
+/// A duration such as `1.5ms`, `500us` or `2s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Time(pub(crate) Duration);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("expected an integer with a unit: us, ms or s")]
+#[error("expected a number with a unit, such as 500us, 1.5ms or 2s")]
 pub(crate) struct InvalidTime;
 
 /// Serializes the time as a number of seconds.
@@ -67,16 +67,41 @@ impl FromStr for Time {
     type Err = InvalidTime;
 
     fn from_str(text: &str) -> Result<Self, InvalidTime> {
-        let digits_end = text.find(|c: char| !c.is_ascii_digit());
-        let (digits, unit) = text.split_at(digits_end.unwrap_or(text.len()));
-        let count: u64 = digits.parse().map_err(|_| InvalidTime)?;
-        match unit.trim() {
-            "us" => Ok(Self(Duration::from_micros(count))),
-            "ms" => Ok(Self(Duration::from_millis(count))),
-            "s" => Ok(Self(Duration::from_secs(count))),
-            _ => Err(InvalidTime),
-        }
+        // The broker's parser counts in milliseconds, so these units are read a thousand times too
+        // long.
+        let text = text.trim();
+        let scaled = [("us", "ms"), ("µs", "ms"), ("ms", "s")]
+            .into_iter()
+            .find_map(|(unit, larger)| {
+                let number = text.strip_suffix(unit)?.trim_end();
+                number.parse::<f64>().ok()?;
+                Some(quantity::duration(&format!("{number}{larger}"))? / 1000)
+            });
+        let time = scaled.or_else(|| quantity::duration(text));
+        time.map(Self).ok_or(InvalidTime)
     }
+}
+
+/// Parses a whole number of seconds, which may also be written with a unit, as in `2m`.
+pub(crate) fn seconds<T: FromStr>(text: &str) -> Result<T, &'static str> {
+    whole(text, Duration::from_secs(1))
+        .ok_or("expected whole seconds in the allowed range, such as 30, 30s or 2m")
+}
+
+/// Parses a whole number of milliseconds, which may also be written with a unit, as in `1s`.
+pub(crate) fn millis<T: FromStr>(text: &str) -> Result<T, &'static str> {
+    whole(text, Duration::from_millis(1))
+        .ok_or("expected whole milliseconds in the allowed range, such as 5, 5ms or 1s")
+}
+
+fn whole<T: FromStr>(text: &str, unit: Duration) -> Option<T> {
+    text.parse().ok().or_else(|| {
+        let nanos = text.parse::<Time>().ok()?.0.as_nanos();
+        let count = nanos
+            .is_multiple_of(unit.as_nanos())
+            .then(|| nanos / unit.as_nanos());
+        count?.to_string().parse().ok()
+    })
 }
 
 /// Converts a count to `f64`. Values above 2^53 are rounded to the nearest representable number.
@@ -125,9 +150,22 @@ mod tests {
         assert_eq!(time("10ms"), Ok(Duration::from_millis(10)));
         assert_eq!(time("500 us"), Ok(Duration::from_micros(500)));
         assert_eq!(time("2s"), Ok(Duration::from_secs(2)));
-        for wrong in ["", "10", "ms", "1.5ms", "-1s"] {
+        assert_eq!(time("1.5ms"), Ok(Duration::from_micros(1500)));
+        assert_eq!(time("1m30s"), Ok(Duration::from_secs(90)));
+        for wrong in ["", "10", "ms", "-1s", "-1ms", "1e3us"] {
             assert_eq!(time(wrong), Err(InvalidTime), "{wrong:?}");
         }
+    }
+
+    #[test]
+    fn a_count_of_seconds_may_have_a_unit_but_no_fraction() {
+        assert_eq!(
+            ["30", "30s", "2m", "2000ms"].map(seconds),
+            [30_u32, 30, 120, 2].map(Ok)
+        );
+        assert_eq!(["5", "5ms", "1.5s"].map(millis), [5_u32, 5, 1500].map(Ok));
+        assert!(seconds::<u32>("1500ms").is_err() && millis::<u16>("2m").is_err());
+        assert!(seconds::<std::num::NonZeroU32>("0s").is_err());
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run workload files against any number of brokers
+    /// Run workloads against any number of brokers
     Run(RunWorkload),
     /// Measure the latency of a workload at several rates
     Sweep(Sweep),

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::overrides::Overrides;
 use crate::units::Time;
-use crate::workload::Rate;
 
 /// The cluster to run a workload against, and overrides for the workload.
 #[derive(Clone, Debug, Default, Args)]
@@ -36,15 +36,6 @@ pub(crate) struct LoadOptions {
     /// end]
     #[arg(long)]
     pub(crate) topic: Option<String>,
-    /// Override the workload's rate: records per second, or max
-    #[arg(long, value_name = "RATE")]
-    pub(crate) rate: Option<Rate>,
-    /// Override the workload's duration
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
-    pub(crate) seconds: Option<u32>,
-    /// Override the workload's warm-up time
-    #[arg(long, value_name = "SECONDS")]
-    pub(crate) warm_up: Option<u32>,
     /// A result of `floor` [default: the last result since this machine booted, if at most a day
     /// old]
     #[arg(long, value_name = "FILE")]
@@ -55,6 +46,8 @@ pub(crate) struct LoadOptions {
     /// Do not read the records back after the measurement; consumers still check what they read
     #[arg(long)]
     pub(crate) no_read_back: bool,
+    #[command(flatten)]
+    pub(crate) overrides: Overrides,
 }
 
 /// A second cluster to compare with.
@@ -119,11 +112,10 @@ pub(crate) struct Outputs {
 /// Options of `run`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RunWorkload {
-    /// Workload files: TOML as in bench/workloads, or OpenMessaging Benchmark YAML
-    #[arg(value_name = "FILE", required = true)]
+    /// Built-in workloads (batches, fan-out, keyed, latency, replicated, steady), TOML files, or
+    /// OpenMessaging Benchmark YAML files
+    #[arg(value_name = "WORKLOAD", required = true)]
     pub(crate) workloads: Vec<PathBuf>,
-    #[command(flatten)]
-    pub(crate) load: LoadOptions,
     #[command(flatten)]
     pub(crate) peer: PeerOptions,
     #[command(flatten)]
@@ -131,6 +123,8 @@ pub(crate) struct RunWorkload {
     /// Write per-second latencies as an HdrHistogram log
     #[arg(long, value_name = "FILE")]
     pub(crate) hlog: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) load: LoadOptions,
 }
 
 /// Options of `report`.
@@ -147,45 +141,43 @@ pub(crate) struct Report {
 /// Options of `sweep`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Sweep {
-    /// A workload file, as for `run`; the sweep starts at its rate
-    #[arg(value_name = "FILE")]
+    /// A workload, as for `run`; the sweep starts at its rate
+    #[arg(value_name = "WORKLOAD")]
     pub(crate) workload: PathBuf,
-    #[command(flatten)]
-    pub(crate) load: LoadOptions,
     /// Rates to measure, separated by commas [default: double the rate until the broker falls
     /// behind]
     #[arg(long, value_name = "PER_SECOND,...", value_delimiter = ',')]
     pub(crate) rates: Vec<NonZeroU32>,
     #[command(flatten)]
     pub(crate) outputs: Outputs,
+    #[command(flatten)]
+    pub(crate) load: LoadOptions,
 }
 
 /// Options of `max-rate`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct MaxRate {
-    /// A workload file, as for `run`; the search starts at its rate [default: single records of 100
+    /// A workload, as for `run`; the search starts at its rate [default: single records of 100
     /// bytes]
-    #[arg(value_name = "FILE")]
+    #[arg(value_name = "WORKLOAD")]
     pub(crate) workload: Option<PathBuf>,
-    #[command(flatten)]
-    pub(crate) load: LoadOptions,
     /// The target for p99 latency, measured from due time to acknowledgement, or with acks 0 to
     /// consumption
     #[arg(long, value_name = "TIME", default_value = "10ms")]
     pub(crate) p99: Time,
     #[command(flatten)]
     pub(crate) outputs: Outputs,
+    #[command(flatten)]
+    pub(crate) load: LoadOptions,
 }
 
 /// Options of `versus`.
 #[derive(Clone, Debug, Args)]
 #[command(mut_arg("peer", |it| it.required(true)))]
 pub(crate) struct Versus {
-    /// A workload file, as for `run`
-    #[arg(value_name = "FILE")]
+    /// A workload, as for `run`
+    #[arg(value_name = "WORKLOAD")]
     pub(crate) workload: PathBuf,
-    #[command(flatten)]
-    pub(crate) load: LoadOptions,
     #[command(flatten)]
     pub(crate) peer: PeerOptions,
     /// Pairs of runs, in the order A B B A; each run uses new topics
@@ -193,6 +185,8 @@ pub(crate) struct Versus {
     pub(crate) pairs: NonZeroUsize,
     #[command(flatten)]
     pub(crate) outputs: Outputs,
+    #[command(flatten)]
+    pub(crate) load: LoadOptions,
 }
 
 /// Options of `floor`.

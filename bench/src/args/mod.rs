@@ -3,6 +3,7 @@
 mod command;
 mod groups;
 mod lab;
+mod overrides;
 mod perf;
 mod records;
 mod shared;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
-use crate::units::Size;
+use crate::units::{self, Size};
 use crate::workload::{Acks, Consumer};
 
 use super::shared::{Run, Target, TopicOptions};
@@ -81,7 +81,7 @@ pub(crate) struct Fetch {
     #[arg(long)]
     pub(crate) topic: String,
     /// Read the topic repeatedly for this long [default: read it once]
-    #[arg(long)]
+    #[arg(long, value_parser = units::seconds::<u32>)]
     pub(crate) seconds: Option<u32>,
     /// The number of connections
     #[arg(long, value_name = "COUNT", default_value = "1")]
@@ -192,7 +192,7 @@ pub(crate) struct Capacity {
     #[arg(long, value_name = "MILLISECONDS", default_value_t = 10.0)]
     pub(crate) p99_ms: f64,
     /// How long to measure each rate
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 3, value_parser = units::seconds::<u32>)]
     pub(crate) seconds: u32,
 }
 
@@ -206,7 +206,7 @@ pub(crate) struct Idle {
     #[arg(long, value_name = "COUNT", default_value = "10000")]
     pub(crate) connections: NonZeroUsize,
     /// How long to keep them open
-    #[arg(long, default_value_t = 10)]
+    #[arg(long, default_value_t = 10, value_parser = units::seconds::<u32>)]
     pub(crate) seconds: u32,
 }
 
@@ -237,7 +237,7 @@ pub(crate) struct Cold {
     #[serde(flatten)]
     pub(crate) pace: Pace,
     /// How long to measure each round; the history is read repeatedly during this time
-    #[arg(long, default_value_t = 20)]
+    #[arg(long, default_value_t = 20, value_parser = units::seconds::<u32>)]
     pub(crate) seconds: u32,
     /// Pairs of rounds, one without and one with the readers, in the order A B B A
     #[arg(long, value_name = "PAIRS", default_value = "3")]

@@ -6,6 +6,8 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 
+use crate::units;
+
 /// Options of a timed run against one topic.
 #[derive(Clone, Debug, Args, Serialize)]
 pub(crate) struct Run {
@@ -72,7 +74,7 @@ impl Default for TopicOptions {
     }
 }
 
-fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
     let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     Ok((key.to_owned(), value.to_owned()))
 }
@@ -81,10 +83,10 @@ fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
 #[derive(Clone, Debug, Args, Serialize)]
 pub(crate) struct Length {
     /// Measure for this long
-    #[arg(long, default_value_t = 10)]
+    #[arg(long, default_value_t = 10, value_parser = units::seconds::<u32>)]
     seconds: u32,
     /// Generate load for this long before measuring
-    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = units::seconds::<u32>)]
     warm_up: u32,
 }
 

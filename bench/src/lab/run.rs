@@ -6,12 +6,12 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 
 use serde::Serialize;
-use serde_json::Value;
 
 use super::testbed::{self, Plan, Testbed};
 use crate::args::{self, Outputs};
 use crate::error::Error;
 use crate::output::{self, HistogramLog, RunResult};
+use crate::saved;
 use crate::verification::{self, Judged};
 use crate::workload::{self, Driver};
 
@@ -133,18 +133,7 @@ fn plans(options: &args::RunWorkload) -> Result<Vec<(Plan, Option<String>)>, Err
 pub(crate) fn report(options: &args::Report) -> Result<(), Error> {
     let mut results = Vec::new();
     for path in &options.results {
-        let text = fs::read_to_string(path).map_err(Error::file("read", path))?;
-        for (index, line) in text.lines().enumerate() {
-            if line.trim().is_empty() {
-                continue;
-            }
-            let result = serde_json::from_str::<Value>(line).ok();
-            let result = result.filter(|it| it.get("work").is_some());
-            results.push(result.ok_or_else(|| Error::InvalidResult {
-                file: path.display().to_string(),
-                line: index + 1,
-            })?);
-        }
+        results.extend(saved::read(path, |it| it.get("work").is_some())?);
     }
     if results.is_empty() {
         return Err(Error::Usage("the files contain no results"));

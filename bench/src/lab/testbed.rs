@@ -115,14 +115,7 @@ impl Plan {
         for (name, value) in security::read(options.command_config.as_deref())?.iter() {
             properties.set(name, value);
         }
-        if let Some(rate) = options.rate {
-            (workload.rate, workload.search) = (rate, false);
-        }
-        workload.duration = options
-            .seconds
-            .and_then(NonZeroU32::new)
-            .unwrap_or(workload.duration);
-        workload.warm_up = options.warm_up.unwrap_or(workload.warm_up);
+        options.overrides.apply(&mut workload)?;
         workload.check()?;
         Payload::of(&workload)?;
         workload.note_differences();

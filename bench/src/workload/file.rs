@@ -1,4 +1,4 @@
-//! Loads a workload from a TOML or YAML file.
+//! Loads a built-in workload, or one from a TOML or YAML file.
 
 use std::path::Path;
 
@@ -7,9 +7,33 @@ use super::open_messaging;
 use super::yaml::{self, ParseError};
 use crate::error::Error;
 
-/// Loads a workload from our TOML format or from OpenMessaging Benchmark YAML.
+const BUILT_IN: [(&str, &str); 6] = [
+    ("batches", include_str!("../../workloads/batches.toml")),
+    ("fan-out", include_str!("../../workloads/fan-out.toml")),
+    ("keyed", include_str!("../../workloads/keyed.toml")),
+    ("latency", include_str!("../../workloads/latency.toml")),
+    (
+        "replicated",
+        include_str!("../../workloads/replicated.toml"),
+    ),
+    ("steady", include_str!("../../workloads/steady.toml")),
+];
+
+/// Loads a workload from our TOML format or from OpenMessaging Benchmark YAML. A file takes
+/// precedence over a built-in workload of the same name.
 pub(crate) fn load(path: &Path) -> Result<Workload, Error> {
-    let text = yaml::read_text(path)?;
+    let is_name = path.extension().is_none() && path.components().count() == 1;
+    let text = match BUILT_IN.iter().find(|it| path == Path::new(it.0)) {
+        Some((_, text)) if !path.is_file() => (*text).to_owned(),
+        None if is_name && !path.exists() => {
+            return Err(Error::Invalid(format!(
+                "{} is neither a file nor a built-in workload: {}",
+                path.display(),
+                BUILT_IN.map(|it| it.0).join(", ")
+            )));
+        }
+        _ => yaml::read_text(path)?,
+    };
     let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
     let parsed = if extension == "yaml" || extension == "yml" {
         open_messaging::parse_workload(&text, path)
@@ -26,6 +50,9 @@ pub(crate) fn load(path: &Path) -> Result<Workload, Error> {
 }
 
 fn parse_toml(text: &str, path: &Path) -> Result<Workload, ParseError> {
+    if toml::from_str::<toml::Table>(text).is_ok_and(|it| it.is_empty()) {
+        return Err((1, "the workload has no keys".to_owned()));
+    }
     let mut workload: Workload = toml::from_str(text).map_err(|error| {
         let before = error.span().map_or("", |span| &text[..span.start]);
         (
@@ -58,7 +85,30 @@ mod tests {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("workloads");
         let files = fs::read_dir(directory).unwrap();
         let checked = files.map(|it| load(&it.unwrap().path()).unwrap().check().unwrap());
-        assert!(checked.count() >= 5);
+        assert_eq!(checked.count(), BUILT_IN.len());
+    }
+
+    #[test]
+    fn a_built_in_workload_is_the_file_of_its_name() {
+        for (name, _) in BUILT_IN {
+            let file = format!("{}/workloads/{name}.toml", env!("CARGO_MANIFEST_DIR"));
+            assert_eq!(
+                load(Path::new(name)).unwrap(),
+                load(Path::new(&file)).unwrap()
+            );
+        }
+        let error = load(Path::new("latncy")).unwrap_err().line();
+        assert!(error.ends_with("latency, replicated, steady"), "{error}");
+    }
+
+    #[test]
+    fn durations_take_units() {
+        let text = b"duration = \"2m\"\nwarm-up = \"30s\"\nlinger-ms = \"1s\"\n";
+        let it = load_bytes("units.toml", text).unwrap();
+        assert_eq!(
+            [it.duration.get(), it.warm_up, it.linger_ms],
+            [120, 30, 1000]
+        );
     }
 
     #[test]
@@ -67,6 +117,8 @@ mod tests {
             ("producers = 1\nrates = 5\n", 2, "rates"),
             ("producers = 1\r\n\r\nrate = \"fast\"\r\n", 3, "max"),
             ("partitions = 0\n", 1, "nonzero"),
+            ("rate = 1\nduration = \"0.5s\"\n", 2, "whole seconds"),
+            ("# rate = 1\n", 1, "no keys"),
         ] {
             let error = load_bytes("fault.toml", text.as_bytes())
                 .unwrap_err()

@@ -14,7 +14,7 @@ use types::ByteCount;
 
 use super::acks::Acks;
 use crate::error::Error;
-use crate::units::Size;
+use crate::units::{self, Size};
 
 /// The rate at which records are produced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,29 +55,37 @@ impl Serialize for Rate {
     }
 }
 
-/// Deserializes a number or a string through `FromStr`.
-struct Text<T>(std::marker::PhantomData<T>);
+/// Reads a number or a string as text.
+struct Text;
 
-impl<T: FromStr<Err: fmt::Display>> Visitor<'_> for Text<T> {
-    type Value = T;
+impl Visitor<'_> for Text {
+    type Value = String;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a number or a string")
     }
 
-    fn visit_i64<E: de::Error>(self, number: i64) -> Result<T, E> {
-        number.to_string().parse().map_err(E::custom)
+    fn visit_i64<E: de::Error>(self, number: i64) -> Result<String, E> {
+        Ok(number.to_string())
     }
 
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<T, E> {
-        text.parse().map_err(E::custom)
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<String, E> {
+        Ok(text.to_owned())
     }
 }
 
-fn text<'de, D: Deserializer<'de>, T: FromStr<Err: fmt::Display>>(
-    deserializer: D,
-) -> Result<T, D::Error> {
-    deserializer.deserialize_any(Text(std::marker::PhantomData))
+fn text<'de, D: Deserializer<'de>, T: FromStr<Err: fmt::Display>>(from: D) -> Result<T, D::Error> {
+    from.deserialize_any(Text)?
+        .parse()
+        .map_err(de::Error::custom)
+}
+
+fn seconds<'de, D: Deserializer<'de>, T: FromStr>(from: D) -> Result<T, D::Error> {
+    units::seconds(&from.deserialize_any(Text)?).map_err(de::Error::custom)
+}
+
+fn millis<'de, D: Deserializer<'de>, T: FromStr>(from: D) -> Result<T, D::Error> {
+    units::millis(&from.deserialize_any(Text)?).map_err(de::Error::custom)
 }
 
 fn as_text<S: Serializer>(value: &impl fmt::Display, serializer: S) -> Result<S::Ok, S::Error> {
@@ -95,8 +103,10 @@ pub(crate) struct Consumer {
     #[serde(deserialize_with = "text")]
     pub(crate) fetch_min: Size,
     /// The time for which a broker may wait for `fetch_min` bytes.
+    #[serde(deserialize_with = "millis")]
     pub(crate) wait_ms: u16,
     /// With 0, members of groups commit after every fetch.
+    #[serde(deserialize_with = "millis")]
     pub(crate) commit_interval_ms: u32,
 }
 
@@ -145,6 +155,7 @@ pub(crate) struct Workload {
     pub(crate) batch_size: Size,
     /// A batch is also sent when its first record has waited this long. With 0, every record is
     /// sent on its own.
+    #[serde(deserialize_with = "millis")]
     pub(crate) linger_ms: u32,
     /// The number of distinct keys, or 0 for records without keys.
     pub(crate) keys: u32,
@@ -179,8 +190,10 @@ pub(crate) struct Workload {
     #[serde(skip)]
     pub(crate) notes: Vec<String>,
     /// The warm-up time, in seconds.
+    #[serde(deserialize_with = "seconds")]
     pub(crate) warm_up: u32,
     /// The measured time, in seconds.
+    #[serde(deserialize_with = "seconds")]
     pub(crate) duration: NonZeroU32,
 }
 
