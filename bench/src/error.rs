@@ -139,6 +139,9 @@ pub(crate) enum Error {
         "the result is invalid: {late_percent:.1} % of the requests were sent more than 1 ms late"
     )]
     Slipped { late_percent: f64 },
+    /// A run did not meet a threshold.
+    #[error("{0}")]
+    Requirement(String),
     /// A rate search was limited by the generator instead of the broker.
     #[error("the result is invalid: the generator, not the broker, limited the rate")]
     GeneratorLimit,
@@ -191,6 +194,7 @@ impl Error {
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Slipped { .. } | Self::GeneratorLimit => 3,
+            Self::Requirement(_) => 4,
             Self::Interrupted => 130,
             _ => 1,
         }

@@ -46,6 +46,9 @@ pub(crate) struct LoadOptions {
     /// Do not read the records back after the measurement; consumers still check what they read
     #[arg(long)]
     pub(crate) no_read_back: bool,
+    /// Set for the cluster that the first one is compared with.
+    #[arg(skip)]
+    pub(crate) is_peer: bool,
     #[command(flatten)]
     pub(crate) overrides: Overrides,
 }
@@ -89,6 +92,7 @@ impl PeerOptions {
                 .properties
                 .clone()
                 .or_else(|| own.command_config.clone()),
+            is_peer: true,
             ..own.clone()
         });
         [own.clone()].into_iter().chain(peer).collect()

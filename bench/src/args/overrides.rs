@@ -12,7 +12,7 @@ use types::ByteCount;
 use super::shared::key_and_value;
 use crate::error::Error;
 use crate::units::{self, Size};
-use crate::workload::{Acks, Rate, Workload};
+use crate::workload::{Acks, Rate, Requirement, Workload};
 
 /// The keys of a workload that the command line replaces.
 #[derive(Clone, Debug, Default, Args)]
@@ -96,6 +96,10 @@ pub(crate) struct Overrides {
     /// The share of the backlog that consumers must catch up
     #[arg(long, value_name = "SHARE")]
     backlog_drain_ratio: Option<f64>,
+    /// Fail with exit code 4 unless this holds, as in 'end_to_end.p99 < 10ms'; can be repeated, and
+    /// adds to the workload's requirements
+    #[arg(long, value_name = "THRESHOLD")]
+    require: Vec<Requirement>,
     /// A config for the topics; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_and_value)]
     topic_config: Vec<(String, String)>,
@@ -144,6 +148,7 @@ impl Overrides {
             partition_max fetch_max fetch_min wait_ms commit_interval_ms
         );
         workload.topic_config.extend(self.topic_config.clone());
+        workload.require.extend(self.require.clone());
         Ok(())
     }
 }
@@ -168,11 +173,13 @@ mod tests {
             partitions=5 replication-factor=3 producers=6 subscriptions=7 consumers=8 groups=true
             backlog=10 backlog-drain-ratio=0.25 consumer.partition-max=11 consumer.fetch-max=12
             consumer.fetch-min=13 consumer.wait-ms=14 consumer.commit-interval-ms=15
-            topic-config.a="b""#;
+            topic-config.a="b" require=["records>1"]"#;
         let keys: Vec<_> = keys.split_whitespace().collect();
         let wanted: Workload = toml::from_str(&keys.join("\n")).unwrap();
         let option = |it: &&str| {
-            let plain = it.trim_start_matches("consumer.").replace('"', "");
+            let plain = it
+                .trim_start_matches("consumer.")
+                .replace(['"', '[', ']'], "");
             format!("--{}", plain.replace("config.", "config="))
         };
         let line = Line::parse_from([String::new()].into_iter().chain(keys.iter().map(option)));

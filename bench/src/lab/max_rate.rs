@@ -91,6 +91,10 @@ pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
     let failure = result.verification.failure();
     write_result(&options.outputs, &result, failure, &result.points)?;
     searched?;
+    let missed = result.points.iter().flat_map(RunResult::missed).next();
+    if let Some(missed) = missed.filter(|_| highest == 0) {
+        return Err(Error::Requirement(missed.to_string()));
+    }
     if result.valid {
         Ok(())
     } else {
@@ -112,7 +116,7 @@ fn passes(point: &RunResult, bound: Duration) -> bool {
         Acks::Leader | Acks::All => true,
     };
     let is_prompt = latency(point).is_some_and(|it| it.p99_us <= bound.as_secs_f64() * 1e6);
-    point.unanswered_records == 0 && is_complete && is_prompt
+    point.unanswered_records == 0 && is_complete && is_prompt && point.missed().next().is_none()
 }
 
 /// Returns whether the lowest failing rate still misses the target after subtracting the
@@ -131,7 +135,8 @@ fn is_broker_limited(points: &[RunResult], bound: Duration) -> bool {
         || lowest.any(|point| {
             let latency_us = latency(point).map_or(0.0, |it| it.p99_us);
             let slip_us = point.slip.map_or(0.0, |slip| slip.p99_us);
-            // A rate that failed within the bound had records that never arrived.
+            // A rate that failed within the bound missed a requirement, or had records that
+            // never arrived.
             let bound_us = bound.as_secs_f64() * 1e6;
             latency_us <= bound_us || latency_us - slip_us > bound_us
         })
@@ -147,6 +152,7 @@ impl fmt::Display for MaxRate {
             if let Some(latency) = latency(it) {
                 write!(f, "{latency}")?;
             }
+            it.missed().try_for_each(|missed| write!(f, "; {missed}"))?;
             writeln!(f)?;
         }
         write!(

@@ -71,7 +71,7 @@ pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
     if options.print_metrics {
         print_metrics(&result);
     }
-    testbed::check(&result)
+    testbed::check([&result].into_iter())
 }
 
 fn rate(throughput: f64) -> Result<Rate, Error> {

@@ -75,7 +75,7 @@ pub(crate) fn run(options: &args::RunWorkload) -> Result<(), Error> {
     log.map_or(Ok(()), |log| log.finish(failure.as_deref()))?;
     verification::check(failure)?;
     ran?;
-    results.iter().try_for_each(testbed::check)
+    testbed::check(results.iter())
 }
 
 fn judged(result: &RunResult) -> Judged<'_, RunResult> {

@@ -67,7 +67,7 @@ pub(crate) fn run(options: &args::Sweep) -> Result<(), Error> {
     let failure = sweep.verification.failure();
     write_result(&options.outputs, &sweep, failure, &sweep.points)?;
     swept?;
-    sweep.points.iter().try_for_each(testbed::check)
+    testbed::check(sweep.points.iter())
 }
 
 /// Adds a point for each rate. With `until_behind`, stops when the broker or the generator falls
@@ -108,6 +108,7 @@ impl fmt::Display for Sweep {
             if it.unanswered_records > 0 {
                 write!(f, "; overload")?;
             }
+            it.missed().try_for_each(|missed| write!(f, "; {missed}"))?;
             if !it.valid {
                 write!(f, "; the generator was late: INVALID")?;
             }

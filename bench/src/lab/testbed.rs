@@ -255,6 +255,7 @@ impl<'a> Testbed<'a> {
         let software = Some(self.software.clone());
         let mut heading = Heading::new(work, self.options.label.as_ref(), effective, software);
         heading.topic = Some(topic);
+        heading.peer = self.options.is_peer;
         heading
     }
 
@@ -400,6 +401,10 @@ impl<'a> Testbed<'a> {
             .floor
             .as_ref()
             .map(|floor| floor.distance(p50_us, cpu_s_per_gib));
+        if !workload.require.is_empty() {
+            let json = serde_json::to_value(&result)?;
+            result.requirements = workload.require.iter().map(|it| it.assess(&json)).collect();
+        }
         Ok(result)
     }
 }
@@ -445,15 +450,20 @@ fn is_sustained(result: &RunResult) -> bool {
         && result.series.last().is_some_and(is_prompt)
 }
 
-/// Fails if the run's records were not intact, if it was interrupted, or if the generator was late so
-/// often that the result does not describe the broker.
-pub(crate) fn check(result: &RunResult) -> Result<(), Error> {
-    verification::check(result.verification.failure())?;
+/// Fails for the most serious problem of any run: records that were not intact, a signal, a missed
+/// requirement, or a generator that was late so often that the result does not describe the broker.
+/// The peer is only a reference, so it need not meet the requirements.
+pub(crate) fn check<'a>(runs: impl Iterator<Item = &'a RunResult> + Clone) -> Result<(), Error> {
+    verification::check(runs.clone().find_map(|it| it.verification.failure()))?;
     interrupt::check()?;
-    match result.slip {
-        Some(slip) if !slip.valid => Err(Error::Slipped {
+    let own = runs.clone().filter(|it| !it.heading.peer);
+    if let Some(missed) = own.flat_map(RunResult::missed).next() {
+        return Err(Error::Requirement(missed.to_string()));
+    }
+    match runs.filter_map(|it| it.slip).find(|it| !it.valid) {
+        Some(slip) => Err(Error::Slipped {
             late_percent: slip.late_percent,
         }),
-        _ => Ok(()),
+        None => Ok(()),
     }
 }

@@ -117,12 +117,12 @@ pub(crate) fn run(options: &args::Versus) -> Result<(), Error> {
         a: side(own, a, a_checks),
         b: side(peer, b, b_checks),
     };
-    let mut all = versus.a.runs.iter().chain(&versus.b.runs);
+    let all = versus.a.runs.iter().chain(&versus.b.runs);
     let sides = [&versus.a, &versus.b].map(|it| (it.name.as_str(), &it.verification));
     let failure = verification::named_failures(sides);
     write_result(&options.outputs, &versus, failure, all.clone())?;
     alternated?;
-    all.try_for_each(testbed::check)
+    testbed::check(all)
 }
 
 /// Adds the runs of `pairs` pairs, each with new topics. A run that a signal cut short is left out.

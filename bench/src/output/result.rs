@@ -21,7 +21,7 @@ use crate::report::{Environment, Since, Throughput};
 use crate::units::mib;
 use crate::usage::{Usage, Work};
 use crate::verification::{self, Verification};
-use crate::workload::{Rate, Workload};
+use crate::workload::{Assessment, Rate, Workload};
 
 /// The fields that every result starts with.
 #[derive(Clone, Debug, Serialize)]
@@ -32,6 +32,9 @@ pub(crate) struct Heading {
     version: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) label: Option<String>,
+    /// Set if the result is that of `--peer`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) peer: bool,
     /// The time of the result, in milliseconds since the Unix epoch.
     at_ms: i64,
     #[serde(flatten)]
@@ -59,6 +62,7 @@ impl Heading {
             work,
             version: env!("CARGO_PKG_VERSION"),
             label: label.cloned(),
+            peer: false,
             at_ms: clock::wall().0,
             origin: Origin::now(cluster),
             interrupted: interrupt::is_set(),
@@ -118,6 +122,8 @@ pub(crate) struct RunResult {
     /// Whether the generator kept to its schedule.
     pub(crate) valid: bool,
     pub(crate) verification: Verification,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) requirements: Vec<Assessment>,
     pub(crate) resent_batches: u64,
     /// Records that were not acknowledged in time. Their latency is the time that they had waited.
     pub(crate) unanswered_records: u64,
@@ -197,6 +203,7 @@ impl RunResult {
             slip,
             valid: slip.is_none_or(|slip| slip.valid),
             verification: outcome.verification.clone(),
+            requirements: Vec::new(),
             resent_batches: outcome.resent,
             unanswered_records: outcome.unacked,
             unread_records: outcome.unread,
@@ -209,6 +216,10 @@ impl RunResult {
             floor: None,
             series,
         }
+    }
+
+    pub(crate) fn missed(&self) -> impl Iterator<Item = &Assessment> {
+        self.requirements.iter().filter(|it| !it.met)
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -266,6 +277,9 @@ impl fmt::Display for RunResult {
             writeln!(f, "  slip       {slip}")?;
         }
         writeln!(f, "  checked    {}", self.verification)?;
+        for it in &self.requirements {
+            writeln!(f, "  required   {it}")?;
+        }
         self.write_faults(f)?;
         if let Some(Drained {
             bytes,

@@ -8,6 +8,7 @@ mod client_properties;
 mod file;
 mod model;
 mod open_messaging;
+mod requirement;
 mod yaml;
 
 pub(crate) use acks::Acks;
@@ -15,3 +16,4 @@ pub(crate) use client_properties::apply_producer;
 pub(crate) use file::load;
 pub(crate) use model::{Consumer, Rate, Workload};
 pub(crate) use open_messaging::Driver;
+pub(crate) use requirement::{Assessment, Requirement};

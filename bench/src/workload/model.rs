@@ -13,6 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use types::ByteCount;
 
 use super::acks::Acks;
+use super::requirement::Requirement;
 use crate::error::Error;
 use crate::units::{self, Size};
 
@@ -186,6 +187,8 @@ pub(crate) struct Workload {
     pub(crate) backlog: Size,
     /// The share of the backlog that consumers must read before the run can end.
     pub(crate) backlog_drain_ratio: f64,
+    /// The thresholds that each run must meet.
+    pub(crate) require: Vec<Requirement>,
     /// Differences from the client whose settings the workload was made from.
     #[serde(skip)]
     pub(crate) notes: Vec<String>,
@@ -227,6 +230,7 @@ impl Default for Workload {
             consumer: Consumer::default(),
             backlog: Size(ByteCount(0)),
             backlog_drain_ratio: 1.0,
+            require: Vec::new(),
             notes: Vec::new(),
             warm_up: 5,
             duration: NonZeroU32::MIN.saturating_add(29),

@@ -144,3 +144,34 @@ fn without_acknowledgements_the_consumers_latency_decides_the_highest_rate() {
     );
     assert_eq!(number(&read.1[0], "/rate_per_second"), 50);
 }
+
+#[test]
+fn a_missed_requirement_has_its_own_exit_code() {
+    let dir = TempDir::new("require");
+    let file = dir.write(
+        "w.toml",
+        &format!("{WORKLOAD}require = [\"records == 50\"]\n"),
+    );
+    let cluster = Cluster::new(1);
+    let command = format!("run {file} --json -b {} --require", cluster.address(0));
+    let run = |it| results(&dir, &format!("{command} {it}"));
+    let [met, missed] = cluster.serve(|| ["latency.p50<1m", "latency.p50<1us"].map(run));
+    assert_has_result(&met.0);
+    assert_eq!(missed.0.status.code(), Some(4), "{:?}", missed.0);
+    let requirements = &missed.1[0]["requirements"];
+    assert_eq!(
+        [&requirements[0]["met"], &requirements[1]["met"]],
+        [true, false]
+    );
+}
+
+#[test]
+fn a_built_in_workload_takes_its_keys_from_options() {
+    let dir = TempDir::new("built-in");
+    let cluster = Cluster::new(1);
+    let options = "--rate 20 --duration 1s --warm-up 0s --record-size 1KiB --partitions 3 --acks 1";
+    let command = format!("run latency {options} --json -b {}", cluster.address(0));
+    let result = &cluster.serve(|| results(&dir, &command)).1[0];
+    let fields = ["/payload_bytes", "/topic/partitions", "/end_to_end/count"];
+    assert_eq!(fields.map(|it| number(result, it)), [20 * 1024, 3, 20]);
+}

@@ -1,0 +1,291 @@
+//! Thresholds such as `end_to_end.p99 < 10ms`, which a run must meet.
+
+use std::cmp::Ordering;
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::latency::Micros;
+use crate::units::{Size, Time, as_f64};
+
+/// The statistics of a latency, each with its JSON field and the number of samples that it needs.
+const STATISTICS: [(&str, &str, u64); 10] = [
+    ("mean", "mean_us", 1),
+    ("p50", "p50_us", 2),
+    ("p90", "p90_us", 10),
+    ("p95", "p95_us", 20),
+    ("p99", "p99_us", 100),
+    ("p99.9", "p999_us", 1000),
+    ("p999", "p999_us", 1000),
+    ("p99.99", "p9999_us", 10_000),
+    ("p9999", "p9999_us", 10_000),
+    ("max", "max_us", 1),
+];
+
+/// The other figures, by their JSON fields.
+const FIGURES: [(&str, Unit); 15] = [
+    ("records", Unit::Number),
+    ("records_per_second", Unit::Number),
+    ("mib_per_second", Unit::Number),
+    ("wire_mib_per_second", Unit::Number),
+    ("resent_batches", Unit::Number),
+    ("duplicated_records", Unit::Number),
+    ("unanswered_records", Unit::Number),
+    ("unread_records", Unit::Number),
+    ("outage.longest_ms", Unit::Time(1e3)),
+    ("backlog.drain_s", Unit::Time(1.0)),
+    ("broker.cores_busy", Unit::Number),
+    ("broker.cpu_s_per_gib", Unit::Number),
+    ("broker.cpu_s_per_payload_gib", Unit::Number),
+    ("broker.cpu_us_per_request", Unit::Number),
+    ("broker.resident_bytes_peak", Unit::Bytes),
+];
+
+/// Each operator, with the orderings of figure and limit that satisfy it. Longer ones come first.
+const OPERATORS: [(&str, &[Ordering]); 5] = [
+    ("<=", &[Ordering::Less, Ordering::Equal]),
+    (">=", &[Ordering::Greater, Ordering::Equal]),
+    ("==", &[Ordering::Equal]),
+    ("<", &[Ordering::Less]),
+    (">", &[Ordering::Greater]),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Unit {
+    Number,
+    Bytes,
+    /// A time, of which the field has this many per second.
+    Time(f64),
+}
+
+/// A limit for one figure of a result.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
+#[serde(try_from = "String", into = "String")]
+pub(crate) struct Requirement {
+    text: String,
+    /// The path of the JSON field, with dots.
+    field: String,
+    unit: Unit,
+    /// Only a latency has samples.
+    samples_min: Option<u64>,
+    operator: usize,
+    limit: f64,
+}
+
+/// A requirement, and what a run has measured.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Assessment {
+    requirement: String,
+    pub(crate) met: bool,
+    /// In the unit of the JSON field. Absent if the run does not support the figure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<f64>,
+    /// The value with its unit, or the reason why there is none.
+    measured: String,
+}
+
+impl FromStr for Requirement {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut operators = OPERATORS.iter().enumerate();
+        let split = operators.find_map(|(index, it)| Some((index, text.split_once(it.0)?)));
+        let (operator, (name, limit)) =
+            split.ok_or("expected a figure, an operator and a limit, as in latency.p99 < 10ms")?;
+        let (name, limit) = (name.trim(), limit.trim());
+        let latency = name.split_once('.').and_then(|(kind, statistic)| {
+            let found = STATISTICS
+                .iter()
+                .find(|it| [it.0, it.1].contains(&statistic))?;
+            let field = format!("{kind}.{}", found.1);
+            ["latency", "end_to_end"].contains(&kind).then_some((
+                field,
+                Unit::Time(1e6),
+                Some(found.2),
+            ))
+        });
+        let other = FIGURES.iter().find(|it| it.0 == name);
+        let other = other.map(|it| (it.0.to_owned(), it.1, None));
+        let (field, unit, samples_min) = latency.or(other).ok_or_else(|| {
+            format!(
+                "unknown figure {name:?}: expected latency or end_to_end with mean, max or a percentile, as in \
+                 latency.p99.9, or one of {}",
+                FIGURES.map(|it| it.0).join(", ")
+            )
+        })?;
+        Ok(Self {
+            text: format!("{name} {} {limit}", OPERATORS[operator].0),
+            field,
+            unit,
+            samples_min,
+            operator,
+            limit: unit.parse(limit)?,
+        })
+    }
+}
+
+impl TryFrom<String> for Requirement {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<Requirement> for String {
+    fn from(requirement: Requirement) -> Self {
+        requirement.text
+    }
+}
+
+impl Requirement {
+    /// Assesses the JSON of a run. A figure that it does not support meets no requirement.
+    pub(crate) fn assess(&self, result: &Value) -> Assessment {
+        let value = self.value(result);
+        let ordering = value
+            .as_ref()
+            .ok()
+            .and_then(|it| it.partial_cmp(&self.limit));
+        Assessment {
+            requirement: self.text.clone(),
+            met: ordering.is_some_and(|it| OPERATORS[self.operator].1.contains(&it)),
+            value: value.as_ref().ok().copied(),
+            measured: value.map_or_else(|reason| reason, |it| self.unit.format(it)),
+        }
+    }
+
+    fn value(&self, result: &Value) -> Result<f64, String> {
+        let value = self.field.split('.').fold(result, |it, name| &it[name]);
+        let value = value.as_f64().ok_or("not measured")?;
+        let Some((needed, (kind, _))) = self.samples_min.zip(self.field.split_once('.')) else {
+            return Ok(value);
+        };
+        let samples = result[kind]["count"].as_u64().unwrap_or_default();
+        let unread = result["unread_records"].as_u64().unwrap_or_default();
+        if samples < needed {
+            Err(format!(
+                "not measured: it needs {needed} records, not {samples}"
+            ))
+        } else if kind == "end_to_end" && unread > 0 {
+            Err(format!(
+                "not measured: {unread} records did not reach the consumers"
+            ))
+        } else {
+            Ok(value)
+        }
+    }
+}
+
+impl Unit {
+    fn parse(self, text: &str) -> Result<f64, String> {
+        let invalid = |error: &dyn fmt::Display| format!("invalid limit {text:?}: {error}");
+        match self {
+            Self::Number => {
+                let number = text.parse().ok().filter(|it: &f64| it.is_finite());
+                number.ok_or_else(|| invalid(&"expected a number"))
+            }
+            Self::Bytes => Ok(as_f64(text.parse::<Size>().map_err(|it| invalid(&it))?.0.0)),
+            Self::Time(per_second) => {
+                let time = text.parse::<Time>().map_err(|it| invalid(&it))?.0;
+                let nanos = u64::try_from(time.as_nanos()).map_err(|it| invalid(&it))?;
+                Ok(as_f64(nanos) / (1e9 / per_second))
+            }
+        }
+    }
+
+    fn format(self, value: f64) -> String {
+        match self {
+            Self::Number => format!("{}", (value * 1000.0).round() / 1000.0),
+            Self::Bytes => format!("{:.1} MiB", value / f64::from(1 << 20)),
+            Self::Time(per_second) => Micros(value * 1e6 / per_second).to_string(),
+        }
+    }
+}
+
+impl fmt::Display for Assessment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verdict = if self.met { "met" } else { "MISSED" };
+        write!(f, "{} {verdict} ({})", self.requirement, self.measured)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn assess(text: &str, result: &Value) -> String {
+        text.parse::<Requirement>()
+            .unwrap()
+            .assess(result)
+            .to_string()
+    }
+
+    #[test]
+    fn limits_are_compared_in_the_unit_of_their_field() {
+        let result = json!({
+            "latency": {"count": 1000, "p99_us": 1500.0, "p999_us": 9000.0},
+            "records_per_second": 999.5,
+            "outage": {"longest_ms": 2500.0},
+            "broker": {"resident_bytes_peak": 3 << 20},
+        });
+        for (text, wanted) in [
+            ("latency.p99<1.5ms", "latency.p99 < 1.5ms MISSED (1.50 ms)"),
+            (
+                "latency.p99 <= 1500us",
+                "latency.p99 <= 1500us met (1.50 ms)",
+            ),
+            ("latency.p99.9 < 1s", "latency.p99.9 < 1s met (9.00 ms)"),
+            (
+                "records_per_second >= 1e3",
+                "records_per_second >= 1e3 MISSED (999.5)",
+            ),
+            (
+                "outage.longest_ms < 3s",
+                "outage.longest_ms < 3s met (2.50 s)",
+            ),
+            (
+                "broker.resident_bytes_peak > 2MiB",
+                "broker.resident_bytes_peak > 2MiB met (3.0 MiB)",
+            ),
+        ] {
+            assert_eq!(assess(text, &result), wanted);
+        }
+    }
+
+    #[test]
+    fn a_figure_that_was_not_measured_meets_no_requirement() {
+        let result = json!({
+            "latency": {"count": 99, "p99_us": 1.0},
+            "end_to_end": {"count": 500, "p99_us": 1.0},
+            "unread_records": 1,
+        });
+        for text in [
+            "latency.p99 < 1s",
+            "end_to_end.p99 < 1s",
+            "broker.cores_busy < 9",
+        ] {
+            assert!(
+                assess(text, &result).contains("MISSED (not measured"),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn unknown_figures_and_limits_without_a_unit_are_refused() {
+        for text in [
+            "",
+            "latency.p99",
+            "latency.p98 < 1s",
+            "slip.p99 < 1s",
+            "latency.p99 < 10",
+            "records > NaN",
+        ] {
+            assert!(text.parse::<Requirement>().is_err(), "{text}");
+        }
+    }
+}
