@@ -66,6 +66,7 @@ pub(crate) fn run(options: &args::Compare) -> Result<(), Error> {
         seconds: sum("/seconds"),
     };
     let judged = Judged {
+        verdict: None,
         failure: verification::recorded_failures(a.iter().chain(&b)),
         result: &comparison,
     };

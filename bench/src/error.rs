@@ -9,6 +9,8 @@ use types::ErrorCode;
 use wire::api::ApiKey;
 use wire::{Malformed, Unencodable};
 
+use crate::pacer::REMEDY;
+
 /// An error that ends a run.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -135,9 +137,7 @@ pub(crate) enum Error {
     #[error("{file} is from another machine or an earlier boot, or is more than a day old")]
     StaleFloor { file: String },
     /// The generator fell behind its schedule.
-    #[error(
-        "the result is invalid: {late_percent:.1} % of the requests were sent more than 1 ms late"
-    )]
+    #[error("the result is invalid: {late_percent:.1} % of the requests were sent late; {REMEDY}")]
     Slipped { late_percent: f64 },
     /// A run did not meet a threshold.
     #[error("{0}")]

@@ -56,6 +56,10 @@ impl Latencies {
         self.0.len()
     }
 
+    pub(crate) fn count_above(&self, limit: Duration) -> u64 {
+        self.count() - self.0.count_between(0, nanos(limit))
+    }
+
     /// Returns the percentiles, which are all zero if there are no samples.
     pub(crate) fn percentiles(&self) -> Percentiles {
         let at = |quantile: f64| as_f64(self.0.value_at_quantile(quantile)) / 1000.0;

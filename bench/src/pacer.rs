@@ -14,10 +14,12 @@ use types::Monotonic;
 
 use crate::latency::{Latencies, Micros};
 use crate::statistics::percent;
-use crate::units::as_f64;
 
-/// A request is late if it is sent more than this long after its due time.
-const SLIP_MAX: Duration = Duration::from_millis(1);
+/// By default, a request is late if it is sent more than this long after its due time.
+pub(crate) const SLIP_MAX: Duration = Duration::from_millis(1);
+
+pub(crate) const REMEDY: &str = "stop other programs, give the generator its own machine or real-time \
+    priority (chrt -f 1), or allow more delay with --slip-max";
 
 /// A run is invalid if a higher percentage of its requests is late.
 const LATE_PERCENT_MAX: f64 = 1.0;
@@ -67,7 +69,6 @@ impl Schedule {
 #[derive(Clone, Debug)]
 pub(crate) struct Slips {
     slips: Latencies,
-    late_count: u64,
 }
 
 /// A summary of [`Slips`].
@@ -76,7 +77,8 @@ pub(crate) struct Slip {
     pub(crate) p50_us: f64,
     pub(crate) p99_us: f64,
     pub(crate) max_us: f64,
-    /// The percentage of requests sent more than 1 ms late.
+    limit_us: f64,
+    /// The percentage of requests sent later than the limit.
     pub(crate) late_percent: f64,
     /// Whether few enough requests were late for the run to be valid.
     pub(crate) valid: bool,
@@ -86,31 +88,30 @@ impl Slips {
     pub(crate) fn new() -> Self {
         Self {
             slips: Latencies::new(),
-            late_count: 0,
         }
     }
 
     /// Records a request that is sent at `now`. An early request has zero slip.
     pub(crate) fn record(&mut self, due: Monotonic, now: Monotonic) {
-        let slip = now.since(due);
-        self.slips.record(slip);
-        if slip > SLIP_MAX {
-            self.late_count += 1;
-        }
+        self.slips.record(now.since(due));
     }
 
     pub(crate) fn merge(&mut self, other: &Self) {
         self.slips.merge(&other.slips);
-        self.late_count += other.late_count;
     }
 
     pub(crate) fn slip(&self) -> Slip {
+        self.slip_within(SLIP_MAX)
+    }
+
+    pub(crate) fn slip_within(&self, limit: Duration) -> Slip {
         let percentiles = self.slips.percentiles();
-        let late_percent = percent(self.late_count, self.slips.count());
+        let late_percent = percent(self.slips.count_above(limit), self.slips.count());
         Slip {
             p50_us: percentiles.p50_us,
             p99_us: percentiles.p99_us,
             max_us: percentiles.max_us,
+            limit_us: limit.as_secs_f64() * 1e6,
             late_percent,
             valid: late_percent <= LATE_PERCENT_MAX,
         }
@@ -124,10 +125,10 @@ impl fmt::Display for Slip {
             Micros(self.p99_us),
             Micros(self.max_us),
         );
-        let late_ms = as_f64(u64::try_from(SLIP_MAX.as_millis()).unwrap_or(u64::MAX));
+        let limit = Micros(self.limit_us);
         write!(
             f,
-            "p50 {p50} p99 {p99} max {max}, {:.2} % later than {late_ms} ms{}",
+            "p50 {p50} p99 {p99} max {max}, {:.2} % later than {limit}{}",
             self.late_percent,
             if self.valid { "" } else { " - INVALID RUN" }
         )
@@ -180,13 +181,14 @@ mod tests {
         slips.record(due(1000), due(900));
         slips.record(due(1000), due(1000));
         slips.record(due(1000), due(2000));
-        assert_eq!(slips.late_count, 0, "1 ms is not yet late");
+        assert_eq!(slips.slips.count_above(SLIP_MAX), 0, "1 ms is not yet late");
         slips.record(due(1000), due(2001));
-        assert_eq!(slips.late_count, 1);
+        assert_eq!(slips.slips.count_above(SLIP_MAX), 1);
         let slip = slips.slip();
         assert!((slip.late_percent - 25.0).abs() < f64::EPSILON);
         assert!((slip.max_us - 1001.0).abs() <= 1.001);
         assert!(!slip.valid);
+        assert!(slips.slip_within(Duration::from_millis(2)).valid);
     }
 
     #[test]

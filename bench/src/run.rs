@@ -62,6 +62,7 @@ impl Target {
         let origin =
             Origin::now(connection.map(|mut it| Software::find(&mut it, self.pid.as_slice())));
         let judged = Judged {
+            verdict: None,
             failure: verification.failure(),
             result: &WithOrigin { result, origin },
         };

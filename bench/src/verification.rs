@@ -111,19 +111,21 @@ fn listed(counts: &[(u64, &str)]) -> String {
     counts.collect::<Vec<_>>().join(", ")
 }
 
-/// A result whose text and JSON start with its failure, if it has one.
+/// A result whose text and JSON start with its failure and its verdict, if it has them.
 #[derive(Debug, Serialize)]
 pub(crate) struct Judged<'a, R> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) verdict: Option<String>,
     #[serde(flatten)]
     pub(crate) result: &'a R,
 }
 
 impl<R: fmt::Display> fmt::Display for Judged<'_, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(failure) = &self.failure {
-            writeln!(f, "{failure}")?;
+        for line in self.failure.iter().chain(&self.verdict) {
+            writeln!(f, "{line}")?;
         }
         self.result.fmt(f)
     }

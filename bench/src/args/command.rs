@@ -37,7 +37,7 @@ pub(crate) enum Command {
     ProducerPerf(ProducerPerf),
     /// Measure the network, checksum and disk limits of this machine, without a broker
     Floor(Floor),
-    /// Combine results of `run`, `sweep` and `versus` in one HTML page
+    /// Combine results of `run`, `sweep` and `versus` in one page or table
     Report(Report),
     /// Produce batches as fast as they are acknowledged
     Produce(Produce),

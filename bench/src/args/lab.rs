@@ -46,6 +46,10 @@ pub(crate) struct LoadOptions {
     /// Do not read the records back after the measurement; consumers still check what they read
     #[arg(long)]
     pub(crate) no_read_back: bool,
+    /// A run is invalid if the generator sends more than 1 % of its requests later than this
+    /// [default: 1ms]
+    #[arg(long, value_name = "TIME")]
+    pub(crate) slip_max: Option<Time>,
     /// Set for the cluster that the first one is compared with.
     #[arg(skip)]
     pub(crate) is_peer: bool,
@@ -111,6 +115,17 @@ pub(crate) struct Outputs {
     /// Write a self-contained HTML page with charts
     #[arg(long, value_name = "FILE")]
     pub(crate) html: Option<PathBuf>,
+    /// Write a summary in Markdown; without a file, or with -, to standard output
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
+    pub(crate) markdown: Option<PathBuf>,
+}
+
+impl Outputs {
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.json, &self.csv, &self.html, &self.markdown]
+            .into_iter()
+            .flatten()
+    }
 }
 
 /// Options of `run`.
@@ -137,9 +152,8 @@ pub(crate) struct Report {
     /// Files with one or more JSON results each
     #[arg(value_name = "FILE", required = true)]
     pub(crate) results: Vec<PathBuf>,
-    /// The HTML file to write
-    #[arg(long, value_name = "FILE")]
-    pub(crate) html: PathBuf,
+    #[command(flatten)]
+    pub(crate) outputs: Outputs,
 }
 
 /// Options of `sweep`.
@@ -152,6 +166,8 @@ pub(crate) struct Sweep {
     /// behind]
     #[arg(long, value_name = "PER_SECOND,...", value_delimiter = ',')]
     pub(crate) rates: Vec<NonZeroU32>,
+    #[command(flatten)]
+    pub(crate) peer: PeerOptions,
     #[command(flatten)]
     pub(crate) outputs: Outputs,
     #[command(flatten)]
@@ -169,6 +185,8 @@ pub(crate) struct MaxRate {
     /// consumption
     #[arg(long, value_name = "TIME", default_value = "10ms")]
     pub(crate) p99: Time,
+    #[command(flatten)]
+    pub(crate) peer: PeerOptions,
     #[command(flatten)]
     pub(crate) outputs: Outputs,
     #[command(flatten)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::run::{check_outputs, write_result};
+use super::publisher::Publisher;
 use super::testbed::{Plan, Testbed};
 use crate::args;
 use crate::capacity;
@@ -45,9 +45,32 @@ pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
             ..Workload::default()
         },
     };
-    let plan = Plan::with_one_driver(workload, &options.load)?;
+    let clusters = options.peer.clusters(&options.load);
+    let mut publisher = Publisher::new(&options.outputs, clusters.len())?;
+    let mut results = Vec::new();
+    let searched = Plan::for_clusters(&workload, &clusters)?
+        .iter()
+        .try_for_each(|plan| {
+            results.push(search(plan, options.p99.0, &mut publisher)?);
+            Ok::<_, Error>(())
+        });
+    publisher.finish()?;
+    searched?;
+    let own = &results[0];
+    let missed = own.points.iter().flat_map(RunResult::missed).next();
+    if let Some(missed) = missed.filter(|_| own.rate_per_second == 0) {
+        return Err(Error::Requirement(missed.to_string()));
+    }
+    if results.iter().all(|it| it.valid) {
+        Ok(())
+    } else {
+        Err(Error::GeneratorLimit)
+    }
+}
+
+/// Searches on one cluster, and publishes the result even if the search fails on the way.
+fn search(plan: &Plan, bound: Duration, publisher: &mut Publisher<'_>) -> Result<MaxRate, Error> {
     let workload = &plan.workload;
-    check_outputs(&options.outputs)?;
     let Rate::PerSecond(first) = workload.rate else {
         return Err(Error::Usage(
             "the search needs a numeric starting rate, not max",
@@ -58,8 +81,7 @@ pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
             "with acks = 0, only a subscription has a latency to search by",
         ));
     }
-    let bound = options.p99.0;
-    let testbed = Testbed::create(&plan)?;
+    let testbed = Testbed::create(plan)?;
     let mut points: Vec<RunResult> = Vec::new();
     let mut highest = 0;
     let searched = capacity::search(first, |rate| {
@@ -78,7 +100,7 @@ pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
         Ok(false)
     });
     if points.is_empty() {
-        return searched.map(drop);
+        return searched.and(Err(Error::NothingMeasured));
     }
     let result = MaxRate {
         heading: testbed.heading("max-rate", workload),
@@ -88,18 +110,12 @@ pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
         verification: testbed.verification(),
         points,
     };
-    let failure = result.verification.failure();
-    write_result(&options.outputs, &result, failure, &result.points)?;
-    searched?;
-    let missed = result.points.iter().flat_map(RunResult::missed).next();
-    if let Some(missed) = missed.filter(|_| highest == 0) {
-        return Err(Error::Requirement(missed.to_string()));
-    }
-    if result.valid {
-        Ok(())
-    } else {
-        Err(Error::GeneratorLimit)
-    }
+    let name = result.heading.name();
+    publisher.add(
+        &result,
+        verification::named_failures([(name, &result.verification)]),
+    )?;
+    searched.map(|_| result)
 }
 
 /// Returns the latency that decides. With acks=0, only consumers have one.
@@ -158,7 +174,10 @@ impl fmt::Display for MaxRate {
         write!(
             f,
             "{}: {} records/s with a p99 latency of at most {bound:?}\n  checked    {}\n{}",
-            self.heading.workload.name, self.rate_per_second, self.verification, self.heading
+            self.heading.name(),
+            self.rate_per_second,
+            self.verification,
+            self.heading
         )
     }
 }

@@ -1,23 +1,14 @@
-//! The `run` and `report` subcommands, and the writing of result files.
+//! The `run` and `report` subcommands.
 
-use std::fmt;
-use std::fs;
-use std::io::{self, IsTerminal};
-use std::path::Path;
-
-use serde::Serialize;
-
+use super::publisher::Publisher;
 use super::testbed::{self, Plan, Testbed};
-use crate::args::{self, Outputs};
 use crate::error::Error;
-use crate::output::{self, HistogramLog, RunResult};
-use crate::saved;
-use crate::verification::{self, Judged};
+use crate::output::HistogramLog;
 use crate::workload::{self, Driver};
+use crate::{args, saved};
 
-/// Runs each workload with each driver on each cluster. The result files are rewritten after every
-/// run, so a failure keeps the earlier results. If the generator was late, this finally fails with
-/// [`Error::Slipped`].
+/// Runs each workload with each driver on each cluster. See [`testbed::check`] for the ways in
+/// which this finally fails.
 pub(crate) fn run(options: &args::RunWorkload) -> Result<(), Error> {
     let plans = plans(options)?;
     if plans.len() > 1 && options.hlog.is_some() {
@@ -25,15 +16,12 @@ pub(crate) fn run(options: &args::RunWorkload) -> Result<(), Error> {
             "--hlog needs a single workload, driver and cluster",
         ));
     }
-    check_outputs(&options.outputs)?;
+    let mut publisher = Publisher::new(&options.outputs, plans.len())?;
     let mut log = options
         .hlog
         .as_deref()
         .map(HistogramLog::create)
         .transpose()?;
-    let outputs = &options.outputs;
-    // Text for a file or a pipe waits for the last run, so that it can start with any failure.
-    let is_held = plans.len() > 1 && !is_json(outputs) && !io::stdout().is_terminal();
     let mut results = Vec::new();
     let ran = plans.iter().try_for_each(|(plan, driver)| {
         let testbed = Testbed::create(plan)?;
@@ -51,38 +39,14 @@ pub(crate) fn run(options: &args::RunWorkload) -> Result<(), Error> {
             let parts: Vec<_> = parts.into_iter().flatten().collect();
             result.heading.label = Some(parts.join(", "));
         }
-        if !is_held {
-            print(outputs, &judged(&result))?;
-        }
+        publisher.add(&result, result.failure())?;
         results.push(result);
-        let csv = match &results[..] {
-            [only] if plans.len() == 1 => output::csv(&only.series),
-            all => output::csv_of_runs(all)?,
-        };
-        write_files(
-            outputs,
-            &results.iter().map(judged).collect::<Vec<_>>(),
-            &csv,
-        )
+        Ok::<_, Error>(())
     });
-    let failure =
-        verification::named_failures(results.iter().map(|it| (it.name(), &it.verification)));
-    if is_held && !results.is_empty() {
-        let texts: Vec<_> = results.iter().map(ToString::to_string).collect();
-        let (failure, result) = (failure.clone(), &texts.join("\n"));
-        print(outputs, &Judged { failure, result })?;
-    }
-    log.map_or(Ok(()), |log| log.finish(failure.as_deref()))?;
-    verification::check(failure)?;
+    log.map_or(Ok(()), |log| log.finish(publisher.failure().as_deref()))?;
+    publisher.finish()?;
     ran?;
     testbed::check(results.iter())
-}
-
-fn judged(result: &RunResult) -> Judged<'_, RunResult> {
-    Judged {
-        failure: verification::named_failures([(result.name(), &result.verification)]),
-        result,
-    }
 }
 
 /// Reads and checks all files before the first run. If there are several drivers, each plan comes
@@ -129,7 +93,7 @@ fn plans(options: &args::RunWorkload) -> Result<Vec<(Plan, Option<String>)>, Err
     Ok(plans)
 }
 
-/// Runs `report`, which combines earlier results in one HTML page.
+/// Runs `report`, which combines earlier results.
 pub(crate) fn report(options: &args::Report) -> Result<(), Error> {
     let mut results = Vec::new();
     for path in &options.results {
@@ -138,76 +102,5 @@ pub(crate) fn report(options: &args::Report) -> Result<(), Error> {
     if results.is_empty() {
         return Err(Error::Usage("the files contain no results"));
     }
-    write_file(&options.html, &output::page(&results)?)?;
-    verification::check(verification::recorded_failures(&results))
-}
-
-/// Fails before a run if the directory of a result file does not exist.
-pub(crate) fn check_outputs(outputs: &Outputs) -> Result<(), Error> {
-    for path in [&outputs.json, &outputs.csv, &outputs.html]
-        .into_iter()
-        .flatten()
-    {
-        if path
-            .parent()
-            .is_some_and(|it| !Path::new(".").join(it).is_dir())
-        {
-            return Err(Error::Invalid(format!(
-                "cannot write {}: no such directory",
-                path.display()
-            )));
-        }
-    }
-    Ok(())
-}
-
-/// Prints and writes a result that consists of several runs, and then fails if it has a failure.
-pub(crate) fn write_result<'a, R: Serialize + fmt::Display>(
-    outputs: &Outputs,
-    result: &R,
-    failure: Option<String>,
-    runs: impl IntoIterator<Item = &'a RunResult>,
-) -> Result<(), Error> {
-    let judged = [Judged { failure, result }];
-    print(outputs, &judged[0])?;
-    write_files(outputs, &judged, &output::csv_of_runs(runs)?)?;
-    verification::check(judged[0].failure.clone())
-}
-
-fn is_json(outputs: &Outputs) -> bool {
-    outputs.json.as_deref() == Some(Path::new("-"))
-}
-
-/// Prints a result as text, or as JSON if that goes to standard output.
-fn print<R: Serialize + fmt::Display>(outputs: &Outputs, result: &R) -> Result<(), Error> {
-    crate::report::print(result, is_json(outputs))
-}
-
-fn write_files<R: Serialize>(
-    outputs: &Outputs,
-    results: &[Judged<'_, R>],
-    csv: &str,
-) -> Result<(), Error> {
-    if let Some(path) = outputs.json.as_deref().filter(|it| *it != Path::new("-")) {
-        let lines: Vec<_> = results
-            .iter()
-            .map(serde_json::to_string)
-            .collect::<Result<_, _>>()?;
-        write_file(path, &(lines.join("\n") + "\n"))?;
-    }
-    let values = results.iter().map(serde_json::to_value);
-    let values = values.collect::<Result<Vec<_>, _>>()?;
-    if let Some(path) = &outputs.csv {
-        let failure = verification::recorded_failures(&values);
-        let comment = failure.map_or_else(String::new, |it| format!("# {it}\n"));
-        write_file(path, &(comment + csv))?;
-    }
-    if let Some(path) = &outputs.html {
-        write_file(path, &output::page(&values)?)?;
-    }
-    Ok(())
-}
-
-fn write_file(path: &Path, text: &str) -> Result<(), Error> {
-    fs::write(path, text).map_err(Error::file("write", path))
+    Publisher::new(&options.outputs, results.len())?.republish(results)
 }

@@ -5,12 +5,13 @@ use std::num::NonZeroU32;
 
 use serde::Serialize;
 
-use super::run::{check_outputs, write_result};
+use super::publisher::Publisher;
 use super::testbed::{self, Plan, Testbed};
 use crate::args;
 use crate::error::Error;
+use crate::latency::Micros;
 use crate::output::{Heading, RunResult};
-use crate::verification::Verification;
+use crate::verification::{self, Verification};
 use crate::workload::{self, Rate, Workload};
 
 /// The maximum number of rates to try if `--rates` is not set.
@@ -31,9 +32,11 @@ pub(crate) struct Sweep {
 /// Runs `sweep`. If the generator was late at a requested rate, this writes the result and then
 /// fails with [`Error::Slipped`].
 pub(crate) fn run(options: &args::Sweep) -> Result<(), Error> {
-    let plan = Plan::with_one_driver(workload::load(&options.workload)?, &options.load)?;
-    check_outputs(&options.outputs)?;
-    let rates: Vec<_> = match plan.workload.rate {
+    let workload = workload::load(&options.workload)?;
+    let clusters = options.peer.clusters(&options.load);
+    let mut publisher = Publisher::new(&options.outputs, clusters.len())?;
+    let plans = Plan::for_clusters(&workload, &clusters)?;
+    let rates: Vec<_> = match plans[0].workload.rate {
         _ if !options.rates.is_empty() => options.rates.clone(),
         Rate::PerSecond(first) => {
             let double = |it: &NonZeroU32| it.checked_add(it.get());
@@ -47,27 +50,37 @@ pub(crate) fn run(options: &args::Sweep) -> Result<(), Error> {
             ));
         }
     };
-    let testbed = Testbed::create(&plan)?;
-    let mut points = Vec::new();
-    let swept = sweep(
-        &testbed,
-        &plan.workload,
-        &rates,
-        options.rates.is_empty(),
-        &mut points,
-    );
-    if points.is_empty() {
-        return swept;
-    }
-    let sweep = Sweep {
-        heading: testbed.heading("sweep", &plan.workload),
-        verification: testbed.verification(),
-        points,
-    };
-    let failure = sweep.verification.failure();
-    write_result(&options.outputs, &sweep, failure, &sweep.points)?;
+    let mut all = Vec::new();
+    let swept = plans.iter().try_for_each(|plan| {
+        let testbed = Testbed::create(plan)?;
+        let mut points = Vec::new();
+        let swept = sweep(
+            &testbed,
+            &plan.workload,
+            &rates,
+            options.rates.is_empty(),
+            &mut points,
+        );
+        if !points.is_empty() {
+            let mut heading = testbed.heading("sweep", &plan.workload);
+            heading.adopt_notes(&points);
+            let sweep = Sweep {
+                heading,
+                verification: testbed.verification(),
+                points,
+            };
+            let name = sweep.heading.name();
+            publisher.add(
+                &sweep,
+                verification::named_failures([(name, &sweep.verification)]),
+            )?;
+            all.extend(sweep.points);
+        }
+        swept
+    });
+    publisher.finish()?;
     swept?;
-    testbed::check(sweep.points.iter())
+    testbed::check(all.iter())
 }
 
 /// Adds a point for each rate. With `until_behind`, stops when the broker or the generator falls
@@ -97,13 +110,16 @@ fn sweep(
 
 impl fmt::Display for Sweep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.heading.workload.name)?;
+        write!(f, "{}", self.heading.name())?;
         for it in &self.points {
             let rate = it.heading.workload.rate.to_string();
             write!(f, "\n{rate:>9}/s  ")?;
             match &it.latency {
                 Some(latency) => write!(f, "{latency}")?,
                 None => write!(f, "{:.0} records/s", it.throughput.records_per_second)?,
+            }
+            if let Some(latency) = &it.end_to_end {
+                write!(f, "; end to end p99 {}", Micros(latency.p99_us))?;
             }
             if it.unanswered_records > 0 {
                 write!(f, "; overload")?;

@@ -15,6 +15,7 @@ use crate::floor::{self, Floor};
 use crate::identity::Software;
 use crate::load::{Cluster, Job, Payload, Second};
 use crate::output::{Heading, Probed, ProgressLine, Row, RunResult};
+use crate::pacer::SLIP_MAX;
 use crate::topic::{self, Topic};
 use crate::topic_configs::TopicConfigs;
 use crate::usage::Probe;
@@ -86,10 +87,7 @@ impl Plan {
         Ok((cluster, software))
     }
 
-    pub(crate) fn with_one_driver(
-        workload: Workload,
-        options: &LoadOptions,
-    ) -> Result<Self, Error> {
+    fn with_one_driver(workload: Workload, options: &LoadOptions) -> Result<Self, Error> {
         if options.driver.len() > 1 {
             return Err(Error::Usage("only `run` accepts several driver files"));
         }
@@ -387,7 +385,8 @@ impl<'a> Testbed<'a> {
             on_second(second)
         })?;
         self.verification.borrow_mut().add(&outcome.verification);
-        let mut result = RunResult::new(self.heading("run", workload), &outcome, series);
+        let slip_max = self.options.slip_max.map_or(SLIP_MAX, |it| it.0);
+        let mut result = RunResult::new(self.heading("run", workload), &outcome, series, slip_max);
         let p50_us = result.latency.as_ref().map(|latency| latency.p50_us);
         let broker = result.usage.broker.as_ref();
         if broker.is_none() && !self.options.pid.is_empty() {

@@ -7,14 +7,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
+use serde_json::Value;
 
-use super::run::{check_outputs, write_result};
+use super::publisher::Publisher;
 use super::testbed::{self, Plan, Testbed};
 use crate::args;
 use crate::description::Description;
 use crate::error::Error;
 use crate::identity::Software;
-use crate::output::{Heading, RunResult};
+use crate::output::{FIGURES, Heading, RunResult};
 use crate::statistics::{Ratio, Spread};
 use crate::verification::{self, Verification};
 use crate::workload;
@@ -24,8 +25,11 @@ use crate::workload;
 pub(crate) struct Versus {
     #[serde(flatten)]
     heading: Heading,
-    /// The figures that both sides reported, by name.
-    ratios: BTreeMap<&'static str, Comparison>,
+    /// The figures that both sides reported, by name, over the pairs of valid runs.
+    ratios: Ratios,
+    /// The same over all pairs. Present if the invalid runs leave too few pairs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    doubtful_ratios: Option<Ratios>,
     verification: Verification,
     a: Side,
     b: Side,
@@ -52,34 +56,13 @@ struct Comparison {
     ratio: Ratio,
 }
 
-/// A figure's name, and a function that extracts it from a result.
-type Figure = (&'static str, fn(&RunResult) -> Option<f64>);
-
-const FIGURES: [Figure; 7] = [
-    ("records_per_second", |it| {
-        Some(it.throughput.records_per_second)
-    }),
-    ("latency_p50_us", |it| Some(it.latency.as_ref()?.p50_us)),
-    ("latency_p99_us", |it| Some(it.latency.as_ref()?.p99_us)),
-    ("end_to_end_p50_us", |it| {
-        Some(it.end_to_end.as_ref()?.p50_us)
-    }),
-    ("end_to_end_p99_us", |it| {
-        Some(it.end_to_end.as_ref()?.p99_us)
-    }),
-    ("cpu_s_per_gib", |it| {
-        it.usage.broker.as_ref()?.cpu_s_per_gib
-    }),
-    ("cpu_us_per_request", |it| {
-        it.usage.broker.as_ref()?.cpu_us_per_request
-    }),
-];
+type Ratios = BTreeMap<&'static str, Comparison>;
 
 /// Runs `versus`. If the generator was late in any run, this writes the result and then fails with
 /// [`Error::Slipped`].
 pub(crate) fn run(options: &args::Versus) -> Result<(), Error> {
     let workload = workload::load(&options.workload)?;
-    check_outputs(&options.outputs)?;
+    let mut publisher = Publisher::new(&options.outputs, 1)?;
     let plans = Plan::for_clusters(&workload, &options.peer.clusters(&options.load))?;
     let [own, peer] = &plans[..] else {
         return Err(Error::Usage("--peer is missing"));
@@ -93,13 +76,20 @@ pub(crate) fn run(options: &args::Versus) -> Result<(), Error> {
     if a.is_empty() {
         return verification::check(total.failure()).and(alternated);
     }
-    let ratios = ratios(&a, &b);
+    let pairs = a
+        .iter()
+        .zip(&b)
+        .map(|(a, b)| Ok([serde_json::to_value(a)?, serde_json::to_value(b)?]));
+    let mut pairs = pairs.collect::<Result<Vec<_>, Error>>()?;
+    let of_all = ratios(&pairs);
+    let needed = pairs.len().min(Ratio::pairs_min());
+    pairs.retain(|pair| pair.iter().all(|it| it["valid"] == true));
     // The first run knows the topic's real shape.
     let mut effective = a[0].heading.workload.clone();
     effective.rate = own.workload.rate;
-    let notes = b.iter().take(1).flat_map(|it| it.heading.notes.clone());
-    let notes: Vec<_> = notes.filter(|it| !effective.notes.contains(it)).collect();
-    effective.notes.extend(notes);
+    let mut heading = Heading::new("versus", None, effective, None);
+    heading.adopt_notes(&a);
+    heading.adopt_notes(&b);
     let side = |plan: &Plan, runs: Vec<RunResult>, verification| Side {
         name: plan.options.label.clone().unwrap_or_default(),
         address: plan.broker().to_owned(),
@@ -111,8 +101,9 @@ pub(crate) fn run(options: &args::Versus) -> Result<(), Error> {
         runs,
     };
     let versus = Versus {
-        heading: Heading::new("versus", None, effective, None),
-        ratios,
+        heading,
+        ratios: ratios(&pairs),
+        doubtful_ratios: (pairs.len() < needed).then_some(of_all),
         verification: total,
         a: side(own, a, a_checks),
         b: side(peer, b, b_checks),
@@ -120,7 +111,8 @@ pub(crate) fn run(options: &args::Versus) -> Result<(), Error> {
     let all = versus.a.runs.iter().chain(&versus.b.runs);
     let sides = [&versus.a, &versus.b].map(|it| (it.name.as_str(), &it.verification));
     let failure = verification::named_failures(sides);
-    write_result(&options.outputs, &versus, failure, all.clone())?;
+    publisher.add(&versus, failure)?;
+    publisher.finish()?;
     alternated?;
     testbed::check(all)
 }
@@ -150,15 +142,9 @@ fn alternate(
     Ok(())
 }
 
-/// Compares the pairs of runs in which the generator was on time.
-fn ratios(a: &[RunResult], b: &[RunResult]) -> BTreeMap<&'static str, Comparison> {
-    let pairs: Vec<_> = a
-        .iter()
-        .zip(b)
-        .filter(|(a, b)| a.valid && b.valid)
-        .collect();
-    let comparison = |(name, figure): &Figure| {
-        let both = pairs.iter().map(|(a, b)| figure(a).zip(figure(b)));
+fn ratios(pairs: &[[Value; 2]]) -> Ratios {
+    let comparisons = FIGURES.iter().filter_map(|figure| {
+        let both = pairs.iter().map(|[a, b]| figure.of(a).zip(figure.of(b)));
         let both: Vec<(f64, f64)> = both.collect::<Option<_>>()?;
         let (a, b): (Vec<f64>, Vec<f64>) = both.iter().copied().unzip();
         let comparison = Comparison {
@@ -166,35 +152,42 @@ fn ratios(a: &[RunResult], b: &[RunResult]) -> BTreeMap<&'static str, Comparison
             b: Spread::of(&b)?,
             ratio: Ratio::of(&both)?,
         };
-        Some((*name, comparison))
-    };
-    FIGURES.iter().filter_map(comparison).collect()
+        Some((figure.key, comparison))
+    });
+    comparisons.collect()
 }
 
 impl fmt::Display for Versus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let workload = &self.heading.workload;
-        writeln!(f, "{}: {workload}", workload.name)?;
-        let runs = self.a.runs.len() + self.b.runs.len();
+        write!(f, "{}: {workload}", workload.name)?;
+        let [a, b] = [&self.a.name, &self.b.name];
+        let width = a.chars().count().max(b.chars().count()).max(18);
+        write!(
+            f,
+            "\n  {:31} {a:width$} {b:width$} ratio, with its 95 % interval",
+            ""
+        )?;
+        let ratios = self.doubtful_ratios.as_ref().unwrap_or(&self.ratios);
+        let doubt = self.doubtful_ratios.as_ref().map_or("", |_| " (doubtful)");
+        for figure in &FIGURES {
+            if let Some(it) = ratios.get(figure.key) {
+                let [a, b] = [it.a.median, it.b.median].map(|value| figure.format(value));
+                write!(
+                    f,
+                    "\n  {:31} {a:width$} {b:width$} {}{doubt}",
+                    figure.label, it.ratio
+                )?;
+            }
+        }
         let all = self.a.runs.iter().chain(&self.b.runs);
-        let late = all.filter(|it| !it.valid).count();
-        write!(f, "a {}, b {}", self.a.name, self.b.name)?;
+        let late = all.clone().filter(|it| !it.valid).count();
         if late > 0 {
-            write!(
-                f,
-                "; {late} of {runs} runs are invalid: the generator was late"
-            )?;
+            write!(f, "\n  invalid    {late} of {} runs", all.count())?;
         }
-        for (name, it) in &self.ratios {
-            write!(
-                f,
-                "\n  {name:19} a {:<10.1} b {:<10.1} a/b {}",
-                it.a.median, it.b.median, it.ratio
-            )?;
-        }
-        for (name, side) in [("a", &self.a), ("b", &self.b)] {
+        for side in [&self.a, &self.b] {
             if let Some((cluster, topic)) = side.cluster.as_ref().zip(side.topic.as_ref()) {
-                write!(f, "\n  cluster {name}  {cluster}; {topic}")?;
+                write!(f, "\n  cluster    {}: {cluster}; {topic}", side.name)?;
             }
         }
         write!(f, "\n  checked    {}\n{}", self.verification, self.heading)

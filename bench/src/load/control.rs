@@ -30,6 +30,13 @@ impl Control {
         self.is_stopped.store(true, Ordering::Relaxed);
     }
 
+    /// Returns the number of acknowledged records that the subscriptions have not read.
+    pub(crate) fn behind(&self, subscriptions: u16) -> u64 {
+        let consumed = self.consumed.load(Ordering::Relaxed);
+        let owed = self.acked.load(Ordering::Relaxed) * u64::from(subscriptions);
+        owed.saturating_sub(consumed)
+    }
+
     pub(crate) fn is_stopped(&self) -> bool {
         self.is_stopped.load(Ordering::Relaxed) || interrupt::is_set()
     }
@@ -71,8 +78,7 @@ impl<'a> Backlog<'a> {
     pub(crate) fn step(&mut self, control: &Control, now: Monotonic) {
         let (workload, size) = (self.workload, self.workload.record_size.0.0);
         let consumed = control.consumed.load(Ordering::Relaxed);
-        let owed = control.acked.load(Ordering::Relaxed) * u64::from(workload.subscriptions);
-        let behind = owed.saturating_sub(consumed);
+        let behind = control.behind(workload.subscriptions);
         let Some((resumed_at, peak, consumed_before)) = self.resumed else {
             let is_built = now >= self.start && behind.saturating_mul(size) >= workload.backlog.0.0;
             control

@@ -127,6 +127,8 @@ pub(crate) struct Second {
     pub(crate) acked: Counts,
     /// Records that consumers received.
     pub(crate) end_to_end: Counts,
+    /// The acknowledged records that the subscriptions had not read, if there are any.
+    pub(crate) backlog: Option<u64>,
 }
 
 /// Merges the samples of all threads, second by second.
@@ -151,6 +153,7 @@ impl Collector {
             index,
             acked: Counts::new(),
             end_to_end: Counts::new(),
+            backlog: None,
         });
         match sample.kind {
             Kind::Acked => second.acked.add(&sample.counts),

@@ -560,14 +560,23 @@ impl Job<'_> {
         let mut backlog = Backlog::of(self.workload, start);
         let mut collector = Collector::new(threads);
         let (mut acked, mut end_to_end) = (Counts::new(), Counts::new());
-        let mut take = |second: Second| {
+        let subscriptions = self.workload.subscriptions;
+        let mut inherited = 0;
+        let mut take = |mut second: Second, inherited: u64| {
             acked.add(&second.acked);
             end_to_end.add(&second.end_to_end);
+            let owed = inherited + acked.volume.records * u64::from(subscriptions);
+            second.backlog =
+                (subscriptions > 0).then(|| owed.saturating_sub(end_to_end.volume.records));
             on_second(&second)
         };
         loop {
             let now = clock::now();
             if first.is_none() && now >= start {
+                // Only the consumers of a closed loop count the records of the warm-up.
+                if self.workload.rate == Rate::Max {
+                    inherited = context.control.behind(subscriptions);
+                }
                 first = Some(self.sample()?);
             }
             let mut wait = if first.is_none() {
@@ -585,10 +594,10 @@ impl Job<'_> {
                 Err(RecvTimeoutError::Disconnected) => break,
             }
             while let Some(second) = collector.take() {
-                take(second)?;
+                take(second, inherited)?;
             }
         }
-        collector.rest().try_for_each(take)?;
+        collector.rest().try_for_each(|it| take(it, inherited))?;
         Ok(Totals {
             acked,
             end_to_end,

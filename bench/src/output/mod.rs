@@ -1,8 +1,18 @@
-//! The output of a workload run. `result` has the result and its formats, and `log` writes
-//! histograms during the run.
+//! The output of a workload run. `result` is the result itself, and `log` writes histograms during
+//! the run. The other formats are made from a result's JSON, so `report` can make them later.
 
+mod csv;
+mod figures;
 mod log;
+mod markdown;
+mod page;
 mod result;
+mod verdict;
 
+pub(crate) use csv::{csv_of_runs, csv_of_seconds};
+pub(crate) use figures::FIGURES;
 pub(crate) use log::HistogramLog;
-pub(crate) use result::{Heading, Probed, ProgressLine, Row, RunResult, csv, csv_of_runs, page};
+pub(crate) use markdown::markdown;
+pub(crate) use page::page;
+pub(crate) use result::{Heading, Probed, ProgressLine, Row, RunResult};
+pub(crate) use verdict::verdicts;

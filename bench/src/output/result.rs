@@ -1,24 +1,23 @@
-//! The result of a workload run, and its text, CSV and HTML forms.
+//! The result of a workload run, and its text form.
 //!
 //! docs/benchmarking.md documents the JSON fields, and a test checks that they match.
 
 use std::fmt::{self, Write as _};
 use std::io::{self, IsTerminal, Write as _};
+use std::time::Duration;
 
 use serde::Serialize;
-use serde_json::Value;
 
 use crate::clock;
 use crate::description::Description;
-use crate::error::Error;
 use crate::floor::Distance;
 use crate::identity::{Origin, Software};
 use crate::interrupt;
 use crate::latency::{Distribution, Micros, Percentiles};
 use crate::load::{Drained, INTERVAL, Outage, Outcome, Second};
-use crate::pacer::Slip;
+use crate::pacer::{REMEDY, Slip};
 use crate::report::{Environment, Since, Throughput};
-use crate::units::mib;
+use crate::units::{as_f64, mib};
 use crate::usage::{Usage, Work};
 use crate::verification::{self, Verification};
 use crate::workload::{Assessment, Rate, Workload};
@@ -70,6 +69,19 @@ impl Heading {
             workload,
             topic: None,
             environment: Environment::here(),
+        }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.label.as_ref().unwrap_or(&self.workload.name)
+    }
+
+    /// Adds the notes of the runs that this result consists of.
+    pub(crate) fn adopt_notes(&mut self, runs: &[RunResult]) {
+        for note in runs.iter().flat_map(|it| &it.heading.notes) {
+            if !self.notes.contains(note) {
+                self.notes.push(note.clone());
+            }
         }
     }
 }
@@ -161,6 +173,11 @@ pub(crate) struct Row {
     pub(crate) latency: Option<Percentiles>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) end_to_end: Option<Percentiles>,
+    /// The sum over all subscriptions. Absent without consumers, like the next field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    consumed_per_second: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backlog_records: Option<u64>,
 }
 
 impl Row {
@@ -174,15 +191,29 @@ impl Row {
             mib_per_second: throughput.mib_per_second,
             latency: percentiles(&second.acked.latencies),
             end_to_end: percentiles(&second.end_to_end.latencies),
+            consumed_per_second: second
+                .backlog
+                .map(|_| as_f64(second.end_to_end.volume.records)),
+            backlog_records: second.backlog,
         }
     }
 }
 
 impl RunResult {
-    pub(crate) fn new(heading: Heading, outcome: &Outcome, series: Vec<Row>) -> Self {
+    pub(crate) fn new(
+        mut heading: Heading,
+        outcome: &Outcome,
+        series: Vec<Row>,
+        slip_max: Duration,
+    ) -> Self {
         let (rate, acked) = (heading.workload.rate, &outcome.acked);
         let throughput = Throughput::produced(acked, outcome.elapsed);
-        let slip = matches!(rate, Rate::PerSecond(_)).then(|| outcome.slips.slip());
+        let slip = matches!(rate, Rate::PerSecond(_)).then(|| outcome.slips.slip_within(slip_max));
+        if slip.is_some_and(|it| !it.valid) {
+            heading
+                .notes
+                .push(format!("the generator was late: {REMEDY}"));
+        }
         // A cost per GiB is meaningless for single records.
         let batched = Some(acked.volume).filter(|it| it.batches < it.records);
         let work = Work {
@@ -222,9 +253,12 @@ impl RunResult {
         self.requirements.iter().filter(|it| !it.met)
     }
 
+    pub(crate) fn failure(&self) -> Option<String> {
+        verification::named_failures([(self.name(), &self.verification)])
+    }
+
     pub(crate) fn name(&self) -> &str {
-        let heading = &self.heading;
-        heading.label.as_ref().unwrap_or(&heading.workload.name)
+        self.heading.name()
     }
 
     /// Writes the lines about the outage and its consequences, if anything went wrong.
@@ -358,151 +392,5 @@ impl ProgressLine {
 impl Drop for ProgressLine {
     fn drop(&mut self) {
         self.write("");
-    }
-}
-
-const CSV_HEADER: &str = "second,records_per_second,mib_per_second,\
-    p50_us,p99_us,p999_us,max_us,\
-    end_to_end_p50_us,end_to_end_p99_us,end_to_end_p999_us,end_to_end_max_us\n";
-
-/// Formats a run as CSV with one row per second. Cells without a measurement are empty.
-pub(crate) fn csv(series: &[Row]) -> String {
-    let mut csv = CSV_HEADER.to_owned();
-    for row in series {
-        write!(
-            csv,
-            "{},{:.1},{:.3}",
-            row.second, row.records_per_second, row.mib_per_second
-        )
-        .expect("writing to a String cannot fail");
-        for latency in [row.latency, row.end_to_end] {
-            let of = |it: Percentiles| [it.p50_us, it.p99_us, it.p999_us, it.max_us];
-            match latency.map(of) {
-                Some(values) => {
-                    for value in values {
-                        write!(csv, ",{value:.1}").expect("writing to a String cannot fail");
-                    }
-                }
-                None => csv.push_str(",,,,"),
-            }
-        }
-        csv.push('\n');
-    }
-    csv
-}
-
-/// The columns of a table of runs after the name, as JSON pointers into a result.
-const RUN_COLUMNS: [(&str, &str); 21] = [
-    ("rate", "/workload/rate"),
-    ("records_per_second", "/records_per_second"),
-    ("mib_per_second", "/mib_per_second"),
-    ("p50_us", "/latency/p50_us"),
-    ("p99_us", "/latency/p99_us"),
-    ("p999_us", "/latency/p999_us"),
-    ("max_us", "/latency/max_us"),
-    ("end_to_end_p50_us", "/end_to_end/p50_us"),
-    ("end_to_end_p99_us", "/end_to_end/p99_us"),
-    ("end_to_end_p999_us", "/end_to_end/p999_us"),
-    ("end_to_end_max_us", "/end_to_end/max_us"),
-    ("cpu_s_per_gib", "/broker/cpu_s_per_gib"),
-    ("cpu_us_per_request", "/broker/cpu_us_per_request"),
-    ("unanswered_records", "/unanswered_records"),
-    ("valid", "/valid"),
-    ("broker", "/cluster/name"),
-    ("broker_version", "/cluster/version"),
-    ("date", "/date"),
-    ("command", "/command"),
-    ("wire_mib_per_second", "/wire_mib_per_second"),
-    ("durability", "/topic/durability"),
-];
-
-/// Formats several runs as CSV, with one row for each.
-pub(crate) fn csv_of_runs<'a>(
-    runs: impl IntoIterator<Item = &'a RunResult>,
-) -> Result<String, Error> {
-    let mut csv = format!("name,{}\n", RUN_COLUMNS.map(|it| it.0).join(","));
-    for run in runs {
-        let result = serde_json::to_value(run)?;
-        let cell = |(_, pointer)| match result.pointer(pointer) {
-            None => String::new(),
-            Some(Value::String(text)) => csv_text(text),
-            Some(value) => value.to_string(),
-        };
-        let name = csv_text(run.name());
-        writeln!(csv, "{name},{}", RUN_COLUMNS.map(cell).join(","))
-            .expect("writing to a String cannot fail");
-    }
-    Ok(csv)
-}
-
-/// Quotes a cell. An apostrophe keeps spreadsheets from taking it for a formula.
-fn csv_text(text: &str) -> String {
-    let guard = if text.starts_with(['=', '+', '-', '@']) {
-        "'"
-    } else {
-        ""
-    };
-    format!("\"{guard}{}\"", text.replace('"', "\"\""))
-}
-
-const PAGE: &str = include_str!("page.html");
-
-/// The marker in the page that is replaced by the results.
-const DATA_MARKER: &str = "__DATA__";
-
-/// Renders results as a self-contained HTML page with charts.
-pub(crate) fn page(results: &[Value]) -> Result<String, Error> {
-    // Escape `<`, so that a name or label cannot close the script element that holds the data.
-    let data = serde_json::to_string(results)?.replace('<', "\\u003c");
-    let page = PAGE.replacen(DATA_MARKER, &data, 1);
-    Ok(match verification::recorded_failures(results) {
-        Some(failure) => format!("<!-- {} -->\n{page}", failure.replace(['<', '>'], " ")),
-        None => page,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn every_csv_row_has_all_columns() {
-        let latency = Percentiles {
-            count: 1,
-            p50_us: 1.0,
-            p99_us: 2.0,
-            p999_us: 3.0,
-            max_us: 4.0,
-        };
-        let row = |second, end_to_end| Row {
-            second,
-            records_per_second: 1000.0,
-            mib_per_second: 0.5,
-            latency: Some(latency),
-            end_to_end,
-        };
-        let csv = csv(&[row(0, None), row(1, Some(latency))]);
-        let columns: Vec<_> = csv.lines().map(|it| it.split(',').count()).collect();
-        assert_eq!(columns, [11, 11, 11], "{csv}");
-        assert!(csv.ends_with("1,1000.0,0.500,1.0,2.0,3.0,4.0,1.0,2.0,3.0,4.0\n"));
-    }
-
-    #[test]
-    fn labels_are_escaped_and_the_data_round_trips() {
-        let results = [json!({"label": "</script><script>alert(1)</script>__DATA__"})];
-        let page = page(&results).unwrap();
-        let (_, rest) = page.split_once("id=\"data\">").unwrap();
-        let (data, _) = rest.split_once("</script>").unwrap();
-        assert_eq!(serde_json::from_str::<Vec<Value>>(data).unwrap(), results);
-    }
-
-    #[test]
-    fn the_page_loads_no_external_resources() {
-        let names = PAGE.replace("http://www.w3.org/2000/svg", "");
-        for word in ["http:", "https:", "@import", "url(", "src=", "innerHTML"] {
-            assert!(!names.contains(word), "{word}");
-        }
     }
 }

@@ -16,7 +16,8 @@ fn a_result_has_the_shape_of_an_existing_topic() {
     let common = format!("--topic orders --json -b {}", cluster.address(0));
     let [produced, ran] = cluster.serve(|| {
         let produce = "produce --bytes 1 --partitions 6 --topic-config durability=os";
-        [produce, &format!("run {file}")].map(|it| results(&dir, &format!("{it} {common}")).1)
+        [produce, &format!("run {file} --slip-max 1m")]
+            .map(|it| results(&dir, &format!("{it} {common}")).1)
     });
     let topic = json!({
         "name": "orders",

@@ -13,6 +13,7 @@ mod broker;
 mod description;
 mod faults;
 mod presets;
+mod reports;
 mod verification;
 
 use std::collections::BTreeSet;

@@ -1,0 +1,149 @@
+//! Prints the results of a command and writes them to the files that it names.
+
+use std::fmt;
+use std::fs;
+use std::io::{self, IsTerminal};
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::args::Outputs;
+use crate::error::Error;
+use crate::verification::{self, Judged};
+use crate::{output, report};
+
+/// The results so far. The files are rewritten after each one, so a failure keeps the earlier ones.
+#[derive(Debug)]
+pub(super) struct Publisher<'a> {
+    outputs: &'a Outputs,
+    /// The number of results that the command makes if it succeeds.
+    count: usize,
+    values: Vec<Value>,
+    /// The same as JSON, in which the fields keep their order.
+    lines: Vec<String>,
+    /// Text for a file or a pipe waits for the last result, so that it can start with any failure.
+    held: Vec<String>,
+}
+
+impl<'a> Publisher<'a> {
+    /// Fails before a run if the directory of a result file does not exist.
+    pub(super) fn new(outputs: &'a Outputs, count: usize) -> Result<Self, Error> {
+        if is_stdout(outputs.json.as_ref()) && is_stdout(outputs.markdown.as_ref()) {
+            return Err(Error::Usage(
+                "only one of --json and --markdown can go to standard output",
+            ));
+        }
+        for path in outputs.paths() {
+            if path
+                .parent()
+                .is_some_and(|it| !Path::new(".").join(it).is_dir())
+            {
+                return Err(Error::Invalid(format!(
+                    "cannot write {}: no such directory",
+                    path.display()
+                )));
+            }
+        }
+        Ok(Self {
+            outputs,
+            count,
+            values: Vec::new(),
+            lines: Vec::new(),
+            held: Vec::new(),
+        })
+    }
+
+    pub(super) fn add<R: Serialize + fmt::Display>(
+        &mut self,
+        result: &R,
+        failure: Option<String>,
+    ) -> Result<(), Error> {
+        let mut judged = Judged {
+            failure,
+            verdict: None,
+            result,
+        };
+        judged.verdict = output::verdicts(&[serde_json::to_value(&judged)?]).pop();
+        let is_json = is_stdout(self.outputs.json.as_ref());
+        if is_json || (self.is_text() && (self.count == 1 || io::stdout().is_terminal())) {
+            report::print(&judged, is_json)?;
+        } else {
+            self.held.push(result.to_string());
+        }
+        self.lines.push(serde_json::to_string(&judged)?);
+        self.values.push(serde_json::to_value(&judged)?);
+        self.write_files()
+    }
+
+    /// Publishes the results of earlier commands, whose text is only their verdicts.
+    pub(super) fn republish(mut self, results: Vec<Value>) -> Result<(), Error> {
+        self.lines = results.iter().map(Value::to_string).collect();
+        self.values = results;
+        self.write_files()?;
+        if is_stdout(self.outputs.json.as_ref()) {
+            report::print(&self.lines.join("\n"), false)?;
+        } else if self.is_text() {
+            self.print_summary()?;
+        }
+        self.conclude()
+    }
+
+    /// Prints what had to wait for the last result. Fails if any result has a failure.
+    pub(super) fn finish(self) -> Result<(), Error> {
+        if self.is_text() && self.count > 1 {
+            self.print_summary()?;
+        }
+        self.conclude()
+    }
+
+    pub(super) fn failure(&self) -> Option<String> {
+        verification::recorded_failures(&self.values)
+    }
+
+    fn conclude(self) -> Result<(), Error> {
+        if is_stdout(self.outputs.markdown.as_ref()) && !self.values.is_empty() {
+            report::print(&output::markdown(&self.values).trim_end(), false)?;
+        }
+        verification::check(self.failure())
+    }
+
+    fn is_text(&self) -> bool {
+        !is_stdout(self.outputs.json.as_ref()) && !is_stdout(self.outputs.markdown.as_ref())
+    }
+
+    fn print_summary(&self) -> Result<(), Error> {
+        let first = self
+            .failure()
+            .into_iter()
+            .chain(output::verdicts(&self.values));
+        let mut texts = first.chain(self.held.iter().cloned());
+        texts.try_for_each(|it| report::print(&it, false))
+    }
+
+    fn write_files(&self) -> Result<(), Error> {
+        let values = &self.values[..];
+        let write = |path: Option<&PathBuf>, text: &dyn Fn() -> String| {
+            path.map_or(Ok(()), |path| {
+                fs::write(path, text()).map_err(Error::file("write", path))
+            })
+        };
+        let json = self.outputs.json.as_ref().filter(|it| !is_stdout(Some(it)));
+        write(json, &|| self.lines.join("\n") + "\n")?;
+        let markdown = self
+            .outputs
+            .markdown
+            .as_ref()
+            .filter(|it| !is_stdout(Some(it)));
+        write(markdown, &|| output::markdown(values))?;
+        write(self.outputs.csv.as_ref(), &|| match values {
+            [only] if self.count == 1 && only["series"].is_array() => output::csv_of_seconds(only),
+            all => output::csv_of_runs(all),
+        })?;
+        write(self.outputs.html.as_ref(), &|| output::page(values))
+    }
+}
+
+fn is_stdout(path: Option<&PathBuf>) -> bool {
+    path.is_some_and(|it| it == Path::new("-"))
+}

@@ -1,0 +1,319 @@
+//! The sentence that a report starts with.
+
+use serde_json::Value;
+
+use super::figures::{self, Figure, THROUGHPUT, Unit, items};
+use crate::latency::Micros;
+
+const DOUBT: &str = "Doubtful, because the generator was late: ";
+
+/// Returns one verdict for each result, or for each pair of a cluster's result and its peer's.
+pub(crate) fn verdicts(results: &[Value]) -> Vec<String> {
+    let groups = results.chunk_by(|own, next| {
+        own["peer"] != true && next["peer"] == true && own["work"] == next["work"]
+    });
+    groups.filter_map(verdict).collect()
+}
+
+fn verdict(group: &[Value]) -> Option<String> {
+    if group.iter().any(|it| it.get("failure").is_some()) {
+        return Some("There is no verdict, because the records failed their check.".to_owned());
+    }
+    let (sentence, sides) = match (group[0]["work"].as_str()?, group) {
+        ("versus", [it]) => (versus(it)?, Some([&it["a"], &it["b"]])),
+        ("max-rate", [a, b]) => (max_rates(a, b)?, Some([a, b])),
+        ("max-rate", [it]) => (max_rate(it)?, None),
+        ("sweep", [a, b]) => (sweeps(a, b)?, Some([a, b])),
+        ("sweep", [it]) => (run(items(&it["points"]).last()?)?, None),
+        ("run", [a, b]) => (two_runs(a, b)?, Some([a, b])),
+        ("run", [it]) => (run(it)?, None),
+        _ => return None,
+    };
+    let own = figures::runs(&group[0])
+        .into_iter()
+        .filter(|it| it["peer"] != true);
+    let mut requirements = own.flat_map(|it| items(&it["requirements"]));
+    let missed = requirements.find(|it| it["met"] == false && group[0]["work"] != "max-rate");
+    let missed = missed.and_then(|it| {
+        let requirement = it["requirement"].as_str()?;
+        Some(format!(
+            "The requirement {requirement} was MISSED ({}).",
+            it["measured"].as_str()?
+        ))
+    });
+    let all = [missed, Some(sentence), sides.and_then(durability)];
+    Some(all.into_iter().flatten().collect::<Vec<_>>().join(" "))
+}
+
+/// Returns the name of the cluster in a result, or in a side of a comparison.
+fn subject(result: &Value) -> &str {
+    let names = [
+        &result["name"],
+        &result["label"],
+        &result["cluster"]["name"],
+    ];
+    let name = names
+        .into_iter()
+        .find_map(Value::as_str)
+        .unwrap_or("The cluster");
+    // The label of one of several runs ends with its workload.
+    let workload = result["workload"]["name"].as_str().unwrap_or_default();
+    name.strip_suffix(&format!(", {workload}")).unwrap_or(name)
+}
+
+fn doubt(results: &[&Value]) -> &'static str {
+    if results.iter().any(|it| it["valid"] == false) {
+        DOUBT
+    } else {
+        ""
+    }
+}
+
+fn run(it: &Value) -> Option<String> {
+    let rate = THROUGHPUT.format(THROUGHPUT.of(it)?);
+    let latency = Figure::decisive(it, |figure| {
+        figure.unit == Unit::Micros && figure.of(it).is_some()
+    });
+    let latency = latency.and_then(|figure| {
+        Some(format!(
+            " with a {} of {}",
+            figure.label,
+            figure.format(figure.of(it)?)
+        ))
+    });
+    let is_behind =
+        ["unanswered_records", "unread_records"].map(|field| it[field].as_u64() > Some(0));
+    let verb = if is_behind.contains(&true) {
+        "fell behind at"
+    } else {
+        "handled"
+    };
+    Some(format!(
+        "{}{} {verb} {rate}{}.",
+        doubt(&[it]),
+        subject(it),
+        latency.unwrap_or_default()
+    ))
+}
+
+/// Two values of one figure, with the better one first.
+struct Contest<'a> {
+    figure: Figure,
+    names: [&'a str; 2],
+    values: [f64; 2],
+    /// At least 1.
+    factor: f64,
+}
+
+impl<'a> Contest<'a> {
+    /// `ratio` is that of the first side to the second.
+    fn new(
+        figure: Figure,
+        mut names: [&'a str; 2],
+        mut values: [f64; 2],
+        ratio: f64,
+    ) -> Option<Self> {
+        if (ratio < 1.0) == (figure.unit == Unit::PerSecond) {
+            names.reverse();
+            values.reverse();
+        }
+        let factor = ratio.max(1.0 / ratio);
+        factor.is_finite().then_some(Self {
+            figure,
+            names,
+            values,
+            factor,
+        })
+    }
+
+    fn claim(&self, verb: &str) -> String {
+        let [first, second] = self.names;
+        format!(
+            "{first} {verb} {} times as fast as {second}: {}",
+            times(self.factor),
+            self.evidence()
+        )
+    }
+
+    fn evidence(&self) -> String {
+        let [first, second] = self.values.map(|it| self.figure.format(it));
+        format!("{} {first} against {second}", self.figure.label)
+    }
+}
+
+fn times(factor: f64) -> String {
+    let digits = if factor < 2.0 { 2 } else { 1 };
+    format!("{factor:.digits$}")
+}
+
+fn two_runs(a: &Value, b: &Value) -> Option<String> {
+    let figure = Figure::decisive(a, |it| it.of(a).is_some() && it.of(b).is_some())?;
+    let values = [figure.of(a)?, figure.of(b)?];
+    let contest = Contest::new(figure, [a, b].map(subject), values, values[0] / values[1])?;
+    let load = match a["workload"]["rate"].as_u64() {
+        Some(rate) => format!("{} at {rate} records/s", a["workload"]["name"].as_str()?),
+        None => a["workload"]["name"].as_str()?.to_owned(),
+    };
+    Some(format!(
+        "{}{}, in one run of {load}.",
+        doubt(&[a, b]),
+        contest.claim("was")
+    ))
+}
+
+/// Compares the highest rate that both sweeps have measured.
+fn sweeps(a: &Value, b: &Value) -> Option<String> {
+    let rate = |it: &Value| it["workload"]["rate"].as_u64();
+    let pairs = items(&a["points"]).iter().zip(items(&b["points"]));
+    let (a, b) = pairs.max_by_key(|it| rate(it.0))?;
+    two_runs(a, b)
+}
+
+fn max_rate(it: &Value) -> Option<String> {
+    Some(format!(
+        "{}{} sustains {} records/s with a p99 latency of at most {}.",
+        doubt(&[it]),
+        subject(it),
+        it["rate_per_second"].as_u64()?,
+        Micros(it["p99_us_max"].as_f64()?)
+    ))
+}
+
+fn max_rates(a: &Value, b: &Value) -> Option<String> {
+    let values = [
+        a["rate_per_second"].as_f64()?,
+        b["rate_per_second"].as_f64()?,
+    ];
+    let Some(contest) = Contest::new(
+        THROUGHPUT,
+        [a, b].map(subject),
+        values,
+        values[0] / values[1],
+    ) else {
+        return Some(format!("{} {}", max_rate(a)?, max_rate(b)?));
+    };
+    let bound = Micros(a["p99_us_max"].as_f64()?);
+    Some(format!(
+        "{}{}, with a p99 latency of at most {bound}.",
+        doubt(&[a, b]),
+        contest.claim("was")
+    ))
+}
+
+fn versus(it: &Value) -> Option<String> {
+    let (ratios, is_doubtful) = figures::ratios(it);
+    let figure = Figure::decisive(it, |figure| ratios.get(figure.key).is_some())?;
+    let row = &ratios[figure.key];
+    let values = [row["a"]["median"].as_f64()?, row["b"]["median"].as_f64()?];
+    let ratio = &row["ratio"];
+    let names = [&it["a"], &it["b"]].map(subject);
+    let contest = Contest::new(figure, names, values, ratio["median"].as_f64()?)?;
+    let sentence = match ratio["low"].as_f64().zip(ratio["high"].as_f64()) {
+        None => format!(
+            "{}, but in too few runs to rule out noise.",
+            contest.claim("was")
+        ),
+        Some((low, high)) if low <= 1.0 && high >= 1.0 => {
+            let [first, second] = contest.names;
+            format!(
+                "{first} and {second} do not differ measurably: {}.",
+                contest.evidence()
+            )
+        }
+        Some((low, high)) => {
+            let bounds = if low > 1.0 {
+                [low, high]
+            } else {
+                [1.0 / high, 1.0 / low]
+            };
+            let [low, high] = bounds.map(times);
+            format!(
+                "{} (95 % interval: {low} to {high} times).",
+                contest.claim("is")
+            )
+        }
+    };
+    Some(format!(
+        "{}{sentence}",
+        if is_doubtful { DOUBT } else { "" }
+    ))
+}
+
+/// Warns that the sides did not do the same work.
+fn durability(sides: [&Value; 2]) -> Option<String> {
+    let with = |kind: &str| {
+        sides
+            .into_iter()
+            .find(|it| it["topic"]["durability"] == kind)
+    };
+    with("unsynced")?;
+    Some(format!(
+        "Only {} syncs to disk before it acknowledges.",
+        subject(with("synced")?)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn comparison(field: &str, ratio: &Value) -> Value {
+        json!({
+            "work": "versus",
+            "workload": {"rate": 1000},
+            field: {"latency_p99_us": {"a": {"median": 4000.0}, "b": {"median": 1250.0}, "ratio": ratio}},
+            "a": {"name": "A"},
+            "b": {"name": "B"},
+        })
+    }
+
+    #[test]
+    fn a_comparison_claims_only_what_its_interval_supports() {
+        let evidence = "p99 acknowledgement latency 1.25 ms against 4.00 ms";
+        for (field, ratio, wanted) in [
+            (
+                "ratios",
+                json!({"median": 3.2, "low": 2.9, "high": 3.5}),
+                format!(
+                    "B is 3.2 times as fast as A: {evidence} (95 % interval: 2.9 to 3.5 times)."
+                ),
+            ),
+            (
+                "ratios",
+                json!({"median": 3.2, "low": 0.9, "high": 3.5}),
+                format!("B and A do not differ measurably: {evidence}."),
+            ),
+            (
+                "doubtful_ratios",
+                json!({"median": 3.2}),
+                format!(
+                    "{DOUBT}B was 3.2 times as fast as A: {evidence}, but in too few runs to rule out noise."
+                ),
+            ),
+        ] {
+            assert_eq!(verdicts(&[comparison(field, &ratio)]), [wanted]);
+        }
+    }
+
+    #[test]
+    fn a_closed_loop_is_won_by_throughput_and_never_with_a_violation() {
+        let run = |name: &str, rate: f64, durability: &str| {
+            json!({
+                "work": "run",
+                "label": format!("{name}, w"),
+                "peer": name == "B",
+                "workload": {"name": "w", "rate": "max"},
+                "topic": {"durability": durability},
+                "records_per_second": rate,
+            })
+        };
+        let mut pair = [run("A", 100.0, "synced"), run("B", 150.0, "unsynced")];
+        let wanted = "B was 1.50 times as fast as A: throughput 150 records/s against 100 records/s, in \
+            one run of w. Only A syncs to disk before it acknowledges.";
+        assert_eq!(verdicts(&pair), [wanted]);
+        pair[1]["failure"] = json!("VIOLATION");
+        assert!(verdicts(&pair)[0].starts_with("There is no verdict"));
+    }
+}
