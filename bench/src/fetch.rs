@@ -2,10 +2,13 @@
 //!
 //! It does not know who wrote the records, so it checks only their offsets and checksums.
 
+use std::collections::BTreeMap;
+use std::slice;
 use std::time::Duration;
 
 use record::Batch;
 use types::Monotonic;
+use wire::messages::list_offsets;
 
 use crate::args::{self, Reads};
 use crate::cache::{self, Dirty};
@@ -17,10 +20,11 @@ use crate::load::{Cluster, Reader};
 use crate::report::{Report, Since, Throughput};
 use crate::tally::{Counts, Window};
 use crate::threads;
-use crate::topic::{self, OffsetRange};
+use crate::topic::{self, OffsetRange, Topic};
 use crate::topic_configs::TopicConfigs;
 use crate::usage::{Usage, Work};
 use crate::verification::Verification;
+use crate::workload::Consumer;
 
 pub(crate) fn run(options: &args::Fetch) -> Result<(), Error> {
     let report = measure(options)?;
@@ -65,20 +69,11 @@ fn measure(options: &args::Fetch) -> Result<Report, Error> {
     let last = probe.sample()?;
     let (per_thread, checks): (Vec<_>, Vec<_>) = per_thread.into_iter().unzip();
     let mut verification = Verification::sum(&checks);
-    let mut control = Connection::open(broker)?;
-    let configs = TopicConfigs::fetch(&mut control, &topic.name);
     if !options.verify && !options.target.no_read_back {
-        let ranges = topic.offset_ranges(&mut control)?.into_iter().zip(ranges);
-        let ranges = ranges.map(|(now, then)| OffsetRange {
-            end: then.end,
-            ..now
-        });
-        let reader = Reader::new(control, &topic, options.sizes.consumer(), ranges.collect());
-        verification.keep_highest(&drain(reader, &window, None, true)?.1);
+        verification.keep_highest(&check_log(&Cluster::direct(broker), &topic, &ranges)?);
     }
-    if configs.may_compact() {
-        verification.removed = std::mem::take(&mut verification.lost);
-    }
+    let configs = TopicConfigs::fetch(&mut Connection::open(broker)?, &topic.name);
+    allow_compaction(&mut verification, &configs);
     verification.unnumbered = verification.checked;
     let (counts, elapsed) = Counts::sum(&window, &per_thread);
     if counts.requests == 0 {
@@ -101,6 +96,47 @@ fn measure(options: &args::Fetch) -> Result<Report, Error> {
         verification,
         usage: Usage::between(&first, &last, work),
     })
+}
+
+/// Checks the offsets and checksums of what retention has left of the ranges.
+pub(crate) fn check_log(
+    cluster: &Cluster,
+    topic: &Topic,
+    ranges: &[OffsetRange],
+) -> Result<Verification, Error> {
+    let topology = cluster.topology(&mut cluster.connect()?, slice::from_ref(topic))?;
+    let mut by_leader: BTreeMap<i32, Vec<OffsetRange>> = BTreeMap::new();
+    for range in ranges {
+        let leader =
+            topology
+                .leaders
+                .get(&(0, range.partition))
+                .ok_or_else(|| Error::NoLeader {
+                    partition: range.partition,
+                    topic: topic.name.clone(),
+                })?;
+        by_leader.entry(*leader).or_default().push(*range);
+    }
+    let mut verification = Verification::default();
+    let window = Window::new(clock::now(), Duration::ZERO, Duration::ZERO);
+    for (leader, mut ranges) in by_leader {
+        let mut connection = Connection::open(&topology.nodes[&leader])?;
+        let partitions: Vec<_> = ranges.iter().map(|it| it.partition).collect();
+        let starts = topic.offsets(&mut connection, &partitions, list_offsets::EARLIEST)?;
+        for (range, (_, start)) in ranges.iter_mut().zip(starts) {
+            range.start = range.start.max(start);
+        }
+        let reader = Reader::new(connection, topic, Consumer::default(), ranges);
+        verification.add(&drain(reader, &window, None, true)?.1);
+    }
+    Ok(verification)
+}
+
+/// Takes gaps in the offsets for the work of compaction, unless the configs rule that out.
+pub(crate) fn allow_compaction(verification: &mut Verification, configs: &TopicConfigs) {
+    if configs.may_compact() {
+        verification.removed = std::mem::take(&mut verification.lost);
+    }
 }
 
 /// Returns the offset ranges that connection `index` reads. They overlap if there are more
@@ -147,7 +183,7 @@ fn drain(
 }
 
 /// Checks the batch that was fetched for offset `from`. Every offset without a record counts as
-/// lost, until the caller finds that the topic is compacted.
+/// lost, until [`allow_compaction`] is called.
 fn check(from: i64, batch: &Batch<'_>, verify: bool, verification: &mut Verification) {
     let header = batch.header();
     let (base, records) = (header.base_offset().get(), header.record_count());

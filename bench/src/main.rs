@@ -15,6 +15,7 @@ mod clock;
 mod cold;
 mod compare;
 mod connection;
+mod consumer_perf;
 mod description;
 mod error;
 mod fetch;
@@ -86,6 +87,7 @@ fn dispatch(arguments: &Arguments) -> Result<(), error::Error> {
         Command::MaxRate(options) => lab::max_rate::run(options),
         Command::Versus(options) => lab::versus::run(options),
         Command::ProducerPerf(options) => lab::producer_perf::run(options),
+        Command::ConsumerPerf(options) => consumer_perf::run(options),
         Command::Floor(options) => floor::run(options),
         Command::Report(options) => lab::run::report(options),
     }

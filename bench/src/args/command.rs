@@ -6,7 +6,7 @@ use clap::{Args, Parser, Subcommand};
 
 use super::groups::{Groups, Queue};
 use super::lab::{Floor, MaxRate, Report, RunWorkload, Sweep, Versus};
-use super::perf::ProducerPerf;
+use super::perf::{ConsumerPerf, ProducerPerf};
 use super::records::{Capacity, Cold, Fetch, Idle, OpenLoop, Produce, Transactions, Unbatched};
 
 /// Generates load on a Kafka-compatible broker and measures the results.
@@ -35,6 +35,8 @@ pub(crate) enum Command {
     Versus(Versus),
     /// Produce records, with the flags and output of Kafka's kafka-producer-perf-test
     ProducerPerf(ProducerPerf),
+    /// Consume records, with the flags and output of Kafka's kafka-consumer-perf-test
+    ConsumerPerf(ConsumerPerf),
     /// Measure the network, checksum and disk limits of this machine, without a broker
     Floor(Floor),
     /// Combine results of `run`, `sweep` and `versus` in one page or table

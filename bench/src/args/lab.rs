@@ -118,13 +118,26 @@ pub(crate) struct Outputs {
     /// Write a summary in Markdown; without a file, or with -, to standard output
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
     pub(crate) markdown: Option<PathBuf>,
+    /// Write the figures in the Bencher Metric Format
+    #[arg(long, value_name = "FILE")]
+    pub(crate) bencher: Option<PathBuf>,
+    /// Add the figures to a JSON history for Apache Otava
+    #[arg(long, value_name = "FILE")]
+    pub(crate) otava: Option<PathBuf>,
 }
 
 impl Outputs {
     pub(crate) fn paths(&self) -> impl Iterator<Item = &PathBuf> {
-        [&self.json, &self.csv, &self.html, &self.markdown]
-            .into_iter()
-            .flatten()
+        [
+            &self.json,
+            &self.csv,
+            &self.html,
+            &self.markdown,
+            &self.bencher,
+            &self.otava,
+        ]
+        .into_iter()
+        .flatten()
     }
 }
 

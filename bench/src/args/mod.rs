@@ -11,7 +11,7 @@ mod shared;
 pub(crate) use command::{Arguments, Command, Compare};
 pub(crate) use groups::{AcquireMode, Commit, Groups, Join, Large, Queue};
 pub(crate) use lab::{Floor, LoadOptions, MaxRate, Outputs, Report, RunWorkload, Sweep, Versus};
-pub(crate) use perf::ProducerPerf;
+pub(crate) use perf::{ConsumerPerf, ProducerPerf};
 pub(crate) use records::{
     Capacity, Cold, Fetch, Idle, OpenLoop, Pace, Produce, Reads, Transactions, Unbatched,
 };

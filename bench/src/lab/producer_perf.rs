@@ -4,7 +4,9 @@
 //! Unlike that tool, it deliberately measures latency from each record's due time when a throughput
 //! is set.
 
-use client::properties::Properties;
+use std::fs;
+use std::sync::Arc;
+
 use types::ByteCount;
 
 use super::testbed::{self, Plan, Testbed};
@@ -13,21 +15,34 @@ use crate::error::Error;
 use crate::load::Second;
 use crate::output::RunResult;
 use crate::report::Throughput;
-use crate::security;
 use crate::tally::Counts;
-use crate::units::{Size, as_f64, mib};
+use crate::units::{self, Size, as_f64, mib};
+use crate::verification::Judged;
 use crate::workload::{self, Acks, Rate, Workload};
+use crate::{report, security};
 
 pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
     if let Some(name) = options.unsupported.given().first() {
         return Err(Error::Unsupported((*name).to_owned()));
     }
-    let size = options.record_size;
-    let size = size.ok_or(Error::Usage("--record-size is missing"))?;
-    let properties = properties(options)?;
+    let values = values(options)?;
+    // The mean only describes the workload, which needs at least 8 bytes.
+    let mean = values
+        .iter()
+        .map(Vec::len)
+        .sum::<usize>()
+        .checked_div(values.len());
+    let size = options
+        .record_size
+        .map(u64::from)
+        .or_else(|| Some(units::count(mean?.max(8))));
+    let size = size.ok_or(Error::Usage("--record-size or --payload-file is missing"))?;
+    let files = [&options.command_config, &options.producer_config];
+    let properties = security::merged(files.map(Option::as_deref), &options.producer_props)?;
     let mut workload = Workload {
         name: "producer-perf".to_owned(),
-        record_size: Size(ByteCount(size.into())),
+        record_size: Size(ByteCount(size)),
+        values,
         warm_up: 0,
         rate: rate(options.throughput)?,
         ..Workload::default()
@@ -58,18 +73,41 @@ pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
         properties,
     };
     let testbed = Testbed::create_with_defaults(&plan)?;
-    let mut progress = Progress::new(size, options.reporting_interval.div_ceil(1000));
+    let mut progress = Progress::new(options.reporting_interval.div_ceil(1000));
     let records = Some(options.num_records);
-    let result = testbed.run(&plan.workload, records, &mut |second| {
-        progress.add(second);
+    let mut result = testbed.run(&plan.workload, records, &mut |second| {
+        if !options.json {
+            progress.add(second);
+        }
         Ok(())
     })?;
-    if let Some(failure) = result.verification.failure() {
-        println!("{failure}");
-    }
-    println!("{}", total(&result, size));
-    if options.print_metrics {
-        print_metrics(&result);
+    // The topic's shape was left to the broker, so it differs from nothing that was asked for.
+    result
+        .heading
+        .notes
+        .retain(|it| !it.starts_with("the topic "));
+    let failure = result.verification.failure();
+    if options.json {
+        report::print(
+            &Judged {
+                failure,
+                verdict: None,
+                result: &result,
+            },
+            true,
+        )?;
+    } else {
+        report::print(
+            &Judged {
+                failure,
+                verdict: None,
+                result: &total(&result),
+            },
+            false,
+        )?;
+        if options.print_metrics {
+            print_metrics(&result);
+        }
     }
     testbed::check([&result].into_iter())
 }
@@ -82,24 +120,25 @@ fn rate(throughput: f64) -> Result<Rate, Error> {
     rate.map_err(|_| Error::Usage("--throughput must be at least 1 record per second, or -1"))
 }
 
-/// Merges the properties of the files and the command line.
-fn properties(options: &args::ProducerPerf) -> Result<Properties, Error> {
-    let mut properties = security::read(options.command_config.as_deref())?;
-    for (name, value) in security::read(options.producer_config.as_deref())?.iter() {
-        properties.set(name, value);
+/// Reads the values of `--payload-file`. There are none without that option.
+fn values(options: &args::ProducerPerf) -> Result<Arc<[Vec<u8>]>, Error> {
+    let Some(path) = &options.payload_file else {
+        return Ok(Arc::default());
+    };
+    let text = fs::read_to_string(path).map_err(Error::file("read the --payload-file", path))?;
+    let delimiter = options.payload_delimiter.replace("\\n", "\n");
+    let values = text.split(&delimiter).filter(|it| !it.is_empty());
+    let values: Arc<[_]> = values.map(Vec::from).collect();
+    if values.is_empty() || delimiter.is_empty() {
+        return Err(Error::Usage(
+            "--payload-file and --payload-delimiter must not be empty",
+        ));
     }
-    for property in &options.producer_props {
-        let pair = property.split_once('=');
-        let (name, value) =
-            pair.ok_or_else(|| Error::Invalid(format!("invalid producer property: {property}")))?;
-        properties.set(name.trim(), value.trim());
-    }
-    Ok(properties)
+    Ok(values)
 }
 
 /// Accumulates the seconds since the last progress line.
 struct Progress {
-    record_size: u32,
     /// Seconds per progress line.
     length: u64,
     counts: Counts,
@@ -107,9 +146,8 @@ struct Progress {
 }
 
 impl Progress {
-    fn new(record_size: u32, length: u64) -> Self {
+    fn new(length: u64) -> Self {
         Self {
-            record_size,
             length,
             counts: Counts::new(),
             seconds: 0,
@@ -121,7 +159,7 @@ impl Progress {
         self.seconds += 1;
         if self.seconds == self.length {
             println!("{}", self.line());
-            *self = Self::new(self.record_size, self.length);
+            *self = Self::new(self.length);
         }
     }
 
@@ -133,7 +171,7 @@ impl Progress {
         format!(
             "{records} records sent, {per_second:.1} records/sec ({:.2} MB/sec), {:.1} ms avg latency, {:.1} ms max \
              latency.",
-            mib(records * u64::from(self.record_size)) / as_f64(self.seconds),
+            mib(self.counts.volume.payload_bytes) / as_f64(self.seconds),
             mean / 1000.0,
             max / 1000.0
         )
@@ -141,7 +179,7 @@ impl Progress {
 }
 
 /// Formats the summary line. Percentiles are truncated to whole milliseconds, as in Kafka's tool.
-fn total(result: &RunResult, record_size: u32) -> String {
+fn total(result: &RunResult) -> String {
     let Throughput {
         records,
         records_per_second,
@@ -152,7 +190,7 @@ fn total(result: &RunResult, record_size: u32) -> String {
     format!(
         "{records} records sent, {records_per_second:.6} records/sec ({:.2} MB/sec), {:.2} ms avg latency, {:.2} ms max \
          latency, {:.0} ms 50th, {:.0} ms 95th, {:.0} ms 99th, {:.0} ms 99.9th.",
-        mib(records * u64::from(record_size)) / result.seconds,
+        result.throughput.mib_per_second,
         millis(|it| it.mean_us),
         millis(|it| it.max_us),
         millis(|it| it.p50_us).floor(),
@@ -213,14 +251,14 @@ mod tests {
 
     #[test]
     fn progress_lines_match_kafkas_format() {
-        let mut progress = Progress::new(1024, 5);
+        let mut progress = Progress::new(5);
         progress.seconds = 4;
         let mut acked = Counts::new();
         acked.volume = Volume {
             batches: 1,
             records: 50_000,
             bytes: 1,
-            payload_bytes: 0,
+            payload_bytes: 50_000 * 1024,
         };
         acked.latencies.record(Duration::from_millis(2));
         acked.last = Monotonic::ZERO;

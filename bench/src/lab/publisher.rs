@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::args::Outputs;
 use crate::error::Error;
 use crate::verification::{self, Judged};
-use crate::{output, report};
+use crate::{output, report, saved};
 
 /// The results so far. The files are rewritten after each one, so a failure keeps the earlier ones.
 #[derive(Debug)]
@@ -27,7 +27,8 @@ pub(super) struct Publisher<'a> {
 }
 
 impl<'a> Publisher<'a> {
-    /// Fails before a run if the directory of a result file does not exist.
+    /// Fails before a run if the directory of a result file does not exist, or if a history is
+    /// invalid.
     pub(super) fn new(outputs: &'a Outputs, count: usize) -> Result<Self, Error> {
         if is_stdout(outputs.json.as_ref()) && is_stdout(outputs.markdown.as_ref()) {
             return Err(Error::Usage(
@@ -45,6 +46,7 @@ impl<'a> Publisher<'a> {
                 )));
             }
         }
+        outputs.otava.as_deref().map(history).transpose()?;
         Ok(Self {
             outputs,
             count,
@@ -105,6 +107,15 @@ impl<'a> Publisher<'a> {
         if is_stdout(self.outputs.markdown.as_ref()) && !self.values.is_empty() {
             report::print(&output::markdown(&self.values).trim_end(), false)?;
         }
+        if let Some(path) = &self.outputs.otava {
+            match output::otava_entry(&self.values) {
+                Some(entry) => append(path, entry)?,
+                None => eprintln!(
+                    "riverrun-bench: no valid result to add to {}",
+                    path.display()
+                ),
+            }
+        }
         verification::check(self.failure())
     }
 
@@ -140,8 +151,27 @@ impl<'a> Publisher<'a> {
             [only] if self.count == 1 && only["series"].is_array() => output::csv_of_seconds(only),
             all => output::csv_of_runs(all),
         })?;
+        write(self.outputs.bencher.as_ref(), &|| output::bencher(values))?;
         write(self.outputs.html.as_ref(), &|| output::page(values))
     }
+}
+
+fn history(path: &Path) -> Result<Vec<Value>, Error> {
+    if !path.exists() {
+        return Ok(Vec::new());
+    }
+    saved::read(path, |it| it["metrics"].is_array())
+}
+
+/// Replaces the history in one step, so that a full disk does not destroy it.
+fn append(path: &Path, entry: Value) -> Result<(), Error> {
+    let mut entries = history(path)?;
+    entries.push(entry);
+    let new = path.with_added_extension("new");
+    let written = fs::write(&new, serde_json::to_string_pretty(&entries)? + "\n");
+    written
+        .and_then(|()| fs::rename(&new, path))
+        .map_err(Error::file("write", path))
 }
 
 fn is_stdout(path: Option<&PathBuf>) -> bool {

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::Read;
+use std::sync::Arc;
 
 use perf::statistics::Random;
 
@@ -14,6 +15,8 @@ use crate::workload::Workload;
 pub(crate) enum Payload {
     /// Every value has the same bytes.
     Fixed(Vec<u8>),
+    /// Each record of a batch has one of these values, chosen at random.
+    Chosen(Arc<[Vec<u8>]>),
     /// Values start with a share of random bytes and end with zeros. They repeat after `pool`
     /// values, or never if that is 0.
     Random { ratio: f64, pool: u64 },
@@ -21,7 +24,6 @@ pub(crate) enum Payload {
 
 impl Payload {
     /// Values that neither a codec nor a file system can compress.
-    #[cfg(test)]
     pub(crate) const NOISE: Self = Self::Random {
         ratio: 1.0,
         pool: 0,
@@ -29,6 +31,9 @@ impl Payload {
 
     /// Fails if the workload's payload file is unreadable or does not have the size of a value.
     pub(crate) fn of(workload: &Workload) -> Result<Self, Error> {
+        if !workload.values.is_empty() {
+            return Ok(Self::Chosen(Arc::clone(&workload.values)));
+        }
         let Some(path) = &workload.payload_file else {
             return Ok(Self::Random {
                 ratio: workload.random_ratio,
@@ -47,10 +52,12 @@ impl Payload {
         Ok(Self::Fixed(bytes))
     }
 
-    /// Writes the value of the `index`-th record of a batch.
-    pub(crate) fn fill(&self, index: u64, value: &mut [u8]) {
+    /// Writes the value of the `index`-th record of a batch. Only a chosen value changes the length
+    /// of `value`.
+    pub(crate) fn fill(&self, index: u64, value: &mut Vec<u8>) {
         let (ratio, pool) = match self {
             Self::Fixed(bytes) => return value.copy_from_slice(bytes),
+            Self::Chosen(all) => return value.clone_from(&all[Random(index).below(all.len())]),
             Self::Random { ratio, pool } => (*ratio, *pool),
         };
         let mut random = Random(Random(index.checked_rem(pool).unwrap_or(index)).bits());
@@ -73,7 +80,7 @@ mod tests {
     #[test]
     fn values_are_partly_random_and_repeat_after_the_pool() {
         let value = |index| {
-            let mut value = [1; 64];
+            let mut value = vec![1; 64];
             Payload::Random {
                 ratio: 0.5,
                 pool: 3,

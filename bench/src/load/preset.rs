@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use types::TimestampMs;
 
+use super::payload::Payload;
 use super::template::{BatchTemplate, RecordShape};
 use crate::error::Error;
 use crate::topic::{self, Topic};
@@ -49,7 +50,7 @@ impl Preset {
     /// even with the maximum overhead.
     pub(super) fn batch_records(shape: RecordShape, batch_size: usize) -> Result<u64, Error> {
         let before_last = batch_size.saturating_sub(shape.value_size + RECORD_OVERHEAD_MAX);
-        Ok(BatchTemplate::records_within(shape, before_last)? + 1)
+        Ok(BatchTemplate::records_within(shape, &Payload::NOISE, before_last)? + 1)
     }
 }
 
@@ -58,7 +59,6 @@ mod tests {
     use record::{Batch, Compression};
 
     use super::*;
-    use crate::load::payload::Payload;
     use crate::load::stamp::Stamp;
     use crate::load::template::{Contents, Sequenced};
 

@@ -27,7 +27,7 @@ impl Ranges {
     }
 
     /// Returns the number after the highest one in the set.
-    pub(super) fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.0.last().map_or(0, |it| it.end)
     }
 

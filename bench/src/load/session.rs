@@ -162,11 +162,11 @@ impl Job<'_> {
         let (commits, groups) = self.groups()?.unzip();
         let usual = self.timing(full, 0).mode.batch_records();
         let flows = self.flows(full, usual, &identities);
-        let stamps = self.stamps(&flows, usual);
         let schedules: Vec<_> = flows.iter().map(|it| it.1).collect();
         let routes = self.initial_routes(&flows, thread_count)?;
         let sizes = (usual, if workload.adaptive { full } else { usual });
         let template = self.template(shape, sizes)?;
+        let stamps = self.stamps(&flows, usual, template.value(0).len());
         let timing = self.timing(full, flows.len());
         let (mode, window) = (timing.mode, timing.window);
         let drain = self.preset.map_or(DRAIN_TIMEOUT, |_| FOREVER);
@@ -226,17 +226,17 @@ impl Job<'_> {
         Ok(Some((commits, Worker::Groups(Box::new(groups), progress))))
     }
 
-    /// Chooses the stamps for batches of `usual` records.
-    fn stamps(&self, flows: &[(Flow, FlowSchedule)], usual: u64) -> Stamps {
+    /// Chooses the stamps for batches of `usual` records, whose first value has `size` bytes.
+    fn stamps(&self, flows: &[(Flow, FlowSchedule)], usual: u64, size: usize) -> Stamps {
         let workload = self.workload;
         let is_consumed = workload.subscriptions > 0;
         // Compressing every batch anew would take the broker's CPU time.
         let is_constant = workload.compression != Compression::None && workload.keys == 0;
         let layout = match (is_consumed, workload.rate) {
-            (false, _) if is_constant => Layout::Constant,
+            (false, _) if is_constant && Layout::numbered(size).is_numbered() => Layout::Constant,
             // In an open loop, the due time follows from the number.
-            (true, Rate::Max) => Layout::timed(workload.record_size.as_usize()),
-            _ => Layout::numbered(workload.record_size.as_usize()),
+            (true, Rate::Max) => Layout::timed(size),
+            _ => Layout::numbered(size),
         };
         let keys = template::keys_by_partition(workload.keys, self.partitions());
         let stream = |(flow, _): &(Flow, _)| {
@@ -257,7 +257,7 @@ impl Job<'_> {
         let batch_size = self.workload.batch_size.as_usize();
         let full = match self.preset {
             Some(_) => Preset::batch_records(shape, batch_size)?,
-            None => BatchTemplate::batch_records(shape, batch_size)?,
+            None => BatchTemplate::batch_records(shape, &Payload::of(self.workload)?, batch_size)?,
         };
         Ok((shape, full))
     }

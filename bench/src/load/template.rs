@@ -81,7 +81,8 @@ pub(crate) struct BatchTemplate {
     bytes: Vec<u8>,
     /// The position after each record.
     ends: Vec<usize>,
-    value_size: usize,
+    /// The size of the values up to and including each record.
+    payload_sizes: Vec<usize>,
     keys_at: Vec<usize>,
     suffix_crc: SuffixCrc,
     compression: Compression,
@@ -128,10 +129,15 @@ impl SuffixCrc {
 
 impl BatchTemplate {
     /// Returns the number of records that fit in `batch_size` bytes, which may be 0.
-    pub(crate) fn records_within(shape: RecordShape, batch_size: usize) -> Result<u64, Error> {
+    pub(crate) fn records_within(
+        shape: RecordShape,
+        payload: &Payload,
+        batch_size: usize,
+    ) -> Result<u64, Error> {
         let mut builder = BatchBuilder::new(Compression::None);
-        let value = vec![0; shape.value_size];
+        let mut value = vec![0; shape.value_size];
         loop {
+            payload.fill(builder.record_count().into(), &mut value);
             push(&mut builder, &value, shape.keyed.then_some(&[0; KEY_SIZE]))?;
             if builder.uncompressed_size() > batch_size {
                 return Ok(u64::from(builder.record_count()) - 1);
@@ -140,8 +146,12 @@ impl BatchTemplate {
     }
 
     /// Returns the number of records in a full batch. It has one even if that is too large.
-    pub(crate) fn batch_records(shape: RecordShape, batch_size: usize) -> Result<u64, Error> {
-        Ok(Self::records_within(shape, batch_size)?.max(1))
+    pub(crate) fn batch_records(
+        shape: RecordShape,
+        payload: &Payload,
+        batch_size: usize,
+    ) -> Result<u64, Error> {
+        Ok(Self::records_within(shape, payload, batch_size)?.max(1))
     }
 
     /// Builds a template of `records` records, in which batches of `usual` records are cheapest.
@@ -152,6 +162,7 @@ impl BatchTemplate {
         compression: Compression,
     ) -> Result<Self, Error> {
         let (mut ends, mut usual_end) = (Vec::new(), 0);
+        let mut payload_sizes = Vec::new();
         let mut value = vec![0; shape.value_size];
         let mut builder = BatchBuilder::new(Compression::None);
         let (mut stamp_at, mut keys_at) = (0, Vec::new());
@@ -160,6 +171,7 @@ impl BatchTemplate {
             push(&mut builder, &value, shape.keyed.then_some(&[0; KEY_SIZE]))?;
             // A record ends with its value and a one-byte header count.
             let value_at = builder.uncompressed_size() - 1 - value.len();
+            payload_sizes.push(payload_sizes.last().unwrap_or(&0) + value.len());
             ends.push(builder.uncompressed_size());
             if index < usual {
                 usual_end = builder.uncompressed_size();
@@ -175,13 +187,13 @@ impl BatchTemplate {
         let changed = if shape.keyed {
             usual_end
         } else {
-            stamp_at + shape.value_size.min(STAMP_SIZE_MAX)
+            stamp_at + payload_sizes[0].min(STAMP_SIZE_MAX)
         };
         Ok(Self {
             suffix_crc: SuffixCrc::new(&bytes[..usual_end], changed),
             bytes,
             ends,
-            value_size: shape.value_size,
+            payload_sizes,
             keys_at,
             compression,
             compressed: Vec::new(),
@@ -200,13 +212,16 @@ impl BatchTemplate {
 
     /// Returns the value of a record. That of the first one starts with the last stamp.
     pub(crate) fn value(&self, index: u64) -> &[u8] {
-        let end = self.size(index + 1) - 1;
-        &self.bytes[end - self.value_size..end]
+        let index = usize::try_from(index).expect("the template fits in memory");
+        let before = index.checked_sub(1).map_or(0, |it| self.payload_sizes[it]);
+        let end = self.ends[index] - 1;
+        &self.bytes[end - (self.payload_sizes[index] - before)..end]
     }
 
     /// Returns the size of the values in a batch of `records` records.
     pub(crate) fn payload_size(&self, records: u64) -> u64 {
-        records * units::count(self.value_size)
+        let last = usize::try_from(records - 1).expect("the template fits in memory");
+        units::count(self.payload_sizes[last])
     }
 
     /// Returns the uncompressed size of a batch of `records` records.
@@ -277,7 +292,7 @@ impl BatchTemplate {
 
     /// Writes the stamp, and the keys within the first `size` bytes.
     fn patch<'a>(&mut self, size: usize, stamp: Stamp, keys: impl Iterator<Item = &'a Key>) {
-        let (at, stamp) = (self.ends[0] - 1 - self.value_size, stamp.bytes());
+        let (at, stamp) = (self.ends[0] - 1 - self.payload_sizes[0], stamp.bytes());
         self.bytes[at..at + stamp.len()].copy_from_slice(stamp);
         for (&at, key) in self.keys_at.iter().take_while(|&&at| at < size).zip(keys) {
             self.bytes[at..at + KEY_SIZE].copy_from_slice(key);
@@ -529,12 +544,18 @@ mod tests {
             keyed: true,
         };
         for batch_size in [300, 16_384, 1 << 20] {
-            let records = BatchTemplate::batch_records(shape, batch_size).unwrap();
+            let records = BatchTemplate::batch_records(shape, &Payload::NOISE, batch_size).unwrap();
             let size = |records| template(shape, records).size(records);
             assert!(size(records) <= batch_size && size(records + 1) > batch_size);
         }
-        assert_eq!(BatchTemplate::records_within(shape, 0).unwrap(), 0);
-        assert_eq!(BatchTemplate::batch_records(shape, 0).unwrap(), 1);
+        assert_eq!(
+            BatchTemplate::records_within(shape, &Payload::NOISE, 0).unwrap(),
+            0
+        );
+        assert_eq!(
+            BatchTemplate::batch_records(shape, &Payload::NOISE, 0).unwrap(),
+            1
+        );
     }
 
     #[test]

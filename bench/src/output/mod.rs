@@ -7,6 +7,7 @@ mod log;
 mod markdown;
 mod page;
 mod result;
+mod trackers;
 mod verdict;
 
 pub(crate) use csv::{csv_of_runs, csv_of_seconds};
@@ -15,4 +16,5 @@ pub(crate) use log::HistogramLog;
 pub(crate) use markdown::markdown;
 pub(crate) use page::page;
 pub(crate) use result::{Heading, Probed, ProgressLine, Row, RunResult};
+pub(crate) use trackers::{bencher, otava_entry};
 pub(crate) use verdict::verdicts;

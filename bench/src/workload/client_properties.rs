@@ -124,7 +124,7 @@ pub(crate) fn apply_producer(
 
 /// Makes the workload's consumers behave like those of the OpenMessaging Benchmark, which commit
 /// after each poll unless `enable.auto.commit` is set.
-pub(super) fn apply_consumer(
+pub(crate) fn apply_consumer(
     workload: &mut Workload,
     properties: &Properties,
 ) -> Result<(), Error> {

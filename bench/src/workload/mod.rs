@@ -12,7 +12,7 @@ mod requirement;
 mod yaml;
 
 pub(crate) use acks::Acks;
-pub(crate) use client_properties::apply_producer;
+pub(crate) use client_properties::{apply_consumer, apply_producer};
 pub(crate) use file::load;
 pub(crate) use model::{Consumer, Rate, Workload};
 pub(crate) use open_messaging::Driver;

@@ -5,6 +5,7 @@ use std::fmt;
 use std::num::{NonZeroU16, NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use record::Compression;
@@ -171,7 +172,10 @@ pub(crate) struct Workload {
     pub(crate) compression: Compression,
     /// A file with the contents of every value.
     pub(crate) payload_file: Option<PathBuf>,
-    /// Without that file, the share of each value that is random. The rest is zeros.
+    /// The values to choose from, in place of all other settings for values.
+    #[serde(skip)]
+    pub(crate) values: Arc<[Vec<u8>]>,
+    /// Otherwise, the share of each value that is random. The rest is zeros.
     pub(crate) random_ratio: f64,
     /// The number of distinct values in a batch, or 0 for no limit.
     pub(crate) payload_pool: u32,
@@ -224,6 +228,7 @@ impl Default for Workload {
             idempotent: false,
             compression: Compression::None,
             payload_file: None,
+            values: Arc::default(),
             random_ratio: 1.0,
             payload_pool: 0,
             groups: false,

@@ -1,5 +1,7 @@
 //! Verdicts, and the reports that compare two clusters.
 
+use std::collections::BTreeSet;
+
 use crate::broker::Cluster;
 use crate::{TempDir, assert_has_result, bench, number, results};
 
@@ -81,5 +83,52 @@ fn the_series_shows_the_consumers_fall_behind_and_catch_up() {
     assert_eq!(
         consumed.to_string(),
         (2 * number(result, "/records")).to_string()
+    );
+}
+
+#[test]
+fn each_command_adds_one_entry_to_otavas_history() {
+    let dir = TempDir::new("otava");
+    let cluster = Cluster::new(1);
+    let command = |file: &str| {
+        format!(
+            "run {SHORT} --slip-max 1m --json -b {} --otava {file}",
+            cluster.address(0)
+        )
+    };
+    let files = [
+        dir.path("history"),
+        dir.path("history"),
+        dir.write("other", "{}"),
+    ];
+    let codes = cluster.serve(|| files.map(|it| results(&dir, &command(&it)).0.status.code()));
+    assert_eq!(codes, [0, 0, 1].map(Some));
+    assert_eq!(dir.result("history").as_array().unwrap().len(), 2);
+    assert_eq!(dir.read("other"), "{}");
+}
+
+#[test]
+fn producer_perf_sends_the_lines_of_a_payload_file() {
+    let dir = TempDir::new("lines");
+    let file = dir.write("lines", "the first of two lines\nshort\n");
+    let cluster = Cluster::new(1);
+    let load = format!("--topic t --num-records 5000 --throughput -1 --payload-file {file}");
+    let command = format!(
+        "producer-perf {load} --json --bootstrap-server {} --producer-props acks=1",
+        cluster.address(0)
+    );
+    let (output, printed) = cluster.serve(|| results(&dir, &command));
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(number(&printed[0], "/verification/checked"), 5000);
+    let mean = number(&printed[0], "/payload_bytes") / 5000;
+    assert!((12..15).contains(&mean), "{mean}");
+    let batch = cluster.first_batch("t");
+    assert!(batch.len() <= 16_384, "{}", batch.len());
+    let batch = record::Batch::parse(&batch).unwrap();
+    let values = record::Records::new(batch.header(), batch.body()).skip(1);
+    let values: BTreeSet<_> = values.map(|it| it.unwrap().value.unwrap()).collect();
+    assert_eq!(
+        values,
+        BTreeSet::from([&b"short"[..], b"the first of two lines"])
     );
 }

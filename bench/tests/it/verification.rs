@@ -85,7 +85,7 @@ fn every_command_fails_on_a_violation() {
 #[test]
 fn a_violation_is_the_first_line_of_every_format() {
     let dir = TempDir::new("formats");
-    let formats = ["json", "csv", "hlog", "html", "markdown"];
+    let formats = ["json", "csv", "hlog", "html", "markdown", "bencher"];
     let files = formats.map(|it| format!("--{it} {}", dir.path(it)));
     let command = format!("run FILE {}", files.join(" "));
     let output = run(&dir, &command, "", Fault::Skip);

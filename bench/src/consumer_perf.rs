@@ -1,0 +1,279 @@
+//! `consumer-perf` has the flags and output of `kafka-consumer-perf-test`. Like that tool, it reads
+//! a topic as the member of a consumer group and decodes every record.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use client::blocking::{ClusterOptions, GroupConsumer};
+use client::consumer::{ConsumerOptions, Isolation, OutOfRange, Start};
+use client::group::MemberOptions;
+use client::properties::Properties;
+use serde::Serialize;
+use time::UtcDateTime;
+use types::TimestampMs;
+
+use crate::connection::CLIENT_ID;
+use crate::description::Description;
+use crate::error::Error;
+use crate::identity::{Origin, Software};
+use crate::load::{Cluster, Ranges};
+use crate::topic::{OffsetRange, Topic};
+use crate::topic_configs::TopicConfigs;
+use crate::units::{self, as_f64, mib};
+use crate::verification::{self, Judged, Verification};
+use crate::workload::{self, Workload};
+use crate::{args, clock, fetch, interrupt, report, security};
+
+const HEADER: &str = "start.time, end.time, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, \
+    rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec";
+
+/// The longest wait for a record, which bounds the error of the time that joining took.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+#[derive(Debug, Serialize)]
+struct Report {
+    work: &'static str,
+    topic: Description,
+    #[serde(flatten)]
+    consumed: Consumed,
+    records_per_second: f64,
+    mib_per_second: f64,
+    verification: Verification,
+    #[serde(flatten)]
+    origin: Origin,
+    #[serde(skip)]
+    hides_header: bool,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Consumed {
+    #[serde(skip)]
+    started_ms: i64,
+    /// The time up to the last record, including `rebalance_s`.
+    seconds: f64,
+    rebalance_s: f64,
+    records: u64,
+    /// Keys and values, as Kafka's tool counts.
+    payload_bytes: u64,
+    #[serde(skip)]
+    offsets: BTreeMap<i32, Ranges>,
+}
+
+/// Fails after the output if the topic had fewer records than were asked for.
+pub(crate) fn run(options: &args::ConsumerPerf) -> Result<(), Error> {
+    if let Some(name) = options.unsupported.given() {
+        return Err(Error::Unsupported(name.to_owned()));
+    }
+    let files = [&options.command_config, &options.consumer_config];
+    let properties = security::merged(files.map(Option::as_deref), &options.command_property)?;
+    security::set(&properties)?;
+    let cluster = Cluster::new(&options.bootstrap_server);
+    let mut connection = cluster.connect()?;
+    let topic = cluster.find_topic(&mut connection, &options.topic)?;
+    let configs = TopicConfigs::fetch(&mut connection, &topic.name);
+    let software = Software::find(&mut connection, &[]);
+    interrupt::listen()?;
+    let consumed = consume(options, &properties)?;
+    let missing = Error::Invalid(format!(
+        "only {} of {} records arrived before --timeout",
+        consumed.records, options.num_records
+    ));
+    if consumed.records == 0 {
+        return interrupt::check().and(Err(missing));
+    }
+    let result = Report {
+        work: "consumer-perf",
+        topic: Description::new(&topic, &configs, &software),
+        records_per_second: as_f64(consumed.records) / consumed.seconds,
+        mib_per_second: mib(consumed.payload_bytes) / consumed.seconds,
+        verification: verify(&cluster, &topic, &configs, &consumed)?,
+        consumed,
+        origin: Origin::now(Some(software)),
+        hides_header: options.hide_header,
+    };
+    let judged = Judged {
+        failure: result.verification.failure(),
+        verdict: None,
+        result: &result,
+    };
+    report::print(&judged, options.json)?;
+    verification::check(judged.failure)?;
+    interrupt::check()?;
+    if result.consumed.records < options.num_records {
+        return Err(missing);
+    }
+    Ok(())
+}
+
+fn connect(options: &args::ConsumerPerf, properties: &Properties) -> Result<GroupConsumer, Error> {
+    let mut workload = Workload::default();
+    workload.consumer.partition_max = options.fetch_size;
+    workload::apply_consumer(&mut workload, properties)?;
+    if properties
+        .get("fetch.min.bytes")
+        .is_some_and(|it| it.trim() != "1")
+    {
+        return Err(Error::Unsupported(
+            "the consumer property fetch.min.bytes".to_owned(),
+        ));
+    }
+    for note in &workload.notes {
+        eprintln!("riverrun-bench: {note}");
+    }
+    let is = |name, value: &str| {
+        properties
+            .get(name)
+            .is_some_and(|it| it.trim().eq_ignore_ascii_case(value))
+    };
+    let (start, out_of_range) = if options.from_latest || is("auto.offset.reset", "latest") {
+        (Start::End, OutOfRange::End)
+    } else {
+        (Start::Beginning, OutOfRange::Beginning)
+    };
+    let consumer = ConsumerOptions {
+        wait_max: Duration::from_millis(workload.consumer.wait_ms.into()),
+        fetch_size: workload.consumer.fetch_max.0,
+        partition_size: workload.consumer.partition_max.0,
+        out_of_range,
+        isolation: if is("isolation.level", "read_committed") {
+            Isolation::ReadCommitted
+        } else {
+            Isolation::ReadUncommitted
+        },
+        ..ConsumerOptions::default()
+    };
+    let cluster = ClusterOptions {
+        client_id: CLIENT_ID.to_owned(),
+        security: security::current(),
+        ..ClusterOptions::default()
+    };
+    let fresh = format!("perf-consumer-{}", clock::wall().0);
+    let member = MemberOptions::new(options.group.as_ref().unwrap_or(&fresh), &[&options.topic]);
+    let brokers: Vec<_> = options.bootstrap_server.split(',').map(str::trim).collect();
+    Ok(GroupConsumer::connect(
+        &brokers, &cluster, member, consumer, start,
+    )?)
+}
+
+fn consume(options: &args::ConsumerPerf, properties: &Properties) -> Result<Consumed, Error> {
+    let mut consumer = connect(options, properties)?;
+    let mut it = Consumed {
+        started_ms: clock::wall().0,
+        ..Consumed::default()
+    };
+    let start = clock::now();
+    let mut assigned_at = None;
+    let mut record_at = start;
+    let timeout = Duration::from_millis(options.timeout);
+    while it.records < options.num_records && !interrupt::is_set() {
+        let polled_at = clock::now();
+        let record = consumer.next_record(POLL_INTERVAL)?;
+        if assigned_at.is_none() && !consumer.assignment().is_empty() {
+            assigned_at = Some(polled_at);
+        }
+        let Some(record) = record else {
+            if polled_at.since(record_at) > timeout {
+                break;
+            }
+            continue;
+        };
+        record_at = clock::now();
+        it.records += 1;
+        let parts = record.key.iter().chain(&record.value);
+        it.payload_bytes += units::count(parts.map(bytes::Bytes::len).sum());
+        let offset = record.offset.get().unsigned_abs();
+        it.offsets
+            .entry(record.partition)
+            .or_default()
+            .insert(offset..offset + 1);
+    }
+    consumer.close()?;
+    it.seconds = record_at.since(start).as_secs_f64();
+    it.rebalance_s = assigned_at.unwrap_or(start).since(start).as_secs_f64();
+    Ok(it)
+}
+
+/// The client has verified the checksums. It hides transaction markers and aborted records, so gaps
+/// in its offsets are looked up in the log.
+fn verify(
+    cluster: &Cluster,
+    topic: &Topic,
+    configs: &TopicConfigs,
+    consumed: &Consumed,
+) -> Result<Verification, Error> {
+    let gapped = consumed.offsets.iter().filter_map(|(&partition, offsets)| {
+        let first = offsets
+            .within(0..u64::MAX)
+            .next()
+            .filter(|it| it.end < offsets.end())?;
+        Some(OffsetRange {
+            partition,
+            start: first.end.try_into().ok()?,
+            end: offsets.end().try_into().ok()?,
+        })
+    });
+    let mut verification = fetch::check_log(cluster, topic, &gapped.collect::<Vec<_>>())?;
+    fetch::allow_compaction(&mut verification, configs);
+    verification.checked = consumed.records;
+    verification.unnumbered = consumed.records;
+    Ok(verification)
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.hides_header {
+            writeln!(f, "{HEADER}")?;
+        }
+        self.consumed.fmt(f)
+    }
+}
+
+impl fmt::Display for Consumed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let size = mib(self.payload_bytes);
+        let records = as_f64(self.records);
+        let fetch_s = self.seconds - self.rebalance_s;
+        let start = TimestampMs(self.started_ms);
+        write!(
+            f,
+            "{}, {}, {size:.4}, {:.4}, {records}, {:.4}, {:.0}, {:.0}, {:.4}, {:.4}",
+            date(start, 0.0),
+            date(start, self.seconds),
+            size / self.seconds,
+            records / self.seconds,
+            self.rebalance_s * 1000.0,
+            fetch_s * 1000.0,
+            size / fetch_s,
+            records / fetch_s,
+        )
+    }
+}
+
+/// Formats the time `seconds` after `start` as Kafka's tool does, but always in UTC.
+fn date(start: TimestampMs, seconds: f64) -> String {
+    let at = UtcDateTime::from_unix_timestamp_nanos(i128::from(start.0) * 1_000_000);
+    let at = at.unwrap_or(UtcDateTime::UNIX_EPOCH) + Duration::from_secs_f64(seconds);
+    let (hour, minute, second, milli) = at.as_hms_milli();
+    format!("{} {hour:02}:{minute:02}:{second:02}:{milli:03}", at.date())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_line_matches_kafkas_format() {
+        let consumed = Consumed {
+            started_ms: 1_735_689_600_007,
+            seconds: 4.0,
+            rebalance_s: 3.5,
+            records: 1000,
+            payload_bytes: 2 << 20,
+            offsets: BTreeMap::new(),
+        };
+        let wanted = "2025-01-01 00:00:00:007, 2025-01-01 00:00:04:007, 2.0000, 0.5000, 1000, 250.0000, \
+            3500, 500, 4.0000, 2000.0000";
+        assert_eq!(consumed.to_string(), wanted);
+    }
+}
