@@ -263,7 +263,8 @@ impl Audit<'_> {
             let (key, topic) = (checker.partition, &self.topics[checker.partition.0]);
             let configs = checker.has_holes().then(|| {
                 &*configs.entry(key.0).or_insert_with(|| {
-                    let connection = self.cluster.try_connect();
+                    // Unknown configs excuse missing records, so this waits for a slow broker.
+                    let connection = self.cluster.connect();
                     let fetch = |mut it| TopicConfigs::fetch(&mut it, &topic.name);
                     connection.map(fetch).unwrap_or_default()
                 })
