@@ -27,6 +27,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// high watermark for 1.5 times `replica.lag.time.max.ms`.
 const STALL_MAX: Duration = Duration::from_secs(50);
 
+/// The time to wait for records that were sent with acks=0.
+const UNACKNOWLEDGED_WAIT: Duration = Duration::from_secs(2);
+
 /// The time for reading after a signal.
 const INTERRUPTED_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -67,7 +70,12 @@ impl Audit<'_> {
     ) -> (Verification, Option<Balance>) {
         let (ends, read) = match self.ends() {
             Ok(ends) if self.reads_back => {
-                let read = self.read_back(&mut checkers, &ends);
+                let read = self.read_back(&mut checkers, &ends, STALL_MAX);
+                if read.is_ok() && self.sent_as == SentAs::Unacknowledged {
+                    // Nothing says when these records are visible, and they need not arrive at all.
+                    let hoped = self.ends_if_all_stored(logs);
+                    drop(self.read_back(&mut checkers, &hoped, UNACKNOWLEDGED_WAIT));
+                }
                 (Some(ends), read)
             }
             Ok(ends) => (Some(ends), Ok(())),
@@ -126,6 +134,17 @@ impl Audit<'_> {
         Ok(ends)
     }
 
+    fn ends_if_all_stored(&self, logs: &[FlowLog]) -> Offsets {
+        let mut ends: Offsets = self.ledger.starts().collect();
+        for (stream, log) in self.stamps.streams.iter().zip(logs) {
+            for &partition in &stream.partitions {
+                let end = ends.entry(partition).or_default();
+                *end = end.saturating_add_unsigned(log.acked.count());
+            }
+        }
+        ends
+    }
+
     fn reader(
         &self,
         connection: Connection,
@@ -142,16 +161,26 @@ impl Audit<'_> {
         reader
     }
 
-    fn read_back(&self, checkers: &mut [Checker], ends: &Offsets) -> Result<(), Error> {
+    fn read_back(
+        &self,
+        checkers: &mut [Checker],
+        ends: &Offsets,
+        stall_max: Duration,
+    ) -> Result<(), Error> {
         let behind = checkers.iter_mut().filter(|it| is_behind(it, ends));
         let mut behind: Vec<_> = behind.collect();
         let per_thread = behind.len().div_ceil(threads::cores()).max(1);
-        let read = |checkers: &mut [&mut Checker]| self.read_to_ends(checkers, ends);
+        let read = |checkers: &mut [&mut Checker]| self.read_to_ends(checkers, ends, stall_max);
         threads::run(behind.chunks_mut(per_thread), read, || Ok(())).map(drop)
     }
 
     /// Reads on through changes of leader and the advance of retention.
-    fn read_to_ends(&self, checkers: &mut [&mut Checker], ends: &Offsets) -> Result<(), Error> {
+    fn read_to_ends(
+        &self,
+        checkers: &mut [&mut Checker],
+        ends: &Offsets,
+        stall_max: Duration,
+    ) -> Result<(), Error> {
         let mut expected = Expected {
             stamps: self.stamps,
             template: self.template.clone(),
@@ -167,7 +196,7 @@ impl Audit<'_> {
             let stalled = Error::Stalled {
                 partition: behind.partition.1,
                 offset: behind.next,
-                seconds: STALL_MAX.as_secs(),
+                seconds: stall_max.as_secs(),
             };
             let error = match read {
                 Ok(()) => stalled,
@@ -178,7 +207,7 @@ impl Audit<'_> {
             check_interrupt(began)?;
             if positions(checkers) != before {
                 progress_at = clock::now();
-            } else if clock::now().since(progress_at) > STALL_MAX {
+            } else if clock::now().since(progress_at) > stall_max {
                 return Err(error);
             } else {
                 clock::sleep(RETRY_INTERVAL);

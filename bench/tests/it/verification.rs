@@ -154,3 +154,29 @@ fn fetch_finds_gaps_and_wrong_checksums_and_produce_ignores_older_records() {
         assert_violations(&fetched, wanted);
     }
 }
+
+#[test]
+fn a_read_back_waits_for_the_records_beyond_a_trailing_high_watermark() {
+    let dir = TempDir::new("trailing");
+    for acks in ["0", "1"] {
+        let cluster = Cluster::new(1);
+        cluster.lag_by(20);
+        let address = cluster.address(0);
+        let arguments = [
+            "produce",
+            "--bytes",
+            "50KiB",
+            "--batch-size",
+            "1KiB",
+            "--acks",
+            acks,
+            "--json",
+            "-b",
+            &address,
+        ];
+        let output = cluster.serve(|| bench(&dir, &arguments));
+        assert!(output.status.success(), "{output:?}");
+        let result = json(&output);
+        assert_eq!(result["verification"]["checked"], result["records"]);
+    }
+}
