@@ -22,6 +22,49 @@ use crate::workload::{self, Acks, Rate, Workload};
 use crate::{report, security};
 
 pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
+    let plan = plan(options)?;
+    let testbed = Testbed::create_with_defaults(&plan)?;
+    let mut progress = Progress::new(options.reporting_interval.div_ceil(1000));
+    let records = Some(options.num_records);
+    let mut result = testbed.run(&plan.workload, records, &mut |second| {
+        if !options.json {
+            progress.add(second);
+        }
+        Ok(())
+    })?;
+    // The topic's shape was left to the broker, so it differs from nothing that was asked for.
+    result
+        .heading
+        .notes
+        .retain(|it| !it.starts_with("the topic "));
+    let failure = result.verification.failure();
+    if options.json {
+        report::print(
+            &Judged {
+                failure,
+                verdict: None,
+                result: &result,
+            },
+            true,
+        )?;
+    } else {
+        report::print(
+            &Judged {
+                failure,
+                verdict: None,
+                result: &total(&result),
+            },
+            false,
+        )?;
+        if options.print_metrics {
+            print_metrics(&result);
+        }
+    }
+    testbed::check([&result].into_iter())
+}
+
+/// Translates the options into a workload, and prints its notes.
+fn plan(options: &args::ProducerPerf) -> Result<Plan, Error> {
     if let Some(name) = options.unsupported.given().first() {
         return Err(Error::Unsupported((*name).to_owned()));
     }
@@ -67,49 +110,11 @@ pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
         no_read_back: options.no_read_back,
         ..LoadOptions::default()
     };
-    let plan = Plan {
+    Ok(Plan {
         options: load,
         workload,
         properties,
-    };
-    let testbed = Testbed::create_with_defaults(&plan)?;
-    let mut progress = Progress::new(options.reporting_interval.div_ceil(1000));
-    let records = Some(options.num_records);
-    let mut result = testbed.run(&plan.workload, records, &mut |second| {
-        if !options.json {
-            progress.add(second);
-        }
-        Ok(())
-    })?;
-    // The topic's shape was left to the broker, so it differs from nothing that was asked for.
-    result
-        .heading
-        .notes
-        .retain(|it| !it.starts_with("the topic "));
-    let failure = result.verification.failure();
-    if options.json {
-        report::print(
-            &Judged {
-                failure,
-                verdict: None,
-                result: &result,
-            },
-            true,
-        )?;
-    } else {
-        report::print(
-            &Judged {
-                failure,
-                verdict: None,
-                result: &total(&result),
-            },
-            false,
-        )?;
-        if options.print_metrics {
-            print_metrics(&result);
-        }
-    }
-    testbed::check([&result].into_iter())
+    })
 }
 
 fn rate(throughput: f64) -> Result<Rate, Error> {
