@@ -40,7 +40,7 @@ def copies(session):
         counter.write_bytes(bytes(8))
         with node(binary, session.scratch, env=environment) as cluster:
             before = int.from_bytes(counter.read_bytes(), sys.byteorder)
-            produced = session.load(cluster, "produce", warm_up=0)["bytes"]
+            produced = session.load(cluster, "produce", "--no-read-back", warm_up=0)["bytes"]
             return (int.from_bytes(counter.read_bytes(), sys.byteorder) - before) / produced
 
     session.show("copies of a produced byte in user space, 64 KiB batches", *session.alternate(copied))
@@ -69,7 +69,7 @@ def counts(session):
                     output,
                     "--",
                 ]
-                result = session.workload(cluster, keys, "--topic", "counted", warm_up=0, prefix=perf)
+                result = session.workload(cluster, keys, "--topic", "counted", "--no-read-back", warm_up=0, prefix=perf)
                 requests = metric(cluster, "riverrun_shard_requests_total")
                 rounds = sum(metric(cluster, "riverrun_journal_rounds_total"))
             records, note = result["records"], "" if result["slip"]["valid"] else "; the generator was late"

@@ -25,7 +25,7 @@ def capped(session):
 
         [results] = session.alternate(produce)
         title = f"{partitions} partition(s), {connections} connection(s), 5 requests of {batches} batch(es)"
-        session.show(f"share of the disk's cap: {title}", results["mib_per_second"] / (CAP_BYTES / MIB))
+        session.show(f"share of the disk's cap: {title}", results["wire_mib_per_second"] / (CAP_BYTES / MIB))
         session.show("bytes written per byte produced", results["broker"]["storage_write_bytes"] / results["bytes"])
 
 
@@ -54,7 +54,8 @@ def stability(session):
                 running.enter_context(process("taskset", "-c", core, "sh", "-c", "while :; do :; done"))
             before = leader_epochs(binary, cluster, "load")
             began, written = time.monotonic(), bytes_written(mount)
-            result = session.workload(cluster, {**BATCHES, "partitions": 12, "subscriptions": 1}, "--topic", "load")
+            keys = {**BATCHES, "partitions": 12, "subscriptions": 1}
+            result = session.workload(cluster, keys, "--topic", "load", "--no-read-back")
             share = (bytes_written(mount) - written) / (time.monotonic() - began) / (cap * MIB)
             changes = sum(leader_epochs(binary, cluster, "load")) - sum(before)
             lines = [line for log in cluster.logs for line in log.read_text().splitlines()]

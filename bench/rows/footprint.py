@@ -27,8 +27,10 @@ def idle(session):
 
 def cold(session):
     def load(cluster):
-        session.generate(cluster, "produce", "--topic", "history", "--bytes", "1GiB", "--seconds", 240)
-        fetch = ["fetch", "--topic", "history", "--cold", cluster.data]
+        # A node reads a range through the page cache once it has been read often.
+        history = ["--topic", "history", "--no-read-back"]
+        session.generate(cluster, "produce", *history, "--bytes", "1GiB", "--seconds", 240)
+        fetch = ["fetch", *history, "--cold", cluster.data]
         tail = ["cold", "--history-topic", "history", "--data", cluster.data, "--pairs", 1]
         return {
             "one": session.generate(cluster, *fetch),
