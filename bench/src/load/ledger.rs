@@ -32,7 +32,8 @@ struct Partition {
     placed: u64,
     /// The number of those whose response had none.
     unplaced: u64,
-    leader: Option<i32>,
+    /// The current leader, and the offset of its first acknowledgement.
+    leader: Option<(i32, i64)>,
     leader_changes: u64,
     acked_at: Option<Monotonic>,
     /// The length and start of the longest wait for an acknowledgement.
@@ -84,8 +85,7 @@ impl Ledger {
         };
         it.wait(since, now);
         it.acked_at = it.acked_at.max(Some(now));
-        it.leader_changes += u64::from(it.leader.is_some_and(|node| node != ack.node));
-        it.leader = Some(ack.node);
+        it.follow_leader(ack);
         if ack.offset < 0 {
             it.unplaced += ack.records;
             return;
@@ -154,6 +154,21 @@ impl Ledger {
 }
 
 impl Partition {
+    fn follow_leader(&mut self, ack: Ack) {
+        match self.leader {
+            Some((node, _)) if node == ack.node => {}
+            // A thread may enter a response of the previous leader after another thread has entered
+            // one of the new leader.
+            Some((_, first)) if (0..first).contains(&ack.offset) => {
+                self.leader_changes = self.leader_changes.max(1);
+            }
+            previous => {
+                self.leader_changes += u64::from(previous.is_some());
+                self.leader = Some((ack.node, ack.offset));
+            }
+        }
+    }
+
     fn wait(&mut self, since: Monotonic, now: Monotonic) {
         let since = self.acked_at.map_or(since, |at| at.max(since));
         self.longest = self.longest.max(Some((now.since(since), since)));
@@ -202,6 +217,20 @@ mod tests {
         assert_eq!(balance(&[100, 120], 130), (0, 10));
         assert_eq!(balance(&[100, 110, 120], 115), (15, 0));
         assert_eq!(balance(&[100, 110, 110, 130], 140), (10, 10));
+    }
+
+    #[test]
+    fn a_late_response_of_the_previous_leader_is_no_further_change() {
+        let ledger = Ledger::new(&BTreeMap::from([(KEY, 0)]));
+        for (node, offset) in [(1, 0), (2, 2), (1, 1), (2, 3)] {
+            let ack = Ack {
+                node,
+                offset,
+                records: 1,
+            };
+            ledger.acknowledge(KEY, ack, at(0), at(1));
+        }
+        assert_eq!(ledger.leader_changes(), 1);
     }
 
     #[test]

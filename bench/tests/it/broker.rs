@@ -139,6 +139,12 @@ impl Cluster {
         );
     }
 
+    /// Holds back all responses while `work` runs.
+    pub(crate) fn pause_for(&self, work: impl FnOnce()) {
+        let _state = self.state.lock().unwrap();
+        work();
+    }
+
     /// Returns the fault for the next Produce request.
     fn next_fault(&self) -> Option<Fault> {
         let mut state = self.state.lock().unwrap();

@@ -12,10 +12,10 @@ const WORKLOAD: &str = "rate = 500\nwarm-up = 0\nduration = 1\n";
 
 fn run_with(name: &str, fault: Fault) -> (Output, Value) {
     let dir = TempDir::new(name);
-    let workload = dir.write(
-        "w.toml",
-        &format!("{WORKLOAD}adaptive = true\nin-flight = 1\nbatch-size = 1\n"),
-    );
+    // Each record waits for the previous response, and all of them must fit into the time limit.
+    let keys = "rate = 30\nwarm-up = 0\nduration = 1\n\
+        adaptive = true\nin-flight = 1\nbatch-size = 1\n";
+    let workload = dir.write("w.toml", keys);
     let cluster = Cluster::new(1);
     cluster.fail_after(20, fault);
     let output = cluster.serve(|| {
@@ -36,9 +36,9 @@ fn lost_and_duplicated(result: &Value) -> [u64; 2] {
 fn a_batch_that_is_stored_twice_is_reported() {
     let (output, result) = run_with("twice", Fault::Disconnect);
     assert_has_result(&output);
-    assert_eq!(number(&result, "/verification/checked"), 501);
+    assert_eq!(number(&result, "/verification/checked"), 31);
     assert_eq!(lost_and_duplicated(&result), [0, 1]);
-    assert_eq!(number(&result, "/records"), 500);
+    assert_eq!(number(&result, "/records"), 30);
 }
 
 #[test]

@@ -159,15 +159,23 @@ fn a_run_writes_the_documented_fields_and_all_file_formats() {
     fields(&result, "", &mut found);
     assert_eq!(found, documented(&page, "fields"), "fields of a result");
 
-    assert_eq!(dir.read("run.csv").lines().count(), 1 + 2);
+    // Responses that arrive long after the end add seconds to the series.
+    let series = result["series"].as_array().unwrap();
+    let rates = series.iter().map(|it| it["records_per_second"].as_f64());
+    let total: f64 = rates.flatten().sum();
+    assert!(series.len() >= 2, "{result}");
+    assert!((total - 4000.0).abs() < 0.5, "{result}");
+    assert_eq!(dir.read("run.csv").lines().count(), 1 + series.len());
     assert_eq!(logged(dir.read("run.hlog").as_bytes()), [4000, 4000]);
     assert!(!dir.read("run.html").contains("<b>"), "labels are escaped");
 }
 
 /// Makes the mock's process use enough CPU time during a run to have a cost per unit of work.
 fn spend_cpu_time(cluster: &Cluster) {
-    cluster.wait_for_records(100);
-    while clock_gettime(ClockId::ThreadCPUTime).tv_nsec < 130_000_000 {}
+    cluster.wait_for_records(1000);
+    // The run cannot end meanwhile, however little of the CPU this thread gets.
+    let is_short = || clock_gettime(ClockId::ThreadCPUTime).tv_nsec < 130_000_000;
+    cluster.pause_for(|| while is_short() {});
 }
 
 fn docs() -> PathBuf {
