@@ -169,7 +169,12 @@ impl Cluster {
             Fault::Pause | Fault::HungShard => self.simulation.resume(host),
             Fault::HungDisk => host.resume_directory(Path::new(injection.directory)),
             Fault::FewDescriptors => host.limit_descriptors(None),
-            Fault::SlowSyncs => host.set_disk(DiskPlan::default()),
+            Fault::SlowSyncs
+            | Fault::SlowDisk
+            | Fault::CappedDisk
+            | Fault::FullDisk
+            | Fault::DiskError
+            | Fault::FailingDisk => host.set_disk(DiskPlan::default()),
             Fault::FlakyNetwork => self.simulation.set_network(NetworkPlan::default()),
             Fault::Partition => {
                 for &(from, to) in &injection.links {
@@ -178,13 +183,21 @@ impl Cluster {
             }
             Fault::BlockedPort => (self.simulation).unblock_port(host, broker.cluster_port.get()),
             Fault::ClockJump => host.step_wall_clock(-injection.clock_step_ms),
-            _ if fault.class() == Class::Disk => host.set_disk(DiskPlan::default()),
-            _ => {}
+            // These are over at once, or when the node starts.
+            Fault::Reset
+            | Fault::Kill
+            | Fault::PowerFailure
+            | Fault::Blackout
+            | Fault::Stop
+            | Fault::InterruptedStop
+            | Fault::ReplacedDisk
+            | Fault::DamagedSegment
+            | Fault::DeletedFiles => {}
         }
         (broker.excuses).update(|count| count - u32::from(injection.may_fail_node()));
         // A store that has failed stays offline until its operator restarts the node. A full disk
         // needs that only if it has made the start fail.
-        let has_recovered = fault == Fault::FullDisk && broker.shards().is_some();
+        let has_recovered = fault == Fault::FullDisk && broker.is_ready();
         if fault.fails_disk() && broker.is_started() && !has_recovered {
             self.crash(node, Crash::Process);
             down.push(node);

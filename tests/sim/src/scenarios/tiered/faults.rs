@@ -19,6 +19,7 @@ use crate::checkers::{Checked, fail};
 use crate::harness::bucket::{Bucket, Conditions, Outage};
 use crate::harness::driver::{Driver, PROGRESS};
 use crate::harness::fault::Fault;
+use crate::harness::injection::Direction;
 use crate::harness::selection::{Exclusion, Faults};
 
 /// The time in which a node learns which objects fail, and then the limit on a read of the others.
@@ -53,6 +54,11 @@ impl Run {
         let fault = cluster.draw_fault(&FAULTS, &self.state.plan, &mut self.rng);
         let mut injection = cluster.draw(self.rng.pick(&all), fault);
         injection.time_max_ms = self.rng.pick(&[2_000, 2_000, 5_000]);
+        // An isolated leader goes on uploading after it has been deposed.
+        if fault == Fault::Partition && self.rng.percent(75) {
+            let node = injection.node;
+            injection.links = Direction::Both.links(node, &cluster.others(node));
+        }
         // A replica that has lost its log waits for the store.
         let has_outage = self.rng.percent(30) && !fault.is_damage();
         let outage = has_outage.then(|| Outage::draw(&all, &mut self.rng));

@@ -51,17 +51,21 @@ impl Driver for Run {
         if let Some(failure) = self.cluster.failures().pop() {
             return fail(PROGRESS, failure);
         }
-        for shard in self.cluster.shards() {
+        let shards = self.cluster.nodes().flat_map(|(_, node)| {
+            let shards = node.shards().into_iter().flatten();
+            shards.map(move |shard| (node, shard))
+        });
+        for (node, shard) in shards {
             if shard.image().revision() > state.image.borrow().revision() {
                 state.image.replace(shard.image().clone());
             }
-            // Unless a disk fails, this would be a read that has met a deletion.
+            // Unless its disk fails, this would be a read that has met a deletion.
             let mut faults = shard
                 .partitions()
                 .into_iter()
                 .filter_map(|it| it.log().fault());
             if let Some(fault) = faults.find(|it| it.kind == FaultKind::Unreadable)
-                && !self.cluster.nodes().any(|(_, it)| it.may_fail())
+                && !node.may_fail()
             {
                 return fail(RECORDS, fault.text.to_string());
             }

@@ -19,7 +19,7 @@ use crate::harness::bucket::Bucket;
 use crate::harness::caller::NAMES_VERSION_MAX;
 use crate::harness::cluster::Cluster;
 use crate::harness::driver::Driver;
-use crate::harness::fault::Fault;
+use crate::harness::fault::{Class, Fault};
 use crate::harness::injection::Injection;
 use crate::harness::selection::Faults;
 use crate::harness::settings::{Directories, draw_config};
@@ -214,12 +214,21 @@ impl Run {
             injection.sync_time,
         );
         self.begin(Cause::Failure);
-        let keeps_connections = matches!(
-            fault,
-            Fault::Pause | Fault::SlowDisk | Fault::Partition | Fault::ClockJump
-        );
+        let may_close_connections = fault.fails_disk()
+            || matches!(fault.class(), Class::Exit | Class::Damage)
+            || matches!(
+                fault,
+                Fault::HungShard
+                    | Fault::HungDisk
+                    | Fault::SlowSyncs
+                    | Fault::FewDescriptors
+                    | Fault::Reset
+                    | Fault::FlakyNetwork
+                    | Fault::BlockedPort
+                    | Fault::CappedDisk
+            );
         for node in cluster.ids() {
-            if !keeps_connections && (node == injection.node || fault.is_cluster_wide()) {
+            if may_close_connections && (node == injection.node || fault.is_cluster_wide()) {
                 self.begin(Cause::Disconnect(node.0));
             }
         }
