@@ -28,7 +28,7 @@ pub(crate) struct Overrides {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     search: Option<bool>,
     /// The time to measure, such as 30s or 2m
-    #[arg(long, value_name = "TIME", visible_alias = "seconds", value_parser = units::seconds::<NonZeroU32>)]
+    #[arg(long = "seconds", value_name = "TIME", visible_alias = "duration", value_parser = units::seconds::<NonZeroU32>)]
     duration: Option<NonZeroU32>,
     /// The time of load before the measurement
     #[arg(long, value_name = "TIME", value_parser = units::seconds::<u32>)]
