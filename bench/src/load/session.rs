@@ -230,7 +230,7 @@ impl Job<'_> {
     fn stamps(&self, flows: &[(Flow, FlowSchedule)], usual: u64, size: usize) -> Stamps {
         let workload = self.workload;
         let is_consumed = workload.subscriptions > 0;
-        // Compressing every batch anew would take the broker's CPU time.
+        // Compressing every batch again would take the broker's CPU time.
         let is_constant = workload.compression != Compression::None && workload.keys == 0;
         let layout = match (is_consumed, workload.rate) {
             (false, _) if is_constant && Layout::numbered(size).is_numbered() => Layout::Constant,
