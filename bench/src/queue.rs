@@ -73,7 +73,7 @@ struct Load<'a> {
     singles: &'a Singles<'a>,
 }
 
-/// What the share group has delivered to one or more workers.
+/// The records that the share group has delivered to one or more workers.
 #[derive(Debug, Default)]
 struct Delivered {
     /// The offsets that were accepted, by partition.

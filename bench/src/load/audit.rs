@@ -37,7 +37,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 type Offsets = BTreeMap<PartitionKey, i64>;
 
-/// What is known about a run that has ended.
+/// The facts about a run that has ended.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Audit<'a> {
     pub(super) cluster: &'a Cluster,

@@ -14,7 +14,7 @@ use super::stamp::{Decoded, Layout, Stamps};
 use super::template::BatchTemplate;
 use crate::verification::Verification;
 
-/// What the producer of one flow knows, by sequence number.
+/// The outcomes of one flow's sends, by sequence number.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FlowLog {
     /// With acks=0, these are all records that were sent.
@@ -25,7 +25,7 @@ pub(crate) struct FlowLog {
     pub(crate) sent: u64,
 }
 
-/// What one consumer has read of one flow.
+/// The records that one consumer has read of one flow.
 #[derive(Debug, Default)]
 struct Seen {
     all: Ranges,
@@ -42,7 +42,7 @@ pub(crate) struct Span {
     pub(crate) records: Range<u64>,
 }
 
-/// What one consumer has read of one partition.
+/// The records that one consumer has read of one partition.
 #[derive(Debug)]
 pub(crate) struct Checker {
     pub(crate) consumer: usize,

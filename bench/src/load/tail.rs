@@ -49,7 +49,7 @@ struct Fetcher {
     reader: Reader,
 }
 
-/// What consumers know about the records of a run.
+/// The facts that consumers have about the records of a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sources<'a> {
     pub(crate) mode: LoopMode,
