@@ -102,3 +102,9 @@ where
     let ended = crate::launch(&launch_options(), main);
     ended.expect("the shard runs the test to completion");
 }
+
+/// Waits for the file operations of dropped tasks, as the kernel does when a process exits. A test
+/// that imitates a kill must call this, or else those operations race with the next start.
+pub fn finish_file_operations() {
+    crate::uring::finish_file_operations();
+}

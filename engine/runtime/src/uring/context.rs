@@ -95,6 +95,18 @@ pub(super) async fn on_pool<T: Send + 'static>(
     Box::pin(files.run(pool, work)).await
 }
 
+/// Blocks until this thread's shard, if it has one, has no file operation in flight.
+pub(crate) fn finish_file_operations() {
+    CONTEXT.with(|context| {
+        if let Some(context) = context.get() {
+            context.disk.drain();
+            while !context.files.is_idle() {
+                std::thread::yield_now();
+            }
+        }
+    });
+}
+
 /// Records that a task is being polled on this shard.
 pub(super) fn record_poll() {
     CONTEXT.with(|context| {

@@ -119,6 +119,15 @@ impl FileThreads {
         self.directories.borrow().len()
     }
 
+    /// Returns whether no job is queued or running.
+    pub(super) fn is_idle(&self) -> bool {
+        let directories = self.directories.borrow();
+        directories.iter().chain([&self.others]).all(|pool| {
+            let state = lock(&pool.state);
+            state.jobs.is_empty() && state.idle == state.threads
+        })
+    }
+
     /// Returns the pool of the innermost directory that contains `path`.
     pub(super) fn pool_of(&self, path: &Path) -> Arc<Pool> {
         let directories = self.directories.borrow();

@@ -82,7 +82,8 @@ pub(crate) use buffer::{AlignedBuffer, ReadBuffer};
 pub(crate) use cgroup::memory_limit;
 pub(crate) use clock::{boot_id, fill_random, now, wall_clock};
 pub(crate) use context::{
-    busy_time, coarse_now, io_backend, next_signal, shortages, stalls, take_buffer,
+    busy_time, coarse_now, finish_file_operations, io_backend, next_signal, shortages, stalls,
+    take_buffer,
 };
 pub(crate) use cpus::allowed_cpus;
 pub(crate) use dir::{

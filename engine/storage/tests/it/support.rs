@@ -127,6 +127,7 @@ impl Node {
     /// Drops the node without flushing, like a killed process.
     pub(crate) fn kill(self) {
         drop(self);
+        runtime::testing::finish_file_operations();
     }
 }
 
