@@ -26,7 +26,7 @@ pub(crate) fn start(name: &str, replicas: &[i32], setting: &str) -> Nodes {
 }
 
 /// Creates a topic with one partition and one record.
-fn create(nodes: &Nodes, topic: &str, replicas: &[i32]) {
+pub(crate) fn create(nodes: &Nodes, topic: &str, replicas: &[i32]) {
     create_partitions(nodes, topic, &[replicas]);
     nodes.run_ok(&format!("produce {topic}"), b"first\n");
 }
@@ -261,7 +261,7 @@ fn the_preferred_replica_leads_again_after_its_return() {
 
 #[test]
 fn a_throttled_reassignment_is_slow_and_can_be_cancelled() {
-    let nodes = start("replicas-move", &[1], "cores=2");
+    let nodes = start("replicas-move", &[1], "cores=4");
     let lines = format!("{}\n", "line ".repeat(200)).repeat(8_000);
     nodes.run_ok("produce t", lines.as_bytes());
     nodes.run_ok(
@@ -281,8 +281,8 @@ fn a_throttled_reassignment_is_slow_and_can_be_cancelled() {
     // Moving 8 MB takes less than 8 s, because the first read and the in-memory end of the log are
     // not throttled.
     assert!(began.elapsed() > Duration::from_secs(4));
-    // One partition gets the rate of the node, and not only its shard's half.
-    assert!(began.elapsed() < Duration::from_secs(13));
+    // One partition gets the rate of the node, and not only its shard's quarter.
+    assert!(began.elapsed() < Duration::from_secs(24));
     let read = nodes.run_ok("consume t --offset beginning --exit", b"");
     assert_eq!(read, format!("first\n{lines}"));
 }

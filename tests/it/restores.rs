@@ -5,7 +5,7 @@ use std::process::Command;
 use serde_json::json;
 use wire::messages::list_offsets;
 
-use crate::replication::{await_condition, caller, code, list_offset, record, start};
+use crate::replication::{await_condition, caller, code, create, list_offset, record, start};
 use crate::support::nodes::Nodes;
 
 /// Copies node 2's data, and then has node 1 acknowledge a second record. Kills all nodes, restores
@@ -62,6 +62,8 @@ fn restoring_a_copy_of_a_stopped_node_loses_no_record() {
     let start = |nodes: &mut Nodes| {
         nodes.spawn(2, &[]);
         nodes.await_log(2, " ready");
+        // The other two are a majority, so only a later change proves that node 3 knows this run.
+        create(nodes, "later", &[3]);
     };
     let nodes = restore("restores-stopped", |nodes| nodes.stop(2), start);
     // Node 3 has seen a later run of node 2, so the two do not even elect a controller.
