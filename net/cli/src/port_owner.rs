@@ -89,6 +89,8 @@ fn listening(port: u16) -> Vec<Socket> {
     let wanted = format!("{port:04X}");
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(fs::read_to_string);
     let lines = tables.iter().flatten().flat_map(|it| it.lines().skip(1));
+    // A busy machine has many thousand connections, and an admin port waits for this search.
+    let lines = lines.filter(|line| line.contains(&wanted));
     let sockets = lines.filter_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let (host, local_port) = fields.get(1)?.rsplit_once(':')?;
