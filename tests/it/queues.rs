@@ -511,3 +511,41 @@ fn acknowledgements_survive_the_loss_of_the_coordinator_and_of_the_leader() {
     nodes.kill(leader);
     assert_eq!(Worker::new(&addresses, "b").take(2), [(1, 2), (3, 1)]);
 }
+
+#[test]
+fn partitions_beyond_the_pool_get_a_start_offset() {
+    const PARTITIONS: u16 = 400;
+    let scratch = Scratch::new("queue-full-pool");
+    let arguments = [
+        "--cores",
+        "1",
+        "--set",
+        "memory.max.bytes=128MiB",
+        "--set",
+        ONE_COORDINATOR,
+    ];
+    let broker = Broker::start_with(scratch.path(), &arguments);
+    let addresses = [broker.address()];
+    let mut caller = Caller::new(addresses[0], "test");
+    await_coordinators(&mut caller);
+    create_topic(&mut caller, TOPIC, PARTITIONS.into());
+    let join = msg!(share_group_heartbeat::Request {
+        group_id: GROUP.to_owned(),
+        member_id: "a".to_owned(),
+        subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
+    });
+    assert!(caller.call(&join, 1).assignment.is_some());
+    let mut worker = Worker::new(&addresses, "a");
+    (1..PARTITIONS).for_each(|index| worker.add_partition(worker.topic, index.into()));
+    worker.send_fetch(1);
+    let groups = vec![m::describe_share_group_offsets::Group {
+        group_id: GROUP.to_owned(),
+        topics: None,
+    }];
+    let request = m::describe_share_group_offsets::Request { groups };
+    ask(&addresses, &request, 1, |it| {
+        let partitions = it.groups[0].topics.first()?.partitions.iter();
+        (partitions.filter(|it| it.start_offset == 0).count() == usize::from(PARTITIONS))
+            .then_some(())
+    });
+}

@@ -68,9 +68,9 @@ struct Quota {
 
 /// Returns the lowest offset that can be acquired. `room` limits the new records.
 pub(crate) fn next_offset(window: &Window, limits: &Limits, room: u32) -> Option<Offset> {
-    let available = window.runs().iter().find(|it| it.lock.is_none());
     let has_room = room > 0 && window.unfinished() < limits.locks_max.min(UNFINISHED_MAX);
-    (available.map(|it| it.offsets.start)).or_else(|| has_room.then(|| window.end()))
+    let new = (has_room && window.end() >= window.readable_from).then(|| window.end());
+    window.available().next().map(|it| it.offsets.start).or(new)
 }
 
 /// One acquisition, until its changes are applied to the window.
@@ -86,8 +86,8 @@ impl Plan<'_> {
     /// Takes redeliveries and then new records. The read must include the first of them.
     pub(crate) fn fill(&mut self, window: &Window, limits: &Limits, room: u32) {
         let is_rounded = self.want.mode == AcquireMode::BatchOptimized;
-        for run in window.runs().iter().filter(|it| it.lock.is_none()) {
-            let suspects = suspects_max(run, limits.delivery_limit);
+        for run in window.available() {
+            let suspects = suspects_max(&run, limits.delivery_limit);
             if suspects.is_some() && !self.want.is_empty {
                 return;
             }
@@ -182,10 +182,10 @@ impl Plan<'_> {
 /// Returns how many records of a run a response may have, if the run has failed so often that it
 /// must be alone there (W6). Otherwise one bad record would take its neighbours with it.
 fn suspects_max(run: &Run, delivery_limit: u8) -> Option<u32> {
-    let halvings = run.failed.checked_sub(delivery_limit.div_ceil(2).max(2))?;
-    if run.failed >= delivery_limit.saturating_sub(1) {
+    if run.failed >= delivery_limit.saturating_sub(1).max(1) {
         return Some(1);
     }
+    let halvings = run.failed.checked_sub(delivery_limit.div_ceil(2).max(2))?;
     let count = u32::try_from(length(run.offsets)).unwrap_or(u32::MAX);
     Some(count.unbounded_shr(u32::from(halvings) + 1).max(1))
 }

@@ -50,6 +50,8 @@ pub struct SharePartition {
     unstored_since: Option<Monotonic>,
     /// The time of the oldest change since the last call started.
     unsent_since: Option<Monotonic>,
+    /// The ticket of the latest close that counted as a failed attempt.
+    closed: Ticket,
     counts: Counts,
 }
 
@@ -260,6 +262,34 @@ impl SharePartition {
     pub fn end_session(&mut self, now: Monotonic, limits: &Limits, member: &str) {
         let change = Change::Release(limits.delivery_limit);
         self.unlock(now, change, |it| *it.member == *member);
+    }
+
+    /// Releases the records of a member that has closed the session with this barrier.
+    ///
+    /// A closing client does not show the result of its last fetch to the application, and workers
+    /// that stop together pass such records on to each other. So of the sessions that were open at
+    /// the same time, only the first to close fails an attempt (W7).
+    pub fn close_session(
+        &mut self,
+        now: Monotonic,
+        limits: &Limits,
+        member: &str,
+        barrier: Ticket,
+    ) {
+        let is_own = |lock: &Lock| *lock.member == *member;
+        if barrier < self.closed {
+            self.unlock(now, Change::Unlock, is_own);
+        } else if self.locks().any(|it| is_own(it.1)) {
+            self.end_session(now, limits, member);
+            self.closed = self.latest;
+        }
+    }
+
+    /// Makes fetches pass over the records below `offset`, which cannot be read at present (W1).
+    pub fn set_readable_from(&mut self, offset: Offset) {
+        if let Some(state) = &mut self.state {
+            state.window.readable_from = offset;
+        }
     }
 
     /// Ends the locks whose deadlines have been reached.

@@ -81,6 +81,8 @@ pub(crate) enum Change<'a> {
     /// Has the delivery limit, as has `Expire`.
     Release(u8),
     Expire(u8),
+    /// Ends a lock without a failed attempt.
+    Unlock,
 }
 
 /// Ascending ranges that do not overlap, and what happens to each.
@@ -94,6 +96,8 @@ pub(crate) type Changes<'a> = Vec<(OffsetRange, Change<'a>)>;
 #[derive(Debug)]
 pub(crate) struct Window {
     pub(crate) epoch: Option<LeaderEpoch>,
+    /// Records below this offset are passed over for now, and stay unfinished.
+    pub(crate) readable_from: Offset,
     end: Offset,
     runs: Vec<Run>,
     unfinished: u32,
@@ -108,6 +112,7 @@ impl Window {
         };
         Self {
             epoch: snapshot.epoch(),
+            readable_from: Offset::ZERO,
             end: snapshot.end(),
             runs: snapshot.runs().into_iter().map(run).collect(),
             unfinished: snapshot.unfinished(),
@@ -138,6 +143,16 @@ impl Window {
 
     pub(crate) fn runs(&self) -> &[Run] {
         &self.runs
+    }
+
+    /// Returns the readable parts of the runs that no member holds.
+    pub(crate) fn available(&self) -> impl Iterator<Item = Run> {
+        let from = self.readable_from;
+        let runs = (self.runs.iter()).filter(move |it| it.lock.is_none() && it.offsets.end > from);
+        runs.cloned().map(move |mut run| {
+            run.offsets.start = run.offsets.start.max(from);
+            run
+        })
     }
 
     pub(crate) fn unfinished(&self) -> u32 {
@@ -240,6 +255,11 @@ impl Run {
                     return true;
                 }
                 counts.given_up += count;
+            }
+            Change::Unlock => {
+                counts.released += count;
+                self.lock = None;
+                return true;
             }
             Change::Reject => counts.rejected += count,
             Change::Accept => counts.accepted += count,

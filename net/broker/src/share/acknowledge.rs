@@ -21,7 +21,7 @@ use wire::messages::topic::{TopicRef, by_topic};
 
 use super::led::acknowledgement;
 use super::service::Shares;
-use super::sessions::{Handle, Step, Stepped, WirePartition, connection_of};
+use super::sessions::{End, Handle, Step, Stepped, WirePartition, connection_of};
 use super::visit::leader;
 use crate::api::{
     Access, ByOwner, HandlerResult, LeaderHints, RequestContext, check_leader, decode,
@@ -147,7 +147,9 @@ pub(super) async fn begin(
     let (session, may_renew) = (&stepped.handle, body.is_renew_ack);
     let mut applied = apply(context, shares, session, partitions, may_renew).await;
     if epoch == EPOCH_CLOSE {
-        applied.released = shares.release(Arc::clone(&stepped.handle)).await;
+        applied.released = shares
+            .release(Arc::clone(&stepped.handle), End::Closed)
+            .await;
     }
     Ok((stepped, applied))
 }

@@ -4,17 +4,16 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use config::OffsetReset;
 use controller::image::LEVEL_SHARE_GROUPS;
 use runtime::{Either, Queue, race};
 use share::{Refusal, Ticket};
-use types::{ErrorCode, Monotonic, Offset, TimestampMs};
+use types::{ErrorCode, Monotonic, Offset};
 
-use super::led::{Led, isolation_of};
+use super::led::Led;
 use super::memory::Account;
 use super::service::Shares;
+use super::start::{look_up, proposed_start};
 use crate::partition::{PartitionOp, PartitionOpResult};
-use crate::shard::{READ_TIME_MAX, execute_each};
 
 /// A share-partition without locks is dropped when it has had no request for this long.
 const IDLE_TIME_MAX: Duration = Duration::from_mins(1);
@@ -167,7 +166,7 @@ async fn store(shares: &Rc<Shares>, led: &Led) -> Result<(), Refusal> {
 /// A repeated Open proposes the same start, or it would skip what was produced meanwhile (D6).
 async fn open(shares: &Shares, led: &Led, proposed: &mut Option<Offset>) -> Result<(), Refusal> {
     if proposed.is_none() {
-        *proposed = proposed_start(led).await;
+        *proposed = proposed_start(&led.shard, &led.group, led.partition.id()).await;
     }
     // The coordinator may run a release that does not know the call.
     let is_known = led.shard.image().level() >= LEVEL_SHARE_GROUPS;
@@ -182,7 +181,7 @@ async fn open(shares: &Shares, led: &Led, proposed: &mut Option<Offset>) -> Resu
         // The log knows where an epoch ends only once a later one has started.
         let started = led.partition.log().start_epoch(led.epoch).await;
         started.map_err(|_| Refusal::Unavailable)?;
-        match look_up(led, PartitionOp::EpochEnd(epoch)).await {
+        match look_up(&led.shard, led.partition.id(), PartitionOp::EpochEnd(epoch)).await {
             Some(PartitionOpResult::EpochEnd(Some(found))) => epoch_end = Some(found.end),
             _ => return Err(Refusal::Unavailable),
         }
@@ -203,33 +202,4 @@ async fn open(shares: &Shares, led: &Led, proposed: &mut Option<Offset>) -> Resu
 async fn durable(led: &Led, end: Offset) -> Result<(), Refusal> {
     let result = led.partition.log().durable_to(end).await;
     result.map_err(|_| Refusal::Unavailable)
-}
-
-/// Resolves `share.auto.offset.reset` (D6).
-async fn proposed_start(led: &Led) -> Option<Offset> {
-    let reset = OffsetReset::of(led.shard.image().group_configs(led.group.as_str()));
-    let isolation = isolation_of(&led.config());
-    // The end is read before the search, so that no record can arrive between the two.
-    let op = match reset {
-        OffsetReset::Earliest => PartitionOp::Start,
-        OffsetReset::Latest | OffsetReset::ByDuration(_) => PartitionOp::End(isolation),
-    };
-    let PartitionOpResult::Offset { offset, .. } = look_up(led, op).await? else {
-        return None;
-    };
-    let OffsetReset::ByDuration(age) = reset else {
-        return Some(offset);
-    };
-    let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-    let time = TimestampMs(runtime::wall_clock().0.saturating_sub(age_ms).max(0));
-    let deadline = runtime::now().after(READ_TIME_MAX);
-    match look_up(led, PartitionOp::AtTimestamp(time, isolation, deadline)).await? {
-        PartitionOpResult::At(found) => Some(found.map_or(offset, |it| it.offset)),
-        _ => None,
-    }
-}
-
-async fn look_up(led: &Led, op: PartitionOp) -> Option<PartitionOpResult> {
-    let mut results = execute_each(&led.shard, &[(led.partition.id(), op)]).await;
-    results.pop()?.ok()
 }

@@ -15,7 +15,7 @@ use wire::messages::share_acknowledge::AcknowledgementBatch;
 use super::buffer::Buffer;
 use super::memory::{Account, Allowance, Charge};
 use super::readers::{Readers, Waiter};
-use super::sessions::Handle;
+use super::sessions::{End, Handle};
 use crate::mutants::shares::{Mutant, is_on};
 use crate::partition::{Isolation, Partition, Role};
 use crate::shard::Shard;
@@ -135,8 +135,16 @@ impl Led {
         } else {
             positions.high_watermark
         };
-        let next = machine.next_offset(now, &config.limits, (barrier, self.memory.room()));
-        next.filter(|&next| next < end && !self.partition.awaits_download(next))
+        // Local records do not wait for older ones that are only in the object store.
+        for from in [Offset::ZERO, positions.start] {
+            machine.set_readable_from(from);
+            let next = machine.next_offset(now, &config.limits, (barrier, self.memory.room()));
+            let next = next.filter(|&next| next < end)?;
+            if !self.partition.awaits_download(next) {
+                return Some(next);
+            }
+        }
+        None
     }
 
     /// Applies a member's acknowledgements. They have succeeded once the ticket is stored.
@@ -178,12 +186,17 @@ impl Led {
 
     /// Releases the records of a session that has ended (W7). Returns its fetch if that needs a
     /// wake-up.
-    pub(super) fn release(&self, session: &Handle) -> Option<Arc<Waiter>> {
+    pub(super) fn release(&self, session: &Handle, end: End) -> Option<Arc<Waiter>> {
         if self.check().is_err() || self.readers.borrow().is_replaced(session) {
             return None;
         }
         let (now, limits) = (runtime::now(), self.config().limits);
-        (self.machine.borrow_mut()).end_session(now, &limits, &session.member);
+        let (mut machine, member) = (self.machine.borrow_mut(), &session.member);
+        match (end, self.readers.borrow().barrier(member)) {
+            (End::Closed, Some(barrier)) => machine.close_session(now, &limits, member, barrier),
+            _ => machine.end_session(now, &limits, member),
+        }
+        drop(machine);
         self.settle();
         self.readers.borrow_mut().detach(&session.member)
     }

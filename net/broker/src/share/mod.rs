@@ -21,6 +21,7 @@ mod offsets;
 mod readers;
 mod service;
 mod sessions;
+mod start;
 mod visit;
 
 pub(crate) use acknowledge::share_acknowledge;

@@ -1,7 +1,7 @@
 //! A shard's state of share groups, and the messages that end sessions.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use wire::cluster::shares::Snapshot;
 
 use super::led::Led;
 use super::memory::Memory;
-use super::sessions::{Handle, Sessions, connection_of};
+use super::sessions::{End, Handle, Sessions, connection_of};
 use crate::coordinators::Peers;
 use crate::groups::Coordinators;
 use crate::shard::{Pending, Shard, Sharded};
@@ -35,6 +35,8 @@ pub(crate) struct Shares {
     pub(super) memory: Rc<Memory>,
     pub(super) sessions: RefCell<Sessions>,
     pub(super) led: RefCell<BTreeMap<(GroupId, TopicPartition), Rc<Led>>>,
+    /// The share-partitions without memory whose start offsets are being stored.
+    pub(super) starting: RefCell<BTreeSet<(GroupId, TopicPartition)>>,
     /// The counts of each group, and the time of their last change.
     pub(super) counts: RefCell<BTreeMap<GroupId, (Counts, Monotonic)>>,
     pub(super) store_times: RefCell<Latencies>,
@@ -59,6 +61,7 @@ impl Shares {
             memory: Memory::new(size, sessions_max),
             sessions: RefCell::default(),
             led: RefCell::default(),
+            starting: RefCell::default(),
             counts: RefCell::default(),
             store_times: RefCell::default(),
             warnings: LogRateLimiter::default(),
@@ -92,7 +95,7 @@ impl Shares {
             };
             for ended in this.sharded.run_on_all(Queue::Latency, end).await {
                 for session in ended.await.unwrap_or_default() {
-                    drop(this.release(session).await);
+                    drop(this.release(session, End::Disconnected).await);
                 }
             }
         });
@@ -100,15 +103,15 @@ impl Shares {
 
     /// Tells every shard to release the records of a session that has ended. Call this on the
     /// connection's shard, so that the acknowledgements which it has sent come first.
-    pub(super) async fn release(&self, session: Arc<Handle>) -> Vec<Pending<()>> {
+    pub(super) async fn release(&self, session: Arc<Handle>, end: End) -> Vec<Pending<()>> {
         let release = move |_, it: Rc<Self>| {
-            it.release_here(&session);
+            it.release_here(&session, end);
             async {}
         };
         self.sharded.run_on_all(Queue::Latency, release).await
     }
 
-    fn release_here(&self, session: &Handle) {
+    fn release_here(&self, session: &Handle, end: End) {
         let first = TopicPartition {
             topic: TopicId::ZERO,
             partition: PartitionIndex::ZERO,
@@ -116,7 +119,7 @@ impl Shares {
         let all = self.led.borrow();
         let from = all.range((session.group.clone(), first)..);
         for ((_, id), led) in from.take_while(|((group, _), _)| *group == session.group) {
-            if let Some(waiter) = led.release(session) {
+            if let Some(waiter) = led.release(session, end) {
                 waiter.wake(&self.shard, *id);
             }
         }

@@ -45,7 +45,7 @@ fn settle(partition: &mut SharePartition, member: &str, offsets: OffsetRange, ki
 
 #[test]
 fn a_bad_record_is_the_only_one_that_is_given_up() {
-    for (delivery_limit, bad) in (3..=10).flat_map(|it| (0..16).map(move |bad| (it, offset(bad)))) {
+    for (delivery_limit, bad) in (2..=10).flat_map(|it| (0..16).map(move |bad| (it, offset(bad)))) {
         let limits = Limits {
             delivery_limit,
             ..LIMITS
@@ -191,4 +191,41 @@ fn a_refused_token_drops_the_window() {
         ),
         (true, false, 0)
     );
+}
+
+#[test]
+fn workers_that_stop_together_fail_one_attempt() {
+    let mut partition = empty();
+    for deployment in 1..=5 {
+        let barriers = [(); 8].map(|()| partition.barrier(NOW));
+        for barrier in barriers {
+            take(
+                &mut partition,
+                &LIMITS,
+                want("a", RecordLimit, 1),
+                batch(0, 1),
+            );
+            partition.close_session(NOW, &LIMITS, "a", barrier);
+        }
+        // A record that makes every new worker stop is still given up.
+        assert_eq!(partition.take_counts().given_up, u64::from(deployment == 5));
+    }
+}
+
+#[test]
+fn unreadable_records_hold_back_no_others_and_stay_unfinished() {
+    let mut partition = empty();
+    let fetch = |it: &mut _, read| take(it, &LIMITS, want("a", RecordLimit, 99), read);
+    fetch(&mut partition, batch(0, 4));
+    settle(&mut partition, "a", range(0, 4), RELEASE);
+    // The end of the window cannot pass records that were never read.
+    partition.set_readable_from(offset(5));
+    assert_eq!(fetch(&mut partition, batch(5, 6)), []);
+    partition.set_readable_from(offset(2));
+    assert_eq!(
+        fetch(&mut partition, batch(2, 6)),
+        [range(2, 4), range(4, 6)]
+    );
+    partition.set_readable_from(Offset::ZERO);
+    assert_eq!(fetch(&mut partition, batch(0, 2)), [range(0, 2)]);
 }

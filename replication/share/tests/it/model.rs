@@ -193,7 +193,7 @@ impl Model {
 /// Returns the size of a response that starts with the run at `first`, if W6 limits it.
 fn suspects_max(records: &BTreeMap<i64, Unfinished>, first: i64, limits: &Limits) -> Option<usize> {
     let (state, limit) = (&records[&first], limits.delivery_limit);
-    let threshold = limit.div_ceil(2).max(2);
+    let threshold = if limit <= 2 { 1 } else { limit.div_ceil(2) };
     if state.failed < threshold {
         return None;
     }
