@@ -133,6 +133,11 @@ impl Encrypted {
         Ok(())
     }
 
+    /// Returns an upper bound on the plaintext that has left the socket and has not been read.
+    pub(crate) fn unread(&self) -> usize {
+        self.overflow.len() + self.records.incoming.len()
+    }
+
     /// Frees the unused part of the block of incoming records.
     pub(crate) fn shrink(&mut self) {
         self.records.incoming = BytesMut::from(&self.records.incoming[..]);

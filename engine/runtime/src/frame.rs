@@ -144,14 +144,30 @@ impl FrameReader {
         Ok(())
     }
 
-    /// Returns the size of the bytes that have been received but not consumed.
-    pub fn buffered(&self) -> ByteCount {
-        ByteCount::of(&self.buffer)
+    /// Waits until the socket holds the rest of the next frame, whose announced size is `size`, or
+    /// until the stream has ended. This reads nothing, and is cancel-safe.
+    ///
+    /// The wait does not end if the kernel cannot hold that much. A cipher's overhead is unknown,
+    /// so the end of an encrypted frame may still be in transit afterwards.
+    pub async fn wait_for_arrival(&mut self, size: ByteCount) -> io::Result<()> {
+        // Free the part of the block that was reserved for the rest.
+        self.buffer = BytesMut::from(&self.buffer[..]);
+        let in_cipher = self.cipher.as_ref().map_or(0, |it| it.borrow().unread());
+        let missing = (LENGTH_SIZE + size.as_usize()).saturating_sub(self.buffer.len() + in_cipher);
+        on_backend!(&self.half, ReadBackend, half => half.wait_for_unread(missing).await)
     }
 
-    /// Frees the memory that was reserved for bytes that have not arrived yet.
-    pub fn shrink(&mut self) {
-        self.buffer = BytesMut::from(&self.buffer[..]);
+    /// Reads the rest of the next frame, whose announced size is `size`, and leaves it for
+    /// [`FrameReader::frame`]. Fails with `UnexpectedEof` on EOF.
+    pub async fn buffer_frame(&mut self, size: ByteCount) -> io::Result<()> {
+        let whole = LENGTH_SIZE + size.as_usize();
+        while self.buffer.len() < whole {
+            if self.fill(Some(whole)).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            crate::yield_if_due().await;
+        }
+        Ok(())
     }
 
     /// Returns the socket half and a copy of the unconsumed bytes. The copy shares no block with

@@ -8,9 +8,9 @@
 //! | produce frames | Produce requests, until their batches are appended | 1/2 | |
 //! | stalled frames | Produce requests of connections whose appends have had to wait | 1/4 | |
 //! | fetch and lookup frames | Fetch and ListOffsets requests | 1/16 each | |
-//! | large frames | any request above [`SMALL_FRAME_MAX`] | 1/4 | |
-//! | slow frames | any request that arrives slowly | 1/4 | |
-//! | parked frames | the received part of slow frames that wait for their account | 3/16 | |
+//! | large frames | requests above [`SMALL_FRAME_MAX`] that had arrived when they were admitted | 1/4 | |
+//! | arriving large frames | the other requests of that size | 1/4 | |
+//! | arriving frames | smaller requests, until they have arrived | 3/16 | |
 //! | light and heavy work | decoded requests other than Produce and Fetch | 1/32 and 1/8 | 1/32 (light) |
 //! | light and heavy fetch work | decoded Fetch requests | 1/32 and 1/8 | |
 //! | produce work | decoded Produce requests | 1/16 | |
@@ -38,8 +38,8 @@ pub(crate) enum Account {
     FetchFrames,
     LookupFrames,
     LargeFrames,
-    SlowFrames,
-    ParkedFrames,
+    ArrivingLargeFrames,
+    ArrivingFrames,
     LightWork,
     HeavyWork,
     LightFetchWork,
@@ -60,8 +60,8 @@ impl Account {
         Self::FetchFrames,
         Self::LookupFrames,
         Self::LargeFrames,
-        Self::SlowFrames,
-        Self::ParkedFrames,
+        Self::ArrivingLargeFrames,
+        Self::ArrivingFrames,
         Self::LightWork,
         Self::HeavyWork,
         Self::LightFetchWork,
@@ -105,12 +105,12 @@ impl Account {
             Self::ControlFrames
             | Self::StalledFrames
             | Self::LargeFrames
-            | Self::SlowFrames
+            | Self::ArrivingLargeFrames
             | Self::ControlResponses => total / 4,
             Self::HeavyWork | Self::HeavyFetchWork => total / 8,
-            // This is the most that leaves memory for Produce frames beside slow frames, slow
-            // readers and the reserved shares.
-            Self::ParkedFrames => total / 16 * 3,
+            // This is the most that leaves memory for Produce frames beside slow senders of large
+            // frames, slow readers and the reserved shares.
+            Self::ArrivingFrames => total / 16 * 3,
             Self::FetchFrames | Self::LookupFrames | Self::ProduceWork => total / 16,
             Self::LightWork | Self::LightFetchWork => total / 32,
         }
@@ -135,8 +135,8 @@ impl Account {
                 | Self::FetchFrames
                 | Self::LookupFrames
                 | Self::LargeFrames
-                | Self::SlowFrames
-                | Self::ParkedFrames
+                | Self::ArrivingLargeFrames
+                | Self::ArrivingFrames
         )
     }
 

@@ -7,7 +7,8 @@
 //! This cannot deadlock. A request acquires memory in the order frame, work, response, and never
 //! waits for an earlier kind while it holds a later one. A response needs no further memory: it is
 //! either written or its connection is aborted. Queued responses may be waiting for a request that
-//! needs memory, so they only block new frames.
+//! needs memory, so they only block new frames. A frame that has arrived holds its first charge
+//! while it waits for the account of its kind, which admits it at the latest when it is empty.
 //!
 //! Invariants:
 //! 1. A frame or work account exceeds its limit only while it holds a single charge. Tiny frames
@@ -117,8 +118,8 @@ impl Budget {
         is_admitted.then(|| self.force(account, size))
     }
 
-    /// Charges memory that replaces a larger charge, if it is within the limit of `account`. The
-    /// total does not matter, because it is about to shrink.
+    /// Charges memory that replaces a charge of at least its size, if it is within the limit of
+    /// `account`. The total does not matter, because it does not grow.
     pub(crate) fn try_charge_part(
         self: &Rc<Self>,
         account: Account,
@@ -273,7 +274,7 @@ impl Budget {
         // Slow senders and stalled producers wait only for each other.
         let apart = [
             Account::StalledFrames,
-            Account::SlowFrames,
+            Account::ArrivingFrames,
             Account::ControlResponses,
             Account::FetchResponses,
         ];
@@ -361,10 +362,6 @@ pub(crate) struct Charge {
 impl Charge {
     pub(crate) fn size(&self) -> ByteCount {
         ByteCount(self.bytes)
-    }
-
-    pub(crate) fn account(&self) -> Account {
-        self.account
     }
 
     /// Returns whether the charge's account holds more than a quarter of what it can get. That is
@@ -575,7 +572,7 @@ mod tests {
         let accounts = [
             Account::ProduceFrames,
             Account::LargeFrames,
-            Account::SlowFrames,
+            Account::ArrivingLargeFrames,
         ];
         let mut charges = Vec::new();
         for account in accounts {
@@ -595,8 +592,8 @@ mod tests {
         drop(frame);
         let _slow = [
             (Account::FetchResponses, 384),
-            (Account::SlowFrames, 256),
-            (Account::ParkedFrames, 96),
+            (Account::ArrivingLargeFrames, 256),
+            (Account::ArrivingFrames, 96),
         ]
         .map(|(account, kib)| budget.try_charge(account, ByteCount::kib(kib)).unwrap());
         // These and the reserved shares leave 160 KiB.

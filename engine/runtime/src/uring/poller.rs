@@ -173,6 +173,16 @@ impl Registration {
         }
     }
 
+    /// Restores read readiness that was cleared while bytes were left in the socket.
+    pub(super) fn read_resumed(&self) {
+        self.source.readable.ready.set(true);
+    }
+
+    /// Returns whether the peer has shut down or the connection is broken.
+    pub(super) fn has_ended(&self) -> bool {
+        self.source.ended.get()
+    }
+
     /// Clears write readiness after `WouldBlock`.
     pub(super) fn write_blocked(&self) {
         self.source.writable.ready.set(false);

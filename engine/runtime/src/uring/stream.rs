@@ -1,7 +1,9 @@
 //! A connected socket on this shard, shared by its read half, write half and file sender.
 
 use std::cell::Cell;
+use std::future::poll_fn;
 use std::io;
+use std::mem::MaybeUninit;
 use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::task::{Context, Poll, ready};
@@ -21,6 +23,9 @@ pub(super) const SEND_SIZE_MAX: usize = 512 * 1024;
 
 /// The maximum size of one receive, for the same reason.
 const RECEIVE_SIZE_MAX: usize = 512 * 1024;
+
+/// The size of the largest TCP segment. The kernel closes a window that has less space.
+const SEGMENT_SIZE_MAX: usize = 64 * 1024;
 
 /// A socket with non-blocking I/O. Dropping it before [`Stream::finish`] resets the connection.
 pub(super) struct Stream {
@@ -131,6 +136,20 @@ impl Stream {
         }
     }
 
+    /// Waits until `count` bytes can be read or the stream has ended, and reads none of them.
+    pub(super) async fn wait_for_unread(&self, count: usize) -> io::Result<()> {
+        let mut low_watermark = None;
+        // The kernel reports a socket early if its window is closed for a moment.
+        while !self.registration.has_ended() && sys::unread(self.socket().as_fd())? < count {
+            if low_watermark.is_none() {
+                low_watermark = Some(LowWatermark::raise(self, count));
+            }
+            self.registration.read_blocked();
+            poll_fn(|context| self.registration.poll_readable(context)).await;
+        }
+        Ok(())
+    }
+
     /// Returns the kernel's byte counters. gVisor keeps none, and the shard's own then show progress
     /// in larger steps.
     pub(super) fn transferred(&self) -> Transferred {
@@ -161,5 +180,30 @@ impl Drop for Stream {
                 tracing::debug!(%error, "cannot reset a connection: closing it normally");
             }
         }
+    }
+}
+
+/// A raised `SO_RCVLOWAT`, which is lowered on drop. A kernel without that option only wakes the
+/// reader more often and holds fewer bytes, so errors are ignored.
+struct LowWatermark<'a>(&'a Stream);
+
+impl<'a> LowWatermark<'a> {
+    fn raise(stream: &'a Stream, count: usize) -> Self {
+        let socket = stream.socket();
+        // The window closes before a buffer is full, so the first call grows it with a margin.
+        for size in [count + count / 2 + SEGMENT_SIZE_MAX, count] {
+            let _unsupported = sys::set_low_watermark(socket.as_fd(), size);
+        }
+        // Only a receive announces the larger window. The sender would probe for it after 200 ms.
+        let flags = libc::MSG_PEEK | libc::MSG_DONTWAIT;
+        let _peeked = socket.recv_with_flags(&mut [MaybeUninit::uninit()], flags);
+        Self(stream)
+    }
+}
+
+impl Drop for LowWatermark<'_> {
+    fn drop(&mut self) {
+        let _unsupported = sys::set_low_watermark(self.0.socket().as_fd(), 1);
+        self.0.registration.read_resumed();
     }
 }

@@ -426,6 +426,25 @@ pub(super) fn transferred(socket: BorrowedFd<'_>) -> io::Result<Transferred> {
     })
 }
 
+/// Returns the number of bytes in a socket's receive queue.
+pub(super) fn unread(socket: BorrowedFd<'_>) -> io::Result<usize> {
+    let mut count: libc::c_int = 0;
+    // SAFETY: `FIONREAD` writes one `c_int`.
+    check(unsafe { libc::ioctl(socket.as_raw_fd(), libc::FIONREAD, &raw mut count) }.into())?;
+    check(count.into())
+}
+
+/// Sets `SO_RCVLOWAT`. Linux also grows the receive buffer to that size, within `tcp_rmem`.
+pub(super) fn set_low_watermark(socket: BorrowedFd<'_>, count: usize) -> io::Result<()> {
+    let count = libc::c_int::try_from(count).unwrap_or(libc::c_int::MAX);
+    let size = libc::socklen_t::try_from(size_of_val(&count)).expect("a small constant");
+    let fd = socket.as_raw_fd();
+    let value = (&raw const count).cast();
+    // SAFETY: `value` is valid for reads of `size` bytes.
+    let result = unsafe { libc::setsockopt(fd, libc::SOL_SOCKET, libc::SO_RCVLOWAT, value, size) };
+    check(result.into()).map(drop)
+}
+
 /// Receives up to `count` bytes into the buffer's spare capacity without blocking.
 pub(super) fn receive(
     socket: BorrowedFd<'_>,

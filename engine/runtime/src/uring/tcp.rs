@@ -263,6 +263,10 @@ impl ReadHalf {
     ) -> Poll<io::Result<usize>> {
         self.stream.poll_read(context, buffer)
     }
+
+    pub(crate) async fn wait_for_unread(&self, count: usize) -> io::Result<()> {
+        self.stream.wait_for_unread(count).await
+    }
 }
 
 pub(crate) struct WriteHalf {

@@ -113,3 +113,28 @@ both_backends!(file_ranges_are_encrypted, |dir| async move {
     assert_eq!(sending.await.encryption_memory(), ByteCount::ZERO);
     file.close().await.expect("the file closes");
 });
+
+both_backends!(
+    a_frame_arrives_in_its_socket_without_being_read,
+    |_dir| async {
+        const SIZES: [usize; 4] = [1_000_000, 5, 20_000, 300_000];
+        let ((_kept, mut sender), (mut reader, _writer)) = pair().await;
+        for size in SIZES {
+            let sending = spawn(Queue::Latency, async move {
+                queue_length(&mut sender, size);
+                sender.queue(Chunk::Memory(pattern(size)));
+                sender.flush().await.unwrap();
+                sender
+            });
+            let announced = reader.announced_size(FRAME_MAX).await.unwrap().unwrap();
+            reader.wait_for_arrival(announced).await.unwrap();
+            assert_eq!(reader.frame(FRAME_MAX).await.unwrap(), Some(pattern(size)));
+            sender = sending.await;
+        }
+        queue_length(&mut sender, 100_000);
+        sender.close().await.unwrap();
+        let announced = reader.announced_size(FRAME_MAX).await.unwrap().unwrap();
+        reader.wait_for_arrival(announced).await.unwrap();
+        assert!(reader.buffer_frame(announced).await.is_err());
+    }
+);

@@ -176,31 +176,38 @@ runtime::both_backends!(
 );
 
 runtime::both_backends!(
-    a_stalled_frame_that_cannot_be_set_aside_is_closed_for_others,
+    stalled_frames_of_any_size_delay_no_other_and_keep_their_connections,
     |_dir| async move {
-        const SIZE: usize = 250 * 1024;
-        let host = Host::start(ServerOptions {
-            memory_max: ByteCount::mib(1),
-            pressure_timeout: Duration::from_mins(1),
-            ..ServerOptions::default()
-        });
-        // One is set aside and one is parked. The others fill the account.
-        let mut stalled = Vec::new();
-        for _ in 0..4 {
-            let mut client = host.client().await;
-            client
-                .send(&[produce(1, b"n", SIZE).slice(..SIZE / 2)])
-                .await;
-            stalled.push(client);
+        for size in [16 << 10, 250 << 10, 2100 << 10] {
+            let host = Host::start(ServerOptions {
+                memory_max: ByteCount::from(4 * size),
+                frame_timeout: Duration::from_mins(10),
+                pressure_timeout: Duration::from_mins(10),
+                ..ServerOptions::default()
+            });
+            let whole = produce(1, b"n", size);
+            let last = whole.len() - 1;
+            // Together they have sent more than the whole pool.
+            let mut stalled = Vec::new();
+            for _ in 0..6 {
+                let mut client = host.client().await;
+                client.send(&[whole.slice(..last)]).await;
+                stalled.push(client);
+            }
+            let mut fast = host.client().await;
+            fast.send(&[produce(2, b"n", size)]).await;
+            assert_eq!(fast.response().await.0, 2);
+            for client in stalled.iter_mut().rev() {
+                client.send(&[whole.slice(last..)]).await;
+                assert_eq!(client.response().await.0, 1);
+            }
+            host.assert_memory_released().await;
         }
-        let mut fast = host.client().await;
-        fast.send(&[produce(2, b"n", SIZE)]).await;
-        assert_eq!(fast.response().await.0, 2);
     }
 );
 
 runtime::both_backends!(
-    steady_slow_senders_are_parked_long_before_they_would_finish,
+    a_steady_slow_sender_gives_way_long_before_it_would_finish,
     |_dir| async move {
         const SIZE: usize = 250 * 1024;
         const START: usize = 60 * 1024;
@@ -209,7 +216,7 @@ runtime::both_backends!(
             memory_max: ByteCount::mib(1),
             ..ServerOptions::default()
         });
-        // One is set aside. The others would fill the account, and are too fast to be closed.
+        // They would fill the account for Produce frames, and are too fast to be closed.
         let whole = produce(1, b"n", SIZE);
         let mut slow = Vec::new();
         for _ in 0..3 {

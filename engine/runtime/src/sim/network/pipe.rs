@@ -14,6 +14,9 @@ use crate::sim::rng::Rng;
 /// The probability, per mille, of a short read or write.
 const PARTIAL_PERMILLE: u16 = 250;
 
+/// The most that a window grows to, as with a `tcp_rmem` of 6 MiB.
+const WINDOW_MAX: usize = 3 << 20;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Open,
@@ -45,6 +48,12 @@ struct State {
 }
 
 impl State {
+    /// Returns the number of unread bytes that are due by `now`.
+    fn arrived(&self, now: Duration) -> usize {
+        let due = self.pieces.iter().take_while(|(at, _)| *at <= now);
+        due.map(|(_, piece)| piece.len()).sum()
+    }
+
     /// Discards the data that was in transit when the connection was reset.
     fn drop_lost(&mut self) {
         let arrived_until = self.arrived_until;
@@ -122,12 +131,7 @@ impl Pipe {
         let spare = buffer.capacity() - buffer.len();
         assert!(spare > 0, "the buffer must have spare capacity");
         let now = state.cut_at.unwrap_or(now);
-        let arrived: usize = state
-            .pieces
-            .iter()
-            .take_while(|(arrival, _)| *arrival <= now)
-            .map(|(_, piece)| piece.len())
-            .sum();
+        let arrived = state.arrived(now);
         if arrived == 0 {
             return match state.end {
                 End::Reset if state.cut_at.is_none() => {
@@ -161,6 +165,31 @@ impl Pipe {
             writer.wake();
         }
         Poll::Ready(Ok(count))
+    }
+
+    /// Grows the window for `count` bytes, and waits until they can be read or the stream has ended.
+    pub(crate) fn poll_unread(
+        &self,
+        context: &Context<'_>,
+        count: usize,
+        now: Duration,
+    ) -> Poll<()> {
+        let mut state = self.lock();
+        let now = state.cut_at.unwrap_or(now);
+        let has_ended = match state.end {
+            End::Open => false,
+            End::Finished(at) => at <= now,
+            End::Reset => state.cut_at.is_none(),
+        };
+        if has_ended || state.arrived(now) >= count {
+            return Poll::Ready(());
+        }
+        state.window = state.window.max(count.min(WINDOW_MAX));
+        if let Some(writer) = state.writer.take() {
+            writer.wake();
+        }
+        state.reader = Some(context.waker().clone());
+        Poll::Pending
     }
 
     /// Marks the data that is due by `now` as delivered, and wakes the reader.

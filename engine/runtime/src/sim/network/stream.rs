@@ -181,6 +181,15 @@ impl ReadHalf {
             executor.draw(|rng| self.socket.incoming.poll_read(context, buffer, now, rng))
         })
     }
+
+    pub(crate) async fn wait_for_unread(&self, count: usize) -> io::Result<()> {
+        poll_fn(|context| {
+            let now = Context::with(|current| current.world.executor.now());
+            let incoming = &self.socket.incoming;
+            incoming.poll_unread(context, count, now).map(Ok)
+        })
+        .await
+    }
 }
 
 #[derive(Debug)]

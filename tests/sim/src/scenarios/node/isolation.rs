@@ -46,7 +46,7 @@ const SLOW_CLIENTS: u16 = 16;
 const SLOW_STEP: Duration = Duration::from_millis(800);
 const WINDOW: usize = 4096;
 
-/// The time that the node needs to recognize slow senders.
+/// The time in which the slow clients take their memory.
 const WARM_UP: Duration = Duration::from_secs(2);
 
 const PROBE_TIME_MAX: Duration = Duration::from_secs(1);
