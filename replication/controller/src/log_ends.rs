@@ -21,6 +21,8 @@ pub struct LogEnd {
     pub last_epoch: LeaderEpoch,
     /// The durable end, or the written end with `durability=os`.
     pub end: Offset,
+    /// The replica's high watermark, which may lag. It is zero for older releases.
+    pub high_watermark: Offset,
     /// Whether the replica has `durability=group`, which may come from its own node's
     /// configuration. Older releases do not report this.
     pub is_synced: Option<bool>,
@@ -62,6 +64,20 @@ impl LogEnds {
     /// Returns [`LogEnd::is_synced`] for a replica, if it has been reported.
     pub(crate) fn is_synced(&self, id: TopicPartition, replica: &Replica) -> Option<bool> {
         self.reported.get(&id)?.get(&replica.incarnation)?.is_synced
+    }
+
+    /// Returns the offset below which the reports prove that records were committed. A high
+    /// watermark from before an unclean election may cover records that were given up.
+    pub(crate) fn committed_end(&self, image: &Image, id: TopicPartition) -> Offset {
+        let unclean_epoch = image.partition(id).and_then(|it| it.unclean_epoch);
+        let ends = self
+            .reported
+            .get(&id)
+            .into_iter()
+            .flat_map(BTreeMap::values);
+        let ends =
+            ends.filter(|it| is_valid(image, id, it) && Some(it.last_epoch) >= unclean_epoch);
+        ends.fold(Offset::ZERO, |most, it| most.max(it.high_watermark))
     }
 
     /// Returns the end of a replica's log if its report is still valid. A greater value means that

@@ -28,6 +28,8 @@ types::mutants! {
         RemovedBeforeCopied,
         /// A reported log end stays valid after its broker restarts.
         OldLogEndCounts,
+        /// An election counts a log that ends below another replica's high watermark as complete.
+        OlderCopyCounts,
         /// A new controller fences brokers that have not sent it a heartbeat yet.
         LeasesNotRenewed,
         /// A controlled shutdown completes before other brokers have seen the new leaders.

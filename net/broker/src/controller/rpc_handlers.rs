@@ -247,6 +247,7 @@ impl RpcHandler for calls::ReportLogEnds {
                 leader_epoch: LeaderEpoch::new(it.leader_epoch)?,
                 last_epoch: LeaderEpoch::new(it.last_epoch)?,
                 end: Offset::new(it.end)?,
+                high_watermark: Offset::new(it.high_watermark)?,
                 is_synced: (it.is_synced >= 0).then_some(it.is_synced > 0),
             };
             Some((partition_id(it.topic_id, it.partition)?, log))

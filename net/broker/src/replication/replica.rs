@@ -5,6 +5,7 @@
 //! 1. The role does not change during a log operation that must run to completion.
 //! 2. The state machine determines the log's high watermark.
 
+mod election;
 mod isolation;
 mod leader;
 mod tiered;
@@ -24,7 +25,6 @@ use replica::{
 use runtime::{Either, Queue, TaskGroup, Watch, race};
 use storage::{CopyError, Log, ReadError};
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
-use wire::cluster::calls::LogEnd;
 
 use super::buffers::Records;
 use super::conditions::durability;
@@ -397,37 +397,6 @@ impl ReplicaDriver {
                 last_epoch: tier.live_head().and_then(|it| Some(it.last_batch?.epoch)),
             }),
         }))
-    }
-
-    /// Returns the log's end for a leader election, or `None` if the partition has a leader.
-    pub(super) fn log_end(&self) -> Option<LogEnd> {
-        let id = self.id();
-        let (leader_epoch, unclean_epoch) = {
-            let image = self.image.borrow();
-            let partition = image.partition(id).filter(|it| it.leader.is_none())?;
-            (partition.leader_epoch, partition.unclean_epoch)
-        };
-        let marks = self.marks();
-        // After a quorum recovery, replicas outside the ISR compete too. One without files would
-        // win with records that nobody can read or replicate.
-        let is_recovery = unclean_epoch == Some(leader_epoch);
-        let (reached, end) = if is_recovery && self.log().has_lost_all_records() {
-            (None, Offset::ZERO)
-        } else {
-            (
-                marks.record_epoch.max(marks.reached_epoch),
-                marks.persisted_end,
-            )
-        };
-        Some(LogEnd {
-            topic_id: id.topic,
-            partition: id.partition.get(),
-            incarnation: self.log().id().incarnation.0.cast_signed(),
-            leader_epoch: leader_epoch.get(),
-            last_epoch: reached.unwrap_or(LeaderEpoch::ZERO).get(),
-            end: end.get(),
-            is_synced: (self.log().config().durability == storage::Durability::Group).into(),
-        })
     }
 
     /// Polls the state machine and executes its outputs. Call this after every event.

@@ -517,6 +517,7 @@ message! {
         /// 1 if this replica syncs records before it acknowledges them, 0 if it does not, and -1 if
         /// unknown.
         pub is_synced: i8 [0+ tag 0] default (-1),
+        pub high_watermark: i64 [0+ tag 1],
     }
 }
 

@@ -8,6 +8,7 @@ use crate::decide::reconcile::{ActiveBrokers, Change};
 use crate::error::DecideError;
 use crate::image::{BrokerEpoch, Image, Partition, Replica, ReplicaState, Topic};
 use crate::log_ends::LogEnds;
+use crate::mutants::{self, Mutant};
 use crate::request::{Decision, Election, PartitionName, Reply, Resignation};
 
 /// The maximum number of leaders that one rebalancing decision moves, as in Kafka's
@@ -293,7 +294,7 @@ fn recovered(
     // These replicas had every committed record when their brokers last ran.
     let complete = all.iter().filter(|it| it.state != ReplicaState::OutOfSync);
     let complete: Vec<&Replica> = complete.copied().collect();
-    let reported: Vec<&Replica> = complete.iter().copied().filter(has_reported).collect();
+    let mut reported: Vec<&Replica> = complete.iter().copied().filter(has_reported).collect();
     let by_default = || context.schema.survives_power_loss(image, topic);
     let syncs = |it: &&Replica| ends.is_synced(id, it).unwrap_or_else(by_default);
     let is_synced = reported.iter().all(syncs);
@@ -304,6 +305,13 @@ fn recovered(
         let leader = longest_log(image, id, current, ends).ok();
         let leader = leader.filter(|_| all_complete_reported)?;
         return with_unclean_leader(image, topic, current, leader);
+    }
+    // A synced log that lacks committed records is an older copy. Its node may have undone changes
+    // to the ISR as well, so it is no evidence that another log is complete.
+    if !mutants::is_on(Mutant::OlderCopyCounts) {
+        let committed_end = ends.committed_end(image, id);
+        let reaches = |(_, end)| end >= committed_end;
+        reported.retain(|it| !syncs(it) || ends.get(image, id, it).is_some_and(reaches));
     }
     // At most one disk is assumed to be an older copy, so two synced logs are enough. A power
     // failure may have truncated any number of unsynced logs.

@@ -36,6 +36,7 @@ fn end(harness: &Harness, node: i32, last_epoch: i32, end: i64) -> LogEnd {
         leader_epoch: harness.partition(P0).leader_epoch,
         last_epoch: LeaderEpoch::new(last_epoch).unwrap(),
         end: Offset::new(end).unwrap(),
+        high_watermark: Offset::ZERO,
         is_synced: None,
     }
 }
@@ -357,6 +358,58 @@ fn after_a_crash_of_all_nodes_the_longer_of_two_logs_is_elected() {
         assert!(report(&mut harness, &[(2, 500), (3, 600)]).starts_with("3@3"));
         assert_eq!(harness.partition(P0).unclean_epoch, None);
     }
+}
+
+/// Crashes all three brokers. Broker 1 then reports a log that ends at 100, and broker 2 a longer
+/// one of `last_epoch`.
+fn crash_and_report(harness: &mut Harness, last_epoch: i32, high_watermark: i64) -> LogEnds {
+    restart_uncleanly(harness, 1, &[2, 3]);
+    let longer = LogEnd {
+        high_watermark: Offset::new(high_watermark).unwrap(),
+        ..end(harness, 2, last_epoch, 300)
+    };
+    let mut ends = LogEnds::default();
+    assert!(ends.report(harness.image(), P0, end(harness, 1, last_epoch, 100)));
+    assert!(ends.report(harness.image(), P0, longer));
+    ends
+}
+
+fn recovered_leader(harness: &mut Harness, ends: &LogEnds) -> Option<NodeId> {
+    let request = Request::RecoverPartitions(ends.clone());
+    harness.commit(&request).unwrap();
+    harness.partition(P0).leader
+}
+
+#[test]
+fn a_log_that_ends_below_another_high_watermark_does_not_count_as_complete() {
+    let mut harness = cluster(3, &[&[1, 2, 3]]);
+    let ends = crash_and_report(&mut harness, 0, 100);
+    assert_eq!(recovered_leader(&mut harness, &ends), Some(NodeId(2)));
+
+    let mut harness = cluster(3, &[&[1, 2, 3]]);
+    let mut ends = crash_and_report(&mut harness, 0, 101);
+    assert_eq!(recovered_leader(&mut harness, &ends), None);
+    assert!(ends.report(harness.image(), P0, end(&harness, 3, 0, 400)));
+    assert_eq!(recovered_leader(&mut harness, &ends), Some(NodeId(3)));
+}
+
+#[test]
+fn a_high_watermark_from_before_an_unclean_election_proves_nothing() {
+    let mut harness = cluster(4, &[&[1, 2, 3, 4]]);
+    harness.fence(&[1, 2, 3, 4]);
+    harness.unfence(1);
+    elect(&mut harness, Election::Unclean(LogEnds::default()), 0).unwrap();
+    let unclean_epoch = harness.partition(P0).leader_epoch.get();
+    harness.unfence(2);
+    harness.unfence(4);
+    harness.set_isr(0, &[1, 2]);
+    let mut ends = crash_and_report(&mut harness, unclean_epoch, 100);
+    let given_up = LogEnd {
+        high_watermark: Offset::new(900).unwrap(),
+        ..end(&harness, 4, 0, 900)
+    };
+    assert!(ends.report(harness.image(), P0, given_up));
+    assert_eq!(recovered_leader(&mut harness, &ends), Some(NodeId(2)));
 }
 
 #[test]

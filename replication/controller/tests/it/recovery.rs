@@ -52,6 +52,7 @@ fn report(harness: &mut Harness, ends: &[(i32, i64)]) -> Option<NodeId> {
             leader_epoch: partition.leader_epoch,
             last_epoch: LeaderEpoch::ZERO,
             end: Offset::new(end).unwrap(),
+            high_watermark: Offset::ZERO,
             is_synced: None,
         };
         assert!(known.report(harness.image(), P0, end));

@@ -10,6 +10,7 @@ fn run(seed: u64) -> World {
     let mut world = World::new(seed);
     world.run(STEPS);
     world.heal();
+    world.restore_snapshot();
     world
 }
 

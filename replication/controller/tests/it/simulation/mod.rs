@@ -13,4 +13,5 @@ mod invariants;
 mod network;
 mod node;
 mod replication;
+mod restore;
 mod world;

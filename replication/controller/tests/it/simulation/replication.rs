@@ -265,12 +265,15 @@ impl World {
                 continue;
             };
             let (last_epoch, end) = self.log_end(node, replica.incarnation);
+            let log = this.disk.logs.get(&replica.incarnation);
+            let high_watermark = log.map_or(0, |log| log.high_watermark);
             let end = LogEnd {
                 incarnation: replica.incarnation,
                 broker_epoch: this.epoch().unwrap(),
                 leader_epoch: partition.leader_epoch,
                 last_epoch: LeaderEpoch::new(last_epoch).unwrap(),
                 end: Offset::new(i64::try_from(end).unwrap()).unwrap(),
+                high_watermark: Offset::new(i64::try_from(high_watermark).unwrap()).unwrap(),
                 is_synced: None,
             };
             self.ends.report(self.harness.image(), id, end);

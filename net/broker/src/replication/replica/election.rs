@@ -1,0 +1,40 @@
+//! What a replica reports for an election that compares logs.
+
+use types::{LeaderEpoch, Offset};
+use wire::cluster::calls::LogEnd;
+
+use super::ReplicaDriver;
+
+impl ReplicaDriver {
+    /// Returns the log's end for a leader election, or `None` if the partition has a leader.
+    pub(in super::super) fn log_end(&self) -> Option<LogEnd> {
+        let id = self.id();
+        let (leader_epoch, unclean_epoch) = {
+            let image = self.image.borrow();
+            let partition = image.partition(id).filter(|it| it.leader.is_none())?;
+            (partition.leader_epoch, partition.unclean_epoch)
+        };
+        let marks = self.marks();
+        // After a quorum recovery, replicas outside the ISR compete too. One without files would
+        // win with records that nobody can read or replicate.
+        let is_recovery = unclean_epoch == Some(leader_epoch);
+        let (reached, end) = if is_recovery && self.log().has_lost_all_records() {
+            (None, Offset::ZERO)
+        } else {
+            (
+                marks.record_epoch.max(marks.reached_epoch),
+                marks.persisted_end,
+            )
+        };
+        Some(LogEnd {
+            topic_id: id.topic,
+            partition: id.partition.get(),
+            incarnation: self.log().id().incarnation.0.cast_signed(),
+            leader_epoch: leader_epoch.get(),
+            last_epoch: reached.unwrap_or(LeaderEpoch::ZERO).get(),
+            end: end.get(),
+            high_watermark: self.log().positions().high_watermark.get(),
+            is_synced: (self.log().config().durability == storage::Durability::Group).into(),
+        })
+    }
+}
