@@ -105,6 +105,12 @@ impl BatchHeader {
         self.crc.get()
     }
 
+    /// Returns the CRC unless compaction may have changed it, which each replica does on its own.
+    pub fn original_crc(&self) -> Option<u32> {
+        let is_whole = self.record_count().checked_sub(1) == Some(self.last_offset_delta());
+        (is_whole && !self.attributes().has_delete_horizon()).then_some(self.crc())
+    }
+
     pub fn attributes(&self) -> Attributes {
         Attributes(self.attributes.get())
     }

@@ -48,7 +48,7 @@ pub enum Step {
 
 /// The follower stopped because following the leader would truncate committed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the leader's log ends at {to}, below the high watermark {high_watermark}")]
+#[error("the leader's log agrees only up to {to}, below the high watermark {high_watermark}")]
 pub struct Halted {
     pub to: Offset,
     pub high_watermark: Offset,
@@ -209,10 +209,17 @@ impl Follower {
             leader_epoch: self.epoch,
             offset: self.log.end,
             last_epoch: self.log.record_epoch,
+            last_checksum: None,
             persisted_end,
             log_start: self.log.start,
             wants_records,
         })
+    }
+
+    /// Returns whether fetches must carry [`Fetch::last_checksum`], because the log has not matched
+    /// in this epoch yet.
+    pub fn needs_checksum(&self) -> bool {
+        self.leader_marks.is_none() && !self.log.is_empty()
     }
 
     /// Returns the time of the next call to [`Self::poll`], unless another event occurs first.
@@ -387,25 +394,54 @@ impl Follower {
             self.state = State::Idle(now.after(BACKOFF_MAX));
             return Ok(None);
         }
-        // Nothing below the tiered end can be lost, and replicas may disagree about deleted records.
-        let lost_from = self.tier.map_or(to, |tier| to.max(tier.end));
-        let truncates_committed = lost_from < self.high_watermark;
-        let is_new_loss = self.is_new_loss();
-        if truncates_committed && !is_new_loss && self.durability == Durability::Synced {
-            self.state = State::Halted;
-            let high_watermark = self.high_watermark;
-            return Err(Halted { to, high_watermark });
-        }
-        self.state = State::Writing;
+        self.begin_truncation(to)?;
         // Save the records even above the high watermark, which may lag behind the committed
         // offset.
-        let keeps_copy = is_new_loss || self.has_skipped_epochs();
+        let keeps_copy = self.is_new_loss() || self.has_skipped_epochs();
         Ok(Some(if to < self.log.start {
             let at = self.restart_offset(leader);
             Step::Restart { at, keeps_copy }
         } else {
             Step::Truncate { to, keeps_copy }
         }))
+    }
+
+    /// Handles a response with `Relation::Conflicts`, and fails like [`Self::diverged`].
+    ///
+    /// It is unknown where the logs begin to differ. The records above the high watermark go first,
+    /// and the next fetch compares the rest. Another leader may have acknowledged any of them.
+    pub fn conflicted(
+        &mut self,
+        fetch: &Fetch,
+        leader: &LeaderMarks,
+    ) -> Result<Option<Step>, Halted> {
+        if !self.is_latest(fetch) {
+            return Ok(None);
+        }
+        let keeps_copy = true;
+        let to = self.high_watermark.max(self.log.start);
+        if to < self.log.end {
+            self.begin_truncation(to)?;
+            return Ok(Some(Step::Truncate { to, keeps_copy }));
+        }
+        self.begin_truncation(self.log.start)?;
+        let at = self.restart_offset(leader);
+        Ok(Some(Step::Restart { at, keeps_copy }))
+    }
+
+    /// Pauses the follower for the removal of the records from `to` on, or halts it if nothing
+    /// explains why the leader lacks committed ones.
+    fn begin_truncation(&mut self, to: Offset) -> Result<(), Halted> {
+        // Nothing below the tiered end can be lost, and replicas may disagree about deleted records.
+        let lost_from = self.tier.map_or(to, |tier| to.max(tier.end));
+        let truncates_committed = lost_from < self.high_watermark;
+        if truncates_committed && !self.is_new_loss() && self.durability == Durability::Synced {
+            self.state = State::Halted;
+            let high_watermark = self.high_watermark;
+            return Err(Halted { to, high_watermark });
+        }
+        self.state = State::Writing;
+        Ok(())
     }
 
     /// Returns whether an unclean election has happened since the log's last epoch.

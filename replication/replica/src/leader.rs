@@ -157,7 +157,7 @@ impl Leader {
     }
 
     /// Handles a follower's fetch. `known` is the result of looking up [`Fetch::last_epoch`] in the
-    /// local log.
+    /// local log, and `checksum` is that log's counterpart of [`Fetch::last_checksum`].
     ///
     /// The follower's progress is recorded only if its log matches. Any error except
     /// [`Error::EpochInLog`] can be returned, and the follower retries later.
@@ -166,10 +166,17 @@ impl Leader {
         from: Broker,
         fetch: &Fetch,
         known: Option<EpochEnd>,
+        checksum: Option<u32>,
         now: Monotonic,
     ) -> Result<Relation, Error> {
         let index = self.validate(from, fetch)?;
-        let relation = self.compare(fetch, known)?;
+        let checksums = checksum.zip(fetch.last_checksum);
+        let differs = checksums.is_some_and(|(ours, theirs)| ours != theirs)
+            && !mutants::is_on(Mutant::LastBatchNotCompared);
+        let relation = match self.compare(fetch, known)? {
+            Relation::Matches if differs => Relation::Conflicts,
+            relation => relation,
+        };
         if relation == Relation::Matches || mutants::is_on(Mutant::DivergingFetchCounts) {
             self.replicas.fetched(index, fetch, self.log.end, now);
             self.advance();

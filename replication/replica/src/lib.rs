@@ -35,12 +35,14 @@
 //! records needs a response only if the logs do not match. After each of these calls, check
 //! [`Leader::high_watermark`] and send any proposal from [`Leader::poll`].
 //!
-//! **Follower.** Send any fetch from [`Follower::poll`]. Depending on its [`Relation`], pass each
-//! response to [`Follower::matched`], [`Follower::diverged`] or [`Follower::out_of_range`]. Execute
-//! the resulting [`Step`], and then call [`Follower::step_completed`]. Apply
-//! [`Follower::inherited_state`] to the log before and after appending. Call
-//! [`Follower::update_log`] after syncs. Pass a high watermark that arrives alone to
-//! [`Follower::committed`].
+//! **Follower.** Send any fetch from [`Follower::poll`], with a checksum if
+//! [`Follower::needs_checksum`]. A response counts as a failure unless it
+//! [`FetchResponse::may_end_with`] its last batch. Depending on its [`Relation`], pass it to
+//! [`Follower::matched`], [`Follower::diverged`], [`Follower::conflicted`] or
+//! [`Follower::out_of_range`]. Execute the resulting [`Step`], and then call
+//! [`Follower::step_completed`]. Apply [`Follower::inherited_state`] to the log before and after
+//! appending. Call [`Follower::update_log`] after syncs. Pass a high watermark that arrives alone
+//! to [`Follower::committed`].
 //!
 //! **Time.** Call `poll` when the `deadline` is reached.
 

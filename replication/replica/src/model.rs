@@ -18,6 +18,9 @@ pub struct Fetch {
     pub offset: Offset,
     /// The epoch of the record before `offset`, or `None` if the log has never had a record.
     pub last_epoch: Option<LeaderEpoch>,
+    /// The checksum of the batch before `offset`, which the driver adds while
+    /// [`crate::Follower::needs_checksum`]. It is `None` if that batch is compacted or unreadable.
+    pub last_checksum: Option<u32>,
     pub persisted_end: Offset,
     pub log_start: Offset,
     /// If `false`, this fetch only reports progress, because an earlier one is still waiting for
@@ -32,6 +35,9 @@ pub enum Relation {
     Matches,
     /// The follower's last epoch ends earlier in the leader's log, or is missing from it.
     Diverges(EpochEnd),
+    /// The epochs agree, but the leader has another batch before the fetch offset. Two leaders must
+    /// have used the same epoch.
+    Conflicts,
     /// The leader's log start offset is above the fetch offset.
     StartsLater,
 }
@@ -41,6 +47,22 @@ pub enum Relation {
 pub struct FetchResponse {
     pub relation: Relation,
     pub leader: LeaderMarks,
+    /// The offset after the records in the leader's log. It is `None` if there are no records, or
+    /// if the leader runs an older release.
+    pub records_end: Option<Offset>,
+}
+
+impl FetchResponse {
+    /// Returns whether the leader can have the last batch of this response to `fetch`, given the
+    /// epoch and the end offset in its header.
+    ///
+    /// No checksum covers those fields. A wrong one in an earlier batch contradicts the next batch,
+    /// but in the last one it would pass for a gap or a new epoch.
+    pub fn may_end_with(&self, fetch: &Fetch, last: EpochEnd) -> bool {
+        let is_in_place = self.records_end.is_none_or(|end| end == last.end)
+            || mutants::is_on(Mutant::FalseGapCopied);
+        is_in_place && last.epoch <= fetch.leader_epoch
+    }
 }
 
 /// The leader's offsets at the time that it sends a response.

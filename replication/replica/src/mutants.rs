@@ -47,5 +47,9 @@ types::mutants! {
         MissedTombstoneIgnored,
         /// A follower of a tiered partition keeps records that its leader cannot vouch for.
         FollowerTrustsLeader,
+        /// A follower copies records that end at another offset than in the leader's log.
+        FalseGapCopied,
+        /// Two logs match if their epochs do, although their last batches differ.
+        LastBatchNotCompared,
     }
 }

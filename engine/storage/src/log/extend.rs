@@ -81,6 +81,8 @@ impl Log {
         let size = ByteCount::of(&new.bytes).0;
         let state = &mut *self.core.state.borrow_mut();
         roll_if_due(state, size, new.max_timestamp, now);
+        let header = record::BatchHeader::read(&new.bytes).ok();
+        state.last_checksum = header.and_then(record::BatchHeader::original_crc);
         let at = state.active.at;
         let stored = TailBatch {
             bytes: new.bytes,

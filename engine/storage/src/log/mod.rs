@@ -10,6 +10,7 @@
 mod aborted;
 mod append;
 mod aside;
+mod checksum;
 mod control;
 mod copy;
 mod delete;

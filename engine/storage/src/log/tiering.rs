@@ -300,10 +300,8 @@ fn end_of(batch: &Batch<'_>) -> Option<Offset> {
 
 fn identity(batch: &Batch<'_>) -> Option<LastBatch> {
     let header = batch.header();
-    let is_whole = header.record_count().checked_sub(1) == Some(header.last_offset_delta());
-    let is_original = is_whole && header.delete_horizon().is_none();
     Some(LastBatch {
         epoch: header.leader_epoch()?,
-        crc: if is_original { header.crc() } else { 0 },
+        crc: header.original_crc().unwrap_or(0),
     })
 }

@@ -276,6 +276,7 @@ fn truncate_state(state: &mut LogState, truncation: Truncation) {
         .lowest_truncation
         .map_or(end, |lowest| lowest.min(end));
     state.lowest_truncation = Some(lowest_truncation);
+    state.last_checksum = None;
     state.active.at = at;
     state.active.roll_base = None;
     if end < state.offsets.written() {

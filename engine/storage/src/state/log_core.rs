@@ -249,6 +249,8 @@ pub(crate) struct LogState {
     pub(crate) truncations: u32,
     /// The lowest offset that the log has been truncated to in this run.
     pub(crate) lowest_truncation: Option<Offset>,
+    /// The original CRC of the last batch, if it is known. It spares an election a read of each log.
+    pub(crate) last_checksum: Option<u32>,
     pub(crate) has_producers: bool,
 
     /// The log's end when it was opened.
@@ -421,6 +423,7 @@ impl LogState {
             durable_epoch: end.epoch,
             truncations: end.truncations,
             lowest_truncation: None,
+            last_checksum: None,
             has_producers: end.has_producers,
             opened: end,
             load_state,

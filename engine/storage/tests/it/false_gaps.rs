@@ -193,3 +193,33 @@ both_backends!(
         node.close().await;
     }
 );
+
+both_backends!(
+    only_an_unchanged_batch_has_a_checksum_to_compare,
+    |dir| async move {
+        let mut batches = batches(10);
+        let header = |bytes: &[u8]| *record::BatchHeader::read(bytes).unwrap();
+        batches[1] = record::without_records(&header(&batches[1]));
+        let crc = |number: usize| Some(header(&batches[number]).crc());
+        write(&dir, 1, &batches[..4]).await;
+        let node = Node::open(&dir, 1).await;
+        let log = node.log(0);
+        for (end, want) in [
+            (0, None),
+            (65, crc(0)),
+            (130, None),
+            (205, None),
+            (270, crc(3)),
+            (271, None),
+        ] {
+            assert_eq!(log.checksum_before(offset(end)).await.unwrap(), want);
+        }
+        assert_eq!(log.known_checksum_before(offset(270)), crc(3));
+        log.truncate(offset(195)).await.unwrap();
+        assert_eq!(log.checksum_before(offset(195)).await.unwrap(), crc(2));
+        log.until_writable().await.unwrap();
+        let end = log.copy(&batches[4], NOW).unwrap();
+        assert_eq!(log.known_checksum_before(end), crc(4));
+        node.close().await;
+    }
+);

@@ -9,7 +9,7 @@ use replica::{EpochEnd, Fetch, FetchResponse, LeaderMarks, Relation};
 use runtime::{Chunk, Permit};
 use types::{Incarnation, LeaderEpoch, Monotonic, Offset, TopicPartition};
 use wire::cluster::replication::{
-    DIVERGES, MATCHES, PartitionFetch, PartitionFetchResponse, REFUSED, STARTS_LATER,
+    CONFLICTS, DIVERGES, MATCHES, PartitionFetch, PartitionFetchResponse, REFUSED, STARTS_LATER,
 };
 
 use super::send_timer::SendTimer;
@@ -43,6 +43,7 @@ pub(super) fn fetch_message(request: &FetchRequest) -> PartitionFetch {
         leader_epoch: fetch.leader_epoch.get(),
         offset: fetch.offset.get(),
         last_epoch: fetch.last_epoch.map_or(NO_EPOCH, LeaderEpoch::get),
+        last_checksum: fetch.last_checksum.map_or(-1, i64::from),
         persisted_end: fetch.persisted_end.get(),
         log_start: fetch.log_start.get(),
         wants_records: fetch.wants_records,
@@ -58,6 +59,7 @@ pub(super) fn read_fetch(message: &PartitionFetch) -> Option<FetchRequest> {
             leader_epoch: LeaderEpoch::new(message.leader_epoch)?,
             offset: Offset::new(message.offset)?,
             last_epoch: LeaderEpoch::new(message.last_epoch),
+            last_checksum: u32::try_from(message.last_checksum).ok(),
             persisted_end: Offset::new(message.persisted_end)?,
             log_start: Offset::new(message.log_start)?,
             wants_records: message.wants_records,
@@ -79,7 +81,12 @@ pub(super) fn response_message(
         relation: REFUSED,
         ..PartitionFetchResponse::default()
     };
-    let Some(FetchResponse { relation, leader }) = response else {
+    let Some(FetchResponse {
+        relation,
+        leader,
+        records_end,
+    }) = response
+    else {
         return message;
     };
     message.relation = match relation {
@@ -89,8 +96,10 @@ pub(super) fn response_message(
             message.end_offset = theirs.end.get();
             DIVERGES
         }
+        Relation::Conflicts => CONFLICTS,
         Relation::StartsLater => STARTS_LATER,
     };
+    message.records_end = records_end.map_or(-1, Offset::get);
     message.epoch_start = leader.epoch_start.get();
     message.high_watermark = leader.high_watermark.get();
     message.log_start = leader.log_start.get();
@@ -106,6 +115,7 @@ pub(super) fn read_response(message: &PartitionFetchResponse) -> Option<FetchRes
             epoch: LeaderEpoch::new(message.end_epoch)?,
             end: Offset::new(message.end_offset)?,
         }),
+        CONFLICTS => Relation::Conflicts,
         STARTS_LATER => Relation::StartsLater,
         _ => return None,
     };
@@ -115,7 +125,11 @@ pub(super) fn read_response(message: &PartitionFetchResponse) -> Option<FetchRes
         log_start: Offset::new(message.log_start)?,
         tombstones_removed_to: Offset::new(message.tombstones_removed_to)?,
     };
-    Some(FetchResponse { relation, leader })
+    Some(FetchResponse {
+        relation,
+        leader,
+        records_end: Offset::new(message.records_end),
+    })
 }
 
 /// An entry in a follower's response queue.

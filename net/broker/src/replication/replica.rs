@@ -5,6 +5,7 @@
 //! 1. The role does not change during a log operation that must run to completion.
 //! 2. The state machine determines the log's high watermark.
 
+mod comparison;
 mod election;
 mod isolation;
 mod leader;
@@ -26,6 +27,7 @@ use runtime::{Either, Queue, TaskGroup, Watch, race};
 use storage::{CopyError, Log, ReadError};
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
 
+use self::comparison::Lookups;
 use super::buffers::Records;
 use super::conditions::durability;
 use super::contact::{Contact, Handover};
@@ -110,6 +112,7 @@ pub(super) struct ReplicaDriver {
     is_deleting: Rc<Cell<bool>>,
     parked: RefCell<BTreeMap<NodeId, Parked>>,
     sent_marks: RefCell<BTreeMap<NodeId, SentMarks>>,
+    lookups: Lookups,
     pace: RefCell<Pace>,
     /// The time of the next scheduled wakeup.
     timer: Cell<Option<Monotonic>>,
@@ -142,6 +145,7 @@ impl ReplicaDriver {
             is_deleting: Rc::new(Cell::new(false)),
             parked: RefCell::default(),
             sent_marks: RefCell::default(),
+            lookups: Lookups::default(),
             pace: RefCell::default(),
             timer: Cell::new(None),
             failure: Cell::default(),
@@ -434,7 +438,12 @@ impl ReplicaDriver {
                         fetch,
                     };
                     let send_by = self.pace.borrow_mut().deadline(now, &fetch);
-                    host.send_fetch(leader, request, send_by);
+                    self.lookups.supersede(self.node, &fetch);
+                    if follower.needs_checksum() {
+                        self.send_with_checksum(&host, leader, request, send_by);
+                    } else {
+                        host.send_fetch(leader, request, send_by);
+                    }
                 }
                 follower.deadline()
             }
@@ -460,7 +469,13 @@ impl ReplicaDriver {
         response: &FetchResponse,
         records: Records,
     ) {
-        let FetchResponse { relation, leader } = response;
+        if !comparison::is_in_place(fetch, response, &records.bytes) {
+            self.reject_records(*fetch);
+            return;
+        }
+        let FetchResponse {
+            relation, leader, ..
+        } = response;
         let ours = match relation {
             Relation::Diverges(theirs) => {
                 let Some(ours) = self.log().known_epoch_end(theirs.epoch) else {
@@ -469,28 +484,26 @@ impl ReplicaDriver {
                 };
                 ours.map(|ours| ours.end)
             }
-            Relation::Matches | Relation::StartsLater => None,
+            Relation::Matches | Relation::Conflicts | Relation::StartsLater => None,
         };
         let now = runtime::now();
         self.contact.set(Contact::at(now));
         let step = match &mut *self.machine.borrow_mut() {
             Machine::Follower(follower) => match relation {
-                Relation::Matches => follower.matched(fetch, leader, now),
+                Relation::Matches => Ok(follower.matched(fetch, leader, now)),
                 Relation::Diverges(theirs) => {
                     let ours = ours.unwrap_or_else(|| self.log().positions().end);
-                    match follower.diverged(fetch, leader, *theirs, ours, now) {
-                        Ok(step) => step,
-                        Err(halted) => {
-                            let id = self.id();
-                            tracing::error!(partition = %id, %halted, "a replica has stopped: its leader lacks committed records");
-                            None
-                        }
-                    }
+                    follower.diverged(fetch, leader, *theirs, ours, now)
                 }
-                Relation::StartsLater => follower.out_of_range(fetch, leader, now),
+                Relation::Conflicts => follower.conflicted(fetch, leader),
+                Relation::StartsLater => Ok(follower.out_of_range(fetch, leader, now)),
             },
-            Machine::Waiting | Machine::Leader(_) => None,
+            Machine::Waiting | Machine::Leader(_) => Ok(None),
         };
+        let step = step.unwrap_or_else(|halted| {
+            tracing::error!(partition = %self.id(), %halted, "a replica has stopped: its leader lacks committed records");
+            None
+        });
         match step {
             None => self.drive(),
             Some(Step::Append) => {

@@ -38,6 +38,8 @@ message! {
         pub persisted_end: i64 [0+],
         pub log_start: i64 [0+],
         pub wants_records: bool [0+],
+        /// The unsigned CRC of the batch before `offset`, or -1 if it is not to be compared.
+        pub last_checksum: i64 [0+ tag 0] default (-1),
     }
 }
 
@@ -69,6 +71,8 @@ pub const DIVERGES: i8 = 1;
 pub const STARTS_LATER: i8 = 2;
 /// The node is not the leader, or is not the leader yet.
 pub const REFUSED: i8 = 3;
+/// The leader's batch before the fetch offset does not have the fetch's `last_checksum`.
+pub const CONFLICTS: i8 = 4;
 
 message! {
     /// The leader's response to one [`PartitionFetch`].
@@ -78,7 +82,7 @@ message! {
         /// The `number` of the corresponding fetch.
         pub number: i64 [0+],
         pub leader_epoch: i32 [0+],
-        /// One of [`MATCHES`], [`DIVERGES`], [`STARTS_LATER`] and [`REFUSED`].
+        /// One of [`MATCHES`], [`DIVERGES`], [`STARTS_LATER`], [`REFUSED`] and [`CONFLICTS`].
         pub relation: i8 [0+],
         /// For [`DIVERGES`], the epoch that ends at `end_offset` in the leader's log.
         pub end_epoch: i32 [0+],
@@ -90,5 +94,7 @@ message! {
         pub tombstones_removed_to: i64 [0+],
         /// The size in bytes of this partition's records, which follow the responses.
         pub size: i32 [0+],
+        /// The offset after those records, or -1.
+        pub records_end: i64 [0+ tag 0] default (-1),
     }
 }

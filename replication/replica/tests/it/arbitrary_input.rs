@@ -40,11 +40,15 @@ prop_compose! {
         leader_epoch in prop_oneof![4 => Just(epoch(5)), 1 => epochs()],
         offset in offsets(),
         last_epoch in proptest::option::of(epochs()),
+        last_checksum in proptest::option::of(0..2_u32),
         persisted_end in offsets(),
         log_start in offsets(),
         wants_records: bool,
     ) -> Fetch {
-        Fetch { number, leader_epoch, offset, last_epoch, persisted_end, log_start, wants_records }
+        Fetch {
+            number, leader_epoch, offset, last_epoch, last_checksum, persisted_end, log_start,
+            wants_records,
+        }
     }
 }
 
@@ -63,6 +67,7 @@ prop_compose! {
 enum Response {
     Matches,
     Diverges(EpochEnd, Offset),
+    Conflicts,
     StartsLater,
     Failed,
 }
@@ -71,6 +76,7 @@ fn responses() -> impl Strategy<Value = Response> {
     prop_oneof![
         Just(Response::Matches),
         (epoch_ends(), offsets()).prop_map(|(theirs, ours)| Response::Diverges(theirs, ours)),
+        Just(Response::Conflicts),
         Just(Response::StartsLater),
         Just(Response::Failed),
     ]
@@ -105,7 +111,7 @@ proptest! {
         let mut leader = Leader::new(me, &partition, log, offset(50), TIME, at(0)).unwrap();
         let mut high_watermark = leader.high_watermark();
         for (ms, (from, fetch, known)) in (0..).zip(requests) {
-            let relation = leader.fetched(from, &fetch, known, at(ms * 100));
+            let relation = leader.fetched(from, &fetch, known, Some(0), at(ms * 100));
             let is_known = [1, 2].contains(&from.node.0) && i64::from(from.node.0) == from.epoch.0;
             prop_assert!(is_known || relation.is_err());
             leader.poll(at(ms * 100));
@@ -137,6 +143,7 @@ proptest! {
                     let step = follower.diverged(&fetch, &leader, theirs, ours, now);
                     step.unwrap_or_default()
                 }
+                Response::Conflicts => follower.conflicted(&fetch, &leader).unwrap_or_default(),
                 Response::StartsLater => follower.out_of_range(&fetch, &leader, now),
                 Response::Failed => {
                     follower.fetch_failed(&fetch, now);

@@ -209,6 +209,35 @@ fn a_follower_halts_rather_than_truncate_committed_records() {
 }
 
 #[test]
+fn a_conflict_removes_committed_records_only_after_an_unclean_election() {
+    let keeps_copy = true;
+    let halted = Halted {
+        to: offset(0),
+        high_watermark: offset(90),
+    };
+    let copied_again = Step::Restart {
+        at: offset(0),
+        keeps_copy,
+    };
+    for (unclean_epoch, want) in [
+        (None, Err(halted)),
+        (Some(epoch(5)), Ok(Some(copied_again))),
+    ] {
+        let mut committed = Committed::new(2, 2, 1);
+        committed.unclean_epoch = unclean_epoch;
+        let (mut follower, first) = follower_of(&committed);
+        let to = offset(90);
+        let step = follower.conflicted(&first, &leader_marks(100));
+        assert_eq!(step, Ok(Some(Step::Truncate { to, keeps_copy })));
+        follower.step_completed(log(90, 90), at(1));
+        let second = follower.poll(at(1)).unwrap();
+        assert!(follower.needs_checksum());
+        assert_eq!(follower.conflicted(&first, &leader_marks(100)), Ok(None));
+        assert_eq!(follower.conflicted(&second, &leader_marks(100)), want);
+    }
+}
+
+#[test]
 fn committed_records_are_truncated_after_an_unclean_election_or_with_durability_os() {
     let diverge = |committed: &Committed| {
         let (mut follower, first) = follower_of(committed);

@@ -26,7 +26,7 @@ fn fetched(leader: &mut Leader, node: i32, persisted_end: i64, end: i64, ms: u64
         end: offset(100_000),
     };
     let fetch = fetch(persisted_end, end);
-    let relation = leader.fetched(broker(node), &fetch, Some(known), at(ms));
+    let relation = leader.fetched(broker(node), &fetch, Some(known), None, at(ms));
     assert_eq!(relation, Ok(Relation::Matches));
 }
 
@@ -65,7 +65,7 @@ fn the_log_starts_of_followers_count_only_in_the_isr() {
             log_start: offset(log_start),
             ..fetch(100, 100)
         };
-        let relation = leader.fetched(broker(node), &fetch, Some(known), at(1));
+        let relation = leader.fetched(broker(node), &fetch, Some(known), None, at(1));
         assert_eq!(relation, Ok(Relation::Matches));
     }
     assert_eq!(
@@ -245,7 +245,9 @@ fn a_distant_follower_joins_and_stays_under_continuous_load() {
                     last_epoch: None,
                     ..fetch(received, received)
                 };
-                leader.fetched(broker(2), &progress, None, at(now)).unwrap();
+                leader
+                    .fetched(broker(2), &progress, None, None, at(now))
+                    .unwrap();
             }
             if let Some(isr) = proposed(&mut leader, now) {
                 assert_eq!(isr, [0, 1, 2], "at {ms} ms, round trip {round_trip} ms");
@@ -368,7 +370,7 @@ fn a_fetch_with_a_stale_broker_epoch_is_rejected() {
     committed.replicas[1].broker.epoch = BrokerEpoch(77);
     leader.update_metadata(&committed.partition(), at(3));
     let (current, got) = (BrokerEpoch(77), BrokerEpoch(1));
-    let refused = leader.fetched(broker(1), &fetch(110, 110), None, at(4));
+    let refused = leader.fetched(broker(1), &fetch(110, 110), None, None, at(4));
     assert_eq!(refused, Err(Error::BrokerEpochMismatch { current, got }));
     assert_eq!(leader.high_watermark(), offset(100));
 }
@@ -380,7 +382,7 @@ fn fetches_with_a_wrong_epoch_or_sender_are_rejected() {
         leader_epoch: epoch(number),
         ..fetch(100, 100)
     };
-    let mut send = |from: Broker, fetch: Fetch| leader.fetched(from, &fetch, None, at(1));
+    let mut send = |from: Broker, fetch: Fetch| leader.fetched(from, &fetch, None, None, at(1));
     let (current, got) = (epoch(5), epoch(4));
     let ended = Err(Error::LeaderEpochEnded { current, got });
     assert_eq!(send(broker(1), in_epoch(4)), ended);
@@ -398,6 +400,29 @@ fn fetches_with_a_wrong_epoch_or_sender_are_rejected() {
 }
 
 #[test]
+fn a_log_with_the_same_epochs_and_another_last_batch_does_not_match() {
+    let known = EpochEnd {
+        epoch: epoch(4),
+        end: offset(100),
+    };
+    for (last_checksum, ours, want, high_watermark) in [
+        (Some(7), Some(8), Relation::Conflicts, 90),
+        (Some(7), Some(7), Relation::Matches, 100),
+        (Some(7), None, Relation::Matches, 100),
+        (None, Some(8), Relation::Matches, 100),
+    ] {
+        let mut leader = leader(&Committed::new(2, 2, 2));
+        let fetch = Fetch {
+            last_checksum,
+            ..fetch(100, 100)
+        };
+        let relation = leader.fetched(broker(1), &fetch, Some(known), ours, at(1));
+        assert_eq!(relation, Ok(want));
+        assert_eq!(leader.high_watermark(), offset(high_watermark));
+    }
+}
+
+#[test]
 fn a_diverging_fetch_does_not_advance_the_high_watermark() {
     let mut leader = leader(&Committed::new(2, 2, 2));
     let ends_at = |number, end| EpochEnd {
@@ -406,7 +431,7 @@ fn a_diverging_fetch_does_not_advance_the_high_watermark() {
     };
     // The leader's log either lacks the epoch or ends it earlier.
     for known in [ends_at(3, 80), ends_at(4, 98)] {
-        let relation = leader.fetched(broker(1), &fetch(100, 100), Some(known), at(1));
+        let relation = leader.fetched(broker(1), &fetch(100, 100), Some(known), None, at(1));
         assert_eq!(relation, Ok(Relation::Diverges(known)));
         assert_eq!(leader.high_watermark(), offset(90));
     }
@@ -421,7 +446,7 @@ fn the_low_watermark_advances_once_followers_adopt_the_log_start() {
     deleted.start = offset(50);
     leader.update_log(deleted, at(1));
     for end in [0, 49] {
-        let relation = leader.fetched(broker(1), &fetch(end, end), None, at(1));
+        let relation = leader.fetched(broker(1), &fetch(end, end), None, None, at(1));
         assert_eq!(relation, Ok(Relation::StartsLater));
     }
     assert_eq!(leader.low_watermark(), offset(0));
@@ -430,7 +455,7 @@ fn the_low_watermark_advances_once_followers_adopt_the_log_start() {
         last_epoch: None,
         ..fetch(50, 50)
     };
-    let relation = leader.fetched(broker(1), &follower, None, at(2));
+    let relation = leader.fetched(broker(1), &follower, None, None, at(2));
     assert_eq!(relation, Ok(Relation::Matches));
     assert_eq!(leader.low_watermark(), offset(50));
 }
@@ -505,7 +530,9 @@ fn a_proposed_replica_must_also_confirm_leadership() {
         last_epoch: None,
         ..fetch(100, 100)
     };
-    leader.fetched(broker(2), &matching, None, at(1)).unwrap();
+    leader
+        .fetched(broker(2), &matching, None, None, at(1))
+        .unwrap();
     assert!(leader.poll(at(2)).is_some(), "the follower is proposed");
     let confirmed_by = |nodes: &[i32]| nodes.iter().copied().map(NodeId).collect();
     assert!(!leader.leadership_check().is_confirmed(&confirmed_by(&[1])));

@@ -111,6 +111,7 @@ pub(crate) fn fetch(persisted_end: i64, end: i64) -> Fetch {
         leader_epoch: epoch(5),
         offset: offset(end),
         last_epoch: (end > 0).then_some(epoch(4)),
+        last_checksum: None,
         persisted_end: offset(persisted_end),
         log_start: offset(0),
         wants_records: true,

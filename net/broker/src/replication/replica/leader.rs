@@ -12,6 +12,7 @@ use wire::cluster::replication::{
     HIGH_WATERMARKS_VERSION, PartitionFetchResponse, PartitionHighWatermark,
 };
 
+use super::comparison::read_checksum;
 use super::{Machine, Parked, ReplicaDriver, SentMarks, is_eligible};
 use crate::mutants::{Mutant, is_on};
 use crate::partition::Stall;
@@ -96,19 +97,41 @@ impl ReplicaDriver {
         mailbox: &Rc<Mailbox>,
     ) {
         let fetch = request.fetch;
+        let has_checksum = fetch.last_checksum.is_some();
+        if has_checksum && !fetch.wants_records {
+            // The fetch before it gets a response at once, and the follower then reports again.
+            return;
+        }
+        self.lookups.supersede(from.node, &fetch);
+        let checksum = fetch
+            .last_checksum
+            .and_then(|_| self.log().known_checksum_before(fetch.offset));
+        let needs_read = has_checksum && checksum.is_none();
+        if needs_read && !self.leads_in(fetch.leader_epoch) {
+            // Only a leader's log cannot be truncated during the read.
+            self.respond_now(&fetch, None, mailbox);
+            return;
+        }
         let known = match fetch.last_epoch {
             None => Some(None),
             Some(epoch) => self.log().known_epoch_end(epoch),
         };
-        if let Some(known) = known {
-            self.compare(from, request, known, mailbox);
+        if let Some(known) = known.filter(|_| !needs_read) {
+            self.compare(from, request, known, checksum, mailbox);
             return;
         }
+        let lookup = self.lookups.begin(from.node);
         let (driver, mailbox) = (Rc::clone(self), Rc::clone(mailbox));
         self.tasks.spawn(Queue::Latency, async move {
+            let checksum = if needs_read {
+                read_checksum(driver.log(), fetch.offset).await
+            } else {
+                checksum
+            };
             let epoch = fetch.last_epoch.unwrap_or(LeaderEpoch::ZERO);
             match driver.log().epoch_end(epoch).await {
-                Ok(known) => driver.compare(from, request, known, &mailbox),
+                _ if !lookup.is_latest() => {}
+                Ok(known) => driver.compare(from, request, known, checksum, &mailbox),
                 Err(error) => {
                     driver.on_read_error(from.node, &error);
                     driver.respond_now(&fetch, None, &mailbox);
@@ -117,11 +140,16 @@ impl ReplicaDriver {
         });
     }
 
+    fn leads_in(&self, epoch: LeaderEpoch) -> bool {
+        matches!(&*self.machine.borrow(), Machine::Leader(leader) if leader.epoch() == epoch)
+    }
+
     fn compare(
         &self,
         from: Broker,
         request: FetchRequest,
         known: Option<storage::EpochEnd>,
+        checksum: Option<u32>,
         mailbox: &Rc<Mailbox>,
     ) {
         let fetch = request.fetch;
@@ -141,12 +169,12 @@ impl ReplicaDriver {
         let now = runtime::now();
         let relation = match &mut *self.machine.borrow_mut() {
             Machine::Leader(leader) => {
-                if leader.needs_fetch_from(from.node) {
+                if leader.needs_fetch_from(from.node) || fetch.last_checksum.is_some() {
                     // The follower may have restarted, and then no longer has the offsets that were
                     // sent to it.
                     self.sent_marks.borrow_mut().remove(&from.node);
                 }
-                let relation = leader.fetched(from, &fetch, known, now);
+                let relation = leader.fetched(from, &fetch, known, checksum, now);
                 relation.ok().map(|relation| (relation, leader.marks()))
             }
             Machine::Waiting | Machine::Follower(_) => None,
@@ -170,7 +198,12 @@ impl ReplicaDriver {
                 }
             }
             Some((relation, leader)) => {
-                self.respond_now(&fetch, Some(&FetchResponse { relation, leader }), mailbox);
+                let response = FetchResponse {
+                    relation,
+                    leader,
+                    records_end: None,
+                };
+                self.respond_now(&fetch, Some(&response), mailbox);
             }
             None => self.respond_now(&fetch, None, mailbox),
         }
@@ -227,8 +260,11 @@ impl ReplicaDriver {
             mailbox: Rc::downgrade(&mailbox),
         };
         self.sent_marks.borrow_mut().insert(node, sent);
-        let relation = Relation::Matches;
-        let response = FetchResponse { relation, leader };
+        let response = FetchResponse {
+            relation: Relation::Matches,
+            leader,
+            records_end: read.end,
+        };
         let mut message = response_message(self.id(), &fetch, Some(&response));
         message.size = i32::try_from(read.size.0).ok()?;
         Some((message, read.chunks))

@@ -216,6 +216,7 @@ impl World {
         let step = match relation {
             Relation::Matches => follower.matched(&fetch, &marks, now),
             Relation::StartsLater => follower.out_of_range(&fetch, &marks, now),
+            Relation::Conflicts => unreachable!("no fetch has a checksum"),
             Relation::Diverges(theirs) => {
                 let ours = self.nodes[index].log.end_of(theirs.epoch).end;
                 let step = follower.diverged(&fetch, &marks, theirs, ours, now);

@@ -11,11 +11,17 @@ pub(crate) const SYNCED: Kind = Kind {
     replicas: 3,
     durability: Durability::Synced,
     keeps_fetches: false,
+    alters_records: false,
 };
 pub(crate) const WRITTEN: Kind = Kind {
     replicas: 3,
     durability: Durability::Written,
     keeps_fetches: false,
+    alters_records: false,
+};
+pub(crate) const ALTERED: Kind = Kind {
+    alters_records: true,
+    ..SYNCED
 };
 
 /// Runs a simulation, and returns the panic message if an invariant is violated.
@@ -72,6 +78,11 @@ fn no_run_violates_an_invariant_when_high_watermarks_are_sent_alone() {
         kind.keeps_fetches = true;
         run_all(0..100, kind);
     }
+}
+
+#[test]
+fn no_run_violates_an_invariant_with_false_gaps_and_reused_epochs() {
+    run_all(0..100, ALTERED);
 }
 
 #[test]

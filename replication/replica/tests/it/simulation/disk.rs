@@ -52,6 +52,24 @@ impl Log {
         &self.records[at(from)..at(to.max(from))]
     }
 
+    pub(crate) fn checksum_before(&self, end: Offset) -> Option<u32> {
+        let record = self
+            .records
+            .get(to_index(end).checked_sub(self.start + 1)?)?;
+        Some(u32::try_from(record.value).unwrap())
+    }
+
+    /// Replaces the records above the high watermark, as if another leader had used their epochs.
+    pub(crate) fn fork(&mut self) {
+        for record in self
+            .records
+            .iter_mut()
+            .skip(self.high_watermark - self.start)
+        {
+            record.value += 1 << 20;
+        }
+    }
+
     pub(crate) fn apply(&mut self, entry: Entry) {
         match entry {
             Entry::Append(record) => {

@@ -67,7 +67,13 @@ impl World {
         self.nodes[node].boot += 1;
         let log = &self.nodes[node].disk.synced;
         let (start, high_watermark) = (log.start, log.high_watermark);
-        if high_watermark > start && self.rng.permille(300) {
+        if self.kind.alters_records && self.rng.permille(700) {
+            let disk = &mut self.nodes[node].disk;
+            disk.lose_power(0);
+            disk.synced.fork();
+            disk.has_unreported_loss = true;
+            self.log(|| format!("the disk of {node} has other records from {high_watermark} on"));
+        } else if high_watermark > start && self.rng.permille(300) {
             let end = start + self.rng.below(high_watermark - start);
             let disk = &mut self.nodes[node].disk;
             disk.lose_power(0);

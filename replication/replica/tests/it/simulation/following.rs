@@ -1,6 +1,6 @@
 //! The follower side of a simulated broker, which sends fetches and executes steps.
 
-use replica::{Fetch, FetchResponse, Relation, Step};
+use replica::{EpochEnd, Fetch, FetchResponse, Relation, Step};
 use types::Offset;
 
 use crate::simulation::disk::{Entry, Record, entry_of, offset, to_index};
@@ -18,9 +18,12 @@ impl World {
         let Role::Follower(follower) = &mut process.role else {
             return;
         };
-        if let (Some(by), Some(fetch)) = (broker, follower.poll(now))
+        if let (Some(by), Some(mut fetch)) = (broker, follower.poll(now))
             && let Some(leader) = follower.leader()
         {
+            if follower.needs_checksum() {
+                fetch.last_checksum = process.log.checksum_before(fetch.offset);
+            }
             self.send(
                 node,
                 index(leader),
@@ -60,6 +63,12 @@ impl World {
         response: &FetchResponse,
         records: &[Record],
     ) {
+        let end = offset(to_index(fetch.offset) + records.len());
+        if let Some(&Record { epoch, .. }) = records.last()
+            && !response.may_end_with(fetch, EpochEnd { epoch, end })
+        {
+            return self.on_fetch_refused(node, fetch);
+        }
         let now = self.now();
         let process = &mut self.nodes[node].process;
         let Role::Follower(follower) = &mut process.role else {
@@ -78,6 +87,10 @@ impl World {
                 let end = offset(process.log.end());
                 let ours = ours.map_or(end, |ours| ours.end);
                 let step = follower.diverged(fetch, leader, theirs, ours, now);
+                step.unwrap_or_else(|halted| panic!("halted: {halted}"))
+            }
+            Relation::Conflicts => {
+                let step = follower.conflicted(fetch, leader);
                 step.unwrap_or_else(|halted| panic!("halted: {halted}"))
             }
             Relation::StartsLater => follower.out_of_range(fetch, leader, now),

@@ -59,14 +59,33 @@ impl World {
         }
     }
 
-    fn respond(&mut self, node: usize, sent: SentFetch, relation: Relation, records: Vec<Record>) {
+    fn respond(
+        &mut self,
+        node: usize,
+        sent: SentFetch,
+        relation: Relation,
+        mut records: Vec<Record>,
+    ) {
         let Role::Leader(leader) = &self.nodes[node].process.role else {
             return;
         };
         let leader = leader.marks();
+        let end = offset(to_index(sent.fetch.offset) + records.len());
+        let records_end = records.last().map(|_| end);
+        if let Some(&last) = records.last()
+            && self.kind.alters_records
+            && self.rng.permille(5)
+        {
+            // A record without a value stands for the gap before a damaged base offset.
+            records.insert(records.len() - 1, Record { value: 0, ..last });
+        }
         let message = Message::Fetched {
             sent,
-            response: FetchResponse { relation, leader },
+            response: FetchResponse {
+                relation,
+                leader,
+                records_end,
+            },
             records,
         };
         self.send(node, index(sent.by.node), message);
@@ -83,7 +102,8 @@ impl World {
         let known = fetch
             .last_epoch
             .and_then(|epoch| process.log.epoch_end(epoch));
-        match leader.fetched(sent.by, fetch, known, now) {
+        let checksum = process.log.checksum_before(fetch.offset);
+        match leader.fetched(sent.by, fetch, known, checksum, now) {
             Err(_) => self.send(node, follower, Message::FetchRefused(sent)),
             Ok(Relation::Matches) => {
                 if fetch.wants_records {

@@ -14,7 +14,7 @@ use crate::leader::{
     a_readded_replica_does_not_inherit_earlier_progress,
     leadership_is_confirmed_when_no_newer_leader_can_have_committed,
 };
-use crate::simulation::campaign::{SYNCED, WRITTEN, try_run};
+use crate::simulation::campaign::{ALTERED, SYNCED, WRITTEN, try_run};
 use crate::simulation::cluster_mutants::{self, ClusterMutant};
 use crate::simulation::world::{Kind, World};
 use crate::tiered::a_log_that_ends_at_the_leaders_start_is_compared_with_the_tier;
@@ -35,7 +35,8 @@ impl Detector {
         match self {
             Test(test) => panic::catch_unwind(test).is_err(),
             SimRun(kind, seed) => {
-                let others = (0..SEEDS_MAX).flat_map(|seed| [(SYNCED, seed), (WRITTEN, seed)]);
+                let others =
+                    (0..SEEDS_MAX).flat_map(|seed| [SYNCED, WRITTEN, ALTERED].map(|it| (it, seed)));
                 std::iter::once((kind, seed)).chain(others).any(breaks)
             }
         }
@@ -64,6 +65,7 @@ fn detector(mutant: Mutant) -> Detector {
         Mutant::NewerLeaderIgnored => {
             Test(leadership_is_confirmed_when_no_newer_leader_can_have_committed)
         }
+        Mutant::FalseGapCopied | Mutant::LastBatchNotCompared => SimRun(ALTERED, 0),
         Mutant::LossForgotten => SimRun(WRITTEN, 27),
         // This simulation has no reassignment, topic deletion or compaction. The cluster simulation
         // does.
