@@ -16,7 +16,7 @@ fn write(nodes: &Nodes) -> [String; 3] {
     })
 }
 
-fn folder(data: &Path) -> PathBuf {
+pub(crate) fn folder(data: &Path) -> PathBuf {
     let mut logs = std::fs::read_dir(data.join("logs")).unwrap();
     logs.next().unwrap().unwrap().path()
 }

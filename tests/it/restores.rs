@@ -3,8 +3,10 @@
 use std::process::Command;
 
 use serde_json::json;
+use types::TimestampMs;
 use wire::messages::list_offsets;
 
+use crate::missing_files::folder;
 use crate::replication::{await_condition, caller, code, create, list_offset, record, start};
 use crate::support::nodes::Nodes;
 
@@ -97,4 +99,24 @@ fn the_only_in_sync_replica_leads_again_after_a_crash_while_the_other_is_down() 
     await_condition("it leads with both records", || {
         list_offset(&nodes, 1, list_offsets::LATEST, 7) == (0, 2)
     });
+}
+
+#[test]
+fn a_follower_with_another_batch_in_the_same_epoch_copies_the_leaders() {
+    // With this durability, the outcome does not depend on the follower's stored high watermark.
+    let setting = "durability=os";
+    let mut nodes = start("restores-forked", &[1, 2], setting);
+    nodes.await_health();
+    nodes.stop(2);
+    let segment = folder(&nodes.data(2)).join("00000000000000000000.log");
+    let original = std::fs::read(&segment).unwrap();
+    let size = record::BatchHeader::read(&original).unwrap().total_size();
+    let mut forked = original.clone();
+    record::stamp_max_timestamp(&mut forked[..size], TimestampMs(1));
+    std::fs::write(&segment, forked).unwrap();
+    nodes.spawn(2, &[setting.to_owned()]);
+    nodes.await_log(2, "backed up records before truncating them");
+    nodes.await_health();
+    nodes.stop(2);
+    assert_eq!(std::fs::read(&segment).unwrap()[..size], original[..size]);
 }
