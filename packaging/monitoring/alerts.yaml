@@ -74,6 +74,17 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.directory }} of {{ $labels.instance }} had damaged data, which other replicas repaired: check the disk"
+      - alert: RiverrunSegmentsDamaged
+        expr: sum by (instance, directory) (increase(riverrun_segments_damaged_total[1h])) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.directory }} of {{ $labels.instance }} returned corrupt data or a read error: check the disk"
+      - alert: RiverrunScrubberOverdue
+        expr: max by (instance, directory) (riverrun_scrubber_overdue) == 1
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "the scrubber has not checked all of {{ $labels.directory }} of {{ $labels.instance }} within its period"
       - alert: RiverrunJournalFull
         expr: sum by (instance) (increase(riverrun_journal_stalls_total[5m])) > 10
         for: 10m

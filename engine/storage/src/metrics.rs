@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use types::{Latencies, Monotonic};
+use types::{Latencies, Monotonic, TimestampMs};
 
 /// The counters and gauges of one shard's store since it was opened.
 #[derive(Clone, Debug, Default)]
@@ -40,6 +40,7 @@ pub struct StoreMetrics {
     /// Ranges of missing segment files that were detected.
     pub missing_segments: u64,
     pub compaction: CompactionMetrics,
+    pub scrubber: ScrubberMetrics,
     /// Bytes of batches in memory.
     pub tail_bytes: u64,
     /// The memory of the tails, of the recent batches kept for readers, and of unused huge pages.
@@ -81,4 +82,20 @@ pub struct CompactionMetrics {
     pub uncleanable_logs: u64,
     /// The time of the last scan for logs to compact, if there has been one.
     pub scanned_at: Option<Monotonic>,
+}
+
+/// The scrubber metrics of one shard's store. The counters start when the store is opened.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ScrubberMetrics {
+    /// Completed passes.
+    pub passes: u64,
+    pub read_bytes: u64,
+    /// Ranges that were damaged or could not be read.
+    pub errors: u64,
+    /// The bytes that the running pass has yet to read.
+    pub remaining_bytes: u64,
+    /// The end of the last complete pass, which may have been in an earlier run.
+    pub completed_at: Option<TimestampMs>,
+    /// The time by which the running pass should be complete.
+    pub due_at: Option<TimestampMs>,
 }

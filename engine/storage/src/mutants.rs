@@ -46,6 +46,8 @@ types::mutants! {
         TruncationForgetsProducers,
         /// A segment that is missing between two others goes unnoticed.
         MissingSegmentSkipped,
+        /// The scrubber checks only the last segment of each log.
+        ScrubberSkipsClosedSegments,
         /// The last stable offset advances when a marker is appended, before it is committed.
         StableBeforeMarkerCommitted,
         /// A producer with an open transaction is evicted like any other.

@@ -136,6 +136,10 @@ impl ShardStore {
         self.0.logs.borrow().values().map(Rc::clone).collect()
     }
 
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.0.shared
+    }
+
     /// Updates the compaction metrics.
     pub(crate) fn count_compaction(&self, change: impl FnOnce(&mut CompactionMetrics)) {
         self.0

@@ -1,6 +1,6 @@
 //! Derives the storage engine's options from the configuration.
 
-use storage::{CompactionLimits, LogConfig, StoreOptions};
+use storage::{CompactionLimits, LogConfig, ScrubberOptions, StoreOptions};
 use types::ByteCount;
 
 use super::node::NodeConfig;
@@ -54,6 +54,15 @@ impl NodeConfig {
 }
 
 impl NodeConfig {
+    /// Returns the settings of each store's scrubber, or `None` if it is off.
+    pub fn scrubber_options(&self, shards: u16) -> Option<ScrubberOptions> {
+        self.scrubber_enabled.then_some(ScrubberOptions {
+            period: self.scrubber_period,
+            bytes_per_second_max: self.scrubber_bytes_per_second.0,
+            shards,
+        })
+    }
+
     /// Returns one store's share of the compaction limits. Each store compacts one log at a time, so
     /// that a hung directory stops no other.
     pub fn compaction_limits(&self, shards: u16) -> CompactionLimits {

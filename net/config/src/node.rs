@@ -304,6 +304,16 @@ node_keys! {
     /// No effect: each shard compacts its own partitions, one at a time.
     compaction_threads: usize = "log.cleaner.threads",
         Kind::Integer { min: 0, max: COUNT_MAX }, None, Some("1");
+    /// Whether all segments are read and checked in the background, so that damage is repaired
+    /// before another replica fails too.
+    scrubber_enabled: bool = "log.scrubber.enable", Kind::Boolean, None, Some("true");
+    /// How often the scrubber checks every segment. It spreads a pass over half of this time.
+    scrubber_period: Duration = "log.scrubber.period.ms",
+        Kind::Integer { min: 100, max: 31_536_000_000 }, Milliseconds, Some("604800000");
+    /// The maximum number of bytes per second that the scrubber checks in each data directory,
+    /// divided evenly among the shards. It applies even if a pass then takes longer than its period.
+    scrubber_bytes_per_second: ByteCount = "log.scrubber.io.max.bytes.per.second",
+        Kind::Integer { min: 1024, max: BYTES_MAX }, Bytes, Some("67108864");
     /// The number of partitions that `__consumer_offsets` is created with. Consumer groups are
     /// spread over these partitions, and each partition has its own coordinator.
     offsets_partitions: usize = "offsets.topic.num.partitions",

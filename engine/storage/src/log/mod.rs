@@ -27,6 +27,7 @@ mod tiering;
 mod time;
 mod transactions;
 mod truncate;
+mod verify;
 
 pub(crate) use aborted::limit_aborted;
 pub use append::{AppendContext, Appended, Duplicate};

@@ -24,6 +24,7 @@ mod placeholder;
 mod read;
 mod replace;
 mod scan;
+mod verify;
 mod write;
 
 pub(crate) use aborted::{forget_transactions, scan_transactions, segments_version, summary_at};
@@ -35,7 +36,8 @@ pub(crate) use flush::{
 pub(crate) use gaps::list_closed;
 pub(crate) use missing::{open_written, put_placeholder, restore_closed, restore_written};
 pub(crate) use open::{
-    OpenSegment, index_at, is_on_disk, length_at, open_at, read_index, segment_of, version,
+    OpenSegment, end_on_disk, index_at, is_on_disk, length_at, open_at, read_index, segment_of,
+    version,
 };
 pub(crate) use placeholder::Marker;
 pub use read::FirstBatch;
@@ -45,4 +47,6 @@ pub(crate) use read::{
 };
 pub(crate) use replace::{remove_segments, swap_in};
 pub(crate) use scan::{Found, ScanError, Scanner};
+pub use verify::{BatchSummary, VerifiedPiece};
+pub(crate) use verify::{PIECE_BATCHES_MAX, verify_piece};
 pub(crate) use write::{complete_direct_write, sync, write_out};

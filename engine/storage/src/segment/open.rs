@@ -329,7 +329,7 @@ async fn index_of<'a>(
 }
 
 /// Returns the offset and position at which a segment ends on disk.
-fn end_on_disk(state: &LogState, segment: Offset) -> (Offset, u64) {
+pub(crate) fn end_on_disk(state: &LogState, segment: Offset) -> (Offset, u64) {
     match state.closed.get(&segment) {
         Some(&length) => {
             let next = state.closed.range(segment..).nth(1).map(|(&next, _)| next);

@@ -58,6 +58,8 @@ pub(crate) struct Found {
     pub(crate) event: Option<Event>,
     /// Whether compaction has removed all its records.
     pub(crate) is_empty: bool,
+    /// See [`BatchHeader::original_crc`].
+    pub(crate) original_crc: Option<u32>,
 }
 
 impl Found {
@@ -239,6 +241,7 @@ impl<'a> Scanner<'a> {
             producer: Producer::of(header),
             event: Event::of_data(header),
             is_empty: header.record_count() == 0,
+            original_crc: header.original_crc(),
         })
     }
 

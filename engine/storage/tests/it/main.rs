@@ -54,6 +54,8 @@ mod producer_truncation;
 #[cfg(test)]
 mod producers;
 #[cfg(test)]
+mod scrubber;
+#[cfg(test)]
 mod segment_age;
 #[cfg(test)]
 mod support;

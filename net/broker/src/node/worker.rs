@@ -7,7 +7,7 @@ use std::time::Duration;
 use config::{NodeConfig, Pool};
 use runtime::Queue;
 use server::{IncomingConnection, Served, Server, ServerOptions};
-use storage::{Compactor, Log, Offline, ShardStore, StoreMetrics};
+use storage::{Compactor, Log, Offline, ShardStore, StoreMetrics, run_scrubber};
 use types::{ByteCount, ShardId};
 
 use super::dispatch::Handlers;
@@ -146,6 +146,9 @@ impl Worker {
             tasks.spawn(Queue::Background, retaining);
             let compacting = Rc::clone(&self).run_compaction(store.clone());
             tasks.spawn(Queue::Background, compacting);
+            if let Some(options) = self.shard.config.scrubber_options(self.shard.mesh.shards()) {
+                tasks.spawn(Queue::Background, run_scrubber(store.clone(), options));
+            }
             tasks.spawn(Queue::Background, check_access(logs(&self.shard, store)));
             let controller = Rc::clone(&self.services.controller);
             let repairing = repair_logs(Rc::clone(&self.shard), controller, store.clone());

@@ -63,6 +63,20 @@ families! {
     /// Partitions that cannot be compacted because they have corrupt segments.
     COMPACTION_UNCLEANABLE = "riverrun_compaction_uncleanable_partitions", Gauge,
         ["shard", "directory"], "is above 0";
+    /// Complete passes of the scrubber over all segments.
+    SCRUBBER_PASSES = "riverrun_scrubber_passes_total", Counter, ["shard", "directory"], "";
+    /// Bytes checked by the scrubber.
+    SCRUBBER_READ_BYTES = "riverrun_scrubber_read_bytes_total", Counter, ["shard", "directory"], "";
+    /// Damaged or unreadable ranges that the scrubber found. Each pass counts unrepaired ones again.
+    SCRUBBER_ERRORS = "riverrun_scrubber_errors_total", Counter, ["shard", "directory"],
+        "increases: check the disk";
+    /// Bytes that the scrubber has yet to check in its current pass, or 0 between passes.
+    SCRUBBER_REMAINING = "riverrun_scrubber_remaining_bytes", Gauge, ["shard", "directory"], "";
+    /// Unix time at which the scrubber last completed a pass, or 0 if it never has.
+    SCRUBBER_LAST_PASS = "riverrun_scrubber_last_pass_timestamp_seconds", Gauge,
+        ["shard", "directory"], "";
+    /// 1 if the scrubber's current pass is older than `log.scrubber.period.ms`, otherwise 0.
+    SCRUBBER_OVERDUE = "riverrun_scrubber_overdue", Gauge, ["shard", "directory"], "is 1";
     /// Bytes of record batches held in memory that have not been written to a segment yet.
     TAIL_BYTES = "riverrun_tail_bytes", Gauge, ["shard", "directory"], "";
     /// Open segment files.
@@ -145,6 +159,18 @@ const STORE_FAMILIES: &[StoreFamily<u64>] = &[
     (&COMPACTION_WRITTEN_BYTES, |it| it.compaction.written_bytes),
     (&COMPACTION_REMOVED_BYTES, |it| it.compaction.removed_bytes),
     (&COMPACTION_UNCLEANABLE, |it| it.compaction.uncleanable_logs),
+    (&SCRUBBER_PASSES, |it| it.scrubber.passes),
+    (&SCRUBBER_READ_BYTES, |it| it.scrubber.read_bytes),
+    (&SCRUBBER_ERRORS, |it| it.scrubber.errors),
+    (&SCRUBBER_REMAINING, |it| it.scrubber.remaining_bytes),
+    (&SCRUBBER_LAST_PASS, |it| {
+        let completed = it.scrubber.completed_at;
+        completed.map_or(0, |at| at.0.unsigned_abs() / 1_000)
+    }),
+    (&SCRUBBER_OVERDUE, |it| {
+        let due = it.scrubber.due_at;
+        u64::from(due.is_some_and(|at| at < runtime::wall_clock()))
+    }),
     (&TAIL_BYTES, |it| it.tail_bytes),
     (&SEGMENT_FILES_OPEN, |it| it.open_files),
     (&PRODUCERS, |it| it.producers),

@@ -1,0 +1,84 @@
+//! Checks a log against its disk, for the scrubber and for the comparison of replicas.
+
+use record::BatchHeader;
+use types::Offset;
+
+use super::handle::Log;
+use crate::disk::ReadKind;
+use crate::error::ReadError;
+use crate::segment::{
+    BatchSummary, PIECE_BATCHES_MAX, VerifiedPiece, end_on_disk, is_on_disk, length_at, segment_of,
+    verify_piece, version,
+};
+use crate::shared::health;
+use crate::state::LogState;
+
+impl Log {
+    /// Checks about 1 MiB of batches, starting at `from` or at the log start offset if that is
+    /// higher. They are read with direct I/O, unless they have not reached their segment yet.
+    ///
+    /// Damage is recorded as the log's fault, which starts a repair. Fails only if the log is
+    /// offline or cannot be loaded.
+    pub async fn verify(&self, from: Offset) -> Result<VerifiedPiece, ReadError> {
+        let (shared, core) = (&self.shared, &self.core);
+        loop {
+            core.check_online()?;
+            self.load().await?;
+            let before = version(core);
+            let length = length_at(&core.state.borrow(), from);
+            let _buffers = shared.reads.reserve(ReadKind::Scan, length).await;
+            let from = from.max(core.state.borrow().offsets.start());
+            if !is_on_disk(&core.state.borrow(), from) {
+                core.check_online()?;
+                return Ok(of_tail(&core.state.borrow(), from));
+            }
+            let piece = Box::pin(verify_piece(shared, core, from)).await;
+            core.check_online()?;
+            // A file that was truncated, replaced or deleted meanwhile only looks damaged.
+            if version(core) != before || self.is_deleted(from) {
+                continue;
+            }
+            let piece = piece.unwrap_or_else(|error| {
+                let state = core.state.borrow();
+                let (next, _) = end_on_disk(&state, segment_of(&state, from));
+                VerifiedPiece {
+                    damage: Some((from, error)),
+                    ..VerifiedPiece::empty(from, next)
+                }
+            });
+            match &piece.damage {
+                Some((_, error)) => health::record_read_error(shared, core, error),
+                None => health::clear_read_fault(core),
+            }
+            return Ok(piece);
+        }
+    }
+
+    /// Returns the size of the segments that have offsets from `from` on, in bytes.
+    pub(crate) async fn size_on_disk_from(&self, from: Offset) -> Result<u64, ReadError> {
+        self.load().await?;
+        let state = self.core.state.borrow();
+        let closed = state.closed.range(segment_of(&state, from)..);
+        Ok(closed.map(|(_, length)| length).sum::<u64>() + state.written_at.position)
+    }
+}
+
+fn of_tail(state: &LogState, from: Offset) -> VerifiedPiece {
+    let mut piece = VerifiedPiece::empty(from, state.offsets.end().max(from));
+    for batch in state.tail.from(from) {
+        if piece.batches.len() == PIECE_BATCHES_MAX {
+            piece.next = batch.first;
+            break;
+        }
+        let header = BatchHeader::read(&batch.bytes).expect("the tail has validated batches");
+        if header.record_count() > 0 {
+            piece.batches.push(BatchSummary {
+                first: batch.first,
+                next: batch.next,
+                epoch: batch.epoch,
+                crc: header.original_crc(),
+            });
+        }
+    }
+    piece
+}

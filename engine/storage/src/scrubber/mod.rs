@@ -1,0 +1,11 @@
+//! The scrubber, which reads every segment of a store once per period.
+//!
+//! Followers never read their logs, and consumers rarely read old records. Without the scrubber,
+//! damage would go unnoticed until the other copies have failed too.
+
+mod pace;
+mod pass;
+mod progress;
+
+pub use pace::ScrubberOptions;
+pub use pass::run_scrubber;

@@ -1,0 +1,200 @@
+//! Runs the scrubber's passes over the logs of a store, in the order of their incarnations.
+
+use std::time::Duration;
+
+use types::{Incarnation, Monotonic, Offset, TimestampMs};
+
+use super::pace::{ScrubberOptions, Step};
+use super::progress::Progress;
+use crate::error::ReadError;
+use crate::log::Log;
+use crate::metrics::ScrubberMetrics;
+use crate::mutants::{self, Mutant};
+use crate::store::ShardStore;
+
+/// A restart repeats about this much of a pass.
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+
+const BEGINNING: (Incarnation, Offset) = (Incarnation(0), Offset::ZERO);
+
+/// Checks all logs of a store once per period, until the store goes offline. Damage becomes the
+/// fault of its log ([`Log::fault`]).
+pub async fn run_scrubber(store: ShardStore, options: ScrubberOptions) {
+    if store.offline().is_none() {
+        let scrubbing = async { Scrubber::resume(&store, options).await.run().await };
+        runtime::race(store.shared().until_offline(), Box::pin(scrubbing)).await;
+    }
+}
+
+struct Scrubber<'a> {
+    store: &'a ShardStore,
+    options: ScrubberOptions,
+    progress: Progress,
+    saved_at: Monotonic,
+    /// The number of bytes that the pass has yet to read.
+    remaining: u64,
+}
+
+/// The part of a log that a pass checks. Later records are left to the next pass, because a log may
+/// grow faster than the scrubber reads.
+struct Part {
+    log: Incarnation,
+    from: Offset,
+    until: Offset,
+    size: u64,
+}
+
+impl<'a> Scrubber<'a> {
+    async fn resume(store: &'a ShardStore, options: ScrubberOptions) -> Self {
+        let shared = store.shared();
+        let saved = Progress::read(&shared.layout.journal(shared.shard)).await;
+        let now = runtime::wall_clock();
+        // A start in the future comes from a wrong clock, and must not postpone the next pass.
+        let saved = saved.filter(|it| it.shards == options.shards && it.started <= now);
+        Self {
+            store,
+            options,
+            progress: saved.unwrap_or(Progress {
+                shards: options.shards,
+                started: now,
+                completed: None,
+                next: Some(BEGINNING),
+            }),
+            saved_at: runtime::now(),
+            remaining: 0,
+        }
+    }
+
+    async fn run(mut self) {
+        self.publish();
+        runtime::sleep(self.options.start_delay()).await;
+        loop {
+            if let Some(next) = self.progress.next {
+                for part in self.plan(next).await {
+                    self.check(part).await;
+                }
+                self.progress.next = None;
+                self.progress.completed = Some(runtime::wall_clock());
+                self.save().await;
+                self.count(|metrics| metrics.passes += 1);
+                self.publish();
+            }
+            runtime::sleep(self.options.period.saturating_sub(self.age())).await;
+            self.progress.started = runtime::wall_clock();
+            self.progress.next = Some(BEGINNING);
+            self.publish();
+        }
+    }
+
+    /// Lists what is on disk from a log and an offset on.
+    async fn plan(&mut self, (first, offset): (Incarnation, Offset)) -> Vec<Part> {
+        let mut parts = Vec::new();
+        for log in self.store.logs() {
+            let incarnation = log.id().incarnation;
+            let from = if mutants::is_on(Mutant::ScrubberSkipsClosedSegments) {
+                log.core.state.borrow().written_at.segment
+            } else if incarnation == first {
+                offset
+            } else {
+                Offset::ZERO
+            };
+            let until = log.positions().written;
+            if incarnation >= first && from < until {
+                let began = runtime::now();
+                // The check of the log reports the error.
+                let size = log.size_on_disk_from(from).await.unwrap_or(0);
+                self.remaining += size;
+                parts.push(Part {
+                    log: incarnation,
+                    from,
+                    until,
+                    size,
+                });
+                self.rest(began, 0).await;
+            }
+            runtime::yield_if_due().await;
+        }
+        parts
+    }
+
+    async fn check(&mut self, part: Part) {
+        let of_later_parts = self.remaining - part.size;
+        let mut from = part.from;
+        while from < part.until
+            && let Some(log) = self.store.log(part.log)
+        {
+            let began = runtime::now();
+            let Some((next, size)) = self.check_piece(&log, from).await else {
+                break;
+            };
+            from = next;
+            self.remaining = self.remaining.saturating_sub(size).max(of_later_parts);
+            self.progress.next = Some((part.log, from));
+            if began.since(self.saved_at) >= SAVE_INTERVAL {
+                self.save().await;
+            }
+            self.rest(began, size).await;
+        }
+        self.remaining = of_later_parts;
+    }
+
+    /// Returns the offset at which to continue and the bytes read, or `None` if the log has no more.
+    async fn check_piece(&self, log: &Log, from: Offset) -> Option<(Offset, u64)> {
+        match log.verify(from).await {
+            Ok(piece) => {
+                self.count(|metrics| {
+                    metrics.read_bytes += piece.size;
+                    metrics.errors += u64::from(piece.damage.is_some());
+                });
+                (piece.next > from).then_some((piece.next, piece.size))
+            }
+            Err(ReadError::Offline(_)) => None,
+            Err(_) => {
+                self.count(|metrics| metrics.errors += 1);
+                None
+            }
+        }
+    }
+
+    async fn rest(&self, began: Monotonic, size: u64) {
+        self.publish();
+        let step = Step {
+            size,
+            took: runtime::now().since(began),
+            remaining: self.remaining,
+            age: self.age(),
+        };
+        runtime::sleep(self.options.rest(step)).await;
+    }
+
+    /// Returns the time since the start of the latest pass.
+    fn age(&self) -> Duration {
+        let TimestampMs(now) = runtime::wall_clock();
+        let ms = now.saturating_sub(self.progress.started.0);
+        Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+    }
+
+    async fn save(&mut self) {
+        let shared = self.store.shared();
+        let directory = shared.layout.journal(shared.shard);
+        // An error only makes a restart repeat more. The journal notices a disk that has failed.
+        if let Err(error) = self.progress.write(&directory).await {
+            tracing::debug!(%error, "cannot save the progress of the scrubber");
+        }
+        self.saved_at = runtime::now();
+    }
+
+    fn publish(&self) {
+        let due = self.options.due(self.progress.started);
+        self.count(|metrics| {
+            metrics.remaining_bytes = self.remaining;
+            metrics.completed_at = self.progress.completed;
+            metrics.due_at = self.progress.next.map(|_| due);
+        });
+    }
+
+    fn count(&self, change: impl FnOnce(&mut ScrubberMetrics)) {
+        let shared = self.store.shared();
+        shared.count(|counters| change(&mut counters.scrubber));
+    }
+}
