@@ -140,6 +140,11 @@ fn producer_rules() -> Vec<Rule> {
     vec![
         rule(
             0,
+            &[(CLUSTER, ALTER), (TOPIC, READ)],
+            msg!(verify_replica::Request { topic: topic() }),
+        ),
+        rule(
+            0,
             &[(TOPIC, READ)],
             m::describe_producers::Request {
                 topics: vec![m::describe_producers::Topic {

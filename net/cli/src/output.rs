@@ -124,6 +124,7 @@ pub(crate) fn counted(count: impl fmt::Display, noun: &str) -> String {
     match (count.to_string(), noun.strip_suffix('y')) {
         (count, _) if count == "1" => format!("1 {noun}"),
         (count, Some(stem)) => format!("{count} {stem}ies"),
+        (count, None) if noun.ends_with("ch") => format!("{count} {noun}es"),
         (count, None) => format!("{count} {noun}s"),
     }
 }

@@ -194,6 +194,7 @@ apis! {
     AlterShareGroupOffsets = 91, 0 - 0, flexible 0, Control;
     DeleteShareGroupOffsets = 92, 0 - 0, flexible 0, Control;
     MirrorAppend = 20000, 0 - 0, flexible 0, Data;
+    VerifyReplica = 20001, 0 - 0, flexible 0, Control;
 }
 
 impl ApiKey {

@@ -101,6 +101,7 @@ schemas! {
     RemoveRaftVoter = remove_raft_voter,
     DescribeTopicPartitions = describe_topic_partitions,
     MirrorAppend = mirror_append,
+    VerifyReplica = verify_replica,
 }
 
 /// An API key and version.

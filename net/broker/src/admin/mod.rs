@@ -1,4 +1,4 @@
-//! Admin APIs: topics, configs, reassignments, log directories and quotas.
+//! Admin APIs: topics, configs, reassignments, log directories, quotas and the check of a replica.
 
 pub(crate) mod auto_create;
 mod configs;
@@ -6,6 +6,7 @@ mod log_dirs;
 mod quotas;
 mod reassignments;
 mod topics;
+mod verify;
 
 pub(crate) use configs::{
     alter_configs, describe_configs, incremental_alter_configs, list_config_resources,
@@ -16,3 +17,4 @@ pub(crate) use reassignments::{
     alter_partition_reassignments, elect_leaders, list_partition_reassignments,
 };
 pub(crate) use topics::{create_partitions, create_topics, delete_topics};
+pub(crate) use verify::verify_replica;

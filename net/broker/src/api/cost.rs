@@ -63,6 +63,7 @@ fn described_size(shard: &Shard, request: &Request) -> usize {
         | ApiKey::ListPartitionReassignments
         | ApiKey::OffsetFetch
         | ApiKey::ShareGroupDescribe
+        | ApiKey::VerifyReplica
         | ApiKey::DescribeShareGroupOffsets => STATE_SIZE,
         _ => 0,
     }

@@ -203,6 +203,7 @@ async fn execute(
         ApiKey::AlterClientQuotas => admin::alter_client_quotas(context, controller, request).await,
         ApiKey::DescribeLogDirs => admin::describe_log_dirs(context, request).await,
         ApiKey::AlterReplicaLogDirs => admin::alter_replica_log_dirs(context, request).await,
+        ApiKey::VerifyReplica => admin::verify_replica(context, request).await,
         ApiKey::ElectLeaders => admin::elect_leaders(context, controller, request).await,
         ApiKey::AlterPartitionReassignments => {
             admin::alter_partition_reassignments(context, controller, request).await

@@ -261,26 +261,27 @@ impl Health {
         Ok(())
     }
 
-    /// Returns the fault of each faulty partition, preferring the leader's fault to a follower's.
+    /// Returns the faults of each faulty partition's replicas, with the leader's first.
     fn faults(
         &self,
         cluster: &mut Cluster,
         partitions: &[PartitionKey],
     ) -> BTreeMap<PartitionKey, String> {
-        let mut faults = BTreeMap::new();
+        let mut faults = BTreeMap::<PartitionKey, Vec<String>>::new();
         for &node in &self.responding {
             let found = Admin::new(cluster).replica_faults(node, partitions);
             for (key, reason) in found.unwrap_or_default() {
                 let leader = cluster.metadata().leader(&key.0, key.1);
-                if leader.is_none_or(|leader| leader == node) {
-                    faults.insert(key, reason);
+                let reasons = faults.entry(key).or_default();
+                if leader.map_or(reasons.is_empty(), |leader| leader == node) {
+                    reasons.insert(0, reason);
                 } else {
-                    let reason = format!("the replica on broker {node}: {reason}");
-                    faults.entry(key).or_insert(reason);
+                    reasons.push(format!("the replica on broker {node}: {reason}"));
                 }
             }
         }
-        faults
+        let joined = faults.into_iter().map(|(key, all)| (key, all.join("; ")));
+        joined.collect_map()
     }
 
     /// Checks that the offsets topic has the configured replication factor, as far as there are

@@ -14,6 +14,7 @@ use types::{CollectMap, ErrorCode, NodeId};
 use super::description::{describe, format_size, known_id, size};
 use super::recovery::recover;
 use super::trim::{Trim, trim};
+use super::verify::verify;
 use crate::args::{Common, OutputFormat, Setting};
 use crate::config::{changes, format_changes, to_json, unknown_key};
 use crate::connect::{connect, find_topic, topic_error};
@@ -64,6 +65,7 @@ pub(crate) fn run(command: &Topic) -> Result<(), Failure> {
                 reassign(&mut cluster, name, target, !no_wait)?
             }
         }
+        TopicAction::Verify { name } => return verify(&mut cluster, name, command.common.output),
         TopicAction::Recover { name, .. } => recover(&mut cluster, name)?,
         TopicAction::Trim(args) => trim(&mut cluster, args)?,
         TopicAction::Delete { names, if_exists } => {
@@ -355,6 +357,12 @@ pub(crate) enum TopicAction {
         /// Start the reassignments without waiting for them to finish
         #[arg(long)]
         no_wait: bool,
+    },
+    /// Check every replica of a topic on its disk and compare the replicas; exit with 1 if there
+    /// are problems
+    Verify {
+        /// The topic name
+        name: String,
     },
     /// Run an unclean leader election for leaderless partitions, which may lose committed records,
     /// and skip records that are damaged or missing on all replicas

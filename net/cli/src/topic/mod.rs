@@ -1,9 +1,11 @@
-//! `riverrun topic`: create, list, describe, alter, reassign, recover, trim and delete.
+//! `riverrun topic`: create, list, describe, alter, reassign, verify, recover, trim and delete.
 
 mod command;
+mod comparison;
 mod description;
 mod recovery;
 mod trim;
+mod verify;
 
 pub(crate) use command::{Topic, run};
 pub(crate) use description::describe_within;

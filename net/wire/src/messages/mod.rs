@@ -78,4 +78,5 @@ pub mod topic;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
 pub mod update_features;
+pub mod verify_replica;
 pub mod write_txn_markers;

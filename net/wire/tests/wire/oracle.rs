@@ -111,7 +111,7 @@ fn oracle_of(message: &Served) -> Oracle {
         ApiKey::DeleteShareGroupOffsets => pair::<theirs::DeleteShareGroupOffsetsRequest>(),
         ApiKey::ListConfigResources => pair::<theirs::ListConfigResourcesRequest>(),
         ApiKey::DescribeTopicPartitions => pair::<theirs::DescribeTopicPartitionsRequest>(),
-        ApiKey::MirrorAppend => unreachable!("not an API of Kafka"),
+        ApiKey::MirrorAppend | ApiKey::VerifyReplica => unreachable!("not an API of Kafka"),
     };
     if message.name.ends_with("Request") {
         request

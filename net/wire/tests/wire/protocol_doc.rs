@@ -36,12 +36,13 @@ const NOTES: &str = "
 
 ## Extensions
 
-`riverrun mirror` uses one API and two tagged fields that Kafka does not have. ApiVersions does not
-list the API. `net/wire/src/messages` defines them all.
+The command line uses APIs and tagged fields that Kafka does not have. ApiVersions does not
+list these APIs. `net/wire/src/messages` defines them all.
 
 | extension | meaning |
 |---|---|
 | MirrorAppend, key 20000 | stores another cluster's batches in a mirror, if its log ends at a given offset, and raises its log start |
+| VerifyReplica, key 20001 | checks about 1 MiB of a leader's or follower's log on its disk, and returns the offsets, epoch and CRC of each batch |
 | tag 20000 of OffsetCommit and CreatePartitions | if true, topics that are not mirrors fail with `POLICY_VIOLATION` |
 
 ## Invalid requests

@@ -268,6 +268,7 @@ export function incidents({ live, problems, nodes, groups, broker, session }) {
   const damage = [...reported.map((it) => it.message), ...live.faults.filter((it) => !isReported(it))];
   if (damage.length > 0) {
     const isRemote = damage.every((it) => OBJECT_FAULT.test(it));
+    const topic = isRemote ? undefined : reported.find((it) => it.topic)?.topic;
     found.push({
       id: "storage",
       title: "Stored records cannot be read or written",
@@ -275,6 +276,7 @@ export function incidents({ live, problems, nodes, groups, broker, session }) {
       steps: [
         [`List the affected ${isRemote ? "objects" : "files"}`, run("cluster health")],
         ...(isRemote ? [] : [["Look for disk errors on that node", "dmesg --level err,warn"]]),
+        ...(topic ? [["Check and compare all replicas", run(`topic verify ${topic}`)]] : []),
       ],
     });
   }

@@ -1,0 +1,84 @@
+//! VerifyReplica (20001): checks a piece of a local replica for `riverrun topic verify`.
+
+use runtime::Queue;
+use server::Request;
+use storage::BatchSummary;
+use types::{ErrorCode, Offset, TopicPartition};
+use wire::messages::verify_replica::{self as message, Batch, REWRITTEN, Response};
+
+use crate::api::{
+    HandlerResult, RequestContext, decode, error_text, find_partition, on, op, outcome,
+    partition_error_code, respond,
+};
+use crate::partition::{Partition, PartitionError};
+
+/// Handles VerifyReplica.
+pub(crate) async fn verify_replica(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let verified = on_owner(context, decode(request)?).await;
+    let response = verified.unwrap_or_else(|code| Response {
+        error_code: code.code(),
+        ..Default::default()
+    });
+    respond(&response, request.version, outcome([response.error_code]))
+}
+
+async fn on_owner(
+    context: &RequestContext<'_>,
+    body: message::Request,
+) -> Result<Response, ErrorCode> {
+    let id = authorize(context, &body)?;
+    let from = Offset::new(body.offset).ok_or(ErrorCode::OffsetOutOfRange)?;
+    let shard = context.shard;
+    let owner = shard.router.owner(id);
+    let pending = shard.run_on(owner, Queue::Background, move |shard| async move {
+        let partition = shard.partition(id)?;
+        Some(verify(&partition, from).await)
+    });
+    let response = pending.await.await.ok().flatten();
+    response.ok_or(ErrorCode::NotLeaderOrFollower)
+}
+
+fn authorize(
+    context: &RequestContext<'_>,
+    body: &message::Request,
+) -> Result<TopicPartition, ErrorCode> {
+    // No byte quota covers these disk reads, so they are for operators only.
+    context.authorize(op::Alter, on::Cluster)?;
+    let image = context.shard.image();
+    // A checksum reveals a record that can be guessed.
+    let topic = context.topic_named(op::Read, &image, &body.topic)?;
+    Ok(find_partition(&topic, body.partition_index)?.0)
+}
+
+async fn verify(partition: &Partition, from: Offset) -> Response {
+    let log = partition.log();
+    match log.verify(from).await {
+        Ok(piece) => Response {
+            error_message: piece.damage.as_ref().map(|(_, error)| error_text(error)),
+            high_watermark: log.positions().high_watermark.get(),
+            is_compacted: log.config().compaction.is_some(),
+            first_offset: piece.first.get(),
+            intact_end_offset: piece.damage.map_or(piece.next, |(first, _)| first).get(),
+            next_offset: piece.next.get(),
+            batches: piece.batches.iter().map(to_wire).collect(),
+            ..Default::default()
+        },
+        Err(error) => Response {
+            error_message: partition.fault(),
+            error_code: partition_error_code(&PartitionError::Read(error)).code(),
+            ..Default::default()
+        },
+    }
+}
+
+fn to_wire(batch: &BatchSummary) -> Batch {
+    Batch {
+        base_offset: batch.first.get(),
+        end_offset: batch.next.get(),
+        leader_epoch: batch.epoch.get(),
+        crc: batch.crc.map_or(REWRITTEN, i64::from),
+    }
+}
