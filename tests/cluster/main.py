@@ -17,6 +17,7 @@ from pathlib import Path
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 
+import damage
 import operations
 import replicas
 from cluster import Cluster, Unavailable
@@ -43,12 +44,13 @@ TIERED = ("remote.storage.enable=true", "segment.ms=1000", "local.retention.ms=1
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/cluster/run", description="Faults in a cluster of three nodes.")
-    parser.add_argument("--faults", type=int, help="number of faults (30; none with --operations)")
+    parser.add_argument("--faults", type=int, help="number of faults (30; none with --operations or --damage)")
     parser.add_argument("--operations", type=int, default=0, help="number of operator actions, with a fourth node (0)")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="seed of the schedule (random)")
     parser.add_argument("--seconds", type=float, default=5, help="maximum duration of a fault (5)")
     parser.add_argument("--only", help=f"kinds, separated by commas: {', '.join(KINDS | OPERATIONS)}")
     parser.add_argument("--roll-from", type=Path, help="instead of faults, upgrade from this binary and back")
+    parser.add_argument("--damage", action="store_true", help="flip 100 bits and make 10 ranges unreadable on disks")
     parser.add_argument("--controllers", type=int, choices=(0, 1, 3), default=0, help="dedicated controllers (0)")
     parser.add_argument("--cores", type=int, default=1, help="shards of each node (1)")
     parser.add_argument("--in-flight", type=int, default=5, help="maximum in-flight requests per producer (5)")
@@ -57,11 +59,13 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--keep", type=Path, help="directory for the nodes' logs and data")
     options = parser.parse_args()
     if options.faults is None:
-        options.faults = 0 if options.operations else 30
+        options.faults = 0 if options.operations or options.damage else 30
     if sum(map(bool, (options.operations, options.roll_from, options.controllers))) > 1:
         parser.error("--operations, --roll-from and --controllers exclude each other")
     if options.tiered and options.roll_from:
         parser.error("--tiered and --roll-from exclude each other")
+    if options.damage and (options.loopback or options.tiered or options.roll_from or options.operations):
+        parser.error("--damage excludes --loopback, --tiered, --roll-from and --operations")
     if unknown := set((options.only or "").split(",")) - {"", *KINDS, *OPERATIONS}:
         parser.error(f"--only: unknown kinds: {', '.join(sorted(unknown))}")
     return options
@@ -250,7 +254,7 @@ def run(options: argparse.Namespace, scratch: Path) -> bool:
         names = [name for name in names if name in options.only.split(",")]
         actions = [name for name in actions if name in options.only.split(",")]
     faults = roll() if options.roll_from else draw(options.seed, options.faults, names, options.seconds, controllers)
-    may_stall = any(fault.kind in STALLING for fault in faults)
+    may_stall = options.damage or any(fault.kind in STALLING for fault in faults)
     machine = Loopback(scratch, nodes) if options.loopback else Hosts(scratch, nodes, may_stall)
     steps: list[Fault | Operation] = [*faults, *operations.draw(options.seed, options.operations, actions)]
     if faults and options.operations:
@@ -269,11 +273,15 @@ def run(options: argparse.Namespace, scratch: Path) -> bool:
             "remote.log.manager.task.interval.ms": 500,
             "log.retention.check.interval.ms": 500,
         }
+    if options.damage:
+        test.cluster.common |= damage.SETTINGS
     if any(fault.kind == "slow-clients" for fault in faults):
         for settings in test.cluster.settings.values():
             settings["request.memory.max.bytes"] = REQUEST_MEMORY
     try:
         test.begin()
+        if options.damage:
+            damage.Damage(test.cluster, replicas.topic_id(test.admin, TOPIC), options.seed).run(test.traffic)
         if "cut" in names and faults and not options.roll_from:
             test.long_cut()
         for number, step in enumerate(steps, 1):

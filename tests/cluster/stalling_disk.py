@@ -1,4 +1,4 @@
-"""A disk image that can hang or sync slowly. A process serves it through FUSE, as the backing file of a loop device.
+"""A disk image that can hang, sync slowly or fail reads. A process serves it through FUSE to a loop device.
 
 A frozen file system would need no process, but would stay frozen if the test were killed. FUSE fails every request
 once its server is gone.
@@ -24,6 +24,7 @@ TRANSFER = struct.Struct("=8xQI20x")
 BIG_WRITES, MAX_PAGES, DIRECT_IO = 1 << 5, 1 << 22, 1
 TRANSFER_PAGES = 256
 TRANSFER_BYTES = TRANSFER_PAGES * 4096
+BLOCK_BYTES = 4096
 
 
 class Opcode(enum.IntEnum):
@@ -43,6 +44,7 @@ class StallingDisk:
     """Makes `image` available at `path`."""
 
     def __init__(self, image: Path, path: Path) -> None:
+        self.image = image
         path.touch()
         self.server = subprocess.Popen(
             [sys.executable, "-B", __file__, image, path], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -51,8 +53,15 @@ class StallingDisk:
 
     def set_sync_time(self, seconds: float) -> None:
         """Delays each sync. With infinity, reads and writes hang too, until the next call."""
+        self._send(f"sync {seconds}")
+
+    def make_unreadable(self, block: int) -> None:
+        """Makes reads of a block fail with EIO until it is written again."""
+        self._send(f"unreadable {block}")
+
+    def _send(self, line: str) -> None:
         assert self.server.stdin and self.server.stdout
-        print(seconds, file=self.server.stdin, flush=True)
+        print(line, file=self.server.stdin, flush=True)
         if not self.server.stdout.readline():
             raise OSError("the FUSE server of a disk has exited")
 
@@ -64,13 +73,15 @@ class Server:
     def __init__(self, image: str, path: str) -> None:
         self.image, self.kernel = os.open(image, os.O_RDWR), os.open("/dev/fuse", os.O_RDWR)
         self.sync_time, self.changed = 0.0, threading.Condition()
+        self.unreadable: set[int] = set()
         options = f"fd={self.kernel},rootmode=100000,user_id=0,group_id=0"
         libc = ctypes.CDLL(None, use_errno=True)
         if libc.mount(image.encode(), path.encode(), b"fuse", 0, options.encode()):
             raise OSError(ctypes.get_errno(), f"cannot mount {path}")
         size = os.fstat(self.image).st_size
         flags = BIG_WRITES | MAX_PAGES
-        self.handlers: dict[int, Callable[[bytes], bytes]] = {
+        # A handler returns the body of its reply, or an error number.
+        self.handlers: dict[int, Callable[[bytes], bytes | int]] = {
             Opcode.INIT: lambda _: INIT_REPLY.pack(7, 28, 0, flags, 0, 0, TRANSFER_BYTES, 0, TRANSFER_PAGES),
             Opcode.GETATTR: lambda _: ATTRIBUTES.pack(1 << 30, 1, size, 0o100600, 1),
             Opcode.OPEN: lambda _: struct.pack("=QI4x", 0, DIRECT_IO),
@@ -84,14 +95,17 @@ class Server:
         with self.changed:
             self.changed.wait_for(lambda: self.sync_time < float("inf"))
 
-    def read(self, arguments: bytes) -> bytes:
+    def read(self, arguments: bytes) -> bytes | int:
         self.wait_while_hung()
         position, size = TRANSFER.unpack_from(arguments)
+        if not self.unreadable.isdisjoint(blocks(position, size)):
+            return errno.EIO
         return os.pread(self.image, size, position)
 
     def write(self, arguments: bytes) -> bytes:
         self.wait_while_hung()
-        position, _ = TRANSFER.unpack_from(arguments)
+        position, size = TRANSFER.unpack_from(arguments)
+        self.unreadable.difference_update(blocks(position, size))
         return struct.pack("=I4x", os.pwrite(self.image, arguments[TRANSFER.size :], position))
 
     def sync(self, _: bytes) -> bytes:
@@ -109,10 +123,9 @@ class Server:
                 if opcode in (Opcode.FORGET, Opcode.INTERRUPT, Opcode.BATCH_FORGET):
                     continue
                 handler = self.handlers.get(opcode)
-                body = handler(request[REQUEST.size :]) if handler else b""
-                os.write(
-                    self.kernel, REPLY.pack(REPLY.size + len(body), 0 if handler else -errno.ENOSYS, number) + body
-                )
+                result = handler(request[REQUEST.size :]) if handler else errno.ENOSYS
+                code, body = (result, b"") if isinstance(result, int) else (0, result)
+                os.write(self.kernel, REPLY.pack(REPLY.size + len(body), -code, number) + body)
             except OSError as error:
                 # This means that the request was interrupted. Any other error means that the file is unmounted.
                 if error.errno != errno.ENOENT:
@@ -121,10 +134,18 @@ class Server:
     def run(self) -> None:
         threading.Thread(target=self.serve, daemon=True).start()
         for line in sys.stdin:
-            with self.changed:
-                self.sync_time = float(line)
-                self.changed.notify_all()
+            kind, value = line.split()
+            if kind == "unreadable":
+                self.unreadable.add(int(value))
+            else:
+                with self.changed:
+                    self.sync_time = float(value)
+                    self.changed.notify_all()
             print(flush=True)
+
+
+def blocks(position: int, size: int) -> range:
+    return range(position // BLOCK_BYTES, (position + size - 1) // BLOCK_BYTES + 1)
 
 
 if __name__ == "__main__":

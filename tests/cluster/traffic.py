@@ -20,6 +20,8 @@ PRODUCERS = 3
 RECORDS_PER_SECOND = 30
 # The sizes of normal values and of every tenth value, chosen so that segments fill within seconds.
 VALUE_BYTES, VALUE_BYTES_LARGE = 500, 40_000
+# Stands for a value that no producer sends, so that the check of the history reports it.
+CORRUPT = Record(-1, -1, -1)
 # The number of offsets by which the second reader rewinds.
 REWIND_OFFSETS = 1000
 # Enough groups that most nodes coordinate one.
@@ -246,7 +248,12 @@ def value(record: Record) -> bytes:
 
 def parsed(message: Message) -> tuple[Position, Record]:
     partition, offset = message.partition(), message.offset()
-    record = Record(*map(int, (message.value() or b"").split()[:3]))
+    record = CORRUPT
+    with suppress(TypeError, ValueError):
+        claimed = Record(*map(int, (message.value() or b"").split()[:3]))
+        # The readers check no CRC, which is librdkafka's default.
+        if message.value() == value(claimed):
+            record = claimed
     # Rejected records and duplicates have no offset.
     return Position(record.partition if partition is None else partition, -1 if offset is None else offset), record
 
