@@ -3,13 +3,14 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use super::context::Context;
 use super::disk::DiskImage;
 use super::executor::HostId;
-use super::faults::DiskPlan;
+use super::faults::{DiskPlan, Operation};
 use super::world::Host;
 use crate::contract::{IoBackend, Signal, Stalls};
 use crate::descriptors::Shortages;
@@ -60,10 +61,15 @@ impl NodeHandle {
     /// Keeps every operation below a directory from completing, including those in flight. Other
     /// directories are unaffected, and `/` hangs the whole disk. The hang outlasts a crash.
     pub fn hang_directory(&self, directory: &Path) {
-        self.host.disk.hang(directory);
+        self.host.disk.hang(directory, None);
     }
 
-    /// Undoes [`NodeHandle::hang_directory`].
+    /// Like [`NodeHandle::hang_directory`], but only for reads.
+    pub fn hang_reads(&self, directory: &Path) {
+        self.host.disk.hang(directory, Some(Operation::Read));
+    }
+
+    /// Undoes [`NodeHandle::hang_directory`] and [`NodeHandle::hang_reads`].
     pub fn resume_directory(&self, directory: &Path) {
         self.host.disk.resume(directory);
     }
@@ -98,11 +104,45 @@ impl NodeHandle {
         self.host.disk.files()
     }
 
-    /// Durably inverts one byte of a file. The node may be running.
+    /// Returns the bytes of a file, even those in unreadable sectors.
+    ///
+    /// Panics if the file does not exist.
+    pub fn content(&self, path: &Path) -> Vec<u8> {
+        (self.host.disk).with_content(path, |it| it.read(0, usize::MAX))
+    }
+
+    /// Like [`NodeHandle::flip_bits`], for all bits of the byte.
+    pub fn corrupt(&self, path: &Path, position: u64) {
+        self.flip_bits(path, position, u8::MAX);
+    }
+
+    /// Flips the bits of `mask` in one byte of a file, until that byte is written again. The node
+    /// may be running.
     ///
     /// Panics if the file has no such byte.
-    pub fn corrupt(&self, path: &Path, position: u64) {
-        self.host.disk.corrupt(path, position);
+    pub fn flip_bits(&self, path: &Path, position: u64, mask: u8) {
+        self.host.disk.with_content(path, |content| {
+            assert!(position < content.size(), "the file has no such byte");
+            content.defects.flip(position, mask);
+        });
+    }
+
+    /// Makes reads of the sectors that overlap a range fail with `EIO`, each until it is written
+    /// again. The node may be running.
+    ///
+    /// Panics if the range begins beyond the file.
+    pub fn make_unreadable(&self, path: &Path, range: Range<u64>) {
+        self.host.disk.with_content(path, |content| {
+            let end = range.end.min(content.size());
+            assert!(range.start < end, "the file has no such byte");
+            content.defects.make_unreadable(range.start..end);
+        });
+    }
+
+    /// Returns the files that still have a flipped bit or an unreadable sector, each with the first
+    /// such position.
+    pub fn damaged_files(&self) -> Vec<(PathBuf, u64)> {
+        self.host.disk.defects()
     }
 
     /// Sends the node a signal, which [`crate::next_signal`] returns.

@@ -259,6 +259,54 @@ fn a_hung_directory_holds_only_its_own_operations_until_it_resumes() {
 }
 
 #[test]
+fn hung_reads_do_not_hold_writes() {
+    on_nodes(|file| async move {
+        this_node().hang_reads(Path::new("/"));
+        file.write_at_synced(filled(1), 0).await.unwrap();
+        let mut read = Box::pin(file.read_at(0, 4096));
+        let waited = runtime::timeout(Duration::from_hours(1), &mut read).await;
+        assert!(waited.is_err());
+        this_node().resume_directory(Path::new("/"));
+        assert_eq!(read.await.unwrap()[..], [1; 4096]);
+    });
+}
+
+#[test]
+fn a_flipped_bit_is_read_until_it_is_written_again() {
+    on_nodes(|file| async move {
+        let path = Path::new("/f");
+        file.write_at(filled(1), 0).await.unwrap();
+        this_node().flip_bits(path, 7, 4);
+        file.write_at_synced(filled(1), 4096).await.unwrap();
+        assert_eq!(file.read_at(6, 3).await.unwrap()[..], [1, 5, 1]);
+        assert_eq!(this_node().damaged_files(), [(path.to_owned(), 7)]);
+        file.write_at(filled(1), 0).await.unwrap();
+        assert_eq!(this_node().content(path), [1; 8192]);
+        assert!(this_node().damaged_files().is_empty());
+    });
+}
+
+#[test]
+fn an_unreadable_sector_fails_until_it_is_written_or_truncated() {
+    on_nodes(|file| async move {
+        let path = Path::new("/f");
+        file.allocate(0, 8192).await.unwrap();
+        this_node().make_unreadable(path, 4095..4097);
+        for position in [3584, 4607] {
+            let error = file.read_at(position, 1).await.unwrap_err();
+            assert_eq!(error.raw_os_error(), Some(EIO));
+        }
+        file.read_at(0, 3584).await.unwrap();
+        file.read_at(4608, 3584).await.unwrap();
+        file.write_at(filled(1), 0).await.unwrap();
+        assert_eq!(this_node().damaged_files(), [(path.to_owned(), 4096)]);
+        file.set_len(4096).await.unwrap();
+        file.set_len(8192).await.unwrap();
+        file.read_at(0, 8192).await.unwrap();
+    });
+}
+
+#[test]
 fn a_paused_shard_does_not_stop_the_others() {
     let simulation = Simulation::new(1);
     let turns = std::rc::Rc::new([0, 0].map(std::cell::Cell::new));

@@ -17,6 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::rng::Rng;
+use super::defects::Defects;
 
 #[cfg(test)]
 mod tests;
@@ -119,6 +120,7 @@ pub(crate) struct Content {
     sizes: Vec<(u64, u64)>,
     in_flight: BTreeMap<u64, InFlightWrite>,
     stamp: u64,
+    pub(crate) defects: Defects,
 }
 
 impl Default for Content {
@@ -129,6 +131,7 @@ impl Default for Content {
             sizes: vec![(0, 0)],
             in_flight: BTreeMap::new(),
             stamp: 0,
+            defects: Defects::default(),
         }
     }
 }
@@ -190,6 +193,7 @@ impl Content {
             }
             done += count;
         }
+        self.defects.apply(position, &mut bytes);
         bytes
     }
 
@@ -206,6 +210,7 @@ impl Content {
         if len >= self.size() {
             return self.extend(len);
         }
+        self.defects.clear(len..u64::MAX);
         let stamp = self.next_stamp();
         self.sizes.push((stamp, len));
         let kept =
@@ -305,6 +310,7 @@ impl Content {
             done += count;
         }
         let end = position + u64::try_from(bytes.len()).expect("a write's size fits in u64");
+        self.defects.clear(position..end);
         if end > self.size() {
             let stamp = if stamp == LOST {
                 self.next_stamp()
@@ -367,6 +373,7 @@ impl Content {
     }
 
     fn drop_beyond(&mut self, size: u64) {
+        self.defects.clear(size..u64::MAX);
         let kept =
             usize::try_from(size % PAGE_SIZE).expect("a position within a page fits in usize");
         self.pages.split_off(&size.div_ceil(PAGE_SIZE));

@@ -30,6 +30,7 @@ use crate::sim::world::World;
 pub(super) struct Submitted {
     pub(super) world: Rc<World>,
     pub(super) disk: Rc<Disk>,
+    operation: Operation,
     path: PathBuf,
     generation: u64,
     delay: Duration,
@@ -46,6 +47,7 @@ impl Submitted {
         let nanoseconds = u64::try_from(delay.as_nanos()).expect("delays are short");
         executor.record(nanoseconds);
         Self {
+            operation,
             path: path.to_owned(),
             generation: disk.generation(),
             world,
@@ -77,7 +79,7 @@ impl Submitted {
             };
             let _abandoned = sender.send(result).err();
         });
-        let due = move || disk.complete_unless_hung(self.path, complete);
+        let due = move || disk.complete_unless_hung(self.operation, self.path, complete);
         world
             .executor
             .schedule(self.delay, Event::Run(Box::new(due)));
@@ -384,9 +386,14 @@ async fn read(
     len: usize,
 ) -> io::Result<Bytes> {
     let handle = Arc::clone(handle);
-    let work = move |_: &World, _: &Disk, failure: Option<Failure>| match failure {
-        Some(_) => Err(Failure::Io.into()),
-        None => Ok(Bytes::from(handle.inode.lock().content.read(position, len))),
+    let work = move |_: &World, _: &Disk, failure: Option<Failure>| {
+        let state = handle.inode.lock();
+        let bytes = state.content.read(position, len);
+        let range = position..position + ByteCount::of(&bytes).0;
+        if failure.is_some() || !state.content.defects.is_readable(range) {
+            return Err(Failure::Io.into());
+        }
+        Ok(Bytes::from(bytes))
     };
     submitted.complete(work).await
 }

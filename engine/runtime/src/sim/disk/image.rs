@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use types::ByteCount;
 
+use super::content::Content;
 use super::inode::Inode;
 use super::namespace::{Namespace, NodeId};
 use super::volume::Disk;
@@ -67,7 +68,7 @@ impl Disk {
         for (path, bytes) in &image.files {
             let inode = self.new_file();
             inode.reserve(0, ByteCount::of(bytes).0);
-            write_durably(&inode, 0, bytes.clone());
+            write_durably(&inode, bytes.clone());
             let dentry = dentry(&names, path);
             names.add_file(dentry, inode).expect("the disk was emptied");
         }
@@ -82,12 +83,19 @@ impl Disk {
         self.walk().into_iter().filter_map(sized).collect()
     }
 
-    pub(crate) fn corrupt(&self, path: &Path, position: u64) {
+    pub(crate) fn defects(&self) -> Vec<(PathBuf, u64)> {
+        let first = |(path, inode): (PathBuf, Option<Inode>)| {
+            Some((path, inode?.lock().content.defects.first()?))
+        };
+        self.walk().into_iter().filter_map(first).collect()
+    }
+
+    /// Panics if the file does not exist.
+    pub(crate) fn with_content<T>(&self, path: &Path, work: impl FnOnce(&mut Content) -> T) -> T {
         let names = self.names.borrow();
         let file = names.find(path).and_then(|node| names.file(node));
-        let inode = file.expect("the file to corrupt exists");
-        let byte = inode.lock().content.read(position, 1)[0];
-        write_durably(inode, position, vec![!byte]);
+        let mut state = file.expect("the file exists").lock();
+        work(&mut state.content)
     }
 
     /// Lists all paths, each directory before its entries. Directories have no inode.
@@ -109,10 +117,10 @@ impl Disk {
     }
 }
 
-fn write_durably(inode: &Inode, position: u64, bytes: Vec<u8>) {
+fn write_durably(inode: &Inode, bytes: Vec<u8>) {
     let content = &mut inode.lock().content;
     let count = bytes.len();
-    let write = content.begin_write(position, bytes);
+    let write = content.begin_write(0, bytes);
     content.finish_write(write, count);
     content.sync_to(content.stamp());
 }

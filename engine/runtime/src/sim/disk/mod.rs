@@ -1,10 +1,11 @@
 //! The simulated disk, with limited space and injected faults. A power failure can lose unsynced
 //! sectors and unsynced directory entries.
 //!
-//! `content` and `namespace` model durability. `file` and `directory` implement the backend's
-//! operations.
+//! `content` and `namespace` model durability, and `defects` a medium that goes bad. `file` and
+//! `directory` implement the backend's operations.
 
 pub(crate) mod content;
+mod defects;
 pub(crate) mod directory;
 pub(crate) mod file;
 mod image;

@@ -1,7 +1,7 @@
 //! A host's disk, which persists across process restarts.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,8 +24,8 @@ const EDQUOT: i32 = 122;
 
 const EMFILE: i32 = 24;
 
-/// The completion of an operation, with the path that it concerns.
-type Held = (PathBuf, Box<dyn FnOnce()>);
+/// The completion of an operation, with its kind and the path that it concerns.
+type Held = (Operation, PathBuf, Box<dyn FnOnce()>);
 
 pub(crate) struct Disk {
     pub(crate) names: RefCell<Namespace>,
@@ -39,8 +39,8 @@ pub(crate) struct Disk {
     generation: Cell<u64>,
     /// The time at which a disk with limits has served all writes submitted so far.
     free_at: Cell<Monotonic>,
-    /// The directories in which no operation completes.
-    hung: RefCell<BTreeSet<PathBuf>>,
+    /// The directories that hang, each with the only kind of operation that does, or `None` for all.
+    hung: RefCell<BTreeMap<PathBuf, Option<Operation>>>,
     /// The operations that wait for a hung directory, in the order in which they were due.
     held: RefCell<Vec<Held>>,
 }
@@ -74,22 +74,30 @@ impl Disk {
         self.plan.replace(plan);
     }
 
-    pub(crate) fn hang(&self, directory: &Path) {
-        self.hung.borrow_mut().insert(directory.to_owned());
+    pub(crate) fn hang(&self, directory: &Path, only: Option<Operation>) {
+        self.hung.borrow_mut().insert(directory.to_owned(), only);
     }
 
     /// Ends the hang of a directory, and completes the operations that have waited for it.
     pub(crate) fn resume(&self, directory: &Path) {
         self.hung.borrow_mut().remove(directory);
-        for (path, complete) in self.held.take() {
-            self.complete_unless_hung(path, complete);
+        for (operation, path, complete) in self.held.take() {
+            self.complete_unless_hung(operation, path, complete);
         }
     }
 
     /// Completes an operation that is due, or holds it while its directory hangs.
-    pub(crate) fn complete_unless_hung(&self, path: PathBuf, complete: Box<dyn FnOnce()>) {
-        if self.hung.borrow().iter().any(|it| path.starts_with(it)) {
-            self.held.borrow_mut().push((path, complete));
+    pub(crate) fn complete_unless_hung(
+        &self,
+        operation: Operation,
+        path: PathBuf,
+        complete: Box<dyn FnOnce()>,
+    ) {
+        let is_hung = self.hung.borrow().iter().any(|(directory, only)| {
+            path.starts_with(directory) && only.is_none_or(|it| it == operation)
+        });
+        if is_hung {
+            self.held.borrow_mut().push((operation, path, complete));
         } else {
             complete();
         }
