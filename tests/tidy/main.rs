@@ -272,6 +272,41 @@ fn secrets_are_compared_in_constant_time() {
     }
 }
 
+/// Any change may give a seed another run, so only its guard keeps its bug from returning.
+#[test]
+fn every_regression_seed_names_a_guard_that_exists() {
+    let read = |name: &str| fs::read_to_string(root().join("tests/sim").join(name)).unwrap();
+    let mutants = read("mutants.txt");
+    let sources = files("rs");
+    let mut known: BTreeSet<&str> = sources.iter().flat_map(|it| test_names(&it.1)).collect();
+    known.extend(mutants.lines().filter_map(|it| it.split(' ').next()));
+    let seeds = read("seeds.txt");
+    let mut lines = seeds.lines().filter(|it| !it.starts_with('#')).peekable();
+    let prefix = "    # guard: ";
+    let mut violations = Vec::new();
+    while let Some(line) = lines.next() {
+        let is_valid = match line.strip_prefix(prefix) {
+            Some(guard) => known.contains(guard),
+            None => lines.peek().is_some_and(|it| it.starts_with(prefix)),
+        };
+        if !is_valid {
+            violations.push(line.trim().to_owned());
+        }
+    }
+    report("seeds without a guard, and unknown guards", &violations);
+}
+
+fn test_names(text: &str) -> impl Iterator<Item = &str> {
+    let markers = ["#[test]", "both_backends!("].into_iter();
+    let tests = markers.flat_map(move |it| text.split(it).skip(1));
+    tests.filter_map(|it| {
+        it.trim_start()
+            .trim_start_matches("fn ")
+            .split(['(', ','])
+            .next()
+    })
+}
+
 #[test]
 fn nothing_is_marked_unfinished() {
     let mut violations = Vec::new();

@@ -149,6 +149,19 @@ fn each_node_has_its_own_wall_clock() {
 }
 
 #[test]
+fn a_signal_to_a_process_that_has_exited_does_not_reach_the_next() {
+    let simulation = Simulation::new(1);
+    let node = simulation.spawn_node("node", 1, |_mesh: Mesh<(), ()>| async {});
+    simulation.join(&node);
+    node.signal(Signal::Terminate);
+    simulation.restart(&node, |_mesh: Mesh<(), ()>| async {
+        next_signal().await;
+    });
+    simulation.run_for(Duration::from_secs(5));
+    assert!(node.is_running());
+}
+
+#[test]
 fn a_signal_reaches_the_node_it_is_sent_to() {
     let simulation = Simulation::new(1);
     let main = |_mesh: Mesh<(), ()>| async {

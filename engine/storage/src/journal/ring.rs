@@ -446,3 +446,43 @@ impl Journal {
         state.live.back().map_or(0, |live| live.logs.len())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use runtime::OpenMode;
+
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_is_announced_when_half_of_the_ring_fills_within_one_file() {
+        runtime::testing::on_sim("ring", |dir| async move {
+            let open = async |index: u64, blocks: u64| {
+                let path = dir.join(index.to_string());
+                JournalFile {
+                    index,
+                    file: File::open(&path, OpenMode::Create).await.unwrap(),
+                    path,
+                    size: blocks * BLOCK_SIZE,
+                }
+            };
+            let run = crate::disk::Layout::new(dir.clone(), 1).run();
+            let journal = Journal::new(run, open(0, 2).await, Vec::new(), 2);
+            journal.add_file(open(1, 18).await);
+            let files = std::mem::take(&mut journal.state.borrow_mut().free);
+            let live = files.into_iter().map(|file| LiveFile {
+                ordinal: file.index,
+                file,
+                first_counter: 0,
+                logs: Vec::new(),
+            });
+            journal.state.borrow_mut().live.extend(live);
+
+            journal.allocate(7 * BLOCK_SIZE, ChunkPosition::NextBlock);
+            assert!(journal.due_for_checkpoint().is_none());
+            let changes = journal.changed.get();
+            journal.allocate(BLOCK_SIZE, ChunkPosition::NextBlock);
+            assert!(journal.due_for_checkpoint().is_some());
+            assert!(journal.changed.get() > changes);
+        });
+    }
+}

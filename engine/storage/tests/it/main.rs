@@ -54,6 +54,10 @@ mod producer_truncation;
 #[cfg(test)]
 mod producers;
 #[cfg(test)]
+mod races;
+#[cfg(test)]
+mod restarts;
+#[cfg(test)]
 mod scrubber;
 #[cfg(test)]
 mod segment_age;

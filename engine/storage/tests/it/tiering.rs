@@ -328,3 +328,21 @@ both_backends!(
         assert_eq!(crc().await, 0);
     }
 );
+
+both_backends!(
+    the_batch_that_spans_an_offset_is_found_in_its_segment,
+    |dir| async move {
+        let node = Node::open(&dir, 1).await;
+        let spanning = batch(3, 100, 1);
+        for bytes in [&batch(1, 100, 0), &spanning, &batch(1, 100, 2)] {
+            append_durably(&node.log(0), bytes).await;
+        }
+        node.close().await;
+        let node = Node::open(&dir, 1).await;
+        for inside in 2..=4 {
+            let found = node.log(0).batch_before(offset(inside)).await.unwrap();
+            assert_eq!(found.unwrap().crc, checked(&spanning).header().crc());
+        }
+        node.close().await;
+    }
+);

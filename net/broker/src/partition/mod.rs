@@ -8,7 +8,7 @@ mod refusals;
 mod role;
 mod signals;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod tier_link;
 mod tiered;
 mod transactional;

@@ -57,7 +57,7 @@ fn batch() -> Bytes {
 }
 
 /// Opens a partition with an empty log.
-async fn open(path: PathBuf) -> (DataDir, ShardStore, Partition) {
+pub(crate) async fn open(path: PathBuf) -> (DataDir, ShardStore, Partition) {
     let directory = DataDir::open(&path, NodeId(1)).await.unwrap();
     directory.persist_ends(&Replayed::default()).await.unwrap();
     let id = LogId {
@@ -257,6 +257,34 @@ fn a_change_of_the_role_or_of_contact_wakes_a_parked_fetch() {
             assert_eq!(wakeups.take(), 1);
         }
         store.close().await.unwrap();
+    });
+}
+
+#[test]
+fn a_fetch_of_a_segment_that_is_being_deleted_gets_records_or_an_error() {
+    runtime::testing::on_sim("fetch-deleting", |path| async {
+        let (_directory, _store, partition) = open(path).await;
+        partition.follow(&entry(Some(1), 0, &[1]), NodeId(1));
+        let appended = partition.append(&batch(), NOW, FirstSequence::Any).await;
+        let end = appended.unwrap().end;
+        partition.log().durable_to(end).await.unwrap();
+        // A read without memory moves the batch to its segment.
+        let from = (Offset::ZERO, super::Isolation::ReadUncommitted);
+        let read = partition.read(from, ByteCount(1), ByteCount::ZERO).await;
+        assert_eq!(read.unwrap().end, Some(end));
+        let log = Rc::clone(partition.log());
+        let deletion = runtime::spawn(runtime::Queue::Latency, async move {
+            log.delete_prefix(end).await.unwrap();
+        });
+        while !partition.log().is_deleted(Offset::ZERO) {
+            runtime::sleep(std::time::Duration::from_micros(10)).await;
+        }
+        match partition.read(from, ByteCount(1), ByteCount::mib(1)).await {
+            Ok(read) => assert_eq!(read.end, Some(end)),
+            Err(PartitionError::Read(storage::ReadError::OutOfRange { .. })) => {}
+            Err(error) => panic!("{error:?}"),
+        }
+        deletion.await;
     });
 }
 

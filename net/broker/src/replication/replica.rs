@@ -9,6 +9,8 @@ mod comparison;
 mod election;
 mod isolation;
 mod leader;
+#[cfg(test)]
+mod tests;
 mod tiered;
 
 use std::cell::{Cell, RefCell};

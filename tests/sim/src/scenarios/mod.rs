@@ -2,6 +2,8 @@
 //! nodes and their faults from [`crate::harness`].
 
 pub(crate) mod cluster;
+#[cfg(test)]
+mod directed;
 pub(crate) mod lasting;
 pub(crate) mod mirror;
 pub(crate) mod node;

@@ -61,4 +61,6 @@ mod security;
 mod state;
 mod workload;
 
+#[cfg(test)]
+pub(super) use recovery::SWEEP_TIME;
 pub(crate) use scenario::run;

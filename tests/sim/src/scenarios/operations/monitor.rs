@@ -180,16 +180,23 @@ fn check_fencing(
         }
         state.trace(now, &format!("node {node} is fenced: {}", broker.is_fenced));
         let healthy_since = state.healthy_since.borrow().get(&node).copied();
-        // A decision from the time of the fault waits for the next controller to commit it.
-        let delayed = |since| match vacancy {
-            Some([first, last]) if first <= since => last.max(since),
-            _ => since,
-        };
-        let healthy_since = healthy_since.map(delayed);
-        if broker.is_fenced && healthy_since.is_some_and(|it| now.since(it) > FENCING_DELAY_MAX) {
+        if broker.is_fenced && healthy_since.is_some_and(|it| is_fenced_late(it, vacancy, now)) {
             state.violate("fencing", format!("node {node} is healthy, but was fenced"));
         }
     }
+}
+
+fn is_fenced_late(
+    healthy_since: Monotonic,
+    vacancy: Option<[Monotonic; 2]>,
+    now: Monotonic,
+) -> bool {
+    // A decision from the time of the fault waits for the next controller to commit it.
+    let since = match vacancy {
+        Some([first, last]) if first <= healthy_since => last.max(healthy_since),
+        _ => healthy_since,
+    };
+    now.since(since) > FENCING_DELAY_MAX
 }
 
 /// Checks that every healthy node is a voter or an observer. Otherwise it would act on stale
@@ -338,6 +345,15 @@ fn log_end(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_vacancy_since_the_fault_excuses_late_fencing() {
+        let at = |seconds| Monotonic::from_start(Duration::from_secs(seconds));
+        assert!(!is_fenced_late(at(2), Some([at(1), at(9)]), at(10)));
+        assert!(is_fenced_late(at(2), Some([at(3), at(9)]), at(10)));
+        assert!(is_fenced_late(at(2), Some([at(1), at(5)]), at(10)));
+        assert!(is_fenced_late(at(2), None, at(10)));
+    }
 
     #[test]
     fn an_epoch_belongs_to_one_leader_of_one_topic() {

@@ -14,7 +14,7 @@ use super::workload::init_producer;
 use crate::history::Mark;
 
 /// The time in which a leader finds and aborts a transaction whose coordinator has lost it.
-const SWEEP_TIME: Duration = Duration::from_secs(125);
+pub(crate) const SWEEP_TIME: Duration = Duration::from_secs(125);
 
 impl Run {
     /// Recovers the quorum on a voter that is either up to date, which loses nothing, or behind.

@@ -252,6 +252,15 @@ mod tests {
     }
 
     #[test]
+    fn a_later_batch_stands_for_the_start_of_its_transaction() {
+        let mut ledger = Ledger::default();
+        transact(&mut ledger, Stage::Begun, [(FIRST, 0), (FIRST, 2)]);
+        transact(&mut ledger, Stage::Begun, [(FIRST, 1), (FIRST, 3)]);
+        let starts = [0, 1, 2, 3, 4].map(|it| ledger.start_of_transaction(FIRST, it));
+        assert_eq!(starts, [0, 1, 0, 1, 4]);
+    }
+
+    #[test]
     fn torn_aborted_invented_and_repeated_records_are_reported() {
         let mut ledger = Ledger::default();
         let places = [(FIRST, 0), ((PURGED, 0), 0)];

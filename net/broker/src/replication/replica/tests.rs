@@ -1,0 +1,99 @@
+//! Tests of a leader's responses, with a driver that only the test drives.
+
+use std::cell::RefCell;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::{NodeConfig, Schema};
+use controller::image::Run;
+use controller::request::{Mode, NewTopic, Registration};
+use controller::{Controller, Image, Request, Settings};
+use runtime::testing::on_sim;
+use types::{ByteCount, NodeId, Offset, TimestampMs, TopicId};
+use wire::cluster::replication::PartitionFetch;
+
+use super::{Parked, ReplicaDriver};
+use crate::partition::Partition;
+use crate::partition::tests::open;
+use crate::replication::messages::{Mailbox, read_fetch};
+use crate::replication::replicas::Replicas;
+
+const FOLLOWER: NodeId = NodeId(2);
+
+fn lead(partition: Partition) -> Rc<ReplicaDriver> {
+    let schema = Box::new(Schema::new(Arc::new(NodeConfig::default())));
+    let mut controller = Controller::new(Settings::default(), schema, Image::empty());
+    let topic = NewTopic {
+        id: partition.id().topic,
+        name: "t".parse().unwrap(),
+        partition_count: 1,
+        replication_factor: 1,
+        assignments: Vec::new(),
+        configs: Vec::new(),
+    };
+    for request in [
+        Request::RegisterBroker(Registration::new(NodeId(1), Run::default())),
+        Request::CreateTopics {
+            topics: vec![topic],
+            mode: Mode::Commit,
+        },
+    ] {
+        for record in controller.decide(TimestampMs(0), &request).unwrap().records {
+            controller.apply(&record).unwrap();
+        }
+    }
+    let image = Rc::new(RefCell::new(controller.image().clone()));
+    let host = Weak::<Replicas>::new();
+    let lag_time_max = Duration::from_secs(30);
+    let driver = ReplicaDriver::new(NodeId(1), Rc::new(partition), image, lag_time_max, host);
+    driver.is_loaded.set(true);
+    driver.follow();
+    driver
+}
+
+/// Parks a fetch at the end of the empty log, and returns whether it is due for a response.
+fn park(driver: &Rc<ReplicaDriver>, mailbox: &Rc<Mailbox>) -> bool {
+    let message = PartitionFetch {
+        topic_id: TopicId([1; 16]),
+        ..PartitionFetch::default()
+    };
+    let parked = Parked {
+        fetch: read_fetch(&message).unwrap().fetch,
+        mailbox: Rc::clone(mailbox),
+        is_ready: false,
+    };
+    driver.parked.borrow_mut().insert(FOLLOWER, parked);
+    driver.drive();
+    driver.parked.borrow()[&FOLLOWER].is_ready
+}
+
+#[test]
+fn a_response_has_the_tombstone_mark_of_its_read() {
+    on_sim("tombstone-mark", |path| async {
+        let (_directory, _store, partition) = open(path).await;
+        let driver = lead(partition);
+        park(&driver, &Rc::new(Mailbox::new()));
+        // The state machine does not hear of this before the response.
+        driver.log().set_tombstones_removed(Offset::ZERO.advance(1));
+        while driver.log().tombstones_removed() == Offset::ZERO {
+            runtime::sleep(Duration::from_millis(1)).await;
+        }
+        let response = driver.complete_fetch(FOLLOWER, ByteCount::kib(1)).await;
+        assert_eq!(response.unwrap().0.tombstones_removed_to, 1);
+    });
+}
+
+#[test]
+fn an_idle_leader_repeats_its_offsets_on_a_new_connection() {
+    on_sim("new-connection", |path| async {
+        let (_directory, _store, partition) = open(path).await;
+        let driver = lead(partition);
+        let connection = Rc::new(Mailbox::new());
+        assert!(park(&driver, &connection));
+        let response = driver.complete_fetch(FOLLOWER, ByteCount::kib(1)).await;
+        assert!(response.is_some());
+        assert!(!park(&driver, &connection));
+        assert!(park(&driver, &Rc::new(Mailbox::new())));
+    });
+}

@@ -1,0 +1,373 @@
+//! Fixed sequences of events on whole nodes, each of which a random run has once found. Unlike a
+//! seed, they stay the same when the broker or a scenario changes.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use broker::partition::Partition;
+use bytes::Bytes;
+use record::{Batch, BatchBuilder, Compression, NewRecord, Producer};
+use runtime::sim::{Crash, DiskImage, Simulation};
+use storage::{AppendContext, FirstSequence};
+use types::{ErrorCode, NodeId, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use wire::Call;
+use wire::messages::{
+    alter_partition_reassignments as reassign, create_topics, delete_records, fetch, produce,
+};
+
+use super::operations::SWEEP_TIME;
+use crate::checkers::Checked;
+use crate::harness::broker::PORT;
+use crate::harness::caller::NAMES_VERSION_MAX;
+use crate::harness::cluster::Cluster;
+use crate::harness::damage;
+use crate::harness::driver::Driver;
+use crate::harness::link::Link;
+use crate::harness::settings::{Directories, draw_config};
+use crate::rng::Rng;
+
+const TOPIC: &str = "t";
+
+struct Run {
+    cluster: Cluster,
+    rng: Rng,
+}
+
+impl Driver for Run {
+    const PATIENCE: Duration = Duration::from_secs(30);
+
+    fn simulation(&self) -> &Simulation {
+        &self.cluster.simulation
+    }
+
+    fn rng(&mut self) -> &mut Rng {
+        &mut self.rng
+    }
+
+    fn diagnose(&self) -> String {
+        format!("the failures of nodes are {:?}", self.cluster.failures())
+    }
+}
+
+impl Run {
+    fn new(count: i32, voters: &[i32]) -> Checked<Self> {
+        let rng = Rng::new(1);
+        let cluster = Cluster::with_seed(1, count, &rng);
+        let run = Self { cluster, rng };
+        for node in 1..=count {
+            run.start(node, voters);
+        }
+        run.heal()?;
+        Ok(run)
+    }
+
+    /// Starts a node with the current addresses of these voters.
+    fn start(&self, node: i32, voters: &[i32]) {
+        let voters: Vec<NodeId> = voters.iter().copied().map(NodeId).collect();
+        let mut settings = self.cluster.membership(NodeId(node), &voters);
+        settings.push("min.insync.replicas=1".to_owned());
+        let config = draw_config(Directories::One, &settings, &mut self.rng.clone());
+        self.cluster.node(NodeId(node)).configure(config);
+        self.cluster.start(NodeId(node));
+    }
+
+    fn stop(&self, node: i32) -> Checked {
+        self.cluster.node(NodeId(node)).request_stop();
+        Ok(self.cluster.node(NodeId(node)).wait_stopped()?)
+    }
+
+    fn heal(&self) -> Checked {
+        self.expect("the cluster does not heal", |it| it.cluster.is_healthy())
+    }
+
+    /// Deletes the files below a directory of a node that is down.
+    fn empty(&self, node: i32, directory: &Path) {
+        let host = self.cluster.host(NodeId(node));
+        let mut disk = host.copy_disk();
+        for (path, _) in host.files().iter().filter(|it| it.0.starts_with(directory)) {
+            disk.replace_directory(path, &DiskImage::default());
+        }
+        host.restore_disk(&disk);
+    }
+
+    /// Returns a node's replica of [`TOPIC`].
+    fn replica(&self, node: i32) -> Option<Rc<Partition>> {
+        let shards = self.cluster.node(NodeId(node)).shards()?;
+        let topic = shards[0].image().topic_named(TOPIC)?.id;
+        let mut partitions = shards.iter().flat_map(|it| it.partitions());
+        partitions.find(|it| it.id().topic == topic)
+    }
+
+    /// Returns the leader of [`TOPIC`] in a node's metadata.
+    fn leader(&self, node: i32) -> Option<NodeId> {
+        let shards = self.cluster.node(NodeId(node)).shards()?;
+        shards[0].image().topic_named(TOPIC)?.partitions[0].leader
+    }
+
+    fn dial(&self, node: i32) -> Link {
+        let address = self.cluster.host(NodeId(node)).address(PORT);
+        let dial = Link::dial_at(&self.cluster.context, address, NAMES_VERSION_MAX);
+        let mut link = self.simulation().block_on(dial).unwrap();
+        link.set_request_timeout(Self::PATIENCE);
+        link
+    }
+
+    /// Sends a request, and lets the node take it as far as it can.
+    fn send<C: Call>(&self, link: &mut Link, request: &C) {
+        let send = link.send(&self.cluster.context, request);
+        self.simulation().block_on(send).unwrap();
+        self.simulation().run_for(Duration::from_millis(100));
+    }
+
+    fn receive<C: Call>(&self, link: &mut Link) -> C::Response {
+        let receive = link.receive::<C>(&self.cluster.context);
+        self.simulation().block_on(receive).unwrap()
+    }
+
+    fn call<C: Call>(&self, node: i32, request: &C) -> C::Response {
+        let mut link = self.dial(node);
+        self.send(&mut link, request);
+        self.receive::<C>(&mut link)
+    }
+
+    /// Creates a topic with one partition, through its leader.
+    fn create(&self, name: &str, replicas: &[i32]) -> Checked {
+        let request = create_topics::Request {
+            topics: vec![create_topics::Topic {
+                name: name.to_owned(),
+                num_partitions: -1,
+                replication_factor: -1,
+                assignments: vec![create_topics::Assignment {
+                    partition_index: 0,
+                    broker_ids: replicas.to_vec(),
+                }],
+                configs: Vec::new(),
+            }],
+            timeout_ms: 10_000,
+            validate_only: false,
+        };
+        assert_eq!(self.call(replicas[0], &request).topics[0].error_code, 0);
+        self.heal()
+    }
+
+    fn write(&self, node: i32, sequence: i32) {
+        let response = self.call(node, &produce_to(&[TOPIC], sequence));
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    }
+}
+
+fn builder(sequence: i32) -> BatchBuilder {
+    BatchBuilder::new(Compression::None).with_producer(Producer {
+        id: ProducerId(7),
+        epoch: ProducerEpoch(0),
+        base_sequence: Sequence::new(sequence).unwrap(),
+    })
+}
+
+fn with_record(mut builder: BatchBuilder) -> Bytes {
+    let record = NewRecord {
+        timestamp: TimestampMs::NONE,
+        key: None,
+        value: Some(b"value"),
+        headers: &[],
+    };
+    builder.push(&record).unwrap();
+    builder.build().unwrap()
+}
+
+/// The first topic gets this sequence number, and the others their first batch.
+fn produce_to(topics: &[&str], mut sequence: i32) -> produce::Request {
+    let topic = |name: &&str| produce::TopicData {
+        name: (*name).to_owned(),
+        partition_data: vec![produce::PartitionData {
+            index: 0,
+            records: Some(with_record(builder(std::mem::take(&mut sequence)))),
+        }],
+        ..produce::TopicData::default()
+    };
+    produce::Request {
+        transactional_id: None,
+        acks: -1,
+        timeout_ms: 5_000,
+        topic_data: topics.iter().map(topic).collect(),
+    }
+}
+
+#[test]
+fn a_fetch_of_a_partition_that_moves_away_is_sent_to_the_new_leader() -> Checked {
+    let run = Run::new(2, &[1])?;
+    run.create(TOPIC, &[1])?;
+    let fetch = fetch::Request {
+        max_wait_ms: 5_000,
+        min_bytes: 1,
+        max_bytes: 1_000,
+        topics: vec![fetch::Topic {
+            topic: TOPIC.to_owned(),
+            partitions: vec![fetch::Partition {
+                current_leader_epoch: -1,
+                partition_max_bytes: 1_000,
+                ..fetch::Partition::default()
+            }],
+            ..fetch::Topic::default()
+        }],
+        ..fetch::Request::default()
+    };
+    let mut link = run.dial(1);
+    run.send(&mut link, &fetch);
+    let reassign = reassign::Request {
+        topics: vec![reassign::Topic {
+            name: TOPIC.to_owned(),
+            partitions: vec![reassign::Partition {
+                partition_index: 0,
+                replicas: Some(vec![2]),
+            }],
+        }],
+        ..reassign::Request::default()
+    };
+    run.call(1, &reassign);
+    let response = run.receive::<fetch::Request>(&mut link);
+    let code = response.responses[0].partitions[0].error_code;
+    assert_eq!(code, ErrorCode::NotLeaderOrFollower.code());
+    Ok(())
+}
+
+#[test]
+fn a_held_back_batch_can_be_retried_although_its_topic_is_deleted() -> Checked {
+    let run = Run::new(2, &[1])?;
+    run.create("slow", &[1, 2])?;
+    let mut link = run.dial(1);
+    run.send(&mut link, &produce_to(&[TOPIC], 0));
+    run.receive::<produce::Request>(&mut link);
+    run.create(TOPIC, &[1])?;
+    // The other topic's follower delays the response until after the deletion.
+    run.simulation().pause(run.cluster.host(NodeId(2)));
+    run.send(&mut link, &produce_to(&[TOPIC, "slow"], 1));
+    let delete = client::admin::delete_topics(&[TOPIC], Run::PATIENCE, i16::MAX);
+    let mut admin = run.dial(1);
+    run.send(&mut admin, &delete);
+    assert!(run.replica(1).is_none());
+    run.simulation().resume(run.cluster.host(NodeId(2)));
+    let response = run.receive::<produce::Request>(&mut link);
+    let code = ErrorCode::from_wire(response.responses[0].partition_responses[0].error_code);
+    assert!(code.is_some_and(ErrorCode::is_retriable), "{code:?}");
+    Ok(())
+}
+
+#[test]
+fn an_observer_finds_a_controller_that_has_a_new_address() -> Checked {
+    let run = Run::new(2, &[1])?;
+    run.stop(1)?;
+    run.cluster.node(NodeId(1)).cluster_port.update(|it| it + 1);
+    run.start(1, &[1]);
+    run.heal()?;
+    run.create(TOPIC, &[2, 1])
+}
+
+#[test]
+fn a_node_that_moves_with_the_only_voter_joins_through_its_new_address() -> Checked {
+    let run = Run::new(2, &[1])?;
+    run.cluster.crash_all(Crash::Process);
+    for (_, broker) in run.cluster.nodes() {
+        broker.cluster_port.update(|it| it + 1);
+    }
+    run.start(1, &[1]);
+    run.start(2, &[1]);
+    run.heal()?;
+    run.create(TOPIC, &[2, 1])
+}
+
+#[test]
+fn the_voters_find_a_quorum_that_was_recovered_on_a_broker() -> Checked {
+    let run = Run::new(4, &[1, 2, 3])?;
+    run.create(TOPIC, &[1, 2, 4])?;
+    run.cluster.crash_all(Crash::Process);
+    run.cluster.recover_quorum(NodeId(4)).unwrap();
+    run.empty(1, Path::new("/data/metadata"));
+    run.start(1, &[1, 2, 3, 4]);
+    run.cluster.start(NodeId(4));
+    run.cluster.node(NodeId(1)).wait_ready()?;
+    run.expect("the other voters do not join", |it| {
+        // A node exits when it learns of a recovery, and the command line starts it again.
+        it.cluster.start_all();
+        it.cluster.is_healthy()
+    })?;
+    assert!(run.replica(2).is_some());
+    Ok(())
+}
+
+#[test]
+fn a_replica_without_files_loses_the_election_after_a_quorum_recovery() -> Checked {
+    let run = Run::new(3, &[3])?;
+    run.create(TOPIC, &[1, 2])?;
+    run.write(1, 0);
+    run.stop(2)?;
+    run.write(1, 1);
+    run.stop(1)?;
+    run.stop(3)?;
+    for segment in damage::segments(run.cluster.host(NodeId(1)), "logs") {
+        run.empty(1, segment.path.parent().unwrap());
+    }
+    run.cluster.recover_quorum(NodeId(3)).unwrap();
+    run.expect("no leader is elected", |it| {
+        it.cluster.start_all();
+        it.leader(3).is_some()
+    })?;
+    assert_eq!(run.leader(3), Some(NodeId(2)));
+    Ok(())
+}
+
+#[test]
+fn a_former_leader_rejoins_with_a_deletion_that_it_has_not_replicated() -> Checked {
+    let run = Run::new(3, &[3])?;
+    run.create(TOPIC, &[1, 2])?;
+    run.write(1, 0);
+    run.write(1, 1);
+    let [leader, follower] = [1, 2].map(|it| run.cluster.host(NodeId(it)));
+    run.simulation().cut_link(leader, follower);
+    let delete = delete_records::Request {
+        topics: vec![delete_records::Topic {
+            name: TOPIC.to_owned(),
+            partitions: vec![delete_records::Partition {
+                partition_index: 0,
+                offset: 1,
+            }],
+        }],
+        timeout_ms: 50,
+    };
+    let code = run.call(1, &delete).topics[0].partitions[0].error_code;
+    assert_eq!(code, ErrorCode::RequestTimedOut.code());
+    run.simulation().expire_link(leader, follower);
+    run.cluster.crash(NodeId(1), Crash::Process);
+    run.simulation().restore_link(leader, follower);
+    run.expect("no failover", |it| it.leader(3) == Some(NodeId(2)))?;
+    run.cluster.start_all();
+    run.heal()?;
+    let starts = [1, 2].map(|it| run.replica(it).unwrap().log().positions().start.get());
+    assert_eq!(starts, [1, 0]);
+    Ok(())
+}
+
+#[test]
+fn a_transaction_that_no_coordinator_knows_is_aborted_by_the_sweep() -> Checked {
+    let run = Run::new(1, &[])?;
+    run.create(TOPIC, &[1])?;
+    let log = Rc::clone(run.replica(1).unwrap().log());
+    run.finish("an append", async move {
+        let batch = with_record(builder(0).transactional());
+        let batch = record::check_stored(Batch::parse(&batch).unwrap()).unwrap();
+        let context = AppendContext {
+            now: runtime::wall_clock(),
+            leader_epoch: log.latest_epoch(),
+            first_sequence: FirstSequence::Unchecked,
+        };
+        log.until_writable().await.unwrap();
+        log.append(&batch, context).unwrap();
+    })?;
+    run.stop(1)?;
+    run.cluster.start_all();
+    run.heal()?;
+    let is_aborted = |it: &Run| it.replica(1).unwrap().log().positions().last_stable.get() == 2;
+    assert!(run.until(SWEEP_TIME, is_aborted)?);
+    Ok(())
+}
