@@ -145,6 +145,13 @@ impl NodeHandle {
         self.host.disk.defects()
     }
 
+    /// Returns whether a file exists, and has a flipped bit or an unreadable sector in a range.
+    pub fn is_damaged(&self, path: &Path, range: Range<u64>) -> bool {
+        let disk = &self.host.disk;
+        let exists = disk.names.borrow().find(path).is_ok();
+        exists && disk.with_content(path, |it| it.defects.affects(range))
+    }
+
     /// Sends the node a signal, which [`crate::next_signal`] returns.
     pub fn signal(&self, signal: Signal) {
         let signals = Rc::clone(&self.host.signals.borrow());

@@ -14,6 +14,7 @@ use types::NodeId;
 use super::broker::{Broker, PORT};
 use super::bucket::{Access, Bucket};
 use super::context::ClientContext;
+use super::decay::StoredBatch;
 use crate::checkers::Checked;
 use crate::history::{Event, History, Shutdown};
 use crate::outcome::{Outcome, Verbosity};
@@ -30,6 +31,8 @@ pub(crate) struct Cluster {
     /// Whether a node has lost synced data. That may stay unnoticed until the data is read, so it
     /// happens once in a cluster's life.
     pub(super) has_lost_data: Cell<bool>,
+    /// The batches that have gone bad under a running node.
+    pub(super) damaged_batches: RefCell<Vec<StoredBatch>>,
     nodes: Vec<Broker>,
     clients: RefCell<Vec<NodeHandle>>,
     power_failures: Cell<u64>,
@@ -57,6 +60,7 @@ impl Cluster {
             node_name: "node",
             shard_counts: &[1, 1, 2],
             has_lost_data: Cell::new(false),
+            damaged_batches: RefCell::default(),
             nodes: (hosts.into_iter().map(|it| Broker::new(simulation, it))).collect(),
             clients: RefCell::default(),
             power_failures: Cell::new(0),

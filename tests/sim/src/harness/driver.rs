@@ -6,6 +6,7 @@ use runtime::Either;
 use runtime::sim::Simulation;
 
 use super::cluster::Cluster;
+use super::decay::{REPAIR, REPAIR_TIME_MAX};
 use super::fault::Fault;
 use super::injection::Injection;
 use crate::checkers::{Checked, fail};
@@ -95,6 +96,13 @@ pub(crate) trait Driver: Sized {
         }
     }
 
+    /// Checks that the nodes repair the batches that have gone bad under them. This must precede the
+    /// audit, whose reads would find the damage for them.
+    fn await_repairs(&self, cluster: &Cluster) -> Checked {
+        self.until(REPAIR_TIME_MAX, |_| cluster.unrepaired().is_none())?;
+        cluster.unrepaired().map_or(Ok(()), |it| fail(REPAIR, it))
+    }
+
     /// Injects a fault, and ends it after a random time. The cluster may still be recovering
     /// afterwards.
     fn disturb(&mut self, cluster: &Cluster, injection: Injection) -> Checked {
@@ -104,7 +112,9 @@ pub(crate) trait Driver: Sized {
             time_max_ms,
             ..
         } = injection;
-        let needs_health = fault.is_damage() && Self::HAS_LONE_COPIES;
+        // A voter that loses its metadata log needs all other voters.
+        let needs_health =
+            (fault.is_damage() && Self::HAS_LONE_COPIES) || fault == Fault::BadMetadata;
         if needs_health {
             cluster.start_all();
             self.wait(SHRINK_TIME_MAX_MS, SHRINK_TIME_MAX_MS)?;

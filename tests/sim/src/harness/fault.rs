@@ -44,6 +44,8 @@ faults! {
     HungShard: Stall, "One shard freezes.";
     HungDisk: Stall, "No disk operation completes.";
     SlowSyncs: Stall, "Every sync takes up to 3 s.";
+    HungReads: Stall, "No read completes, while writes do.";
+    SlowReads: Stall, "Every read takes up to 3 s.";
     FewDescriptors: Stall, "File descriptors run out.";
     SlowDisk: Disk, "Disk operations take milliseconds.";
     CappedDisk: Disk, "The disk has little bandwidth.";
@@ -55,6 +57,10 @@ faults! {
     Partition: Network, "Links to other nodes are cut.";
     BlockedPort: Network, "Other nodes cannot connect.";
     ClockJump: Clock, "The wall clock jumps.";
+    BadIndexes: Decay, "Indexes and snapshots of a running node go bad.";
+    FlippedBits: Decay, "Bits flip in its batches.";
+    BadSectors: Decay, "Its batches fail with `EIO` until they are rewritten.";
+    BadMetadata: Decay, "Its metadata log goes bad, and it restarts later.";
     ReplacedDisk: Damage, "The node returns with an empty disk.";
     DamagedSegment: Damage, "It returns with a corrupt segment.";
     DeletedFiles: Damage, "It returns without a segment or a log.";
@@ -72,6 +78,8 @@ pub(crate) enum Class {
     Disk,
     Network,
     Clock,
+    /// Stored bytes change or become unreadable while the node runs.
+    Decay,
     /// The node loses synced data, which only another node can replace.
     Damage,
 }
@@ -82,8 +90,13 @@ impl Fault {
         matches!(self, Self::Partition | Self::BlockedPort) || self.is_damage()
     }
 
+    /// Returns whether the fault destroys data that only another node can replace.
     pub(crate) fn is_damage(self) -> bool {
-        self.class() == Class::Damage
+        matches!(self.class(), Class::Damage | Class::Decay) && self != Self::BadIndexes
+    }
+
+    pub(crate) fn delays_reads(self) -> bool {
+        matches!(self, Self::HungReads | Self::SlowReads)
     }
 
     /// Returns whether the fault hits all nodes, whichever one it was drawn for.
@@ -114,6 +127,7 @@ impl Fault {
             Self::Partition => 3_000,
             // The other nodes take seconds to notice these.
             Self::HungShard | Self::HungDisk | Self::SlowSyncs | Self::BlockedPort => 5_000,
+            Self::HungReads | Self::SlowReads => 8_000,
             _ if self.is_damage() => 500,
             _ => 1_000,
         }

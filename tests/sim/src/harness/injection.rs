@@ -35,8 +35,9 @@ pub(crate) struct Injection {
     pub(crate) fault: Fault,
     /// The longest time for which the fault should last.
     pub(crate) time_max_ms: u64,
-    /// The part of the disk that hangs, syncs slowly or keeps failing.
+    /// The part of the disk that hangs, is slow or keeps failing.
     pub(crate) directory: &'static str,
+    /// The time that a slow sync or read takes.
     pub(crate) sync_time: Duration,
     /// The bytes that a capped disk writes per second.
     pub(crate) bandwidth: ByteCount,
@@ -139,6 +140,10 @@ impl Cluster {
                 self.damage(&injection);
                 vec![node]
             }
+            Class::Decay => {
+                self.decay(node, fault);
+                Vec::new()
+            }
             Class::Stall | Class::Disk | Class::Network | Class::Clock => {
                 self.degrade(&injection);
                 Vec::new()
@@ -167,9 +172,16 @@ impl Cluster {
         self.trace_node(node, &format!("is rid of {fault:?}"));
         match fault {
             Fault::Pause | Fault::HungShard => self.simulation.resume(host),
-            Fault::HungDisk => host.resume_directory(Path::new(injection.directory)),
+            Fault::HungDisk | Fault::HungReads => {
+                host.resume_directory(Path::new(injection.directory));
+            }
+            Fault::BadMetadata => {
+                self.reread_metadata(node);
+                down.push(node);
+            }
             Fault::FewDescriptors => host.limit_descriptors(None),
             Fault::SlowSyncs
+            | Fault::SlowReads
             | Fault::SlowDisk
             | Fault::CappedDisk
             | Fault::FullDisk
@@ -183,8 +195,11 @@ impl Cluster {
             }
             Fault::BlockedPort => (self.simulation).unblock_port(host, broker.cluster_port.get()),
             Fault::ClockJump => host.step_wall_clock(-injection.clock_step_ms),
-            // These are over at once, or when the node starts.
+            // These are over at once, when the node starts, or when it has repaired its files.
             Fault::Reset
+            | Fault::BadIndexes
+            | Fault::FlippedBits
+            | Fault::BadSectors
             | Fault::Kill
             | Fault::PowerFailure
             | Fault::Blackout
@@ -236,6 +251,7 @@ impl Cluster {
             Fault::Pause => self.simulation.pause(host),
             Fault::HungShard => self.simulation.pause_shard(host, injection.shard),
             Fault::HungDisk => host.hang_directory(Path::new(injection.directory)),
+            Fault::HungReads => host.hang_reads(Path::new(injection.directory)),
             Fault::FewDescriptors => host.limit_descriptors(Some(self.fork_rng().pick(&[0, 1, 4]))),
             Fault::Reset => drop(self.simulation.reset_connections(host)),
             Fault::FlakyNetwork => self.simulation.set_network(NetworkPlan {
@@ -264,6 +280,10 @@ impl Cluster {
             Fault::SlowSyncs => {
                 let slow = |it| lasting(it, 0, DiskError::Delay(injection.sync_time));
                 disk.faults = vec![slow(Operation::Sync), slow(Operation::SyncDir)];
+            }
+            Fault::SlowReads => {
+                let delay = DiskError::Delay(injection.sync_time);
+                disk.faults = vec![lasting(Operation::Read, 0, delay)];
             }
             Fault::SlowDisk => {
                 disk.latency = (Duration::from_micros(200), Duration::from_millis(5));
@@ -299,8 +319,7 @@ impl Cluster {
         disk
     }
 
-    /// Destroys data on a node that is down. Like Kafka, a running node sends the segments that it
-    /// has written or verified without reading them, so it would not notice.
+    /// Destroys data on a node that is down.
     fn damage(&self, injection: &Injection) {
         let Injection { node, fault, .. } = *injection;
         let (host, mut rng) = (self.host(node), self.fork_rng());
@@ -351,7 +370,7 @@ fn describe(injection: &Injection) -> String {
     } = injection;
     match fault {
         Fault::HungShard => format!("{fault:?} {}", injection.shard.0),
-        Fault::HungDisk => format!("{fault:?} in {directory}"),
+        Fault::HungDisk | Fault::HungReads => format!("{fault:?} in {directory}"),
         Fault::Partition => format!("{fault:?} of {:?}", injection.links),
         Fault::ClockJump => format!("{fault:?} by {} ms", injection.clock_step_ms),
         _ => format!("{fault:?}"),

@@ -19,6 +19,7 @@ pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod context;
 pub(crate) mod damage;
+pub(crate) mod decay;
 pub(crate) mod driver;
 pub(crate) mod fault;
 pub(crate) mod injection;

@@ -46,6 +46,7 @@ pub(crate) fn draw_config(directories: Directories, own: &[String], rng: &mut Rn
         "log.cleaner.backoff.ms=50",
         "log.cleaner.min.cleanable.ratio=0",
         "log.cleaner.delete.retention.ms=0",
+        "log.scrubber.period.ms=3000",
         "transaction.state.log.num.partitions=2",
         "group.consumer.min.session.timeout.ms=600",
         "group.consumer.session.timeout.ms=600",

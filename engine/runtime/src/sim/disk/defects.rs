@@ -34,6 +34,10 @@ impl Defects {
         range.is_empty() || self.unreadable.range(start..range.end).next().is_none()
     }
 
+    pub(crate) fn affects(&self, range: Range<u64>) -> bool {
+        self.flipped.range(range.clone()).next().is_some() || !self.is_readable(range)
+    }
+
     /// Flips the bits in bytes that were read at `position`.
     pub(crate) fn apply(&self, position: u64, bytes: &mut [u8]) {
         let end = position + ByteCount::of(bytes).0;

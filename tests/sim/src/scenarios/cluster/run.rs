@@ -46,6 +46,8 @@ pub(crate) const FAULTS: Faults<Plan> = Faults {
         (Fault::ClockJump, 15),
         (Fault::ReplacedDisk, 22),
         (Fault::DamagedSegment, 22),
+        (Fault::FlippedBits, 15),
+        (Fault::BadSectors, 15),
     ],
     exclusions: &[Exclusion {
         faults: Fault::is_damage,
@@ -290,6 +292,7 @@ impl Run {
         self.expect("clients do not finish in a healthy cluster", |it| {
             it.cluster.context.is_idle()
         })?;
+        self.await_repairs(&self.cluster)?;
         self.heal()?;
         self.audit()?;
         if let Some(transactions) = &self.transactions {

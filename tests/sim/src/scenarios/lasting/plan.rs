@@ -22,6 +22,9 @@ pub(crate) const FAULTS: Faults<()> = Faults {
         (Fault::Partition, 90),
         (Fault::CappedDisk, 30),
         (Fault::Pause, 30),
+        (Fault::HungReads, 30),
+        (Fault::FlippedBits, 15),
+        (Fault::BadSectors, 15),
     ],
     exclusions: &[Exclusion {
         faults: Fault::is_cluster_wide,
@@ -109,16 +112,16 @@ impl Plan {
         matches!(self.scope, Scope::AllNodes | Scope::Controller)
     }
 
-    /// Returns whether the fault strikes only once enough was written or opened, at any time.
+    /// Returns whether the fault strikes only once enough was written, read or opened, at any time.
     pub(super) fn may_strike_late(&self) -> bool {
-        self.fault.fails_disk() || self.fault == Fault::FewDescriptors
+        self.fault.fails_disk() || self.fault.delays_reads() || self.fault == Fault::FewDescriptors
     }
 
     /// Returns the causes with which the other nodes may describe the victim, if they must name one.
     pub(super) fn causes(&self) -> &'static [&'static str] {
         match self.fault {
             _ if self.scope != Scope::Broker => &[],
-            Fault::HungDisk => &["hung_disk"],
+            Fault::HungDisk | Fault::HungReads => &["hung_disk"],
             Fault::SlowSyncs => &["slow_disk", "hung_disk"],
             Fault::HungShard => &["hung_shard"],
             Fault::BlockedPort => &["no_metadata"],

@@ -150,6 +150,7 @@ impl Run {
         for injected in injected {
             self.cluster.heal(injected);
         }
+        self.await_repairs(&self.cluster)?;
         self.heal()?;
 
         self.cluster.context.finish();

@@ -23,7 +23,10 @@ impl Run {
         for index in COPIERS {
             self.start_copier(index);
         }
-        Side::BOTH.into_iter().try_for_each(|it| self.heal(it))?;
+        for side in Side::BOTH {
+            self.heal(side)?;
+            self.await_repairs(self.cluster(side))?;
+        }
         self.close(Side::Source)?;
         // Requests that the network has delayed arrive, and abandoned transactions time out.
         self.until(Duration::from_millis(2_200), |_| false)?;

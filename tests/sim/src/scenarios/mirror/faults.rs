@@ -29,6 +29,8 @@ pub(crate) const FAULTS: Faults<Plan> = Faults {
         (Fault::SlowDisk, 20),
         (Fault::Reset, 20),
         (Fault::Partition, 20),
+        (Fault::FlippedBits, 15),
+        (Fault::BadSectors, 15),
     ],
     exclusions: &[Exclusion {
         faults: Fault::is_damage,

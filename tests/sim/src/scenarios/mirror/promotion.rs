@@ -337,7 +337,10 @@ impl Run {
 
     /// Checks that the promoted topics work, and have kept what was copied and acknowledged.
     pub(super) fn audit_promoted(&mut self) -> Checked {
-        Side::BOTH.into_iter().try_for_each(|it| self.heal(it))?;
+        for side in Side::BOTH {
+            self.heal(side)?;
+            self.await_repairs(self.cluster(side))?;
+        }
         Side::BOTH.into_iter().try_for_each(|it| self.close(it))?;
         let state = Rc::clone(&self.state);
         for (id, shape) in &self.shapes {

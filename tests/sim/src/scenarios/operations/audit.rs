@@ -13,6 +13,7 @@ use super::plan::{Cleanup, RETENTION_MS};
 use super::run::{Checked, Run};
 use super::state::Partition;
 use crate::harness::caller::REQUEST_TIMEOUT;
+use crate::harness::decay::{REPAIR, REPAIR_TIME_MAX};
 use crate::harness::link::pause;
 
 /// The number of reads without progress after which a replica counts as unreadable. They take about
@@ -22,6 +23,10 @@ const ATTEMPTS_MAX: u32 = 600;
 impl Run {
     /// Audits a healthy cluster in which every record that was sent has been acknowledged.
     pub(super) fn audit(&mut self) -> Checked {
+        self.wait_until(REPAIR_TIME_MAX, |run| run.cluster.unrepaired().is_none())?;
+        if let Some(what) = self.cluster.unrepaired() {
+            return self.fail(REPAIR, what);
+        }
         self.trace("audit");
         self.operate(async |mut operator| {
             let caller = &mut operator.caller;

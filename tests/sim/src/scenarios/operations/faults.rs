@@ -53,6 +53,7 @@ impl Run {
             Fault::Partition => self.cut(node),
             Fault::ReplacedDisk => self.lose_disk(node, Step::Fault(fault))?,
             Fault::DamagedSegment => self.damage_segment(node)?,
+            Fault::BadMetadata => self.damage_metadata(node)?,
             _ if fault.is_damage() && !self.can_lose_disk()? => {}
             _ => {
                 let mut injection = self.cluster.draw(node, fault);
@@ -246,6 +247,15 @@ impl Run {
                 Repair::Start,
             ));
         }
+    }
+
+    /// Damages the metadata log of a node while the others are healthy, as its replacement requires.
+    fn damage_metadata(&mut self, node: NodeId) -> Checked {
+        self.heal()?;
+        if self.voters().len() >= 3 {
+            self.inject(self.cluster.draw(node, Fault::BadMetadata));
+        }
+        self.heal()
     }
 
     /// Damages a closed segment while its node is down, preferring compacted topics.

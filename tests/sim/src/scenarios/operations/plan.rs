@@ -83,7 +83,7 @@ const ACTIONS: &[Action] = &[
 
 /// Each run enables a subset of these, in addition to the faults in the lists of steps below.
 pub(crate) const FAULTS: Faults<Plan> = Faults {
-    weights: &[],
+    weights: &[(Fault::FlippedBits, 15), (Fault::BadSectors, 15)],
     exclusions: &[
         Exclusion {
             faults: Fault::is_damage,

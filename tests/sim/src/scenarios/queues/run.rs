@@ -36,6 +36,8 @@ pub(crate) const FAULTS: Faults<Plan> = Faults {
         (Fault::Reset, 25),
         (Fault::Partition, 25),
         (Fault::BlockedPort, 25),
+        (Fault::FlippedBits, 15),
+        (Fault::BadSectors, 15),
     ],
     exclusions: &[],
 };

@@ -38,6 +38,8 @@ pub(crate) const FAULTS: Faults<Plan> = Faults {
         (Fault::FullDisk, 15),
         (Fault::Partition, 15),
         (Fault::BlockedPort, 15),
+        (Fault::FlippedBits, 15),
+        (Fault::BadSectors, 15),
     ],
     exclusions: &[Exclusion {
         faults: Fault::is_damage,

@@ -108,6 +108,8 @@ impl Run {
     fn audit(&mut self) -> Checked {
         self.cluster.trace("the faults end");
         self.state.bucket.calm(self.simulation().now());
+        self.heal()?;
+        self.await_repairs(&self.cluster)?;
         self.close()?;
         // Even a transaction without records gets its markers when it times out.
         self.wait(3_000, 3_000)?;

@@ -218,6 +218,7 @@ fn decode(
     let mut filter = aborted_filter(response.aborted_transactions);
     for batch in Batches::new(&response.records.unwrap_or_default()) {
         let batch = batch.map_err(|error| error.to_string())?;
+        batch.check_crc().map_err(|error| error.to_string())?;
         let (header, is_visible) = (batch.header(), filter.admits(&batch));
         let offset = header.base_offset().get();
         read.next = offset + i64::from(header.last_offset_delta()) + 1;

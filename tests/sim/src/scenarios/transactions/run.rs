@@ -37,6 +37,8 @@ pub(crate) const FAULTS: Faults<Plan> = Faults {
         (Fault::SlowDisk, 30),
         (Fault::Reset, 30),
         (Fault::Partition, 30),
+        (Fault::FlippedBits, 15),
+        (Fault::BadSectors, 15),
     ],
     exclusions: &[],
 };
@@ -191,6 +193,7 @@ impl Run {
         self.expect("clients do not finish in a healthy cluster", |it| {
             it.shared.context.is_idle()
         })?;
+        self.await_repairs(&self.cluster)?;
         self.heal()?;
         self.finish_within(AUDIT_TIMEOUT, "the audit", self.workload.audit())
     }
@@ -215,6 +218,7 @@ impl Run {
         );
         self.begin(Cause::Failure);
         let may_close_connections = fault.fails_disk()
+            || fault.delays_reads()
             || matches!(fault.class(), Class::Exit | Class::Damage)
             || matches!(
                 fault,
@@ -226,6 +230,7 @@ impl Run {
                     | Fault::FlakyNetwork
                     | Fault::BlockedPort
                     | Fault::CappedDisk
+                    | Fault::BadMetadata
             );
         for node in cluster.ids() {
             if may_close_connections && (node == injection.node || fault.is_cluster_wide()) {
@@ -236,8 +241,8 @@ impl Run {
             self.shared.faults.borrow_mut().move_clock();
         }
         self.disturb(&cluster, injection)?;
-        if fault == Fault::SlowSyncs {
-            // A sync that has begun stays slow, and can get the node fenced after it looked healthy.
+        if matches!(fault, Fault::SlowSyncs | Fault::SlowReads) {
+            // One that has begun stays slow, and can get the node fenced after it looked healthy.
             let synced = self.simulation().now().after(sync_time);
             self.shared.faults.borrow_mut().end(Cause::Failure, synced);
             self.begin(Cause::Failure);
