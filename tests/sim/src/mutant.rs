@@ -91,6 +91,7 @@ const CLUSTER_MUTANTS: &[Mutant] = &[
     Mutant::Broker(Broker::LeaderWithoutFollowersStays),
     Mutant::Broker(Broker::SlowLeaderStays),
     Mutant::Broker(Broker::FollowerDisksIgnored),
+    Mutant::Broker(Broker::HungReadsIgnored),
 ];
 
 /// The mutants that only operations runs catch.
@@ -102,6 +103,9 @@ const OPERATIONS_MUTANTS: &[Mutant] = &[
     Mutant::Replica(Replica::MissedTombstoneIgnored),
     Mutant::Storage(Storage::TombstoneRemovedPastDamage),
     Mutant::Storage(Storage::EmptiedSegmentKept),
+    Mutant::Storage(Storage::WrittenDataTrusted),
+    Mutant::Storage(Storage::ReadErrorNotRepaired),
+    Mutant::Storage(Storage::ScrubberSkipsClosedSegments),
     Mutant::Controller(Controller::RecreatedEpochsRestart),
     Mutant::Quorum(Quorum::LostEntriesNotReported),
     Mutant::Quorum(Quorum::RestoredVoterVotesFreely),

@@ -6,6 +6,9 @@ use crate::rng::{Rng, mix};
 /// The weight of a fault that a scenario does not mention.
 pub(crate) const DEFAULT_WEIGHT: u64 = 5;
 
+/// The weight of the faults that `RIVERRUN_SIM_FAULTS` lists.
+const FAVORED_WEIGHT: u64 = 1_000;
+
 /// The faults of a scenario whose runs have a plan of type `P`: all that it does not exclude.
 pub(crate) struct Faults<P: 'static> {
     /// The faults that are more or less common than [`DEFAULT_WEIGHT`]. No weight is 0, because
@@ -63,6 +66,10 @@ impl<P> Faults<P> {
     }
 
     fn weight(&self, fault: Fault) -> u64 {
+        let favored = std::env::var("RIVERRUN_SIM_FAULTS").unwrap_or_default();
+        if favored.split(',').any(|it| it == fault.name()) {
+            return FAVORED_WEIGHT;
+        }
         let listed = self.weights.iter().find(|it| it.0 == fault);
         let weight = listed.map_or(DEFAULT_WEIGHT, |it| it.1);
         assert!(weight > 0, "{fault:?} needs an exclusion with a reason");

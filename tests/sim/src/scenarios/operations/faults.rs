@@ -253,7 +253,12 @@ impl Run {
     fn damage_metadata(&mut self, node: NodeId) -> Checked {
         self.heal()?;
         if self.voters().len() >= 3 {
-            self.inject(self.cluster.draw(node, Fault::BadMetadata));
+            let injection = self.cluster.draw(node, Fault::BadMetadata);
+            let injected = self.cluster.inject(injection);
+            self.wait(500)?;
+            self.cluster.lift(injected);
+            self.monitor.epochs.forget(node);
+            self.repair_within(300, node, Repair::Start);
         }
         self.heal()
     }
