@@ -1,12 +1,14 @@
 //! Compares and changes topic configs.
 //!
 //! A mirror gets the source's effective values. If it kept the target's defaults, a promotion could
-//! shorten the retention and delete records.
+//! shorten the retention and delete records. For the same reason, they are set all at once, and
+//! until then a mirror has an empty `cleanup.policy`, which deletes nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use client::BrokerError;
 use types::ErrorCode;
+use types::limits::BATCH_SIZE_MAX;
 use types::mirror::SOURCE_KEY;
 use wire::messages::describe_configs::{self, RESOURCE_TOPIC, SOURCE_TOPIC};
 use wire::messages::incremental_alter_configs::{self as alter, OPERATION_SET};
@@ -17,10 +19,19 @@ use super::report::Problem;
 /// The most topics whose configs are in one response. Each takes about 10 KiB when decoded.
 pub(super) const TOPICS_MAX: usize = 200;
 
-/// The most values that are remembered as refused.
-const REFUSED_MAX: usize = 1_000;
-
 pub(super) const POLICY_KEY: &str = "cleanup.policy";
+
+/// The configs that decide which records compaction removes.
+pub(super) const COMPACTION_KEYS: [&str; 3] =
+    [POLICY_KEY, "min.compaction.lag.ms", "delete.retention.ms"];
+
+/// The configs for which some Kafka release accepts more than riverrun, with riverrun's lowest and
+/// highest value. The nearest value deletes no record that the source keeps.
+const RANGES: [(&str, i64, i64); 3] = [
+    ("max.message.bytes", 0, BATCH_SIZE_MAX.0.cast_signed()),
+    ("segment.bytes", 1 << 20, i64::MAX),
+    ("segment.index.bytes", 4, i64::MAX),
+];
 
 /// The prefixes of the configs that belong to a cluster's own replication, durability and tiering.
 const LOCAL_PREFIXES: [&str; 9] = [
@@ -47,22 +58,37 @@ impl Configs {
         self.0.get(key).map_or("", |(value, _)| value)
     }
 
-    /// Returns the settings that `copy` needs, and the topic's own configs that it does not know.
+    /// Returns the settings that `copy` needs, and a warning for each that it cannot have.
     pub(super) fn missing_from(&self, copy: &Self) -> (Vec<Setting>, Vec<String>) {
-        let (mut changes, mut unknown) = (Vec::new(), Vec::new());
+        let (mut changes, mut warnings) = (Vec::new(), Vec::new());
         for (key, (value, is_own)) in &self.0 {
             if LOCAL_PREFIXES.iter().any(|it| key.starts_with(it)) {
                 continue;
             }
+            let nearest = clamped(key, value);
+            if let Some(nearest) = &nearest {
+                warnings.push(format!(
+                    "{key} is {nearest} on the target, instead of {value}"
+                ));
+            }
+            let value = nearest.as_ref().unwrap_or(value);
             match copy.0.get(key) {
                 Some((copied, is_set)) if is_same(value, copied) && (*is_set || !is_own) => {}
                 Some(_) => changes.push((key.clone(), value.clone())),
-                None if *is_own => unknown.push(key.clone()),
+                None if *is_own => warnings.push(format!("the target does not know {key}")),
                 None => {}
             }
         }
-        (changes, unknown)
+        (changes, warnings)
     }
+}
+
+/// Returns the nearest value that riverrun accepts, if that is another one.
+fn clamped(key: &str, value: &str) -> Option<String> {
+    let &(_, min, max) = RANGES.iter().find(|it| it.0 == key)?;
+    let value: i64 = value.parse().ok()?;
+    let nearest = value.clamp(min, max);
+    (nearest != value).then(|| nearest.to_string())
 }
 
 /// Compares values that two brokers may spell differently.
@@ -156,42 +182,6 @@ pub(super) async fn set(
     Ok(refusals.collect())
 }
 
-/// The values that Kafka accepts and the target does not. A topic is copied without them.
-#[derive(Debug, Default)]
-pub(super) struct Refused(BTreeSet<Setting>);
-
-impl Refused {
-    pub(super) fn others(&self, settings: &[Setting]) -> Vec<Setting> {
-        let others = settings.iter().filter(|it| !self.0.contains(it));
-        others.cloned().collect()
-    }
-
-    /// Asks the target about each of a topic's settings, and changes nothing.
-    pub(super) async fn learn(
-        &mut self,
-        target: &Remote,
-        topic: &Name,
-        settings: &[Setting],
-    ) -> Result<(), Problem> {
-        for setting in self.others(settings) {
-            let alone = [(Name::clone(topic), vec![setting.clone()])];
-            if let Some((_, error)) = set(target, &alone, true).await?.pop()
-                && error.known() == Some(ErrorCode::InvalidConfig)
-            {
-                let (key, value) = &setting;
-                let warning =
-                    format!("{key}={value} is not copied, for {topic} or any other topic");
-                target.io.warn(Problem::of(warning, &error));
-                if self.0.len() == REFUSED_MAX {
-                    self.0.pop_first();
-                }
-                self.0.insert(setting);
-            }
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -224,9 +214,28 @@ mod tests {
             ("min.cleanable.dirty.ratio", "0.0001", true),
             ("min.insync.replicas", "1", false),
         ]);
-        let (changes, unknown) = source.missing_from(&copy);
+        let (changes, warnings) = source.missing_from(&copy);
         let keys: Vec<_> = changes.iter().map(|(key, _)| key).collect();
         assert_eq!(keys, ["retention.ms", "segment.ms"]);
-        assert_eq!(unknown, ["vendor.placement"]);
+        assert_eq!(warnings, ["the target does not know vendor.placement"]);
+    }
+
+    #[test]
+    fn a_size_that_riverrun_refuses_becomes_the_nearest_one() {
+        for (key, value, nearest) in [
+            ("max.message.bytes", "209715200", "104857600"),
+            ("segment.bytes", "14", "1048576"),
+        ] {
+            let source = configs(&[(key, value, true)]);
+            let (changes, warnings) = source.missing_from(&configs(&[(key, "2000000", false)]));
+            assert_eq!(changes, [(key.to_owned(), nearest.to_owned())]);
+            assert_eq!(warnings.len(), 1);
+            assert!(
+                source
+                    .missing_from(&configs(&[(key, nearest, true)]))
+                    .0
+                    .is_empty()
+            );
+        }
     }
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use types::{Monotonic, NodeId};
 
-use super::configs::Refused;
 use super::machine::{Machine, Side};
 use super::options::Options;
 use super::partitions::{Copier, Entry, Shared};
@@ -31,7 +30,6 @@ pub fn copy(options: Options) -> (Machine<Infallible>, Monitor) {
     let copier = Rc::new(Copier::new(Clusters::new(options)));
     let manager = Manager {
         copier: Rc::clone(&copier),
-        refused: Refused::default(),
         compare_at: Monotonic::ZERO,
     };
     let machine = Machine::new(copier.clusters.io.clone(), manager.run());
@@ -68,7 +66,6 @@ impl fmt::Debug for Monitor {
 
 struct Manager {
     copier: Rc<Copier>,
-    refused: Refused,
     compare_at: Monotonic,
 }
 
@@ -106,7 +103,7 @@ impl Manager {
         let mut pairs = topics::discover(&copier.clusters).await?;
         // Each of these needs the controller. The existing mirrors are copied without one too.
         let changed = async {
-            topics::configure(target, &pairs, &mut self.refused).await?;
+            topics::configure(target, &mut pairs).await?;
             let has_grown = topics::grow(target, &pairs).await?;
             Ok(topics::create(target, &mut pairs).await? || has_grown)
         };
@@ -179,9 +176,8 @@ impl Manager {
         let was_mirror = previous
             .as_ref()
             .is_some_and(|it| !it.partitions.is_empty());
-        if !was_mirror && !pair.unknown_configs.is_empty() {
-            let (name, keys) = (&pair.name, pair.unknown_configs.join(", "));
-            let text = format!("{name}: the target does not know these configs: {keys}");
+        if !was_mirror && !pair.config_warnings.is_empty() {
+            let text = format!("{}: {}", pair.name, pair.config_warnings.join("; "));
             self.copier.clusters.io.warn(text);
         }
         let mut kept = previous.map(|it| it.partitions).unwrap_or_default();
@@ -194,6 +190,9 @@ impl Manager {
             for (source, copy) in places.skip(entry.partitions.len()) {
                 entry.add(source, copy);
             }
+        }
+        for partition in &entry.partitions {
+            partition.borrow_mut().configs = pair.config_state();
         }
         retire(&kept);
         entry

@@ -50,4 +50,4 @@ pub use promotion::{force, promote};
 pub use report::{
     Aborted, GroupStatus, Problem, Progress, Promotion, PromotionError, State, TopicStatus,
 };
-pub use survey::status;
+pub use survey::{await_configs, status};

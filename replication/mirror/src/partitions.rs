@@ -14,6 +14,7 @@ use super::machine::Side;
 use super::reads::Bounds;
 use super::remote::{Clusters, Name, Place};
 use super::report::{Problem, State, Stop, TopicStatus};
+use super::topics::ConfigState;
 
 /// The most bytes that fetches in flight ask for, shared equally by the source's nodes.
 pub(super) const FETCHING_SIZE_MAX: usize = 32 << 20;
@@ -92,6 +93,7 @@ pub(super) struct Partition {
     pub(super) is_compared: bool,
     /// Whether the target's last error may have come from a full disk.
     pub(super) is_stalled: bool,
+    pub(super) configs: ConfigState,
     /// The end of the last new batch that was above the source's high watermark.
     suspected: Option<i64>,
     /// The last difference between the source's batches and the copy's, until it is refuted.
@@ -165,9 +167,11 @@ impl Partition {
         self.stop = stop.map(|it| (it, checks.saturating_add(1)));
     }
 
-    /// Returns whether another partition has stopped the topic. The one that did keeps checking.
+    /// Returns whether its configs or another partition have stopped the topic. A partition that
+    /// did keeps checking.
     pub(super) fn is_held(&self) -> bool {
-        self.stop.is_none() && self.stopped.get() > 0
+        self.configs == ConfigState::CompactsDifferently
+            || (self.stop.is_none() && self.stopped.get() > 0)
     }
 }
 
@@ -197,6 +201,7 @@ impl Entry {
             served: 0,
             is_compared: false,
             is_stalled: false,
+            configs: ConfigState::Equal,
             suspected: None,
             difference: None,
             stop: None,

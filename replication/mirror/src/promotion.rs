@@ -9,7 +9,7 @@ use types::{Monotonic, ProducerId};
 use wire::messages::describe_producers::Producer;
 use wire::messages::write_txn_markers;
 
-use super::configs::{self, Described, Refused};
+use super::configs::{self, Described};
 use super::machine::{Machine, join_all};
 use super::options::{Options, Patience};
 use super::readiness::Snapshot;
@@ -29,7 +29,6 @@ pub fn promote(options: Options, patience: Patience) -> Machine<Result<Promotion
         let mut watch = Watch {
             clusters: &clusters,
             patience,
-            refused: Refused::default(),
             quiet: None,
             has_inspected: false,
         };
@@ -73,7 +72,6 @@ impl From<Problem> for Obstacle {
 struct Watch<'a> {
     clusters: &'a Clusters,
     patience: Patience,
-    refused: Refused,
     /// The state of the source, and the time since which it has had that state.
     quiet: Option<(Snapshot, Monotonic)>,
     has_inspected: bool,
@@ -140,11 +138,7 @@ impl Watch<'_> {
         };
         // The copy may catch up during the quiet time, which shortens the clients' pause.
         let ahead = match &since {
-            Ok(_) => {
-                snapshot
-                    .check_copied(clusters, &chosen, &mut self.refused)
-                    .await
-            }
+            Ok(_) => snapshot.check_copied(clusters, &chosen).await,
             Err(problem) => Err(problem.clone()),
         };
         match ahead {

@@ -7,7 +7,6 @@ use types::{NodeId, TopicId};
 use wire::consumer_protocol::Subscription;
 use wire::messages::{consumer_group_describe, describe_groups, list_groups};
 
-use super::configs::Refused;
 use super::offsets::{self, GROUPS_MAX, Groups};
 use super::options::Filter;
 use super::reads::{self, Bounds};
@@ -155,7 +154,6 @@ impl Snapshot {
         &self,
         clusters: &Clusters,
         pairs: &[&Pair],
-        refused: &mut Refused,
     ) -> Result<Vec<String>, Problem> {
         let (target, mut copies) = (&clusters.target, Vec::new());
         for pair in pairs {
@@ -167,8 +165,7 @@ impl Snapshot {
                 let text = format!("{name} has {want} partitions, and its mirror has {got}");
                 return Err(Problem(text));
             }
-            refused.learn(target, name, &pair.changes).await?;
-            if let Some((key, value)) = refused.others(&pair.changes).first() {
+            if let Some((key, value)) = pair.changes.first() {
                 return Err(Problem(format!("the mirror of {name} lacks {key}={value}")));
             }
             copies.push(&**copy);

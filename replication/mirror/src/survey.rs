@@ -1,6 +1,7 @@
 //! Finds the state of each topic by reading both clusters, without a copier.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -51,6 +52,33 @@ async fn attempt(clusters: &Clusters) -> Result<(Vec<TopicStatus>, Option<Proble
         topic.groups = groups.remove(&*topic.topic).unwrap_or_default();
     }
     Ok((topics, theirs.problem.or(ours.problem)))
+}
+
+/// Waits until the mirrors have the configs of their sources. After `wait`, returns the name of
+/// each one that does not, and the reason.
+pub fn await_configs(
+    options: Options,
+    wait: Duration,
+) -> Machine<Result<Vec<(String, String)>, Problem>> {
+    let clusters = Clusters::new(options);
+    Machine::new(clusters.io.clone(), async move {
+        let deadline = clusters.io.now().after(wait);
+        let obstacle = |pair: &Pair| {
+            let reason = match &pair.relation {
+                Relation::Unknown(problem) => problem.0.clone(),
+                _ => pair.differing_configs()?,
+            };
+            Some((pair.name.to_string(), reason))
+        };
+        loop {
+            let pairs = topics::discover(&clusters).await?;
+            let found: Vec<_> = pairs.iter().filter_map(obstacle).collect();
+            if found.is_empty() || clusters.io.now() >= deadline {
+                return Ok(found);
+            }
+            clusters.io.sleep(clusters.options.backoff).await;
+        }
+    })
 }
 
 /// Compares the groups' offsets in the partitions whose end on the source is known, by topic.

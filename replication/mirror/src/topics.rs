@@ -9,7 +9,7 @@ use types::ErrorCode;
 use types::mirror::{SOURCE_KEY, Source};
 use wire::messages::{create_partitions, create_topics};
 
-use super::configs::{self, Configs, Described, POLICY_KEY, Refused, Setting};
+use super::configs::{self, COMPACTION_KEYS, Configs, Described, POLICY_KEY, Setting};
 use super::remote::{Clusters, Name, Remote, Topic, View};
 use super::report::{Problem, State, TopicStatus};
 use crate::mutants::{Mutant, is_on};
@@ -32,6 +32,15 @@ pub(super) enum Relation {
     Refused(State, Problem),
 }
 
+/// Whether a mirror has the configs of its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ConfigState {
+    Equal,
+    Different,
+    /// New records could make compaction remove ones that the source keeps, so none are copied.
+    CompactsDifferently,
+}
+
 #[derive(Debug)]
 pub(super) struct Pair {
     pub(super) name: Name,
@@ -43,10 +52,11 @@ pub(super) struct Pair {
     /// The value of `mirror.source` for a mirror of this source topic.
     origin: String,
     policy: String,
+    copy_policy: String,
     /// The configs that the mirror lacks.
     pub(super) changes: Vec<Setting>,
-    /// The source topic's configs that the target does not have.
-    pub(super) unknown_configs: Vec<String>,
+    /// Names the source topic's configs that the target cannot have.
+    pub(super) config_warnings: Vec<String>,
 }
 
 impl Pair {
@@ -55,11 +65,27 @@ impl Pair {
         both.filter(|_| self.relation == Relation::Mirror)
     }
 
+    pub(super) fn config_state(&self) -> ConfigState {
+        let is_of_compaction = |it: &Setting| COMPACTION_KEYS.contains(&it.0.as_str());
+        if self.changes.is_empty() {
+            ConfigState::Equal
+        } else if self.copy_policy.contains("compact") && self.changes.iter().any(is_of_compaction)
+        {
+            ConfigState::CompactsDifferently
+        } else {
+            ConfigState::Different
+        }
+    }
+
+    pub(super) fn differing_configs(&self) -> Option<String> {
+        let keys = self.changes.iter().map(|(key, _)| key.clone());
+        let keys = keys.reduce(|all, key| format!("{all}, {key}"))?;
+        Some(format!("these configs differ: {keys}"))
+    }
+
     /// Returns the status as far as it is known without reading records.
     pub(super) fn status(&self) -> TopicStatus {
-        let keys = self.changes.iter().map(|(key, _)| key.clone());
-        let differing = keys.reduce(|all, key| format!("{all}, {key}"));
-        let differing = differing.map(|keys| format!("these configs differ: {keys}"));
+        let differing = self.differing_configs();
         let (state, reason) = match &self.relation {
             Relation::Mirror => (State::Mirroring, differing.as_deref()),
             Relation::Ordinary => (State::Promoted, None),
@@ -100,7 +126,8 @@ impl Pair {
                 self.origin
             ));
         }
-        (self.changes, self.unknown_configs) = source.missing_from(copy);
+        self.copy_policy = copy.get(POLICY_KEY).into();
+        (self.changes, self.config_warnings) = source.missing_from(copy);
         Relation::Mirror
     }
 }
@@ -136,8 +163,9 @@ pub(super) async fn discover(clusters: &Clusters) -> Result<Vec<Pair>, Problem> 
                 is_reversed: false,
                 origin: origin.map(|it| it.to_string()).unwrap_or_default(),
                 policy: String::new(),
+                copy_policy: String::new(),
                 changes: Vec::new(),
-                unknown_configs: Vec::new(),
+                config_warnings: Vec::new(),
             };
             let theirs = topic.map(|_| take(&clusters.source, theirs, name));
             if let Some(Ok(configs)) = &theirs {
@@ -184,7 +212,7 @@ fn take(remote: &Remote, described: &mut Described, name: &str) -> Result<Config
 
 /// Creates the missing mirrors, and returns whether there are new ones.
 ///
-/// The other configs follow once the target has described the topic, which shows the ones it knows.
+/// The configs follow once the target has described the topic, which shows the ones it knows.
 pub(super) async fn create(target: &Remote, pairs: &mut [Pair]) -> Result<bool, Problem> {
     let missing = pairs
         .iter_mut()
@@ -225,10 +253,10 @@ pub(super) async fn create(target: &Remote, pairs: &mut [Pair]) -> Result<bool, 
 }
 
 fn new_topic(pair: &Pair, partitions: usize) -> create_topics::Topic {
-    let settings = [(SOURCE_KEY, &pair.origin), (POLICY_KEY, &pair.policy)];
+    let settings = [(SOURCE_KEY, pair.origin.as_str()), (POLICY_KEY, "")];
     let configs = settings.map(|(name, value)| create_topics::Config {
         name: name.to_owned(),
-        value: Some(value.clone()),
+        value: Some(value.to_owned()),
     });
     create_topics::Topic {
         name: pair.name.to_string(),
@@ -274,38 +302,38 @@ pub(super) async fn grow(target: &Remote, pairs: &[Pair]) -> Result<bool, Proble
     Ok(has_grown)
 }
 
-/// Gives the mirrors the source's configs.
-pub(super) async fn configure(
-    target: &Remote,
-    pairs: &[Pair],
-    refused: &mut Refused,
-) -> Result<(), Problem> {
-    for pairs in pairs.chunks(configs::TOPICS_MAX) {
-        let mut topics = Vec::new();
-        for pair in pairs {
-            let mut settings = refused.others(&pair.changes);
-            if !settings.is_empty() {
-                // The target accepts this only as long as it changes nothing, so a late request
-                // cannot alter a promoted topic.
-                settings.push((SOURCE_KEY.to_owned(), pair.origin.clone()));
-                topics.push((Name::clone(&pair.name), settings));
-            }
-        }
+/// Gives the mirrors the source's configs. One that cannot have them loses its cleanup policy.
+pub(super) async fn configure(target: &Remote, pairs: &mut [Pair]) -> Result<(), Problem> {
+    for pairs in pairs.chunks_mut(configs::TOPICS_MAX) {
+        let changed = pairs.iter().filter(|it| !it.changes.is_empty());
+        let topics: Vec<_> = changed.map(|it| fenced(it, it.changes.clone())).collect();
         if topics.is_empty() {
             continue;
         }
-        for (name, error) in configs::set(target, &topics, false).await? {
-            let Some(pair) = pairs.iter().find(|it| *it.name == name) else {
+        let refusals = configs::set(target, &topics, false).await?;
+        let mut kept = Vec::new();
+        for pair in pairs {
+            let Some((name, error)) = refusals.iter().find(|it| *pair.name == it.0) else {
+                pair.changes.clear();
                 continue;
             };
-            if error.known() == Some(ErrorCode::InvalidConfig) {
-                refused.learn(target, &pair.name, &pair.changes).await?;
+            let action = format!("change the configs of {name}");
+            target.io.warn(target.refusal(&action, error));
+            if error.known() == Some(ErrorCode::InvalidConfig) && !pair.copy_policy.is_empty() {
+                kept.push(fenced(pair, vec![(POLICY_KEY.to_owned(), String::new())]));
             }
-            if refused.others(&pair.changes).len() == pair.changes.len() {
-                let action = format!("change the configs of {name}");
-                target.io.warn(target.refusal(&action, &error));
-            }
+        }
+        if !kept.is_empty() {
+            // The next round finds out whether this has taken effect.
+            configs::set(target, &kept, false).await?;
         }
     }
     Ok(())
+}
+
+/// Adds `mirror.source`, which the target accepts only as long as it changes nothing, so that a late
+/// request cannot alter a promoted topic.
+fn fenced(pair: &Pair, mut settings: Vec<Setting>) -> (Name, Vec<Setting>) {
+    settings.push((SOURCE_KEY.to_owned(), pair.origin.clone()));
+    (Name::clone(&pair.name), settings)
 }

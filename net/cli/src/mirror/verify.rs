@@ -69,7 +69,14 @@ pub(super) fn run(clusters: &Clusters, command: &Verify) -> Result<(), Failure> 
         return Err("no topic matches; check --topics and the permissions on the source".into());
     }
     let verdicts = describe(&mut pair, &topics)?;
-    let verdicts = verify(&mut pair, verdicts, command.wait)?;
+    let mut verdicts = verify(&mut pair, verdicts, command.wait)?;
+    // With other configs, compaction may have removed records that the comparison lets pass.
+    let configs = mirror::await_configs(clusters.options(&command.selection)?, command.wait);
+    for (topic, reason) in clusters.finish(configs)?? {
+        if let Some(verdict) = verdicts.get_mut(&topic) {
+            verdict.problem.get_or_insert(reason);
+        }
+    }
     print(match clusters.common.output {
         OutputFormat::Text => to_text(&verdicts),
         OutputFormat::Json => to_json(&verdicts)?,
