@@ -10,9 +10,10 @@ use types::{ErrorCode, Monotonic, NodeId};
 use wire::messages::mirror_append::{self, ANY_END, PartitionResult};
 
 use super::batches;
+use super::bounds::Bounds;
 use super::machine::{Lane, Side};
 use super::partitions::{Chunk, Copier, Cursor, Partition, Shared};
-use super::reads::{self, Bounds, Sampler};
+use super::reads::{self, Sampler};
 use super::remote::{Place, by_topic};
 use super::report::{State, Stop};
 use crate::mutants::{Mutant, is_on};

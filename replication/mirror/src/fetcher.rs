@@ -13,9 +13,10 @@ use types::{ErrorCode, Monotonic, NodeId};
 use wire::messages::fetch::PartitionResponse;
 
 use super::batches::{self, Cut};
+use super::bounds::Bounds;
 use super::machine::{Lane, Side};
 use super::partitions::{Chunk, Copier, Cursor, FETCHING_SIZE_MAX, Partition, Shared};
-use super::reads::{self, Bounds, FetchLimits};
+use super::reads::{self, FetchLimits};
 use super::remote::Place;
 use crate::mutants::{Mutant, is_on};
 

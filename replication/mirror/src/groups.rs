@@ -257,9 +257,9 @@ fn choose<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::bounds::Bounds;
     use crate::options::Options;
     use crate::partitions::tests::{entry, place};
-    use crate::reads::Bounds;
     use crate::remote::Clusters;
 
     /// Returns the offset to commit in a partition that ends at 100.

@@ -23,6 +23,7 @@
 
 mod appender;
 mod batches;
+mod bounds;
 mod comparison;
 mod configs;
 mod copier;
@@ -42,6 +43,7 @@ mod report;
 mod survey;
 mod topics;
 
+pub use bounds::{Bounds, Mismatch};
 pub use comparison::{Comparison, Difference};
 pub use copier::{Monitor, copy};
 pub use machine::{Lane, Machine, Notice, Request, Route, Side};

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use client::BrokerError;
 use types::{ErrorCode, Monotonic, NodeId, TopicId};
 
+use super::bounds::Bounds;
 use super::machine::Side;
-use super::reads::Bounds;
 use super::remote::{Clusters, Name, Place};
 use super::report::{Problem, State, Stop, TopicStatus};
 use super::topics::ConfigState;

@@ -7,9 +7,10 @@ use types::{NodeId, TopicId};
 use wire::consumer_protocol::Subscription;
 use wire::messages::{consumer_group_describe, describe_groups, list_groups};
 
+use super::bounds::{Bounds, Mismatch};
 use super::offsets::{self, GROUPS_MAX, Groups};
 use super::options::Filter;
-use super::reads::{self, Bounds};
+use super::reads;
 use super::remote::{Clusters, Key, Name, Place, Remote};
 use super::report::Problem;
 use super::survey::{self, AllBounds};
@@ -248,25 +249,13 @@ fn groups_ahead(source: &Groups, target: &Groups, ends: &BTreeMap<Key, i64>) -> 
 }
 
 fn check_partition((topic, index): &Key, source: Bounds, copy: Bounds) -> Result<(), Problem> {
-    let obstacle = if copy.end != source.end && !is_on(Mutant::PromotedWhileBehind) {
-        format!(
-            "ends at offset {}, and the source at {}",
-            copy.end, source.end
-        )
-    } else if copy.start < source.start {
-        // It may be higher, because the replicas of a Kafka partition delete segments on their own.
-        format!(
-            "starts at offset {}, and the source at {}",
-            copy.start, source.start
-        )
-    } else if copy.stable < copy.end {
-        format!("has an open transaction at offset {}", copy.stable)
-    } else {
-        return Ok(());
-    };
-    Err(Problem(format!(
-        "the copy of {topic} partition {index} {obstacle}"
-    )))
+    match source.mismatch(copy) {
+        None => Ok(()),
+        Some(Mismatch::Shorter { .. }) if is_on(Mutant::PromotedWhileBehind) => Ok(()),
+        Some(mismatch) => Err(Problem(format!(
+            "the copy of {topic} partition {index} {mismatch}"
+        ))),
+    }
 }
 
 fn known(all: AllBounds) -> Result<BTreeMap<Key, Bounds>, Problem> {

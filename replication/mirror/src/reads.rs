@@ -13,6 +13,7 @@ use record::Batches;
 use types::{ErrorCode, NodeId, TopicId};
 use wire::messages::{describe_producers, fetch, list_offsets, mirror_append};
 
+use super::bounds::Bounds;
 use super::machine::{Lane, join_all};
 use super::remote::{Place, Remote, by_topic};
 use super::report::Problem;
@@ -26,22 +27,6 @@ const SAMPLE_SIZE_FIRST: usize = 20 << 10;
 
 /// The most fetches in a row that a [`Sampler`] repeats because the broker throttled them.
 const THROTTLED_FETCHES_MAX: u32 = 10;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Bounds {
-    pub(super) start: i64,
-    /// The last stable offset.
-    pub(super) stable: i64,
-    /// The high watermark.
-    pub(super) end: i64,
-}
-
-impl Bounds {
-    /// Returns the number of offsets that a copy lacks if it ends at `copied`.
-    pub(super) fn beyond(self, copied: i64) -> u64 {
-        u64::try_from(self.end.saturating_sub(copied.max(self.start))).unwrap_or(0)
-    }
-}
 
 /// One node's result for each of its partitions, by topic name and index.
 type Answers<T> = BTreeMap<String, BTreeMap<i32, Result<T, BrokerError>>>;

@@ -6,10 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::batches;
+use super::bounds::{Bounds, Mismatch};
 use super::machine::Machine;
 use super::offsets::{self, Groups};
 use super::options::Options;
-use super::reads::{self, Bounds, Sampler};
+use super::reads::{self, Sampler};
 use super::remote::{Clusters, Key, Place, Remote, Topic};
 use super::report::{GroupStatus, Problem, State, Stop, TopicStatus};
 use super::topics::{self, Pair, Relation};
@@ -233,11 +234,18 @@ fn measure<'a>(
         };
         // Records above the high watermark may have been acknowledged with `acks=1`.
         let end = their.end.max(log_end);
-        let lag = Bounds { end, ..their }.beyond(our.end);
+        let whole = Bounds {
+            stable: end,
+            end,
+            ..their
+        };
+        let lag = whole.beyond(our.end);
         status.lag = status.lag.map(|it| it.saturating_add(lag));
-        if is_mirror && their.end < our.end {
+        let is_short =
+            copy.is_none() || matches!(whole.mismatch(our), Some(Mismatch::Shorter { .. }));
+        if is_mirror && matches!(their.mismatch(our), Some(Mismatch::Longer { .. })) {
             status.stop(batches::shorter(their.end, our.end).in_partition(index));
-        } else if !is_mirror && (copy.is_none() || our.end < end) {
+        } else if !is_mirror && is_short {
             let reason = format!("it does not reach the source's end at offset {end}");
             status.stop(Stop::diverged(reason).in_partition(index));
         } else if !is_mirror && their.end < end {

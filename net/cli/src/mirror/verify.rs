@@ -10,7 +10,7 @@ use std::time::Duration;
 use client::BrokerError;
 use client::admin::{OffsetQuery, PartitionKey};
 use client::blocking::{Admin, Cluster};
-use mirror::Side;
+use mirror::{Bounds, Mismatch, Side};
 use serde_json::json;
 use types::mirror::SOURCE_KEY;
 use types::{CollectMap, ErrorCode, Offset, OffsetRange};
@@ -163,6 +163,13 @@ fn verify(pair: &mut Pair, mut verdicts: Verdicts, wait: Duration) -> Result<Ver
             copy_stable: reached[&key],
         };
         faults.extend((partition.fault(verdict.is_mirror)).map(|fault| (key.clone(), fault)));
+        if verdict.is_mirror && partition.copy.start > partition.source.start {
+            print_stderr(&format!(
+                "{} partition {}: the copy starts at offset {}; the source had deleted the records \
+                 before that, and has them again",
+                key.0, key.1, partition.copy.start
+            ));
+        }
         let (range, is_compacted) = (partition.common(), verdict.is_compacted);
         if range.start < range.end {
             jobs.push(Job {
@@ -347,42 +354,37 @@ impl Partition {
 
     /// Returns what is wrong outside the common range.
     fn fault(&self, is_mirror: bool) -> Option<String> {
-        let (source, copy) = (self.source, self.copy);
-        let (stable, reached) = (self.source_stable, self.copy_stable);
-        Some(if is_mirror && copy.end > source.end {
-            format!(
-                "the copy ends at offset {}, after the source's end at {}",
-                copy.end, source.end
-            )
-        } else if is_mirror && copy.start > source.start {
-            format!(
-                "the copy starts at offset {}, after the source's start at {}",
-                copy.start, source.start
-            )
-        } else if source.end < self.wanted {
-            format!(
-                "the source has not replicated offset {} yet; raise --wait",
-                source.end
-            )
-        } else if stable < self.wanted {
-            format!("a transaction is still open at offset {stable} on the source; raise --wait")
-        } else if source.start < stable && copy.start >= stable {
-            format!(
+        let bounds = |range: OffsetRange, stable: Offset| Bounds {
+            start: range.start.get(),
+            stable: stable.get(),
+            end: range.end.get(),
+        };
+        let source = bounds(self.source, self.source_stable);
+        let mut copy = bounds(self.copy, self.copy_stable);
+        let Bounds { start, stable, end } = source;
+        if !is_mirror {
+            copy.end = copy.end.min(end);
+        }
+        // A copier deletes records a moment after the source does.
+        let mismatch = source.mismatch(copy);
+        if let Some(mismatch) = mismatch.filter(|it| !matches!(it, Mismatch::Untrimmed { .. })) {
+            Some(format!("the copy {mismatch}"))
+        } else if end < self.wanted.get() {
+            Some(format!(
+                "the source has not replicated offset {end} yet; raise --wait"
+            ))
+        } else if stable < self.wanted.get() {
+            Some(format!(
+                "a transaction is still open at offset {stable} on the source; raise --wait"
+            ))
+        } else if !is_mirror && start < stable && copy.start >= stable {
+            Some(format!(
                 "the target starts at offset {}, so it has none of the source's records",
                 copy.start
-            )
-        } else if reached >= stable {
-            return None;
-        } else if copy.end < source.end {
-            format!(
-                "the copy ends at offset {}, before the source's end at {}",
-                copy.end, source.end
-            )
+            ))
         } else {
-            format!(
-                "the transaction at offset {reached} has ended on the source, but is open in the copy"
-            )
-        })
+            None
+        }
     }
 }
 
@@ -462,13 +464,18 @@ mod tests {
         assert_eq!(fault(source, [0, 20, 20], true), None);
         for (copy, want) in [
             ([10, 20, 31], "after the source's end at 30"),
-            ([11, 20, 30], "after the source's start at 10"),
             ([10, 19, 19], "before the source's end at 30"),
             ([10, 15, 30], "the transaction at offset 15"),
         ] {
             let got = fault(source, copy, true).unwrap();
             assert!(got.contains(want), "{got}");
         }
+    }
+
+    #[test]
+    fn a_mirror_may_start_after_a_source_whose_start_has_fallen_back() {
+        assert_eq!(fault([0, 20, 20], [11, 20, 20], true), None);
+        assert_eq!(fault([0, 20, 20], [20, 20, 20], true), None);
     }
 
     #[test]
