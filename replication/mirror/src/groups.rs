@@ -1,44 +1,42 @@
 //! Copies the offsets of groups, but only after the records that were written before them.
 //!
-//! A round reads the offsets and then the log ends of all partitions. It commits once every copy is
-//! stable up to that end. A processor that starts from these offsets after a failover may repeat
-//! work, but finds its input and the output of all earlier work.
+//! A round takes a *checkpoint*: the offsets, and then the log ends of all partitions, because
+//! nothing tells where a group writes. It is committed once every copy is stable up to its end. A
+//! processor that starts from these offsets after a failover may repeat work, but finds its input
+//! and the output of all earlier work. Until then, a group without an offset gets the log start.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use types::{ErrorCode, NodeId};
+use types::Monotonic;
 
-use super::machine::join_all;
-use super::offsets::{self, Committed, Groups, Offsets};
-use super::partitions::{Copier, Entry};
+use super::commits::{Limit, Limits, Seen, commit_all};
+use super::log_ends::LogEnds;
+use super::offsets::{self, Groups};
+use super::partitions::{Copier, Entry, Shared};
 use super::reads;
-use super::remote::{Key, Name, Place};
+use super::remote::{Key, Place, View};
 use super::report::{Problem, State};
 use crate::mutants::{Mutant, is_on};
 
-/// The number of intervals for which a partition delays a round before it is reported.
+/// The number of intervals for which a partition delays a checkpoint before it is reported.
 const DELAY_INTERVALS_MAX: u32 = 6;
 
-/// The source's offsets as of the last round that dealt with each.
-type Seen = BTreeMap<Name, Offsets>;
-
-/// The mirror of each partition that is copied, and the offset up to which it is stable.
-type Reached = BTreeMap<Key, (Place, i64)>;
-
 pub(super) async fn run(copier: Rc<Copier>) {
-    let (clusters, mut seen) = (&copier.clusters, Seen::new());
+    let clusters = &copier.clusters;
     let has_started = || copier.topics.borrow().is_some();
     clusters.io.wait(None, has_started).await;
+    let mut rounds = Rounds {
+        copier: &copier,
+        seen: Seen::new(),
+        log_ends: LogEnds::new(clusters.options.interval),
+        pending: None,
+    };
     let mut has_failed = false;
     loop {
-        let started = copier.now();
         let mut pause = clusters.options.interval;
-        match round(&copier, &mut seen).await {
-            Ok(()) => {
-                copier.counters.borrow_mut().groups_synced_at = Some(started);
-                has_failed = false;
-            }
+        match Box::pin(rounds.round()).await {
+            Ok(()) => has_failed = false,
             // A first failure is usually a coordinator that is still loading.
             Err(_) if !has_failed => {
                 (has_failed, pause) = (true, pause.min(4 * clusters.options.backoff));
@@ -51,43 +49,171 @@ pub(super) async fn run(copier: Rc<Copier>) {
     }
 }
 
-async fn round(copier: &Copier, seen: &mut Seen) -> Result<(), Problem> {
-    let clusters = &copier.clusters;
-    let before = clusters.source.view();
-    let theirs = offsets::of_source(clusters, false).await;
-    if let Some(limit) = &theirs.limit {
-        clusters.io.warn(limit);
+struct Rounds<'a> {
+    copier: &'a Copier,
+    seen: Seen,
+    log_ends: LogEnds,
+    /// The oldest checkpoint that waits. A copy that lags would never reach the newest one.
+    pending: Option<Checkpoint>,
+}
+
+impl Rounds<'_> {
+    async fn round(&mut self) -> Result<(), Problem> {
+        let copier = self.copier;
+        let options = &copier.clusters.options;
+        let mut latest = Checkpoint::take(copier, &mut self.log_ends).await?;
+        if latest.groups.problem.is_none() {
+            self.seen
+                .retain(|group, _| latest.groups.offsets.contains_key(group));
+        }
+        let deadline = copier.now().after(options.interval);
+        while !latest.advance(copier) && latest.unknown_end().is_none() && copier.now() < deadline {
+            copier.clusters.io.sleep(options.backoff).await;
+        }
+        self.pending
+            .take_if(|it| latest.waits.is_empty() || it.is_lost(&latest));
+        let mut result = Ok(());
+        if let Some(reached) = self.pending.take_if(|it| it.advance(copier)) {
+            result = self.commit(&reached).await;
+        }
+        result = result.and(self.commit(&latest).await);
+        if let Some(problem) = latest.unknown_end() {
+            return Err(problem);
+        }
+        if !latest.waits.is_empty() {
+            self.pending.get_or_insert(latest).warn_of_delay(copier);
+        }
+        result
     }
-    if theirs.problem.is_none() {
-        seen.retain(|group, _| theirs.offsets.contains_key(group));
+
+    /// Commits as much of a checkpoint as is safe.
+    async fn commit(&mut self, checkpoint: &Checkpoint) -> Result<(), Problem> {
+        let copier = self.copier;
+        let groups = &checkpoint.groups;
+        if !groups.offsets.is_empty() {
+            warn_of_stopped_topic(copier);
+            commit_all(copier, groups, &checkpoint.limits(copier), &mut self.seen).await?;
+        }
+        groups.problem.clone().map_or(Ok(()), Err)?;
+        if checkpoint.waits.is_empty() {
+            copier.counters.borrow_mut().groups_synced_at = Some(checkpoint.at);
+        }
+        Ok(())
     }
-    if theirs.offsets.is_empty() {
-        return theirs.problem.map_or(Ok(()), Err);
+}
+
+struct Checkpoint {
+    at: Monotonic,
+    /// The source's topics before the offsets were read.
+    view: Rc<View>,
+    groups: Groups,
+    ends: BTreeMap<Key, (Place, Result<i64, Problem>)>,
+    /// The partitions whose copies have not reached their ends.
+    waits: Vec<Key>,
+}
+
+impl Checkpoint {
+    async fn take(copier: &Copier, log_ends: &mut LogEnds) -> Result<Self, Problem> {
+        let source = &copier.clusters.source;
+        let at = copier.now();
+        let view = source.view();
+        let groups = offsets::of_source(&copier.clusters, false).await;
+        if let Some(limit) = &groups.limit {
+            source.io.warn(limit);
+        }
+        let places = source.census().await?;
+        log_ends.retain(&places);
+        let is_related = |it: &Place| is_expected(copier, it) || partition_of(copier, it).is_some();
+        let places: Vec<Place> = places.into_values().filter(is_related).collect();
+        // With `acks=1`, a group's output may still be above the high watermark.
+        let read = if is_on(Mutant::OffsetsBeforeReplication) {
+            reads::high_watermarks(source, &places).await
+        } else {
+            reads::log_ends(source, &places).await
+        };
+        let mut ends = BTreeMap::new();
+        for (place, end) in places.into_iter().zip(read) {
+            let end = log_ends.observe(&place, end, at);
+            ends.insert(place.key.clone(), (place, end));
+        }
+        let waits = ends
+            .keys()
+            .filter(|_| !groups.offsets.is_empty())
+            .cloned()
+            .collect();
+        Ok(Self {
+            at,
+            view,
+            groups,
+            ends,
+            waits,
+        })
     }
-    let places = clusters.source.census().await?.into_values();
-    let places: Vec<Place> = places.filter(|it| is_expected(copier, it)).collect();
-    // With `acks=1`, a group's output may still be above the high watermark.
-    let ends = if is_on(Mutant::OffsetsBeforeReplication) {
-        reads::high_watermarks(&clusters.source, &places).await
-    } else {
-        reads::log_ends(&clusters.source, &places).await
-    };
-    let ends = ends.into_iter().collect::<Result<Vec<i64>, Problem>>()?;
-    let ends: Vec<(Place, i64)> = places.into_iter().zip(ends).collect();
-    if !is_on(Mutant::OffsetsBeforeRecords) {
-        await_records(copier, &ends).await?;
+
+    /// Returns whether every copy has reached its end, or is no longer expected.
+    fn advance(&mut self, copier: &Copier) -> bool {
+        self.waits.retain(|key| {
+            let (place, end) = &self.ends[key];
+            is_expected(copier, place)
+                && !matches!(end, Ok(end) if has_reached(copier, place, *end))
+        });
+        self.waits.is_empty()
     }
-    warn_of_stopped_topic(copier);
-    let mut reached = Reached::new();
-    for (place, end) in ends {
-        // The offsets may be of an earlier topic with this name.
-        let is_same = (before.topics.get(&place.key.0)).is_some_and(|it| it.id == place.id);
-        if let Some(mirror) = mirror_up_to(copier, &place, end).filter(|_| is_same) {
-            reached.insert(place.key, (mirror, end));
+
+    /// Returns the reason that an awaited end is not known, in which case waiting cannot help.
+    fn unknown_end(&self) -> Option<Problem> {
+        self.waits
+            .iter()
+            .find_map(|key| self.ends[key].1.clone().err())
+    }
+
+    /// Returns whether an awaited partition is not as it was: the source has lost it or some of its
+    /// records, or it is back online.
+    fn is_lost(&self, latest: &Self) -> bool {
+        self.waits.iter().any(|key| {
+            let (old, old_end) = &self.ends[key];
+            latest.ends.get(key).is_none_or(|(new, new_end)| {
+                new.id != old.id
+                    || (old.leader.is_none() && new.leader.is_some())
+                    || matches!((old_end, new_end), (Ok(then), Ok(now)) if now < then)
+            })
+        })
+    }
+
+    fn warn_of_delay(&self, copier: &Copier) {
+        let patience = copier.clusters.options.interval * DELAY_INTERVALS_MAX;
+        if copier.now().since(self.at) >= patience
+            && let Some(key) = self.waits.first()
+            && let Ok(end) = &self.ends[key].1
+        {
+            let (topic, index) = key;
+            copier.clusters.io.warn(format!(
+                "group offsets wait until {topic} partition {index} is replicated and copied up \
+                 to offset {end}, and its transactions before that have ended"
+            ));
         }
     }
-    commit_all(copier, &theirs, &reached, seen).await?;
-    theirs.problem.map_or(Ok(()), Err)
+
+    fn limits(&self, copier: &Copier) -> Limits {
+        let mut limits = Limits::new();
+        for (key, (place, end)) in &self.ends {
+            // The offsets may be of an earlier topic with this name.
+            let is_same = (self.view.topics.get(&key.0)).is_some_and(|it| it.id == place.id);
+            let Some(shared) = partition_of(copier, place).filter(|_| is_same) else {
+                continue;
+            };
+            let partition = shared.borrow();
+            // A mirror that is no longer awaited may have been stopped, or deleted and begun again.
+            let limit = match *end {
+                Ok(end) if self.waits.is_empty() && has_reached(copier, place, end) => {
+                    Limit::End(end)
+                }
+                _ => Limit::Start(partition.copy_bounds.map_or(0, |it| it.start)),
+            };
+            limits.insert(key.clone(), (partition.target.clone(), limit));
+        }
+        limits
+    }
 }
 
 /// One stopped topic does not hold back every group, although one of them may write to it.
@@ -110,200 +236,72 @@ fn is_expected(copier: &Copier, place: &Place) -> bool {
     entry.is_none_or(|it| it.expects(place.id))
 }
 
-/// Returns the mirror of a source partition if it is being copied and is stable up to `end`. One
-/// that a round has stopped waiting for may be copied again by now, and be far behind.
-fn mirror_up_to(copier: &Copier, place: &Place, end: i64) -> Option<Place> {
+/// Returns the copier's state for a source partition, if that has a mirror.
+fn partition_of(copier: &Copier, place: &Place) -> Option<Shared> {
     let topics = copier.topics.borrow();
     let entry = topics.as_ref()?.get(&place.key.0)?;
-    let partition = entry
-        .partitions
-        .get(usize::try_from(place.key.1).ok()?)?
-        .borrow();
-    let is_copied = partition.source.id == place.id && !entry.is_stopped();
-    let bounds = partition
+    let partition = entry.partitions.get(usize::try_from(place.key.1).ok()?)?;
+    let is_same = partition.borrow().source.id == place.id;
+    is_same.then(|| Rc::clone(partition))
+}
+
+/// Returns whether a source partition has a mirror that is stable up to `end`.
+fn has_reached(copier: &Copier, place: &Place, end: i64) -> bool {
+    let Some(shared) = partition_of(copier, place) else {
+        return false;
+    };
+    let partition = shared.borrow();
+    // The end of an offline partition is an earlier reading, which a fetch may have disproved.
+    if place.leader.is_none() && partition.source_bounds.is_none_or(|it| it.end != end) {
+        return false;
+    }
+    // Nothing can be compared without both leaders.
+    let is_offline = place.leader.is_none() || partition.target.leader.is_none();
+    let is_stable = partition
         .copy_bounds
-        .filter(|_| is_copied && partition.is_compared)?;
-    let has_reached = bounds.stable >= end || is_on(Mutant::OffsetsBeforeRecords);
-    has_reached.then(|| partition.target.clone())
-}
-
-/// Waits until every copy is stable up to its end, or is no longer expected.
-async fn await_records(copier: &Copier, ends: &[(Place, i64)]) -> Result<(), Problem> {
-    let clusters = &copier.clusters;
-    let patience = clusters.options.interval * DELAY_INTERVALS_MAX;
-    let mut warn_at = copier.now().after(patience);
-    for (place, end) in ends {
-        let (topic, index) = &place.key;
-        while is_expected(copier, place) && mirror_up_to(copier, place, *end).is_none() {
-            if copier.now() >= warn_at {
-                warn_at = copier.now().after(patience);
-                clusters.io.warn(format!(
-                    "group offsets wait until {topic} partition {index} is replicated and copied up \
-                     to offset {end}, and its transactions before that have ended"
-                ));
-                // The source may have lost the records or the whole topic.
-                let current = clusters.source.census().await?.remove(&place.key);
-                let current = current.filter(|it| it.id == place.id);
-                let ends = reads::log_ends(&clusters.source, current.as_slice()).await;
-                if !matches!(ends[..], [Ok(now)] if now >= *end) {
-                    let text =
-                        format!("the source does not have {topic} partition {index} as before");
-                    return Err(Problem(text));
-                }
-            }
-            clusters.io.sleep(clusters.options.backoff).await;
-        }
-    }
-    Ok(())
-}
-
-async fn commit_all(
-    copier: &Copier,
-    theirs: &Groups,
-    reached: &Reached,
-    seen: &mut Seen,
-) -> Result<(), Problem> {
-    let target = &copier.clusters.target;
-    let is_relevant = |offsets: &Offsets| offsets.keys().any(|key| reached.contains_key(key));
-    let relevant = theirs.offsets.iter().filter(|(_, it)| is_relevant(it));
-    let mut ours = offsets::of_target(target, relevant.map(|(group, _)| group)).await;
-    let mut nodes: BTreeMap<NodeId, Vec<Update<'_>>> = BTreeMap::new();
-    for (group, source) in &theirs.offsets {
-        if let Some((copied, &node)) = ours.offsets.get(group).zip(ours.coordinators.get(group)) {
-            let seen = seen.entry(Name::clone(group)).or_default();
-            let offsets = choose(source, copied, reached, seen);
-            if !offsets.is_empty() {
-                nodes
-                    .entry(node)
-                    .or_default()
-                    .push(Update { group, offsets });
-            }
-        }
-    }
-    let commits = nodes.iter().map(async |(&node, updates)| {
-        let mut results = Vec::new();
-        for update in updates {
-            let result = offsets::commit(target, node, update.group, &update.offsets).await;
-            let has_failed = result.is_err();
-            results.push((update, result));
-            if has_failed {
-                break;
-            }
-        }
-        results
-    });
-    let mut problem = ours.problem.take();
-    for (Update { group, offsets }, result) in join_all(commits).await.into_iter().flatten() {
-        let errors = result.map_err(|it| problem = Some(it)).unwrap_or_default();
-        for ((place, _), error) in offsets.iter().zip(errors) {
-            match error {
-                None => copier.counters.borrow_mut().committed_offsets += 1,
-                // The group has moved. A later commit would rewind it.
-                Some(error) if error.known() == Some(ErrorCode::UnknownMemberId) => {
-                    let text =
-                        format!("group {group} has members on the target, so it is not copied");
-                    target.io.warn(text);
-                }
-                Some(error) => {
-                    let action = format!("commit the offsets of group {group}");
-                    problem = Some(target.refusal(&action, &error));
-                    continue;
-                }
-            }
-            let committed = theirs.offsets[*group][&place.key].clone();
-            let seen = seen.entry(Name::clone(group)).or_default();
-            seen.insert(place.key.clone(), committed);
-        }
-    }
-    problem.map_or(Ok(()), Err)
-}
-
-struct Update<'a> {
-    group: &'a Name,
-    offsets: Vec<(&'a Place, Committed)>,
-}
-
-/// Returns the offsets to commit for one group, and records the others as seen.
-///
-/// An offset is lowered only if it has changed on the source, so a group that has moved to the
-/// target early is not rewound.
-fn choose<'a>(
-    source: &Offsets,
-    copied: &Offsets,
-    reached: &'a Reached,
-    seen: &mut Offsets,
-) -> Vec<(&'a Place, Committed)> {
-    seen.retain(|key, _| source.contains_key(key));
-    let mut chosen = Vec::new();
-    for (key, committed) in source {
-        let Some((place, end)) = reached.get(key) else {
-            continue;
-        };
-        let wanted = Committed {
-            offset: committed.offset.min(*end),
-            metadata: committed.metadata.clone(),
-        };
-        let has_changed = seen.get(key).is_some_and(|it| it != committed);
-        let is_due = |it: &Committed| it.offset < wanted.offset || (has_changed && *it != wanted);
-        if copied.get(key).is_none_or(is_due) {
-            chosen.push((place, wanted));
-        } else {
-            seen.insert(key.clone(), committed.clone());
-        }
-    }
-    chosen
+        .is_some_and(|it| it.stable >= end || is_on(Mutant::OffsetsBeforeRecords));
+    is_stable && !partition.is_stopped() && (partition.is_compared || is_offline)
 }
 
 #[cfg(test)]
 mod tests {
+    use types::NodeId;
+
     use super::*;
     use crate::bounds::Bounds;
     use crate::options::Options;
     use crate::partitions::tests::{entry, place};
-    use crate::remote::Clusters;
+    use crate::remote::{Clusters, Leader, Name};
 
-    /// Returns the offset to commit in a partition that ends at 100.
-    fn chosen(source: i64, copied: Option<i64>, seen: Option<i64>) -> Option<i64> {
-        let key: Key = ("t".into(), 0);
-        let offsets = |offset: Option<i64>| {
-            let (mut offsets, metadata) = (Offsets::new(), String::new());
-            offsets.extend(offset.map(|offset| (key.clone(), Committed { offset, metadata })));
-            offsets
-        };
-        let reached = Reached::from([(key.clone(), (place(), 100))]);
-        let (source, copied) = (offsets(Some(source)), offsets(copied));
-        let chosen = choose(&source, &copied, &reached, &mut offsets(seen));
-        chosen.first().map(|(_, committed)| committed.offset)
-    }
-
-    #[test]
-    fn an_offset_rises_with_the_source_up_to_the_end() {
-        assert_eq!(chosen(0, None, None), Some(0));
-        assert_eq!(chosen(40, Some(30), None), Some(40));
-        assert_eq!(chosen(5000, Some(30), Some(5000)), Some(100));
-        assert_eq!(chosen(5000, Some(100), Some(5000)), None);
-    }
-
-    #[test]
-    fn an_offset_falls_only_if_it_changed_on_the_source() {
-        assert_eq!(chosen(10, Some(70), None), None);
-        assert_eq!(chosen(10, Some(70), Some(10)), None);
-        assert_eq!(chosen(20, Some(40), Some(40)), Some(20));
+    /// Returns a copier of one partition, which has fetched it up to offset 10.
+    fn copier(stable: i64) -> Copier {
+        let copier = Copier::new(Clusters::new(Options::new(Vec::new(), Vec::new())));
+        let entry = entry();
+        entry.partitions[0].borrow_mut().copy_bounds = Some(Bounds {
+            start: 0,
+            stable,
+            end: 10,
+        });
+        let topics = BTreeMap::from([(Name::from("t"), entry)]);
+        copier.topics.replace(Some(topics));
+        copier
     }
 
     #[test]
     fn a_mirror_that_is_copied_but_behind_gets_no_offsets() {
-        let copier = Copier::new(Clusters::new(Options::new(Vec::new(), Vec::new())));
-        let entry = entry();
-        entry.partitions[0].borrow_mut().confirm();
-        entry.partitions[0].borrow_mut().copy_bounds = Some(Bounds {
-            start: 0,
-            stable: 4,
-            end: 6,
+        let leader = Some(Leader {
+            node: NodeId(1),
+            epoch: 0,
         });
-        let topics = BTreeMap::from([(Name::from("t"), entry)]);
-        copier.topics.replace(Some(topics));
-        assert_eq!(mirror_up_to(&copier, &place(), 4), Some(place()));
-        assert_eq!(mirror_up_to(&copier, &place(), 5), None);
+        let online = Place { leader, ..place() };
+        assert!(has_reached(&copier(4), &online, 4));
+        assert!(!has_reached(&copier(4), &online, 5));
+    }
+
+    #[test]
+    fn an_offline_partition_holds_back_no_group_if_it_was_idle_and_is_copied() {
+        assert!(has_reached(&copier(10), &place(), 10));
+        assert!(!has_reached(&copier(9), &place(), 10));
+        assert!(!has_reached(&copier(10), &place(), 9));
     }
 }

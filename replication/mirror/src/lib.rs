@@ -10,7 +10,7 @@
 //!  (a fetcher for each)                                    (an appender for each)
 //!
 //!  copier: creates topics, copies configs and follows leaders
-//!  groups: commits the source's offsets once the records below them are copied
+//!  groups: commits the source's offsets once the records before them are copied
 //! ```
 //!
 //! Invariants:
@@ -24,12 +24,14 @@
 mod appender;
 mod batches;
 mod bounds;
+mod commits;
 mod comparison;
 mod configs;
 mod copier;
 mod fetcher;
 mod groups;
 mod identities;
+mod log_ends;
 mod machine;
 pub mod mutants;
 mod offsets;

@@ -1,6 +1,6 @@
 //! Reads and commits the offsets of groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::NAMES_VERSION_MAX;
 use client::{BrokerError, Error};
@@ -32,6 +32,22 @@ pub(super) struct Committed {
     pub(super) metadata: String,
 }
 
+impl Committed {
+    pub(super) fn at(offset: i64) -> Self {
+        Self {
+            offset,
+            metadata: String::new(),
+        }
+    }
+
+    pub(super) fn at_most(&self, offset: i64) -> Self {
+        Self {
+            offset: self.offset.min(offset),
+            metadata: self.metadata.clone(),
+        }
+    }
+}
+
 /// One group's offsets in the chosen topics.
 pub(super) type Offsets = BTreeMap<Key, Committed>;
 
@@ -42,6 +58,8 @@ pub(super) struct Groups {
     pub(super) coordinators: BTreeMap<Name, NodeId>,
     /// The groups that have members, by coordinator. Only [`list`] finds them.
     pub(super) active: BTreeMap<NodeId, Vec<list_groups::Group>>,
+    /// The groups that have or once had members. A commit alone gives a group no protocol type.
+    pub(super) joined: BTreeSet<Name>,
     /// The share groups and their coordinators. Their progress is not copied.
     pub(super) shared: Vec<(String, NodeId)>,
     /// The first reason that a group is missing.
@@ -163,6 +181,9 @@ pub(super) async fn list(remote: &Remote, chosen: &Filter) -> Groups {
                 continue;
             }
             groups.coordinators.insert((*group.group_id).into(), node);
+            if !group.protocol_type.is_empty() {
+                groups.joined.insert((*group.group_id).into());
+            }
             if !matches!(&*group.group_state, "Empty" | "Dead") {
                 groups.active.entry(node).or_default().push(group);
             }

@@ -167,11 +167,16 @@ impl Partition {
         self.stop = stop.map(|it| (it, checks.saturating_add(1)));
     }
 
+    /// Returns whether this or another partition has stopped the topic.
+    pub(super) fn is_stopped(&self) -> bool {
+        self.stopped.get() > 0
+    }
+
     /// Returns whether its configs or another partition have stopped the topic. A partition that
     /// did keeps checking.
     pub(super) fn is_held(&self) -> bool {
         self.configs == ConfigState::CompactsDifferently
-            || (self.stop.is_none() && self.stopped.get() > 0)
+            || (self.stop.is_none() && self.is_stopped())
     }
 }
 
@@ -221,7 +226,7 @@ impl Entry {
 
     pub(super) fn is_stopped(&self) -> bool {
         let first = self.partitions.first();
-        first.is_some_and(|it| it.borrow().stopped.get() > 0)
+        first.is_some_and(|it| it.borrow().is_stopped())
     }
 
     pub(super) fn current_status(&self) -> TopicStatus {

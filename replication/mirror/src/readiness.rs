@@ -194,10 +194,20 @@ impl Snapshot {
         let ours = offsets::of_target(target, names.into_iter()).await;
         let ours = ours.complete()?;
         for (topic, groups) in survey::compare_groups(&self.groups, &ours, ends) {
-            if let Some(it) = groups.iter().find(|it| it.behind > 0) {
-                let group = &it.group;
-                let text = format!("the offsets of group {group} in {topic} are not copied yet");
-                return Err(Problem(text));
+            for it in groups.iter().filter(|it| it.behind > 0) {
+                let group = it.group.as_str();
+                if it.missing > 0 || !listed.joined.contains(group) {
+                    let text =
+                        format!("the offsets of group {group} in {topic} are not copied yet");
+                    return Err(Problem(text));
+                }
+                if !options.keeps_groups_ahead {
+                    return Err(Problem(format!(
+                        "group {group} has had members on the target, and would repeat records of \
+                         {topic} there; delete it on the target to have it copied again, or accept \
+                         that with --keep-groups-ahead"
+                    )));
+                }
             }
         }
         let ahead = groups_ahead(&self.groups, &ours, ends);

@@ -120,13 +120,17 @@ impl TopicStatus {
 }
 
 /// How a group's offsets for one topic differ between the clusters.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupStatus {
     pub group: String,
     /// The number of partitions in which the target has a lower offset, or none.
     pub behind: usize,
     /// The number of partitions in which the target has a higher offset.
     pub ahead: usize,
+    /// The number of partitions in which the target has no offset.
+    pub missing: usize,
+    /// The number of offsets that the group would read again in the other partitions.
+    pub repeats: u64,
 }
 
 /// The state of a running copier. The counters start with the copier.

@@ -96,17 +96,14 @@ pub(super) fn compare_groups<'a>(
         for (key, committed) in offsets {
             let Some(&end) = ends.get(key) else { continue };
             let groups = topics.entry(&key.0).or_default();
-            let mut status = groups.pop_if(|it| it.group == **group).unwrap_or_else(|| {
-                let (group, behind, ahead) = (group.to_string(), 0, 0);
-                GroupStatus {
-                    group,
-                    behind,
-                    ahead,
-                }
-            });
+            let mut status = groups.pop_if(|it| it.group == **group).unwrap_or_default();
+            status.group = group.to_string();
             let (want, got) = (committed.offset.min(end), copied.get(key));
             status.behind += usize::from(got.is_none_or(|it| it.offset < want));
             status.ahead += usize::from(got.is_some_and(|it| it.offset > want));
+            status.missing += usize::from(got.is_none());
+            let repeats = got.map_or(0, |it| u64::try_from(want - it.offset).unwrap_or(0));
+            status.repeats = status.repeats.saturating_add(repeats);
             groups.push(status);
         }
     }

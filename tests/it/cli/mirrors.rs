@@ -137,7 +137,7 @@ fn a_topic_and_its_group_move_with_their_offsets() {
     assert_eq!(status["state"], "promoted");
     assert_eq!(
         status["groups"],
-        json!([{ "group": "g", "behind": 0, "ahead": 0 }])
+        json!([{ "group": "g", "behind": 0, "ahead": 0, "missing": 0, "repeats": 0 }])
     );
     assert!(
         target

@@ -28,7 +28,7 @@ pub(super) struct Promote {
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
     quiet_for: Duration,
     /// Accept groups whose offsets are higher on the target, or only there, although they have no
-    /// members there
+    /// members there, and groups that have moved early and were rewound there
     #[arg(long, conflicts_with = "force")]
     keep_groups_ahead: bool,
     /// Promote the mirrors as they are and abort their open transactions, for when the source is

@@ -1,6 +1,6 @@
 //! `riverrun mirror status`.
 
-use mirror::{self, TopicStatus};
+use mirror::{self, GroupStatus, TopicStatus};
 use serde_json::json;
 
 use super::args::{Clusters, Selection};
@@ -53,10 +53,18 @@ fn text(topics: &[TopicStatus]) -> String {
             or_dash(it.lag),
             or_dash(groups),
         ]);
-        if let Some(reason) = &it.reason {
+        let risks = it.groups.iter().filter_map(risk);
+        for reason in it.reason.iter().cloned().chain(risks) {
             reasons.push('\n');
             reasons.push_str(&escape_control(&format!("{}: {reason}", it.topic)));
         }
+    }
+    if topics.iter().any(|it| !it.state.is_healthy())
+        && topics.iter().any(|it| !it.groups.is_empty())
+    {
+        reasons.push_str(
+            "\na failover can lose what a group has written to a topic that is not mirroring",
+        );
     }
     if !reasons.is_empty() {
         reasons.push('\n');
@@ -64,10 +72,30 @@ fn text(topics: &[TopicStatus]) -> String {
     format!("{table}{reasons}")
 }
 
+/// Describes what a failover would do to a group that is behind.
+fn risk(status: &GroupStatus) -> Option<String> {
+    let group = &status.group;
+    if status.missing > 0 {
+        let count = counted(status.missing, "partition");
+        return Some(format!(
+            "after a failover, group {group} would have no offset in {count}, and could skip records"
+        ));
+    }
+    let count = counted(status.repeats, "offset");
+    (status.repeats > 0).then(|| format!("after a failover, group {group} would repeat {count}"))
+}
+
 fn to_json(topic: &TopicStatus) -> serde_json::Value {
     let groups = topic.groups.iter();
-    let groups =
-        groups.map(|it| json!({ "group": it.group, "behind": it.behind, "ahead": it.ahead }));
+    let groups = groups.map(|it| {
+        json!({
+            "group": it.group,
+            "behind": it.behind,
+            "ahead": it.ahead,
+            "missing": it.missing,
+            "repeats": it.repeats,
+        })
+    });
     json!({
         "topic": topic.topic,
         "state": topic.state.name(),

@@ -60,10 +60,15 @@ impl Run {
             };
             broken.extend(is_broken.then_some(name));
         }
-        // A transaction that never ends holds back the offsets of every group.
-        if broken.is_empty() && self.is_stable(Side::Source) {
+        if broken.is_empty() {
             let deadline = self.simulation().now().after(Self::PATIENCE);
-            while let Some(what) = self.group_behind()? {
+            // A transaction that never ends holds back every group, but leaves none without offsets.
+            let limit = if self.is_stable(Side::Source) {
+                i64::MAX
+            } else {
+                0
+            };
+            while let Some(what) = self.group_behind(limit)? {
                 if self.simulation().now() > deadline {
                     return fail(OFFSETS, what);
                 }
@@ -237,8 +242,8 @@ impl Run {
         Ok(is_reported)
     }
 
-    /// Describes an offset of the source that the target has not reached, if there is one.
-    pub(super) fn group_behind(&mut self) -> Checked<Option<String>> {
+    /// Describes an offset of the source, capped at `limit`, that the target has not reached.
+    pub(super) fn group_behind(&mut self, limit: i64) -> Checked<Option<String>> {
         for group in GROUPS {
             let mut offsets = Vec::new();
             for side in Side::BOTH {
@@ -255,7 +260,7 @@ impl Run {
             let leaders = self.leaders(Side::Source);
             for (key, committed) in offsets[0].iter().filter(|it| it.0.0 != TAKEN) {
                 let end = (self.state.source.log(key)).and_then(|it| leaders.get(&it));
-                let wanted = end.map(|it| it.high_watermark.min(committed.offset.get()));
+                let wanted = end.map(|it| it.high_watermark.min(committed.offset.get()).min(limit));
                 let copied = offsets[1].get(key).map(|it| it.offset.get());
                 if copied < wanted {
                     let what = format!("{group} is at {copied:?} of {key:?}, not {wanted:?}");

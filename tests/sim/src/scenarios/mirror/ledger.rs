@@ -218,6 +218,13 @@ impl Ledger {
             let place = self.place(log, offset);
             fail(OFFSETS, format!("{group} is at {place}, {what}"))
         };
+        // A group whose offsets must wait gets the log start, from which it can skip nothing.
+        if committed.metadata.is_empty()
+            && self.mirrors.contains_key(&log.0)
+            && offset <= self.bounds(log).start
+        {
+            return Ok(());
+        }
         let number = committed.metadata.parse::<usize>().ok();
         let Some(commit) = number.and_then(|it| self.commits.get(it)) else {
             return wrong("without the metadata of a commit");

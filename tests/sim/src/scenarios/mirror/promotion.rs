@@ -302,7 +302,7 @@ impl Run {
             return Ok(());
         }
         Side::BOTH.into_iter().try_for_each(|it| self.heal(it))?;
-        if let Some(what) = self.group_behind()? {
+        if let Some(what) = self.group_behind(i64::MAX)? {
             return fail(PROMOTION, what);
         }
         for key in state.source.partitions().iter().filter(|it| it.0 != TAKEN) {
