@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use types::{ErrorCode, NodeId};
 
 use super::machine::join_all;
-use super::offsets::{self, Committed, Groups, Offsets};
+use super::offsets::{self, Committed, Groups, Offsets, Scope};
 use super::partitions::Copier;
 use super::remote::{Key, Name, Place};
 use super::report::Problem;
@@ -54,7 +54,8 @@ pub(super) async fn commit_all(
     let commits = nodes.iter().map(async |(&node, updates)| {
         let mut results = Vec::new();
         for update in updates {
-            let result = offsets::commit(target, node, update.group, &update.offsets).await;
+            let result =
+                offsets::commit(target, node, update.group, &update.offsets, Scope::Mirrors).await;
             let has_failed = result.is_err();
             results.push((update, result));
             if has_failed {

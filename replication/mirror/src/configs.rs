@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use client::BrokerError;
 use types::ErrorCode;
 use types::limits::BATCH_SIZE_MAX;
-use types::mirror::SOURCE_KEY;
+use types::mirror::{SOURCE_KEY, Source};
 use wire::messages::describe_configs::{self, RESOURCE_TOPIC, SOURCE_TOPIC};
 use wire::messages::incremental_alter_configs::{self as alter, OPERATION_SET};
 
@@ -135,6 +135,13 @@ impl Described {
             topics.insert(result.resource_name, checked.map(|()| configs));
         }
         Self(topics)
+    }
+
+    /// Returns the ID of the cluster that a topic mirrors.
+    pub(super) fn source_cluster(&self, name: &str) -> Option<String> {
+        let configs = self.0.get(name)?.as_ref().ok()?;
+        let source: Source = configs.get(SOURCE_KEY).parse().ok()?;
+        Some(source.cluster_id)
     }
 
     pub(super) fn take(&mut self, name: &str) -> Result<Configs, BrokerError> {

@@ -28,6 +28,7 @@ mod commits;
 mod comparison;
 mod configs;
 mod copier;
+mod failover;
 mod fetcher;
 mod groups;
 mod identities;
@@ -48,9 +49,10 @@ mod topics;
 pub use bounds::{Bounds, Mismatch};
 pub use comparison::{Comparison, Difference};
 pub use copier::{Monitor, copy};
+pub use failover::{force, source_cluster, target_status};
 pub use machine::{Lane, Machine, Notice, Request, Route, Side};
 pub use options::{Filter, Options, Patience};
-pub use promotion::{force, promote};
+pub use promotion::promote;
 pub use report::{
     Aborted, GroupStatus, Problem, Progress, Promotion, PromotionError, State, TopicStatus,
 };

@@ -78,7 +78,7 @@ impl Groups {
     }
 
     /// Reads the offsets of the groups in `coordinators`.
-    async fn read(&mut self, remote: &Remote, require_stable: bool) {
+    pub(super) async fn read(&mut self, remote: &Remote, require_stable: bool) {
         let view = remote.view();
         let mut nodes: BTreeMap<NodeId, Vec<Name>> = BTreeMap::new();
         for (group, &node) in &self.coordinators {
@@ -302,12 +302,20 @@ fn as_batched(group: &str, response: offset_fetch::Response) -> offset_fetch::Gr
     }
 }
 
-/// Commits offsets in mirrors, and returns the error of each.
+/// The topics in which a commit may take effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    Mirrors,
+    All,
+}
+
+/// Commits offsets, and returns the error of each.
 pub(super) async fn commit(
     target: &Remote,
     node: NodeId,
     group: &str,
     offsets: &[(&Place, Committed)],
+    scope: Scope,
 ) -> Result<Vec<Option<BrokerError>>, Problem> {
     let partitions = offsets.iter().map(|(place, committed)| {
         let partition = offset_commit::Partition {
@@ -326,7 +334,7 @@ pub(super) async fn commit(
             topic_id: place.id,
             partitions,
         }),
-        only_mirrors: true,
+        only_mirrors: scope == Scope::Mirrors,
         ..Default::default()
     };
     let topics = target.call(node, request).await?.topics.into_iter();

@@ -9,6 +9,8 @@ pub struct Options {
     /// The bootstrap addresses of the source, as `host:port`.
     pub source: Vec<String>,
     pub target: Vec<String>,
+    /// Limits a forced promotion to the mirrors of the cluster with this ID.
+    pub source_cluster: Option<String>,
     /// Internal topics are never copied.
     pub topics: Filter,
     pub groups: Filter,
@@ -30,6 +32,7 @@ impl Options {
         Self {
             source,
             target,
+            source_cluster: None,
             topics: Filter::all(),
             groups: Filter::all(),
             interval: Duration::from_secs(5),

@@ -1,20 +1,16 @@
-//! Makes mirrors writable, after a complete copy or by force.
+//! Makes mirrors writable after a complete copy.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::BrokerError;
+use types::Monotonic;
 use types::mirror::SOURCE_KEY;
-use types::{Monotonic, ProducerId};
-use wire::messages::describe_producers::Producer;
-use wire::messages::write_txn_markers;
 
 use super::configs::{self, Described};
 use super::machine::{Machine, join_all};
 use super::options::{Options, Patience};
 use super::readiness::Snapshot;
 use super::remote::{Clusters, Name, Place, Remote};
-use super::report::{Aborted, Problem, Promotion, PromotionError, State};
+use super::report::{Problem, Promotion, PromotionError, State};
 use super::topics::{self, Pair, Relation};
 use super::{reads, survey};
 
@@ -179,7 +175,7 @@ async fn inspect(clusters: &Clusters, pairs: &[Pair]) -> Result<(), Obstacle> {
 }
 
 /// Promotes the mirrors in one request, and waits until every broker accepts writes to them.
-async fn release(
+pub(super) async fn release(
     clusters: &Clusters,
     names: &[Name],
     limit: Duration,
@@ -220,11 +216,13 @@ async fn release(
         let nodes = view.brokers.keys();
         let calls = nodes.map(|&node| target.call(node, configs::request(last.iter())));
         for response in join_all(calls).await {
-            let (mirrors, unknown) = mirrors(target, Described::of(response?), last)?;
-            if let Some(name) = mirrors.first() {
+            let name = &last[0];
+            let described = Described::of(response?).take(name);
+            let described =
+                described.map_err(|it| target.refusal(&format!("describe {name}"), &it))?;
+            if !described.get(SOURCE_KEY).is_empty() {
                 return Err(Problem(format!("{name} is still a mirror")));
             }
-            unknown.map_or(Ok(()), Err)?;
         }
         Ok(())
     });
@@ -236,143 +234,8 @@ async fn release(
     Ok(())
 }
 
-/// Returns the mirrors among the topics, and the first lasting refusal to describe one.
-fn mirrors(
-    target: &Remote,
-    mut described: Described,
-    names: &[Name],
-) -> Result<(Vec<Name>, Option<Problem>), Problem> {
-    let (mut mirrors, mut unknown) = (Vec::new(), None);
-    for name in names {
-        match described.take(name) {
-            Ok(configs) if configs.get(SOURCE_KEY).is_empty() => {}
-            Ok(_) => mirrors.push(Name::clone(name)),
-            Err(error) => {
-                let action = format!("describe {name}, which may still be a mirror");
-                let problem = target.refusal(&action, &error);
-                if error.is_retriable() {
-                    return Err(problem);
-                }
-                target.io.warn(&problem);
-                unknown.get_or_insert(problem);
-            }
-        }
-    }
-    Ok((mirrors, unknown))
-}
-
-/// Promotes the chosen mirrors as they are, and aborts their open transactions. It sends nothing to
-/// the source, and retries each step for `wait`.
-pub fn force(options: Options, wait: Duration) -> Machine<Result<Promotion, PromotionError>> {
-    let clusters = Clusters::new(options);
-    Machine::new(clusters.io.clone(), async move {
-        let target = &clusters.target;
-        let found = clusters.retry(wait, async || {
-            let all: Vec<Name> = target.refresh().await?.topics.keys().cloned().collect();
-            let (mut names, mut unknown) = (Vec::new(), None::<Problem>);
-            for some in all.chunks(configs::TOPICS_MAX) {
-                let described = configs::describe(target, some.iter()).await?;
-                let (found, refusal) = mirrors(target, described, some)?;
-                names.extend(found);
-                unknown = unknown.or(refusal);
-            }
-            Ok((all, names, unknown))
-        });
-        let (all, names, unknown) = found.await.map_err(PromotionError::Refused)?;
-        if all.is_empty() {
-            return Err(PromotionError::Refused(Problem("no topic matches".into())));
-        }
-        release(&clusters, &names, wait).await?;
-        let (mut ends, mut aborted) = (BTreeMap::new(), Vec::new());
-        let finished = clusters.retry(wait, async || {
-            let (mut places, mut result) = (places_of(target, &names).await?, Ok(()));
-            places.retain(|it| !ends.contains_key(&it.key));
-            let found = reads::high_watermarks(target, &places).await;
-            for (place, end) in places.iter().zip(found) {
-                match end {
-                    Ok(end) => ends.extend([(place.key.clone(), end)]),
-                    Err(problem) => result = Err(problem),
-                }
-            }
-            // If no mirror is left, an earlier attempt may have failed after its promotion.
-            let chosen = if names.is_empty() { &all } else { &names };
-            result.and(abort_copied(target, chosen, &mut aborted).await)
-        });
-        let failure = finished.await.err();
-        let ends = ends.iter();
-        Ok(Promotion {
-            topics: names.iter().map(ToString::to_string).collect(),
-            ends: ends
-                .map(|(key, &end)| ((key.0.to_string(), key.1), end))
-                .collect(),
-            aborted,
-            unfinished: unknown.or(failure),
-            ..Promotion::default()
-        })
-    })
-}
-
-async fn places_of(target: &Remote, names: &[Name]) -> Result<Vec<Place>, Problem> {
+pub(super) async fn places_of(target: &Remote, names: &[Name]) -> Result<Vec<Place>, Problem> {
     let view = target.refresh().await?;
     let topics = names.iter().filter_map(|name| view.topics.get(name));
     Ok(topics.flat_map(|it| &it.partitions).cloned().collect())
-}
-
-/// Aborts the transactions that another cluster's producers left open, as far as it can.
-async fn abort_copied(
-    target: &Remote,
-    names: &[Name],
-    aborted: &mut Vec<Aborted>,
-) -> Result<(), Problem> {
-    let places = places_of(target, names).await?;
-    let mut result = Ok(());
-    for (place, open) in places
-        .iter()
-        .zip(reads::open_transactions(target, &places).await)
-    {
-        let open = open
-            .map_err(|problem| result = Err(problem))
-            .unwrap_or_default();
-        for producer in open
-            .iter()
-            .filter(|it| ProducerId(it.producer_id).is_copied())
-        {
-            let entry = Aborted {
-                partition: (place.key.0.to_string(), place.key.1),
-                producer_id: producer.producer_id,
-                first_offset: producer.current_txn_start_offset,
-            };
-            // It is listed first, since a marker whose response is lost has still been written.
-            if !aborted.contains(&entry) {
-                aborted.push(entry);
-            }
-            result = result.and(abort(target, place, producer).await);
-        }
-    }
-    result
-}
-
-async fn abort(target: &Remote, place: &Place, producer: &Producer) -> Result<(), Problem> {
-    let leader = place
-        .leader
-        .ok_or_else(|| reads::leaderless(target, place))?;
-    let (topic, index) = &place.key;
-    let marker = write_txn_markers::Marker {
-        producer_id: producer.producer_id,
-        producer_epoch: i16::try_from(producer.producer_epoch).unwrap_or(i16::MAX),
-        transaction_result: false,
-        topics: vec![write_txn_markers::Topic {
-            name: topic.to_string(),
-            partition_indexes: vec![*index],
-        }],
-        coordinator_epoch: producer.coordinator_epoch.max(0),
-        transaction_version: 0,
-    };
-    let markers = vec![marker];
-    let response = target.call(leader.node, write_txn_markers::Request { markers });
-    let topics = response.await?.markers.into_iter().flat_map(|it| it.topics);
-    let mut partitions = topics.flat_map(|it| it.partitions);
-    let checked = partitions.try_for_each(|it| BrokerError::check(it.error_code, None));
-    let action = format!("abort a transaction in {topic} partition {index}");
-    checked.map_err(|error| target.refusal(&action, &error))
 }

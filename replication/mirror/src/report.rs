@@ -160,6 +160,10 @@ pub struct Promotion {
     pub groups: usize,
     /// The groups that have a higher offset on the target than on the source, or one only there.
     pub groups_ahead: Vec<String>,
+    /// The groups that will read a partition from its start after a forced promotion.
+    pub groups_at_start: Vec<String>,
+    /// The topics that a forced promotion has left with an empty `cleanup.policy`.
+    pub without_policy: Vec<String>,
     pub aborted: Vec<Aborted>,
     /// Why a forced promotion has left out a topic, or could not reach some partitions. Those are
     /// promoted too, and their leaders abort the open transactions by themselves within minutes.

@@ -60,6 +60,26 @@ pub(super) struct Pair {
 }
 
 impl Pair {
+    fn new(name: &Name, source: &View, target: &View) -> Self {
+        let topic = source.topics.get(name);
+        let origin = topic.map(|it| Source {
+            cluster_id: source.cluster_id.clone(),
+            topic_id: it.id,
+        });
+        Self {
+            name: Name::clone(name),
+            source: topic.cloned(),
+            copy: target.topics.get(name).cloned(),
+            relation: Relation::Missing,
+            is_reversed: false,
+            origin: origin.map(|it| it.to_string()).unwrap_or_default(),
+            policy: String::new(),
+            copy_policy: String::new(),
+            changes: Vec::new(),
+            config_warnings: Vec::new(),
+        }
+    }
+
     pub(super) fn mirror(&self) -> Option<(&Rc<Topic>, &Rc<Topic>)> {
         let both = self.source.as_ref().zip(self.copy.as_ref());
         both.filter(|_| self.relation == Relation::Mirror)
@@ -116,7 +136,7 @@ impl Pair {
             return Relation::Ordinary;
         }
         let Some(source) = source else {
-            let reason = "the source has no such topic, or does not allow describing it";
+            let reason = "the source has no such topic";
             return Relation::Gone(reason.to_owned());
         };
         if origin != self.origin && !is_on(Mutant::SourceIdIgnored) {
@@ -132,7 +152,7 @@ impl Pair {
     }
 }
 
-/// Lists the source's chosen topics and the target's chosen mirrors, by name.
+/// Lists the source's chosen topics and the target's chosen mirrors of that cluster, by name.
 pub(super) async fn discover(clusters: &Clusters) -> Result<Vec<Pair>, Problem> {
     // In this order, no mirror is newer than the list of the source's topics.
     let target = clusters.target.refresh().await?;
@@ -147,27 +167,27 @@ pub(super) async fn discover(clusters: &Clusters) -> Result<Vec<Pair>, Problem> 
     let names: Vec<&Name> = names.into_iter().collect();
     let mut pairs = Vec::new();
     for names in names.chunks(configs::TOPICS_MAX) {
-        let theirs = &mut describe(&clusters.source, &source, names).await?;
-        let ours = &mut describe(&clusters.target, &target, names).await?;
-        for &name in names {
+        let present = names
+            .iter()
+            .copied()
+            .filter(|&it| target.topics.contains_key(it));
+        let ours = &mut configs::describe(&clusters.target, present).await?;
+        // Metadata omits a topic that the user may not describe, so only this shows that one is gone.
+        let is_related = |name: &&Name| {
+            source.topics.contains_key(*name)
+                || ours.source_cluster(name).as_ref() == Some(&source.cluster_id)
+        };
+        let related: Vec<&Name> = names.iter().copied().filter(is_related).collect();
+        let theirs = &mut configs::describe(&clusters.source, related.iter().copied()).await?;
+        for name in related {
             let topic = source.topics.get(name);
-            let origin = topic.map(|it| Source {
-                cluster_id: source.cluster_id.clone(),
-                topic_id: it.id,
-            });
-            let mut pair = Pair {
-                name: Name::clone(name),
-                source: topic.cloned(),
-                copy: target.topics.get(name).cloned(),
-                relation: Relation::Missing,
-                is_reversed: false,
-                origin: origin.map(|it| it.to_string()).unwrap_or_default(),
-                policy: String::new(),
-                copy_policy: String::new(),
-                changes: Vec::new(),
-                config_warnings: Vec::new(),
-            };
-            let theirs = topic.map(|_| take(&clusters.source, theirs, name));
+            let foreign = ours
+                .source_cluster(name)
+                .filter(|it| *it != source.cluster_id);
+            let mut pair = Pair::new(name, &source, &target);
+            let theirs = Some(take(&clusters.source, theirs, name));
+            let theirs =
+                theirs.filter(|it| topic.is_some() || matches!(it, Err(Relation::Refused(..))));
             if let Some(Ok(configs)) = &theirs {
                 let upstream = configs.get(SOURCE_KEY).parse::<Source>();
                 pair.is_reversed = upstream.is_ok_and(|it| it.cluster_id == target.cluster_id);
@@ -185,18 +205,14 @@ pub(super) async fn discover(clusters: &Clusters) -> Result<Vec<Pair>, Problem> 
                 let text = "the source's topic is a mirror of one that the target has deleted";
                 pair.relation = Relation::Refused(State::Missing, Problem(text.into()));
             }
-            let is_local = matches!(pair.relation, Relation::Ordinary | Relation::Refused(..));
-            if topic.is_some() || !is_local {
-                pairs.push(pair);
+            if let Some(id) = foreign {
+                let text = format!("the target's topic is a mirror of another cluster, {id}");
+                pair.relation = Relation::Refused(State::Conflict, Problem(text));
             }
+            pairs.push(pair);
         }
     }
     Ok(pairs)
-}
-
-async fn describe(remote: &Remote, view: &View, names: &[&Name]) -> Result<Described, Problem> {
-    let present = names.iter().filter(|it| view.topics.contains_key(**it));
-    configs::describe(remote, present.copied()).await
 }
 
 fn take(remote: &Remote, described: &mut Described, name: &str) -> Result<Configs, Relation> {

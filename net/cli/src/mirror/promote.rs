@@ -1,6 +1,6 @@
 //! `riverrun mirror promote`.
 
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 use std::time::Duration;
 
 use broker::causes::with_causes;
@@ -35,15 +35,24 @@ pub(super) struct Promote {
     /// lost. Records that were not copied are lost too
     #[arg(long, conflicts_with = "quiet_for")]
     pub(super) force: bool,
+    /// Promote only the mirrors of the cluster with this ID, which `topic describe` shows
+    #[arg(
+        long,
+        value_name = "ID",
+        requires = "force",
+        allow_hyphen_values = true
+    )]
+    source_cluster_id: Option<String>,
 }
 
 pub(super) fn run(clusters: &Clusters, command: &Promote) -> Result<(), Failure> {
-    let options = Options {
+    let mut options = Options {
+        source_cluster: command.source_cluster_id.clone(),
         keeps_groups_ahead: command.keep_groups_ahead,
         ..clusters.options(&command.selection)?
     };
     let (promotion, before) = if command.force {
-        let before = last_status(clusters, &options)?;
+        let before = last_status(clusters, &mut options)?;
         let promotion = clusters.finish(mirror::force(options, command.wait))??;
         (promotion, Some(before))
     } else {
@@ -62,16 +71,28 @@ pub(super) fn run(clusters: &Clusters, command: &Promote) -> Result<(), Failure>
     }
 }
 
-/// Returns how far the mirrors are behind, if there is a source that can tell.
-fn last_status(clusters: &Clusters, options: &Options) -> Result<Vec<TopicStatus>, Failure> {
+/// Returns how far the mirrors are behind, if there is a source that can tell. Such a source also
+/// limits `options` to its own mirrors.
+fn last_status(clusters: &Clusters, options: &mut Options) -> Result<Vec<TopicStatus>, Failure> {
     if options.source.is_empty() {
         return Ok(Vec::new());
     }
-    let status = mirror::status(Options {
+    let quick = Options {
         request_timeout: LOSS_TIMEOUT,
         ..options.clone()
-    });
-    match clusters.driver(status)?.run_for(3 * LOSS_TIMEOUT) {
+    };
+    let mut identity = clusters.driver(mirror::source_cluster(quick.clone()))?;
+    let status = match identity.run_for(3 * LOSS_TIMEOUT) {
+        Some(Ok(id)) => {
+            options.source_cluster.get_or_insert(id);
+            clusters
+                .driver(mirror::status(quick))?
+                .run_for(3 * LOSS_TIMEOUT)
+        }
+        Some(Err(problem)) => Some(Err(problem)),
+        None => None,
+    };
+    match status {
         Some(Ok(topics)) => return Ok(topics),
         Some(Err(problem)) => print_stderr(&format!("the loss is not known: {problem}")),
         None => print_stderr("the loss is not known: the source does not respond"),
@@ -121,6 +142,20 @@ fn report(promotion: &Promotion, forced: Option<&[TopicStatus]>) -> Result<Repor
             None => writeln!(text, "{}", escape_control(&it.describe()))?,
         }
     }
+    if forced.is_some() && !promotion.topics.is_empty() {
+        let groups = counted(promotion.groups, "group");
+        writeln!(
+            text,
+            "the target has offsets of {groups}; any other starts by its auto.offset.reset"
+        )?;
+    }
+    write_remarks(&mut text, promotion)?;
+    let is_loss_known = forced.is_none_or(|it| !it.is_empty());
+    let json = to_json(promotion, is_loss_known.then_some(&lost[..]));
+    Ok(Report { text, json })
+}
+
+fn write_remarks(text: &mut String, promotion: &Promotion) -> fmt::Result {
     for it in &promotion.aborted {
         let ((topic, partition), producer, offset) =
             (&it.partition, it.producer_id, it.first_offset);
@@ -137,9 +172,17 @@ fn report(promotion: &Promotion, forced: Option<&[TopicStatus]>) -> Result<Repor
             "group {group} is further on the target than on the source"
         )?;
     }
-    let is_loss_known = forced.is_none_or(|it| !it.is_empty());
-    let json = to_json(promotion, is_loss_known.then_some(&lost[..]));
-    Ok(Report { text, json })
+    for group in &promotion.groups_at_start {
+        let group = escape_control(group);
+        writeln!(text, "group {group} will read a partition from its start")?;
+    }
+    for topic in &promotion.without_policy {
+        writeln!(
+            text,
+            "{topic} has no cleanup.policy, so it deletes nothing; check all of its configs"
+        )?;
+    }
+    Ok(())
 }
 
 fn to_json(promotion: &Promotion, lost: Option<&[&TopicStatus]>) -> Value {
@@ -160,6 +203,8 @@ fn to_json(promotion: &Promotion, lost: Option<&[&TopicStatus]>) -> Value {
         "promoted": promotion.topics,
         "ends": ends.collect::<Vec<_>>(),
         "groups_ahead": promotion.groups_ahead,
+        "groups_at_start": promotion.groups_at_start,
+        "without_policy": promotion.without_policy,
         "aborted": aborted.collect::<Vec<_>>(),
         "lost": lost.map(|topics| topics.iter().map(loss).collect::<Vec<_>>()),
     })

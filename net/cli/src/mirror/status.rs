@@ -10,24 +10,38 @@ use crate::output::{Stdout, counted};
 use crate::table::{Align, Table, escape_control, or_dash};
 
 pub(super) fn run(clusters: &Clusters, selection: &Selection) -> Result<(), Failure> {
-    let topics = clusters.finish(mirror::status(clusters.options(selection)?))??;
-    let mut stdout = Stdout::open()?;
-    match clusters.common.output {
-        OutputFormat::Text if topics.is_empty() => {}
-        OutputFormat::Text => stdout.write(text(&topics).as_bytes())?,
-        OutputFormat::Json => {
-            for topic in &topics {
-                stdout.line(to_json(topic))?;
-            }
+    let options = clusters.options(selection)?;
+    let topics = match clusters.finish(mirror::status(options.clone()))? {
+        Ok(topics) => topics,
+        Err(problem) => {
+            // Whoever decides on a failover needs to know what the target has.
+            let mirrors = clusters.finish(mirror::target_status(options))?;
+            show(clusters, &mirrors.unwrap_or_default())?;
+            return Err(problem.into());
         }
-    }
-    stdout.flush()?;
+    };
+    show(clusters, &topics)?;
     let stopped = topics.iter().filter(|it| !it.state.is_healthy()).count();
     match (topics.len(), stopped) {
         (0, _) => Err("no topic matches".into()),
         (_, 0) => Ok(()),
         (all, _) => Err(format!("not mirroring: {stopped} of {}", counted(all, "topic")).into()),
     }
+}
+
+fn show(clusters: &Clusters, topics: &[TopicStatus]) -> Result<(), Failure> {
+    let mut stdout = Stdout::open()?;
+    match clusters.common.output {
+        OutputFormat::Text if topics.is_empty() => {}
+        OutputFormat::Text => stdout.write(text(topics).as_bytes())?,
+        OutputFormat::Json => {
+            for topic in topics {
+                stdout.line(to_json(topic))?;
+            }
+        }
+    }
+    stdout.flush()?;
+    Ok(())
 }
 
 fn text(topics: &[TopicStatus]) -> String {

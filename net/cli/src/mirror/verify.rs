@@ -12,7 +12,7 @@ use client::admin::{OffsetQuery, PartitionKey};
 use client::blocking::{Admin, Cluster};
 use mirror::{Bounds, Mismatch, Side};
 use serde_json::json;
-use types::mirror::SOURCE_KEY;
+use types::mirror::{SOURCE_KEY, Source};
 use types::{CollectMap, ErrorCode, Offset, OffsetRange};
 
 use super::args::{Clusters, Selection};
@@ -105,7 +105,7 @@ pub(super) fn check_compacted(
     first_problem(&verdicts)
 }
 
-/// Returns the selected topics of the source, and the selected mirrors of the target, whose source
+/// Returns the selected topics of the source, and its selected mirrors on the target, whose topics
 /// may be gone.
 fn chosen(pair: &mut Pair, selection: &Selection) -> Result<Vec<String>, Failure> {
     let filter = selection.topics();
@@ -126,9 +126,15 @@ fn chosen(pair: &mut Pair, selection: &Selection) -> Result<Vec<String>, Failure
         Ok(Admin::new(target).topics_config(&others, SOURCE_KEY)?)
     })?;
     // A topic whose configs this user may not read is someone else's.
-    let mirrors =
-        (sources.into_iter()).filter(|(_, it)| matches!(it, Ok(Some(id)) if !id.is_empty()));
-    topics.extend(mirrors.map(|(name, _)| name));
+    for (name, origin) in sources {
+        let origin = origin
+            .ok()
+            .flatten()
+            .and_then(|it| it.parse::<Source>().ok());
+        if origin.is_some_and(|it| Some(it.cluster_id) == pair.source.metadata().cluster_id) {
+            topics.push(name);
+        }
+    }
     Ok(topics)
 }
 
