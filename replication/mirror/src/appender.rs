@@ -261,6 +261,7 @@ async fn append(copier: &Copier, node: NodeId, jobs: Vec<Job>) {
         Ok(response) => response,
         Err(error) => return copier.lose_node(Side::Target, node, &target.failure(node, &error)),
     };
+    target.warn_if_throttled(response.throttle_time_ms);
     let mut results = response.topics.into_iter().flat_map(|it| it.partitions);
     for job in jobs {
         let result = results

@@ -305,6 +305,7 @@ pub(super) async fn fetch(
     let version_max = if has_ids { i16::MAX } else { NAMES_VERSION_MAX };
     let response = remote.call_on(node, lane, (request, version_max)).await;
     let response = response.map_err(|error| remote.failure(node, &error))?;
+    remote.warn_if_throttled(response.throttle_time_ms);
     let checked = BrokerError::check(response.error_code, None);
     checked.map_err(|error| remote.refusal("serve a fetch", &error))?;
 

@@ -310,6 +310,15 @@ impl Remote {
         response
     }
 
+    pub(super) fn warn_if_throttled(&self, throttle_time_ms: i32) {
+        if throttle_time_ms > 0 {
+            let side = self.side;
+            self.io.warn(format!(
+                "a client quota on {side} throttles the mirror; if the lag grows, raise it"
+            ));
+        }
+    }
+
     pub(super) fn failure(&self, node: NodeId, error: &Error) -> Problem {
         Problem::of(format!("node {node} of {}", self.side), error)
     }

@@ -1,4 +1,4 @@
-//! Quotas and the memory budget apply to a copier as they do to a producer.
+//! The quotas and the memory budget that apply to a copier.
 
 use bytes::Bytes;
 use record::{BatchBuilder, Compression};
@@ -17,13 +17,19 @@ fn large(first: i64) -> Bytes {
 }
 
 #[test]
-fn copied_bytes_count_against_the_producer_quota() {
-    let scratch = Scratch::new("mirror-quota");
+fn copied_bytes_count_against_the_producer_quota_unless_it_is_a_default() {
+    assert!(throttle_time_ms("mirror-quota", Some("copier")) > 0);
+    assert_eq!(throttle_time_ms("mirror-default-quota", None), 0);
+}
+
+/// Appends more than the quota of a client ID allows.
+fn throttle_time_ms(name: &str, client_id: Option<&str>) -> i32 {
+    let scratch = Scratch::new(name);
     let broker = Broker::start(scratch.path());
     let entries = vec![m::alter_client_quotas::Entry {
         entity: vec![m::alter_client_quotas::EntityPart {
             entity_type: "client-id".to_owned(),
-            entity_name: Some("copier".to_owned()),
+            entity_name: client_id.map(str::to_owned),
         }],
         ops: vec![msg!(alter_client_quotas::Change {
             key: "producer_byte_rate".to_owned(),
@@ -37,7 +43,7 @@ fn copied_bytes_count_against_the_producer_quota() {
     let request = mirror.request(vec![part(0, &[large(0)])]);
     let response = mirror.caller.call(&request, 0);
     assert_eq!(response.topics[0].partitions[0].log_end_offset, 1);
-    assert!(response.throttle_time_ms > 0, "{response:?}");
+    response.throttle_time_ms
 }
 
 #[test]

@@ -77,6 +77,15 @@ impl Meter {
         self.0.is_none()
     }
 
+    /// Returns whether the produce quota is set for this client by name, and is no default.
+    pub(crate) fn has_own_produce_quota(&self) -> bool {
+        self.0.as_ref().is_some_and(|metered| {
+            let image = metered.shard.image();
+            let quota = metered.produced.as_ref();
+            quota.is_some_and(|it| image.quota(&it.entity, it.kind).is_some())
+        })
+    }
+
     /// Charges the bytes of a produce request and returns the throttle time.
     pub(crate) async fn produced(&self, size: ByteCount) -> Duration {
         match &self.0 {

@@ -82,7 +82,8 @@ pub(crate) async fn mirror_append(context: &RequestContext<'_>, request: Request
     let body: message::Request = decode(&request)?;
     let timeout = Duration::from_millis(u64::try_from(body.timeout_ms).unwrap_or(0));
     let deadline = request.received.after(timeout.max(DISK_WAIT_MIN));
-    let (mut response, by_owner) = plan(context, body);
+    let allowed = context.authorize(op::ClusterAction, on::Cluster).map(drop);
+    let (mut response, by_owner) = plan(context, allowed, body);
     let owners = by_owner.groups().iter().map(|group| group.owner);
     affinity::record_request(&shard, context.session, owners);
     let mut started = Vec::new();
@@ -102,7 +103,12 @@ pub(crate) async fn mirror_append(context: &RequestContext<'_>, request: Request
         request.budget.release_frame(kept);
     }
     let (meter, version) = (context.meter.clone(), request.version);
-    let wait = meter.produced(size).await;
+    // A default quota is sized for one producer, and a copier carries the writes of all.
+    let wait = if allowed.is_err() || meter.has_own_produce_quota() {
+        meter.produced(size).await
+    } else {
+        Duration::ZERO
+    };
     Ok(Reply::later(async move {
         let _work = work;
         let mut started = Vec::new();
@@ -133,9 +139,9 @@ fn entry_count(body: &message::Request) -> usize {
 /// Groups the partitions by their owning shard, and sets the error codes of invalid ones.
 fn plan(
     context: &RequestContext<'_>,
+    allowed: Result<(), ErrorCode>,
     body: message::Request,
 ) -> (message::Response, ByOwner<Part>) {
-    let allowed = context.authorize(op::ClusterAction, on::Cluster).map(drop);
     let (mut response, mut by_owner) = (message::Response::default(), ByOwner::new());
     let mut slot = 0;
     for topic in body.topics {

@@ -81,7 +81,8 @@ impl Image {
         })
     }
 
-    fn quota(&self, entity: &QuotaEntity, kind: QuotaKind) -> Option<QuotaValue> {
+    /// Returns the quota that is set for exactly this entity.
+    pub fn quota(&self, entity: &QuotaEntity, kind: QuotaKind) -> Option<QuotaValue> {
         self.quotas.get(entity)?.get(&kind).copied()
     }
 }
