@@ -10,7 +10,7 @@ use client::BrokerError;
 use types::ErrorCode;
 use types::limits::BATCH_SIZE_MAX;
 use types::mirror::{SOURCE_KEY, Source};
-use wire::messages::describe_configs::{self, RESOURCE_TOPIC, SOURCE_TOPIC};
+use wire::messages::describe_configs::{self, RESOURCE_GROUP, RESOURCE_TOPIC, SOURCE_TOPIC};
 use wire::messages::incremental_alter_configs::{self as alter, OPERATION_SET};
 
 use super::remote::{Name, Remote};
@@ -159,6 +159,21 @@ pub(super) async fn describe<'a>(
         return Ok(Described::default());
     }
     remote.call_any(request).await.map(Described::of)
+}
+
+pub(super) async fn of_group(
+    remote: &Remote,
+    group: &str,
+) -> Result<Result<Configs, BrokerError>, Problem> {
+    let request = describe_configs::Request {
+        resources: vec![describe_configs::Resource {
+            resource_type: RESOURCE_GROUP,
+            resource_name: group.to_owned(),
+            configuration_keys: None,
+        }],
+        ..Default::default()
+    };
+    Ok(Described::of(remote.call_any(request).await?).take(group))
 }
 
 /// Sets configs in one request, and returns the topics that were refused.

@@ -176,6 +176,13 @@ pub(super) async fn list(remote: &Remote, chosen: &Filter) -> Groups {
             if !chosen.matches(&group.group_id) {
                 continue;
             }
+            if group.group_type == "streams" {
+                remote.io.warn(format!(
+                    "group {} uses group.protocol=streams, which riverrun does not support; start \
+                     its application on the target with group.protocol=classic",
+                    group.group_id
+                ));
+            }
             if group.group_type == "share" {
                 groups.shared.push((group.group_id, node));
                 continue;

@@ -10,12 +10,14 @@ use wire::messages::{consumer_group_describe, describe_groups, list_groups};
 use super::bounds::{Bounds, Mismatch};
 use super::offsets::{self, GROUPS_MAX, Groups};
 use super::options::Filter;
-use super::reads;
 use super::remote::{Clusters, Key, Name, Place, Remote};
 use super::report::Problem;
 use super::survey::{self, AllBounds};
 use super::topics::Pair;
+use super::{configs, reads};
 use crate::mutants::{Mutant, is_on};
+
+const ISOLATION_KEY: &str = "share.isolation.level";
 
 /// The chosen topics on the source at one moment.
 #[derive(Debug)]
@@ -177,7 +179,31 @@ impl Snapshot {
             check_partition(key, *source, copied.get(key).copied().unwrap_or_default())?;
             ends.insert(key.clone(), source.end);
         }
+        self.check_isolation(clusters).await?;
         self.check_groups(clusters, &ends).await
+    }
+
+    /// Fails if a share group would get the jobs of aborted transactions only on the target.
+    async fn check_isolation(&self, clusters: &Clusters) -> Result<(), Problem> {
+        let is_committed = |it: &configs::Configs| it.get(ISOLATION_KEY) == "read_committed";
+        for (group, _) in &self.groups.shared {
+            let theirs = configs::of_group(&clusters.source, group).await?;
+            let ours = configs::of_group(&clusters.target, group).await?;
+            match (theirs, ours) {
+                (Ok(theirs), Ok(ours)) if is_committed(&theirs) && !is_committed(&ours) => {
+                    return Err(Problem(format!(
+                        "share group {group} lacks {ISOLATION_KEY}=read_committed on the target"
+                    )));
+                }
+                (Ok(_), Ok(_)) => {}
+                // The config can still be set after the promotion.
+                (Err(error), _) | (_, Err(error)) => {
+                    let advice = format!("compare {ISOLATION_KEY} of group {group} yourself");
+                    clusters.io.warn(Problem::of(advice, &error));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Fails if a group would not continue on the target where it stopped on the source, unless it

@@ -1,4 +1,4 @@
-//! `riverrun mirror access`: copies ACLs and quotas, and lists the SCRAM users that differ.
+//! `riverrun mirror access`: copies ACLs, quotas and group configs, and compares the SCRAM users.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use broker::causes::with_causes;
 use client::admin::{QuotaChange, QuotaEntity, Quotas, Users};
 use client::blocking::{Admin, Cluster};
-use controller::acl::{Acl, Acls, Permission, REQUEST_ACLS_MAX, ResourceType};
+use controller::acl::{Acl, Acls, Operation, Permission, REQUEST_ACLS_MAX, ResourceType};
 use mirror::Side;
 use sasl::Mechanism;
 use serde_json::{Value, json};
@@ -14,12 +14,16 @@ use types::CollectMap;
 use types::mirror::{SOURCE_KEY, Source};
 
 use super::args::Clusters;
+use super::group_configs::{self, GroupConfigs};
 use super::pair::Pair;
+use super::settings;
 use crate::acl::{self, NoAuthorizer};
 use crate::failure::{Failure, print_stderr};
 use crate::output::{Report, counted};
 use crate::quota::entity_name;
 use crate::table::escape_control;
+
+const EVERYONE: &str = "User:*";
 
 /// Arguments of `riverrun mirror access`.
 #[derive(Debug, clap::Args)]
@@ -30,8 +34,8 @@ pub(super) struct Access {
     /// Also remove the ACLs and quotas that the source does not have
     #[arg(long)]
     prune: bool,
-    /// Make the changes even if one of the source's Deny rules would have no effect, or, without
-    /// --prune, if the source has mirrors of the target
+    /// Make the changes even if one of the source's Deny rules could have no effect or stops all
+    /// writes, or, without --prune, if the source has mirrors of the target
     #[arg(long, requires = "execute")]
     force: bool,
 }
@@ -52,6 +56,7 @@ struct Plan {
     extra_acls: Vec<Acl>,
     missing_quotas: Vec<Quota>,
     extra_quotas: Vec<Quota>,
+    missing_group_configs: Vec<GroupConfigs>,
     missing_users: BTreeMap<String, Vec<&'static str>>,
     /// These are never removed, because their passwords could not be restored.
     extra_users: Vec<String>,
@@ -69,7 +74,9 @@ struct Quota {
 pub(super) fn run(clusters: &Clusters, command: &Access) -> Result<(), Failure> {
     let mut pair = Pair::connect(clusters)?;
     let (source, target) = (pair.on(Side::Source, read)?, pair.on(Side::Target, read)?);
-    let plan = Plan::new(&source, &target)?;
+    let mut plan = Plan::new(&source, &target)?;
+    plan.missing_group_configs = group_configs::missing(&mut pair)?;
+    let changes_principals = source.acls.is_some() && settings::compare(&mut pair)?;
     if source.acls.is_none() {
         print_stderr("the source has no authorizer, so the target's ACLs stay as they are");
     }
@@ -87,8 +94,13 @@ pub(super) fn run(clusters: &Clusters, command: &Access) -> Result<(), Failure> 
     if command.execute {
         // This comes first, because the `--force` that the next error advises would skip it.
         check_direction(&mut pair, command)?;
-        if plan.loses_a_deny() && !command.force {
+        let may_miss =
+            |it: &Acl| !can_match(it) || (changes_principals && it.principal != EVERYONE);
+        if plan.denies().any(may_miss) && !command.force {
             return Err("nothing was changed, because the target would allow what the source denies; see --force".into());
+        }
+        if plan.denies().any(stops_all_writes) && !command.force {
+            return Err("nothing was changed, because the source denies all writes, as at the end of a move; see --force".into());
         }
         pair.on(Side::Target, |target| plan.execute(target, command.prune))?;
     }
@@ -156,6 +168,14 @@ fn can_match(acl: &Acl) -> bool {
     acl.host.can_match() && acl.principal.starts_with("User:")
 }
 
+fn stops_all_writes(deny: &Acl) -> bool {
+    deny.resource_type == ResourceType::Topic
+        && deny.name == "*"
+        && deny.principal == EVERYONE
+        && deny.host.as_str() == "*"
+        && deny.operation == Operation::Write
+}
+
 impl Plan {
     /// Fails if the target would serve everyone although the source does not.
     fn new(source: &Rules, target: &Rules) -> Result<Self, Failure> {
@@ -196,13 +216,31 @@ impl Plan {
         Ok(plan)
     }
 
-    fn loses_a_deny(&self) -> bool {
-        let mut acls = self.missing_acls.iter();
-        acls.any(|it| it.permission == Permission::Deny && !can_match(it))
+    fn denies(&self) -> impl Iterator<Item = &Acl> {
+        self.missing_acls
+            .iter()
+            .filter(|it| it.permission == Permission::Deny)
     }
 
-    /// Changes the quotas first, because the new ACLs may take that right from this user.
+    /// Returns the group, key and value of each missing group config.
+    fn group_configs(&self) -> Vec<[&str; 3]> {
+        let mut all = Vec::new();
+        for GroupConfigs { group, changes } in &self.missing_group_configs {
+            for it in changes {
+                all.push([
+                    group.as_str(),
+                    it.name.as_str(),
+                    it.value.as_deref().unwrap_or_default(),
+                ]);
+            }
+        }
+        all
+    }
+
+    /// Changes the ACLs last, because they may take the other rights from this user.
     fn execute(&self, target: &mut Cluster, prune: bool) -> Result<(), Failure> {
+        // A refused config must not keep a revoked permission in force.
+        let configured = group_configs::copy(target, &self.missing_group_configs);
         let set = self.missing_quotas.iter().map(|it| (it, Some(it.value)));
         let unset = self.extra_quotas.iter().filter(|_| prune);
         for (quota, value) in set.chain(unset.map(|it| (it, None))) {
@@ -219,7 +257,7 @@ impl Plan {
         for acls in self.extra_acls.chunks(REQUEST_ACLS_MAX).filter(|_| prune) {
             acl::delete(target, acls)?;
         }
-        Ok(())
+        configured
     }
 
     fn to_text(&self, command: &Access) -> Result<String, Failure> {
@@ -246,6 +284,11 @@ impl Plan {
                 let (value, replaced) = (quota.value, replaced.unwrap_or_default());
                 writeln!(text, "{verb}: {name}: {key} = {value}{replaced}")?;
             }
+        }
+        for [group, key, value] in self.group_configs() {
+            let line = format!("{add}: group {group}: {key} = {value}");
+            writeln!(text, "{}", escape_control(&line))?;
+            counts[0] += 1;
         }
         for (user, mechanisms) in &self.missing_users {
             let (user, mechanisms) = (escape_control(user), mechanisms.join(" and "));
@@ -280,6 +323,9 @@ impl Plan {
         let quota = |it: &Quota| json!({ "entity": it.entity, "key": it.key, "value": it.value });
         let quotas = |quotas: &[Quota]| quotas.iter().map(quota).collect::<Value>();
         let user = |(user, mechanisms)| json!({ "user": user, "mechanisms": mechanisms });
+        let config =
+            |[group, key, value]: [&str; 3]| json!({ "group": group, "key": key, "value": value });
+        let group_configs: Value = self.group_configs().into_iter().map(config).collect();
         json!({
             "executed": command.execute,
             "pruned": command.execute && command.prune,
@@ -287,6 +333,7 @@ impl Plan {
             "extra_acls": acls(&self.extra_acls),
             "missing_quotas": quotas(&self.missing_quotas),
             "extra_quotas": quotas(&self.extra_quotas),
+            "missing_group_configs": group_configs,
             "missing_users": self.missing_users.iter().map(user).collect::<Value>(),
             "extra_users": self.extra_users,
         })
@@ -332,7 +379,7 @@ fn quotas_only_in(one: &Rules, other: &Rules) -> Vec<Quota> {
 mod tests {
     use std::sync::Arc;
 
-    use controller::acl::{Host, Operation, PatternType};
+    use controller::acl::{Host, PatternType};
     use sasl::scram::Hash;
 
     use super::*;

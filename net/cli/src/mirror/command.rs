@@ -15,8 +15,8 @@ const MIRROR_HELP: &str = "\
 the riverrun cluster to copy to.
 
 To move a cluster:
-  riverrun mirror run     --source kafka:9092 -b riverrun:9092    keep this running
   riverrun mirror access  --source kafka:9092 -b riverrun:9092 --execute
+  riverrun mirror run     --source kafka:9092 -b riverrun:9092    keep this running
   riverrun mirror verify  --source kafka:9092 -b riverrun:9092
   stop the clients
   riverrun mirror promote --source kafka:9092 -b riverrun:9092
@@ -38,7 +38,7 @@ enum Action {
     Run(Run),
     /// Show the state, lag and groups of each topic
     Status(Selection),
-    /// Copy ACLs and quotas, and list the missing users; a preview unless --execute is given
+    /// Copy ACLs, quotas and group configs, and list the missing users; a preview without --execute
     Access(Access),
     /// Read both clusters and compare their committed records; exit with 1 if they differ
     Verify(Verify),

@@ -6,11 +6,13 @@ mod args;
 mod command;
 mod copy;
 mod driver;
+mod group_configs;
 mod meter;
 mod metrics;
 mod pair;
 mod promote;
 mod reading;
+mod settings;
 mod status;
 mod verify;
 
