@@ -133,6 +133,26 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} aborted transactions that no coordinator knew: records were lost"
+      # These three need a job that scrapes `riverrun mirror run --metrics`.
+      - alert: RiverrunCopierDown
+        expr: up{job="riverrun-mirror"} == 0
+        for: 2m
+        labels: { severity: page }
+        annotations:
+          summary: "the copier {{ $labels.instance }} does not respond"
+      - alert: RiverrunMirrorStopped
+        expr: riverrun_mirror_topic_state{state!~"mirroring|promoted"} == 1
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "the mirror {{ $labels.topic }} has the state {{ $labels.state }}"
+      # Group offsets wait for all earlier records, so their age covers both. It is absent until the first are copied.
+      - alert: RiverrunMirrorBehind
+        expr: riverrun_mirror_buffered_bytes unless riverrun_mirror_group_sync_age_seconds < 300
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "the copier {{ $labels.instance }} is over five minutes behind, or cannot reach a cluster"
       # A quiet partition is uploaded after an hour.
       - alert: RiverrunUploadsOverdue
         expr: max by (topic) (riverrun_remote_pending_age_seconds) > 2 * 3600

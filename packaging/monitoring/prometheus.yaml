@@ -7,3 +7,7 @@ scrape_configs:
   - job_name: riverrun
     static_configs:
       - targets: ["node-1:9180", "node-2:9180", "node-3:9180"]
+  # A standby also scrapes its copier:
+  # - job_name: riverrun-mirror
+  #   static_configs:
+  #     - targets: ["copier:9181"]

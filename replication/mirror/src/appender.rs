@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use client::BrokerError;
@@ -24,6 +25,9 @@ const REQUEST_SIZE_MAX: usize = 8 << 20;
 /// The most idle copies whose bounds are checked in one interval. They take turns, because a
 /// request for thousands would delay the records in it.
 const CONFIRMED_MAX: usize = 256;
+
+/// The time for which a copy may lag before the target reports it, on top of two turns of checks.
+const LAG_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// One partition of a request.
 struct Job {
@@ -118,7 +122,9 @@ pub(super) async fn run(copier: Rc<Copier>, node: NodeId) {
         add_starts(&copier, &mut jobs).await;
         jobs.retain(Job::is_current);
         if !jobs.is_empty() {
-            append(&copier, node, jobs).await;
+            let turns = 2 * partitions.len().div_ceil(CONFIRMED_MAX);
+            let fresh_for = LAG_TIME_MAX + interval * u32::try_from(turns).unwrap_or(u32::MAX);
+            append(&copier, node, jobs, fresh_for).await;
         }
         copier.announce_change();
     }
@@ -234,16 +240,22 @@ async fn add_starts(copier: &Copier, jobs: &mut [Job]) {
     }
 }
 
-async fn append(copier: &Copier, node: NodeId, jobs: Vec<Job>) {
+async fn append(copier: &Copier, node: NodeId, jobs: Vec<Job>, fresh_for: Duration) {
     let target = &copier.clusters.target;
     let partitions = jobs.iter().map(|job| {
         let chunk = job.chunk();
+        let is_caught_up = job.partition.borrow().is_caught_up();
         let partition = mirror_append::Partition {
             partition_index: job.place.key.1,
             current_leader_epoch: job.place.epoch(),
             expected_end_offset: chunk.map_or(ANY_END, |it| it.expected_end),
             log_start_offset: job.log_start().unwrap_or(-1),
             records: chunk.map_or_else(Bytes::new, |it| it.records.clone()),
+            fresh_for_ms: if is_caught_up {
+                milliseconds(fresh_for)
+            } else {
+                0
+            },
         };
         (&job.place, partition)
     });

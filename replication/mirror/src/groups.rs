@@ -136,11 +136,7 @@ impl Checkpoint {
             let end = log_ends.observe(&place, end, at);
             ends.insert(place.key.clone(), (place, end));
         }
-        let waits = ends
-            .keys()
-            .filter(|_| !groups.offsets.is_empty())
-            .cloned()
-            .collect();
+        let waits = ends.keys().cloned().collect();
         Ok(Self {
             at,
             view,
@@ -183,6 +179,7 @@ impl Checkpoint {
     fn warn_of_delay(&self, copier: &Copier) {
         let patience = copier.clusters.options.interval * DELAY_INTERVALS_MAX;
         if copier.now().since(self.at) >= patience
+            && !self.groups.offsets.is_empty()
             && let Some(key) = self.waits.first()
             && let Ok(end) = &self.ends[key].1
         {

@@ -167,6 +167,15 @@ impl Partition {
         self.stop = stop.map(|it| (it, checks.saturating_add(1)));
     }
 
+    /// Returns whether the last fetch has reached the source's end, and nothing is amiss.
+    pub(super) fn is_caught_up(&self) -> bool {
+        let ends = self.cursor.zip(self.source_bounds);
+        ends.is_some_and(|(cursor, source)| cursor.end >= source.end)
+            && self.is_compared
+            && !self.is_stopped()
+            && self.configs == ConfigState::Equal
+    }
+
     /// Returns whether this or another partition has stopped the topic.
     pub(super) fn is_stopped(&self) -> bool {
         self.stopped.get() > 0

@@ -359,3 +359,23 @@ fn a_forced_promotion_fails_if_it_leaves_out_a_topic() {
     );
     assert!(message.contains(want), "{message}");
 }
+
+#[test]
+fn a_cluster_is_unhealthy_while_no_copier_keeps_a_mirror_up_to_date() {
+    let target = Fixture::new("mirror-stale");
+    let mut mirror = Mirror::create(target.broker.address(), &[]);
+    let problems = || {
+        let output = target.run("cluster health -o json");
+        serde_json::from_slice::<Value>(&output.stdout).unwrap()["problems"].take()
+    };
+    mirror.keep_fresh(1);
+    eventually(|| problems()[0]["kind"] == "mirror_stale");
+    // A copier that lags sends zero.
+    mirror.keep_fresh(0);
+    assert_eq!(problems()[0]["topic"], TOPIC);
+    mirror.keep_fresh(i32::MAX);
+    assert_eq!(problems(), json!([]));
+    mirror.keep_fresh(1);
+    mirror.promote();
+    eventually(|| problems() == json!([]));
+}

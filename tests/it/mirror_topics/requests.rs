@@ -50,6 +50,15 @@ impl Mirror {
         }
     }
 
+    /// Says that the mirror is up to date for this long.
+    pub(crate) fn keep_fresh(&mut self, fresh_for_ms: i32) {
+        eventually(|| {
+            self.call(msg!(mirror_append::Partition { fresh_for_ms }))
+                .error_code
+                == 0
+        });
+    }
+
     pub(super) fn request(&self, partitions: Vec<Partition>) -> m::mirror_append::Request {
         let topic_id = self.id;
         m::mirror_append::Request {

@@ -9,7 +9,7 @@ use config::{
     describe_loggers, describe_topic, describe_topic_keys,
 };
 use controller::image::{
-    Configs, LEVEL_SHARE_GROUPS, LEVEL_TIERS, LEVEL_TRANSACTIONS, REMOTE_STORAGE_ENABLE,
+    Configs, LEVEL_SHARE_GROUPS, LEVEL_TIERS, LEVEL_TRANSACTIONS, REMOTE_STORAGE_ENABLE, Topic,
 };
 use controller::request::{ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource};
 use controller::{DecideError, Reply as Controlled, Request as Control};
@@ -54,6 +54,10 @@ const FAULTS_KEY: &str = "riverrun.node.faults";
 /// that this broker leads have waited for their upload.
 const UPLOAD_WAIT_KEY: &str = "riverrun.upload.wait.seconds";
 
+/// Like [`VERSION_KEY`], for the mirrors in which this broker leads a partition that no copier keeps
+/// up to date. The names are separated by commas.
+const STALE_MIRRORS_KEY: &str = "riverrun.stale.mirrors";
+
 /// Handles DescribeConfigs.
 pub(crate) async fn describe_configs(
     context: &RequestContext<'_>,
@@ -67,6 +71,7 @@ pub(crate) async fn describe_configs(
         .map(|resource| describe(context, &body, resource))
         .collect();
     add_upload_waits(context.shard, &resources, &mut results).await;
+    add_stale_mirrors(context.shard, &resources, &mut results).await;
     let codes = outcome(results.iter().map(|result| result.error_code));
     let response = Response {
         results,
@@ -143,6 +148,27 @@ async fn add_upload_waits(shard: &Shard, resources: &[Resource], results: &mut [
             result.configs.push(config);
         }
     }
+}
+
+/// Adds [`STALE_MIRRORS_KEY`] to the first broker that names it, unless that was refused.
+async fn add_stale_mirrors(shard: &Shard, resources: &[Resource], results: &mut [ResourceResult]) {
+    let asked = resources.iter().zip(results).find(|(resource, result)| {
+        let mut keys = resource.configuration_keys.iter().flatten();
+        let is_broker = resource.resource_type == RESOURCE_BROKER && result.error_code == 0;
+        is_broker && keys.any(|key| key == STALE_MIRRORS_KEY)
+    });
+    let Some((_, result)) = asked.filter(|_| shard.image().topics().any(Topic::is_mirror)) else {
+        return;
+    };
+    let reports = runtime::timeout(Duration::from_secs(1), Box::pin(shard.reports())).await;
+    let reports = reports.unwrap_or_default().into_iter();
+    let mut topics: Vec<_> = reports.flat_map(|it| it.stale_mirrors).collect();
+    topics.sort_unstable();
+    topics.dedup();
+    let names: Vec<String> = topics.into_iter().map(|it| shard.topic_name(it)).collect();
+    result
+        .configs
+        .push(read_only(STALE_MIRRORS_KEY, names.join(",")));
 }
 
 fn read_only(name: &str, value: String) -> ConfigResult {

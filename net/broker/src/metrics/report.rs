@@ -44,6 +44,8 @@ pub struct ShardReport {
     pub(crate) partitions: Vec<PartitionReport>,
     /// The faults of partitions, both online and offline.
     pub(crate) faults: Vec<PartitionFault>,
+    /// The topic of each led partition that is a mirror and that no copier keeps up to date.
+    pub(crate) stale_mirrors: Vec<TopicId>,
     /// The number of leader changes of replicated partitions that have a replica on this shard.
     pub(crate) leader_changes: u64,
 }

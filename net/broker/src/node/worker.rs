@@ -296,6 +296,8 @@ impl Worker {
             })
         });
         let faults = faults.collect();
+        let stale = partitions.iter().filter(|it| it.is_stale_mirror());
+        let stale_mirrors = stale.map(|it| it.id().topic).collect();
         // The offsets of offline partitions may be unknown.
         partitions.retain(|partition| partition.is_online());
         let image = self.shard.image();
@@ -342,6 +344,7 @@ impl Worker {
             tiering: report_tiering(&self.shard),
             partitions: partitions.collect(),
             faults,
+            stale_mirrors,
             mesh_requests: self.mesh_requests.get(),
             leader_changes: self.services.replicas.leader_changes(),
         }

@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use config::TopicConfig;
@@ -27,6 +28,9 @@ use super::validator::{BatchValidator, ValidationError};
 use super::watchers::Watchers;
 use crate::mutants::{self, Mutant};
 use crate::remote::RemoteError;
+
+/// The time that a copier has to find the new leader of a mirror.
+const COPIER_GRACE: Duration = Duration::from_secs(30);
 
 /// A partition that this shard owns.
 pub struct Partition {
@@ -64,6 +68,8 @@ pub struct Partition {
     /// Set by the first fetch.
     pub(super) watchers: OnceCell<Rc<Watchers>>,
     pub(super) tier_link: TierLink,
+    /// The time from which a mirror's leader reports that no copier keeps it up to date.
+    pub(super) stale_at: Cell<Monotonic>,
 }
 
 /// The record batch bytes that clients have produced and fetched since this node opened the
@@ -194,6 +200,7 @@ impl Partition {
             on_marker: RefCell::new(None),
             watchers: OnceCell::new(),
             tier_link: TierLink::default(),
+            stale_at: Cell::default(),
         }
     }
 
@@ -261,6 +268,9 @@ impl Partition {
                 self.last_led.set(Some((epoch, self.high_watermark())));
             }
             self.role.set(role);
+            if self.is_mirror() {
+                self.stale_at.set(runtime::now().after(COPIER_GRACE));
+            }
             self.interrupt_fetches();
             // The tasks that follow the log's progress also depend on the role.
             self.log.progress().update(|_| ());

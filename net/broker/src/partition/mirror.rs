@@ -3,6 +3,8 @@
 //! The checks for the role, the promotion and the log end happen without an `await` before each
 //! write. The expected end is the only fence between copiers, so they need no coordination.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use record::{Batch, BatchHeader, DECOMPRESSED_SIZE_MAX, Unmirrorable, empty_batch, put_mirrored};
 use storage::{AppendError, CopyError};
@@ -49,6 +51,18 @@ struct Step {
 }
 
 impl Partition {
+    /// Records that a copier has caught up with the source, and will say so again within `time`.
+    pub(crate) fn keep_fresh(&self, time: Duration) {
+        self.stale_at.set(runtime::now().after(time));
+    }
+
+    /// Returns whether this is the leader of a mirror whose copier has stopped or lags.
+    pub(crate) fn is_stale_mirror(&self) -> bool {
+        self.is_mirror()
+            && matches!(self.role(), Role::Leader(_))
+            && runtime::now() >= self.stale_at.get()
+    }
+
     /// Returns an empty batch that is acknowledged once the whole log is committed.
     pub(crate) fn whole_log(&self, epoch: LeaderEpoch) -> Result<AppendedBatch, AppendRejection> {
         if self.role() != Role::Leader(epoch) {

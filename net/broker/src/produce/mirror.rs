@@ -45,6 +45,8 @@ struct Part {
     expected_end: Option<Offset>,
     log_start: Option<Offset>,
     records: Bytes,
+    /// Zero unless the copier has caught up.
+    fresh_for: Duration,
 }
 
 /// A partition between the two stages.
@@ -186,6 +188,7 @@ fn part_of(
         expected_end,
         log_start,
         records: requested.records,
+        fresh_for: Duration::from_millis(u64::try_from(requested.fresh_for_ms).unwrap_or(0)),
     })
 }
 
@@ -270,6 +273,9 @@ async fn append(shard: &Shard, part: Part, deadline: Monotonic) -> Result<Stored
         }
         None => partition.whole_log(part.leader_epoch)?,
     };
+    if !part.fresh_for.is_zero() {
+        partition.keep_fresh(part.fresh_for);
+    }
     Ok(Stored {
         id,
         batch,

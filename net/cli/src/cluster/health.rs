@@ -24,6 +24,9 @@ const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
 /// The read-only config in which a riverrun broker lists the faults of all nodes.
 const FAULTS: &str = "riverrun.node.faults";
 
+/// The read-only config in which a riverrun broker lists the mirrors that are not up to date.
+const STALE_MIRRORS: &str = "riverrun.stale.mirrors";
+
 /// A config key that only riverrun has, used to distinguish it from Kafka.
 const DURABILITY: &str = "durability";
 
@@ -90,6 +93,7 @@ impl Health {
         }
         health.check_partitions(cluster, &configs, permissions)?;
         health.check_offsets_topic(cluster, &configs);
+        health.check_mirrors(cluster);
         Ok(health)
     }
 
@@ -282,6 +286,23 @@ impl Health {
         }
         let joined = faults.into_iter().map(|(key, all)| (key, all.join("; ")));
         joined.collect_map()
+    }
+
+    fn check_mirrors(&mut self, cluster: &mut Cluster) {
+        let mut stale: Vec<String> = Vec::new();
+        for &node in self.responding.iter().filter(|_| self.has_configs) {
+            if let Ok(Some(names)) = Admin::new(cluster).broker_config(node, STALE_MIRRORS) {
+                stale.extend(names.split(',').map(str::to_owned));
+            }
+        }
+        stale.retain(|it| cluster.metadata().topics.contains_key(it));
+        stale.sort_unstable();
+        stale.dedup();
+        self.problems.extend(
+            stale
+                .into_iter()
+                .map(|topic| Problem::StaleMirror { topic }),
+        );
     }
 
     /// Checks that the offsets topic has the configured replication factor, as far as there are

@@ -38,6 +38,8 @@ pub(crate) enum Problem {
         /// The replication factor that the topic would get now.
         wanted: usize,
     },
+    /// No copier keeps a mirror up to date.
+    StaleMirror { topic: String },
     /// A problem with a single partition.
     Partition {
         topic: String,
@@ -110,6 +112,7 @@ impl Problem {
             Self::NoController { voters } => {
                 json!({ "kind": kind, "voters": voters.iter().map(|it| it.0).collect::<Vec<_>>() })
             }
+            Self::StaleMirror { topic } => json!({ "kind": kind, "topic": topic }),
             Self::VoterBehind { node } => json!({ "kind": kind, "voter": node.0 }),
             Self::Fenced { node, fault: None } => json!({ "kind": kind, "broker": node.0 }),
             Self::Fenced {
@@ -163,6 +166,7 @@ impl Problem {
             Self::LogDirectory { .. } => "log_directory_offline",
             Self::DiskFull { .. } => "log_directory_full",
             Self::FewReplicas { .. } => "few_replicas",
+            Self::StaleMirror { .. } => "mirror_stale",
             Self::Partition { problem, .. } => match problem {
                 PartitionProblem::Leaderless => "leaderless",
                 PartitionProblem::Faulty => "partition_faulty",
@@ -193,6 +197,9 @@ impl fmt::Display for Problem {
             Self::Fenced { node, fault } => {
                 write!(f, "broker {node} is not active")?;
                 (fault.as_ref()).map_or(Ok(()), |it| write!(f, ": {}", it.reason))
+            }
+            Self::StaleMirror { topic } => {
+                write!(f, "the copier of the mirror {topic} has stopped or lags")
             }
             Self::NodeFault { node, fault } => write!(f, "node {node}: {}", fault.reason),
             Self::Unreachable { node, reason } => write!(f, "broker {node}: {reason}"),

@@ -42,6 +42,9 @@ message! {
         /// Zero or more whole batches as the source serves them. Their offsets ascend from the
         /// expected end, and may have gaps.
         pub records: Bytes [0+],
+        /// If positive, the mirror keeps up with its source, and is stale unless a copier says so
+        /// again within this time. The default is for copiers that do not know this field.
+        pub fresh_for_ms: i32 [0+ tag 0] default (60_000),
     }
 }
 

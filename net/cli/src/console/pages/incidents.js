@@ -280,6 +280,16 @@ export function incidents({ live, problems, nodes, groups, broker, session }) {
       ],
     });
   }
+  const mirrors = ofKind("mirror_stale").map((it) => it.topic);
+  if (mirrors.length > 0) {
+    found.push({
+      id: "mirrors",
+      isWarning: true,
+      title: "A copier has stopped or lags",
+      risk: `A failover would lose what these mirrors lack: ${list(mirrors)}`,
+      steps: [["Compare them with their source", run("mirror status --source HOST:PORT")]],
+    });
+  }
   for (const it of ofKind("few_replicas")) {
     found.push({
       id: `factor ${it.topic}`,
