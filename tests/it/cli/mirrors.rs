@@ -18,14 +18,14 @@ use crate::tiered::TASK_INTERVAL;
 /// The most events that a test reads while it waits for one. A copier prints one per second.
 const EVENTS_MAX: usize = 90;
 
-struct Clusters {
-    source: Fixture,
-    target: Fixture,
+pub(super) struct Clusters {
+    pub(super) source: Fixture,
+    pub(super) target: Fixture,
 }
 
 impl Clusters {
     /// Starts two nodes. The source has the topic `t` with four records, of which one is deleted.
-    fn new(name: &str) -> Self {
+    pub(super) fn new(name: &str) -> Self {
         let [source, target] = ["source", "target"].map(|it| Fixture::new(&format!("{name}-{it}")));
         source.run_ok("topic create t --partitions 2 --config retention.ms=123456789");
         source.produce("t --partition 0", b"a\nb\nc\nd\n");
@@ -33,15 +33,15 @@ impl Clusters {
         Self { source, target }
     }
 
-    fn line(&self, args: &str) -> String {
+    pub(super) fn line(&self, args: &str) -> String {
         format!("mirror {args} --source {}", self.source.broker.bootstrap())
     }
 
-    fn copier(&self, args: &str) -> Copier {
+    pub(super) fn copier(&self, args: &str) -> Copier {
         Copier::start(&self.source.broker.bootstrap(), &self.target, args)
     }
 
-    fn status(&self) -> Value {
+    pub(super) fn status(&self) -> Value {
         let output = self.target.run(&self.line("status -o json --topics t"));
         let status: Value = serde_json::from_slice(&output.stdout).unwrap();
         let is_healthy = status["state"] == "mirroring" || status["state"] == "promoted";
@@ -57,19 +57,19 @@ impl Clusters {
     }
 
     /// Repeats a promotion until it names an obstacle. A loading coordinator is one too.
-    fn await_refusal(&self, text: &str) {
+    pub(super) fn await_refusal(&self, text: &str) {
         let mut refusals = std::iter::repeat_with(|| self.refusal()).take(EVENTS_MAX);
         assert!(refusals.any(|it| it.contains(text)), "{}", self.refusal());
     }
 }
 
-struct Copier {
+pub(super) struct Copier {
     child: Option<Child>,
     events: Lines<BufReader<ChildStdout>>,
 }
 
 impl Copier {
-    fn start(source: &str, target: &Fixture, args: &str) -> Self {
+    pub(super) fn start(source: &str, target: &Fixture, args: &str) -> Self {
         let line = format!("mirror run --source {source} --interval 100ms -o json {args}");
         let mut child = target.command(&line).spawn().unwrap();
         let events = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -88,15 +88,15 @@ impl Copier {
         panic!("{seen:#?}");
     }
 
-    fn await_warning(&mut self, text: &str) {
+    pub(super) fn await_warning(&mut self, text: &str) {
         self.await_event(|it| it.to_string().contains(text));
     }
 
-    fn await_copy(&mut self) {
+    pub(super) fn await_copy(&mut self) {
         self.await_event(|it| it["topics"] == 1 && it["lag"] == 0);
     }
 
-    fn stop(mut self) {
+    pub(super) fn stop(mut self) {
         let child = self.child.take().unwrap();
         signal(&child, "-TERM");
         assert!(wait_for_exit(child).success());

@@ -9,6 +9,7 @@ mod fixture;
 mod groups;
 mod habits;
 mod mirror_checks;
+mod mirror_faults;
 mod mirrors;
 mod quotas;
 mod reading;

@@ -49,7 +49,7 @@ fn broker_configs(cluster: &mut Cluster) -> Result<Vec<Config>, Failure> {
 
 /// Describes the values of a key for all listeners, whose names may differ between the clusters.
 fn values(configs: &[Config], key: &str, default: &str) -> String {
-    let mut values = BTreeSet::new();
+    let mut values: BTreeSet<&str> = BTreeSet::new();
     for it in configs {
         if it.name == key || (it.name.starts_with("listener.name.") && it.name.ends_with(key)) {
             let hidden = it.is_secret.then_some("set to a hidden value");

@@ -1,0 +1,172 @@
+//! Tests of `riverrun mirror` when a config is refused, offsets must wait or the source is lost.
+
+use std::io::Write as _;
+use std::process::Stdio;
+
+use serde_json::{Value, json};
+
+use super::fixture::{Fixture, stderr};
+use super::mirrors::{Clusters, Copier};
+use crate::authorization::AUTHORIZER;
+use crate::mirror_topics::requests::eventually;
+use crate::support::{Broker, Port, Scratch};
+
+fn allowing_everyone(name: &str, setting: &str) -> Fixture {
+    let scratch = Scratch::new(name);
+    let everyone = "allow.everyone.if.no.acl.found=true";
+    let arguments = ["--set", AUTHORIZER, "--set", everyone, "--set", setting];
+    let broker = Broker::start_with(scratch.path(), &arguments);
+    Fixture { scratch, broker }
+}
+
+/// Returns the messages of a command that must fail.
+fn failure(fixture: &Fixture, line: &str) -> String {
+    let output = fixture.run(line);
+    assert_eq!(output.status.code(), Some(1), "{}", stderr(&output));
+    stderr(&output)
+}
+
+#[test]
+fn a_mirror_is_not_compacted_with_other_configs_than_its_source() {
+    let clusters = Clusters {
+        source: Fixture::new("mirror-refused-source"),
+        target: allowing_everyone("mirror-refused-target", "log.cleaner.backoff.ms=50"),
+    };
+    let Clusters { source, target } = &clusters;
+    let acl = "--principal ANONYMOUS --topic t --operation";
+    let record = br#"{"key": "k", "value": "v"}"#;
+    source.run_ok("topic create t --partitions 1 -c cleanup.policy=compact");
+    source.produce("t -f json", record);
+    target.run_ok(&format!("acl add {acl} create,read,describe-configs"));
+    clusters.copier("").await_copy();
+    let error = failure(target, &clusters.line("verify --wait 0s"));
+    assert!(error.contains("configs differ: cleanup.policy"), "{error}");
+    clusters.await_refusal("lacks cleanup.policy=compact");
+
+    target.run_ok(&format!("acl add {acl} alter-configs"));
+    clusters.copier("").await_copy();
+    target.run_ok(&clusters.line("verify"));
+
+    target.run_ok(&format!("acl add {acl} alter-configs --deny"));
+    source.run_ok("config set --topic t min.compaction.lag.ms=86400000");
+    source.produce("t -f json", record);
+    source.run_ok("group reset g --topic t --to-latest --execute");
+    clusters
+        .copier("")
+        .await_warning("group offsets wait until t");
+    assert_eq!(target.records("t").len(), 1);
+}
+
+#[test]
+fn a_value_that_one_mirror_refuses_suspends_its_cleanup_and_reaches_the_others() {
+    let clusters = Clusters::new("mirror-policy");
+    let Clusters { source, target } = &clusters;
+    clusters.copier("").await_copy();
+    target.run_ok("config set --topic t remote.storage.enable=true");
+    source.run_ok("config set --topic t cleanup.policy=compact");
+    source.run_ok("topic create u -c cleanup.policy=compact");
+    let _copier = clusters.copier("");
+    eventually(|| {
+        target
+            .run(&clusters.line("verify --topics u"))
+            .status
+            .success()
+    });
+    clusters.await_refusal("the mirror of t lacks cleanup.policy=compact");
+    let forced = target.json("mirror promote --force -o json");
+    assert_eq!(forced["without_policy"], json!(["t"]));
+}
+
+#[test]
+fn a_group_whose_offsets_wait_for_a_transaction_skips_nothing_in_a_failover() {
+    let clusters = Clusters::new("mirror-waiting");
+    let Clusters { source, target } = &clusters;
+    source.run_ok("topic create audit --partitions 1");
+    let mut command = source.command("produce audit --transactional-id open");
+    let mut producer = command.stdin(Stdio::piped()).spawn().unwrap();
+    producer
+        .stdin
+        .as_mut()
+        .unwrap()
+        .write_all(b"open\n")
+        .unwrap();
+    eventually(|| source.records("audit").len() == 1);
+    producer.kill().unwrap();
+    producer.wait().unwrap();
+    source.run_ok("group reset g --topic t --to-latest --execute");
+    let copier = clusters.copier("");
+    let waiting = json!([{ "group": "g", "behind": 1, "ahead": 0, "missing": 0, "repeats": 3 }]);
+    eventually(|| clusters.status()["groups"] == waiting);
+    copier.stop();
+
+    // This copier trims the mirror, and leaves the group's offset below the log start.
+    source.run_ok("topic trim t --partitions 0 --before 2 --execute");
+    let _copier = clusters.copier("--groups none");
+    eventually(|| target.run("consume t --exit").stdout == b"c\nd\n");
+    let forced = target.json("mirror promote --force -o json");
+    assert_eq!(forced["groups_at_start"], json!(["g"]));
+    assert_eq!(clusters.status()["groups"][0]["repeats"], 2);
+}
+
+#[test]
+fn the_mirrors_of_another_source_are_left_alone() {
+    let clusters = Clusters::new("mirror-east");
+    let target = &clusters.target;
+    let west = Fixture::new("mirror-west");
+    west.run_ok("topic create w");
+    clusters.copier("").await_copy();
+    Copier::start(&west.broker.bootstrap(), target, "").await_copy();
+    assert_eq!(target.json(&clusters.line("status -o json"))["topic"], "t");
+    assert_eq!(target.json(&clusters.line("verify -o json"))["topic"], "t");
+    let error = failure(target, "mirror promote --force");
+    assert!(error.contains("--source-cluster-id"), "{error}");
+    let forced = target.json(&clusters.line("promote --force -o json"));
+    assert_eq!(forced["promoted"], json!(["t"]));
+
+    let port = Port::reserve();
+    let output = target.run(&format!(
+        "mirror status --source {} -o json",
+        port.address()
+    ));
+    let status: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    assert_eq!(status["topic"], "w");
+}
+
+#[test]
+fn denies_that_would_miss_their_user_or_stop_all_writes_are_not_copied() {
+    let rules = "ssl.principal.mapping.rules";
+    let clusters = Clusters {
+        source: allowing_everyone("mirror-deny-source", &format!("{rules}=RULE:^CN=(.*)/$1/")),
+        target: allowing_everyone("mirror-deny-target", &format!("{rules}=DEFAULT")),
+    };
+    let Clusters { source, target } = &clusters;
+    source.run_ok("topic create t");
+    clusters.copier("").await_copy();
+    source.run_ok("acl add --principal * --operation write --topic * --deny");
+    // The Deny hides the topic, which must not lead to the advice to delete the mirror.
+    assert_eq!(clusters.status()["state"], "unknown");
+    let error = failure(target, &clusters.line("access --execute"));
+    assert!(error.contains("denies all writes"), "{error}");
+    source.run_ok("acl add --principal bob --operation read --topic t --deny");
+    let error = failure(target, &clusters.line("access --execute"));
+    assert!(
+        error.contains(rules) && error.contains("would allow"),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_share_group_keeps_its_isolation_level_but_not_its_offset_reset() {
+    let clusters = Clusters::new("mirror-isolation");
+    let Clusters { source, target } = &clusters;
+    source.run_ok("config set --group q share.auto.offset.reset=earliest");
+    source.run_ok("config set --group q share.isolation.level=read_committed");
+    source.run_ok("consume t --share-group q --exit");
+    clusters.copier("").await_copy();
+    clusters.await_refusal("q lacks share.isolation.level=read_committed");
+    let copied = target.json(&clusters.line("access --execute -o json"));
+    let wanted = json!({ "group": "q", "key": "share.isolation.level", "value": "read_committed" });
+    assert_eq!(copied["missing_group_configs"], json!([wanted]));
+    target.run_ok(&clusters.line("promote --quiet-for 200ms"));
+}
