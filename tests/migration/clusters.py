@@ -4,6 +4,7 @@ import base64
 import functools
 import os
 import subprocess
+from pathlib import Path
 
 import launcher
 from harness.driver import Failed
@@ -50,7 +51,7 @@ def java(tools, files):
     return [*JAVA, f"-Dlog4j2.configurationFile={log}", "-cp", f"{tools.parent}/kafka/libs/*:{files.directory}"]
 
 
-def target(riverrun, files):
+def target(riverrun: str, files: Credentials, allows_everyone: bool) -> Nodes:
     """Returns the three riverrun nodes, which have not been started."""
     settings = {
         **REPLICATED,
@@ -59,7 +60,8 @@ def target(riverrun, files):
         "sasl.enabled.mechanisms": MECHANISM,
         "sasl.scram.bootstrap.file": files.write("first-user", f"admin:{files.password('admin')}\n"),
         "authorizer.class.name": AUTHORIZER,
-        "super.users": "User:admin",
+        "super.users": "User:admin;User:mirror" if allows_everyone else "User:admin",
+        "allow.everyone.if.no.acl.found": allows_everyone,
     }
     nodes = Nodes(riverrun, files.directory / "riverrun", 3, settings, protocol="SASL_SSL")
     nodes.client_options = ["--command-config", files.properties("admin")]
@@ -71,7 +73,7 @@ class KafkaNodes(Commands):
 
     command_seconds = SECONDS
 
-    def __init__(self, riverrun, tools, files):
+    def __init__(self, riverrun: str, tools: Path, files: Credentials, allows_everyone: bool) -> None:
         self.riverrun, self.java, self.folder, self.processes = riverrun, java(tools, files), files.directory, {}
         clients, inside, voters = ({node: reserve_address() for node in (1, 2, 3)} for _ in range(3))
         # `bootstrap` is the operator's listener, and `secured` is that of all other clients.
@@ -96,6 +98,7 @@ class KafkaNodes(Commands):
                 f"listener.name.sasl_ssl.{MECHANISM.lower()}.sasl.jaas.config": f"{MODULES['SCRAM']} required;",
                 "authorizer.class.name": AUTHORIZER,
                 "super.users": "User:ANONYMOUS",
+                "allow.everyone.if.no.acl.found": str(allows_everyone).lower(),
                 "default.replication.factor": 3,
                 "min.insync.replicas": 2,
                 "offsets.topic.num.partitions": 3,

@@ -23,31 +23,39 @@ from harness.driver import Failed, expect
 from launcher import program
 
 # The user `mirror` has exactly the permissions that docs/migration.md lists.
-MIRROR_ON_SOURCE = ["--operation read,describe-configs --topic *", "--operation describe --group * --cluster"]
+READ_ALL = "--operation read,describe-configs --topic *"
+MIRROR_ON_SOURCE = [READ_ALL, "--operation describe,describe-configs --group *", "--operation describe --cluster"]
+# If the source allows everyone by default, only the resources that already have an ACL get another.
+MIRROR_ON_OPEN_SOURCE = [
+    "--operation read,describe-configs --topic orders",
+    "--operation read,describe-configs --prefixed --topic counter-",
+    "--operation describe,describe-configs --group counter",
+]
 ACCESS_ON_SOURCE = "--operation describe-configs --cluster"
 MIRROR_ON_TARGET = [
     "--operation cluster-action --cluster",
     "--operation create,alter,read,describe-configs,alter-configs --topic *",
-    "--operation read --group *",
+    "--operation read,describe-configs --group *",
 ]
 APPLICATION_ACLS = [
     "--principal shop --operation write --topic orders --transactional-id shop",
     "--principal counter --operation read --topic orders --group counter",
-    "--principal counter --operation write --topic totals",
     "--principal counter --operation all --prefixed --topic counter- --transactional-id counter-",
 ]
+OUTPUT_ACL = "--principal counter --operation write --topic totals"
 FENCE = "--principal * --operation write --topic * --deny"
 TOPICS = {"orders", "totals", "counter-counts-changelog", "counter-counts-repartition"}
 
 
 class Rehearsal:
-    def __init__(self, tools, scratch, stack):
+    def __init__(self, tools: Path, scratch: Path, stack: contextlib.ExitStack, allows_everyone: bool) -> None:
+        self.allows_everyone = allows_everyone
         self.riverrun = program()
         self.began, self.stack, self.copier = time.monotonic(), stack, None
         self.files = clusters.Credentials(scratch)
-        self.source = clusters.KafkaNodes(self.riverrun, tools, self.files)
+        self.source = clusters.KafkaNodes(self.riverrun, tools, self.files, allows_everyone)
         stack.callback(self.source.stop)
-        self.target = clusters.target(self.riverrun, self.files)
+        self.target = clusters.target(self.riverrun, self.files, allows_everyone)
         stack.callback(self.target.kill_all)
         self.target.start_all()
         self.load, self.application = Load(self.files), Application(tools, self.files)
@@ -101,12 +109,14 @@ class Rehearsal:
         self.target.await_health()
         for user in ("shop", "counter", "mirror"):
             self.add_user(self.source, user)
-        for acl in APPLICATION_ACLS + [f"--principal mirror {it}" for it in MIRROR_ON_SOURCE]:
+        applications = APPLICATION_ACLS if self.allows_everyone else [*APPLICATION_ACLS, OUTPUT_ACL]
+        grants = MIRROR_ON_OPEN_SOURCE if self.allows_everyone else [*MIRROR_ON_SOURCE, ACCESS_ON_SOURCE]
+        for acl in applications + [f"--principal mirror {it}" for it in grants]:
             self.source.run_ok("acl", "add", *acl.split())
         self.source.run_ok("quota", "set", "--user", "shop", "producer_byte_rate=10000000")
         self.source.run_ok("topic", "create", "orders", "totals", "--partitions", 3)
         self.add_user(self.target, "mirror")
-        for acl in MIRROR_ON_TARGET:
+        for acl in [] if self.allows_everyone else MIRROR_ON_TARGET:
             self.target.run_ok("acl", "add", "--principal", "mirror", *acl.split())
         self.application.start(self.source.secured)
         self.load.start(self.source.secured)
@@ -134,13 +144,6 @@ class Rehearsal:
 
     def copy_access(self):
         self.step("copy ACLs and quotas")
-        self.source.run_ok("acl", "add", "--principal", "mirror", *ACCESS_ON_SOURCE.split())
-
-        def is_known(address):
-            command = [self.riverrun, "acl", "list", "--cluster", "-b", address]
-            return b"DescribeConfigs" in subprocess.check_output(command, timeout=SECONDS)
-
-        until(lambda: all(map(is_known, self.source.bootstrap.split(","))), "every Kafka node has the new ACL")
         expect("missing user: shop" in self.mirror("access", user="admin"), "a missing user is not listed")
         for user in ("shop", "counter"):
             self.add_user(self.target, user)
@@ -148,7 +151,7 @@ class Rehearsal:
         quotas = self.source.run_ok("quota", "list")
         until(lambda: self.target.run_ok("quota", "list") == quotas, "the target has the quota")
         # From here on, `mirror` again has only the permissions of the other commands.
-        for cluster in (self.source, self.target):
+        for cluster in () if self.allows_everyone else (self.source, self.target):
             cluster.run_ok("acl", "remove", "--principal", "mirror", *ACCESS_ON_SOURCE.split())
 
     def move(self, options):
@@ -160,6 +163,7 @@ class Rehearsal:
         self.load.stop()
         commits, stopped = len(self.load.commit_times), time.monotonic()
         self.application.stop()
+        self.source.run_ok("acl", "add", "--principal", "mirror", *READ_ALL.split())
         self.source.run_ok("acl", "add", *FENCE.split())
         fenced = time.monotonic()
         self.mirror("promote", *options)
@@ -211,6 +215,7 @@ def is_in_sync(cluster):
 def main():
     parser = argparse.ArgumentParser(prog="tests/migration/run", description=__doc__)
     parser.add_argument("--tools", type=Path, required=True, help=argparse.SUPPRESS)
+    parser.add_argument("--allow-everyone", action="store_true", help="set allow.everyone.if.no.acl.found")
     parser.add_argument("--quiet-for", metavar="DURATION", help="passed to `mirror promote` (its default)")
     parser.add_argument(
         "--logs", type=Path, metavar="FOLDER", help="copy the logs of all programs to this absolute path"
@@ -219,10 +224,10 @@ def main():
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     with tempfile.TemporaryDirectory(prefix="migration-") as folder, contextlib.ExitStack() as stack:
         try:
-            rehearsal = Rehearsal(options.tools, Path(folder), stack)
+            rehearsal = Rehearsal(options.tools, Path(folder), stack, options.allow_everyone)
             rehearsal.prepare()
-            rehearsal.copy()
             rehearsal.copy_access()
+            rehearsal.copy()
             pause = rehearsal.move(["--quiet-for", options.quiet_for] if options.quiet_for else [])
             outputs = rehearsal.check()
             rehearsal.step("passed")
