@@ -73,7 +73,7 @@ impl Directory {
                     .and_then(|()| self.check_mounted(request))
                     .map(|()| Response::Page(Page { names, next }))
             }
-            Request::Delete { .. } => self.delete(&path).map(|()| Response::Done),
+            Request::Delete { .. } => self.delete(request, &path).map(|()| Response::Done),
         };
         result.map_err(|error| {
             Error::failed(Cause::Directory, format!("{}: {error}", path.display()))
@@ -184,10 +184,14 @@ impl Directory {
     }
 
     /// Removes a file, and the directories that this leaves empty.
-    fn delete(&self, path: &Path) -> io::Result<()> {
-        let removed = fs::remove_file(path).and_then(|()| path.parent().map_or(Ok(()), sync));
-        match removed {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+    fn delete(&self, request: &Request, path: &Path) -> io::Result<()> {
+        let is_absent = |error: &io::Error| error.kind() == ErrorKind::NotFound;
+        match fs::remove_file(path) {
+            Err(error) if is_absent(&error) => self.check_mounted(request)?,
+            removed => removed?,
+        }
+        match path.parent().map_or(Ok(()), sync) {
+            Err(error) if !is_absent(&error) => Err(error),
             _ => {
                 self.parents(path).try_for_each(fs::remove_dir).ok();
                 Ok(())

@@ -106,6 +106,7 @@ fn an_unmounted_store_is_an_outage_and_gets_nothing_below_its_mount_point() {
         for (client, request) in [
             (&open(), put("c/tiers/t/0/2", &["x"])),
             (&open(), absent()),
+            (&open(), delete("c/tiers/t/0/1")),
             (&open(), list("c/tiers/t/0/", Listing::Keys, None)),
             (&controller, put("c/claims/2", &[])),
         ] {
