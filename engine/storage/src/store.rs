@@ -260,6 +260,11 @@ impl ShardStore {
         self.0.shared.space.is_full()
     }
 
+    /// Waits for the first change of [`Self::is_full`] after this call.
+    pub fn space_changed(&self) -> impl Future<Output = bool> {
+        self.0.shared.space.changed()
+    }
+
     /// Returns how long acknowledgements have been waiting for the current disk write, or zero if
     /// there is none.
     pub fn pending_write_age(&self) -> Duration {

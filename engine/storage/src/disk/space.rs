@@ -218,6 +218,11 @@ impl Space {
         }
     }
 
+    /// Waits for the first change of [`Self::is_full`] after this call.
+    pub(crate) fn changed(&self) -> impl Future<Output = bool> {
+        self.is_full.changed()
+    }
+
     /// Waits until appends are accepted again.
     pub(crate) async fn until_not_full(&self) {
         self.is_full.wait_until(|is_full| !is_full).await;

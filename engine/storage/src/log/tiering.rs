@@ -222,11 +222,6 @@ impl Log {
             identity(&batch).filter(|_| batch.header().base_offset() < offset)
         }))
     }
-
-    /// Returns whether the log's disk is full.
-    pub fn is_disk_full(&self) -> bool {
-        self.shared.space.is_full()
-    }
 }
 
 /// Returns the state with which another replica can start at `end`.

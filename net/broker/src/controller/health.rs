@@ -93,7 +93,9 @@ impl BrokerHealth {
     pub(super) fn complete(&self, heartbeat: &mut Heartbeat) {
         heartbeat.wants_fence = self.wants_fence();
         heartbeat.cannot_persist = self.cannot_persist();
-        heartbeat.faults.extend(self.fault());
+        let full = || Cause::FullDisk.of(self.config.node_id, "a data directory is full");
+        let full = self.health.has_full_disk().then(full);
+        heartbeat.faults.extend(self.fault().or(full));
         let is_broken = heartbeat.wants_fence || heartbeat.cannot_persist;
         // An earlier release ignores those fields, but lets a lease of a millisecond expire.
         let ends_lease = is_broken && !self.response.borrow().knows_faults;

@@ -160,6 +160,8 @@ impl Worker {
             let replicas = Rc::clone(&self.services.replicas);
             let watching = watch_disk(Rc::clone(&self.shard), replicas, store.clone());
             tasks.spawn(Queue::Latency, watching);
+            let watching = watch_space(Rc::clone(&self.shard), store.clone());
+            tasks.spawn(Queue::Latency, watching);
             let (store, node, known) = (store.clone(), Rc::clone(&self), Rc::clone(&known));
             self.shard.tasks.spawn(Queue::Background, async move {
                 loop {
@@ -400,14 +402,27 @@ async fn check_access(logs: Vec<Rc<Log>>) {
     }
 }
 
+/// Tells the other shards whether a store's disk is full, until the store goes offline.
+async fn watch_space(shard: Rc<Shard>, store: ShardStore) {
+    let path = store.metrics().directory;
+    let Some(directory) = shard.config.data_dirs.iter().position(|it| *it == path) else {
+        return;
+    };
+    let own = (shard.id(), directory);
+    while store.offline().is_none() {
+        shard.health().set_full(own, store.is_full());
+        runtime::race(store.space_changed(), store.faults_changed()).await;
+    }
+    shard.health().set_full(own, false);
+}
+
 /// Pauses briefly and then waits until a disk is full, so that a lowered retention limit
 /// frees space promptly.
 async fn until_full(shard: &Shard) {
     loop {
         runtime::sleep(ROUND_PAUSE).await;
         // Directories may share a file system, so any full one is a reason.
-        let stores = shard.stores();
-        if stores.is_some_and(|stores| stores.each().any(ShardStore::is_full)) {
+        if shard.health().has_full_disk() {
             return;
         }
     }

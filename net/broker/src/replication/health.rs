@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller::image;
 use controller::request::Resignation;
 use replica::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample};
 use runtime::{Queue, TaskGroup, race};
@@ -59,7 +60,8 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, replicas: Rc<Replicas>, store: 
         // Space is often freed immediately, so the disk must be full in two consecutive checks.
         let stays_full = std::mem::replace(&mut was_full, metrics.is_full) && metrics.is_full;
         if (is_behind || stays_full) && resigning.is_empty() {
-            let elected = replicas.elected(&store);
+            let mut elected = replicas.elected(&store);
+            elected.retain(|&id| is_behind || has_follower_with_space(&shard, id));
             if !elected.is_empty() {
                 // The samples must go on while the controller is slow to respond.
                 resigning.spawn(Queue::Latency, hand_over(Rc::clone(&replicas), elected));
@@ -68,6 +70,18 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, replicas: Rc<Replicas>, store: 
     }
     health.set_disk(own, DiskCondition::Healthy);
     health.set_outlier(own, false);
+}
+
+/// Returns whether an in-sync follower is better off than a leader with a full disk. Otherwise the
+/// leadership would rotate, and no leader would last long enough to free space.
+fn has_follower_with_space(shard: &Shard, id: TopicPartition) -> bool {
+    let full = shard.health().full_nodes();
+    let image = shard.image();
+    let mut isr = image
+        .partition(id)
+        .into_iter()
+        .flat_map(image::Partition::isr);
+    isr.any(|node| node != shard.node() && !full.contains(&node))
 }
 
 /// Resigns the leadership of partitions. Callers repeat this for as long as the cause persists.

@@ -21,6 +21,8 @@ pub(crate) enum Cause {
     HungShard,
     HungDisk,
     SlowDisk,
+    /// This only informs the other nodes. Operators see the state of each data directory instead.
+    FullDisk,
     /// The node reaches the controller, but the controller does not reach it.
     NoMetadata,
     /// The node reaches no controller. Only the node itself knows this.
@@ -38,6 +40,7 @@ impl Cause {
             Self::HungShard => "hung_shard",
             Self::HungDisk => "hung_disk",
             Self::SlowDisk => "slow_disk",
+            Self::FullDisk => "full_disk",
             Self::NoMetadata => "no_metadata",
             Self::NoController => "no_controller",
             Self::NoHeartbeat => "no_heartbeat",
@@ -88,6 +91,7 @@ struct StoreHealth {
     is_slow: AtomicBool,
     is_hung: AtomicBool,
     is_outlier: AtomicBool,
+    is_full: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -192,6 +196,31 @@ impl NodeHealth {
         self.stores(directory).any(|it| it.is_outlier.load(Relaxed))
     }
 
+    pub(crate) fn set_full(&self, store: (ShardId, usize), is_full: bool) {
+        let store = &self.shards[store.0.index()].stores[store.1];
+        store.is_full.store(is_full, Relaxed);
+    }
+
+    /// Returns whether any shard has found a data directory full. One that does not write never
+    /// finds that out by itself.
+    pub(crate) fn is_full(&self, directory: usize) -> bool {
+        self.stores(directory).any(|it| it.is_full.load(Relaxed))
+    }
+
+    pub(crate) fn has_full_disk(&self) -> bool {
+        let mut stores = self.shards.iter().flat_map(|it| &it.stores);
+        stores.any(|it| it.is_full.load(Relaxed))
+    }
+
+    /// Returns the other nodes that have reported a full data directory to the controller.
+    pub(crate) fn full_nodes(&self) -> Vec<NodeId> {
+        let faults = lock(&self.faults);
+        let full = faults
+            .iter()
+            .filter(|it| it.cause == Cause::FullDisk.name());
+        full.map(|it| NodeId(it.node_id)).collect()
+    }
+
     /// Returns the worst condition that any shard sees in a data directory.
     pub(crate) fn disk(&self, directory: usize) -> DiskCondition {
         if self.stores(directory).any(|it| it.is_hung.load(Relaxed)) {
@@ -234,7 +263,9 @@ impl NodeHealth {
     }
 
     pub(crate) fn faults(&self) -> Vec<NodeFault> {
-        lock(&self.faults).clone()
+        let mut faults = lock(&self.faults).clone();
+        faults.retain(|it| it.cause != Cause::FullDisk.name());
+        faults
     }
 
     pub(crate) fn set_faults(&self, faults: Vec<NodeFault>) {

@@ -99,10 +99,24 @@ impl Driver {
         self.partition.role() == Role::Leader(epoch)
     }
 
+    pub(super) fn is_disk_full(&self) -> bool {
+        let mut directories = self.shard.config.data_dirs.iter();
+        let own = directories.position(|it| it == self.log().directory());
+        own.is_some_and(|it| self.shard.health().is_full(it))
+    }
+
+    /// Returns whether another replica may need an upload before it can free its last segment.
+    pub(super) fn has_full_follower(&self) -> bool {
+        let full = self.shard.health().full_nodes();
+        let image = self.shard.image();
+        let state = image.partition(self.partition.id());
+        state.is_some_and(|it| full.iter().any(|&node| it.replica(node).is_some()))
+    }
+
     /// Returns the offset below which local retention would delete the records if they were tiered.
     pub(super) async fn local_retention_point(&self) -> Result<Offset, ReadError> {
         let (config, log) = (self.partition.config(), self.log());
-        if log.is_disk_full() {
+        if self.is_disk_full() {
             return Ok(log.positions().end);
         }
         let (age, size) = (config.local_retention_age(), config.local_retention_size());

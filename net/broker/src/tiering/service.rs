@@ -21,6 +21,9 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which the cache drops its idle blocks.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The interval at which a shard looks whether a disk of the cluster has filled up.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
 pub(crate) struct Tiering {
     shard: Rc<Shard>,
     controller: Rc<ControllerClient>,
@@ -78,6 +81,9 @@ impl Tiering {
         if !self.is_started.replace(true) {
             let sending = send_commits(Rc::clone(shard), Rc::clone(&self.controller));
             shard.tasks.spawn(Queue::Latency, sending);
+            shard
+                .tasks
+                .spawn(Queue::Background, wake_when_full(Rc::clone(shard)));
             let remote = Rc::clone(&shard.remote);
             shard.tasks.spawn(Queue::Background, async move {
                 loop {
@@ -105,6 +111,23 @@ impl Tiering {
         (shard.tasks).spawn(Queue::Latency, async move { local.maintain_log().await });
         (shard.tasks).spawn(Queue::Throughput, async move { leader.lead().await });
         Rc::clone(&driver.tiered)
+    }
+}
+
+/// Wakes the tiered partitions when a disk fills up, so that writes are not refused for a whole task
+/// interval.
+async fn wake_when_full(shard: Rc<Shard>) {
+    let mut known = Vec::new();
+    loop {
+        runtime::sleep(SPACE_CHECK_INTERVAL).await;
+        let mut full = shard.health().full_nodes();
+        full.extend(shard.health().has_full_disk().then(|| shard.node()));
+        if full.iter().any(|it| !known.contains(it)) {
+            for partition in shard.partitions() {
+                partition.wake_tiering();
+            }
+        }
+        known = full;
     }
 }
 

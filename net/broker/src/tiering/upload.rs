@@ -101,7 +101,8 @@ impl Driver {
         let mut is_due = sweeps.needs_object;
         let backlog = self.update_backlog().await?;
         if let Some(backlog) = backlog.filter(|_| sweeps.allows_records) {
-            let is_awaited = self.local_retention_point().await? > self.tier().end();
+            let is_awaited =
+                self.has_full_follower() || self.local_retention_point().await? > self.tier().end();
             let now = runtime::now();
             let pending = Pending {
                 size: backlog.size,
