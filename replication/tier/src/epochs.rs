@@ -86,6 +86,11 @@ impl Epochs {
         self.elected
     }
 
+    /// Returns the epoch of the latest election or recovery that may have lost records.
+    pub fn unclean(&self) -> Option<LeaderEpoch> {
+        self.unclean
+    }
+
     /// Returns whether the replica must take no role and serve nothing.
     pub fn is_held(&self, tier: &Tier) -> bool {
         !tier.is_verified || self.awaited() != Awaited::default()

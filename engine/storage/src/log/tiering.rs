@@ -202,6 +202,13 @@ impl Log {
         }
     }
 
+    /// Returns the offset at which a loaded log has reached `epoch` or a later one, if it has.
+    pub fn reached_at(&self, epoch: LeaderEpoch) -> Option<Offset> {
+        let state = self.core.state.borrow();
+        let found = state.epochs.iter().find(|it| it.0 >= epoch);
+        found.map(|it| it.1)
+    }
+
     /// Reads the batch that has the offset before `offset`, if the log has one.
     pub async fn batch_before(&self, offset: Offset) -> Result<Option<LastBatch>, ReadError> {
         let positions = self.positions();

@@ -80,17 +80,22 @@ impl Partition {
     /// Returns whether a read at `from` must use [`Self::read_tiered`] instead of the log.
     pub(crate) fn is_tiered_at(&self, from: Offset) -> bool {
         self.tier_link.start().is_some_and(|start| {
-            from < start || self.log().is_deleted(from) || self.may_diverge_at(from)
+            from < start || self.log().is_deleted(from) || Some(from) < self.overruled_end()
         })
     }
 
-    /// Returns whether this follower may still have records that an unclean election has replaced
-    /// with tiered ones.
-    fn may_diverge_at(&self, from: Offset) -> bool {
-        self.role() == Role::Follower
-            && self.tiered().is_some_and(|it| {
-                from < it.tier().end() && it.epochs.borrow().may_differ(self.log().latest_epoch())
-            })
+    /// Returns the offset below which the log may contradict the tier since an unclean election.
+    ///
+    /// A follower may still have other records. Any replica may have lost the marker of a tiered
+    /// transaction, and then takes the producer's next marker for its result.
+    fn overruled_end(&self) -> Option<Offset> {
+        let tiered = self.tiered()?;
+        let unclean = tiered.epochs.borrow().unclean()?;
+        let end = tiered.tier().end();
+        if self.log().has_transactions() {
+            return Some(self.log().reached_at(unclean).map_or(end, |it| it.min(end)));
+        }
+        (self.role() == Role::Follower && self.log().latest_epoch() < unclean).then_some(end)
     }
 
     /// Returns whether a read at `from` would return nothing until a download has ended, and starts
@@ -118,7 +123,8 @@ impl Partition {
             let (offset, end) = (from, local.end);
             return Err(ReadError::OutOfRange { offset, start, end }.into());
         };
-        Ok(tiered.objects.read(from, limits, memory_max, local.start)?)
+        let local_start = local.start.max(self.overruled_end().unwrap_or(start));
+        Ok(tiered.objects.read(from, limits, memory_max, local_start)?)
     }
 
     /// Finds the first record below `until` with at least this timestamp, or with the largest one.

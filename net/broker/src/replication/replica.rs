@@ -506,7 +506,7 @@ impl ReplicaDriver {
             tracing::error!(partition = %self.id(), %halted, "a replica has stopped: its leader lacks committed records");
             None
         });
-        match step {
+        match step.map(|it| self.skip_decided(it)) {
             None => self.drive(),
             Some(Step::Append) => {
                 self.pace.borrow_mut().receive(now, records.bytes.len());

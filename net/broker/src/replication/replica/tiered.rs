@@ -25,6 +25,24 @@ impl ReplicaDriver {
         }
     }
 
+    /// Replaces an append with a restart at the tiered end, if all records are tiered and an unclean
+    /// election may have lost a marker for them. A leader that has restarted there does not know
+    /// the transaction, so it would hold back this replica's last stable offset forever.
+    pub(super) fn skip_decided(&self, step: Step) -> Step {
+        let Some(tiered) = self.partition.tiered() else {
+            return step;
+        };
+        let log = self.log();
+        let at = tiered.tier().end();
+        let may_lack_marker = log.open_transaction_count() > 0
+            && log.known_last_record_epoch() < tiered.epochs.borrow().unclean();
+        if step == Step::Append && may_lack_marker && log.positions().end <= at {
+            let keeps_copy = false;
+            return Step::Restart { at, keeps_copy };
+        }
+        step
+    }
+
     /// Downloads what a step needs if it restarts a tiered log. `None` gives up the step, and the
     /// follower then decides again.
     pub(super) async fn plan_restart(&self, step: Step) -> Option<RestartPlan> {
