@@ -173,7 +173,9 @@ impl Epochs {
     /// Returns whether a comparison must start again. `tier` is the current one.
     pub fn is_outdated(&self, comparison: &Comparison, tier: &Tier) -> bool {
         // Any committed tier will do for a follower, which the leader's uploads would outrun.
-        self.awaited() != comparison.awaited || (comparison.leads && *tier != comparison.tier)
+        self.awaited() != comparison.awaited
+            || self.elected.is_some() != comparison.leads
+            || (comparison.leads && *tier != comparison.tier)
     }
 
     /// Admits a log that a comparison keeps. `tier` is the current one.
@@ -425,6 +427,20 @@ mod tests {
             epochs.follow(next);
             assert!(epochs.is_outdated(&comparison, &tier(20)), "{next:?}");
         }
+    }
+
+    /// The follower's restart would otherwise put the new leader's log below the log start offset.
+    #[test]
+    fn an_election_outdates_a_comparison_even_if_the_offsets_admit_the_leader() {
+        let mut epochs = assigned(None, Some(3));
+        let comparison = begin(&epochs);
+        let deleted = Tier {
+            start: Some(at(25)),
+            ..tier(20)
+        };
+        epochs.follow(assignment(Some(4), Some(3)));
+        epochs.admit_by_offsets(&deleted, &bounds(0, 30));
+        assert!(epochs.is_outdated(&comparison, &deleted));
     }
 
     #[test]

@@ -33,6 +33,7 @@ impl Partition {
         }
         // The tasks of a new tier have not run yet, and those of a replaced one must end.
         if let Some(previous) = previous {
+            previous.last_high_watermark.set(self.high_watermark());
             previous.changed.set(());
         }
     }

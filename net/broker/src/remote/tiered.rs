@@ -23,6 +23,9 @@ pub(crate) struct Tiered {
     pub(crate) backlog: Cell<Option<Backlog>>,
     /// The reason why this replica cannot serve or upload.
     pub(crate) obstacle: RefCell<Option<String>>,
+    /// The replica's high watermark when this was last its tier. Later records are not the tier's,
+    /// even below its log start offset.
+    pub(crate) last_high_watermark: Cell<Offset>,
     /// Held by the one operation of [`Self::on_disk`] that is running.
     disk: Semaphore,
 }
@@ -44,6 +47,7 @@ impl Tiered {
             epochs: RefCell::default(),
             backlog: Cell::new(None),
             obstacle: RefCell::new(None),
+            last_high_watermark: Cell::new(Offset::ZERO),
             disk: Semaphore::new(1),
         }
     }

@@ -45,7 +45,16 @@ impl Driver {
             }
         }
         // Without the tier, only the log remembers which records were deleted.
-        let deleted = self.tier().deleted_below(self.partition.high_watermark());
+        let high_watermark = self
+            .tiered
+            .last_high_watermark
+            .get()
+            .min(self.partition.high_watermark());
+        let mut deleted = self.tier().deleted_below(high_watermark);
+        if let Some(start) = self.partition.tiered().and_then(|it| it.tier().start) {
+            // A later tier would have a gap.
+            deleted = deleted.min(start);
+        }
         if let Err(error) = Box::pin(self.delete_below(deleted)).await {
             self.note("local deletion", &error);
         }
