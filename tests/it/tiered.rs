@@ -150,6 +150,12 @@ fn objects(directory: &Path) -> Vec<PathBuf> {
     found
 }
 
+/// Replaces an object with a link to itself, which is neither readable nor missing.
+fn make_unreadable(object: &Path) {
+    std::fs::rename(object, object.with_extension("moved")).unwrap();
+    std::os::unix::fs::symlink(object, object).unwrap();
+}
+
 fn settings(store: &Path) -> Vec<String> {
     vec![
         "default.replication.factor=1".to_owned(),
@@ -336,13 +342,14 @@ fn an_upload_holds_no_memory_while_its_head_keeps_failing() {
     ];
     let broker = Broker::start_with(scratch.path(), &arguments);
     create_topic(broker.address(), TOPIC);
+    write(broker.address(), &[5]);
     write(broker.address(), &[10]);
     broker.kill();
-    let head = objects(&scratch.path().join("remote")).remove(0);
-    let moved = scratch.path().join("remote/moved");
-    std::fs::rename(&head, &moved).unwrap();
-    // A link to itself is neither readable nor missing.
-    std::os::unix::fs::symlink(&head, &head).unwrap();
+    // The head's predecessor would replace it.
+    let uploaded = objects(&scratch.path().join("remote"));
+    for object in &uploaded {
+        make_unreadable(object);
+    }
 
     let broker = Broker::start_with(scratch.path(), &arguments);
     produce(broker.address(), &[20]);
@@ -354,7 +361,9 @@ fn an_upload_holds_no_memory_while_its_head_keeps_failing() {
         assert!(used < 1.0, "{used}");
         metric(failed) >= 5.0
     });
-    std::fs::rename(&moved, &head).unwrap();
+    for object in &uploaded {
+        std::fs::rename(object.with_extension("moved"), object).unwrap();
+    }
     await_eviction(broker.address(), TOPIC);
 }
 

@@ -41,7 +41,7 @@ struct Inner {
     lists: Lane,
     deletes: Lane,
     /// The objects whose last get has failed.
-    failing: RefCell<BTreeMap<String, Backoff>>,
+    failing: RefCell<BTreeMap<String, Failures>>,
     /// Limits their gets, so that objects that hang leave room for the others.
     repeated_gets: Semaphore,
     metrics: RefCell<Metrics>,
@@ -62,6 +62,13 @@ struct Lane {
 struct Backoff {
     pause: Duration,
     until: Monotonic,
+}
+
+/// The consecutive failed gets of one object.
+struct Failures {
+    first: Monotonic,
+    last: Monotonic,
+    backoff: Backoff,
 }
 
 impl Store {
@@ -95,7 +102,7 @@ impl Store {
     /// Returns the bytes that the object has in a range, which may be fewer than its size or none.
     pub async fn get(&self, key: &str, range: Range) -> Result<Bytes, Error> {
         self.wait_for(key).await;
-        let pause = self.0.failing.borrow().get(key).map(|it| it.pause);
+        let pause = self.0.failing.borrow().get(key).map(|it| it.backoff.pause);
         let _repeated = match pause {
             Some(_) => Some(self.0.repeated_gets.acquire(1).await),
             None => None,
@@ -106,13 +113,19 @@ impl Store {
         };
         let result = self.execute(request).await;
         let mut failing = self.0.failing.borrow_mut();
-        failing.remove(key);
+        let earlier = failing.remove(key);
         if matches!(result, Err(Error::Failed { .. })) {
             if failing.len() == FAILING_MAX {
                 failing.pop_first();
             }
             let pause = (pause.unwrap_or_default() * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
-            failing.insert(key.to_owned(), Backoff::of(pause));
+            let last = runtime::now();
+            let failures = Failures {
+                first: earlier.map_or(last, |it| it.first),
+                last,
+                backoff: Backoff::of(pause),
+            };
+            failing.insert(key.to_owned(), failures);
         }
         match result? {
             Response::Bytes(bytes) => Ok(bytes),
@@ -125,10 +138,18 @@ impl Store {
         self.0.failing.borrow().contains_key(key)
     }
 
+    /// Returns the time from the first to the last of an object's consecutive failed gets.
+    pub fn failing_for(&self, key: &str) -> Duration {
+        let failing = self.0.failing.borrow();
+        failing
+            .get(key)
+            .map_or(Duration::ZERO, |it| it.last.since(it.first))
+    }
+
     /// Waits out the pause after a failed get of an object. [`Self::get`] does so too, but its
     /// caller may not want to hold memory meanwhile.
     pub async fn wait_for(&self, key: &str) {
-        let until = self.0.failing.borrow().get(key).map(|it| it.until);
+        let until = self.0.failing.borrow().get(key).map(|it| it.backoff.until);
         if let Some(until) = until {
             runtime::sleep_until(until).await;
         }

@@ -149,9 +149,14 @@ impl Tier {
             _ if key.previous == 0 => &[],
             _ => return None,
         };
-        // Retention must not overestimate what it keeps, so the lost object has no size.
+        // Retention must not overestimate what it keeps, so the lost object has no size, unless it
+        // is the only one.
         let own = Entry {
-            size: ByteCount::ZERO,
+            size: if key.previous == 0 {
+                lost.size
+            } else {
+                ByteCount::ZERO
+            },
             is_page: false,
             ..lost
         };

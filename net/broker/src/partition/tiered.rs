@@ -73,7 +73,7 @@ impl Partition {
     }
 
     /// Returns one line that names a damaged file or object, or another fault.
-    pub(crate) fn fault(&self) -> Option<String> {
+    pub fn fault(&self) -> Option<String> {
         let of_log = self.log().fault().map(|it| it.text.to_string());
         of_log.or_else(|| self.tiered()?.fault(self.log().positions().start))
     }

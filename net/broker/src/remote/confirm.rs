@@ -1,4 +1,4 @@
-//! Finds the part of a log that the store has, so that a restart copies only the rest aside.
+//! Finds the part of a log that the store has, before a restart or a deletion gives it up.
 
 use storage::Log;
 use types::{Offset, TimestampMs};
@@ -8,6 +8,25 @@ use super::objects::Objects;
 use crate::mutants::{Mutant, is_on};
 
 impl Objects {
+    /// Checks that the store still has the object with `offset`, and returns that object's end.
+    pub(crate) async fn check_stored(&self, offset: Offset) -> Result<Offset, RemoteError> {
+        let entry = self
+            .find(offset..offset.advance(1), TimestampMs(i64::MIN))
+            .await?;
+        match self.download_index(entry.key).await {
+            Ok(index) if (index.footer.first..index.footer.end).contains(&offset) => {
+                Ok(index.footer.end)
+            }
+            Ok(_) => Err(RemoteError::Gap(offset)),
+            Err(error) => {
+                if error.is_lost() {
+                    self.report(entry.key, error.clone());
+                }
+                Err(error)
+            }
+        }
+    }
+
     /// Returns the end of the last object whose last batch is in `log` too, or else the start of
     /// `log`. Histories that have diverged never meet again, so the earlier records are the same.
     ///
@@ -21,7 +40,10 @@ impl Objects {
         let mut end = local.end.min(self.tier.get().end());
         while let Some(last) = Offset::new(end.get() - 1).filter(is_in_both) {
             let index = match self.find(last..end, TimestampMs(i64::MIN)).await {
-                Ok(entry) => self.index(entry.key).await,
+                Ok(entry) => match self.index(entry.key).await {
+                    Err(_) if self.is_unreadable(entry.key) => break,
+                    index => index,
+                },
                 Err(error) => Err(error),
             };
             let footer = match index {

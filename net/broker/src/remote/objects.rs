@@ -2,9 +2,10 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use object_store::{Listing, Range};
+use object_store::{Error, Listing, Range};
 use runtime::Watch;
 use storage::{FOOTER_READ_SIZE, Footer, FooterError, NewObject};
 use tier::{Commit, Directory, Entry, Key, Object, Tier, TierName};
@@ -13,6 +14,12 @@ use types::{Offset, TimestampMs, TopicPartition};
 use super::cache::Index;
 use super::error::RemoteError;
 use super::service::{Pages, Remote};
+
+/// An object whose downloads have failed for this long is reported, and is bypassed if others work.
+const UNREADABLE_AFTER: Duration = Duration::from_secs(2);
+
+/// The time for which a replica tries to get its producers from such an object.
+const STATE_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// The objects of one tier of one local replica.
 pub(crate) struct Objects {
@@ -28,7 +35,7 @@ pub(crate) struct Objects {
     /// Whether a read has found no block since `on_arrival` was last called.
     pub(super) is_awaited: Cell<bool>,
     pub(super) on_arrival: Box<dyn Fn()>,
-    /// The latest offset that could not be downloaded although the store works.
+    /// The latest offset whose object is lost, or else one whose downloads keep failing.
     pub(super) damage: RefCell<Option<(Offset, RemoteError)>>,
     /// The latest directory that has replaced a lost one.
     rebuilt: RefCell<Option<Rc<Directory>>>,
@@ -66,6 +73,43 @@ impl Objects {
         (self.remote.store()).is_ok_and(|it| it.is_failing(&self.name(key)))
     }
 
+    /// Returns whether the downloads from an object keep failing, possibly with all others.
+    pub(super) fn is_unreadable(&self, key: Key) -> bool {
+        self.failing_for(key) >= UNREADABLE_AFTER
+    }
+
+    fn failing_for(&self, key: Key) -> Duration {
+        (self.remote.store()).map_or(Duration::ZERO, |it| it.failing_for(&self.name(key)))
+    }
+
+    /// Downloads a range of an object, and reports the object if that keeps failing.
+    pub(super) async fn get(&self, key: Key, range: Range) -> Result<Bytes, RemoteError> {
+        let name = self.name(key);
+        let got = self.remote.get(&name, range).await;
+        if let Err(RemoteError::Unavailable(Error::Failed { cause, text })) = &got
+            && self.is_unreadable(key)
+            && self.lost_offset().is_none()
+        {
+            let text = format!("object {name} cannot be read: {text}; {}", cause.hint());
+            self.report(key, RemoteError::Unavailable(Error::failed(*cause, text)));
+        }
+        got
+    }
+
+    /// Makes an object the partition's fault, until its last record can be read.
+    pub(super) fn report(&self, key: Key, error: RemoteError) {
+        if let Some(last) = Offset::new(key.end.get() - 1) {
+            self.damage.replace(Some((last, error)));
+        }
+    }
+
+    /// Returns an offset of the partition whose object is known to be missing or damaged.
+    pub(crate) fn lost_offset(&self) -> Option<Offset> {
+        let damage = self.damage.borrow();
+        let (offset, error) = damage.as_ref()?;
+        (error.is_lost() && *offset >= self.tier.get().start_or_zero()).then_some(*offset)
+    }
+
     pub(crate) fn list(&self) -> Pages<'_> {
         self.remote.list(&self.prefix, Listing::Keys)
     }
@@ -94,15 +138,20 @@ impl Objects {
         (decoded.map(drop)).map_err(|error| RemoteError::damaged(&name, error))
     }
 
-    /// Returns an object's footer. One that fails its checksum is downloaded once more.
+    /// Returns an object's footer, from the cache if possible.
     pub(crate) async fn index(&self, key: Key) -> Result<Index, RemoteError> {
         let cached = self.remote.footers.borrow().get(self.id, key);
         if let Some(index) = cached {
             return Ok(index);
         }
+        self.download_index(key).await
+    }
+
+    /// Downloads an object's footer, and once more if it fails its checksum.
+    pub(super) async fn download_index(&self, key: Key) -> Result<Index, RemoteError> {
         let (name, mut size, mut retries) = (self.name(key), FOOTER_READ_SIZE, 1);
         loop {
-            let suffix = self.remote.get(&name, Range::Last(size)).await?;
+            let suffix = self.get(key, Range::Last(size)).await?;
             match self.decode(key, &suffix) {
                 Ok(index) => return Ok(index),
                 Err(FooterError::Short(needed)) if needed > size => size = needed,
@@ -113,12 +162,12 @@ impl Objects {
     }
 
     fn decode(&self, key: Key, suffix: &[u8]) -> Result<Index, FooterError> {
+        let mut footer = Footer::decode(&self.name(key), suffix)?;
         // Concurrent downloads of a footer then share one copy.
         let cached = self.remote.footers.borrow().get(self.id, key);
         if let Some(index) = cached {
             return Ok(index);
         }
-        let mut footer = Footer::decode(&self.name(key), suffix)?;
         let directory = Directory::from_bytes(key, &std::mem::take(&mut footer.directory));
         let directory = directory.ok().filter(|_| footer.end == key.end);
         let index = Index {
@@ -130,30 +179,54 @@ impl Objects {
         Ok(index)
     }
 
-    /// Returns the directory of a page. If its footer is lost, that of the object before it serves
-    /// instead, so that only the records of one object are lost.
+    /// Returns the directory of a page. If its footer is lost or unreadable, that of the object
+    /// before it serves instead, so that only the records of one object are affected.
     pub(crate) async fn directory(&self, page: Entry) -> Result<Rc<Directory>, RemoteError> {
-        let error = match self.index(page.key).await {
-            Err(error) if error.is_lost() => error,
-            found => return found.map(|it| it.directory),
+        let rebuilt = || {
+            self.rebuilt
+                .borrow()
+                .clone()
+                .filter(|it| it.key() == page.key)
         };
-        let rebuilt = self.rebuilt.borrow().clone();
-        if let Some(rebuilt) = rebuilt.filter(|it| it.key() == page.key) {
+        if let Some(rebuilt) = rebuilt().filter(|_| self.is_failing(page.key)) {
             return Ok(rebuilt);
         }
-        let (mut pages, mut previous) = (self.list(), None);
-        while previous.is_none()
-            && let Some(keys) = pages.next_page(Key::parse).await?
-        {
-            if let Some(key) = keys.into_iter().find(|&it| page.key.follows(it)) {
-                previous = Some(self.index(key).await?.directory);
-            }
+        match self.index(page.key).await {
+            Err(error) if error.is_lost() || self.is_unreadable(page.key) => match rebuilt() {
+                Some(rebuilt) => Ok(rebuilt),
+                None => Box::pin(self.rebuild(page)).await,
+            },
+            found => found.map(|it| it.directory),
         }
+    }
+
+    async fn rebuild(&self, page: Entry) -> Result<Rc<Directory>, RemoteError> {
+        let previous = self.predecessor(page.key).await?;
+        // The failure may have been that of the whole store, which has just returned.
+        let error = match self.index(page.key).await {
+            Ok(index) => return Ok(index.directory),
+            Err(error) => error,
+        };
         let page_length = self.remote.config.remote.page_length;
         let rebuilt = (self.tier.get()).rebuild_directory(page, previous.as_deref(), page_length);
-        let rebuilt = Rc::new(rebuilt.ok_or(error)?);
+        let rebuilt = Rc::new(rebuilt.ok_or_else(|| error.clone())?);
+        let last = rebuilt.entries_from(Offset::ZERO).last();
+        if error.is_lost() && last.is_some_and(|it| it.key == page.key) {
+            self.report(page.key, error);
+        }
         self.rebuilt.replace(Some(Rc::clone(&rebuilt)));
         Ok(rebuilt)
+    }
+
+    /// Downloads the directory of the object before `key`, which also shows that the store works.
+    async fn predecessor(&self, key: Key) -> Result<Option<Rc<Directory>>, RemoteError> {
+        let mut pages = self.list();
+        while let Some(keys) = pages.next_page(Key::parse).await? {
+            if let Some(previous) = keys.into_iter().find(|&it| key.follows(it)) {
+                return Ok(Some(self.download_index(previous).await?.directory));
+            }
+        }
+        Ok(None)
     }
 
     /// Loads the directories with which [`Tier::entries`] starts with a single object.
@@ -200,7 +273,7 @@ impl Objects {
             return Ok(Bytes::new());
         }
         for _ in 0..2 {
-            let bytes = self.remote.get(&name, Range::At { position, size }).await?;
+            let bytes = self.get(key, Range::At { position, size }).await?;
             let verify = move || section.is_intact(&bytes).then_some(bytes);
             if let Some(bytes) = runtime::in_background(verify).await {
                 return Ok(bytes);
@@ -213,14 +286,16 @@ impl Objects {
     }
 
     /// Returns the state for a log that restarts at the end of `tier`. If the right store has lost
-    /// it, the replica does without: waiting would not bring it back.
+    /// it, or keeps refusing only that object, the replica does without instead of waiting forever.
     pub(crate) async fn state_at_end(&self, tier: Tier) -> Result<Bytes, RemoteError> {
         let Some(head) = tier.live_head() else {
             return Ok(Bytes::new());
         };
+        let is_refused = self.failing_for(head.key) >= STATE_WAIT_MAX
+            && matches!(Box::pin(self.predecessor(head.key)).await, Ok(Some(_)));
         match self.state(head.key).await {
             Err(error)
-                if error.is_lost()
+                if (error.is_lost() || (is_refused && self.is_unreadable(head.key)))
                     && self.remote.accepts_uploads()
                     && self.tier.get().head == tier.head =>
             {

@@ -97,17 +97,30 @@ impl Objects {
             || matches!(self.remote.blocks.get(place), Lookup::Loading)
     }
 
-    /// Describes a damaged or missing object that has records of the partition.
+    /// Describes a damaged, missing or unreadable object that has records of the partition.
     pub(crate) fn damage(&self) -> Option<(Offset, String)> {
         let (damage, tier) = (self.damage.borrow(), self.tier.get());
         let (offset, error) = damage.as_ref()?;
+        (*offset >= tier.start_or_zero()).then(|| (*offset, self.describe(error)))
+    }
+
+    pub(super) fn describe(&self, error: &RemoteError) -> String {
         // With the wrong store, a trim would delete objects that are intact.
-        let text = if self.remote.accepts_uploads() {
+        if self.remote.accepts_uploads() {
             with_remedy(error)
         } else {
             error.to_string()
-        };
-        (*offset >= tier.start_or_zero()).then_some((*offset, text))
+        }
+    }
+
+    /// Reads the object of [`Self::damage`] again, so that the fault ends by itself.
+    pub(crate) fn retry_damage(self: &Rc<Self>) {
+        if let Some((offset, _)) = self.damage()
+            && matches!(self.block(offset, Purpose::Fetch), Ok(Some(_)))
+        {
+            // No download would end the fault of a block that is cached.
+            self.damage.take();
+        }
     }
 
     /// Waits until a read at `from` has records, and returns their block.
@@ -292,9 +305,9 @@ impl Objects {
             return Ok(());
         };
         let memory = Rc::new(memory);
-        let mut result = self.get_intact(&name, blocks).await;
+        let mut result = self.get_intact(key, blocks).await;
         if result.as_ref().is_ok_and(Vec::is_empty) {
-            result = self.get_intact(&name, blocks).await;
+            result = self.get_intact(key, blocks).await;
         }
         let mut intact = result.iter().flatten();
         for block in blocks {
@@ -320,7 +333,7 @@ impl Objects {
     /// Downloads blocks with one request, and returns them up to the first that is damaged.
     async fn get_intact(
         &self,
-        name: &str,
+        key: Key,
         blocks: &[storage::Block],
     ) -> Result<Vec<Bytes>, RemoteError> {
         let sections: Vec<_> = blocks.iter().map(|it| it.section).collect();
@@ -328,7 +341,7 @@ impl Objects {
             sections[0].position,
             sections.iter().map(|it| it.size).sum(),
         );
-        let mut rest = self.remote.get(name, Range::At { position, size }).await?;
+        let mut rest = self.get(key, Range::At { position, size }).await?;
         let verify = move |section: storage::Section| {
             let bytes = rest.split_to(ByteCount(section.size).as_usize().min(rest.len()));
             section.is_intact(&bytes).then_some(bytes)

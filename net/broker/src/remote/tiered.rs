@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 use runtime::{Either, Queue, Semaphore, TaskGroup, Watch, oneshot, race};
 use tier::{Epochs, Tier};
@@ -10,6 +11,13 @@ use types::{ByteCount, LeaderEpoch, Monotonic, Offset};
 
 use super::error::RemoteError;
 use super::objects::Objects;
+
+/// Uploads are reported once they have failed for this many task intervals, and for this long.
+const FAILING_INTERVALS: u32 = 4;
+const FAILING_TIME_MIN: Duration = Duration::from_secs(5);
+
+/// Records are reported after this wait for their upload, as in the alert.
+const UPLOAD_WAIT_MAX: Duration = Duration::from_hours(2);
 
 type Work<T> = Pin<Box<dyn Future<Output = T>>>;
 
@@ -23,6 +31,10 @@ pub(crate) struct Tiered {
     pub(crate) backlog: Cell<Option<Backlog>>,
     /// The reason why this replica cannot serve or upload.
     pub(crate) obstacle: RefCell<Option<String>>,
+    /// The time since which the leader's uploads have been failing, and the latest reason.
+    pub(crate) upload_failure: RefCell<Option<(Monotonic, String)>>,
+    /// The offset from which local retention keeps the records, because their object is lost.
+    pub(crate) last_copy: RefCell<Option<(Offset, RemoteError)>>,
     /// The replica's high watermark when this was last its tier. Later records are not the tier's,
     /// even below its log start offset.
     pub(crate) last_high_watermark: Cell<Offset>,
@@ -47,6 +59,8 @@ impl Tiered {
             epochs: RefCell::default(),
             backlog: Cell::new(None),
             obstacle: RefCell::new(None),
+            upload_failure: RefCell::new(None),
+            last_copy: RefCell::new(None),
             last_high_watermark: Cell::new(Offset::ZERO),
             disk: Semaphore::new(1),
         }
@@ -81,7 +95,42 @@ impl Tiered {
             ));
         }
         let damage = || Some(self.objects.damage()?.1);
-        self.obstacle.borrow().clone().or_else(damage)
+        let obstacle = self.obstacle.borrow().clone();
+        obstacle
+            .or_else(|| self.last_copy_fault(local_start))
+            .or_else(damage)
+            .or_else(|| self.upload_fault())
+    }
+
+    pub(crate) fn last_copy_fault(&self, local_start: Offset) -> Option<String> {
+        let last_copy = self.last_copy.borrow();
+        let (from, error) = last_copy.as_ref().filter(|it| it.0 >= local_start)?;
+        Some(format!(
+            "the records from offset {from} on stay on the disk, where consumers can still read them: {}",
+            self.objects.describe(error)
+        ))
+    }
+
+    pub(crate) fn record_upload_failure(&self, reason: String) {
+        let since = self
+            .upload_failure
+            .take()
+            .map_or_else(runtime::now, |it| it.0);
+        self.upload_failure.replace(Some((since, reason)));
+    }
+
+    fn upload_fault(&self) -> Option<String> {
+        let interval = self.objects.remote.config.remote.task_interval;
+        let limit = interval
+            .saturating_mul(FAILING_INTERVALS)
+            .max(FAILING_TIME_MIN);
+        if let Some((since, reason)) = &*self.upload_failure.borrow()
+            && runtime::now().since(*since) >= limit
+        {
+            return Some(format!("its uploads keep failing: {reason}"));
+        }
+        let waited = runtime::now().since(self.backlog.get()?.since);
+        (waited > UPLOAD_WAIT_MAX).then(|| "its uploads are overdue".to_owned())
     }
 }
 

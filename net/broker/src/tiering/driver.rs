@@ -1,5 +1,6 @@
 //! The state that the tasks of one tiered replica share, and the task that runs while it leads.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -29,6 +30,8 @@ pub(super) struct Driver {
     /// Held by an upload or by retention from its last look at the tier to the end of its commit.
     /// Otherwise retention could end inside a new object, whose expired records would then stay.
     pub(super) commit_turn: Semaphore,
+    /// The local records below this offset were found in the store when their deletion was due.
+    pub(super) checked_end: Cell<Offset>,
 }
 
 impl Driver {
@@ -53,6 +56,7 @@ impl Driver {
             race(ended, Box::pin(work)).await;
             tiered.backlog.set(None);
             tiered.obstacle.take();
+            tiered.upload_failure.take();
         }
     }
 

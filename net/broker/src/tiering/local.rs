@@ -35,10 +35,7 @@ impl Driver {
                 if let Err(error) = Box::pin(self.trim(tier)).await {
                     self.note("local deletion", &error);
                 }
-                // The fault ends by itself if the object is restored.
-                if let Some((offset, _)) = self.objects().damage() {
-                    self.objects().is_ready(offset);
-                }
+                self.objects().retry_damage();
                 race(changed, runtime::sleep(self.interval())).await;
             } else {
                 race(changed, self.shard.ready()).await;
@@ -183,12 +180,26 @@ impl Driver {
         let to = if log.damaged_segments().iter().any(|&base| base < limit) {
             limit
         } else {
-            let wanted = self.local_retention_point().await?;
-            log.segment_start(wanted.min(limit)).await?
+            let wanted = self.local_retention_point().await?.min(limit);
+            // Later batches may be waiting for the space of the active segment, and can leave it.
+            if self.is_disk_full() && wanted == log.positions().durable {
+                wanted
+            } else {
+                log.segment_start(wanted).await?
+            }
         };
         if to <= log.positions().start {
+            self.tiered.last_copy.take();
             return Ok(());
         }
+        let stored = self.stored_end(&tier, to).await;
+        let to = if stored < to {
+            log.segment_start(stored).await?
+        } else {
+            to
+        };
+        // The log may have been truncated during that check.
+        let high_watermark = self.partition.high_watermark();
         let evictable = tier.evictable_below(&self.local_log(&tier, true).await?, high_watermark);
         // A new leader may have been elected, whose log must stay as it is until it is compared.
         if to <= evictable && self.is_current() && !self.partition.is_held() {

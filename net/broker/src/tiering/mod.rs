@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   every replica    local      admits a log that matches the tier, and deletes local records
+//!                    eviction   checks the objects of those records first
 //!   its leader       adoption   verifies the tier after a recovery of the quorum
 //!                    retention  raises the log start offset
 //!                    upload     uploads and commits objects
@@ -13,6 +14,7 @@
 mod adoption;
 mod claims;
 mod driver;
+mod eviction;
 mod local;
 mod metrics;
 mod retention;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use controller::image;
 use runtime::{Queue, Semaphore};
 use tier::{Assignment, Tier};
+use types::Offset;
 
 use super::driver::{Driver, Reassign};
 use super::local::log_bounds;
@@ -105,6 +106,7 @@ impl Tiering {
             replicas: Rc::clone(&self.replicas),
             reassign: Rc::clone(&self.reassign),
             commit_turn: Semaphore::new(1),
+            checked_end: Cell::new(Offset::ZERO),
         });
         let (local, leader) = (Rc::clone(&driver), Rc::clone(&driver));
         // An election waits for the first of these tasks.

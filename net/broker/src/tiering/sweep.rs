@@ -71,7 +71,7 @@ impl Sweeps {
 struct Findings {
     needs_object: bool,
     has_lost_commits: bool,
-    /// Whether a request has failed. The sweep then only finishes its listing.
+    /// Whether a request has failed, or the sweep lacks the shard's turn. It then only lists.
     is_incomplete: bool,
     /// The number of objects to delete, including those beyond [`DELETIONS_MAX`].
     garbage: usize,
@@ -96,16 +96,23 @@ impl Driver {
         if !self.may_write(epoch) || (!is_whole && !has_expired && sweeps.rest != Rest::Due) {
             return false;
         }
-        // Once they are allowed, uploads do not wait for the sweeps of other partitions.
-        let turns = &self.shard.remote.sweeps;
-        let _turn = match turn.or_else(|| turns.try_acquire(1)) {
-            Some(turn) => turn,
-            None if sweeps.allows_records => return true,
-            None => turns.acquire(1).await,
+        let turn = turn.or_else(|| self.shard.remote.sweeps.try_acquire(1));
+        if turn.is_none() && sweeps.allows_records {
+            return true;
+        }
+        // Uploads never wait for the sweeps of other partitions. A listing is enough to allow them.
+        let findings = Findings {
+            is_incomplete: turn.is_none(),
+            ..Findings::default()
         };
-        match self.sweep(epoch, is_whole).await {
+        match self.sweep(epoch, is_whole, findings).await {
             Ok(findings) => self.conclude(sweeps, &findings, (start, is_whole)),
-            Err(error) => self.note("sweep", &error),
+            Err(error) => {
+                self.note("sweep", &error);
+                if !sweeps.allows_uploads {
+                    self.tiered.record_upload_failure(error.to_string());
+                }
+            }
         }
         false
     }
@@ -141,8 +148,13 @@ impl Driver {
     }
 
     /// Expired objects come first in a listing, so unless `is_whole`, it ends at one that is kept.
-    async fn sweep(&self, epoch: LeaderEpoch, is_whole: bool) -> Result<Findings, RemoteError> {
-        let (mut findings, mut pages) = (Findings::default(), self.objects().list());
+    async fn sweep(
+        &self,
+        epoch: LeaderEpoch,
+        is_whole: bool,
+        mut findings: Findings,
+    ) -> Result<Findings, RemoteError> {
+        let mut pages = self.objects().list();
         while let Some(keys) = pages.next_page(Key::parse).await? {
             for key in keys {
                 let verdict = self.judge(key, &mut findings).await;

@@ -30,6 +30,7 @@ impl Driver {
             // While a sweep forbids uploads, the obstacle is that sweep's.
             if result.is_ok() && sweeps.allows_uploads {
                 self.set_obstacle(None);
+                self.tiered.upload_failure.take();
             }
             match result {
                 Ok(true) => (uploaded, pause) = (Some(runtime::now()), PAUSE_MIN),
@@ -56,6 +57,7 @@ impl Driver {
                 }
                 Err(error) => {
                     self.note("upload", &error);
+                    self.tiered.record_upload_failure(error.to_string());
                     self.back_off().await;
                 }
             }

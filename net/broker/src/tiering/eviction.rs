@@ -1,0 +1,66 @@
+//! Checks that the store still has the records that a replica is about to delete from its disk. A
+//! commit shows only that it once had them.
+
+use std::time::Duration;
+
+use runtime::{Either, race};
+use tier::Tier;
+use types::Offset;
+
+use super::driver::Driver;
+use crate::remote::RemoteError;
+
+/// The time that one round of checks may take before the replica deletes what it has checked.
+const ROUND_TIME_MAX: Duration = Duration::from_secs(5);
+
+impl Driver {
+    /// Returns how far the local records below `to` may be deleted. Returns early if the replica has
+    /// other work, and then continues in the next call.
+    pub(super) async fn stored_end(&self, tier: &Tier, to: Offset) -> Offset {
+        let start = self.log().positions().start.max(tier.start_or_zero());
+        let before = self.checked_end.get().max(start);
+        self.checked_end.set(before);
+        let has_other_work = |(): &()| {
+            !self.is_current() || self.partition.is_held() || self.tier().start != tier.start
+        };
+        let interrupted = self.tiered.changed.wait_until(has_other_work);
+        let checking = runtime::timeout(ROUND_TIME_MAX, Box::pin(self.check_until(to)));
+        let is_outage = match race(interrupted, checking).await {
+            Either::Left(()) => false,
+            Either::Right(Ok(Ok(()))) => {
+                self.tiered.last_copy.take();
+                false
+            }
+            Either::Right(Err(_) | Ok(Err(RemoteError::Unavailable(_)))) => {
+                self.checked_end.get() == before
+            }
+            Either::Right(Ok(Err(error))) => {
+                self.tiered
+                    .last_copy
+                    .replace(Some((self.checked_end.get(), error)));
+                false
+            }
+        };
+        let checked = self.checked_end.get();
+        if before < checked && checked < to {
+            self.tiered.changed.set(());
+        }
+        // A read may have found a damaged block in an object whose footer is intact.
+        let lost = self.objects().lost_offset().filter(|&it| it >= start);
+        let is_refuted = lost.is_some() || self.tiered.last_copy_fault(start).is_some();
+        // An outage refutes no commit, and must not stop the producers.
+        if is_outage && !is_refuted && self.is_disk_full() {
+            return to;
+        }
+        checked.min(to).min(lost.unwrap_or(to))
+    }
+
+    async fn check_until(&self, to: Offset) -> Result<(), RemoteError> {
+        while self.checked_end.get() < to {
+            let end = self.objects().check_stored(self.checked_end.get()).await?;
+            // The rest of the object may stay on the disk for days, and is then checked again.
+            self.checked_end.set(end.min(to));
+        }
+        Ok(())
+    }
+}
