@@ -88,7 +88,7 @@ fn has_follower_with_space(shard: &Shard, id: TopicPartition) -> bool {
 ///
 /// A slow disk delays the metadata with the new leaders by seconds, so the partitions are refused
 /// from the controller's response on.
-async fn hand_over(replicas: Rc<Replicas>, partitions: Vec<TopicPartition>) {
+pub(crate) async fn hand_over(replicas: Rc<Replicas>, partitions: Vec<TopicPartition>) {
     let resignation = Resignation::Leadership { successor: None };
     let resignations = partitions.iter().map(|&id| (id, resignation)).collect();
     let controller = &replicas.controller;

@@ -27,7 +27,7 @@ mod throttle;
 mod truncation;
 
 pub(crate) use conditions::Conditions;
-pub(crate) use health::{hand_over_gap, watch_contact, watch_disk};
+pub(crate) use health::{hand_over, hand_over_gap, watch_contact, watch_disk};
 pub(crate) use isr::{announce_offline, start_replication, still_leads};
 #[cfg(test)]
 pub(crate) use metrics::REPLICATION_METRICS;

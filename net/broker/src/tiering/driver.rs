@@ -32,6 +32,8 @@ pub(super) struct Driver {
     pub(super) commit_turn: Semaphore,
     /// The local records below this offset were found in the store when their deletion was due.
     pub(super) checked_end: Cell<Offset>,
+    /// The tiered end and the epoch at which [`Self::leave_to_uploader`] last resigned.
+    pub(super) resigned_at: Cell<Option<(Offset, LeaderEpoch)>>,
 }
 
 impl Driver {

@@ -188,7 +188,12 @@ impl Driver {
                 log.segment_start(wanted).await?
             }
         };
-        if to <= log.positions().start {
+        let to = if self.splits_compacted(&tier, to) {
+            log.tombstones_removed()
+        } else {
+            to
+        };
+        if to <= log.positions().start || to > limit {
             self.tiered.last_copy.take();
             return Ok(());
         }
@@ -198,6 +203,9 @@ impl Driver {
         } else {
             to
         };
+        if to <= log.positions().start || self.splits_compacted(&tier, to) {
+            return Ok(());
+        }
         // The log may have been truncated during that check.
         let high_watermark = self.partition.high_watermark();
         let evictable = tier.evictable_below(&self.local_log(&tier, true).await?, high_watermark);

@@ -6,6 +6,7 @@
 //!   its leader       adoption   verifies the tier after a recovery of the quorum
 //!                    retention  raises the log start offset
 //!                    upload     uploads and commits objects
+//!                    compacted  leaves a formerly compacted log to the replica that began it
 //!                    sweep      deletes expired and orphaned objects
 //!   every node       claims     checks the claim; the controller's node also renews it, and
 //!                               deletes retired tiers
@@ -13,6 +14,7 @@
 
 mod adoption;
 mod claims;
+mod compacted;
 mod driver;
 mod eviction;
 mod local;

@@ -121,6 +121,9 @@ impl Driver {
         if !is_due {
             return Ok(false);
         }
+        if backlog.is_some() && sweeps.allows_records {
+            Box::pin(self.leave_to_uploader(epoch)).await?;
+        }
         Box::pin(self.upload(epoch, sweeps)).await
     }
 
