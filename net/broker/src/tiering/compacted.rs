@@ -28,12 +28,14 @@ impl Driver {
                 .resigned_at
                 .get()
                 .is_some_and(|it| it.0 == end && it.1 < epoch);
-            if has_returned || !self.partition.is_replicated() {
+            let is_in_sync = (self.shard.image().partition(id))
+                .is_some_and(|it| it.isr().count() == it.replicas.len());
+            // A replica with a full disk may need this upload to get in sync.
+            let is_awaited = !is_in_sync && self.has_full_follower();
+            if has_returned || is_awaited || !self.partition.is_replicated() {
                 tracing::warn!(partition = %id, %end, "no replica is compacted like the tiered records: deleted keys may reappear");
                 break;
             }
-            let is_in_sync = (self.shard.image().partition(id))
-                .is_some_and(|it| it.isr().count() == it.replicas.len());
             self.set_obstacle((!is_in_sync).then(|| AWAITS_REPLICAS.to_owned()));
             if is_in_sync {
                 self.resigned_at.set(Some((end, epoch)));
