@@ -44,7 +44,11 @@
 
 mod backups;
 mod caller;
+#[cfg(test)]
+mod directed;
 pub(super) mod faults;
+#[cfg(test)]
+mod fixture;
 mod ledger;
 mod objects;
 mod operator;

@@ -1,0 +1,316 @@
+//! Histories of a tiered partition with several faults, which random runs hardly ever reach.
+
+use std::path::Path;
+use std::time::Duration;
+
+use types::NodeId;
+
+use super::fixture::{Fixture, VALUE};
+use super::operator::ENABLE;
+use crate::outcome::TierEvent;
+
+const SOLE: NodeId = NodeId(1);
+
+const TIERED: [(&str, &str); 3] = [
+    (ENABLE, "true"),
+    ("remote.log.delete.on.disable", "true"),
+    ("min.insync.replicas", "1"),
+];
+
+const LOCAL_RETENTION: &str = "local.retention.ms";
+
+fn tiered(nodes: i32) -> Fixture {
+    let mut run = Fixture::start(nodes);
+    run.create(1, &TIERED);
+    run
+}
+
+/// Writes until a record is refused several times in a row.
+fn fill(run: &mut Fixture) {
+    let is_refused = |_| {
+        (0..5).all(|_| {
+            let is_refused = run.send(0, 0, Some(VALUE)).is_none();
+            run.pass(is_refused.into());
+            is_refused
+        })
+    };
+    assert!((0..1_000).any(is_refused));
+}
+
+#[test]
+fn full_replicas_keep_their_leader_and_recover_with_the_store() {
+    let mut run = tiered(3);
+    run.set("min.insync.replicas", "2");
+    run.write(100);
+    run.fail_store();
+    for node in run.pair() {
+        run.shrink_disk(node);
+    }
+    fill(&mut run);
+    let epoch = run.state().leader_epoch;
+    run.pass(5);
+    assert_eq!(run.state().leader_epoch, epoch);
+    run.bucket.outage.take();
+    run.write(50);
+}
+
+#[test]
+fn a_leader_uploads_what_a_full_follower_waits_for() {
+    let mut run = tiered(3);
+    let [leader, follower] = run.pair();
+    run.set("min.insync.replicas", "2");
+    run.write(100);
+    run.shrink_disk(follower);
+    run.write(250);
+    assert!(run.local_start(follower) > 0);
+    assert_eq!(run.local_start(leader), 0);
+}
+
+#[test]
+fn a_shard_that_does_not_write_frees_a_full_disk() {
+    let mut run = Fixture::start(1);
+    run.create(2, &TIERED);
+    assert!(
+        run.cluster
+            .shards()
+            .iter()
+            .all(|it| it.partitions().len() == 1)
+    );
+    run.write(100);
+    run.set("segment.ms", "1");
+    run.pass(1);
+    run.write(4);
+    run.eventually(|it| it.tier().end().get() == 102);
+    // This keeps the other partition from freeing the disk.
+    run.fail_store();
+    run.shrink_disk(SOLE);
+    assert!((0..1_000).any(|_| run.send(1, 0, Some(VALUE)).is_none()));
+    run.eventually(|it| it.local_start(SOLE) >= 100);
+}
+
+/// Tiers three of a transaction's five records, and elects a follower that has only `copied` of them.
+fn lose_marker(copied: u8, is_committed: bool) -> Fixture {
+    let mut run = tiered(3);
+    let [first, second] = run.pair();
+    run.begin_transaction();
+    run.write(copied);
+    run.heal();
+    run.kill(second);
+    run.write(5 - copied);
+    run.end_transaction(is_committed);
+    run.eventually(|it| it.tier().end().get() == 3);
+    run.replace(first, second);
+    run.heal();
+    run
+}
+
+#[test]
+fn tiered_records_keep_their_result_on_every_replica_if_their_marker_is_lost() {
+    for (copied, is_committed) in [(1, false), (1, true), (4, false), (4, true)] {
+        let mut run = lose_marker(copied, is_committed);
+        run.begin_transaction();
+        let later = run.write(1);
+        run.end_transaction(!is_committed);
+        for node in run.pair() {
+            assert_eq!(run.shows(node, later), !is_committed, "{copied}");
+            assert_eq!(run.shows(node, 2), is_committed, "{copied}");
+        }
+    }
+}
+
+#[test]
+fn a_lost_marker_does_not_hold_back_the_returning_replica() {
+    let mut run = lose_marker(1, true);
+    let later = run.write(1);
+    for node in run.pair() {
+        assert!(run.shows(node, later));
+    }
+}
+
+#[test]
+fn local_retention_keeps_the_records_of_a_lost_object_until_it_is_restored() {
+    for position in 0..3 {
+        let mut run = tiered(1);
+        run.write(10);
+        run.eventually(|it| it.tier().end().get() == 9);
+        let name = run.objects().remove(position);
+        let object = run.bucket.objects.borrow_mut().remove(&name).unwrap();
+        run.set(LOCAL_RETENTION, "1");
+        run.eventually(|it| it.reports(SOLE, &format!("{name} is missing")));
+        run.pass(2);
+        assert_eq!(run.local_start(SOLE), 0);
+        run.bucket.objects.borrow_mut().insert(name, object);
+        run.eventually(|it| it.local_start(SOLE) == 10 && it.replica(SOLE).fault().is_none());
+    }
+}
+
+#[test]
+fn an_upload_reports_the_lost_head_that_it_passes() {
+    let mut run = tiered(1);
+    run.write(7);
+    run.eventually(|it| it.tier().end().get() == 6);
+    run.kill(SOLE);
+    let head = run.objects().pop().unwrap();
+    run.bucket.objects.borrow_mut().remove(&head);
+    run.heal();
+    run.write(3);
+    run.eventually(|it| it.tier().end().get() == 9 && it.reports(SOLE, &head));
+}
+
+#[test]
+fn an_unreadable_head_is_reported_and_stops_no_other_read_and_no_upload() {
+    let mut run = tiered(1);
+    run.write(7);
+    run.set(LOCAL_RETENTION, "1");
+    run.eventually(|it| it.local_start(SOLE) == 7);
+    run.kill(SOLE);
+    let head = run.objects().pop().unwrap();
+    run.bucket
+        .unreadable
+        .replace(Some((head.clone(), Duration::from_millis(1))));
+    run.heal();
+    assert!(run.shows(SOLE, 0));
+    run.write(1);
+    run.eventually(|it| it.local_start(SOLE) == 8 && it.reports(SOLE, &head));
+    run.bucket.unreadable.take();
+    run.eventually(|it| it.replica(SOLE).fault().is_none());
+}
+
+#[test]
+fn a_replica_starts_although_the_head_is_unreadable() {
+    let mut run = tiered(3);
+    let [first, second] = run.pair();
+    fall_behind(&mut run);
+    let head = run.objects().pop().unwrap();
+    run.bucket
+        .unreadable
+        .replace(Some((head, Duration::from_millis(1))));
+    run.replace(first, second);
+    assert_eq!(run.write(1), 6);
+}
+
+#[test]
+fn failing_uploads_are_reported_until_one_succeeds() {
+    let mut run = tiered(1);
+    run.write(4);
+    run.eventually(|it| it.tier().end().get() == 3);
+    run.fail_store();
+    run.write(3);
+    run.eventually(|it| it.reports(SOLE, "uploads keep failing"));
+    run.bucket.outage.take();
+    run.eventually(|it| it.replica(SOLE).fault().is_none());
+}
+
+#[test]
+fn a_new_leader_uploads_while_the_sweeps_of_other_partitions_hang() {
+    let mut run = Fixture::start(1);
+    run.create(2, &TIERED);
+    run.write(7);
+    for _ in 0..7 {
+        run.send(1, 0, Some(VALUE)).unwrap();
+    }
+    run.eventually(|it| it.objects().len() == 4);
+    run.kill(SOLE);
+    let head = run.objects().remove(1);
+    run.bucket
+        .unreadable
+        .replace(Some((head, Duration::from_secs(50))));
+    run.cluster.shard_counts = &[1];
+    run.heal();
+    for _ in 0..3 {
+        run.send(1, 0, Some(VALUE)).unwrap();
+    }
+    run.pass(10);
+    assert_eq!(run.objects().len(), 5);
+}
+
+#[test]
+fn a_tiered_value_gets_its_tombstone_although_the_next_leader_has_removed_both() {
+    let mut run = Fixture::start(3);
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "100"),
+        ("min.cleanable.dirty.ratio", "0"),
+        ("delete.retention.ms", "0"),
+    ];
+    run.create(1, &configs);
+    let [first, second] = run.pair();
+    run.kill(second);
+    run.configure_node(second, "log.cleaner.backoff.ms=50");
+    run.heal();
+    run.write(4);
+    let tombstone = run.send(0, 0, None).unwrap();
+    assert!((10..30).any(|key| {
+        run.send(0, key, Some(b"later")).unwrap();
+        run.pass(1);
+        run.replica(second).log().tombstones_removed().get() > tombstone
+    }));
+    run.set("cleanup.policy", "delete");
+    run.set(ENABLE, "true");
+    run.eventually(|it| it.tier().end().get() == 3);
+    run.replace(first, second);
+    run.set(LOCAL_RETENTION, "1");
+    run.eventually(|it| it.reports(second, "tombstones"));
+    assert_eq!(run.local_start(second), 0);
+    run.heal();
+    for node in [first, second] {
+        run.eventually(|it| it.local_start(node) > tombstone);
+        assert!(run.shows(node, 0) && run.shows(node, tombstone));
+    }
+}
+
+/// Stops the follower at offset 1, and tiers the leader's records up to offset 6.
+fn fall_behind(run: &mut Fixture) {
+    run.write(1);
+    run.kill(run.pair()[1]);
+    run.eventually(|it| it.state().isr().count() == 1);
+    run.write(6);
+    run.eventually(|it| it.tier().end().get() == 6);
+}
+
+#[test]
+fn a_restart_for_a_former_tier_ends_before_the_next_one_begins() {
+    let mut run = tiered(3);
+    let [first, second] = run.pair();
+    let restarts = |run: &Fixture| run.bucket.census.counts().0[TierEvent::Restart as usize];
+    fall_behind(&mut run);
+    // These elections make the short log suspect, and the outage keeps it from restarting.
+    run.fail_store();
+    run.replace(first, second);
+    run.replace(second, first);
+    run.bucket.outage.take();
+    let removed = Path::new("/data/removed");
+    run.cluster.host(second).hang_directory(removed);
+    run.cluster.start(second);
+    run.eventually(|it| restarts(it) == 1);
+    run.pass(1);
+
+    run.set(ENABLE, "false");
+    run.set(ENABLE, "true");
+    run.write(3);
+    run.eventually(|it| it.tier().end().get() == 9);
+    run.replace(first, second);
+    run.pass(2);
+    assert!(run.replica(second).is_held());
+    assert_eq!(restarts(&run), 1);
+    run.cluster.host(second).resume_directory(removed);
+    assert_eq!(run.write(1), 9);
+    run.pass(2);
+    assert!(run.shows(second, 9));
+}
+
+#[test]
+fn a_disabled_tier_deletes_no_record_that_is_written_afterwards() {
+    let mut run = tiered(3);
+    let [first, second] = run.pair();
+    fall_behind(&mut run);
+    run.trim(4);
+    // The new leader's log ends below the log start offset, and it cannot restart.
+    run.fail_store();
+    run.replace(first, second);
+    run.eventually(|it| it.reports(second, "cannot start"));
+    run.set(ENABLE, "false");
+    assert_eq!(run.write(1), 1);
+    run.pass(2);
+    assert!(run.shows(second, 1));
+}
