@@ -21,9 +21,9 @@
 //! | `Pool` | `fn new(size: usize) -> Option<Self>`, `fn lease(&mut self, len: usize, resident_max: usize) -> Option<Lease>`, `fn trim(&mut self)`, `fn pages(&mut self) -> &mut Pages` |
 //! | `Lease` | `Send + Sync`, `as_slice(&self)`, `as_mut_slice(&mut self)`. The content is stale. |
 //! | `ReadBuffer` | `Clone`, `fn as_slice(&self) -> &[u8]` |
-//! | `File` | Like [`crate::File`], with the backend's own read buffer and reader types. The only write method is `async fn write(&self, WriteBuffer, from: usize, position: u64, Synced) -> (WriteBuffer, io::Result<usize>)`, which may be short. It keeps the buffer's memory until the write completes, even if it is cancelled. A failed `allocate` may leave a partial allocation. The caller has checked alignment. |
-//! | `FileReader` | `Clone + Send + Sync`, `async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes>`, `fn allow_read_ahead(&self, end: u64)` |
-//! | `isolate_directory`, `offload_disk_operations`, `create_dir_all`, `sync_dir`, `list_dir`, `exists`, `remove_file`, `remove_dir_all`, `rename`, `disk_space`, `read_file`, `write_file_durably` | Like the public functions. |
+//! | `File` | Like [`crate::File`], with the backend's own read buffer and reader types. It also has `trusted` like its reader, and `async fn read_cold(&self, position: u64, len: usize) -> io::Result<Bytes>`. The only write method is `async fn write(&self, WriteBuffer, from: usize, position: u64, Synced) -> (WriteBuffer, io::Result<usize>)`, which may be short. It keeps the buffer's memory until the write completes, even if it is cancelled. A failed `allocate` may leave a partial allocation. The caller has checked alignment. |
+//! | `FileReader` | `Clone + Send + Sync`, `async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes>`, `fn allow_read_ahead(&self, end: u64)`, `fn is_cached(&self, position: u64, length: u64) -> bool`, `fn trusted(&self) -> &Trusted`, and `async fn cache_if_hot(&self, position: u64, length: u64) -> io::Result<bool>`, which returns whether the range is in the page cache |
+//! | `isolate_directory`, `offload_disk_operations`, `pending_read_age`, `create_dir_all`, `sync_dir`, `list_dir`, `exists`, `remove_file`, `remove_dir_all`, `rename`, `disk_space`, `read_file`, `write_file_durably` | Like the public functions. |
 //! | `lock_file` | Returns the backend's `DirLock`, which has `fn path(&self) -> &Path` and unlocks on drop. |
 //! | `Listener` | `fn bind(SocketAddr) -> io::Result<Self>`, `local_addr(&self) -> SocketAddr`, `async accept(&self) -> io::Result<Accepted>` |
 //! | `Accepted` | `Send`, `peer_addr`, `local_addr`, `fn into_halves(self) -> io::Result<(ReadHalf, WriteHalf)>` and its inverse `async fn reunite(ReadHalf, WriteHalf)` |
@@ -326,5 +326,14 @@ pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
+
+/// Returns whether a read has failed because the disk cannot return the data. Direct reads report a
+/// medium error as `ENODATA`, and the other codes are those of failed integrity checks.
+pub fn is_unreadable(error: &io::Error) -> bool {
+    matches!(
+        error.raw_os_error(),
+        Some(libc::EIO | libc::ENODATA | libc::EILSEQ | libc::EBADMSG | libc::EUCLEAN)
     )
 }

@@ -7,6 +7,7 @@
 use std::fmt;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use types::ByteCount;
 
@@ -22,6 +23,12 @@ pub fn isolate_directory(path: &Path) {
 /// and write. A shard with several [isolated](isolate_directory) directories always does this.
 pub fn offload_disk_operations() {
     dispatch!(offload_disk_operations());
+}
+
+/// Returns how long this shard's oldest read in an [isolated](isolate_directory) directory has been
+/// waiting for the disk, or zero.
+pub fn pending_read_age(directory: &Path) -> Duration {
+    dispatch!(pending_read_age(directory))
 }
 
 /// Creates a directory and its missing parents, and syncs every directory that changed.

@@ -1,14 +1,17 @@
 //! Shard-local direct I/O files, and readers that can be shared between shards.
 
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use types::ByteCount;
 use types::size::BLOCK_SIZE;
 
 use crate::buffer::{ReadBuffer, ReadBufferBackend};
+use crate::checked::{Caching, Checksums, Digest, Reread, Trusted, Unchecked};
 use crate::contract::{OpenMode, Synced, is_disk_full};
 use crate::gather::WriteBuffer;
 
@@ -26,7 +29,15 @@ backend_enum! { FileBackend of File }
 /// 5. Two writes to the same block must never be in flight together, because either may win.
 ///
 /// Any number of operations may be in flight. Dropping a file closes it in the background.
-pub struct File(FileBackend);
+pub struct File(FileBackend, Trust);
+
+#[derive(Default)]
+struct Trust {
+    /// Changes when all trust is withdrawn, so that no earlier read can restore it.
+    generation: Cell<u64>,
+    /// They cover every trusted range.
+    checksums: RefCell<Option<Arc<Checksums>>>,
+}
 
 impl File {
     /// Opens a file, along with the buffered descriptor behind [`File::reader`].
@@ -36,6 +47,7 @@ impl File {
     pub async fn open(path: &Path, mode: OpenMode) -> io::Result<Self> {
         Ok(Self(
             dispatch!(FileBackend => File::open(path, mode).await?),
+            Trust::default(),
         ))
     }
 
@@ -108,6 +120,76 @@ impl File {
         )))
     }
 
+    /// Reads like [`File::read_at`], for a caller that will check the bytes and then send them.
+    /// Few of these reads are in flight at a time, because they delay writes.
+    pub async fn read_unchecked(
+        &self,
+        position: u64,
+        len: usize,
+        caching: Caching,
+    ) -> io::Result<Unchecked> {
+        let generation = self.1.generation.get();
+        if caching == Caching::IfHot {
+            let reader = self.reader();
+            let length = ByteCount::from(len).0;
+            if on_backend!(&reader.0, FileReaderBackend, it => it.cache_if_hot(position, length).await)?
+            {
+                return Ok(Unchecked {
+                    bytes: reader.read_buffered(position, len).await?,
+                    position,
+                    cached_in: Some(generation),
+                });
+            }
+        }
+        let bytes = on_backend!(&self.0, FileBackend, file => file.read_cold(position, len).await)?;
+        Ok(Unchecked::direct(bytes, position))
+    }
+
+    /// Records that the caller has checked some bytes, and returns a reader that gives exactly
+    /// those or fails. They must not be overwritten with others before a [`File::set_len`].
+    pub fn trust(&self, digests: &[Digest]) -> FileReader {
+        let own = Checksums::default();
+        for digest in digests {
+            own.add(digest);
+            if digest.cached_in == Some(self.1.generation.get()) {
+                let mut kept = self.1.checksums.borrow_mut();
+                kept.get_or_insert_default().add(digest);
+                self.trusted().add(&digest.range);
+            }
+        }
+        FileReader(self.reader().0, Some(Arc::new(own)))
+    }
+
+    /// Returns how far from `position` a [`File::cached_reader`] may be available.
+    pub fn trusted_end(&self, position: u64) -> u64 {
+        self.trusted().end_from(position)
+    }
+
+    /// Returns a reader like that of [`File::trust`], if a range was checked in the page cache and
+    /// is still there. This costs a system call.
+    pub fn cached_reader(&self, position: u64, length: u64) -> Option<FileReader> {
+        let checksums = Arc::clone(self.1.checksums.borrow().as_ref()?);
+        let reader = FileReader(self.reader().0, Some(checksums));
+        if reader.may_use_cache(position, length) {
+            return Some(reader);
+        }
+        // Another process may read the evicted pages back in.
+        self.trusted().withdraw(position..position + length);
+        None
+    }
+
+    /// Forgets all checks, and frees their memory. Existing readers keep their guarantee.
+    pub fn withdraw_trust(&self) {
+        self.1.generation.update(|count| count + 1);
+        if self.1.checksums.take().is_some() {
+            self.trusted().withdraw(0..u64::MAX);
+        }
+    }
+
+    fn trusted(&self) -> &Trusted {
+        on_backend!(&self.0, FileBackend, file => file.trusted())
+    }
+
     /// Makes all completed writes and the file size durable.
     ///
     /// A failed sync must never be retried (rule 4 on [`File`]).
@@ -136,7 +218,9 @@ impl File {
 
     /// Truncates the file, or extends it with a sparse range of zeros.
     pub async fn set_len(&self, len: u64) -> io::Result<()> {
-        on_backend!(&self.0, FileBackend, file => file.set_len(len).await)
+        let resized = on_backend!(&self.0, FileBackend, file => file.set_len(len).await);
+        self.withdraw_trust();
+        resized
     }
 
     pub async fn size(&self) -> io::Result<u64> {
@@ -154,9 +238,12 @@ impl File {
         on_backend!(&self.0, FileBackend, file => file.has_readers())
     }
 
-    /// Returns a reader that can outlive this file and be sent to other shards.
+    /// Returns a reader that can outlive this file and be sent to other shards. It checks nothing.
     pub fn reader(&self) -> FileReader {
-        FileReader(on_backend!(&self.0, FileBackend as FileReaderBackend, file => file.reader()))
+        FileReader(
+            on_backend!(&self.0, FileBackend as FileReaderBackend, file => file.reader()),
+            None,
+        )
     }
 
     /// Closes the file. Only a sync shows that its writes have succeeded.
@@ -186,12 +273,41 @@ backend_enum! { #[derive(Clone)] pub(crate) FileReaderBackend of FileReader }
 /// It stays valid after [`File::close`] and after the file is unlinked. A range can be read or sent
 /// as soon as the write that filled it has completed.
 #[derive(Clone)]
-pub struct FileReader(pub(crate) FileReaderBackend);
+pub struct FileReader(pub(crate) FileReaderBackend, Option<Arc<Checksums>>);
 
 impl FileReader {
     /// Reads `len` bytes through the page cache without blocking the shard. The result is only
     /// shorter at the end of the file.
+    ///
+    /// A reader of checked bytes fails if the file no longer has them.
     pub async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
+        let length = ByteCount::from(len).0;
+        let is_exempt = || self.1.is_none() || self.may_use_cache(position, length);
+        if is_exempt() {
+            let bytes = self.read_buffered(position, len).await?;
+            if is_exempt() {
+                return Ok(bytes);
+            }
+        }
+        let reread = self.reread(position, length)?;
+        let bytes = self.read_buffered(reread.position(), reread.size()).await?;
+        Ok(bytes.slice(reread.verify(&bytes)?))
+    }
+
+    /// Returns whether the page cache has a range, in pages that need no further check.
+    pub(crate) fn may_use_cache(&self, position: u64, length: u64) -> bool {
+        // In the other order, the pages of a fill that starts in between would count.
+        on_backend!(&self.0, FileReaderBackend, reader => {
+            reader.is_cached(position, length)
+                && (self.1.is_none() || reader.trusted().end_from(position) >= position + length)
+        })
+    }
+
+    pub(crate) fn reread(&self, position: u64, length: u64) -> io::Result<Reread> {
+        Reread::of(self.1.as_deref(), position..position + length)
+    }
+
+    async fn read_buffered(&self, position: u64, len: usize) -> io::Result<Bytes> {
         on_backend!(&self.0, FileReaderBackend, reader => reader.read_at(position, len).await)
     }
 

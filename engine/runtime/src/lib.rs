@@ -41,6 +41,7 @@ mod backend;
 mod background;
 mod blocking_work;
 mod buffer;
+mod checked;
 mod chunk;
 mod cipher;
 mod clock;
@@ -58,10 +59,12 @@ mod log_rate_limiter;
 mod mesh;
 mod oneshot;
 mod pages;
+mod pending;
 mod pool;
 mod ports;
 mod process;
 mod queue;
+mod ranges;
 mod resolver;
 mod semaphore;
 mod shard;
@@ -79,6 +82,7 @@ mod uring;
 pub use background::BackgroundThreads;
 pub use blocking_work::BlockingWork;
 pub use buffer::{AlignedBuffer, ReadBuffer};
+pub use checked::{Caching, Digest, Unchecked};
 pub use chunk::Chunk;
 pub use cipher::{Cipher, Records};
 pub use clock::{busy_time, coarse_now, now, random_bytes, random_u64, wall_clock};
@@ -86,13 +90,13 @@ pub use combinators::{Either, Elapsed, join_all, race, timeout};
 pub use contract::{
     Check, Denied, DirEntry, DiskSpace, EntryKind, IoBackend, LaunchError, LaunchOptions,
     LockError, OpenMode, Outcome, PROBE_FILE_PREFIX, PeerGone, Pinning, Queue, Signal, Stalls,
-    Synced, Transferred, is_disk_full,
+    Synced, Transferred, is_disk_full, is_unreadable,
 };
 pub use descriptors::{FILE_DESCRIPTORS, SHARD_DESCRIPTORS, descriptor_shortage};
 pub use dir::{
     DirLock, create_dir_all, denied, denied_below, disk_space, exists, find_denied,
-    isolate_directory, list_dir, lock_file, offload_disk_operations, read_file, remove_dir_all,
-    remove_file, rename, sync_dir, write_file_durably,
+    isolate_directory, list_dir, lock_file, offload_disk_operations, pending_read_age, read_file,
+    remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
 };
 pub use file::{File, FileReader};
 pub use frame::{FrameReader, InvalidLength};

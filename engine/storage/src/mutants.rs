@@ -82,5 +82,9 @@ types::mutants! {
         StateKeepsOpenTransactions,
         /// A log that restarts at the tiered end does not install the producers.
         RestartDropsProducers,
+        /// Batches that this run has written are not checked when they are read back.
+        WrittenDataTrusted,
+        /// An unreadable block is an I/O error instead of damage, so it is never repaired.
+        ReadErrorNotRepaired,
     }
 }

@@ -45,6 +45,8 @@ types::mutants! {
         DeafBrokerKeepsLease,
         /// A node whose metadata log hangs keeps its lease.
         HungDiskKeepsLease,
+        /// A disk that hangs only reads keeps its leaders.
+        HungReadsIgnored,
         /// A leader that is cut off from all other nodes keeps serving.
         IsolatedLeaderServes,
         /// A leader without a controller stops serving although its followers are there.

@@ -18,6 +18,10 @@ const HANG_LIMIT_MIN: Duration = Duration::from_secs(2);
 const HANG_LIMIT_MAX: Duration = Duration::from_secs(30);
 const HISTORY: Duration = Duration::from_mins(1);
 
+/// The least time that a read must wait before the disk counts as hung. It is above the limit for
+/// writes, because reads cannot be compared with those of the followers.
+const READ_HANG_LIMIT_MIN: Duration = Duration::from_secs(5);
+
 /// A disk is slow after this many slow writes in a row, over at least this time. Two writes suffice
 /// if they alone take that long.
 const SLOW_WRITES_MIN: u32 = 3;
@@ -38,6 +42,8 @@ pub enum DiskCondition {
     #[default]
     Healthy,
     Slow,
+    /// A read does not complete, although writes may.
+    ReadsHung,
     Hung,
 }
 
@@ -75,7 +81,7 @@ struct Streak {
     factor: Option<u32>,
 }
 
-/// Watches the writes of one journal.
+/// Watches the writes of one journal, and the reads beside it.
 #[derive(Debug)]
 pub struct DiskMonitor {
     condition: DiskCondition,
@@ -96,6 +102,10 @@ pub struct DiskMonitor {
     streak: Option<Streak>,
     /// The last time that the disk was found to be slower than the others.
     behind_at: Monotonic,
+    /// The age of the oldest pending read, without pauses of this process.
+    read_waited: Duration,
+    /// The last time that a read was overdue, unless that has expired.
+    read_hung_at: Option<Monotonic>,
 }
 
 impl DiskMonitor {
@@ -112,11 +122,28 @@ impl DiskMonitor {
             is_outlier: false,
             streak: None,
             behind_at: now,
+            read_waited: Duration::ZERO,
+            read_hung_at: None,
         }
     }
 
     pub fn condition(&self) -> DiskCondition {
-        self.condition
+        match self.read_hung_at {
+            Some(_) => self.condition.max(DiskCondition::ReadsHung),
+            None => self.condition,
+        }
+    }
+
+    /// Takes the age of the oldest pending read, or zero. Call this every [`DISK_CHECK_INTERVAL`].
+    pub fn observe_reads(&mut self, pending: Duration, now: Monotonic) {
+        self.read_waited = pending.min(self.read_waited + DISK_CHECK_INTERVAL * 2);
+        let limit = (self.longest(now) * SLOW_FACTOR).clamp(READ_HANG_LIMIT_MIN, HANG_LIMIT_MAX);
+        // If writes hang as well, their rules decide.
+        if self.read_waited >= limit && self.condition != DiskCondition::Hung {
+            self.read_hung_at = Some(now);
+        }
+        self.read_hung_at
+            .take_if(|at| now.since(*at) >= HUNG_EXPIRY);
     }
 
     /// Returns whether the disk is known to be worse than those of other nodes.

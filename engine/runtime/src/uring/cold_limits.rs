@@ -6,11 +6,19 @@ use std::time::Duration;
 
 use types::{ByteCount, Monotonic};
 
+use super::read_ahead::Runs;
 use super::{clock, sys};
 use crate::semaphore::Semaphore;
 
 /// The maximum number of reads in flight, per data directory. A large read counts as several.
 pub(super) const IN_FLIGHT_MAX: u64 = 4;
+
+/// The size of one direct read.
+pub(super) const COLD_READ_SIZE: u64 = 128 * 1024;
+
+/// The size of a direct read while nothing is written. It is the only one in flight, so a commit
+/// round that starts waits for no more bytes than otherwise.
+pub(super) const LARGE_READ_SIZE: u64 = IN_FLIGHT_MAX * COLD_READ_SIZE;
 
 /// The maximum number of files open for direct reads. Beyond it, connections read through the page
 /// cache.
@@ -31,6 +39,7 @@ const QUIET_TIME: Duration = Duration::from_millis(100);
 pub(super) struct ColdLimits {
     pub(super) memory: Semaphore,
     pub(super) files: Semaphore,
+    pub(super) runs: RefCell<Runs>,
     writes: Cell<Writes>,
     /// Overrides [`ColdLimits::is_quiet`], because other tests write from the same process.
     #[cfg(test)]
@@ -68,6 +77,7 @@ impl ColdLimits {
         Self {
             memory: Semaphore::new(MEMORY_MAX.0),
             files: Semaphore::new(FILES_MAX),
+            runs: RefCell::default(),
             writes: Cell::new(Writes {
                 count: 0,
                 since: Monotonic::ZERO,

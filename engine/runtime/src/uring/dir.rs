@@ -7,6 +7,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use types::ByteCount;
 
@@ -20,6 +21,10 @@ pub(crate) fn isolate_directory(path: &Path) {
         let directories = context.files.directory_count();
         context.disk.isolate(path, directories);
     });
+}
+
+pub(crate) fn pending_read_age(directory: &Path) -> Duration {
+    context::with(|context| context.files.pool_of(directory)).pending_read_age()
 }
 
 pub(crate) fn offload_disk_operations() {
@@ -99,7 +104,9 @@ pub(crate) async fn disk_space(path: &Path) -> io::Result<DiskSpace> {
 }
 
 pub(crate) async fn read_file(path: &Path, size_max: ByteCount) -> io::Result<Vec<u8>> {
+    let pool = context::with(|context| context.files.pool_of(path));
     on_path(path, move |path| {
+        let _pending = pool.begin_read();
         let file = fs::File::open(path)?;
         let size = file.metadata()?.len();
         if size > size_max.0 {

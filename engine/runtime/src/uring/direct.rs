@@ -57,6 +57,16 @@ impl DirectFile {
         Ok(ReadBuffer::trimmed(blocks, filled, skip, len))
     }
 
+    /// Appends whole blocks to a buffer, whose end must be block-aligned.
+    pub(super) async fn read_more(
+        &self,
+        buffer: Vec<u8>,
+        position: u64,
+        len: usize,
+    ) -> io::Result<Vec<u8>> {
+        shard_disk().read_more(&self.0, buffer, position, len).await
+    }
+
     /// Writes `buffer[from..]` at `position + from`. Returns the buffer and the number of bytes
     /// written.
     pub(super) async fn write(

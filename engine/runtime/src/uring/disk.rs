@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use slab::Slab;
-use types::ByteCount;
+use types::{ByteCount, Monotonic};
 
 use super::buffer::AlignedBuffer;
 use super::descriptor::Descriptor;
@@ -56,11 +56,13 @@ struct Slot {
     state: State,
     _file: Arc<Descriptor>,
     buffer: Option<Buffer>,
+    pending_read: Option<Arc<Monotonic>>,
 }
 
 /// The memory that the kernel accesses during an operation.
 enum Buffer {
     Read(AlignedBuffer),
+    Appended(Vec<u8>),
     Write {
         buffer: WriteBuffer,
         _slices: Vec<libc::iovec>,
@@ -133,6 +135,34 @@ impl Disk {
         }
     }
 
+    /// Appends up to `len` bytes to a buffer, whose end must be block-aligned. Fails if it lacks
+    /// the capacity.
+    pub(super) async fn read_more(
+        self: Rc<Self>,
+        file: &Arc<Descriptor>,
+        mut buffer: Vec<u8>,
+        position: u64,
+        len: usize,
+    ) -> io::Result<Vec<u8>> {
+        let spare = buffer.spare_capacity_mut().get_mut(..len);
+        let call = Call::Read {
+            len: u32::try_from(len).map_err(io::Error::other)?,
+            buffer: spare
+                .ok_or(io::ErrorKind::InvalidInput)?
+                .as_mut_ptr()
+                .cast(),
+            position,
+        };
+        let done = self.run(file, Some(Buffer::Appended(buffer)), call).await;
+        let (count, Some(Buffer::Appended(mut buffer))) = done else {
+            unreachable!("a read returns its buffer");
+        };
+        let filled = buffer.len() + count?.min(len);
+        // SAFETY: the kernel has initialized that many bytes of the spare capacity.
+        unsafe { buffer.set_len(filled) };
+        Ok(buffer)
+    }
+
     /// Writes `buffer[from..]` at `position + from`. Returns the buffer and the number of bytes
     /// written.
     pub(super) async fn write(
@@ -176,10 +206,12 @@ impl Disk {
         buffer: Option<Buffer>,
         call: Call,
     ) -> Operation {
+        let is_read = matches!(call, Call::Read { .. });
         let slot = Slot {
             state: State::Waiting(None),
             _file: Arc::clone(file),
             buffer,
+            pending_read: is_read.then(|| file.pool().begin_read()),
         };
         let key = {
             let mut operations = self.operations.borrow_mut();
@@ -274,6 +306,7 @@ impl Operations {
             .slots
             .get_mut(key)
             .expect("an operation keeps its slot until it completes");
+        slot.pending_read = None;
         match std::mem::replace(&mut slot.state, State::Done(Some(result))) {
             State::Waiting(waker) => {
                 if let Some(waker) = waker {

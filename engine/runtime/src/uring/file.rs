@@ -19,7 +19,8 @@ use super::disk;
 use super::file_threads::{LongJob, Pool};
 use super::filling::Filling;
 use super::residency::ReadHistory;
-use super::{context, read_ahead, residency, sys};
+use super::{cold_read, context, read_ahead, residency, sys};
+use crate::checked::Trusted;
 use crate::cipher::unaligned_buffer;
 use crate::contract::{OpenMode, Synced};
 use crate::descriptors;
@@ -158,6 +159,14 @@ impl File {
         self.direct.read_at(position, len).await
     }
 
+    pub(crate) async fn read_cold(&self, position: u64, len: usize) -> io::Result<Bytes> {
+        cold_read::read(&self.direct, position, len).await
+    }
+
+    pub(crate) fn trusted(&self) -> &Trusted {
+        self.reader.trusted()
+    }
+
     pub(crate) async fn sync_data(&self) -> io::Result<()> {
         self.direct.sync_data().await
     }
@@ -220,6 +229,7 @@ struct Readable {
     file: Descriptor,
     history: ReadHistory,
     filling: Filling,
+    trusted: Trusted,
     /// The position below which the file will not be written before its length is set.
     read_ahead_end: AtomicU64,
     /// Held by the helper thread that reads ahead. No shard ever locks it.
@@ -283,9 +293,18 @@ impl FillGuard {
             return Err(io::ErrorKind::Unsupported.into());
         }
         readable.filling.cover(position, read_ahead::EXTENT_SIZE);
-        read_ahead::cache_extent(&readable.file, position, |reached| {
+        self.0.withdraw_trust(position, read_ahead::EXTENT_SIZE);
+        let cached = read_ahead::cache_extent(&readable.file, position, |reached| {
             readable.filling.advance(reached);
-        })
+        });
+        if cached
+            .as_ref()
+            .is_err_and(|it| it.kind() != io::ErrorKind::Unsupported)
+        {
+            // The kernel may read beyond a barrier that is incomplete.
+            readable.trusted.withdraw(position..u64::MAX);
+        }
+        cached
     }
 }
 
@@ -298,6 +317,8 @@ impl FileReader {
             OpenMode::Create => libc::O_CREAT,
             OpenMode::CreateNew => libc::O_CREAT | libc::O_EXCL,
         };
+        // A lookup may have to read the directory or the inode.
+        let _pending = (create == 0).then(|| pool.begin_read());
         let file = fs::OpenOptions::new()
             .read(true)
             .custom_flags(create)
@@ -307,6 +328,7 @@ impl FileReader {
             file: Descriptor::new(file, pool, false),
             history: ReadHistory::new(),
             filling: Filling::new(),
+            trusted: Trusted::default(),
             read_ahead_end: AtomicU64::new(0),
             reading_ahead: Mutex::new(()),
         })))
@@ -321,9 +343,55 @@ impl FileReader {
         let reader = self.clone();
         let read = move || {
             sys::disable_readahead(reader.file().as_fd())?;
+            reader.withdraw_trust(position, length);
+            let _pending = reader.file().pool().begin_read();
             reader.read_now(position, len)
         };
         context::on_pool(self.file().pool(), read).await
+    }
+
+    /// Reads a range into the page cache if it is hot. Returns whether it is there now.
+    pub(crate) async fn cache_if_hot(&self, position: u64, length: u64) -> io::Result<bool> {
+        let is_cached = self.is_cached(position, length);
+        let is_hot = !is_cached && self.record_read(position, length) && residency::is_known();
+        let filling = is_hot.then(|| self.begin_filling(position)).flatten();
+        let is_long_run = context::with(|context| {
+            let mut runs = context.cold.runs.borrow_mut();
+            let run = runs.reach(self.id(), position);
+            filling.is_some() && run.take()
+        });
+        let Some(filling) = filling else {
+            return Ok(is_cached);
+        };
+        if is_long_run && filling.try_read_ahead(position).await {
+            // Only misses are counted, so the region in which an extent ends would never get hot.
+            let rest = read_ahead::EXTENT_SIZE.saturating_sub(length);
+            self.record_read(position + length, rest);
+        } else {
+            filling.fill(position, length).await?;
+        }
+        drop(filling);
+        // The start of a fill may be evicted before its end is read.
+        Ok(self.is_cached(position, length))
+    }
+
+    pub(crate) fn trusted(&self) -> &Trusted {
+        &self.0.trusted
+    }
+
+    /// Withdraws the trust in everything that a buffered read of a range may take from the disk.
+    fn withdraw_trust(&self, position: u64, length: u64) {
+        let page_size = sys::page_size();
+        // A neighbor stays trusted if the page that it shares is not read again.
+        let is_resident = |at| residency::is_resident(self.file(), at, 1);
+        let mut range = position..position + length;
+        if !is_resident(range.start) {
+            range.start -= range.start % page_size;
+        }
+        if !is_resident(range.end) {
+            range.end = range.end.next_multiple_of(page_size);
+        }
+        self.0.trusted.withdraw(range);
     }
 
     pub(super) fn read_now(&self, position: u64, len: usize) -> io::Result<Bytes> {
@@ -350,7 +418,7 @@ impl FileReader {
     }
 
     /// Returns whether a range can be read without waiting for the disk.
-    pub(super) fn is_cached(&self, position: u64, length: u64) -> bool {
+    pub(crate) fn is_cached(&self, position: u64, length: u64) -> bool {
         // In the other order, the pages of a fill that starts in between would count.
         residency::is_resident(self.file(), position, length) && !self.is_filling(position, length)
     }
@@ -379,6 +447,8 @@ impl FileReader {
     fn fill_now(&self, position: u64, length: u64) -> io::Result<()> {
         // Disable readahead, so that the kernel does not cache blocks beyond the written end.
         sys::disable_readahead(self.file().as_fd())?;
+        self.withdraw_trust(position, length);
+        let _pending = self.file().pool().begin_read();
         let len = ByteCount(length).as_usize();
         FILL_BUFFER.with_borrow_mut(|buffer| residency::read(self.file(), position, len, buffer))
     }

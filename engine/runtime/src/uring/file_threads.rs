@@ -16,9 +16,12 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use super::sys;
+use types::Monotonic;
+
+use super::{clock, sys};
 use crate::job_hook;
 use crate::oneshot::{Sender, oneshot};
+use crate::pending::Pending;
 
 /// The threads of one pool. With two, one slow job such as a directory sync does not block the
 /// rest.
@@ -39,6 +42,8 @@ pub(super) struct Pool {
     state: Mutex<PoolState>,
     has_job: Condvar,
     has_long_job: AtomicBool,
+    /// The start of each read in the directory, also of those that need no thread.
+    reads: Pending<Monotonic>,
 }
 
 /// The right to occupy one thread of a pool for a long time, which leaves the other one free.
@@ -236,11 +241,22 @@ impl Pool {
             state: Mutex::default(),
             has_job: Condvar::new(),
             has_long_job: AtomicBool::new(false),
+            reads: Pending::new(),
         })
     }
 
     pub(super) fn directory(&self) -> Option<&Path> {
         self.directory.as_deref()
+    }
+
+    /// Counts a read as pending until the result is dropped. Any thread may call this.
+    pub(super) fn begin_read(&self) -> Arc<Monotonic> {
+        self.reads.begin(clock::now())
+    }
+
+    pub(super) fn pending_read_age(&self) -> Duration {
+        let oldest = self.reads.oldest(|_| true);
+        oldest.map_or(Duration::ZERO, |it| clock::now().since(*it))
     }
 
     /// Runs `work` without waiting for it. Any thread may call this.

@@ -38,6 +38,7 @@ mod buffer;
 mod cgroup;
 mod clock;
 mod cold_limits;
+mod cold_read;
 mod context;
 mod cpus;
 mod descriptor;
@@ -88,8 +89,8 @@ pub(crate) use context::{
 pub(crate) use cpus::allowed_cpus;
 pub(crate) use dir::{
     DirLock, create_dir_all, denied, denied_below, disk_space, exists, find_denied,
-    isolate_directory, list_dir, lock_file, offload_disk_operations, read_file, remove_dir_all,
-    remove_file, rename, sync_dir, write_file_durably,
+    isolate_directory, list_dir, lock_file, offload_disk_operations, pending_read_age, read_file,
+    remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
 };
 pub(crate) use executor::Task;
 pub(crate) use file::{File, FileReader};

@@ -34,13 +34,13 @@ const WINDOW_SIZE_MAX: u64 = 1024 * 1024;
 /// The size of one read. The kernel may enlarge a smaller window to this size.
 const READ_SIZE: u64 = 128 * 1024;
 
-/// The number of bytes that a connection must read in order before each extent.
+/// The number of bytes that must be read in order before each extent.
 pub(super) const RUN_SIZE_MIN: u64 = EXTENT_SIZE / 2;
 
 /// The largest step within a run, which is the largest piece of a response.
 const STEP_SIZE_MAX: u64 = 1024 * 1024;
 
-/// The bytes of one file that a connection has read in order, with no other file in between.
+/// The bytes of one file that have been read in order.
 ///
 /// A response waits for a whole extent, which may be evicted before it is used. Requiring a run
 /// keeps both costs proportional to what the client reads, however many partitions it has.
@@ -52,7 +52,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Records that the connection is about to read at a position.
+    /// Records a read at a position.
     pub(super) fn reach(&mut self, file: usize, position: u64) {
         let step = position.checked_sub(self.position);
         if file != self.file || step.is_none_or(|step| step > STEP_SIZE_MAX) {
@@ -71,6 +71,25 @@ impl Run {
     }
 }
 
+/// The most files that a shard reads in turn while they still get extents.
+const RUNS_MAX: usize = 8;
+
+/// The runs of the files that a shard has read last, oldest first.
+#[derive(Default)]
+pub(super) struct Runs(Vec<Run>);
+
+impl Runs {
+    /// Records a read, and returns the run that it belongs to.
+    pub(super) fn reach(&mut self, file: usize, position: u64) -> &mut Run {
+        let known = self.0.iter().position(|run| run.file == file);
+        let reused = known.or_else(|| (self.0.len() == RUNS_MAX).then_some(0));
+        let mut run = reused.map_or_else(Run::default, |index| self.0.remove(index));
+        run.reach(file, position);
+        self.0.push(run);
+        self.0.last_mut().expect("a run was just added")
+    }
+}
+
 /// Caches [`EXTENT_SIZE`] bytes from `start`, and blocks meanwhile. `reached` gets the positions
 /// below which the pages may be sent.
 ///
@@ -86,6 +105,7 @@ pub(super) fn cache_extent(file: &Descriptor, start: u64, reached: impl Fn(u64))
     let (step, mut buffer) = (ByteCount(READ_SIZE).as_usize(), BytesMut::new());
     sys::disable_readahead(file.as_fd())?;
     for position in (barrier..end).step_by(step) {
+        let _pending = file.pool().begin_read();
         residency::read(file, position, step, &mut buffer)?;
     }
     let barrier_size = end.min(file.metadata()?.len()).saturating_sub(barrier);
@@ -95,6 +115,7 @@ pub(super) fn cache_extent(file: &Descriptor, start: u64, reached: impl Fn(u64))
             return Err(io::ErrorKind::OutOfMemory.into());
         }
         reached(position);
+        let _pending = file.pool().begin_read();
         residency::read(&ahead, position, step, &mut buffer)?;
     }
     Ok(())

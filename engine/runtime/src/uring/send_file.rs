@@ -4,11 +4,11 @@
 //! |---|---|---|
 //! | in the page cache | non-blocking sendfile | no copy, 0.16 CPU-s/GiB |
 //! | not cached, or unknown | direct reads of 128 or 512 KiB with one read ahead, then send | 0.33 CPU-s/GiB, leaves the cache unchanged |
-//! | not cached, but hot | a helper thread fills the page cache, then sendfile | paid once, later readers hit the cache |
 //! | not cached, and no descriptor for direct reads | buffered reads of 64 KiB on a helper thread, then send | fills the cache |
 //!
 //! On a cache miss, sendfile reads from disk synchronously and blocks the whole shard for
 //! milliseconds or even seconds. Residency is therefore checked before each piece.
+//! Whatever does not come from trusted pages is compared with the checksums of its reader.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,17 +17,16 @@ use std::os::fd::AsFd;
 
 use bytes::Bytes;
 use types::ByteCount;
-use types::size::block_ceil;
 
 use super::buffer::ReadBuffer;
-use super::cold_limits::IN_FLIGHT_MAX;
+use super::cold_limits::{COLD_READ_SIZE, LARGE_READ_SIZE};
 use super::direct::DirectFile;
 use super::executor::Task;
 use super::file::FileReader;
-use super::read_ahead::{self, Run};
 use super::stream::{SEND_SIZE_MAX, Stream};
 use super::task::{spawn, yield_if_due};
-use super::{context, residency, sys};
+use super::{context, sys};
+use crate::checked::{PIECE_SIZE, Reread};
 use crate::chunk::{Chunk, SendQueue};
 use crate::cipher::unaligned_buffer;
 use crate::contract::Queue;
@@ -42,16 +41,12 @@ const WARM_PIECE_MAX: u64 = 1024 * 1024;
 /// The same after the socket has refused part of a piece, because the rest is checked again.
 const CONGESTED_PIECE_MAX: u64 = 256 * 1024;
 
-/// The number of bytes read into the page cache before sending resumes.
-const FILL_MAX: u64 = WARM_PIECE_MAX;
-
 /// The per-connection state for sending file ranges.
 #[derive(Default)]
 pub(super) struct FileSender {
     nonblocking: bool,
     is_corked: bool,
     is_congested: bool,
-    run: Run,
     cold: Option<ColdFile>,
 }
 
@@ -67,9 +62,19 @@ struct ColdFile {
 
 /// The file range at the front of a send queue.
 struct FileRange {
-    reader: FileReader,
+    reader: crate::file::FileReader,
     position: u64,
     length: u64,
+}
+
+impl FileRange {
+    fn backend(&self) -> &FileReader {
+        match &self.reader.0 {
+            FileReaderBackend::Uring(reader) => reader,
+            #[cfg(feature = "sim")]
+            FileReaderBackend::Sim(_) => unreachable!("the reader belongs to another backend"),
+        }
+    }
 }
 
 impl FileSender {
@@ -81,8 +86,8 @@ impl FileSender {
 
     /// Sends some or all of the file range at the front of the queue.
     ///
-    /// Fails with `UnexpectedEof` if the file is shorter than the range. The response is then
-    /// incomplete, so the connection is unusable.
+    /// Fails with `UnexpectedEof` if the file is shorter than the range, and with `InvalidData` if
+    /// checked bytes have changed. The response is then incomplete, so the connection is unusable.
     pub(super) async fn send(&mut self, stream: &Stream, queue: &mut SendQueue) -> io::Result<()> {
         let Some(range) = front(queue) else {
             return Ok(());
@@ -98,15 +103,10 @@ impl FileSender {
             WARM_PIECE_MAX
         };
         let piece = range.length.min(piece_max);
-        self.run.reach(range.reader.id(), range.position);
-        let is_cached = || range.reader.is_cached(range.position, piece);
-        if !is_cached() {
+        if !range.reader.may_use_cache(range.position, piece) {
             // Bytes that are already in the socket must not wait for the disk.
             self.set_cork(stream, false)?;
-            // The start of a fill may be evicted before its end is read.
-            if !(fill(&range, &mut self.run).await? && is_cached()) {
-                return self.send_cold(stream, range, queue).await;
-            }
+            return self.send_cold(stream, range, queue).await;
         }
         self.send_warm(stream, &range, piece, queue).await
     }
@@ -126,7 +126,7 @@ impl FileSender {
             self.set_cork(stream, true)?;
         }
         let count = ByteCount(piece).as_usize();
-        let file = range.reader.file().as_fd();
+        let file = range.backend().file().as_fd();
         let sent = stream
             .try_write(|socket| sys::send_file(socket.as_fd(), file, range.position, count))?;
         self.is_congested = sent != Some(count);
@@ -153,17 +153,12 @@ impl FileSender {
         let range = front(queue).expect("a file range is at the front");
         let piece = range.length.min(size_max);
         let size = ByteCount(piece).as_usize();
-        self.run.reach(range.reader.id(), range.position);
-        if range.reader.is_cached(range.position, piece) {
-            return range.reader.read_now(range.position, size);
+        if range.reader.may_use_cache(range.position, piece) {
+            return range.backend().read_now(range.position, size);
         }
-        // Count only this piece as read, since each piece of the range comes by here.
-        let is_hot = range.reader.record_read(range.position, piece);
-        if !(is_hot && fill_hot(&range, piece, &mut self.run).await?)
-            && let Some(direct) = self.open_cold(&range.reader)?
-        {
+        if let Some(direct) = self.open_cold(range.backend())? {
             let wanted = range.position..range.position + piece;
-            let read = ColdRead::start(&direct, wanted, COLD_READ_SIZE, true);
+            let read = ColdRead::start(&direct, &range, wanted, COLD_READ_SIZE, true)?;
             let bytes = read.expect("the first read always starts").finish().await?;
             let mut copy = unaligned_buffer(bytes.as_slice().len());
             copy.extend_from_slice(bytes.as_slice());
@@ -179,7 +174,7 @@ impl FileSender {
         range: FileRange,
         queue: &mut SendQueue,
     ) -> io::Result<()> {
-        let Some(direct) = self.open_cold(&range.reader)? else {
+        let Some(direct) = self.open_cold(range.backend())? else {
             return send_buffered(stream, &range, queue).await;
         };
         let end = range.position + range.length;
@@ -188,7 +183,8 @@ impl FileSender {
         let size = cold_read_size(range.length);
         loop {
             while next < end && ahead.len() < READS_AHEAD_MAX {
-                let Some(read) = ColdRead::start(&direct, next..end, size, ahead.is_empty()) else {
+                let read = ColdRead::start(&direct, &range, next..end, size, ahead.is_empty())?;
+                let Some(read) = read else {
                     break;
                 };
                 next = read.until();
@@ -236,46 +232,13 @@ fn front(queue: &SendQueue) -> Option<FileRange> {
             reader,
             position,
             length,
-        }) => {
-            let reader = match &reader.0 {
-                FileReaderBackend::Uring(reader) => reader.clone(),
-                #[cfg(feature = "sim")]
-                FileReaderBackend::Sim(_) => unreachable!("the reader belongs to another backend"),
-            };
-            Some(FileRange {
-                reader,
-                position: *position,
-                length: *length,
-            })
-        }
+        }) => Some(FileRange {
+            reader: reader.clone(),
+            position: *position,
+            length: *length,
+        }),
         Some(Chunk::Memory(_)) | None => None,
     }
-}
-
-/// Reads the start of a range into the page cache if the range is hot. Returns whether it did.
-async fn fill(range: &FileRange, run: &mut Run) -> io::Result<bool> {
-    let is_hot = range.reader.record_read(range.position, range.length);
-    Ok(is_hot && fill_hot(range, range.length, run).await?)
-}
-
-/// Reads the start of a hot range into the page cache if that is possible. Returns whether it did.
-/// The first `counted` bytes have been recorded as read.
-async fn fill_hot(range: &FileRange, counted: u64, run: &mut Run) -> io::Result<bool> {
-    if !residency::is_known() {
-        return Ok(false);
-    }
-    let Some(filling) = range.reader.begin_filling(range.position) else {
-        return Ok(false);
-    };
-    let mut length = read_ahead::EXTENT_SIZE;
-    if !(run.take() && filling.try_read_ahead(range.position).await) {
-        length = range.length.min(FILL_MAX);
-        filling.fill(range.position, length).await?;
-    }
-    // Only misses are counted, so the region in which a fill ends would otherwise never get hot.
-    let rest = length.saturating_sub(counted);
-    range.reader.record_read(range.position + counted, rest);
-    Ok(true)
 }
 
 /// Sends an uncached piece by reading it through the page cache. This is the fallback when no
@@ -289,10 +252,11 @@ async fn send_buffered(
     queue: &mut SendQueue,
 ) -> io::Result<()> {
     stream.writable().await;
-    let directory = range.reader.file().pool().directory();
+    let directory = range.backend().file().pool().directory();
     let limits = context::with(|context| context.cold.of(directory));
     let _permit = limits.buffered_reads.acquire(1).await;
-    let piece = ByteCount(range.length.min(FALLBACK_READ_SIZE)).as_usize();
+    let room = FALLBACK_READ_SIZE - range.position % PIECE_SIZE;
+    let piece = ByteCount(range.length.min(room)).as_usize();
     let bytes = range.reader.read_at(range.position, piece).await?;
     if bytes.is_empty() {
         return Err(io::ErrorKind::UnexpectedEof.into());
@@ -318,13 +282,6 @@ async fn send_all(stream: &Stream, mut bytes: &[u8], queue: &mut SendQueue) -> i
     Ok(())
 }
 
-/// The size of one direct read.
-pub(super) const COLD_READ_SIZE: u64 = 128 * 1024;
-
-/// The size of a direct read while nothing is written. It is the only one in flight, so a commit
-/// round that starts waits for no more bytes than otherwise.
-pub(super) const LARGE_READ_SIZE: u64 = IN_FLIGHT_MAX * COLD_READ_SIZE;
-
 /// Returns the size of the direct reads for a range of this length.
 fn cold_read_size(length: u64) -> u64 {
     let may_be_large = length > COLD_READ_SIZE
@@ -341,7 +298,7 @@ fn cold_read_size(length: u64) -> u64 {
 }
 
 /// The size of a read that is not charged to the shard's read-ahead memory.
-const FALLBACK_READ_SIZE: u64 = 64 * 1024;
+const FALLBACK_READ_SIZE: u64 = PIECE_SIZE;
 
 /// The maximum number of reads per connection that are in flight or waiting to be sent.
 pub(super) const READS_AHEAD_MAX: usize = 2;
@@ -352,7 +309,7 @@ pub(super) const READS_AHEAD_MAX: usize = 2;
 /// See docs/decisions/0001-fetch-path.md.
 struct ColdRead {
     until: u64,
-    len: usize,
+    reread: Reread,
     reading: Task<io::Result<ReadBuffer>>,
     memory: Option<Permit>,
 }
@@ -360,6 +317,7 @@ struct ColdRead {
 /// The result of a direct read, with the permit that accounts for its memory.
 struct ColdBytes {
     buffer: ReadBuffer,
+    wanted: Range<usize>,
     _memory: Option<Permit>,
 }
 
@@ -369,19 +327,27 @@ impl ColdRead {
     ///
     /// Returns `None` if the shard's read-ahead memory is exhausted and the connection already has
     /// a read outstanding.
-    fn start(file: &DirectFile, range: Range<u64>, piece: u64, is_first: bool) -> Option<Self> {
-        let position = range.start;
-        let until = |piece| block_ceil(position + piece).min(range.end);
+    fn start(
+        file: &DirectFile,
+        of: &FileRange,
+        range: Range<u64>,
+        piece: u64,
+        is_first: bool,
+    ) -> io::Result<Option<Self>> {
+        // Reads end where checksums do, so that no byte is read twice.
+        let position = range.start - range.start % PIECE_SIZE;
+        let until = |piece: u64| (position + piece).min(range.end);
         let size = until(piece) - position;
         let memory = context::with(|context| context.cold.memory.try_acquire(size));
         let until = match &memory {
             Some(_) => until(piece),
             None if is_first => until(FALLBACK_READ_SIZE),
-            None => return None,
+            None => return Ok(None),
         };
-        let len = ByteCount(until - position).as_usize();
-        // The few bytes up to a block boundary do not count.
-        let permits = (until - position).min(piece).div_ceil(COLD_READ_SIZE);
+        let permits = (until - position).div_ceil(COLD_READ_SIZE);
+        let reread = of.reader.reread(range.start, until - range.start)?;
+        let position = reread.position();
+        let len = reread.size();
         let limits = context::with(|context| context.cold.of(file.directory()));
         let permit = limits.in_flight.acquire(permits);
         let file = file.clone();
@@ -398,12 +364,12 @@ impl ColdRead {
             spawn(Queue::Throughput, read).detach();
             result.await.expect("a detached task runs to its end")
         });
-        Some(Self {
+        Ok(Some(Self {
             until,
-            len,
+            reread,
             reading,
             memory,
-        })
+        }))
     }
 
     /// Returns the end position of the read.
@@ -413,14 +379,13 @@ impl ColdRead {
 
     /// Waits for the read to complete.
     ///
-    /// Fails with `UnexpectedEof` if the file is too short.
+    /// Fails with `UnexpectedEof` if the file is too short, or `InvalidData` if it has changed.
     async fn finish(self) -> io::Result<ColdBytes> {
         let buffer = self.reading.await?;
-        if buffer.as_slice().len() < self.len {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
+        let wanted = self.reread.verify(buffer.as_slice())?;
         Ok(ColdBytes {
             buffer,
+            wanted,
             _memory: self.memory,
         })
     }
@@ -428,6 +393,7 @@ impl ColdRead {
 
 impl ColdBytes {
     fn as_slice(&self) -> &[u8] {
-        self.buffer.as_slice()
+        let bytes = self.buffer.as_slice().get(self.wanted.clone());
+        bytes.expect("the length has been verified")
     }
 }

@@ -17,7 +17,7 @@ use crate::log_id::Identity;
 /// this file.
 const DATA_VERSION: u32 = 2;
 
-pub(super) const FILE_NAME: &str = "meta";
+pub(super) const FILE_NAME: &str = crate::disk::META_NAME;
 
 const MAGIC: [u8; 8] = *b"rrdata\n\0";
 

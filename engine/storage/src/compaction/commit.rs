@@ -20,7 +20,7 @@ use crate::index::{Entry as IndexEntry, IndexKey};
 use crate::mutants::{self, Mutant};
 use crate::segment::{flush_summaries, forget_transactions, swap_in, write_index};
 use crate::shared::Shared;
-use crate::state::{Appends, EXCLUSIVE_PERMITS, LogCore, LogState, SegmentPosition};
+use crate::state::{Appends, EXCLUSIVE_PERMITS, LogCore, LogState};
 use crate::transactions::Summary;
 
 /// The result of compacting a group of consecutive segments.
@@ -197,7 +197,6 @@ impl Compacted {
         assert!(next <= state.written_at.segment);
         for segment in &self.group {
             state.closed.remove(&segment.base);
-            state.verified.remove(&segment.base);
             state.missing.remove(&segment.base);
             state.loss_accepted.remove(&segment.base);
             shared.evict_segment(core, segment.base);
@@ -210,8 +209,8 @@ impl Compacted {
         if let Some(summary) = &self.summary {
             state.summaries.add_unwritten(Rc::clone(summary));
         }
-        let at = SegmentPosition::new(first, 0);
-        state.mark_verified(at, self.length);
+        let mut damage = core.damage.borrow_mut();
+        damage.retain(|it| it.segment < first || next <= it.segment);
         state
             .cursors
             .retain(|cursor| cursor.at.segment < first || next <= cursor.at.segment);

@@ -11,7 +11,7 @@ use types::{ByteCount, Offset};
 use zerocopy::little_endian::{I64, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::disk::fs;
+use crate::disk::{fs, read_dispensable};
 use crate::format::checksum;
 
 const FILE_NAME: &str = "compacted";
@@ -81,8 +81,8 @@ impl Mark {
 
     /// Reads the mark of a log. Returns `None` if it is missing or invalid.
     pub(super) async fn read(directory: &Path) -> io::Result<Option<Self>> {
-        let bytes = fs::read_if_there(&directory.join(FILE_NAME), ByteCount::kib(64)).await?;
-        Ok(bytes.and_then(|bytes| Self::from_bytes(&bytes)))
+        let read = read_dispensable(&directory.join(FILE_NAME), ByteCount::kib(64)).await;
+        Ok(Self::from_bytes(&fs::unless_missing(read)?))
     }
 }
 

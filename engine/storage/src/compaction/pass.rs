@@ -27,11 +27,11 @@ use super::rules::Rules;
 use super::throttle::Throttle;
 use super::transactions::AbortedBatches;
 use super::work::{Cleaner, Mapper, Step, Walk};
-use crate::disk::{SegmentFile, compacted_name, fs};
+use crate::disk::{SegmentFile, compacted_name, fs, read_prefix};
 use crate::error::{Offline, ReadError};
 use crate::log::Log;
 use crate::mutants::{self, Mutant};
-use crate::segment::{segments_version, summary_at};
+use crate::segment::{open_at, segments_version, summary_at};
 use crate::shared::{Shared, health};
 use crate::state::LogCore;
 use crate::transactions::Summary;
@@ -78,6 +78,8 @@ pub(super) struct Pass<'a> {
 
 /// A closed segment that is read piece by piece.
 struct Pieces {
+    /// Reads end here, so that the walk finds damage that the batches alone do not show.
+    intact_length: u64,
     file: Rc<SegmentFile>,
     position: u64,
     length: u64,
@@ -201,8 +203,19 @@ impl Pass<'_> {
                 });
             }
         };
+        let damage = Box::pin(async {
+            let open = open_at(self.shared, self.core, segment.base).await?;
+            let damage = open.damage_at_boundaries().await?;
+            Ok::<_, ReadError>(damage.filter(|_| Rc::ptr_eq(&open.file, &file)))
+        });
+        let damage = damage.await;
+        self.check()?;
+        if segment.base < self.core.state.borrow().offsets.first_segment() {
+            return Err(Stopped::Changed);
+        }
         Ok(Pieces {
             file,
+            intact_length: damage?.unwrap_or(segment.length),
             position: 0,
             length: segment.length,
             size: PIECE_SIZE,
@@ -216,11 +229,9 @@ impl Pass<'_> {
         if size == 0 {
             return Ok(None);
         }
-        let read = pieces
-            .file
-            .file
-            .read_at(pieces.position, ByteCount(size).as_usize())
-            .await;
+        let intact = pieces.intact_length.saturating_sub(pieces.position);
+        let len = ByteCount(size.min(intact)).as_usize();
+        let read = read_prefix(&pieces.file.file, pieces.position, len).await;
         let piece = read.map_err(ReadError::Io)?.into_bytes();
         self.shared
             .count(|counters| counters.compaction.read_bytes += size);

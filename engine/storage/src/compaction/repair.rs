@@ -18,7 +18,7 @@ use crate::error::{Error, Offline, ReadError};
 use crate::index::Entry;
 use crate::log::Log;
 use crate::producers::Producers;
-use crate::segment::{Marker, put_placeholder, version};
+use crate::segment::{Marker, open_at, put_placeholder, version};
 use crate::shared::health;
 use crate::state::EXCLUSIVE_PERMITS;
 
@@ -226,6 +226,11 @@ impl Log {
             // The original file has been restored externally. The next start picks it up.
             return Err(RepairError::Changed);
         }
+        drop(file);
+        let open = Box::pin(open_at(shared, core, base)).await?;
+        if (open.index.segment, open.index.end) != (base, (segment.next, segment.length)) {
+            return Err(RepairError::Changed);
+        }
         let path = shared
             .layout
             .log(&core.id)
@@ -233,7 +238,7 @@ impl Log {
         let created = Output::create(shared, path).await;
         let output = created.map_err(|error| self.write_failed(error))?;
         let mut rewriter = Rewriter::new(&core.state.borrow(), segment, output, scope);
-        let rewritten = match rewriter.run(&file.file, find).await {
+        let rewritten = match Box::pin(rewriter.run(&open, find)).await {
             Ok(()) if rewriter.lost > 0 && !is_missing => self.save_damaged(&rewriter).await,
             Ok(()) => Ok(()),
             Err(Stop::Write(error)) => Err(self.write_failed(error)),

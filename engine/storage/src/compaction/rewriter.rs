@@ -12,9 +12,10 @@ use types::{ByteCount, LeaderEpoch, Offset};
 
 use super::output::Output;
 use super::plan::Segment;
+use crate::disk::read_prefix;
 use crate::index::{IndexTail, Indexed};
 use crate::producers::{ProducerBatch, Producers};
-use crate::segment::{Continuity, ScanError, Scanner};
+use crate::segment::{Continuity, OpenSegment, ScanError, Scanner};
 use crate::state::{Epochs, LogState};
 
 /// Missing segments of a compacted log are restored in files of up to this size. Whether another
@@ -139,7 +140,7 @@ impl Rewriter {
         }
     }
 
-    pub(super) async fn run<F>(&mut self, file: &File, find: &F) -> Result<(), Stop>
+    pub(super) async fn run<F>(&mut self, open: &OpenSegment<'_>, find: &F) -> Result<(), Stop>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
     {
@@ -148,10 +149,12 @@ impl Rewriter {
             self.replace(base, next, None, find).await?;
             return self.fill(self.end).await;
         }
+        let file = &open.file.file;
         let scanner = Scanner::new(file, 0, length, base, LeaderEpoch::ZERO);
         let mut scanner = scanner
             .with_continuity(Continuity::below(next, self.origin.has_gaps))
-            .with_epoch_max(self.origin.epochs.latest().0);
+            .with_epoch_max(self.origin.epochs.latest().0)
+            .with_known_epochs(&open.index);
         loop {
             let copy = |batch: &CheckedBatch<'_>| Bytes::copy_from_slice(batch.bytes());
             match scanner.next_with(copy).await {
@@ -169,13 +172,14 @@ impl Rewriter {
                     let from = scanner.next_offset();
                     let former = checksum_at(file, position).await?;
                     let size = scanner.skip_damage((next, length)).await?;
-                    let until = size.map_or(next, |_| scanner.next_offset());
-                    let former = former.filter(|_| size.is_some());
-                    self.replace(from, until, former, find).await?;
                     if size.is_none() {
-                        // The start of the next valid batch is unknown.
-                        break;
+                        // Only the index knows where a later batch starts.
+                        let known = open.index.first_after(position).await;
+                        scanner.skip_to(known.map_err(|it| Stop::Read(io::Error::other(it)))?);
                     }
+                    let former = former.filter(|_| size.is_some());
+                    self.replace(from, scanner.next_offset(), former, find)
+                        .await?;
                 }
             }
         }
@@ -372,7 +376,7 @@ where
 
 /// Returns the checksum in the header of the batch at `position`.
 async fn checksum_at(file: &File, position: u64) -> Result<Option<u32>, Stop> {
-    let read = file.read_at(position, BATCH_HEADER_SIZE).await;
+    let read = read_prefix(file, position, BATCH_HEADER_SIZE).await;
     let read = read.map_err(Stop::Read)?;
     Ok(BatchHeader::read(&read).ok().map(BatchHeader::crc))
 }

@@ -36,6 +36,14 @@ pub(crate) struct Fault {
     pub(crate) lifetime: FaultLifetime,
 }
 
+/// A place in a segment that is corrupt or unreadable.
+#[derive(Clone, Debug)]
+pub(crate) struct Damage {
+    pub(crate) segment: Offset,
+    pub(crate) position: u64,
+    pub(crate) report: LogFault,
+}
+
 /// A range of records that is missing from the start of a segment.
 #[derive(Clone, Debug)]
 pub(crate) struct Missing {
@@ -49,8 +57,6 @@ pub(crate) struct Missing {
 pub(crate) enum FaultLifetime {
     /// The fault lasts until the process exits.
     Permanent,
-    /// The fault lasts as long as this segment exists.
-    WithSegment(Offset),
     /// The fault lasts until a read succeeds.
     UntilRead,
 }

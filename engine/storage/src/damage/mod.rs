@@ -3,6 +3,6 @@
 mod fault;
 mod holes;
 
-pub(crate) use fault::{Fault, FaultLifetime, Missing};
+pub(crate) use fault::{Damage, Fault, FaultLifetime, Missing};
 pub use fault::{FaultKind, LogFault};
 pub(crate) use holes::{Hole, Holes};

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::{File, FileReader, OpenMode, Permit, Semaphore};
-use types::{Incarnation, Offset};
+use runtime::{Digest, File, FileReader, OpenMode, Permit, Semaphore};
+use types::{Incarnation, Monotonic, Offset};
 
 use super::layout::{Layout, segment_name};
 use crate::log_id::LogId;
@@ -20,6 +20,13 @@ pub(crate) const SPARE_FILES: u64 = 16;
 
 /// The interval at which to check again for a file that can be closed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The longest that a check of cached pages holds. It cannot be seen if another process has read
+/// evicted pages back in.
+const TRUST_TIME_MAX: Duration = Duration::from_mins(1);
+
+/// The limit on the checksums of cached data, which take about 80 bytes for each 64 KiB.
+const CHECKSUMS_MAX: usize = 128 * 1024;
 
 /// An open segment file.
 #[derive(Debug)]
@@ -58,6 +65,9 @@ pub(crate) struct OpenFiles {
     changes: Cell<u64>,
     /// The number of files that compaction has created in this run.
     compacted: Cell<u32>,
+    /// The time at which all checks expire, and the number of checksums that are kept until then.
+    trusted_until: Cell<Monotonic>,
+    checksums: Cell<usize>,
     regular: Semaphore,
     spare: Semaphore,
     state: RefCell<State>,
@@ -69,20 +79,56 @@ impl OpenFiles {
         Self {
             changes: Cell::new(0),
             compacted: Cell::new(0),
+            trusted_until: Cell::new(Monotonic::ZERO),
+            checksums: Cell::new(0),
             regular: Semaphore::new(count_max),
             spare: Semaphore::new(SPARE_FILES),
             state: RefCell::default(),
         }
     }
 
-    /// Returns a reader for sending the file to a client. Returns `None` if the file has a spare
-    /// permit and no regular one is available.
-    pub(crate) fn lend(&self, file: &SegmentFile) -> Option<FileReader> {
+    /// Returns whether the file may stay open for a client. It may not if it has a spare permit and
+    /// no regular one is available.
+    pub(crate) fn lend(&self, file: &SegmentFile) -> bool {
         let mut permit = file.permit.borrow_mut();
-        if permit.is_spare {
-            *permit = self.try_regular_permit()?;
+        if permit.is_spare
+            && let Some(regular) = self.try_regular_permit()
+        {
+            *permit = regular;
         }
-        Some(file.file.reader())
+        !permit.is_spare
+    }
+
+    /// Calls [`File::trust`], and accounts for its memory.
+    pub(crate) fn trust(&self, file: &SegmentFile, digests: &[Digest]) -> FileReader {
+        let added: usize = digests.iter().map(Digest::kept_count).sum();
+        self.checksums.update(|count| count + added);
+        file.file.trust(digests)
+    }
+
+    /// Withdraws the trust in all files if it is too old or takes too much memory.
+    pub(crate) fn expire_trust(&self) {
+        let now = runtime::coarse_now();
+        if now >= self.trusted_until.get() || self.checksums.get() > CHECKSUMS_MAX {
+            self.trusted_until.set(now.after(TRUST_TIME_MAX));
+            self.checksums.set(0);
+            for (open, _) in self.state.borrow().files.values() {
+                open.file.withdraw_trust();
+            }
+        }
+    }
+
+    /// Returns a segment's file if it is open, without counting that as a use.
+    pub(crate) fn peek(
+        &self,
+        incarnation: Incarnation,
+        segment: Offset,
+    ) -> Option<Rc<SegmentFile>> {
+        let state = self.state.borrow();
+        state
+            .files
+            .get(&(incarnation, segment))
+            .map(|(open, _)| Rc::clone(open))
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -315,7 +361,8 @@ mod tests {
             let mut lent = Vec::new();
             for number in 1..=5 {
                 let file = files.create(&layout, &log(number), Offset::ZERO).await;
-                lent.extend(files.lend(&file.unwrap()));
+                let file = file.unwrap();
+                lent.extend(files.lend(&file).then(|| file.file.reader()));
             }
             assert_eq!(lent.len(), 3, "only regular files are lent");
             assert_eq!(
@@ -327,10 +374,7 @@ mod tests {
             assert!(known.file.has_readers(), "a lent file stays open");
             drop((known, lent));
             let file = files.create(&layout, &log(6), Offset::ZERO).await;
-            assert!(
-                files.lend(&file.unwrap()).is_some(),
-                "a regular permit is free again"
-            );
+            assert!(files.lend(&file.unwrap()), "a regular permit is free again");
         }
     );
 

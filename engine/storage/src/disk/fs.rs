@@ -4,10 +4,11 @@
 use std::io;
 use std::path::Path;
 
-use runtime::{AlignedBuffer, File, OpenMode};
+use runtime::{AlignedBuffer, File, OpenMode, ReadBuffer};
 use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount};
 
+use super::unreadable::read_block;
 use crate::error::Error;
 
 pub(crate) async fn exists(path: &Path) -> Result<bool, Error> {
@@ -88,13 +89,26 @@ pub(crate) fn unless_missing<T: Default>(done: io::Result<T>) -> io::Result<T> {
 
 /// Truncates a file to `size`, pads the last block with zeros, and syncs it.
 pub(crate) async fn truncate_file(file: &File, size: u64) -> io::Result<()> {
+    let len = ByteCount(BLOCK_SIZE).as_usize();
+    truncate(file, size, async |at| file.read_at(at, len).await.map(Some)).await
+}
+
+/// Like [`truncate_file`] in a log's directory, but an unreadable last block stays as it is.
+pub(crate) async fn truncate_segment(directory: &Path, file: &File, size: u64) -> io::Result<()> {
+    truncate(file, size, async |at| read_block(directory, file, at).await).await
+}
+
+async fn truncate(
+    file: &File,
+    size: u64,
+    read: impl AsyncFn(u64) -> io::Result<Option<ReadBuffer>>,
+) -> io::Result<()> {
     let floor = block_floor(size);
     let kept = ByteCount(size - floor).as_usize();
     file.set_len(block_ceil(size)).await?;
-    if kept > 0 {
-        let block = file
-            .read_at(floor, ByteCount(BLOCK_SIZE).as_usize())
-            .await?;
+    if kept > 0
+        && let Some(block) = read(floor).await?
+    {
         let (before, after) = block
             .split_at_checked(kept)
             .ok_or(io::ErrorKind::UnexpectedEof)?;

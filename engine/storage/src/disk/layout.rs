@@ -13,6 +13,9 @@ pub const UNKNOWN_LOGS: &str = "unknown";
 /// The name of the files that reserve disk space.
 pub(crate) const RESERVE_NAME: &str = "reserve";
 
+/// The file that identifies a data directory.
+pub(crate) const META_NAME: &str = "meta";
+
 /// The paths of an open data directory, and the node's current run on it. Each shard has a clone.
 #[derive(Clone, Debug)]
 pub struct Layout {
@@ -71,6 +74,14 @@ impl Layout {
     pub(crate) fn reserve(&self, shard: ShardId) -> PathBuf {
         self.journal(shard).join(RESERVE_NAME)
     }
+}
+
+/// Returns the path of [`META_NAME`], given a result of [`Layout::log`].
+pub(super) fn meta_of_log(directory: &Path) -> PathBuf {
+    directory
+        .parent()
+        .unwrap_or(directory)
+        .with_file_name(META_NAME)
 }
 
 /// Returns a segment's file name: its base offset in 20 digits.

@@ -16,8 +16,8 @@ const READ_MEMORY_MIN: u64 = 64 * 1024;
 /// not delay the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadKind {
-    /// Reads by followers and by the broker itself, and consumer reads of batches that are already
-    /// validated.
+    /// Reads by followers and by the broker itself, and consumer reads of batches that were
+    /// validated in the page cache.
     Urgent,
     /// Consumer reads of batches that have to be read and validated.
     Cold,

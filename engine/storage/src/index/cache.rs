@@ -206,7 +206,12 @@ impl IndexCache {
         written: &[Entry],
     ) {
         if let Some(known) = self.find(incarnation, segment) {
-            self.insert_if_small(incarnation, segment, [&known[..], written].concat());
+            if ByteCount::from(known.len()).0 == before {
+                self.insert_if_small(incarnation, segment, [&known[..], written].concat());
+            } else {
+                // The cached entries end at damage in the file.
+                self.remove(incarnation, segment);
+            }
             return;
         }
         let mut page = before / PAGE_ENTRIES;

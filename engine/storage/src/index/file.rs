@@ -30,6 +30,7 @@ impl From<io::Error> for Miss {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::NotFound => Self::Unusable,
+            _ if runtime::is_unreadable(&error) => Self::Unusable,
             _ => Self::Io(error),
         }
     }

@@ -3,11 +3,12 @@
 
 use std::path::{Path, PathBuf};
 
-use types::{ByteCount, Offset};
+use types::size::block_floor;
+use types::{BLOCK_SIZE, ByteCount, Offset};
 
 use super::handle::Log;
 use super::read::ReadLimits;
-use crate::disk::{fs, segment_name};
+use crate::disk::{fs, read_prefix, segment_name};
 use crate::error::{Error, ReadError};
 use crate::segment::{FirstBatch, open_at};
 
@@ -85,12 +86,20 @@ impl Log {
         self.load().await?;
         let open = open_at(&self.shared, &self.core, segment).await?;
         let (next, length) = open.index.end;
-        for position in (from..length).step_by(FILE_SIZE_MAX.as_usize()) {
+        let mut position = from;
+        while position < length {
             let size = FILE_SIZE_MAX.min(ByteCount(length - position));
-            let read = open.file.file.read_at(position, size.as_usize()).await;
+            let read = read_prefix(&open.file.file, position, size.as_usize()).await;
             let bytes = read.map_err(ReadError::Io)?;
             let path = directory.join(format!("{}.{position}.damaged", segment_name(segment)));
-            fs::write_file_durably(&path, &bytes).await?;
+            if !bytes.is_empty() {
+                fs::write_file_durably(&path, &bytes).await?;
+            }
+            position += ByteCount::of(&bytes).0;
+            if bytes.len() < size.as_usize() {
+                // The next file starts after the unreadable block.
+                position = block_floor(position) + BLOCK_SIZE;
+            }
         }
         Ok(next)
     }

@@ -214,11 +214,6 @@ impl Log {
         self.core.state.borrow().staged_end.has_gaps
     }
 
-    /// Makes reads from disk validate their batches again, because a caller has found damage.
-    pub fn forget_verified(&self) {
-        self.core.state.borrow_mut().verified.clear();
-    }
-
     /// Rolls a new segment at the durable end if everything before it is to be deleted.
     ///
     /// On a full disk, accepted batches may be waiting for space in the old segment. They are not
@@ -343,7 +338,6 @@ impl Log {
             assert!(segment <= state.offsets.first_segment());
             let kept = state.closed.split_off(&segment);
             let gone = std::mem::replace(&mut state.closed, kept);
-            state.verified = state.verified.split_off(&segment);
             state.missing = state.missing.split_off(&segment);
             state.loss_accepted = state.loss_accepted.split_off(&segment);
             state.cursors.retain(|cursor| cursor.at.segment >= segment);

@@ -9,7 +9,7 @@ use types::limits::PRODUCER_BATCHES_MAX;
 use types::{ByteCount, LeaderEpoch, Offset};
 
 use crate::damage::Hole;
-use crate::disk::{START_SNAPSHOT_NAME, fs, snapshot_name};
+use crate::disk::{START_SNAPSHOT_NAME, check_disk, fs, read_dispensable, snapshot_name};
 use crate::error::ReadError;
 use crate::format::LogEnd;
 use crate::index::{Entry, IndexKey, IndexTail};
@@ -19,7 +19,7 @@ use crate::segment::{
     restore_closed,
 };
 use crate::shared::{Shared, health};
-use crate::state::{Epochs, LoadState, LogCore, Ranges, SegmentPosition, Snapshot};
+use crate::state::{Epochs, LoadState, LogCore, SegmentPosition, Snapshot};
 use crate::transactions::{CompactedPrefix, Event, Transactions};
 
 /// The largest snapshot file that is read.
@@ -42,8 +42,6 @@ struct LoadResult {
     flushed: Vec<Entry>,
     /// The index entries that follow those in the file.
     index: IndexTail,
-    /// The ranges of the last segment that were read and found valid.
-    valid: Ranges,
     holes: Vec<Hole>,
     snapshot: Option<(u64, Offset)>,
     /// The end offset of the snapshot.
@@ -148,7 +146,6 @@ async fn read_state(
             .last()
             .map_or_else(IndexTail::default, IndexTail::after),
         flushed: Vec::new(),
-        valid: Ranges::default(),
         holes: Vec::new(),
         snapshot: None,
         known: Offset::ZERO,
@@ -179,6 +176,10 @@ async fn read_state(
     scan_last(shared, core, end, from, &entries, &mut result).await?;
     if let Some(transactions) = &mut result.transactions {
         result.prefix.finish(transactions);
+    }
+    if !result.holes.is_empty() {
+        // An outage of the whole disk must not cost the log its producers.
+        check_disk(&shared.layout.log(&core.id)).await?;
     }
     result.flushed = entries;
     Ok(result)
@@ -228,9 +229,7 @@ async fn newest_snapshot(
             break;
         }
         let path = shared.layout.log(&core.id).join(name);
-        let Some(bytes) = fs::read_if_there(&path, SNAPSHOT_SIZE_MAX).await? else {
-            continue;
-        };
+        let bytes = fs::unless_missing(read_dispensable(&path, SNAPSHOT_SIZE_MAX).await)?;
         let is_valid = |snapshot: &Snapshot| {
             snapshot.truncations == end.truncations
                 && snapshot.segment >= end.first_segment
@@ -343,7 +342,6 @@ async fn scan_last(
         .with_epoch_max(end.epoch);
     let known = async |position| first_after(entries, position).unwrap_or((end.next, end.position));
     while let Some(found) = result.next_valid(&mut scanner, end.segment, &known).await? {
-        result.valid.add(found.position, scanner.position());
         if found.position >= by_snapshot.0 {
             result.record(&found, end.has_producers);
         }
@@ -485,8 +483,6 @@ fn install(shared: &Shared, core: &LogCore, end: &LogEnd, result: LoadResult) {
             .indexes
             .insert_if_small(incarnation, end.segment, result.flushed);
     }
-    let verified = state.verified.entry(end.segment).or_default();
-    verified.add_all(&result.valid);
     if let Some((sequence, segment)) = result.snapshot {
         state.snapshots.sequence = sequence;
         state.snapshots.segment = segment;

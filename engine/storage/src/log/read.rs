@@ -91,7 +91,7 @@ impl Log {
     /// Reads whole batches, starting with the one that contains `from` or the next one after it.
     ///
     /// The last batch extends beyond `until` only if `until` is inside it. Data is not copied if it
-    /// is in the tail, or if this run has written or read it before.
+    /// is in the tail, and anything else is read from the disk and validated.
     ///
     /// Fails with [`ReadError::OutOfRange`] if `from` is below the log start offset or above the
     /// log end offset, and with [`ReadError::Corrupt`] if the batch at `from` is damaged. A read
@@ -102,7 +102,7 @@ impl Log {
 
     /// Reads for a consumer like [`Log::read`], but keeps at most `memory_max` bytes from disk in
     /// memory. A first batch that does not fit is returned as a file range, if the file can be kept
-    /// open.
+    /// open. So are batches that were validated in the page cache and are still there.
     ///
     /// With a `memory_max` of zero, the first batch is returned as a file range even if it is in
     /// memory, so that a slow client does not keep it there. The tail is written out if necessary.

@@ -28,8 +28,8 @@ impl Log {
     /// Copies the batches from the one that contains `from` on, up to `until` or the last stable
     /// offset. The object is empty if there are none.
     ///
-    /// Every batch is verified, even if this run has written it, because the object will replace
-    /// all replicas. Damage becomes the log's fault, as for a read. Fails with
+    /// Every batch is verified, even if it comes from memory, because the object will replace all
+    /// replicas. Damage becomes the log's fault, as for a read. Fails with
     /// [`ReadError::OutOfRange`] if the batches are deleted or truncated meanwhile.
     pub async fn read_object(
         &self,
@@ -87,16 +87,11 @@ impl Log {
             first_batch: FirstBatch::Whole,
         };
         // Reading a file range would fill the page cache, and allocate on another thread.
-        let may_use_files = mutants::is_on(Mutant::UploadUnchecked);
+        let may_use_files = false;
         let mut is_repeated = false;
         loop {
             let before = segments_version(&self.core);
-            let read = self.read_with(from, limits, None, may_use_files).await;
-            if matches!(read, Err(ReadError::Corrupt { .. })) {
-                // Otherwise consumers would still get the damaged range from its file.
-                self.forget_verified();
-            }
-            let read = read?;
+            let read = self.read_with(from, limits, None, may_use_files).await?;
             let Some(end) = read.end.filter(|_| read.size <= room || object.is_empty()) else {
                 return Ok(None);
             };
@@ -105,7 +100,7 @@ impl Log {
             let check = move || check_block(bytes, (from, end), previous, continuity);
             let block = runtime::in_background(check).await;
             let segment = {
-                let state = &mut *self.core.state.borrow_mut();
+                let state = &*self.core.state.borrow();
                 // No checksum covers the epoch, and replicas compare their logs with it.
                 let has_epoch = |it: &NewBlock| {
                     state.epochs.of_last_record(it.end) == Some(it.last_batch.epoch)
@@ -113,10 +108,7 @@ impl Log {
                 if let Some(block) = block.filter(has_epoch) {
                     return Ok(Some(block));
                 }
-                // The next read then checks the files, and finds the position of the damage.
-                let segment = segment_of(state, from);
-                state.verified.retain(|&base, _| base < segment);
-                segment
+                segment_of(state, from)
             };
             if segments_version(&self.core) == before && std::mem::replace(&mut is_repeated, true) {
                 let position = 0;

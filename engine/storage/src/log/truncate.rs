@@ -262,7 +262,7 @@ impl Log {
             let file = shared.open_segment(core, at.segment).await?;
             // The file has the log only up to `written`. The rest is in the tail.
             let size = written.position.min(at.position);
-            fs::truncate_file(&file.file, size).await?;
+            fs::truncate_segment(&directory, &file.file, size).await?;
             file.allocated.set(block_ceil(size));
         }
         runtime::sync_dir(&directory).await
@@ -287,10 +287,6 @@ fn truncate_state(state: &mut LogState, truncation: Truncation) {
     state.transactional_end = state.transactional_end.min(end);
     state.closed.retain(|&segment, _| segment < at.segment);
     state.unsynced.retain(|&segment| segment < at.segment);
-    state.verified.retain(|&segment, _| segment <= at.segment);
-    if let Some(ranges) = state.verified.get_mut(&at.segment) {
-        ranges.truncate(at.position);
-    }
     state.indexes.retain(|&segment, _| segment < at.segment);
     state.indexes.insert(at.segment, truncation.index);
     state.cursors.clear();

@@ -14,7 +14,7 @@ use types::{ByteCount, VoterId};
 
 use super::content::{ENTRY_OVERHEAD, End, read_file, write_file, write_unit};
 use super::earlier::{self, log_path};
-use crate::disk::{Layout, RESERVE_NAME, Reserve, fs};
+use crate::disk::{Layout, RESERVE_NAME, Reserve, fs, read_prefix};
 use crate::error::{Error, Offline};
 use crate::recovery::with_reclaim;
 
@@ -38,6 +38,8 @@ struct Pending {
 struct State {
     file: Rc<File>,
     end: End,
+    /// The checksum of the file up to its end.
+    crc: u32,
     allocated: u64,
     pending: VecDeque<Pending>,
     /// The number of writes so far.
@@ -115,15 +117,21 @@ impl MetadataLog {
         let bytes = fs::read_if_there(&path, FILE_SIZE_MAX).await;
         let bytes = bytes.map_err(Error::io("read", &path))?.unwrap_or_default();
         let found = read_file(&bytes).map_err(|error| error.in_file(&path))?;
-        let (content, file, end) = if let Some((content, end)) = found {
+        let (content, file, end, crc) = if let Some((content, end)) = found {
             let file = open_at_end(&path, end.position).await;
-            (content, file.map_err(Error::io("opening", &path))?, end)
+            let crc = crc_up_to(&bytes, &end);
+            (
+                content,
+                file.map_err(Error::io("opening", &path))?,
+                end,
+                crc,
+            )
         } else {
             let left = earlier::read(&directory, member, FILE_SIZE_MAX).await?;
             let content = left.unwrap_or(new);
             let begun = swap_in(&path, &content).await;
-            let (file, end) = begun.map_err(Error::io("creation", &path))?;
-            (content, file, end)
+            let (file, end, crc) = begun.map_err(Error::io("creation", &path))?;
+            (content, file, end, crc)
         };
         // Always sync, because a run that was killed may have left directory entries that are not
         // durable yet.
@@ -141,6 +149,7 @@ impl MetadataLog {
                 file: Rc::new(file),
                 allocated: block_ceil(end.position),
                 end,
+                crc,
                 pending: VecDeque::new(),
                 written: 0,
                 has_failed: false,
@@ -153,6 +162,23 @@ impl MetadataLog {
     pub fn size(&self) -> ByteCount {
         let state = self.state.borrow();
         ByteCount(state.end.position - state.end.start)
+    }
+
+    /// Reads the file back, and returns whether it still has what was written. If not, the next
+    /// start would fail, and [`MetadataLog::replace`] repairs it. Writes go on meanwhile.
+    pub async fn is_intact(&self) -> bool {
+        let file = Rc::clone(&self.state.borrow().file);
+        let end = self.state.borrow().end.position;
+        let expected = self.state.borrow().crc;
+        let mut crc = 0;
+        for position in (0..end).step_by(PIECE_SIZE.as_usize()) {
+            let size = PIECE_SIZE.min(ByteCount(end - position));
+            let Ok(piece) = read_prefix(&file, position, size.as_usize()).await else {
+                return false;
+            };
+            crc = crc32c::crc32c_append(crc, &piece);
+        }
+        crc == expected
     }
 
     /// Preallocates space for an entry of this size, so that a full disk is detected before the
@@ -270,12 +296,13 @@ impl MetadataLog {
             return Err(Offline::Failed.into());
         }
         let begun = swap_in(&self.path, content).await;
-        let (file, end) = begun.map_err(Error::io("replacement", &self.path))?;
+        let (file, end, crc) = begun.map_err(Error::io("replacement", &self.path))?;
         {
             let mut state = self.state.borrow_mut();
             state.file = Rc::new(file);
             state.allocated = block_ceil(end.position);
             state.end = end;
+            state.crc = crc;
             state.pending.retain(|write| write.number > written);
         }
         let synced = runtime::sync_dir(&self.directory).await;
@@ -307,6 +334,8 @@ impl State {
     fn advance(&mut self, bytes: &[u8], floor: u64, written: u64) {
         self.pending.retain(|write| write.number > written);
         let end = &mut self.end;
+        let added = bytes.get(end.partial.len()..).unwrap_or_default();
+        self.crc = crc32c::crc32c_append(self.crc, added);
         end.next_unit += 1;
         end.position = floor + ByteCount::of(bytes).0;
         let kept = ByteCount(block_floor(end.position) - floor).as_usize();
@@ -316,7 +345,7 @@ impl State {
 
 /// Writes a whole log to a temporary file and renames it to `path`. The caller must sync the
 /// directory. On an error the old file stays in place.
-async fn swap_in(path: &Path, content: &LogContent) -> io::Result<(File, End)> {
+async fn swap_in(path: &Path, content: &LogContent) -> io::Result<(File, End, u32)> {
     let (bytes, end) = write_file(runtime::random_bytes(), content);
     if ByteCount::of(&bytes) > FILE_SIZE_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());
@@ -332,7 +361,8 @@ async fn swap_in(path: &Path, content: &LogContent) -> io::Result<(File, End)> {
         }
         file.sync_data().await?;
         runtime::rename(&temporary, path).await?;
-        Ok((file, end))
+        let crc = crc_up_to(&bytes, &end);
+        Ok((file, end, crc))
     };
     let written = written.await;
     if written.is_err() {
@@ -340,6 +370,11 @@ async fn swap_in(path: &Path, content: &LogContent) -> io::Result<(File, End)> {
         let _ignored = runtime::remove_file(&temporary).await;
     }
     written
+}
+
+fn crc_up_to(bytes: &[u8], end: &End) -> u32 {
+    let used = bytes.get(..ByteCount(end.position).as_usize());
+    crc32c::crc32c(used.unwrap_or(bytes))
 }
 
 /// Opens a log, truncates it at `end`, and syncs it.

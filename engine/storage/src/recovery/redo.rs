@@ -10,7 +10,9 @@ use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount, Offset};
 
 use super::chain::ReadFrame;
-use crate::disk::{aborted_name, any_segment_of, fs, index_name, segment_name};
+use crate::disk::{
+    aborted_name, any_segment_of, fs, index_name, read_block, read_prefix, segment_name,
+};
 use crate::error::Error;
 use crate::format::{Entry, Extent, LogEnd};
 use crate::index::{ENTRY_SIZE, IndexKey};
@@ -308,13 +310,13 @@ impl Redo {
                 let checked = check_direct(&file, &path, direct).await;
                 checked.map_err(Error::io("read", &path))?;
             }
-            redo_segment(&file, runs)
+            redo_segment(directory, &file, runs)
                 .await
                 .map_err(Error::io("redo", &path))?;
             if segment == end.segment {
                 // Only the journal determines where a log ends. The bytes after that may be part of
                 // an interrupted direct write, whose content a client controls.
-                let truncated = fs::truncate_file(&file, end.position).await;
+                let truncated = fs::truncate_segment(directory, &file, end.position).await;
                 truncated.map_err(Error::io("truncation", &path))?;
             } else {
                 close(&file, length)
@@ -363,7 +365,7 @@ async fn check_direct(file: &File, path: &Path, direct: &Direct) -> io::Result<(
     let (mut position, mut found) = (extent.position, 0);
     while position < extent.end() {
         let length = CHECKED_PIECE_SIZE.min(extent.end() - position);
-        let piece = file.read_at(position, ByteCount(length).as_usize()).await?;
+        let piece = read_prefix(file, position, ByteCount(length).as_usize()).await?;
         found = crc32c::crc32c_append(found, &piece);
         position += length;
         runtime::yield_if_due().await;
@@ -375,7 +377,7 @@ async fn check_direct(file: &File, path: &Path, direct: &Direct) -> io::Result<(
     Ok(())
 }
 
-async fn redo_segment(file: &File, runs: &[Run]) -> io::Result<()> {
+async fn redo_segment(directory: &Path, file: &File, runs: &[Run]) -> io::Result<()> {
     let end = runs.iter().map(Run::end).max().unwrap_or(0);
     let size = file.size().await?;
     if size < end {
@@ -383,7 +385,7 @@ async fn redo_segment(file: &File, runs: &[Run]) -> io::Result<()> {
         file.allocate(from, block_ceil(end) - from).await?;
     }
     for run in runs {
-        overlay(file, run.position, &run.payload).await?;
+        overlay(directory, file, run.position, &run.payload).await?;
     }
     Ok(())
 }
@@ -420,7 +422,7 @@ async fn remove_stale_index(directory: &Path, end: &LogEnd) -> Result<(), Error>
     let path = directory.join(index_name(end.segment));
     let read = async {
         let file = File::open(&path, OpenMode::Existing).await?;
-        file.read_at(0, ENTRY_SIZE).await
+        read_prefix(&file, 0, ENTRY_SIZE).await
     };
     let header = match read.await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -444,7 +446,12 @@ const PIECE_SIZE: u64 = 1024 * 1024;
 /// Writes the concatenated pieces of `payload` at an unaligned position.
 ///
 /// The first and last block are read beforehand, so that the surrounding bytes are preserved.
-async fn overlay(file: &File, position: u64, payload: &[Bytes]) -> io::Result<()> {
+async fn overlay(
+    directory: &Path,
+    file: &File,
+    position: u64,
+    payload: &[Bytes],
+) -> io::Result<()> {
     let size: u64 = payload.iter().map(|bytes| ByteCount::of(bytes).0).sum();
     let end = position + size;
     let mut pieces = payload.iter();
@@ -456,9 +463,9 @@ async fn overlay(file: &File, position: u64, payload: &[Bytes]) -> io::Result<()
         let length = block_ceil(until) - floor;
         let mut buffer = AlignedBuffer::zeroed(ByteCount(length).as_usize());
         if !mutants::is_on(Mutant::PaddedRedo) {
-            read_block(file, floor, &mut buffer, 0).await?;
+            copy_block(directory, file, floor, &mut buffer, 0).await?;
             if length > BLOCK_SIZE {
-                read_block(file, floor, &mut buffer, length - BLOCK_SIZE).await?;
+                copy_block(directory, file, floor, &mut buffer, length - BLOCK_SIZE).await?;
             }
         }
         let used = ByteCount(at - floor).as_usize()..ByteCount(until - floor).as_usize();
@@ -481,16 +488,17 @@ async fn overlay(file: &File, position: u64, payload: &[Bytes]) -> io::Result<()
 }
 
 /// Copies the file's block at `floor + offset` into the buffer. Bytes beyond the end of the file
-/// stay zero.
-async fn read_block(
+/// stay zero, and so do unreadable ones.
+async fn copy_block(
+    directory: &Path,
     file: &File,
     floor: u64,
     buffer: &mut AlignedBuffer,
     offset: u64,
 ) -> io::Result<()> {
-    let block = file
-        .read_at(floor + offset, ByteCount(BLOCK_SIZE).as_usize())
-        .await?;
+    let Some(block) = read_block(directory, file, floor + offset).await? else {
+        return Ok(());
+    };
     let start = ByteCount(offset).as_usize();
     let dest = buffer.get_mut(start..start + block.len());
     dest.ok_or(io::ErrorKind::InvalidInput)?

@@ -11,7 +11,7 @@ use super::flush::{flush_summaries, write_base_snapshot};
 use super::open::{OpenSegment, is_on_disk, open_at, version};
 use super::scan::ScanError;
 
-use crate::disk::{aborted_name, any_segment_of, fs, snapshot_name};
+use crate::disk::{aborted_name, any_segment_of, fs, read_dispensable, snapshot_name};
 use crate::error::{Offline, ReadError};
 use crate::mutants::{self, Mutant};
 use crate::shared::Shared;
@@ -83,7 +83,7 @@ async fn known_summary(
         }
     }
     let path = shared.layout.log(&core.id).join(aborted_name(segment));
-    let found = match runtime::read_file(&path, SUMMARY_SIZE_MAX).await {
+    let found = match read_dispensable(&path, SUMMARY_SIZE_MAX).await {
         Ok(bytes) => Summary::from_bytes(&bytes),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             mutants::is_on(Mutant::MissingSummaryIsEmpty).then(|| Summary::empty(segment, next))

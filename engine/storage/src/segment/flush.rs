@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use runtime::{File, OpenMode};
 use types::size::block_floor;
-use types::{BLOCK_SIZE, ByteCount, Monotonic, Offset};
+use types::{ByteCount, Monotonic, Offset};
 
-use crate::disk::{aborted_name, fs, index_name, snapshot_name};
+use crate::disk::{aborted_name, fs, index_name, read_block, snapshot_name};
 use crate::error::Offline;
 use crate::index::{ENTRY_SIZE, Entry, IndexKey};
 use crate::shared::Shared;
@@ -226,12 +226,16 @@ pub(crate) async fn write_index(
         file.set_len(0).await?;
         bytes.extend_from_slice(&key.header());
     } else {
-        let block = file
-            .read_at(floor, ByteCount(BLOCK_SIZE).as_usize())
-            .await?;
-        let kept = block.get(..ByteCount(start - floor).as_usize());
-        // The file was deleted or truncated externally. Callers ignore `NotFound`.
-        bytes.extend_from_slice(kept.ok_or(io::ErrorKind::NotFound)?);
+        let directory = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+        let size = ByteCount(start - floor).as_usize();
+        match Box::pin(read_block(directory, &file, floor)).await? {
+            // If it is short, the file was deleted or truncated. Callers ignore `NotFound`.
+            Some(block) => {
+                bytes.extend_from_slice(block.get(..size).ok_or(io::ErrorKind::NotFound)?)
+            }
+            // Zeros are invalid entries, so the index will be rebuilt.
+            None => bytes.resize(size, 0),
+        }
     }
     for entry in entries {
         bytes.extend_from_slice(&key.entry(entry));

@@ -220,7 +220,6 @@ pub(crate) async fn put_placeholder(
 /// Drops all cached state of a segment's file, because the path may now refer to a different file.
 fn invalidate(shared: &Shared, core: &LogCore, segment: Offset) {
     let state = &mut *core.state.borrow_mut();
-    state.verified.remove(&segment);
     state.cursors.clear();
     state.revision += 1;
     shared.evict_segment(core, segment);

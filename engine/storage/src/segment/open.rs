@@ -8,13 +8,14 @@
 
 use std::cell::OnceCell;
 use std::io;
+use std::pin::Pin;
 use std::rc::Rc;
 
-use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
+use types::{BLOCK_SIZE, ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::continuity::Continuity;
-use super::scan::{ScanError, Scanner};
-use crate::disk::{SegmentFile, fs, index_name};
+use super::scan::{KnownEpochs, ScanError, Scanner};
+use crate::disk::{SegmentFile, fs, index_name, read_dispensable};
 use crate::error::ReadError;
 use crate::index::{Around, ENTRY_SIZE, Entries, Entry, IndexFile, IndexKey, IndexTail, Miss};
 use crate::shared::Shared;
@@ -27,8 +28,6 @@ const INDEX_SIZE_MAX: u64 = 64 * 1024 * 1024;
 pub(crate) struct OpenSegment<'a> {
     pub(crate) file: Rc<SegmentFile>,
     pub(crate) index: IndexedSegment<'a>,
-    /// The log's revision when the segment was opened.
-    pub(crate) revision: u64,
 }
 
 impl OpenSegment<'_> {
@@ -39,6 +38,35 @@ impl OpenSegment<'_> {
         scanner
             .with_continuity(self.index.continuity)
             .with_epoch_max(self.index.epoch_max)
+            .with_known_epochs(&self.index)
+    }
+
+    /// Returns the position of the first damage around the ends of the segment and of its epochs.
+    /// Only there can a batch have a wrong epoch that the other batches do not contradict.
+    pub(crate) async fn damage_at_boundaries(&self) -> Result<Option<u64>, ReadError> {
+        let offsets = self.index.segment..self.index.end.0;
+        let mut boundaries = vec![offsets.start];
+        {
+            let state = self.index.core.state.borrow();
+            let starts = state.epochs.iter().map(|(_, start)| start);
+            boundaries.extend(starts.filter(|it| offsets.contains(it)));
+        }
+        boundaries.push(offsets.end);
+        boundaries.dedup();
+        for boundary in boundaries {
+            let entry = self.index.last_until(|it| it.offset < boundary).await?;
+            let scanner = self.walk((entry.offset, entry.position), entry.epoch);
+            let mut scanner = scanner.with_piece_size(2 * BLOCK_SIZE);
+            while scanner.next_offset() <= boundary {
+                match scanner.next().await {
+                    Ok(Some(_)) => {}
+                    Ok(None) => break,
+                    Err(ScanError::Damaged { position }) => return Ok(Some(position)),
+                    Err(ScanError::Io(error)) => return Err(error.into()),
+                }
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -61,12 +89,8 @@ pub(crate) async fn open_at<'a>(
         let (segment, before) = (segment_of(&core.state.borrow(), offset), version(core));
         let opened = async {
             let index = index_of(shared, core, segment).await?;
-            let (file, revision) = (shared.open_segment(core, segment).await?, before.0);
-            Ok(OpenSegment {
-                file,
-                index,
-                revision,
-            })
+            let file = shared.open_segment(core, segment).await?;
+            Ok(OpenSegment { file, index })
         };
         let opened = opened.await;
         // If the segment was replaced meanwhile, the file and the index may not match.
@@ -147,7 +171,7 @@ impl IndexedSegment<'_> {
 
     /// Returns the first known batch boundary after `position`: the next entry, or the end of the
     /// segment.
-    pub(super) async fn first_after(&self, position: u64) -> Result<(Offset, u64), ReadError> {
+    pub(crate) async fn first_after(&self, position: u64) -> Result<(Offset, u64), ReadError> {
         let next = self.around(|entry| entry.position <= position).await?.next;
         Ok(next.map_or(self.end, |entry| (entry.offset, entry.position)))
     }
@@ -211,7 +235,8 @@ impl IndexedSegment<'_> {
         }
     }
 
-    fn is_current(&self) -> bool {
+    /// Returns whether the log has been neither truncated nor compacted since this was opened.
+    pub(super) fn is_current(&self) -> bool {
         version(self.core) == self.wanted.version
     }
 
@@ -247,7 +272,10 @@ impl IndexedSegment<'_> {
         } else {
             self.whole().await?
         };
-        let entries = in_file.iter().chain(&self.pending);
+        // The pending entries do not continue a file that is damaged.
+        let is_complete = ByteCount::from(in_file.len()).0 >= self.in_file.1;
+        let pending = self.pending.iter().filter(|_| is_complete);
+        let entries = in_file.iter().chain(pending);
         Ok(entries
             .filter(|entry| entry.position < position)
             .copied()
@@ -258,6 +286,19 @@ impl IndexedSegment<'_> {
     pub(crate) fn max_timestamp(&self) -> Option<TimestampMs> {
         let last = self.last.or_else(|| self.whole.get()?.last().copied())?;
         (last.position == self.end.1).then_some(last.max_timestamp)
+    }
+}
+
+impl KnownEpochs for IndexedSegment<'_> {
+    fn in_history(&self, end: Offset) -> Option<LeaderEpoch> {
+        self.core.state.borrow().epochs.of_last_record(end)
+    }
+
+    fn in_index(&self, position: u64) -> Pin<Box<dyn Future<Output = Option<LeaderEpoch>> + '_>> {
+        Box::pin(async move {
+            let around = self.around(|entry| entry.position <= position).await;
+            around.ok()?.last.map(|entry| entry.epoch)
+        })
     }
 }
 
@@ -417,15 +458,15 @@ async fn write_rebuilt_index(
     Ok(())
 }
 
-/// Reads a segment's index file. The result is empty if the file is missing, or too large as those
-/// of earlier releases could be when the index interval was small.
+/// Reads a segment's index file. The result is empty if the file is missing, unreadable, or too
+/// large as those of earlier releases could be when the index interval was small.
 pub(crate) async fn read_index(
     shared: &Shared,
     core: &LogCore,
     segment: Offset,
 ) -> io::Result<Vec<u8>> {
     let path = shared.layout.log(&core.id).join(index_name(segment));
-    match runtime::read_file(&path, ByteCount(INDEX_SIZE_MAX)).await {
+    match read_dispensable(&path, ByteCount(INDEX_SIZE_MAX)).await {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Vec::new()),
         read => fs::unless_missing(read),
     }

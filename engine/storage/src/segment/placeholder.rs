@@ -20,7 +20,7 @@ use types::{BLOCK_SIZE, ByteCount, Offset};
 use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::disk::{fs, index_name, segment_name};
+use crate::disk::{fs, index_name, read_block, read_prefix, segment_name};
 use crate::format::checksum;
 
 const MAGIC: [u8; 8] = *b"rrlost\n\0";
@@ -71,7 +71,7 @@ impl Marker {
     }
 
     pub(crate) async fn read(file: &File) -> io::Result<Option<Self>> {
-        let prefix = file.read_at(0, size_of::<RawMarker>()).await?;
+        let prefix = read_prefix(file, 0, size_of::<RawMarker>()).await?;
         Ok(Self::parse(&prefix))
     }
 
@@ -82,9 +82,9 @@ impl Marker {
         fs::remove_if_there(&directory.join(index_name(segment))).await?;
         let file = File::open(&directory.join(segment_name(segment)), OpenMode::Create).await?;
         let (size, block_size) = (file.size().await?, ByteCount(BLOCK_SIZE).as_usize());
-        let old = file.read_at(0, block_size).await?;
+        let old = read_block(directory, &file, 0).await?;
         let mut block = AlignedBuffer::zeroed(block_size);
-        for bytes in [&old[..], self.to_raw().as_bytes()] {
+        for bytes in [old.as_deref().unwrap_or_default(), self.to_raw().as_bytes()] {
             block.split_at_mut(bytes.len()).0.copy_from_slice(bytes);
         }
         // Write the marker before extending the file, or a crash could leave zeros of unknown

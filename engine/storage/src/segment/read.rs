@@ -1,24 +1,25 @@
 //! Reads ranges of batches from a log's segments, using the index to find them.
 //!
-//! Data that this run has written or validated is returned as a file range. Any other data is read
-//! with direct I/O, validated batch by batch, and returned from memory. Corrupt data is thus never
-//! served, and a cold reader does not evict other data from the page cache. The same path is used
-//! when too many files are already open for clients.
+//! Whatever comes from the disk is validated batch by batch, and returned from memory. It is read
+//! with direct I/O, so a cold reader does not evict other data from the page cache. A range that
+//! consumers read often is validated in the page cache instead, and returned as a file range for as
+//! long as it stays there. See docs/decisions/0052-checked-reads.md.
 //!
 //! A batch that is too large to hold in memory, or that exceeds the reader's memory limit, is
 //! validated and then returned as a file range.
 
 use record::{BATCH_HEADER_SIZE, Batches};
-use runtime::{Chunk, FileReader};
+use runtime::{Caching, Chunk, Digest, FileReader, Unchecked};
 use types::size::block_floor;
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::continuity::{Continuity, Jump};
 use super::open::{OpenSegment, is_on_disk, length_at, open_at, version};
-use super::scan::{ScanError, Scanner};
+use super::scan::{ScanError, Scanner, is_epoch_refuted, read_to_send};
 use crate::disk::ReadKind;
 use crate::error::ReadError;
-use crate::shared::Shared;
+use crate::mutants::{self, Mutant};
+use crate::shared::{Shared, health};
 use crate::state::{LogCore, LogState, RollBase, SegmentPosition};
 
 /// The maximum amount of unvalidated data that is read at a time.
@@ -47,11 +48,17 @@ pub(crate) struct RangeLimits {
     /// The maximum number of bytes to return in memory. It is `None` for the broker's own reads,
     /// which have no limit.
     pub(crate) memory_max: Option<u64>,
-    /// If not, even validated data is read with direct I/O and validated again.
+    /// If not, even a large batch is returned in memory.
     pub(crate) may_use_files: bool,
 }
 
 impl RangeLimits {
+    /// Only consumers use the page cache. Other readers come once, and a follower's connection must
+    /// not depend on pages that may be evicted.
+    fn caching(self) -> Caching {
+        self.memory_max.map_or(Caching::Never, |_| Caching::IfHot)
+    }
+
     /// Returns the limits for a range that passes through memory.
     fn for_check(self, can_send_file: bool) -> Self {
         // The first range of a read is validated as a full piece and returned as a file range,
@@ -95,7 +102,7 @@ pub(crate) async fn read_range(
 ) -> Result<RangeRead, ReadError> {
     let (kind, length) = {
         let state = core.state.borrow();
-        let is_urgent = limits.memory_max.is_none() || continues_verified(&state, from);
+        let is_urgent = limits.memory_max.is_none() || continues_trusted(shared, core, from);
         let kind = if is_urgent {
             ReadKind::Urgent
         } else {
@@ -128,14 +135,13 @@ pub(crate) async fn read_range(
     }
 }
 
-/// Returns whether a recent read ended at `from` and the following batches are already validated.
-fn continues_verified(state: &LogState, from: Offset) -> bool {
-    state
-        .cursor(from)
-        .is_some_and(|SegmentPosition { segment, position }| {
-            let ranges = state.verified.get(&segment);
-            ranges.is_some_and(|ranges| ranges.end_from(position) > position)
-        })
+/// Returns whether a recent read ended at `from` and the following batches are probably cached.
+fn continues_trusted(shared: &Shared, core: &LogCore, from: Offset) -> bool {
+    let cursor = core.state.borrow().cursor(from);
+    cursor.is_some_and(|SegmentPosition { segment, position }| {
+        let open = shared.files.peek(core.id.incarnation, segment);
+        open.is_some_and(|it| it.file.trusted_end(position) > position)
+    })
 }
 
 async fn read_segment(
@@ -159,58 +165,114 @@ async fn read_segment(
             RangeRead::Nothing
         });
     }
-    let verified = {
-        let state = core.state.borrow();
-        let ranges = state.verified.get(&segment);
-        ranges.map_or(start.1, |ranges| ranges.end_from(start.1))
+    let limits = RangeLimits {
+        may_use_files: limits.may_use_files && shared.files.lend(&open.file),
+        ..limits
     };
-    let reader = (limits.may_use_files.then(|| lend(shared, core, &open))).flatten();
-    let is_verified = verified >= stop.1.min(start.1.saturating_add(limits.size_max));
-    let memory_max = limits.memory_max.unwrap_or(u64::MAX);
-    let bounded = if is_verified && reader.is_some() {
-        limits
-    } else {
-        limits.for_check(reader.is_some())
+    shared.files.expire_trust();
+    let read = match read_cached(&open, start, stop, limits).await? {
+        Some(read) => read,
+        None => Box::pin(read_uncached(shared, core, &open, start, stop, limits)).await?,
     };
-    let Some(end) = choose_end(&open, start, stop, bounded).await? else {
-        return Ok(RangeRead::Nothing);
-    };
-    let length = end.1 - start.1;
-    // This is a single batch that is too large to hold in memory. It was validated in pieces during
-    // the search for its end.
-    let is_large = length > CHECKED_READ_SIZE_MAX && end.1 > verified;
-    if is_large {
-        mark_verified(core, &open, start.1, length);
-    }
-    let by_file = |reader, end| (file_chunk(reader, start.1, end), end);
-    let is_checked = end.1 > verified || reader.is_none();
-    let (chunk, end) = match reader {
-        Some(reader) if is_large || end.1 <= verified => by_file(reader, end),
-        Some(reader) if length > memory_max => {
-            by_file(reader, read_checked(core, &open, start, length).await?.1)
+    if let RangeRead::Batches(chunk, end) | RangeRead::Checked(chunk, end) = &read {
+        if *end <= from {
+            // The index and the batches disagree, which requires damage in several headers.
+            let position = start.1;
+            return Err(ReadError::Corrupt { segment, position });
         }
-        None if length > memory_max => return Ok(RangeRead::NeedsMemory(length)),
-        _ => read_checked(core, &open, start, length).await?,
-    };
-    if end.0 <= from {
-        // The index and the batches disagree, which requires damage in several headers.
-        let position = start.1;
-        return Err(ReadError::Corrupt { segment, position });
+        update_if_current(core, &open, |state| {
+            let position = start.1 + chunk.size().0;
+            state.save_cursor(*end, SegmentPosition { segment, position });
+        });
     }
-    update_if_current(core, &open, |state| {
-        let position = end.1;
-        state.save_cursor(end.0, SegmentPosition { segment, position });
-    });
-    Ok(if is_checked {
-        RangeRead::Checked(chunk, end.0)
-    } else {
-        RangeRead::Batches(chunk, end.0)
-    })
+    Ok(read)
 }
 
-/// Returns a reader for sending the segment to a client, if another file may stay open.
-fn lend(shared: &Shared, core: &LogCore, open: &OpenSegment<'_>) -> Option<FileReader> {
-    let reader = shared.files.lend(&open.file)?;
+/// Returns a file range if the batches were validated in the page cache and are still there.
+async fn read_cached(
+    open: &OpenSegment<'_>,
+    start: (Offset, u64),
+    stop: (Offset, u64),
+    mut limits: RangeLimits,
+) -> Result<Option<RangeRead>, ReadError> {
+    let file = &open.file.file;
+    let trusted = file.trusted_end(start.1);
+    if trusted == start.1 || !limits.may_use_files || limits.caching() == Caching::Never {
+        return Ok(None);
+    }
+    if trusted < stop.1.min(start.1.saturating_add(limits.size_max)) {
+        limits = limits.for_check(true);
+    }
+    let Some((end, _)) = choose_end(open, start, stop, limits).await? else {
+        return Ok(Some(RangeRead::Nothing));
+    };
+    let reader = file.cached_reader(start.1, end.1 - start.1);
+    Ok(reader.map(|reader| RangeRead::Batches(file_chunk(reader, start.1, end), end.0)))
+}
+
+/// Reads and validates batches.
+async fn read_uncached(
+    shared: &Shared,
+    core: &LogCore,
+    open: &OpenSegment<'_>,
+    start: (Offset, u64),
+    stop: (Offset, u64),
+    limits: RangeLimits,
+) -> Result<RangeRead, ReadError> {
+    allow_read_ahead(core, open);
+    let bounded = limits.for_check(limits.may_use_files);
+    let Some((end, digests)) = choose_end(open, start, stop, bounded).await? else {
+        return Ok(RangeRead::Nothing);
+    };
+    if limits.may_use_files && !digests.is_empty() {
+        // This is a single batch that is too large to hold in memory. It was validated in pieces
+        // during the search for its end.
+        let reader = shared.files.trust(&open.file, &digests);
+        return Ok(RangeRead::Checked(file_chunk(reader, start.1, end), end.0));
+    }
+    let length = end.1 - start.1;
+    let fits = limits.memory_max.is_none_or(|max| length <= max);
+    if !fits && !limits.may_use_files {
+        return Ok(RangeRead::NeedsMemory(length));
+    }
+    // Also read the next header, which may contradict a [`Jump`] in the last batch.
+    let with_header = length + ByteCount::from(BATCH_HEADER_SIZE).0;
+    let wanted = ByteCount(with_header.min(open.index.end.1 - start.1)).as_usize();
+    let epoch = open.index.floor(start.0).await?.epoch;
+    let mut caching = limits.caching();
+    let (mut read, end) = loop {
+        let read = read_to_send(&open.file.file, start.1, wanted, caching).await?;
+        if skips_check(core, start.0) && read.bytes.len() == wanted {
+            break (read, end);
+        }
+        match end_of_valid(open, &read, start, length, epoch).await {
+            Ok(end) => break (read, end),
+            // Only the disk can show that the segment is damaged.
+            Err(_) if read.is_cached() => caching = Caching::Never,
+            Err(error) => return Err(error),
+        }
+    };
+    read.bytes.truncate(ByteCount(end.1 - start.1).as_usize());
+    if limits.memory_max.is_some() && !read.is_cached() {
+        health::clear_intact(core, open.index.segment, &(start.1..end.1));
+    }
+    if read.is_cached() || !fits {
+        let digests = [read.digest(crc32c::crc32c)];
+        let reader = shared.files.trust(&open.file, &digests);
+        if !fits {
+            return Ok(RangeRead::Checked(file_chunk(reader, start.1, end), end.0));
+        }
+    }
+    Ok(RangeRead::Checked(Chunk::Memory(read.bytes), end.0))
+}
+
+fn skips_check(core: &LogCore, from: Offset) -> bool {
+    mutants::is_on(Mutant::UploadUnchecked)
+        || (mutants::is_on(Mutant::WrittenDataTrusted) && from >= core.state.borrow().opened.next)
+}
+
+fn allow_read_ahead(core: &LogCore, open: &OpenSegment<'_>) {
+    let reader = open.file.file.reader();
     // Only a truncation lets whole blocks be written again, and it sets the file's length first.
     let state = core.state.borrow();
     if state.closed.contains_key(&open.index.segment) {
@@ -218,7 +280,6 @@ fn lend(shared: &Shared, core: &LogCore, open: &OpenSegment<'_>) -> Option<FileR
     } else if state.written_at.segment == open.index.segment {
         reader.allow_read_ahead(block_floor(state.written_at.position));
     }
-    Some(reader)
 }
 
 fn file_chunk(reader: FileReader, position: u64, (_, end): (Offset, u64)) -> Chunk {
@@ -250,24 +311,15 @@ async fn find_stop(
 /// Returns the position of `from` in this segment, if a recent read ended there.
 fn cursor(core: &LogCore, open: &OpenSegment<'_>, from: Offset) -> Option<u64> {
     let state = core.state.borrow();
-    let is_current = state.revision == open.revision;
-    let at = state.cursor(from).filter(|_| is_current)?;
+    let at = state.cursor(from).filter(|_| open.index.is_current())?;
     (at.segment == open.index.segment).then_some(at.position)
 }
 
-/// Updates the log's state for a segment's file, unless the file has been replaced meanwhile.
+/// Updates the log's state for a segment's file, unless it was replaced or truncated meanwhile.
 fn update_if_current(core: &LogCore, open: &OpenSegment<'_>, update: impl FnOnce(&mut LogState)) {
-    let state = &mut *core.state.borrow_mut();
-    if state.revision == open.revision {
-        update(state);
+    if open.index.is_current() {
+        update(&mut core.state.borrow_mut());
     }
-}
-
-fn mark_verified(core: &LogCore, open: &OpenSegment<'_>, position: u64, length: u64) {
-    let segment = open.index.segment;
-    update_if_current(core, open, |state| {
-        state.mark_verified(SegmentPosition { segment, position }, length);
-    });
 }
 
 /// Returns the position and the new end offset for a truncation to an offset below `written`. The
@@ -342,20 +394,21 @@ async fn find(open: &OpenSegment<'_>, offset: Offset) -> Result<Reached, ReadErr
     }
 }
 
-/// Chooses the end of a range: a batch boundary, within the limits if possible.
+/// Chooses the end of a range: a batch boundary, within the limits if possible. Also returns the
+/// digests of the last batch, if it had to be validated in pieces.
 async fn choose_end(
     open: &OpenSegment<'_>,
     start: (Offset, u64),
     stop: (Offset, u64),
     limits: RangeLimits,
-) -> Result<Option<(Offset, u64)>, ReadError> {
+) -> Result<Option<((Offset, u64), Vec<Digest>)>, ReadError> {
     let position_max = start.1.saturating_add(limits.size_max);
     if stop.1 <= position_max {
-        return Ok(Some(stop));
+        return Ok(Some((stop, Vec::new())));
     }
     let entry = open.index.floor_by_position(position_max).await?;
     if entry.position > start.1 {
-        return Ok(Some((entry.offset, entry.position)));
+        return Ok(Some(((entry.offset, entry.position), Vec::new())));
     }
     // There is no index entry in the range, because the batches are larger than the interval or the
     // limit is small. A read that already has data stops here, since going on would read the disk
@@ -364,7 +417,9 @@ async fn choose_end(
         return Ok(None);
     };
     let scanner = open.walk(start, open.index.floor(start.0).await?.epoch);
-    let mut scanner = scanner.with_piece_size(WALK_PIECE_SIZE);
+    let mut scanner = scanner
+        .with_piece_size(WALK_PIECE_SIZE)
+        .with_digests(limits.caching());
     let mut end = None;
     while scanner.position() < stop.1 {
         let found = match scanner.next().await {
@@ -376,7 +431,7 @@ async fn choose_end(
         };
         let fits = scanner.position() <= position_max;
         if fits || (first_batch == FirstBatch::Whole && end.is_none()) {
-            end = Some((found.next, scanner.position()));
+            end = Some(((found.next, scanner.position()), scanner.take_digests()));
         }
         if !fits {
             break;
@@ -385,24 +440,20 @@ async fn choose_end(
     Ok(end)
 }
 
-/// Reads a range with direct I/O and validates every batch. The result ends before the first
-/// damage.
-async fn read_checked(
-    core: &LogCore,
+/// Validates the batches in the first `length` bytes of a read, none of which may be older than
+/// `epoch`. Returns the boundary before the first damage.
+async fn end_of_valid(
     open: &OpenSegment<'_>,
+    read: &Unchecked,
     start: (Offset, u64),
     length: u64,
-) -> Result<(Chunk, (Offset, u64)), ReadError> {
-    let file = &open.file.file;
-    // Also read the next header, which may contradict a [`Jump`] in the last batch.
-    let with_header = length + ByteCount::from(BATCH_HEADER_SIZE).0;
-    let wanted = ByteCount(with_header.min(open.index.end.1 - start.1));
-    let mut bytes = file.read_at(start.1, wanted.as_usize()).await?.into_bytes();
-    let mut epoch = open.index.floor(start.0).await?.epoch;
+    mut epoch: LeaderEpoch,
+) -> Result<(Offset, u64), ReadError> {
+    let bytes = &read.bytes[..];
     let mut next = start.0;
-    let mut size = 0;
+    let mut position = start.1;
     let range = bytes.get(..ByteCount(length).as_usize());
-    let mut batches = Batches::new(range.unwrap_or(&bytes));
+    let mut batches = Batches::new(range.unwrap_or(bytes));
     while let Some(Ok(batch)) = batches.next() {
         let Ok(checked) = record::check_stored(batch) else {
             break;
@@ -417,22 +468,21 @@ async fn read_checked(
         };
         let jump = Jump::of((next, epoch), (first, end), of_batch);
         let after = bytes.get(batches.position()..).unwrap_or_default();
-        if jump.is_some_and(|jump| jump.is_refuted_by(after)) {
+        if jump.is_some_and(|jump| jump.is_refuted_by(after))
+            || is_epoch_refuted(&open.index, position, end, of_batch).await
+        {
             break;
         }
         (next, epoch) = (end, of_batch);
-        size = batches.position();
+        position = start.1 + ByteCount::from(batches.position()).0;
     }
-    if size == 0 {
+    if position == start.1 {
         return Err(ReadError::Corrupt {
             segment: open.index.segment,
             position: start.1,
         });
     }
-    bytes.truncate(size);
-    let size = ByteCount::from(size).0;
-    mark_verified(core, open, start.1, size);
-    Ok((Chunk::Memory(bytes), (next, start.1 + size)))
+    Ok((next, position))
 }
 
 /// Reads the roll base of an active segment from its first batch. This happens at most once per

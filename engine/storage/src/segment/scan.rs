@@ -1,13 +1,14 @@
 //! Scans the batches of a segment file from a known position.
 
 use std::io;
+use std::pin::Pin;
 
 use bytes::Bytes;
 use record::{
     BATCH_HEADER_SIZE, Batch, BatchHeader, CheckedBatch, Malformed, Producer, StreamingCheck,
     check_stored,
 };
-use runtime::{File, ReadBuffer};
+use runtime::{Caching, Digest, File, ReadBuffer, Unchecked};
 use thiserror::Error;
 use types::limits::FRAME_SIZE_MAX;
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
@@ -15,6 +16,7 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 use super::continuity::{Continuity, Jump};
 use super::placeholder::Marker;
 use crate::damage::Hole;
+use crate::disk::read_prefix;
 use crate::error::ReadError;
 use crate::index::Indexed;
 use crate::transactions::Event;
@@ -30,7 +32,7 @@ const HELD_SIZE_MAX: u64 = 1024 * 1024;
 pub(crate) enum ScanError {
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// There is no valid batch that continues the log at this position.
+    /// There is no valid and readable batch that continues the log at this position.
     #[error("no valid batch at byte {position}")]
     Damaged { position: u64 },
 }
@@ -78,6 +80,43 @@ impl Found {
     }
 }
 
+/// The two other records of a batch's leader epoch, which its checksum does not cover.
+pub(crate) trait KnownEpochs {
+    /// Returns the epoch of the record before `end` in the log's history.
+    fn in_history(&self, end: Offset) -> Option<LeaderEpoch>;
+
+    /// Returns the epoch at a position in the segment's index.
+    fn in_index(&self, position: u64) -> Pin<Box<dyn Future<Output = Option<LeaderEpoch>> + '_>>;
+}
+
+/// Returns whether both records agree on another epoch for a batch. One is not enough, because the
+/// history may lack batches that a repair has restored, and an index may be incomplete.
+pub(super) async fn is_epoch_refuted(
+    known: &dyn KnownEpochs,
+    position: u64,
+    end: Offset,
+    epoch: LeaderEpoch,
+) -> bool {
+    let expected = known.in_history(end);
+    expected.is_some_and(|it| it != epoch) && known.in_index(position).await == expected
+}
+
+/// Reads bytes that will be checked and then sent. They end before the first unreadable block.
+pub(super) async fn read_to_send(
+    file: &File,
+    position: u64,
+    len: usize,
+    caching: Caching,
+) -> io::Result<Unchecked> {
+    match file.read_unchecked(position, len, caching).await {
+        Err(error) if runtime::is_unreadable(&error) => {
+            let prefix = read_prefix(file, position, len).await?;
+            Ok(Unchecked::direct(prefix.into_bytes(), position))
+        }
+        read => read,
+    }
+}
+
 /// Scans batches. Each must be complete, have a correct checksum and a base offset that can follow
 /// the previous batch, and not have a lower epoch than that batch.
 pub(crate) struct Scanner<'a> {
@@ -92,6 +131,10 @@ pub(crate) struct Scanner<'a> {
     continuity: Continuity,
     piece: Option<(u64, ReadBuffer)>,
     piece_size: u64,
+    known_epochs: Option<&'a dyn KnownEpochs>,
+    /// Set if a batch that is validated in pieces will be sent from the file.
+    sending: Option<Caching>,
+    digests: Vec<Digest>,
 }
 
 impl<'a> Scanner<'a> {
@@ -116,6 +159,9 @@ impl<'a> Scanner<'a> {
             continuity: Continuity::Gapless,
             piece: None,
             piece_size: PIECE_SIZE,
+            known_epochs: None,
+            sending: None,
+            digests: Vec::new(),
         }
     }
 
@@ -130,6 +176,23 @@ impl<'a> Scanner<'a> {
     pub(crate) fn with_epoch_max(mut self, latest: LeaderEpoch) -> Self {
         self.epoch_max = Some(latest);
         self
+    }
+
+    /// Treats a batch as damaged if its epoch is known to be another.
+    pub(crate) fn with_known_epochs(mut self, known: &'a dyn KnownEpochs) -> Self {
+        self.known_epochs = Some(known);
+        self
+    }
+
+    /// Keeps the digests of the batches that are too large to hold in memory.
+    pub(super) fn with_digests(mut self, caching: Caching) -> Self {
+        self.sending = Some(caching);
+        self
+    }
+
+    /// Returns the digests of the valid batches since the last call.
+    pub(super) fn take_digests(&mut self) -> Vec<Digest> {
+        std::mem::take(&mut self.digests)
     }
 
     /// Limits the read size to `size` bytes, for short scans.
@@ -167,7 +230,7 @@ impl<'a> Scanner<'a> {
         let damaged = || ScanError::Damaged { position };
         let size = self.batch_size().await?.ok_or_else(damaged)?;
         if size > HELD_SIZE_MAX {
-            let found = self.check_in_pieces(size).await?;
+            let found = Box::pin(self.check_in_pieces(size)).await?;
             return Ok(Some((found, None)));
         }
         if !self.is_buffered(size) {
@@ -197,31 +260,46 @@ impl<'a> Scanner<'a> {
         let header = *BatchHeader::read(self.bytes()).map_err(|_| damaged())?;
         let mut check = StreamingCheck::new(&header);
         let mut checked = 0;
+        let mut digests = Vec::new();
+        let caching = self.sending.unwrap_or(Caching::Never);
         while checked < size {
             let piece_size = ByteCount(HELD_SIZE_MAX.min(size - checked));
             let position = self.position + checked;
-            let piece = self.file.read_at(position, piece_size.as_usize()).await?;
-            if piece.is_empty() {
+            let piece = read_to_send(self.file, position, piece_size.as_usize(), caching).await?;
+            // The checksum does not cover all of the header, which has now been read twice.
+            let has_changed = checked == 0
+                && piece.bytes.get(..BATCH_HEADER_SIZE) != self.bytes().get(..BATCH_HEADER_SIZE);
+            if piece.bytes.len() < piece_size.as_usize() || has_changed {
                 return Err(damaged());
             }
-            check.add(&piece);
-            checked += ByteCount::of(&piece).0;
+            check.add(&piece.bytes);
+            digests.extend(self.sending.map(|_| piece.digest(crc32c::crc32c)));
+            checked += piece_size.0;
             runtime::yield_if_due().await;
         }
         let offset_count = check.finish().map_err(|_| damaged())?;
         let found = self.accept(&header, offset_count).ok_or_else(damaged)?;
         self.check_jump(&found, size).await?;
         self.advance(&found, size);
+        self.digests.append(&mut digests);
         Ok(found)
     }
 
-    /// Reads the whole of the last batch found, regardless of its size.
+    /// Reads and validates the whole of the last batch found, regardless of its size.
     pub(crate) async fn read_again(&self, found: &Found) -> Result<Bytes, ScanError> {
         let mut bytes = Vec::with_capacity(ByteCount(self.position - found.position).as_usize());
         for position in (found.position..self.position).step_by(ByteCount(HELD_SIZE_MAX).as_usize())
         {
             let size = ByteCount(HELD_SIZE_MAX.min(self.position - position));
-            bytes.extend_from_slice(&self.file.read_at(position, size.as_usize()).await?);
+            bytes.extend_from_slice(&read_prefix(self.file, position, size.as_usize()).await?);
+        }
+        let checked = Batch::parse(&bytes)
+            .ok()
+            .and_then(|it| check_stored(it).ok());
+        let identity = checked.map(|it| (it.base_offset(), it.header().leader_epoch()));
+        if identity != Some((found.first, Some(found.epoch))) {
+            let position = found.position;
+            return Err(ScanError::Damaged { position });
         }
         Ok(bytes.into())
     }
@@ -249,10 +327,15 @@ impl<'a> Scanner<'a> {
         epoch >= self.epoch && self.epoch_max.is_none_or(|latest| epoch <= latest)
     }
 
-    /// If the batch of `size` bytes at the current position makes a [`Jump`], checks it against the
-    /// next batch.
+    /// Checks the batch of `size` bytes at the current position against the known epochs, and
+    /// against the next batch if it makes a [`Jump`].
     async fn check_jump(&self, found: &Found, size: u64) -> Result<(), ScanError> {
         let (position, before) = (self.position, (self.next, self.epoch));
+        if let Some(known) = self.known_epochs
+            && is_epoch_refuted(known, position, found.next, found.epoch).await
+        {
+            return Err(ScanError::Damaged { position });
+        }
         let jump = Jump::of(before, (found.first, found.next), found.epoch);
         let Some(jump) = jump.filter(|_| position + size < self.end) else {
             return Ok(());
@@ -260,12 +343,8 @@ impl<'a> Scanner<'a> {
         let held = self.bytes().get(ByteCount(size).as_usize()..);
         let is_damaged = match held.filter(|held| held.len() >= BATCH_HEADER_SIZE) {
             Some(after) => jump.is_refuted_by(after),
-            None => jump.is_refuted_by(
-                &self
-                    .file
-                    .read_at(position + size, BATCH_HEADER_SIZE)
-                    .await?,
-            ),
+            None => jump
+                .is_refuted_by(&read_prefix(self.file, position + size, BATCH_HEADER_SIZE).await?),
         };
         if is_damaged {
             return Err(ScanError::Damaged { position });
@@ -332,6 +411,7 @@ impl<'a> Scanner<'a> {
         let ahead = Scanner::new(self.file, end.1, known.1, end.0, epoch);
         let mut ahead = ahead.with_continuity(self.continuity);
         ahead.epoch_max = self.epoch_max;
+        ahead.known_epochs = self.known_epochs;
         let mut valid = None;
         loop {
             match ahead.next().await {
@@ -408,10 +488,7 @@ impl<'a> Scanner<'a> {
 
     async fn read(&mut self, size: u64) -> Result<(), ScanError> {
         let size = size.min(self.end - self.position);
-        let piece = self
-            .file
-            .read_at(self.position, ByteCount(size).as_usize())
-            .await?;
+        let piece = read_prefix(self.file, self.position, ByteCount(size).as_usize()).await?;
         self.piece = Some((self.position, piece));
         Ok(())
     }

@@ -13,11 +13,11 @@ use types::{BLOCK_SIZE, ByteCount, Offset};
 
 use super::flush;
 use super::missing::open_written;
-use crate::disk::SegmentFile;
-use crate::error::Offline;
+use crate::disk::{SegmentFile, read_block};
+use crate::error::{Offline, ReadError};
 use crate::mutants::{self, Mutant};
 use crate::scheduling::Pass;
-use crate::shared::Shared;
+use crate::shared::{Shared, health};
 use crate::state::{LogCore, SegmentPosition, TailBatch};
 
 /// The maximum size of one write, in bytes.
@@ -198,7 +198,7 @@ pub(super) async fn prepare(
     let file = open_segment(shared, core).await?;
     let allocated = allocate(shared, core, &file, position + size).await;
     allocated.map_err(|error| stop(shared, core, "segment allocation", error))?;
-    let partial = take_partial(core, &file, position)
+    let partial = take_partial(shared, core, &file, at)
         .await
         .map_err(|error| shared.fail("reading a segment's last block", &error))?;
     Ok((file, partial))
@@ -218,7 +218,6 @@ async fn write_run(shared: &Rc<Shared>, core: &Rc<LogCore>, run: Run) -> Result<
         state.written_at.position = end;
         state.partial = Some(rest);
         state.unsynced.insert(segment);
-        state.mark_verified(run.at, run.size);
         state.release_written(run.next)
     };
     shared.release_tail(released);
@@ -260,8 +259,15 @@ pub(super) async fn write_blocks(
     Ok(last_block)
 }
 
-/// Returns the bytes that precede `position` in its block.
-async fn take_partial(core: &LogCore, file: &SegmentFile, position: u64) -> io::Result<Vec<u8>> {
+/// Returns the bytes that precede a position in its block. Unreadable ones become zeros, so that
+/// the log can go on while they are repaired.
+async fn take_partial(
+    shared: &Shared,
+    core: &LogCore,
+    file: &SegmentFile,
+    at: SegmentPosition,
+) -> io::Result<Vec<u8>> {
+    let SegmentPosition { segment, position } = at;
     let floor = block_floor(position);
     let size = ByteCount(position - floor).as_usize();
     if size == 0 {
@@ -272,10 +278,12 @@ async fn take_partial(core: &LogCore, file: &SegmentFile, position: u64) -> io::
         assert_eq!(known.len(), size);
         return Ok(known);
     }
-    let block = file
-        .file
-        .read_at(floor, ByteCount(BLOCK_SIZE).as_usize())
-        .await?;
+    let directory = shared.layout.log(&core.id);
+    let Some(block) = Box::pin(read_block(&directory, &file.file, floor)).await? else {
+        let position = floor;
+        health::record_read_error(shared, core, &ReadError::Corrupt { segment, position });
+        return Ok(vec![0; size]);
+    };
     let partial = block.get(..size).ok_or(io::ErrorKind::UnexpectedEof)?;
     Ok(partial.to_vec())
 }
@@ -317,13 +325,12 @@ pub(crate) fn complete_direct_write(shared: &Shared, core: &LogCore) {
         assert!(state.offsets.written() <= direct.first);
         let ends = direct.batches.first().zip(direct.batches.last());
         let (batch, last) = ends.expect("a run has a batch");
-        let size = direct.batches.iter().map(TailBatch::size).sum();
+        let size: u64 = direct.batches.iter().map(TailBatch::size).sum();
         let next = last.next;
         let at = state.written_at;
         assert_eq!(at, batch.at());
         state.written_at.position += size;
         state.partial = Some(direct.partial);
-        state.mark_verified(at, size);
         shared.tails.keep_recent(state.content(), direct.batches);
         state.release_written(next)
     };

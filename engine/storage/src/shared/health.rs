@@ -6,12 +6,12 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::ops::RangeBounds;
+use std::ops::{Range, RangeBounds};
 
 use types::Offset;
 
 use super::parts::Shared;
-use crate::damage::{Fault, FaultKind, FaultLifetime, LogFault, Missing};
+use crate::damage::{Damage, Fault, FaultKind, FaultLifetime, LogFault, Missing};
 use crate::disk::segment_name;
 use crate::error::{Offline, ReadError};
 use crate::state::LogCore;
@@ -48,10 +48,7 @@ pub(crate) fn record_read_error(shared: &Shared, core: &LogCore, error: &ReadErr
         ReadError::Corrupt { segment, .. } if core.state.borrow().missing.contains_key(segment) => {
         }
         ReadError::Corrupt { segment, position } => {
-            let file = directory.join(segment_name(*segment));
-            let text = format!("{} is damaged at byte {position}", file.display());
-            let lifetime = FaultLifetime::WithSegment(*segment);
-            set(shared, core, FaultKind::Damaged, text, lifetime);
+            record_damage(shared, core, *segment, *position)
         }
         ReadError::Io(error) => {
             let text = match error.get_ref() {
@@ -65,6 +62,52 @@ pub(crate) fn record_read_error(shared: &Shared, core: &LogCore, error: &ReadErr
     }
 }
 
+fn record_damage(shared: &Shared, core: &LogCore, segment: Offset, position: u64) {
+    clear_read_fault(core);
+    let mut all = core.damage.borrow_mut();
+    let known = all.iter().find(|it| it.segment == segment);
+    match known {
+        Some(known) if known.position == position => return,
+        Some(_) => {}
+        None => shared.count(|counters| counters.damaged_segments += 1),
+    }
+    // Without direct I/O, the read that found the damage has put it into the page cache.
+    if let Some(open) = shared.files.peek(core.id.incarnation, segment) {
+        open.file.withdraw_trust();
+    }
+    let file = shared.layout.log(&core.id).join(segment_name(segment));
+    let report = LogFault {
+        kind: FaultKind::Damaged,
+        text: format!("{} is damaged at byte {position}", file.display()).into(),
+    };
+    all.retain(|it| it.segment != segment);
+    all.push(Damage {
+        segment,
+        position,
+        report,
+    });
+    shared.notify_fault();
+}
+
+/// Clears the damage in a range that the disk has returned intact after all. This is only for a log
+/// that no repair will clear, and whose state does not depend on the damage.
+pub(crate) fn clear_intact(core: &LogCore, segment: Offset, positions: &Range<u64>) {
+    let state = core.state.borrow();
+    let is_sole = state.offsets.replicated_watermark().is_none();
+    if is_sole && !state.has_doubts() {
+        let mut all = core.damage.borrow_mut();
+        all.retain(|it| it.segment != segment || !positions.contains(&it.position));
+    }
+}
+
+/// Lists the damage in the segments that the log still has, newest first.
+fn current_damage(core: &LogCore) -> Vec<Damage> {
+    let first = core.state.borrow().offsets.first_segment();
+    let mut all = core.damage.borrow_mut();
+    all.retain(|it| it.segment >= first);
+    all.iter().rev().cloned().collect()
+}
+
 /// Clears a read fault after a successful read.
 pub(crate) fn clear_read_fault(core: &LogCore) {
     let fault = &mut *core.fault.borrow_mut();
@@ -73,6 +116,7 @@ pub(crate) fn clear_read_fault(core: &LogCore) {
 
 /// Clears all but permanent faults after a reset, which leaves no file that could be damaged.
 pub(crate) fn clear_after_reset(core: &LogCore) {
+    core.damage.borrow_mut().clear();
     let fault = &mut *core.fault.borrow_mut();
     fault.take_if(|fault| fault.lifetime != FaultLifetime::Permanent);
 }
@@ -104,45 +148,35 @@ pub(crate) fn count_missing(shared: &Shared, core: &LogCore, first: Offset, next
 pub(crate) fn current_fault(core: &LogCore) -> Option<LogFault> {
     let state = core.state.borrow();
     let fault = core.fault.borrow().clone();
-    let fault = fault.filter(|fault| match fault.lifetime {
-        FaultLifetime::WithSegment(segment) => segment >= state.offsets.first_segment(),
-        FaultLifetime::Permanent | FaultLifetime::UntilRead => true,
-    });
     let missing = state.missing_from(state.offsets.start()).next();
     match (fault, missing) {
         (Some(fault), Some(_)) if fault.lifetime == FaultLifetime::Permanent => Some(fault.report),
         (_, Some((_, missing))) => Some(missing.report.clone()),
-        (fault, None) => fault.map(|fault| fault.report),
+        (Some(fault), None) => Some(fault.report),
+        (None, None) => current_damage(core).into_iter().next().map(|it| it.report),
     }
 }
 
-/// Lists the segments that are known to need repair: first the one with the most recently detected
-/// damage, then missing segments, then segments with holes.
+/// Lists the segments that are known to need repair: first those with damage, starting with the
+/// latest, then missing segments, then segments with holes.
 pub(crate) fn damaged_segments(core: &LogCore) -> Vec<Offset> {
     let state = core.state.borrow();
-    let last = match core.fault.borrow().as_ref().map(|fault| fault.lifetime) {
-        Some(FaultLifetime::WithSegment(segment)) if segment >= state.offsets.first_segment() => {
-            Some(segment)
-        }
-        _ => None,
-    };
+    let damaged = current_damage(core).into_iter().map(|it| it.segment);
     let missing = state
         .missing_from(state.offsets.start())
         .map(|(base, _)| base);
     let holes = state.open_holes().map(|hole| hole.segment);
     let mut seen = BTreeSet::new();
-    let all = last.into_iter().chain(missing).chain(holes);
+    let all = damaged.chain(missing).chain(holes);
     all.filter(|&segment| seen.insert(segment)).collect()
 }
 
 /// Clears the fault of segments that were repaired or truncated. The next read detects any
 /// remaining damage.
 pub(crate) fn clear_rewritten(shared: &Shared, core: &LogCore, segments: impl RangeBounds<Offset>) {
-    let is_gone = |fault: &mut Fault| match fault.lifetime {
-        FaultLifetime::WithSegment(segment) => segments.contains(&segment),
-        FaultLifetime::Permanent | FaultLifetime::UntilRead => false,
-    };
-    core.fault.borrow_mut().take_if(is_gone);
+    core.damage
+        .borrow_mut()
+        .retain(|it| !segments.contains(&it.segment));
     report_holes(shared, core);
 }
 

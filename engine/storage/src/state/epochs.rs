@@ -78,8 +78,8 @@ impl Epochs {
     /// Returns the epoch of the last record in a log that ends at `end`, or `None` if no record is
     /// known.
     pub(crate) fn of_last_record(&self, end: Offset) -> Option<LeaderEpoch> {
-        let with_record = self.starts.iter().rfind(|&&(_, start)| start < end);
-        with_record.map(|&(epoch, _)| epoch)
+        let after = self.starts.partition_point(|&(_, start)| start < end);
+        self.starts.get(after.checked_sub(1)?).map(|it| it.0)
     }
 
     /// Returns the largest epoch at or below `epoch`, with its end offset.

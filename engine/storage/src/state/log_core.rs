@@ -11,11 +11,10 @@ use types::{LeaderEpoch, Monotonic, Offset, TimestampMs};
 
 use super::epochs::Epochs;
 use super::offsets::{Observer, Offsets, Positions, Progress};
-use super::ranges::Ranges;
 use super::snapshot::Snapshot;
 use super::tail::{Content, SegmentPosition, Tail, TailBatch, TailSize};
 use crate::config::{Durability, LogConfig};
-use crate::damage::{Fault, Hole, Holes, Missing};
+use crate::damage::{Damage, Fault, Hole, Holes, Missing};
 use crate::error::{AppendError, Offline};
 use crate::format::{Entry, LogEnd};
 use crate::index::IndexTail;
@@ -47,6 +46,8 @@ pub(crate) struct LogCore {
     pub(crate) segments_lock: Semaphore,
     pub(crate) state: RefCell<LogState>,
     pub(crate) fault: RefCell<Option<Fault>>,
+    /// The latest finding in each damaged segment, oldest first.
+    pub(crate) damage: RefCell<Vec<Damage>>,
 }
 
 /// The active segment, and the position of the next append in it.
@@ -280,8 +281,6 @@ pub(crate) struct LogState {
     pub(crate) transactional_end: Offset,
     /// Index entries not yet in their files, by segment.
     pub(crate) indexes: BTreeMap<Offset, IndexTail>,
-    /// The ranges of each segment that this run has validated or written.
-    pub(crate) verified: BTreeMap<Offset, Ranges>,
     pub(crate) cursors: VecDeque<Cursor>,
     pub(crate) snapshots: Snapshots,
 
@@ -311,6 +310,7 @@ impl LogCore {
             segments_lock: Semaphore::new(EXCLUSIVE_PERMITS),
             state: RefCell::new(state),
             fault: RefCell::new(None),
+            damage: RefCell::default(),
         }
     }
 
@@ -441,7 +441,6 @@ impl LogState {
             summaries: Summaries::default(),
             transactional_end: Offset::ZERO,
             indexes: BTreeMap::from([(end.segment, IndexTail::default())]),
-            verified: BTreeMap::new(),
             cursors: VecDeque::new(),
             snapshots: Snapshots::none(end.segment),
             appends: Appends::Open,
@@ -671,12 +670,6 @@ impl LogState {
         let written = if is_all { self.offsets.end() } else { next };
         self.offsets.advance_written(written);
         released
-    }
-
-    /// Marks `length` bytes from `at` on as valid.
-    pub(crate) fn mark_verified(&mut self, at: SegmentPosition, length: u64) {
-        let ranges = self.verified.entry(at.segment).or_default();
-        ranges.add(at.position, at.position + length);
     }
 
     /// Returns the position of `offset`, if a recent read ended there.

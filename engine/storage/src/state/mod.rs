@@ -3,7 +3,6 @@
 mod epochs;
 mod log_core;
 mod offsets;
-mod ranges;
 mod snapshot;
 mod tail;
 
@@ -15,7 +14,6 @@ pub(crate) use log_core::{
 };
 pub(crate) use offsets::Offsets;
 pub use offsets::{Observer, Positions, Progress, Watermark};
-pub(crate) use ranges::Ranges;
 pub(crate) use snapshot::Snapshot;
 pub(crate) use tail::{
     Content, Recent, SegmentPosition, TailBatch, TailSize, copy_to_heap, take_front,

@@ -5,6 +5,8 @@ mod aborted;
 #[cfg(test)]
 mod append_and_read;
 #[cfg(test)]
+mod bad_disk;
+#[cfg(test)]
 mod budget;
 #[cfg(test)]
 mod compaction;

@@ -8,7 +8,7 @@ use types::quorum::{Entry, EntryId, EntryKind, HardState, LogContent};
 use types::{ByteCount, NodeId, VoterId};
 
 /// The path of the log file within a data directory.
-const FILE: &str = "metadata/log-00000000000000000000";
+pub(crate) const FILE: &str = "metadata/log-00000000000000000000";
 
 pub(crate) fn founder() -> VoterId {
     VoterId::new(NodeId(1), [7; 16])

@@ -163,6 +163,10 @@ impl BrokerHealth {
                 let reason = format!("the disk of {path} is much slower than those of other nodes");
                 Some(Cause::SlowDisk.of(node, reason))
             }
+            (DiskCondition::ReadsHung, path) => {
+                let reason = format!("the disk of {path} does not complete reads");
+                Some(Cause::HungDisk.of(node, reason))
+            }
             (DiskCondition::Hung, path) => {
                 let reason = format!("the disk of {path} does not complete writes");
                 Some(Cause::HungDisk.of(node, reason))

@@ -36,6 +36,9 @@ const SNAPSHOT_SIZE: ByteCount = ByteCount::mib(16);
 /// The number of further entries after which a failed snapshot is retried.
 const RETRY_ENTRIES: u64 = 100;
 
+/// The interval at which the log is read back. Otherwise only the next start would find damage.
+const LOG_CHECK_INTERVAL: Duration = Duration::from_mins(1);
+
 /// The interval between retries on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -135,6 +138,8 @@ pub(crate) struct QuorumDriver<S> {
     unsynced: Cell<Option<WriteId>>,
     /// Whether a sync or a snapshot is pending.
     has_work: Watch<bool>,
+    /// Whether a snapshot is pending because the log on disk is damaged.
+    is_damaged: Watch<bool>,
     /// A snapshot from the leader that has not been written yet.
     installing: RefCell<Option<LogContent>>,
     proposal: RefCell<Option<Proposal>>,
@@ -186,6 +191,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
             outbox,
             unsynced: Cell::new(None),
             has_work: Watch::new(false),
+            is_damaged: Watch::new(false),
             installing: RefCell::default(),
             proposal: RefCell::default(),
             leader: Cell::new(None),
@@ -216,6 +222,28 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
         tasks.spawn(Queue::Latency, async move { driver.receive(&inbox).await });
         let driver = Rc::clone(self);
         tasks.spawn(Queue::Latency, async move { driver.run_ticks().await });
+        let driver = Rc::clone(self);
+        tasks.spawn(Queue::Background, async move {
+            while !driver.has_left() {
+                runtime::sleep(LOG_CHECK_INTERVAL).await;
+                driver.check_log().await;
+            }
+        });
+    }
+
+    /// Like [`Self::check_log`], for a shutdown, which must not wait for a hung disk.
+    pub(crate) async fn check_log_briefly(&self) {
+        let _timed_out = runtime::timeout(SYNC_TIME_MAX, Box::pin(self.check_log())).await;
+    }
+
+    /// Reads the log back, and replaces it with the state in memory if it is damaged.
+    async fn check_log(&self) {
+        if self.applied.get() > 0 && !self.has_left() && !self.log.is_intact().await {
+            tracing::error!("the metadata log is damaged on disk, and is written again");
+            self.is_damaged.set(true);
+            self.has_work.set(true);
+            self.is_damaged.wait_until(|&is_damaged| !is_damaged).await;
+        }
     }
 
     /// Waits until the state contains everything that was committed before this node started.
@@ -545,14 +573,14 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
         Ok(())
     }
 
-    /// Replaces the log with a snapshot if it has grown too large or another member needs one. If
-    /// that fails, the log stays intact and in use.
+    /// Replaces the log with a snapshot if it is too large or damaged, or another member needs one.
+    /// If that fails, the log stays in use.
     async fn snapshot_if_due(&self) {
         let applied = self.applied.get();
         let has_grown =
             applied - self.snapshot.get() >= SNAPSHOT_ENTRIES || self.log.size() >= SNAPSHOT_SIZE;
         let is_due = has_grown && applied >= self.snapshot_from.get();
-        let is_wanted = self.member.borrow().is_snapshot_wanted();
+        let is_wanted = self.member.borrow().is_snapshot_wanted() || self.is_damaged.get();
         if self.has_left() || self.installing.borrow().is_some() || !(is_due || is_wanted) {
             return;
         }
@@ -565,6 +593,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
                 self.snapshot_from.set(applied + RETRY_ENTRIES);
             }
         }
+        self.is_damaged.set(false);
     }
 
     async fn receive(&self, inbox: &MessageQueue) {

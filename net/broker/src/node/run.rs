@@ -171,6 +171,9 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     }
     drop(accepting);
     drop(acceptor);
+    if let Some(driver) = node.services.local_controller.driver.get() {
+        driver.quorum().check_log_briefly().await;
+    }
     let is_clean = stop_shards(node).await;
     data.close_clean(&is_clean).await?;
     drop(signals);

@@ -9,11 +9,11 @@ use controller::request::Resignation;
 use replica::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample};
 use runtime::{Queue, TaskGroup, race};
 use storage::ShardStore;
-use types::{ByteCount, Offset, TopicPartition};
+use types::{ByteCount, NodeId, Offset, TopicPartition};
 
 use super::replicas::Replicas;
 use crate::mutants::{Mutant, is_on};
-use crate::shard::Shard;
+use crate::shard::{Cause, Shard};
 
 /// The bounds on the interval between checks of the node's contact with the controller.
 const CONTACT_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -55,13 +55,21 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, replicas: Rc<Replicas>, store: 
         };
         let is_behind = monitor.observe(sample, runtime::now(), peers)
             && !(is_on(Mutant::SlowLeaderStays) && monitor.condition() == DiskCondition::Slow);
+        if !is_on(Mutant::HungReadsIgnored) {
+            monitor.observe_reads(runtime::pending_read_age(&path), runtime::now());
+        }
         health.set_disk(own, monitor.condition());
         health.set_outlier(own, monitor.is_outlier());
         // Space is often freed immediately, so the disk must be full in two consecutive checks.
         let stays_full = std::mem::replace(&mut was_full, metrics.is_full) && metrics.is_full;
-        if (is_behind || stays_full) && resigning.is_empty() {
+        let cannot_read = health.disk(directory) == DiskCondition::ReadsHung;
+        if (is_behind || stays_full || cannot_read) && resigning.is_empty() {
             let mut elected = replicas.elected(&store);
-            elected.retain(|&id| is_behind || has_follower_with_space(&shard, id));
+            elected.retain(|&id| {
+                is_behind
+                    || (stays_full && has_follower_with_space(&shard, id))
+                    || (cannot_read && has_follower_that_reads(&shard, id))
+            });
             if !elected.is_empty() {
                 // The samples must go on while the controller is slow to respond.
                 resigning.spawn(Queue::Latency, hand_over(Rc::clone(&replicas), elected));
@@ -82,6 +90,17 @@ fn has_follower_with_space(shard: &Shard, id: TopicPartition) -> bool {
         .into_iter()
         .flat_map(image::Partition::isr);
     isr.any(|node| node != shard.node() && !full.contains(&node))
+}
+
+/// Returns whether an in-sync follower has no hung disk. Otherwise the leadership would rotate,
+/// which would stop the producers too.
+fn has_follower_that_reads(shard: &Shard, id: TopicPartition) -> bool {
+    let mut hung = shard.health().faults();
+    hung.retain(|it| it.cause == Cause::HungDisk.name());
+    let can_read =
+        |node: NodeId| node != shard.node() && hung.iter().all(|it| it.node_id != node.0);
+    let image = shard.image();
+    image.partition(id).is_some_and(|it| it.isr().any(can_read))
 }
 
 /// Resigns the leadership of partitions. Callers repeat this for as long as the cause persists.

@@ -89,6 +89,7 @@ struct StoreHealth {
     progress: AtomicU64,
     written: AtomicU64,
     is_slow: AtomicBool,
+    has_hung_reads: AtomicBool,
     is_hung: AtomicBool,
     is_outlier: AtomicBool,
     is_full: AtomicBool,
@@ -183,6 +184,7 @@ impl NodeHealth {
     pub(crate) fn set_disk(&self, store: (ShardId, usize), condition: DiskCondition) {
         let store = &self.shards[store.0.index()].stores[store.1];
         (store.is_slow).store(condition == DiskCondition::Slow, Relaxed);
+        (store.has_hung_reads).store(condition == DiskCondition::ReadsHung, Relaxed);
         (store.is_hung).store(condition == DiskCondition::Hung, Relaxed);
     }
 
@@ -225,6 +227,11 @@ impl NodeHealth {
     pub(crate) fn disk(&self, directory: usize) -> DiskCondition {
         if self.stores(directory).any(|it| it.is_hung.load(Relaxed)) {
             DiskCondition::Hung
+        } else if self
+            .stores(directory)
+            .any(|it| it.has_hung_reads.load(Relaxed))
+        {
+            DiskCondition::ReadsHung
         } else if self.stores(directory).any(|it| it.is_slow.load(Relaxed)) {
             DiskCondition::Slow
         } else {

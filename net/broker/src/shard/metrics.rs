@@ -39,6 +39,9 @@ families! {
     /// Size from which a partition's pending batches bypass the journal. It is lower while that
     /// stores more on a saturated disk.
     DIRECT_WRITE_THRESHOLD = "riverrun_direct_write_threshold_bytes", Gauge, ["shard", "directory"], "";
+    /// Segments that were found to be corrupt or partly unreadable.
+    SEGMENTS_DAMAGED = "riverrun_segments_damaged_total", Counter, ["shard", "directory"],
+        "increases: check the disk";
     /// Corrupt segments that were repaired with records from other replicas.
     SEGMENTS_REPAIRED = "riverrun_segments_repaired_total", Counter, ["shard", "directory"],
         "increases: check the disk";
@@ -150,6 +153,7 @@ const STORE_FAMILIES: &[StoreFamily<u64>] = &[
     (&JOURNAL_STALLS, |it| it.journal_stalls),
     (&SEGMENT_BYTES, |it| it.segment_written_bytes),
     (&DIRECT_WRITE_THRESHOLD, |it| it.direct_size_min),
+    (&SEGMENTS_DAMAGED, |it| it.damaged_segments),
     (&SEGMENTS_REPAIRED, |it| it.repaired_segments),
     (&SEGMENTS_MISSING, |it| it.missing_segments),
     (&CHECKPOINTS, |it| it.checkpoints),

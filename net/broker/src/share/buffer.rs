@@ -74,9 +74,8 @@ impl Buffer {
                 break;
             }
         }
-        if !(is_intact && (has_gaps || buffer.check_end(end))) {
-            // The log's own next read then finds the damage, and starts a repair.
-            log.forget_verified();
+        if is_intact && !has_gaps {
+            buffer.check_end(end);
         }
         if from < buffer.offsets.end && !(is_intact && has_gaps) {
             // The batches before any damage are served, and the read that follows them fails.

@@ -141,3 +141,20 @@ fn a_pause_of_the_process_is_not_a_hang() {
     assert!(!disk.observe(60_999));
     assert_eq!(disk.monitor.condition(), DiskCondition::Healthy);
 }
+
+#[test]
+fn a_read_that_waits_for_five_seconds_is_hung_but_a_pause_of_the_process_is_not() {
+    let mut monitor = DiskMonitor::new(Monotonic::ZERO);
+    let mut observe = |pending_ms: u64, now_ms: u64| {
+        let now = Monotonic::from_start(Duration::from_millis(now_ms));
+        monitor.observe_reads(Duration::from_millis(pending_ms), now);
+        monitor.condition()
+    };
+    for ms in (250..5_000).step_by(250) {
+        assert_eq!(observe(ms, ms), DiskCondition::Healthy);
+    }
+    assert_eq!(observe(5_000, 5_000), DiskCondition::ReadsHung);
+    assert_eq!(observe(0, 5_250), DiskCondition::ReadsHung);
+    assert_eq!(observe(0, 8_000), DiskCondition::Healthy);
+    assert_eq!(observe(60_000, 68_000), DiskCondition::Healthy);
+}

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::PoisonError;
+use std::time::Duration;
 
 use types::ByteCount;
 
@@ -122,6 +123,11 @@ pub(crate) async fn rename(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Does nothing, because simulated operations share no threads.
 pub(crate) fn isolate_directory(_: &Path) {}
+
+pub(crate) fn pending_read_age(directory: &Path) -> Duration {
+    let oldest = disk().reads.oldest(|(path, _)| path.starts_with(directory));
+    oldest.map_or(Duration::ZERO, |it| crate::now().since(it.1))
+}
 
 pub(crate) fn offload_disk_operations() {}
 

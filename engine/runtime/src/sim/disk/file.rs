@@ -14,6 +14,7 @@ use super::Disk;
 use super::content::SECTOR;
 use super::inode::Handle;
 use super::volume::Failure;
+use crate::checked::Trusted;
 use crate::contract::{OpenMode, Synced};
 use crate::descriptors;
 use crate::gather::WriteBuffer;
@@ -255,6 +256,14 @@ impl File {
         Ok(ReadBuffer(bytes))
     }
 
+    pub(crate) async fn read_cold(&self, position: u64, len: usize) -> io::Result<Bytes> {
+        Ok(self.read_at(position, len).await?.0)
+    }
+
+    pub(crate) fn trusted(&self) -> &Trusted {
+        &self.handle.trusted
+    }
+
     pub(crate) async fn sync_data(&self) -> io::Result<()> {
         let mut submitted = self.submit(Operation::Sync)?;
         submitted.throttle(0);
@@ -369,6 +378,32 @@ pub(crate) struct FileReader {
 }
 
 impl FileReader {
+    /// The page cache has a whole file or none of it. It loses the file when that matters most: as
+    /// soon as the disk would return anything else.
+    pub(crate) fn is_cached(&self, _position: u64, _length: u64) -> bool {
+        let state = self.handle.inode.lock();
+        state.content.stamp() == self.handle.cached_at.load(Ordering::Relaxed)
+            && state.content.defects.first().is_none()
+    }
+
+    #[expect(
+        clippy::unused_async,
+        reason = "matches the signature of the uring backend"
+    )]
+    pub(crate) async fn cache_if_hot(&self, position: u64, length: u64) -> io::Result<bool> {
+        let handle = &self.handle;
+        if !self.is_cached(position, length) && handle.misses.fetch_add(1, Ordering::Relaxed) > 1 {
+            handle.trusted.withdraw(0..u64::MAX);
+            let stamp = handle.inode.lock().content.stamp();
+            handle.cached_at.store(stamp, Ordering::Relaxed);
+        }
+        Ok(self.is_cached(position, length))
+    }
+
+    pub(crate) fn trusted(&self) -> &Trusted {
+        &self.handle.trusted
+    }
+
     pub(crate) fn allow_read_ahead(&self, end: u64) {
         self.handle.read_ahead_end.fetch_max(end, Ordering::Relaxed);
     }
@@ -386,7 +421,10 @@ async fn read(
     len: usize,
 ) -> io::Result<Bytes> {
     let handle = Arc::clone(handle);
+    let reads = &submitted.disk.reads;
+    let pending = reads.begin((handle.path.clone(), crate::now()));
     let work = move |_: &World, _: &Disk, failure: Option<Failure>| {
+        drop(pending);
         let state = handle.inode.lock();
         let bytes = state.content.read(position, len);
         let range = position..position + ByteCount::of(&bytes).0;

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use types::ByteCount;
 
 use super::content::{Content, PAGE_SIZE};
+use crate::checked::Trusted;
 use crate::contract::DiskSpace;
 
 /// Accounts for a host's disk space, in blocks of [`PAGE_SIZE`], and for its open files.
@@ -151,6 +152,9 @@ impl Inode {
             inode: self.clone(),
             path,
             read_ahead_end: AtomicU64::new(0),
+            misses: AtomicU64::new(0),
+            cached_at: AtomicU64::new(u64::MAX),
+            trusted: Trusted::default(),
         })
     }
 
@@ -184,6 +188,11 @@ pub(crate) struct Handle {
     pub(crate) path: PathBuf,
     /// A write below this position panics.
     pub(crate) read_ahead_end: AtomicU64,
+    /// The number of reads that did not find the file in the page cache.
+    pub(crate) misses: AtomicU64,
+    /// The stamp of the content that was last read into the page cache.
+    pub(crate) cached_at: AtomicU64,
+    pub(crate) trusted: Trusted,
 }
 
 impl Drop for Handle {

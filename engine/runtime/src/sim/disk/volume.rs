@@ -12,6 +12,7 @@ use types::Monotonic;
 use super::content::Survival;
 use super::inode::{Inode, Space};
 use super::namespace::{Namespace, NodeId};
+use crate::pending::Pending;
 use crate::sim::faults::{DiskError, DiskPlan, Operation, SpaceLimit};
 use crate::sim::rng::Rng;
 
@@ -43,6 +44,8 @@ pub(crate) struct Disk {
     hung: RefCell<BTreeMap<PathBuf, Option<Operation>>>,
     /// The operations that wait for a hung directory, in the order in which they were due.
     held: RefCell<Vec<Held>>,
+    /// The path and the start of each read.
+    pub(crate) reads: Pending<(PathBuf, Monotonic)>,
 }
 
 impl Disk {
@@ -58,6 +61,7 @@ impl Disk {
             free_at: Cell::new(Monotonic::ZERO),
             hung: RefCell::default(),
             held: RefCell::default(),
+            reads: Pending::new(),
         }
     }
 

@@ -16,7 +16,6 @@ use super::registry::Backlog;
 use super::socket::Socket;
 use crate::chunk::{Chunk, SendQueue};
 use crate::contract::Transferred;
-use crate::file::FileReaderBackend;
 use crate::sim::clock::sleep_until;
 use crate::sim::context::Context;
 use crate::sim::executor::{Event, HostId};
@@ -230,12 +229,6 @@ impl WriteHalf {
                     length,
                 } => {
                     let (position, wanted) = (*position, (*length).min(FILE_STEP_MAX));
-                    let reader = match &reader.0 {
-                        FileReaderBackend::Sim(reader) => reader.clone(),
-                        FileReaderBackend::Uring(_) => {
-                            unreachable!("the file belongs to another backend")
-                        }
-                    };
                     let wanted = usize::try_from(wanted).expect("FILE_STEP_MAX fits in usize");
                     let bytes = reader.read_at(position, wanted).await?;
                     if bytes.is_empty() {

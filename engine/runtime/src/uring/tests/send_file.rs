@@ -6,12 +6,13 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
+use super::super::cold_limits::{COLD_READ_SIZE, LARGE_READ_SIZE};
 use super::super::file_threads::LongJob;
 use super::super::{context, read_ahead, residency, send_file, sys, tcp};
 use super::support::{Pair, any_port, on_shard, pair, pattern};
 use crate::chunk::SendQueue;
 use crate::file::FileReaderBackend;
-use crate::{AlignedBuffer, Chunk, File, FileReader, FrameReader, Listener, OpenMode};
+use crate::{AlignedBuffer, Caching, Chunk, File, FileReader, FrameReader, Listener, OpenMode};
 use bytes::Bytes;
 
 const FILE_SIZE: usize = 12 * 1024 * 1024;
@@ -69,6 +70,14 @@ fn assume_quiet(is_quiet: bool) {
 
 async fn warm(reader: &FileReader, position: u64, len: usize) {
     drop(reader.read_at(position, len).await.unwrap());
+}
+
+/// Reads a range and trusts it, as a log does for a consumer.
+async fn check(file: &File, position: u64, length: u64) -> FileReader {
+    let len = usize::try_from(length).unwrap();
+    let read = file.read_unchecked(position, len, Caching::IfHot).await;
+    let checksum = |bytes: &[u8]| bytes.iter().map(|&it| u32::from(it)).sum::<u32>();
+    file.trust(&[read.unwrap().digest(checksum)])
 }
 
 async fn receive(reader: &mut FrameReader, len: usize) -> Vec<u8> {
@@ -140,13 +149,13 @@ fn a_hot_range_is_read_into_the_page_cache() {
         let reader = file.reader();
         let length = u64::try_from(FILE_SIZE).unwrap();
         let half = length / 2;
-        sends_the_range(&reader, 0, half).await;
-        sends_the_range(&reader, 0, length).await;
+        sends_the_range(&check(&file, 0, half).await, 0, half).await;
+        check(&file, 0, length).await;
         assert!(
             !is_resident(&reader, 0, 4096),
             "two reads do not make a range hot"
         );
-        sends_the_range(&reader, 5, half).await;
+        sends_the_range(&check(&file, 5, half).await, 5, half).await;
         assert_cached(uring(&reader).file(), 1024 * 1024, half - 1024 * 1024);
         assert!(!is_resident(&reader, half + 1024 * 1024, 4096));
         sends_the_range(&reader, 0, length).await;
@@ -166,7 +175,10 @@ fn a_piece_that_is_evicted_during_its_fill_is_not_read_by_the_shard() {
         let all = permits.try_acquire(permits.capacity()).unwrap();
         let sending = crate::spawn(crate::Queue::Latency, {
             let reader = reader.clone();
-            async move { sends_the_range(&reader, 0, length).await }
+            async move {
+                assert!(!uring(&reader).cache_if_hot(0, length).await.unwrap());
+                sends_the_range(&reader, 0, length).await;
+            }
         });
         while !uring(&reader).is_filling(0, 1) {
             crate::sleep(Duration::from_micros(100)).await;
@@ -299,25 +311,13 @@ fn a_hot_range_is_only_read_ahead_after_a_run() {
         for _ in 0..3 {
             uring(&reader).record_read(0, 2 * read_ahead::EXTENT_SIZE);
         }
-        let Pair {
-            mut client,
-            mut server,
-        } = pair().await;
         let (run, step) = (read_ahead::RUN_SIZE_MIN, 1024 * 1024);
         let window = read_ahead::window_size(uring(&reader).file());
         let extent = window.map_or(step, |_| read_ahead::EXTENT_SIZE);
         for (position, length, cached) in [(0, run, run), (run, step, extent)] {
-            server.1.queue(Chunk::File {
-                reader: file.reader(),
-                position,
-                length,
-            });
-            let sending = crate::spawn(crate::Queue::Latency, async move {
-                server.1.flush().await.unwrap();
-                server
-            });
-            receive(&mut client.0, usize::try_from(length).unwrap()).await;
-            server = sending.await;
+            for index in 0..length / step {
+                check(&file, position + index * step, step).await;
+            }
             assert_eq!(pages_from(&reader, position), cached / 4096);
         }
     });
@@ -358,25 +358,49 @@ fn bytes_that_replace_a_truncated_range_are_sent_instead_of_the_cached_ones() {
 #[test]
 fn the_third_pass_in_pieces_caches_every_byte() {
     on_shard("hot_pieces", |dir| async move {
-        let (size, response, piece) = (4 * 1024 * 1024, 1000 * 1024, 128 * 1024);
+        let size: u64 = 4 * 1024 * 1024;
+        let response: u64 = 1000 * 1024;
         let file = sparse_file(&dir.join("file"), size).await;
         let reader = file.reader();
-        let mut sender = send_file::FileSender::default();
         for _ in 0..3 {
             for position in (0..size).step_by(usize::try_from(response).unwrap()) {
-                let mut queue = SendQueue::default();
-                queue.push(Chunk::File {
-                    reader: file.reader(),
-                    position,
-                    length: response.min(size - position),
-                });
-                while !queue.is_empty() {
-                    let bytes = sender.read(&queue, piece).await.unwrap();
-                    queue.advance(u64::try_from(bytes.len()).unwrap());
-                }
+                check(&file, position, response.min(size - position)).await;
             }
         }
         assert_cached(uring(&reader).file(), 0, size);
+    });
+}
+
+#[test]
+fn checked_bytes_that_left_the_page_cache_are_only_sent_unchanged() {
+    on_shard("evicted_and_changed", |dir| async move {
+        let file = cold_file(&dir.join("file")).await;
+        while file.cached_reader(100, 9_000).is_none() {
+            warm(&file.reader(), 0, 3 * 4096).await;
+            check(&file, 100, 9_000).await;
+        }
+        let reader = check(&file, 100, 9_000).await;
+        // A direct write evicts the pages that it covers.
+        let mut same = AlignedBuffer::zeroed(4096);
+        same.copy_from_slice(&pattern(8192, 4096));
+        file.write_at(same, 8192).await.unwrap();
+        sends_the_range(&reader, 200, 8_500).await;
+
+        let other = AlignedBuffer::zeroed(4096);
+        file.write_at(other, 8192).await.unwrap();
+        // The read of a neighbor brings the changed page back.
+        warm(&file.reader(), 10_000, 1).await;
+        let chunk = Chunk::File {
+            reader,
+            position: 100,
+            length: 9_000,
+        };
+        let mut ends = pair().await;
+        ends.server.1.queue(chunk.clone());
+        let sent = ends.server.1.flush().await.unwrap_err();
+        assert_eq!(sent.kind(), std::io::ErrorKind::InvalidData);
+        assert_eq!(chunk.read().await.unwrap_err().kind(), sent.kind());
+        assert!(file.cached_reader(100, 9_000).is_none());
     });
 }
 
@@ -503,17 +527,17 @@ fn without_cachestat_and_mincore_every_range_is_cold() {
 /// Data that was read ahead for a stalled peer must not hold an in-flight read permit.
 #[test]
 fn slow_readers_of_cold_ranges_do_not_stop_others() {
-    slow_readers_do_not_stop_others("slow_cold_readers", send_file::COLD_READ_SIZE);
+    slow_readers_do_not_stop_others("slow_cold_readers", COLD_READ_SIZE);
 }
 
 #[test]
 fn slow_readers_of_large_pieces_do_not_stop_others() {
-    slow_readers_do_not_stop_others("slow_large_readers", send_file::LARGE_READ_SIZE);
+    slow_readers_do_not_stop_others("slow_large_readers", LARGE_READ_SIZE);
 }
 
 fn slow_readers_do_not_stop_others(name: &'static str, read_size: u64) {
     on_shard(name, move |dir| async move {
-        assume_quiet(read_size == send_file::LARGE_READ_SIZE);
+        assume_quiet(read_size == LARGE_READ_SIZE);
         let file = cold_file(&dir.join("file")).await;
         let length = u64::try_from(FILE_SIZE).unwrap();
         let mut slow = Vec::new();

@@ -33,12 +33,6 @@ impl Ranges {
         }
     }
 
-    pub(crate) fn add_all(&mut self, others: &Self) {
-        for &(start, end) in &others.ranges {
-            self.add(start, end);
-        }
-    }
-
     /// Returns the end of the range that contains `start`, or `start` if there is none.
     pub(crate) fn end_from(&self, start: u64) -> u64 {
         let containing = self
@@ -48,12 +42,17 @@ impl Ranges {
         containing.map_or(start, |&(_, to)| to)
     }
 
-    /// Removes everything from `end` on.
-    pub(crate) fn truncate(&mut self, end: u64) {
+    pub(crate) fn remove(&mut self, start: u64, end: u64) {
+        let rest = self.end_from(end);
         self.ranges.retain_mut(|(from, to)| {
-            *to = (*to).min(end);
+            if *from < end {
+                *to = (*to).min(start);
+            }
             *from < *to
         });
+        if rest > end {
+            self.add(end, rest);
+        }
     }
 }
 
@@ -69,7 +68,8 @@ mod tests {
         assert_eq!((ranges.end_from(10), ranges.end_from(20)), (20, 20));
         ranges.add(20, 30);
         assert_eq!(ranges.end_from(15), 40);
-        ranges.truncate(35);
+        ranges.remove(35, 38);
+        assert_eq!((ranges.end_from(37), ranges.end_from(38)), (37, 40));
         assert_eq!((ranges.end_from(34), ranges.end_from(35)), (35, 35));
     }
 

@@ -1,0 +1,90 @@
+//! Reads files that may have unreadable blocks, which count as damage.
+
+use std::io;
+use std::path::Path;
+
+use runtime::{File, OpenMode, ReadBuffer, is_unreadable};
+use types::size::block_floor;
+use types::{BLOCK_SIZE, ByteCount};
+
+use super::layout::meta_of_log;
+use crate::mutants::{self, Mutant};
+
+/// Data counts as unreadable once this many reads of it have failed in a row.
+const ATTEMPTS_MAX: usize = 3;
+
+/// Reads like [`File::read_at`], but the result ends before the first unreadable block. Callers
+/// thus find the same damage as in a file that is too short.
+pub(crate) async fn read_prefix(file: &File, position: u64, len: usize) -> io::Result<ReadBuffer> {
+    match file.read_at(position, len).await {
+        Err(error) if is_unreadable(&error) && !mutants::is_on(Mutant::ReadErrorNotRepaired) => {
+            Box::pin(salvage(file, position, len)).await
+        }
+        read => read,
+    }
+}
+
+/// Finds the first unreadable block by reading one at a time. A bisection would fail more often,
+/// and each failure can take a disk seconds.
+async fn salvage(file: &File, position: u64, len: usize) -> io::Result<ReadBuffer> {
+    let end = position + ByteCount::from(len).0;
+    let mut next = position;
+    let mut failures = 0;
+    while next < end && failures < ATTEMPTS_MAX {
+        let until = end.min(block_floor(next) + BLOCK_SIZE);
+        match file.read_at(next, ByteCount(until - next).as_usize()).await {
+            Ok(_) => (next, failures) = (until, 0),
+            Err(error) if is_unreadable(&error) => failures += 1,
+            Err(error) => return Err(error),
+        }
+    }
+    // Even an empty read covers a block, unless it is aligned.
+    let start = if next == position { 0 } else { position };
+    file.read_at(start, ByteCount(next - position).as_usize())
+        .await
+}
+
+/// Runs a read in a log's directory, and returns `None` if the data is unreadable.
+///
+/// Fails if the disk returns nothing else either, because nothing may be given up in an outage.
+async fn unless_unreadable<T>(
+    directory: &Path,
+    read: impl AsyncFn() -> io::Result<T>,
+) -> io::Result<Option<T>> {
+    for _ in 0..ATTEMPTS_MAX {
+        match read().await {
+            Err(error) if is_unreadable(&error) => Box::pin(check_disk(directory)).await?,
+            read => return read.map(Some),
+        }
+    }
+    Ok(None)
+}
+
+/// Fails if the disk with a log's directory cannot read an unrelated file.
+pub(crate) async fn check_disk(directory: &Path) -> io::Result<()> {
+    let file = File::open(&meta_of_log(directory), OpenMode::ReadOnly).await?;
+    file.read_at(0, 1).await.map(drop)
+}
+
+/// Reads a block that is about to be partly overwritten. Returns `None` if its content is lost.
+pub(crate) async fn read_block(
+    directory: &Path,
+    file: &File,
+    position: u64,
+) -> io::Result<Option<ReadBuffer>> {
+    let read = async || {
+        file.read_at(position, ByteCount(BLOCK_SIZE).as_usize())
+            .await
+    };
+    unless_unreadable(directory, read).await
+}
+
+/// Reads a whole file of a log that the log can do without. An unreadable one is returned as empty,
+/// which is invalid in every format.
+pub(crate) async fn read_dispensable(path: &Path, size_max: ByteCount) -> io::Result<Vec<u8>> {
+    let directory = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    let read = async || runtime::read_file(path, size_max).await;
+    Ok(unless_unreadable(directory, read)
+        .await?
+        .unwrap_or_default())
+}

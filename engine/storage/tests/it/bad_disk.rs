@@ -1,0 +1,169 @@
+//! A disk that goes bad under a running store: no changed byte is served, and an unreadable block
+//! is damage like any other.
+
+use std::cell::Cell;
+use std::path::Path;
+use std::time::Duration;
+
+use runtime::sim::this_node;
+use runtime::testing::on_sim;
+use runtime::{Chunk, both_backends};
+use storage::{DataDir, FirstBatch, Log, ReadError, ReadLimits, ReadResult};
+use types::{ByteCount, NodeId};
+
+use crate::damage::{found_in, only_segment, read};
+use crate::metadata;
+use crate::support::*;
+
+const VALUE_SIZE: usize = 10_000;
+
+fn position_of(number: u64) -> u64 {
+    number * ByteCount::of(&batch(1, VALUE_SIZE, 0)).0
+}
+
+/// Opens two logs with the same 20 batches, which have left the memory.
+async fn written(dir: &Path) -> Node {
+    let node = Node::open(dir, 2).await;
+    for log in [node.log(0), node.log(1)] {
+        for seed in 0..20 {
+            append_durably(&log, &batch(1, VALUE_SIZE, seed)).await;
+        }
+        write_out(&log, 19).await;
+    }
+    node
+}
+
+async fn write_out(log: &Log, last: i64) {
+    while log.is_in_memory(offset(last)) {
+        drop(consume(log, last, ByteCount::ZERO).await);
+    }
+}
+
+async fn consume(log: &Log, from: i64, memory_max: ByteCount) -> Result<ReadResult, ReadError> {
+    let limits = ReadLimits {
+        size_max: ByteCount::mib(1),
+        until: log.positions().end,
+        first_batch: FirstBatch::Whole,
+    };
+    log.read_within(offset(from), limits, memory_max).await
+}
+
+fn spoil(path: &Path, position: u64) {
+    this_node().make_unreadable(path, position..position + 1);
+}
+
+#[track_caller]
+fn assert_damaged(read: &Result<ReadResult, ReadError>) {
+    assert!(matches!(read, Err(ReadError::Corrupt { .. })), "{read:?}");
+}
+
+both_backends!(
+    batches_are_trusted_only_while_they_are_cached,
+    |dir| async move {
+        let node = written(&dir).await;
+        let log = node.log(0);
+        let memory = ByteCount::mib(1);
+        let mut cached = None;
+        for _ in 0..20 {
+            let mut read = consume(&log, 0, memory).await.unwrap();
+            if read.checked == ByteCount::ZERO {
+                cached = read.chunks.pop();
+            }
+        }
+        assert!(matches!(cached, Some(Chunk::File { .. })));
+        flip(&only_segment(&dir, 0), position_of(5) + 100).await;
+        cached.unwrap().read().await.unwrap_err();
+        assert_eq!(consume(&log, 0, memory).await.unwrap().end, Some(offset(5)));
+        assert_damaged(&consume(&log, 5, memory).await);
+        assert_damaged(&read(&log, 5, 20).await);
+        assert_eq!(node.store.metrics().damaged_segments, 1);
+        node.close().await;
+    }
+);
+
+#[test]
+fn replicas_with_unreadable_blocks_serve_the_rest_and_repair_each_other() {
+    on_sim("unreadable", |dir| async move {
+        let node = written(&dir).await;
+        let want = read_all(&node.log(0)).await;
+        for (log, number) in [(0, 3), (1, 8), (0, 13), (1, 17)] {
+            spoil(&only_segment(&dir, log), position_of(number));
+        }
+        assert_eq!(
+            read(&node.log(0), 0, 20).await.unwrap().end,
+            Some(offset(2))
+        );
+        assert_eq!(
+            read(&node.log(0), 4, 20).await.unwrap().end,
+            Some(offset(12))
+        );
+        for (number, from) in [(0, 3), (1, 8)] {
+            let log = node.log(number);
+            assert_damaged(&read(&log, from, 20).await);
+            let copied = Cell::new(0);
+            let find = async |from, until| {
+                copied.update(|count| count + 1);
+                found_in(&node.log(1 - number), from, until).await
+            };
+            log.repair(log.damaged_segment().unwrap(), find)
+                .await
+                .unwrap();
+            assert_eq!(copied.get(), 4, "each block has parts of two batches");
+            assert_eq!(read_all(&log).await, want);
+            assert_eq!(log.fault(), None);
+        }
+        node.close().await;
+    });
+}
+
+#[test]
+fn an_unreadable_index_or_last_block_stops_neither_a_start_nor_an_append() {
+    on_sim("last_block", |dir| async move {
+        written(&dir).await.close().await;
+        let segment = only_segment(&dir, 0);
+        spoil(&segment, position_of(20) - 1);
+        spoil(&only_segment(&dir, 1).with_extension("index"), 0);
+        let node = Node::open(&dir, 2).await;
+        let log = node.log(0);
+        append_durably(&log, &batch(1, VALUE_SIZE, 20)).await;
+        write_out(&log, 20).await;
+        assert_damaged(&read(&log, 19, 21).await);
+        assert_eq!(read(&log, 20, 21).await.unwrap().end, Some(offset(21)));
+        assert_eq!(read_all(&node.log(1)).await.len(), 20);
+        node.close().await;
+    });
+}
+
+#[test]
+fn a_hung_read_stays_pending_after_its_reader_has_given_up() {
+    on_sim("hung_read", |dir| async move {
+        let node = written(&dir).await;
+        let wait = Duration::from_secs(7);
+        this_node().hang_reads(&dir);
+        let log = node.log(0);
+        runtime::timeout(wait, Box::pin(read(&log, 0, 20)))
+            .await
+            .unwrap_err();
+        assert!(runtime::pending_read_age(&dir) > wait / 2);
+        this_node().resume_directory(&dir);
+        assert_eq!(runtime::pending_read_age(&dir), Duration::ZERO);
+        node.close().await;
+    });
+}
+
+both_backends!(
+    damage_in_an_open_metadata_log_is_found_and_replaced,
+    |dir| async move {
+        let data = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
+        for _ in 0..2 {
+            let (log, mut content) = metadata::open_log(data.layout()).await;
+            metadata::append(&log, &mut content, &[7; 9_000]);
+            log.sync().await.unwrap();
+            assert!(log.is_intact().await);
+            flip(&dir.join("data").join(metadata::FILE), 5_000).await;
+            assert!(!log.is_intact().await);
+            log.replace(&content).await.unwrap();
+            assert!(log.is_intact().await);
+        }
+    }
+);
