@@ -77,8 +77,8 @@ impl Unchecked {
 /// The checksums of the bytes of one read.
 #[derive(Debug)]
 pub struct Digest {
-    pub(crate) range: Range<u64>,
-    pub(crate) cached_in: Option<u64>,
+    range: Range<u64>,
+    cached_in: Option<u64>,
     pieces: Vec<Piece>,
 }
 
@@ -182,20 +182,39 @@ impl Reread {
 ///
 /// Whoever reads a range into the page cache must withdraw it first.
 #[derive(Debug, Default)]
-pub(crate) struct Trusted(Mutex<Ranges>);
+pub(crate) struct Trusted(Mutex<TrustState>);
+
+#[derive(Debug, Default)]
+struct TrustState {
+    ranges: Ranges,
+    /// Changes with each withdrawal, so that no earlier read can undo it.
+    generation: u64,
+}
 
 impl Trusted {
-    pub(crate) fn add(&self, range: &Range<u64>) {
-        lock(&self.0).add(range.start, range.end);
+    pub(crate) fn generation(&self) -> u64 {
+        lock(&self.0).generation
+    }
+
+    /// Trusts a read if it was from the page cache and is still current. Returns whether it was.
+    pub(crate) fn add(&self, digest: &Digest) -> bool {
+        let mut state = lock(&self.0);
+        let is_current = digest.cached_in == Some(state.generation);
+        if is_current {
+            state.ranges.add(digest.range.start, digest.range.end);
+        }
+        is_current
     }
 
     pub(crate) fn withdraw(&self, range: Range<u64>) {
-        lock(&self.0).remove(range.start, range.end);
+        let mut state = lock(&self.0);
+        state.generation += 1;
+        state.ranges.remove(range.start, range.end);
     }
 
     /// Returns the end of the range that contains `position`, or `position` if there is none.
     pub(crate) fn end_from(&self, position: u64) -> u64 {
-        lock(&self.0).end_from(position)
+        lock(&self.0).ranges.end_from(position)
     }
 }
 

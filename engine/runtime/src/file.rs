@@ -1,15 +1,16 @@
 //! Shard-local direct I/O files, and readers that can be shared between shards.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::fmt;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use types::ByteCount;
 use types::size::BLOCK_SIZE;
 
+use crate::bad_blocks::BadBlocks;
 use crate::buffer::{ReadBuffer, ReadBufferBackend};
 use crate::checked::{Caching, Checksums, Digest, Reread, Trusted, Unchecked};
 use crate::contract::{OpenMode, Synced, is_disk_full};
@@ -29,12 +30,13 @@ backend_enum! { FileBackend of File }
 /// 5. Two writes to the same block must never be in flight together, because either may win.
 ///
 /// Any number of operations may be in flight. Dropping a file closes it in the background.
-pub struct File(FileBackend, Trust);
+pub struct File(FileBackend, Box<Known>);
 
+/// What is known of a file on any backend.
 #[derive(Default)]
-struct Trust {
-    /// Changes when all trust is withdrawn, so that no earlier read can restore it.
-    generation: Cell<u64>,
+struct Known {
+    path: PathBuf,
+    bad_blocks: BadBlocks,
     /// They cover every trusted range.
     checksums: RefCell<Option<Arc<Checksums>>>,
 }
@@ -47,8 +49,21 @@ impl File {
     pub async fn open(path: &Path, mode: OpenMode) -> io::Result<Self> {
         Ok(Self(
             dispatch!(FileBackend => File::open(path, mode).await?),
-            Trust::default(),
+            Box::new(Known {
+                path: path.to_owned(),
+                ..Known::default()
+            }),
         ))
+    }
+
+    /// Returns the path by which the file was opened.
+    pub fn path(&self) -> &Path {
+        &self.1.path
+    }
+
+    /// Returns the caller's list of unreadable blocks, from which writes remove them.
+    pub fn bad_blocks(&self) -> &BadBlocks {
+        &self.1.bad_blocks
     }
 
     /// Writes the whole buffer at byte `position`, which must be a multiple of [`BLOCK_SIZE`]. See
@@ -98,6 +113,8 @@ impl File {
                 Err(error) => return Err((buffer, error)),
             };
             if written == len {
+                self.bad_blocks()
+                    .written(&(position..position + ByteCount::from(len).0));
                 return Ok(());
             }
             // Direct I/O must resume at a block boundary.
@@ -128,12 +145,12 @@ impl File {
         len: usize,
         caching: Caching,
     ) -> io::Result<Unchecked> {
-        let generation = self.1.generation.get();
         if caching == Caching::IfHot {
             let reader = self.reader();
             let length = ByteCount::from(len).0;
             if on_backend!(&reader.0, FileReaderBackend, it => it.cache_if_hot(position, length).await)?
             {
+                let generation = self.trusted().generation();
                 return Ok(Unchecked {
                     bytes: reader.read_buffered(position, len).await?,
                     position,
@@ -151,10 +168,9 @@ impl File {
         let own = Checksums::default();
         for digest in digests {
             own.add(digest);
-            if digest.cached_in == Some(self.1.generation.get()) {
+            if self.trusted().add(digest) {
                 let mut kept = self.1.checksums.borrow_mut();
                 kept.get_or_insert_default().add(digest);
-                self.trusted().add(&digest.range);
             }
         }
         FileReader(self.reader().0, Some(Arc::new(own)))
@@ -180,10 +196,8 @@ impl File {
 
     /// Forgets all checks, and frees their memory. Existing readers keep their guarantee.
     pub fn withdraw_trust(&self) {
-        self.1.generation.update(|count| count + 1);
-        if self.1.checksums.take().is_some() {
-            self.trusted().withdraw(0..u64::MAX);
-        }
+        self.1.checksums.take();
+        self.trusted().withdraw(0..u64::MAX);
     }
 
     fn trusted(&self) -> &Trusted {
@@ -220,6 +234,7 @@ impl File {
     pub async fn set_len(&self, len: u64) -> io::Result<()> {
         let resized = on_backend!(&self.0, FileBackend, file => file.set_len(len).await);
         self.withdraw_trust();
+        self.bad_blocks().written(&(len..u64::MAX));
         resized
     }
 

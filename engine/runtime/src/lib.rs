@@ -39,6 +39,7 @@
 mod backend;
 
 mod background;
+mod bad_blocks;
 mod blocking_work;
 mod buffer;
 mod checked;
@@ -80,6 +81,7 @@ pub mod sim;
 mod uring;
 
 pub use background::BackgroundThreads;
+pub use bad_blocks::BadBlocks;
 pub use blocking_work::BlockingWork;
 pub use buffer::{AlignedBuffer, ReadBuffer};
 pub use checked::{Caching, Digest, Unchecked};

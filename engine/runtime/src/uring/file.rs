@@ -334,16 +334,21 @@ impl FileReader {
         })))
     }
 
-    /// Reads through the page cache, using a helper thread if the range is not resident.
+    /// Reads through the page cache, on a helper thread unless the range is resident and trusted.
+    /// A page whose read has failed counts as resident, but would be read from the disk again.
     pub(crate) async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
         let length = u64::try_from(len).map_err(io::Error::other)?;
-        if self.is_cached(position, length) {
+        if self.is_cached(position, length)
+            && self.trusted().end_from(position) >= position + length
+        {
             return self.read_now(position, len);
         }
         let reader = self.clone();
         let read = move || {
             sys::disable_readahead(reader.file().as_fd())?;
-            reader.withdraw_trust(position, length);
+            if !reader.is_cached(position, length) {
+                reader.withdraw_trust(position, length);
+            }
             let _pending = reader.file().pool().begin_read();
             reader.read_now(position, len)
         };

@@ -334,6 +334,10 @@ impl OpenFiles {
 
 async fn open(path: &Path, mode: OpenMode) -> io::Result<File> {
     let opened = File::open(path, mode).await;
+    if opened.as_ref().is_err_and(runtime::is_unreadable) {
+        // The path would replace the error number.
+        return opened;
+    }
     opened.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
 }
 

@@ -16,4 +16,6 @@ pub(crate) use layout::{
 };
 pub(crate) use read_buffers::{ReadBuffers, ReadKind};
 pub(crate) use space::{Reserve, Space, release_file};
-pub(crate) use unreadable::{check_disk, read_block, read_dispensable, read_prefix};
+pub(crate) use unreadable::{
+    read_block, read_dispensable, read_prefix, readable_len, unless_unreadable,
+};

@@ -13,10 +13,11 @@ use crate::mutants::{self, Mutant};
 /// Data counts as unreadable once this many reads of it have failed in a row.
 const ATTEMPTS_MAX: usize = 3;
 
-/// Reads like [`File::read_at`], but the result ends before the first unreadable block. Callers
-/// thus find the same damage as in a file that is too short.
+/// Reads a file of a log like [`File::read_at`], but the result ends before the first unreadable
+/// block. Callers thus find the same damage as in a file that is too short.
 pub(crate) async fn read_prefix(file: &File, position: u64, len: usize) -> io::Result<ReadBuffer> {
-    match file.read_at(position, len).await {
+    let len = readable_len(file, position, len);
+    match file.read_at(start_of(position, len), len).await {
         Err(error) if is_unreadable(&error) && !mutants::is_on(Mutant::ReadErrorNotRepaired) => {
             Box::pin(salvage(file, position, len)).await
         }
@@ -24,30 +25,43 @@ pub(crate) async fn read_prefix(file: &File, position: u64, len: usize) -> io::R
     }
 }
 
+/// Shortens a read so that it avoids the blocks that are known to be unreadable.
+pub(crate) fn readable_len(file: &File, position: u64, len: usize) -> usize {
+    let range = position..position + ByteCount::from(len).0;
+    let end = file.bad_blocks().readable_end(range, runtime::coarse_now());
+    ByteCount(end - position).as_usize()
+}
+
+/// Even an empty read covers a block, unless it is aligned.
+fn start_of(position: u64, len: usize) -> u64 {
+    if len == 0 { 0 } else { position }
+}
+
 /// Finds the first unreadable block by reading one at a time. A bisection would fail more often,
 /// and each failure can take a disk seconds.
 async fn salvage(file: &File, position: u64, len: usize) -> io::Result<ReadBuffer> {
     let end = position + ByteCount::from(len).0;
     let mut next = position;
-    let mut failures = 0;
-    while next < end && failures < ATTEMPTS_MAX {
-        let until = end.min(block_floor(next) + BLOCK_SIZE);
-        match file.read_at(next, ByteCount(until - next).as_usize()).await {
-            Ok(_) => (next, failures) = (until, 0),
-            Err(error) if is_unreadable(&error) => failures += 1,
-            Err(error) => return Err(error),
+    let directory = file.path().parent().ok_or(io::ErrorKind::InvalidInput)?;
+    while next < end {
+        let writes = file.bad_blocks().writes();
+        let block = block_floor(next);
+        if read_block(directory, file, block).await?.is_none() {
+            if file.bad_blocks().writes() == writes {
+                file.bad_blocks().add(block, runtime::coarse_now());
+            }
+            break;
         }
+        next = end.min(block + BLOCK_SIZE);
     }
-    // Even an empty read covers a block, unless it is aligned.
-    let start = if next == position { 0 } else { position };
-    file.read_at(start, ByteCount(next - position).as_usize())
-        .await
+    let len = ByteCount(next - position).as_usize();
+    file.read_at(start_of(position, len), len).await
 }
 
 /// Runs a read in a log's directory, and returns `None` if the data is unreadable.
 ///
 /// Fails if the disk returns nothing else either, because nothing may be given up in an outage.
-async fn unless_unreadable<T>(
+pub(crate) async fn unless_unreadable<T>(
     directory: &Path,
     read: impl AsyncFn() -> io::Result<T>,
 ) -> io::Result<Option<T>> {
@@ -61,12 +75,12 @@ async fn unless_unreadable<T>(
 }
 
 /// Fails if the disk with a log's directory cannot read an unrelated file.
-pub(crate) async fn check_disk(directory: &Path) -> io::Result<()> {
+async fn check_disk(directory: &Path) -> io::Result<()> {
     let file = File::open(&meta_of_log(directory), OpenMode::ReadOnly).await?;
     file.read_at(0, 1).await.map(drop)
 }
 
-/// Reads a block that is about to be partly overwritten. Returns `None` if its content is lost.
+/// Reads one block. Returns `None` if its content is lost.
 pub(crate) async fn read_block(
     directory: &Path,
     file: &File,

@@ -9,7 +9,7 @@ use types::limits::PRODUCER_BATCHES_MAX;
 use types::{ByteCount, LeaderEpoch, Offset};
 
 use crate::damage::Hole;
-use crate::disk::{START_SNAPSHOT_NAME, check_disk, fs, read_dispensable, snapshot_name};
+use crate::disk::{START_SNAPSHOT_NAME, fs, read_dispensable, snapshot_name};
 use crate::error::ReadError;
 use crate::format::LogEnd;
 use crate::index::{Entry, IndexKey, IndexTail};
@@ -176,10 +176,6 @@ async fn read_state(
     scan_last(shared, core, end, from, &entries, &mut result).await?;
     if let Some(transactions) = &mut result.transactions {
         result.prefix.finish(transactions);
-    }
-    if !result.holes.is_empty() {
-        // An outage of the whole disk must not cost the log its producers.
-        check_disk(&shared.layout.log(&core.id)).await?;
     }
     result.flushed = entries;
     Ok(result)

@@ -3,7 +3,7 @@
 use std::cell::Ref;
 use std::time::Duration;
 
-use runtime::Chunk;
+use runtime::{Caching, Chunk};
 use types::{ByteCount, Offset};
 
 use super::handle::Log;
@@ -162,6 +162,8 @@ impl Log {
                 first_batch: result.chunks.is_empty().then_some(limits.first_batch),
                 memory_max: memory_max.map(|max| max.saturating_sub(result.checked.0)),
                 may_use_files,
+                // Only consumers read a range often enough for the page cache.
+                caching: memory_max.map_or(Caching::Never, |_| Caching::IfHot),
             };
             self.load().await?;
             let read = read_range(&self.shared, &self.core, next, range).await;

@@ -14,7 +14,7 @@ use types::{ByteCount, VoterId};
 
 use super::content::{ENTRY_OVERHEAD, End, read_file, write_file, write_unit};
 use super::earlier::{self, log_path};
-use crate::disk::{Layout, RESERVE_NAME, Reserve, fs, read_prefix};
+use crate::disk::{Layout, RESERVE_NAME, Reserve, fs};
 use crate::error::{Error, Offline};
 use crate::recovery::with_reclaim;
 
@@ -173,7 +173,7 @@ impl MetadataLog {
         let mut crc = 0;
         for position in (0..end).step_by(PIECE_SIZE.as_usize()) {
             let size = PIECE_SIZE.min(ByteCount(end - position));
-            let Ok(piece) = read_prefix(&file, position, size.as_usize()).await else {
+            let Ok(piece) = file.read_at(position, size.as_usize()).await else {
                 return false;
             };
             crc = crc32c::crc32c_append(crc, &piece);

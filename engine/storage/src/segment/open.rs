@@ -15,7 +15,7 @@ use types::{BLOCK_SIZE, ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::continuity::Continuity;
 use super::scan::{KnownEpochs, ScanError, Scanner};
-use crate::disk::{SegmentFile, fs, index_name, read_dispensable};
+use crate::disk::{SegmentFile, fs, index_name, read_dispensable, unless_unreadable};
 use crate::error::ReadError;
 use crate::index::{Around, ENTRY_SIZE, Entries, Entry, IndexFile, IndexKey, IndexTail, Miss};
 use crate::shared::Shared;
@@ -89,7 +89,12 @@ pub(crate) async fn open_at<'a>(
         let (segment, before) = (segment_of(&core.state.borrow(), offset), version(core));
         let opened = async {
             let index = index_of(shared, core, segment).await?;
-            let file = shared.open_segment(core, segment).await?;
+            let file = match shared.open_segment(core, segment).await {
+                Err(error) if runtime::is_unreadable(&error) => {
+                    Box::pin(reopen(shared, core, segment)).await?
+                }
+                opened => opened?,
+            };
             Ok(OpenSegment { file, index })
         };
         let opened = opened.await;
@@ -98,6 +103,18 @@ pub(crate) async fn open_at<'a>(
             return opened;
         }
     }
+}
+
+/// Opens a segment after a read error. If its inode stays unreadable, all of it is damaged.
+async fn reopen(
+    shared: &Shared,
+    core: &LogCore,
+    segment: Offset,
+) -> Result<Rc<SegmentFile>, ReadError> {
+    let open = async || shared.open_segment(core, segment).await;
+    let file = unless_unreadable(&shared.layout.log(&core.id), open).await?;
+    let position = 0;
+    file.ok_or(ReadError::Corrupt { segment, position })
 }
 
 /// Returns the index of the segment that contains `offset`, for which [`is_on_disk`] must be true.

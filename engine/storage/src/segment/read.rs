@@ -50,15 +50,10 @@ pub(crate) struct RangeLimits {
     pub(crate) memory_max: Option<u64>,
     /// If not, even a large batch is returned in memory.
     pub(crate) may_use_files: bool,
+    pub(crate) caching: Caching,
 }
 
 impl RangeLimits {
-    /// Only consumers use the page cache. Other readers come once, and a follower's connection must
-    /// not depend on pages that may be evicted.
-    fn caching(self) -> Caching {
-        self.memory_max.map_or(Caching::Never, |_| Caching::IfHot)
-    }
-
     /// Returns the limits for a range that passes through memory.
     fn for_check(self, can_send_file: bool) -> Self {
         // The first range of a read is validated as a full piece and returned as a file range,
@@ -98,7 +93,7 @@ pub(crate) async fn read_range(
     shared: &Shared,
     core: &LogCore,
     from: Offset,
-    limits: RangeLimits,
+    mut limits: RangeLimits,
 ) -> Result<RangeRead, ReadError> {
     let (kind, length) = {
         let state = core.state.borrow();
@@ -128,6 +123,11 @@ pub(crate) async fn read_range(
             None => {}
         }
         let read = read_segment(shared, core, from, limits).await;
+        if limits.caching == Caching::IfHot && matches!(read, Err(ReadError::Corrupt { .. })) {
+            // Only the disk can show that the segment is damaged.
+            limits.caching = Caching::Never;
+            continue;
+        }
         let revision_before = std::mem::replace(&mut revision, version(core).0);
         if read.is_ok() || revision == revision_before {
             return read;
@@ -165,7 +165,14 @@ async fn read_segment(
             RangeRead::Nothing
         });
     }
+    let is_damaged = core.damage.borrow().iter().any(|it| it.segment == segment);
     let limits = RangeLimits {
+        // Retries would make the damage hot.
+        caching: if is_damaged {
+            Caching::Never
+        } else {
+            limits.caching
+        },
         may_use_files: limits.may_use_files && shared.files.lend(&open.file),
         ..limits
     };
@@ -180,8 +187,11 @@ async fn read_segment(
             let position = start.1;
             return Err(ReadError::Corrupt { segment, position });
         }
+        let position = start.1 + chunk.size().0;
+        if is_damaged && limits.memory_max.is_some() {
+            health::clear_intact(core, segment, &(start.1..position));
+        }
         update_if_current(core, &open, |state| {
-            let position = start.1 + chunk.size().0;
             state.save_cursor(*end, SegmentPosition { segment, position });
         });
     }
@@ -197,7 +207,7 @@ async fn read_cached(
 ) -> Result<Option<RangeRead>, ReadError> {
     let file = &open.file.file;
     let trusted = file.trusted_end(start.1);
-    if trusted == start.1 || !limits.may_use_files || limits.caching() == Caching::Never {
+    if trusted == start.1 || !limits.may_use_files || limits.caching == Caching::Never {
         return Ok(None);
     }
     if trusted < stop.1.min(start.1.saturating_add(limits.size_max)) {
@@ -239,23 +249,13 @@ async fn read_uncached(
     let with_header = length + ByteCount::from(BATCH_HEADER_SIZE).0;
     let wanted = ByteCount(with_header.min(open.index.end.1 - start.1)).as_usize();
     let epoch = open.index.floor(start.0).await?.epoch;
-    let mut caching = limits.caching();
-    let (mut read, end) = loop {
-        let read = read_to_send(&open.file.file, start.1, wanted, caching).await?;
-        if skips_check(core, start.0) && read.bytes.len() == wanted {
-            break (read, end);
-        }
-        match end_of_valid(open, &read, start, length, epoch).await {
-            Ok(end) => break (read, end),
-            // Only the disk can show that the segment is damaged.
-            Err(_) if read.is_cached() => caching = Caching::Never,
-            Err(error) => return Err(error),
-        }
+    let mut read = read_to_send(&open.file.file, start.1, wanted, limits.caching).await?;
+    let end = if skips_check(core, start.0) && read.bytes.len() == wanted {
+        end
+    } else {
+        end_of_valid(open, &read, start, length, epoch).await?
     };
     read.bytes.truncate(ByteCount(end.1 - start.1).as_usize());
-    if limits.memory_max.is_some() && !read.is_cached() {
-        health::clear_intact(core, open.index.segment, &(start.1..end.1));
-    }
     if read.is_cached() || !fits {
         let digests = [read.digest(crc32c::crc32c)];
         let reader = shared.files.trust(&open.file, &digests);
@@ -419,7 +419,7 @@ async fn choose_end(
     let scanner = open.walk(start, open.index.floor(start.0).await?.epoch);
     let mut scanner = scanner
         .with_piece_size(WALK_PIECE_SIZE)
-        .with_digests(limits.caching());
+        .with_digests(limits.caching);
     let mut end = None;
     while scanner.position() < stop.1 {
         let found = match scanner.next().await {

@@ -16,7 +16,7 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 use super::continuity::{Continuity, Jump};
 use super::placeholder::Marker;
 use crate::damage::Hole;
-use crate::disk::read_prefix;
+use crate::disk::{read_prefix, readable_len};
 use crate::error::ReadError;
 use crate::index::Indexed;
 use crate::transactions::Event;
@@ -108,13 +108,14 @@ pub(super) async fn read_to_send(
     len: usize,
     caching: Caching,
 ) -> io::Result<Unchecked> {
-    match file.read_unchecked(position, len, caching).await {
-        Err(error) if runtime::is_unreadable(&error) => {
-            let prefix = read_prefix(file, position, len).await?;
-            Ok(Unchecked::direct(prefix.into_bytes(), position))
+    if readable_len(file, position, len) == len {
+        match file.read_unchecked(position, len, caching).await {
+            Err(error) if runtime::is_unreadable(&error) => {}
+            read => return read,
         }
-        read => read,
     }
+    let prefix = read_prefix(file, position, len).await?;
+    Ok(Unchecked::direct(prefix.into_bytes(), position))
 }
 
 /// Scans batches. Each must be complete, have a correct checksum and a base offset that can follow

@@ -135,6 +135,32 @@ fn an_unreadable_index_or_last_block_stops_neither_a_start_nor_an_append() {
 }
 
 #[test]
+fn an_outage_of_the_whole_disk_is_no_damage() {
+    on_sim("outage", |dir| async move {
+        let node = written(&dir).await;
+        spoil(&only_segment(&dir, 0), 0);
+        spoil(&dir.join("data/meta"), 0);
+        let failed = read(&node.log(0), 0, 20).await;
+        assert!(matches!(failed, Err(ReadError::Io(_))), "{failed:?}");
+        assert_eq!(node.log(0).damaged_segment(), None);
+        node.kill();
+    });
+}
+
+#[test]
+fn a_block_that_is_known_to_be_unreadable_is_not_read_again() {
+    on_sim("known_block", |dir| async move {
+        let node = written(&dir).await;
+        spoil(&only_segment(&dir, 0), 0);
+        assert_damaged(&read(&node.log(0), 0, 20).await);
+        // Another failed read would now look like an outage.
+        spoil(&dir.join("data/meta"), 0);
+        assert_damaged(&read(&node.log(0), 0, 20).await);
+        node.kill();
+    });
+}
+
+#[test]
 fn a_hung_read_stays_pending_after_its_reader_has_given_up() {
     on_sim("hung_read", |dir| async move {
         let node = written(&dir).await;

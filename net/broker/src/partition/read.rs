@@ -169,7 +169,7 @@ impl Partition {
         if self.is_tiered_at(from) {
             return self.peek_tiered((from, isolation), limits, memory_max, &empty);
         }
-        let (read, aborted) = local?;
+        let (read, aborted) = local.map_err(|error| self.unless_tier_repairs(from, error))?;
         if read.chunks.is_empty() && self.log().is_deleted(from) {
             // The records can no longer be read, but may be reported as deleted only once that is
             // durable.

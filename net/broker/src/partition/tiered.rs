@@ -234,6 +234,15 @@ impl Partition {
         Ok(tier.start_or_zero())
     }
 
+    /// Makes the error for damaged records retriable if they will soon be read from the tier.
+    pub(super) fn unless_tier_repairs(&self, from: Offset, error: ReadError) -> ReadError {
+        let is_tiered = self.tiered().is_some_and(|it| from < it.tier().end());
+        if matches!(error, ReadError::Corrupt { .. }) && is_tiered && self.has_tiered_damage() {
+            return std::io::Error::other(error).into();
+        }
+        error
+    }
+
     /// Returns whether a damaged segment has tiered records that this replica has yet to delete.
     pub(super) fn has_tiered_damage(&self) -> bool {
         let Some(tier) = self.tiered().map(|it| it.tier()) else {

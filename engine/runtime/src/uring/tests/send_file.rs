@@ -316,7 +316,22 @@ fn a_hot_range_is_only_read_ahead_after_a_run() {
         let extent = window.map_or(step, |_| read_ahead::EXTENT_SIZE);
         for (position, length, cached) in [(0, run, run), (run, step, extent)] {
             for index in 0..length / step {
-                check(&file, position + index * step, step).await;
+                let position = position + index * step;
+                let Pair {
+                    mut client,
+                    mut server,
+                } = pair().await;
+                server.1.queue(Chunk::File {
+                    reader: check(&file, position, step).await,
+                    position,
+                    length: step,
+                });
+                let sending = crate::spawn(crate::Queue::Latency, async move {
+                    server.1.flush().await.unwrap();
+                    server
+                });
+                receive(&mut client.0, usize::try_from(step).unwrap()).await;
+                drop(sending.await);
             }
             assert_eq!(pages_from(&reader, position), cached / 4096);
         }
@@ -364,7 +379,18 @@ fn the_third_pass_in_pieces_caches_every_byte() {
         let reader = file.reader();
         for _ in 0..3 {
             for position in (0..size).step_by(usize::try_from(response).unwrap()) {
-                check(&file, position, response.min(size - position)).await;
+                let length = response.min(size - position);
+                let mut queue = SendQueue::default();
+                queue.push(Chunk::File {
+                    reader: check(&file, position, length).await,
+                    position,
+                    length,
+                });
+                let mut sender = send_file::FileSender::default();
+                while !queue.is_empty() {
+                    let bytes = sender.read(&queue, 128 * 1024).await.unwrap();
+                    queue.advance(u64::try_from(bytes.len()).unwrap());
+                }
             }
         }
         assert_cached(uring(&reader).file(), 0, size);
