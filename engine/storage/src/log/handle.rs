@@ -1,5 +1,6 @@
 //! The [`Log`] handle, with its accessors and wait functions.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -30,6 +31,8 @@ use crate::state::{
 pub struct Log {
     pub(crate) core: Rc<LogCore>,
     pub(crate) shared: Rc<Shared>,
+    /// The offset at which [`Log::verify`] last had an I/O error, until it has read that offset.
+    pub(super) unverified: Cell<Option<Offset>>,
 }
 
 impl fmt::Debug for Log {
@@ -43,7 +46,11 @@ impl fmt::Debug for Log {
 
 impl Log {
     pub(crate) fn new(core: Rc<LogCore>, shared: Rc<Shared>) -> Self {
-        Self { core, shared }
+        Self {
+            core,
+            shared,
+            unverified: Cell::new(None),
+        }
     }
 
     pub fn id(&self) -> LogId {

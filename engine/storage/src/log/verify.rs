@@ -46,11 +46,32 @@ impl Log {
                     ..VerifiedPiece::empty(from, next)
                 }
             });
-            match &piece.damage {
-                Some((_, error)) => health::record_read_error(shared, core, error),
-                None => health::clear_read_fault(core),
-            }
+            self.record_verified(&piece);
             return Ok(piece);
+        }
+    }
+
+    fn record_verified(&self, piece: &VerifiedPiece) {
+        if let Some((_, error)) = &piece.damage {
+            health::record_read_error(&self.shared, &self.core, error);
+        }
+        let is_resolved = |at| (piece.first..piece.next).contains(&at) || self.is_deleted(at);
+        if piece.has_io_error() {
+            self.unverified.set(Some(piece.first));
+        } else if self.unverified.get().is_none_or(is_resolved) {
+            // A read of another segment says nothing about the one that has failed.
+            self.unverified.set(None);
+            health::clear_read_fault(&self.core);
+        }
+    }
+
+    /// Returns an offset from which this replica has certainly compacted nothing.
+    pub fn uncompacted_start(&self) -> Offset {
+        let state = self.core.state.borrow();
+        if state.config.compaction.is_some() && state.staged_end.has_gaps {
+            state.written_at.segment
+        } else {
+            Offset::ZERO
         }
     }
 

@@ -6,19 +6,21 @@ use types::{Incarnation, Monotonic, Offset, TimestampMs};
 
 use super::pace::{ScrubberOptions, Step};
 use super::progress::Progress;
-use crate::error::ReadError;
-use crate::log::Log;
+use crate::error::{Offline, ReadError};
 use crate::metrics::ScrubberMetrics;
 use crate::mutants::{self, Mutant};
+use crate::segment::VerifiedPiece;
 use crate::store::ShardStore;
 
 /// A restart repeats about this much of a pass.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
+
 const BEGINNING: (Incarnation, Offset) = (Incarnation(0), Offset::ZERO);
 
 /// Checks all logs of a store once per period, until the store goes offline. Damage becomes the
-/// fault of its log ([`Log::fault`]).
+/// fault of its log ([`crate::Log::fault`]).
 pub async fn run_scrubber(store: ShardStore, options: ScrubberOptions) {
     if store.offline().is_none() {
         let scrubbing = async { Scrubber::resume(&store, options).await.run().await };
@@ -69,10 +71,9 @@ impl<'a> Scrubber<'a> {
         self.publish();
         runtime::sleep(self.options.start_delay()).await;
         loop {
-            if let Some(next) = self.progress.next {
-                for part in self.plan(next).await {
-                    self.check(part).await;
-                }
+            if let Some(next) = self.progress.next
+                && self.pass(next).await
+            {
                 self.progress.next = None;
                 self.progress.completed = Some(runtime::wall_clock());
                 self.save().await;
@@ -83,6 +84,22 @@ impl<'a> Scrubber<'a> {
             self.progress.started = runtime::wall_clock();
             self.progress.next = Some(BEGINNING);
             self.publish();
+        }
+    }
+
+    /// Returns whether everything was checked. What cannot be read is retried until the period ends.
+    async fn pass(&mut self, next: (Incarnation, Offset)) -> bool {
+        let mut parts = self.plan(next).await;
+        loop {
+            let mut failed = Vec::new();
+            for part in parts {
+                self.check(part, &mut failed).await;
+            }
+            if failed.is_empty() || self.age() >= self.options.period {
+                return failed.is_empty();
+            }
+            runtime::sleep(self.options.start_delay().max(RETRY_DELAY_MIN)).await;
+            parts = failed;
         }
     }
 
@@ -117,43 +134,48 @@ impl<'a> Scrubber<'a> {
         parts
     }
 
-    async fn check(&mut self, part: Part) {
+    /// Checks a part, and adds the ranges that must be tried again to `failed`.
+    async fn check(&mut self, part: Part, failed: &mut Vec<Part>) {
         let of_later_parts = self.remaining - part.size;
         let mut from = part.from;
         while from < part.until
             && let Some(log) = self.store.log(part.log)
         {
             let began = runtime::now();
-            let Some((next, size)) = self.check_piece(&log, from).await else {
+            let piece = log.verify(from).await;
+            if matches!(piece, Err(ReadError::Offline(Offline::Removed))) {
                 break;
-            };
-            from = next;
+            }
+            let piece = piece.as_ref().ok();
+            let size = piece.map_or(0, |it| it.size);
+            // A log that was truncated may end before the part does.
+            let until = piece
+                .filter(|it| it.next > from)
+                .map_or(part.until, |it| it.next);
+            self.count(|metrics| {
+                metrics.read_bytes += size;
+                metrics.errors += u64::from(piece.is_none_or(|it| it.damage.is_some()));
+            });
+            if piece.is_none_or(VerifiedPiece::has_io_error) {
+                failed.push(Part {
+                    log: part.log,
+                    from,
+                    until,
+                    size: 0,
+                });
+            }
+            from = until;
             self.remaining = self.remaining.saturating_sub(size).max(of_later_parts);
-            self.progress.next = Some((part.log, from));
+            // A restart must not forget what has failed.
+            if failed.is_empty() {
+                self.progress.next = Some((part.log, from));
+            }
             if began.since(self.saved_at) >= SAVE_INTERVAL {
                 self.save().await;
             }
             self.rest(began, size).await;
         }
         self.remaining = of_later_parts;
-    }
-
-    /// Returns the offset at which to continue and the bytes read, or `None` if the log has no more.
-    async fn check_piece(&self, log: &Log, from: Offset) -> Option<(Offset, u64)> {
-        match log.verify(from).await {
-            Ok(piece) => {
-                self.count(|metrics| {
-                    metrics.read_bytes += piece.size;
-                    metrics.errors += u64::from(piece.damage.is_some());
-                });
-                (piece.next > from).then_some((piece.next, piece.size))
-            }
-            Err(ReadError::Offline(_)) => None,
-            Err(_) => {
-                self.count(|metrics| metrics.errors += 1);
-                None
-            }
-        }
     }
 
     async fn rest(&self, began: Monotonic, size: u64) {
@@ -189,7 +211,8 @@ impl<'a> Scrubber<'a> {
         self.count(|metrics| {
             metrics.remaining_bytes = self.remaining;
             metrics.completed_at = self.progress.completed;
-            metrics.due_at = self.progress.next.map(|_| due);
+            // After an incomplete pass, the next one is overdue from its start.
+            metrics.due_at = self.progress.next.map(|_| metrics.due_at.unwrap_or(due));
         });
     }
 

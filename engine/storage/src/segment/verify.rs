@@ -5,7 +5,7 @@ use types::{LeaderEpoch, Offset};
 use super::open::{open_at, version};
 use super::scan::ScanError;
 use crate::error::ReadError;
-use crate::shared::Shared;
+use crate::shared::{Shared, health};
 use crate::state::{LogCore, SegmentPosition};
 
 /// A piece ends once it has this many bytes or batches.
@@ -28,6 +28,12 @@ pub struct VerifiedPiece {
 }
 
 impl VerifiedPiece {
+    /// Returns whether the piece was skipped after an error that is not damage, so that no repair
+    /// starts and a later attempt may succeed.
+    pub fn has_io_error(&self) -> bool {
+        matches!(self.damage, Some((_, ReadError::Io(_))))
+    }
+
     pub(crate) fn empty(first: Offset, next: Offset) -> Self {
         Self {
             first,
@@ -65,12 +71,14 @@ pub(crate) async fn verify_piece(
     let start = cursor.map_or((entry.offset, entry.position), |at| (from, at.position));
     let mut scanner = open.walk(start, entry.epoch);
     let mut piece = VerifiedPiece::empty(from, from);
-    let mut size = 0;
-    while size < PIECE_SIZE_MAX && piece.batches.len() < PIECE_BATCHES_MAX {
+    let mut intact = start.1..start.1;
+    while intact.end - intact.start < PIECE_SIZE_MAX && piece.batches.len() < PIECE_BATCHES_MAX {
         match scanner.next().await {
-            Ok(Some(found)) if found.next <= from => {}
+            Ok(Some(found)) if found.next <= from => {
+                intact = scanner.position()..scanner.position()
+            }
             Ok(Some(found)) => {
-                size += scanner.position() - found.position;
+                intact.end = scanner.position();
                 piece.next = found.next;
                 piece
                     .batches
@@ -94,15 +102,20 @@ pub(crate) async fn verify_piece(
                     piece.next = hole.next;
                     break;
                 }
+                intact = scanner.position()..scanner.position();
             }
             Err(error) => return Err(error.in_segment(index.segment)),
         }
     }
     piece.size = scanner.position().saturating_sub(start.1);
+    if version(core) != before {
+        return Ok(piece);
+    }
+    health::clear_intact(core, index.segment, &intact);
     // With a sparse index, each piece would scan the earlier ones again. Otherwise the few cursors
     // are left to consumers.
     let is_sparse = core.state.borrow().config.index_interval.0 > PIECE_SIZE_MAX / 8;
-    if is_sparse && piece.damage.is_none() && piece.next < index.end.0 && version(core) == before {
+    if is_sparse && piece.damage.is_none() && piece.next < index.end.0 {
         let at = SegmentPosition::new(index.segment, scanner.position());
         core.state.borrow_mut().save_cursor(piece.next, at);
     }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use runtime::both_backends;
+use runtime::sim::{DiskError, DiskFault, DiskPlan, Operation, this_node};
 use runtime::testing::on_sim;
 use storage::{BatchSummary, Log, LogConfig, ScrubberMetrics, ScrubberOptions, run_scrubber};
 use types::{ByteCount, Offset};
@@ -189,5 +190,50 @@ both_backends!(
         let second = log.verify(first.next).await.unwrap();
         assert_eq!((first.next, second.next), (offset(2), offset(3)));
         assert_eq!(first.size + second.size, log.size().await.unwrap().0);
+    }
+);
+
+#[test]
+fn a_pass_is_incomplete_until_a_failed_segment_has_been_read() {
+    on_sim("retry", |dir| async move {
+        let node = filled(&dir).await;
+        let log = node.log(1);
+        log.size().await.unwrap();
+        // Unlike EIO, this error is not damage.
+        let fault = DiskFault {
+            path_contains: only_segment(&dir, 1).display().to_string(),
+            times: u64::MAX,
+            ..DiskFault::once(Operation::Read, 0, DiskError::Full)
+        };
+        this_node().set_disk(DiskPlan {
+            faults: vec![fault],
+            ..DiskPlan::default()
+        });
+        let metrics = scrub_until(&node, SLOW, |it| {
+            if it.errors > 0 && it.read_bytes < 24 * batch_size() {
+                assert!(log.fault().is_some() && it.completed_at.is_none());
+            }
+            if it.errors == 3 {
+                this_node().set_disk(DiskPlan::default());
+            }
+            it.passes > 0
+        });
+        let metrics = metrics.await;
+        assert_eq!((metrics.errors, metrics.read_bytes), (3, 24 * batch_size()));
+        assert_eq!(log.fault(), None);
+    });
+}
+
+both_backends!(
+    a_sole_replica_is_healthy_once_its_disk_returns_the_right_bytes,
+    |dir| async move {
+        let node = filled(&dir).await;
+        let log = node.log(0);
+        log.size().await.unwrap();
+        for is_damaged in [true, false] {
+            flip(&only_segment(&dir, 0), batch_size() + 100).await;
+            verify_all(&log).await;
+            assert_eq!(log.fault().is_some(), is_damaged);
+        }
     }
 );

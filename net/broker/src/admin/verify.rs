@@ -56,10 +56,15 @@ fn authorize(
 async fn verify(partition: &Partition, from: Offset) -> Response {
     let log = partition.log();
     match log.verify(from).await {
+        Ok(piece) if piece.has_io_error() => Response {
+            error_message: piece.damage.as_ref().map(|(_, error)| error_text(error)),
+            error_code: ErrorCode::KafkaStorageError.code(),
+            ..Default::default()
+        },
         Ok(piece) => Response {
             error_message: piece.damage.as_ref().map(|(_, error)| error_text(error)),
             high_watermark: log.positions().high_watermark.get(),
-            is_compacted: log.config().compaction.is_some(),
+            uncompacted_start_offset: log.uncompacted_start().get(),
             first_offset: piece.first.get(),
             intact_end_offset: piece.damage.map_or(piece.next, |(first, _)| first).get(),
             next_offset: piece.next.get(),

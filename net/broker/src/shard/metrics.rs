@@ -78,7 +78,7 @@ families! {
     /// Unix time at which the scrubber last completed a pass, or 0 if it never has.
     SCRUBBER_LAST_PASS = "riverrun_scrubber_last_pass_timestamp_seconds", Gauge,
         ["shard", "directory"], "";
-    /// 1 if the scrubber's current pass is older than `log.scrubber.period.ms`, otherwise 0.
+    /// 1 if the scrubber has not completed its pass within `log.scrubber.period.ms`, otherwise 0.
     SCRUBBER_OVERDUE = "riverrun_scrubber_overdue", Gauge, ["shard", "directory"], "is 1";
     /// Bytes of record batches held in memory that have not been written to a segment yet.
     TAIL_BYTES = "riverrun_tail_bytes", Gauge, ["shard", "directory"], "";

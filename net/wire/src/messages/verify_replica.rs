@@ -27,8 +27,8 @@ message! {
         /// The cause of the error or of the damage.
         pub error_message: Option<String> [0+] null [0+],
         pub high_watermark: i64 [0+],
-        /// Whether compaction may remove batches from this replica.
-        pub is_compacted: bool [0+],
+        /// This replica has compacted nothing from this offset on.
+        pub uncompacted_start_offset: i64 [0+],
         /// The requested offset, or the replica's local start offset if that is higher.
         pub first_offset: i64 [0+],
         /// The offsets from this one up to `next_offset` are damaged.
