@@ -10,7 +10,7 @@ use super::partitions::Copier;
 use super::remote::{Key, Name, Place};
 use super::report::Problem;
 
-/// The source's offsets as of the last round that dealt with each.
+/// The source's offsets as of the last round that dealt with each, or what it committed instead.
 pub(super) type Seen = BTreeMap<Name, Offsets>;
 
 /// How far a group's offset in a mirror may rise.
@@ -67,7 +67,9 @@ pub(super) async fn commit_all(
     let mut problem = ours.problem.take().or(listed.problem);
     for (Update { group, offsets }, result) in join_all(commits).await.into_iter().flatten() {
         let errors = result.map_err(|it| problem = Some(it)).unwrap_or_default();
-        for ((place, _), error) in offsets.iter().zip(errors) {
+        for ((place, sent), error) in offsets.iter().zip(errors) {
+            // A stand-in is recorded as it is, so that the source's offset later counts as a change.
+            let is_stand_in = error.is_none() && matches!(limits[&place.key].1, Limit::Start(_));
             match error {
                 None => copier.counters.borrow_mut().committed_offsets += 1,
                 // The group has moved. A later commit would rewind it.
@@ -82,11 +84,10 @@ pub(super) async fn commit_all(
                     continue;
                 }
             }
-            if let Limit::End(_) = limits[&place.key].1 {
-                let committed = theirs.offsets[*group][&place.key].clone();
-                let seen = seen.entry(Name::clone(group)).or_default();
-                seen.insert(place.key.clone(), committed);
-            }
+            let source = &theirs.offsets[*group][&place.key];
+            let dealt = if is_stand_in { sent } else { source };
+            let seen = seen.entry(Name::clone(group)).or_default();
+            seen.insert(place.key.clone(), dealt.clone());
         }
     }
     problem.map_or(Ok(()), Err)
@@ -135,7 +136,9 @@ fn choose<'a>(
             }
             Some((place, Limit::End(end))) => {
                 let wanted = committed.at_most(*end);
-                let has_changed = seen.get(key).is_some_and(|it| it != committed);
+                let has_changed = seen.get(key).is_some_and(|it| {
+                    it.offset != committed.offset || (it != committed && !target.has_moved)
+                });
                 let is_due = |it: &Committed| {
                     let is_behind =
                         it.offset < wanted.offset || *it == Committed::at(wanted.offset);
@@ -209,6 +212,7 @@ mod tests {
         assert_eq!(moved.chosen(40, Some(10), Some(40)), None);
         assert_eq!(moved.chosen(50, Some(10), Some(40)), Some(50));
         assert_eq!(moved.chosen(40, None, None), Some(40));
+        assert_eq!(moved.chosen(40, Some(0), Some(0)), Some(40));
     }
 
     #[test]

@@ -196,10 +196,19 @@ pub(super) async fn set(
         resources: topics.iter().map(resource).collect(),
         validate_only,
     };
-    let results = remote.call_any(request).await?.responses.into_iter();
-    let refusals = results.filter_map(|it| {
-        let error = BrokerError::of(it.error_code, it.error_message)?;
-        Some((it.resource_name, error))
+    let mut errors = BTreeMap::new();
+    for it in remote.call_any(request).await?.responses {
+        errors.insert(
+            it.resource_name,
+            BrokerError::of(it.error_code, it.error_message),
+        );
+    }
+    let refusals = topics.iter().filter_map(|(name, _)| {
+        let omitted = || Some(BrokerError::from(ErrorCode::UnknownServerError));
+        Some((
+            name.to_string(),
+            errors.remove(&**name).unwrap_or_else(omitted)?,
+        ))
     });
     Ok(refusals.collect())
 }

@@ -79,6 +79,11 @@ pub fn force(options: Options, wait: Duration) -> Machine<Result<Promotion, Prom
         let topics = topics.await.map_err(PromotionError::Refused)?;
         let names = topics.choose(clusters.options.source_cluster.as_deref());
         let names = names.map_err(PromotionError::Refused)?;
+        for (id, _) in topics.mirrors.iter().filter(|it| *it.1 != names) {
+            target
+                .io
+                .warn(format!("the mirrors of cluster {id} are not promoted"));
+        }
         release(&clusters, &names, wait).await?;
         let mut promotion = Promotion::default();
         let mut ends = BTreeMap::new();
@@ -100,7 +105,7 @@ pub fn force(options: Options, wait: Duration) -> Machine<Result<Promotion, Prom
                 &names
             };
             result = result.and(abort_copied(target, chosen, &mut promotion.aborted).await);
-            result.and(Box::pin(keep_groups_in_range(&clusters, &names, &mut promotion)).await)
+            result.and(Box::pin(keep_groups_in_range(&clusters, chosen, &mut promotion)).await)
         });
         let failure = finished.await.err();
         let without_policy = names
@@ -170,18 +175,12 @@ impl Topics {
         if self.mirrors.is_empty() && self.others.is_empty() {
             return Err(Problem("no topic matches".into()));
         }
-        if self.mirrors.is_empty() {
-            return Ok(Vec::new());
+        if let Some(id) = cluster {
+            // An earlier attempt may have promoted them all.
+            return Ok(self.mirrors.get(id).cloned().unwrap_or_default());
         }
-        let chosen = match cluster {
-            Some(id) => self.mirrors.get(id),
-            None => self
-                .mirrors
-                .values()
-                .next()
-                .filter(|_| self.mirrors.len() == 1),
-        };
-        chosen.cloned().ok_or_else(|| {
+        let first = self.mirrors.values().next().cloned().unwrap_or_default();
+        (self.mirrors.len() <= 1).then_some(first).ok_or_else(|| {
             let examples = self
                 .mirrors
                 .iter()

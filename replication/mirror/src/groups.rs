@@ -32,6 +32,12 @@ pub(super) async fn run(copier: Rc<Copier>) {
         log_ends: LogEnds::new(clusters.options.interval),
         pending: None,
     };
+    // It takes two readings to tell that a partition is idle.
+    let _only_for_the_ends = Box::pin(Checkpoint::take(&copier, &mut rounds.log_ends))
+        .await
+        .is_ok();
+    let short_pause = clusters.options.interval.min(4 * clusters.options.backoff);
+    clusters.io.sleep(short_pause).await;
     let mut has_failed = false;
     loop {
         let mut pause = clusters.options.interval;
@@ -39,7 +45,7 @@ pub(super) async fn run(copier: Rc<Copier>) {
             Ok(()) => has_failed = false,
             // A first failure is usually a coordinator that is still loading.
             Err(_) if !has_failed => {
-                (has_failed, pause) = (true, pause.min(4 * clusters.options.backoff));
+                (has_failed, pause) = (true, short_pause);
             }
             Err(problem) => clusters
                 .io

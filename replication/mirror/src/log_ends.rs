@@ -62,7 +62,10 @@ impl LogEnds {
                 id: place.id,
                 end,
                 at,
-                is_idle: self.readings.get(&place.key).is_none_or(|it| it.end == end),
+                is_idle: self
+                    .readings
+                    .get(&place.key)
+                    .is_some_and(|it| it.end == end),
                 has_failed: false,
             };
             self.readings.insert(place.key.clone(), reading);
@@ -120,9 +123,11 @@ mod tests {
             offline_end(&[(0, Some(6)), (1, Some(7)), (2, None)], 99),
             None
         );
-        assert_eq!(offline_end(&[(0, Some(7)), (5, None)], 99), None);
+        assert_eq!(offline_end(&[(0, Some(7)), (1, None)], 99), None);
+        let idle = [(0, Some(7)), (1, Some(7))];
+        assert_eq!(offline_end(&[idle[0], idle[1], (6, None)], 99), None);
         assert_eq!(
-            offline_end(&[(0, Some(7)), (1, None), (70, None)], 99),
+            offline_end(&[idle[0], idle[1], (2, None), (70, None)], 99),
             None
         );
     }

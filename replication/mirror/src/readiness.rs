@@ -196,10 +196,9 @@ impl Snapshot {
                     )));
                 }
                 (Ok(_), Ok(_)) => {}
-                // The config can still be set after the promotion.
                 (Err(error), _) | (_, Err(error)) => {
-                    let advice = format!("compare {ISOLATION_KEY} of group {group} yourself");
-                    clusters.io.warn(Problem::of(advice, &error));
+                    let text = format!("{ISOLATION_KEY} of share group {group} cannot be compared");
+                    return Err(Problem::of(text, &error));
                 }
             }
         }

@@ -107,6 +107,9 @@ impl Pair {
     pub(super) fn status(&self) -> TopicStatus {
         let differing = self.differing_configs();
         let (state, reason) = match &self.relation {
+            Relation::Mirror if self.config_state() == ConfigState::CompactsDifferently => {
+                (State::Unknown, differing.as_deref())
+            }
             Relation::Mirror => (State::Mirroring, differing.as_deref()),
             Relation::Ordinary => (State::Promoted, None),
             Relation::Missing => (State::Missing, Some("no copier has created the mirror yet")),

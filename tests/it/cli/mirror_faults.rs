@@ -55,6 +55,7 @@ fn a_mirror_is_not_compacted_with_other_configs_than_its_source() {
         .copier("")
         .await_warning("group offsets wait until t");
     assert_eq!(target.records("t").len(), 1);
+    assert_eq!(clusters.status()["state"], "unknown");
 }
 
 #[test]
@@ -103,6 +104,9 @@ fn a_group_whose_offsets_wait_for_a_transaction_skips_nothing_in_a_failover() {
     source.run_ok("topic trim t --partitions 0 --before 2 --execute");
     let _copier = clusters.copier("--groups none");
     eventually(|| target.run("consume t --exit").stdout == b"c\nd\n");
+    // An interrupted attempt has only made the topic writable.
+    target.run_ok("config set --topic t mirror.source=");
+    target.run_ok("config set --topic audit mirror.source=");
     let forced = target.json("mirror promote --force -o json");
     assert_eq!(forced["groups_at_start"], json!(["g"]));
     assert_eq!(clusters.status()["groups"][0]["repeats"], 2);
@@ -122,6 +126,8 @@ fn the_mirrors_of_another_source_are_left_alone() {
     assert!(error.contains("--source-cluster-id"), "{error}");
     let forced = target.json(&clusters.line("promote --force -o json"));
     assert_eq!(forced["promoted"], json!(["t"]));
+    let again = target.json(&clusters.line("promote --force -o json"));
+    assert_eq!(again["promoted"], json!([]));
 
     let port = Port::reserve();
     let output = target.run(&format!(

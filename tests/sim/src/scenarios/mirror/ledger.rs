@@ -222,6 +222,10 @@ impl Ledger {
         if committed.metadata.is_empty()
             && self.mirrors.contains_key(&log.0)
             && offset <= self.bounds(log).start
+            && self
+                .commits
+                .iter()
+                .any(|it| it.group == group && it.log.1 == log.1)
         {
             return Ok(());
         }
