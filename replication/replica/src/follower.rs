@@ -408,18 +408,20 @@ impl Follower {
 
     /// Handles a response with `Relation::Conflicts`, and fails like [`Self::diverged`].
     ///
-    /// It is unknown where the logs begin to differ. The records above the high watermark go first,
-    /// and the next fetch compares the rest. Another leader may have acknowledged any of them.
+    /// Only the last batch is known to differ, so an electable replica removes no more than that.
+    /// Another one removes all records above its high watermark, and then the rest. The next fetch
+    /// compares what remains.
     pub fn conflicted(
         &mut self,
         fetch: &Fetch,
         leader: &LeaderMarks,
     ) -> Result<Option<Step>, Halted> {
-        if !self.is_latest(fetch) {
+        if !self.is_latest(fetch) || self.log.is_empty() {
             return Ok(None);
         }
         let keeps_copy = true;
-        let to = self.high_watermark.max(self.log.start);
+        let last = Offset::new(self.log.end.get() - 1).filter(|_| self.is_electable);
+        let to = last.unwrap_or(self.high_watermark).max(self.log.start);
         if to < self.log.end {
             self.begin_truncation(to)?;
             return Ok(Some(Step::Truncate { to, keeps_copy }));

@@ -56,8 +56,8 @@ impl FetchResponse {
     /// Returns whether the leader can have the last batch of this response to `fetch`, given the
     /// epoch and the end offset in its header.
     ///
-    /// No checksum covers those fields. A wrong one in an earlier batch contradicts the next batch,
-    /// but in the last one it would pass for a gap or a new epoch.
+    /// No checksum covers those fields. No later batch can contradict them, so a wrong one would
+    /// pass for a gap or a new epoch.
     pub fn may_end_with(&self, fetch: &Fetch, last: EpochEnd) -> bool {
         let is_in_place = self.records_end.is_none_or(|end| end == last.end)
             || mutants::is_on(Mutant::FalseGapCopied);

@@ -294,7 +294,7 @@ fn recovered(
     // These replicas had every committed record when their brokers last ran.
     let complete = all.iter().filter(|it| it.state != ReplicaState::OutOfSync);
     let complete: Vec<&Replica> = complete.copied().collect();
-    let mut reported: Vec<&Replica> = complete.iter().copied().filter(has_reported).collect();
+    let reported: Vec<&Replica> = complete.iter().copied().filter(has_reported).collect();
     let by_default = || context.schema.survives_power_loss(image, topic);
     let syncs = |it: &&Replica| ends.is_synced(id, it).unwrap_or_else(by_default);
     let is_synced = reported.iter().all(syncs);
@@ -307,15 +307,18 @@ fn recovered(
         return with_unclean_leader(image, topic, current, leader);
     }
     // A synced log that lacks committed records is an older copy. Its node may have undone changes
-    // to the ISR as well, so it is no evidence that another log is complete.
-    if !mutants::is_on(Mutant::OlderCopyCounts) {
-        let committed_end = ends.committed_end(image, id);
-        let reaches = |(_, end)| end >= committed_end;
-        reported.retain(|it| !syncs(it) || ends.get(image, id, it).is_some_and(reaches));
-    }
+    // to the ISR as well, so any replica may have records that the others lack.
+    let committed_end = ends.committed_end(image, id);
+    let is_short = |it: &Replica| {
+        ends.get(image, id, it)
+            .is_some_and(|(_, end)| end < committed_end)
+    };
+    let has_older_copy = reported.iter().any(|it| syncs(it) && is_short(it))
+        && !mutants::is_on(Mutant::OlderCopyCounts);
     // At most one disk is assumed to be an older copy, so two synced logs are enough. A power
     // failure may have truncated any number of unsynced logs.
-    let candidates = if reported.len() >= 2 && (is_synced || all_complete_reported) {
+    let are_enough = reported.len() >= 2 && (is_synced || all_complete_reported);
+    let candidates = if are_enough && !has_older_copy {
         &reported
     } else if all.iter().all(has_reported) {
         &all

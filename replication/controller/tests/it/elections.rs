@@ -394,6 +394,17 @@ fn a_log_that_ends_below_another_high_watermark_does_not_count_as_complete() {
 }
 
 #[test]
+fn an_election_that_finds_an_older_copy_waits_for_all_replicas() {
+    let mut harness = cluster(4, &[&[1, 2, 3, 4]]);
+    restart_uncleanly(&mut harness, 4, &[1, 2, 3]);
+    let mut ends = crash_and_report(&mut harness, 0, 200);
+    assert!(ends.report(harness.image(), P0, end(&harness, 3, 0, 300)));
+    assert_eq!(recovered_leader(&mut harness, &ends), None);
+    assert!(ends.report(harness.image(), P0, end(&harness, 4, 0, 400)));
+    assert_eq!(recovered_leader(&mut harness, &ends), Some(NodeId(4)));
+}
+
+#[test]
 fn a_high_watermark_from_before_an_unclean_election_proves_nothing() {
     let mut harness = cluster(4, &[&[1, 2, 3, 4]]);
     harness.fence(&[1, 2, 3, 4]);

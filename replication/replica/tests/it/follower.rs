@@ -209,6 +209,24 @@ fn a_follower_halts_rather_than_truncate_committed_records() {
 }
 
 #[test]
+fn an_electable_follower_removes_only_the_batch_that_conflicts() {
+    for durability in [Durability::Synced, Durability::Written] {
+        let mut committed = Committed::new(2, 2, 1);
+        committed.is_electable = true;
+        committed.durability = durability;
+        let (mut follower, first) = follower_of(&committed);
+        let want = Step::Truncate {
+            to: offset(99),
+            keeps_copy: true,
+        };
+        assert_eq!(
+            follower.conflicted(&first, &leader_marks(100)),
+            Ok(Some(want))
+        );
+    }
+}
+
+#[test]
 fn a_conflict_removes_committed_records_only_after_an_unclean_election() {
     let keeps_copy = true;
     let halted = Halted {

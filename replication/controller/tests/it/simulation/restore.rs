@@ -8,7 +8,7 @@ use crate::simulation::node::Log;
 use crate::simulation::world::World;
 
 impl World {
-    /// Lets a restored broker and one that has missed commits restart before all others, with the
+    /// Lets a restored broker and some that have missed commits restart before all others, with the
     /// metadata of the latter. No record may be lost where their logs reveal the restore.
     pub(crate) fn restore_snapshot(&mut self) {
         let count = self.nodes.len();
@@ -16,7 +16,13 @@ impl World {
         let lagging = (restored + 1 + self.rng.below(count - 1)) % count;
         let snapshot = self.nodes[restored].disk.clone();
         self.replicate();
-        self.kill(lagging);
+        let (mut first, others): (Vec<usize>, Vec<usize>) = (0..count)
+            .filter(|&it| it != restored)
+            .partition(|&it| it == lagging || self.rng.percent(25));
+        for &node in &first {
+            self.kill(node);
+        }
+        first.push(restored);
         let image = self.image().clone();
         self.wait();
         self.replicate();
@@ -33,9 +39,8 @@ impl World {
             self.image().partition(id).unwrap().leader.is_some()
                 && logs.is_some_and(|(copy, other)| copy.records.len() < other.high_watermark)
         });
-        self.restart_after_crash(&[restored, lagging]);
-        let others = (0..count).filter(|&it| it != restored && it != lagging);
-        self.restart_after_crash(&others.collect::<Vec<_>>());
+        self.restart_after_crash(&first);
+        self.restart_after_crash(&others);
         for id in revealed {
             let leader = self.image().partition(id).unwrap().leader;
             let leader = self.nodes.iter().position(|it| Some(it.id) == leader);

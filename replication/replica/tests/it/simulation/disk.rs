@@ -59,13 +59,9 @@ impl Log {
         Some(u32::try_from(record.value).unwrap())
     }
 
-    /// Replaces the records above the high watermark, as if another leader had used their epochs.
-    pub(crate) fn fork(&mut self) {
-        for record in self
-            .records
-            .iter_mut()
-            .skip(self.high_watermark - self.start)
-        {
+    /// Replaces the records from `from` on, as if another leader had used their epochs.
+    pub(crate) fn fork(&mut self, from: usize) {
+        for record in self.records.iter_mut().skip(from - self.start) {
             record.value += 1 << 20;
         }
     }

@@ -70,9 +70,10 @@ impl World {
         if self.kind.alters_records && self.rng.permille(700) {
             let disk = &mut self.nodes[node].disk;
             disk.lose_power(0);
-            disk.synced.fork();
+            let from = high_watermark + self.rng.below(3);
+            disk.synced.fork(from);
             disk.has_unreported_loss = true;
-            self.log(|| format!("the disk of {node} has other records from {high_watermark} on"));
+            self.log(|| format!("the disk of {node} has other records from {from} on"));
         } else if high_watermark > start && self.rng.permille(300) {
             let end = start + self.rng.below(high_watermark - start);
             let disk = &mut self.nodes[node].disk;
