@@ -144,7 +144,7 @@ impl FrameReader {
         Ok(())
     }
 
-    /// Waits until the socket holds the rest of the next frame, whose announced size is `size`, or
+    /// Waits until the first `size` bytes of the next frame's body have reached the socket, or
     /// until the stream has ended. This reads nothing, and is cancel-safe.
     ///
     /// The wait does not end if the kernel cannot hold that much. A cipher's overhead is unknown,

@@ -8,7 +8,7 @@
 //! | produce frames | Produce requests, until their batches are appended | 1/2 | |
 //! | stalled frames | Produce requests of connections whose appends have had to wait | 1/4 | |
 //! | fetch and lookup frames | Fetch and ListOffsets requests | 1/16 each | |
-//! | large frames | requests above [`SMALL_FRAME_MAX`] that had arrived when they were admitted | 1/4 | |
+//! | large frames | requests above [`SMALL_FRAME_MAX`] that have arrived or arrive fast | 1/4 | |
 //! | arriving large frames | the other requests of that size | 1/4 | |
 //! | arriving frames | smaller requests, until they have arrived | 3/16 | |
 //! | light and heavy work | decoded requests other than Produce and Fetch | 1/32 and 1/8 | 1/32 (light) |

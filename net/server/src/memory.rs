@@ -118,8 +118,8 @@ impl Budget {
         is_admitted.then(|| self.force(account, size))
     }
 
-    /// Charges memory that replaces a charge of at least its size, if it is within the limit of
-    /// `account`. The total does not matter, because it does not grow.
+    /// Charges memory that replaces a larger charge, if it is within the limit of `account`. The
+    /// total does not matter, because it is about to shrink.
     pub(crate) fn try_charge_part(
         self: &Rc<Self>,
         account: Account,
@@ -137,6 +137,10 @@ impl Budget {
             account,
             bytes: size.0,
         }
+    }
+
+    pub(crate) fn limit(&self, account: Account) -> ByteCount {
+        ByteCount(self.ledger(account).held_max)
     }
 
     pub(crate) fn has_waiters(&self, account: Account) -> bool {
@@ -271,7 +275,8 @@ impl Budget {
         let length = |ledger: &Ledger| ledger.queue.borrow().len();
         let waiting = self.ledgers.iter().map(length).sum();
         self.waiting.set(waiting);
-        // Slow senders and stalled producers wait only for each other.
+        // Slow senders and stalled producers wait only for each other. That is not true of large
+        // frames, whose account a waiting Fetch may hold.
         let apart = [
             Account::StalledFrames,
             Account::ArrivingFrames,

@@ -8,6 +8,8 @@
 //! connection whose last appends had to wait therefore uses the account for stalled frames, so that
 //! the producers of a slow disk delay only each other.
 
+use std::io;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,16 +21,19 @@ use crate::account::Account;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::liveness::Reading;
-use crate::memory::Charge;
+use crate::memory::{Budget, Charge};
 
 /// A frame up to this size never waits for memory, if fewer than [`TINY_FRAMES_MAX`] requests are
 /// in flight on its connection.
 const TINY_FRAME_MAX: ByteCount = ByteCount::kib(2);
 const TINY_FRAMES_MAX: usize = 4;
 
-/// No socket's receive buffer is enlarged for a frame above this size, because that memory is
-/// outside the budget.
-const SOCKET_FRAME_MAX: ByteCount = ByteCount::mib(8);
+/// The most of a frame that waits in its socket. Linux holds up to half of the largest `tcp_rmem`,
+/// which is at least 6 MiB by default.
+const IN_SOCKET_MAX: ByteCount = ByteCount::kib(2560);
+
+/// A larger frame counts as complete if [`IN_SOCKET_MAX`] of it arrives in this time.
+const FILL_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A connection counts as stalled for [`STALLED_FOR`] after an append that took [`STALL_MIN`].
 const STALL_MIN: Duration = Duration::from_millis(400);
@@ -95,12 +100,7 @@ async fn charge_incomplete<S>(
     } else {
         Account::ArrivingFrames
     };
-    let arrival = async {
-        if length > SOCKET_FRAME_MAX {
-            std::future::pending::<()>().await;
-        }
-        reader.wait_for_arrival(length).await
-    };
+    let arrival = wait_in_socket(budget, reader, account, length);
     // No timeout applies to this wait, because a full socket is not the client's fault.
     let first = runtime::race(budget.charge(arriving, length), arrival).await;
     match first {
@@ -110,16 +110,41 @@ async fn charge_incomplete<S>(
             begin_frame(connection, length);
             reader.buffer_frame(length).await.map_err(Error::of_frame)?;
             connection.liveness.reading.set(Reading::Serving);
-            Ok(match budget.try_charge_part(account, length) {
-                Some(charge) => charge,
-                None => budget.charge(account, length).await,
-            })
+            Ok(budget.charge(account, length).await)
         }
         Either::Right(result) => {
             result.map_err(Error::of_frame)?;
-            Ok(budget.charge(account, length).await)
+            let charge = budget.charge(account, length).await;
+            // The bytes in the socket earn the client no time for the end of an encrypted frame.
+            begin_frame(
+                connection,
+                ByteCount(length.0.saturating_sub(IN_SOCKET_MAX.0)),
+            );
+            reader.buffer_frame(length).await.map_err(Error::of_frame)?;
+            Ok(charge)
         }
     }
+}
+
+/// Waits until a frame may use `account` although it has not been read, which may never happen.
+async fn wait_in_socket(
+    budget: &Rc<Budget>,
+    reader: &mut FrameReader,
+    account: Account,
+    length: ByteCount,
+) -> io::Result<()> {
+    // A socket's memory is outside the budget, so it does not grow while complete frames are stuck.
+    drop(budget.charge(account, ByteCount::ZERO).await);
+    if length <= IN_SOCKET_MAX {
+        return reader.wait_for_arrival(length).await;
+    }
+    if length <= budget.limit(account)
+        && let Ok(filled) =
+            runtime::timeout(FILL_TIME_MAX, reader.wait_for_arrival(IN_SOCKET_MAX)).await
+    {
+        return filled;
+    }
+    std::future::pending().await
 }
 
 fn begin_frame<S>(connection: &Connection<S>, length: ByteCount) {

@@ -242,6 +242,43 @@ runtime::both_backends!(
     }
 );
 
+runtime::both_backends!(
+    a_stalled_frame_that_no_socket_holds_is_closed_for_others,
+    |_dir| async move {
+        let host = Host::start(ServerOptions {
+            memory_max: ByteCount::mib(1),
+            frame_timeout: Duration::from_mins(10),
+            pressure_timeout: Duration::from_secs(1),
+            ..ServerOptions::default()
+        });
+        assert_passes_a_stalled_large_frame(&host).await;
+    }
+);
+
+/// The simulated clock keeps a busy machine from making the second sender slow too.
+#[test]
+fn a_fast_frame_that_no_socket_holds_passes_a_slow_one() {
+    runtime::sim::Simulation::new(1).block_on(async {
+        let host = Host::start(ServerOptions {
+            memory_max: ByteCount::mib(20),
+            frame_timeout: Duration::from_mins(10),
+            pressure_timeout: Duration::from_mins(10),
+            ..ServerOptions::default()
+        });
+        assert_passes_a_stalled_large_frame(&host).await;
+    });
+}
+
+async fn assert_passes_a_stalled_large_frame(host: &Host) {
+    let whole = produce(2, b"n", 4 << 20);
+    let mut stalled = host.client().await;
+    stalled.send(&[whole.slice(..1000)]).await;
+    host.assert_serves_others().await;
+    let mut fast = host.client().await;
+    within(fast.send(&[whole])).await;
+    assert_eq!(fast.response().await.0, 2);
+}
+
 runtime::both_backends!(an_idle_connection_is_closed, |_dir| async move {
     let host = Host::start(ServerOptions {
         idle_timeout: LIMIT,
