@@ -313,7 +313,7 @@ impl ActiveController {
 
     /// Returns whether an active broker would hand preferred leadership straight back.
     fn has_bad_disk(&self) -> bool {
-        let causes = [Cause::SlowDisk, Cause::HungDisk, Cause::FullDisk].map(Cause::name);
+        let causes = [Cause::SlowDisk, Cause::HungDisk].map(Cause::name);
         let image = self.controller.image();
         self.faults.borrow().iter().any(|(&node, (fault, _))| {
             causes.contains(&&*fault.cause) && image.broker(node).is_some_and(|it| !it.is_fenced)

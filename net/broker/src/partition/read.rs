@@ -155,7 +155,7 @@ impl Partition {
         while is_on(Mutant::FetchAwaitsStore) && self.awaits_download(from) {
             Box::pin(runtime::sleep(Duration::from_millis(10))).await;
         }
-        if self.is_tiered_at(from) {
+        if self.needs_tier(from, isolation) {
             return self.peek_tiered((from, isolation), limits, memory_max, &empty);
         }
         let local = if isolation == Isolation::ReadCommitted && self.log().has_transactions() {
@@ -166,10 +166,12 @@ impl Partition {
             read.map(|read| (read, Vec::new()))
         };
         // The local records may have been deleted during the read.
-        if self.is_tiered_at(from) {
+        if self.needs_tier(from, isolation)
+            || local.as_ref().is_err_and(|it| self.tier_replaces(from, it))
+        {
             return self.peek_tiered((from, isolation), limits, memory_max, &empty);
         }
-        let (read, aborted) = local.map_err(|error| self.unless_tier_repairs(from, error))?;
+        let (read, aborted) = local?;
         if read.chunks.is_empty() && self.log().is_deleted(from) {
             // The records can no longer be read, but may be reported as deleted only once that is
             // durable.

@@ -10,7 +10,7 @@ use storage::{AbortedTransaction, ReadError, ReadLimits, ReadResult, TimestampOf
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::handle::{Partition, PartitionError};
-use super::role::Role;
+use super::role::{Isolation, Role};
 use super::tier_link::DeletionGuard;
 use crate::remote::{RemoteError, Tiered};
 
@@ -78,10 +78,17 @@ impl Partition {
         of_log.or_else(|| self.tiered()?.fault(self.log().positions().start))
     }
 
-    /// Returns whether a read at `from` must use [`Self::read_tiered`] instead of the log.
+    /// Returns whether a read at `from` may need [`Self::read_tiered`], depending on its isolation.
     pub(crate) fn is_tiered_at(&self, from: Offset) -> bool {
+        self.needs_tier(from, Isolation::ReadCommitted)
+    }
+
+    /// Returns whether a read at `from` must use [`Self::read_tiered`] instead of the log.
+    pub(super) fn needs_tier(&self, from: Offset, isolation: Isolation) -> bool {
         self.tier_link.start().is_some_and(|start| {
-            from < start || self.log().is_deleted(from) || Some(from) < self.overruled_end()
+            from < start
+                || self.log().is_deleted(from)
+                || Some(from) < self.overruled_end(isolation)
         })
     }
 
@@ -89,11 +96,11 @@ impl Partition {
     ///
     /// A follower may still have other records. Any replica may have lost the marker of a tiered
     /// transaction, and then takes the producer's next marker for its result.
-    fn overruled_end(&self) -> Option<Offset> {
+    fn overruled_end(&self, isolation: Isolation) -> Option<Offset> {
         let tiered = self.tiered()?;
         let unclean = tiered.epochs.borrow().unclean()?;
         let end = tiered.tier().end();
-        if self.log().has_transactions() {
+        if isolation == Isolation::ReadCommitted && self.log().has_transactions() {
             return Some(self.log().reached_at(unclean).map_or(end, |it| it.min(end)));
         }
         (self.role() == Role::Follower && self.log().latest_epoch() < unclean).then_some(end)
@@ -124,7 +131,10 @@ impl Partition {
             let (offset, end) = (from, local.end);
             return Err(ReadError::OutOfRange { offset, start, end }.into());
         };
-        let local_start = local.start.max(self.overruled_end().unwrap_or(start));
+        let local_start = local.start.max(
+            self.overruled_end(Isolation::ReadCommitted)
+                .unwrap_or(start),
+        );
         Ok(tiered.objects.read(from, limits, memory_max, local_start)?)
     }
 
@@ -234,13 +244,10 @@ impl Partition {
         Ok(tier.start_or_zero())
     }
 
-    /// Makes the error for damaged records retriable if they will soon be read from the tier.
-    pub(super) fn unless_tier_repairs(&self, from: Offset, error: ReadError) -> ReadError {
-        let is_tiered = self.tiered().is_some_and(|it| from < it.tier().end());
-        if matches!(error, ReadError::Corrupt { .. }) && is_tiered && self.has_tiered_damage() {
-            return std::io::Error::other(error).into();
-        }
-        error
+    /// Returns whether the tier has the records that a local read at `from` has found damaged.
+    pub(super) fn tier_replaces(&self, from: Offset, error: &ReadError) -> bool {
+        matches!(error, ReadError::Corrupt { .. })
+            && self.tiered().is_some_and(|it| from < it.tier().end())
     }
 
     /// Returns whether a damaged segment has tiered records that this replica has yet to delete.

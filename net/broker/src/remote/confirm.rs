@@ -7,7 +7,31 @@ use super::error::RemoteError;
 use super::objects::Objects;
 use crate::mutants::{Mutant, is_on};
 
+/// The number of failed downloads after which an object confirms nothing.
+const ATTEMPTS_MAX: u32 = 8;
+
 impl Objects {
+    /// Returns the first offset of `log` whose object cannot be read, or else `until`.
+    pub(crate) async fn first_unstored(&self, log: &Log, until: Offset) -> Offset {
+        let mut next = log.positions().start;
+        let mut attempts = 0;
+        loop {
+            next = next.max(self.tier.get().start_or_zero());
+            if next >= until.min(self.tier.get().end()) {
+                return until;
+            }
+            attempts += 1;
+            match self.check_stored(next).await {
+                Ok(end) => {
+                    next = end;
+                    attempts = 0;
+                }
+                Err(RemoteError::Unavailable(_)) if attempts < ATTEMPTS_MAX => {}
+                Err(_) => return next,
+            }
+        }
+    }
+
     /// Checks that the store still has the object with `offset`, and returns that object's end.
     pub(crate) async fn check_stored(&self, offset: Offset) -> Result<Offset, RemoteError> {
         let entry = self

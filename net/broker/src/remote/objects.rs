@@ -9,7 +9,7 @@ use object_store::{Error, Listing, Range};
 use runtime::Watch;
 use storage::{FOOTER_READ_SIZE, Footer, FooterError, NewObject};
 use tier::{Commit, Directory, Entry, Key, Object, Tier, TierName};
-use types::{Offset, TimestampMs, TopicPartition};
+use types::{Monotonic, Offset, TimestampMs, TopicPartition};
 
 use super::cache::Index;
 use super::error::RemoteError;
@@ -39,6 +39,8 @@ pub(crate) struct Objects {
     pub(super) damage: RefCell<Option<(Offset, RemoteError)>>,
     /// The latest directory that has replaced a lost one.
     rebuilt: RefCell<Option<Rc<Directory>>>,
+    /// A head that keeps failing, and the time since which its predecessor has worked.
+    refused_since: Cell<Option<(Key, Monotonic)>>,
 }
 
 impl Objects {
@@ -61,6 +63,7 @@ impl Objects {
             on_arrival,
             damage: RefCell::new(None),
             rebuilt: RefCell::new(None),
+            refused_since: Cell::new(None),
         }
     }
 
@@ -75,11 +78,7 @@ impl Objects {
 
     /// Returns whether the downloads from an object keep failing, possibly with all others.
     pub(super) fn is_unreadable(&self, key: Key) -> bool {
-        self.failing_for(key) >= UNREADABLE_AFTER
-    }
-
-    fn failing_for(&self, key: Key) -> Duration {
-        (self.remote.store()).map_or(Duration::ZERO, |it| it.failing_for(&self.name(key)))
+        (self.remote.store()).is_ok_and(|it| it.failing_for(&self.name(key)) >= UNREADABLE_AFTER)
     }
 
     /// Downloads a range of an object, and reports the object if that keeps failing.
@@ -291,8 +290,7 @@ impl Objects {
         let Some(head) = tier.live_head() else {
             return Ok(Bytes::new());
         };
-        let is_refused = self.failing_for(head.key) >= STATE_WAIT_MAX
-            && matches!(Box::pin(self.predecessor(head.key)).await, Ok(Some(_)));
+        let is_refused = Box::pin(self.is_refused(head.key)).await;
         match self.state(head.key).await {
             Err(error)
                 if (error.is_lost() || (is_refused && self.is_unreadable(head.key)))
@@ -304,6 +302,18 @@ impl Objects {
             }
             state => state,
         }
+    }
+
+    /// Returns whether an object has kept failing while its predecessor has worked in every call.
+    async fn is_refused(&self, key: Key) -> bool {
+        if !self.is_unreadable(key) || !matches!(self.predecessor(key).await, Ok(Some(_))) {
+            self.refused_since.set(None);
+            return false;
+        }
+        let known = self.refused_since.get().filter(|it| it.0 == key);
+        let since = known.map_or_else(runtime::now, |it| it.1);
+        self.refused_since.set(Some((key, since)));
+        runtime::now().since(since) >= STATE_WAIT_MAX
     }
 }
 

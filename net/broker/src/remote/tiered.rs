@@ -106,7 +106,7 @@ impl Tiered {
         let last_copy = self.last_copy.borrow();
         let (from, error) = last_copy.as_ref().filter(|it| it.0 >= local_start)?;
         Some(format!(
-            "the records from offset {from} on stay on the disk, where consumers can still read them: {}",
+            "the records from offset {from} on stay on the disk as their last copy: {}",
             self.objects.describe(error)
         ))
     }

@@ -42,7 +42,7 @@ impl Buffer {
         let peek = || partition.peek((from, isolation), READ_SIZE, FRAME_SIZE_MAX);
         let mut read = peek().await?;
         let until = isolation.end(read.high_watermark, read.last_stable);
-        let is_tiered = partition.is_tiered_at(from);
+        let is_tiered = read.is_tiered;
         if is_on(Mutant::AbortedListReadLater) && !read.aborted.is_empty() {
             runtime::sleep(Duration::from_millis(200)).await;
             read.aborted = Box::pin(peek()).await?.aborted;

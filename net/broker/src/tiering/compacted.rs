@@ -19,27 +19,23 @@ const AWAITS_REPLICAS: &str = "nothing is uploaded until all replicas are in syn
 
 impl Driver {
     /// Resigns if another replica should continue the tier. The leadership rotates through the ISR,
-    /// so if it returns before the tiered end has moved, no replica is better.
+    /// so if it returns before the tiered end has moved, only a replica outside it can be better.
     pub(super) async fn leave_to_uploader(&self, epoch: LeaderEpoch) -> Result<(), ReadError> {
         let id = self.partition.id();
         while self.may_lack_tombstones(epoch).await? {
             let end = self.tier().end();
-            let has_returned = self
-                .resigned_at
-                .get()
-                .is_some_and(|it| it.0 == end && it.1 < epoch);
-            let is_in_sync = (self.shard.image().partition(id))
-                .is_some_and(|it| it.isr().count() == it.replicas.len());
-            // A replica with a full disk may need this upload to get in sync.
-            let is_awaited = !is_in_sync && self.has_full_follower();
-            if has_returned || is_awaited || !self.partition.is_replicated() {
-                tracing::warn!(partition = %id, %end, "no replica is compacted like the tiered records: deleted keys may reappear");
-                break;
-            }
-            self.set_obstacle((!is_in_sync).then(|| AWAITS_REPLICAS.to_owned()));
-            if is_in_sync {
-                self.resigned_at.set(Some((end, epoch)));
+            let (in_sync, count) = (self.shard.image().partition(id))
+                .map_or((1, 1), |it| (it.isr().count(), it.replicas.len()));
+            let has_returned = (self.resigned_at.get())
+                .is_some_and(|it| it.0 == end && it.1 < epoch && it.2 >= in_sync);
+            if in_sync > 1 && !has_returned {
+                self.resigned_at.set(Some((end, epoch, in_sync)));
                 hand_over(Rc::clone(&self.replicas), vec![id]).await;
+            } else if in_sync < count && !self.is_disk_full() && !self.has_full_follower() {
+                self.set_obstacle(Some(AWAITS_REPLICAS.to_owned()));
+            } else {
+                tracing::warn!(partition = %id, %end, "no replica in sync is compacted like the tiered records: deleted keys may reappear");
+                break;
             }
             self.back_off().await;
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use runtime::{Semaphore, race};
 use storage::{Log, ReadError};
 use tier::{Attempt, Commit, Tier};
-use types::{LeaderEpoch, Offset};
+use types::{LeaderEpoch, Monotonic, Offset};
 
 use crate::causes::with_causes;
 use crate::partition::{Partition, Role};
@@ -32,8 +32,10 @@ pub(super) struct Driver {
     pub(super) commit_turn: Semaphore,
     /// The local records below this offset were found in the store when their deletion was due.
     pub(super) checked_end: Cell<Offset>,
-    /// The tiered end and the epoch at which [`Self::leave_to_uploader`] last resigned.
-    pub(super) resigned_at: Cell<Option<(Offset, LeaderEpoch)>>,
+    /// The time of the first of those checks.
+    pub(super) checked_at: Cell<Monotonic>,
+    /// The tiered end, the epoch and the ISR's size when [`Self::leave_to_uploader`] last resigned.
+    pub(super) resigned_at: Cell<Option<(Offset, LeaderEpoch, usize)>>,
 }
 
 impl Driver {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use runtime::{Either, race};
-use tier::Tier;
+use tier::{Key, Tier};
 use types::Offset;
 
 use super::driver::Driver;
@@ -13,19 +13,29 @@ use crate::remote::RemoteError;
 /// The time that one round of checks may take before the replica deletes what it has checked.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// The time for which a check counts. A segment may wait much longer for another of its objects.
+const CHECK_AGE_MAX: Duration = Duration::from_mins(5);
+
+/// The time for which listings must fail too before a failed check counts as an outage.
+const OUTAGE_TIME_MIN: Duration = Duration::from_secs(5);
+
 impl Driver {
     /// Returns how far the local records below `to` may be deleted. Returns early if the replica has
     /// other work, and then continues in the next call.
     pub(super) async fn stored_end(&self, tier: &Tier, to: Offset) -> Offset {
         let start = self.log().positions().start.max(tier.start_or_zero());
-        let before = self.checked_end.get().max(start);
-        self.checked_end.set(before);
+        let now = runtime::now();
+        if self.checked_end.get() <= start || now.since(self.checked_at.get()) > CHECK_AGE_MAX {
+            self.checked_end.set(start);
+            self.checked_at.set(now);
+        }
+        let before = self.checked_end.get();
         let has_other_work = |(): &()| {
             !self.is_current() || self.partition.is_held() || self.tier().start != tier.start
         };
         let interrupted = self.tiered.changed.wait_until(has_other_work);
         let checking = runtime::timeout(ROUND_TIME_MAX, Box::pin(self.check_until(to)));
-        let is_outage = match race(interrupted, checking).await {
+        let is_stuck = match race(interrupted, checking).await {
             Either::Left(()) => false,
             Either::Right(Ok(Ok(()))) => {
                 self.tiered.last_copy.take();
@@ -49,10 +59,20 @@ impl Driver {
         let lost = self.objects().lost_offset().filter(|&it| it >= start);
         let is_refuted = lost.is_some() || self.tiered.last_copy_fault(start).is_some();
         // An outage refutes no commit, and must not stop the producers.
-        if is_outage && !is_refuted && self.is_disk_full() {
-            return to;
+        if is_stuck && !is_refuted && self.is_disk_full() {
+            let interrupted = self.tiered.changed.wait_until(has_other_work);
+            let listed = runtime::timeout(OUTAGE_TIME_MIN, Box::pin(self.until_listed()));
+            if let Either::Right(Err(_)) = race(interrupted, listed).await {
+                return to;
+            }
         }
         checked.min(to).min(lost.unwrap_or(to))
+    }
+
+    async fn until_listed(&self) {
+        while self.objects().list().next_page(Key::parse).await.is_err() {
+            self.back_off().await;
+        }
     }
 
     async fn check_until(&self, to: Offset) -> Result<(), RemoteError> {

@@ -107,6 +107,7 @@ impl Tiering {
             reassign: Rc::clone(&self.reassign),
             commit_turn: Semaphore::new(1),
             checked_end: Cell::new(Offset::ZERO),
+            checked_at: Cell::new(runtime::now()),
             resigned_at: Cell::new(None),
         });
         let (local, leader) = (Rc::clone(&driver), Rc::clone(&driver));

@@ -1,5 +1,6 @@
 //! The replica driver's steps for a tiered partition.
 
+use controller::image::ReplicaState;
 use replica::Step;
 use runtime::{Either, race};
 use tier::Tier;
@@ -25,22 +26,39 @@ impl ReplicaDriver {
         }
     }
 
-    /// Replaces an append with a restart at the tiered end, if all records are tiered and an unclean
-    /// election may have lost a marker for them. A leader that has restarted there does not know
-    /// the transaction, so it would hold back this replica's last stable offset forever.
+    /// Replaces a step with a restart at the tiered end, if an unclean election may have lost the
+    /// marker of a tiered transaction. A leader that has started from an object does not know that
+    /// transaction, so it would hold back this replica's last stable offset forever.
     pub(super) fn skip_decided(&self, step: Step) -> Step {
         let Some(tiered) = self.partition.tiered() else {
             return step;
         };
         let log = self.log();
-        let at = tiered.tier().end();
-        let may_lack_marker = log.open_transaction_count() > 0
-            && log.known_last_record_epoch() < tiered.epochs.borrow().unclean();
-        if step == Step::Append && may_lack_marker && log.positions().end <= at {
-            let keeps_copy = false;
-            return Step::Restart { at, keeps_copy };
+        if !log.has_transactions()
+            || log.known_last_record_epoch() >= tiered.epochs.borrow().unclean()
+        {
+            return step;
         }
-        step
+        let at = tiered.tier().end();
+        let restarts = match step {
+            // The leader may count on the untiered records of a log that matches.
+            Step::Append => log.open_transaction_count() > 0 && log.positions().end <= at,
+            Step::Truncate { .. } => {
+                tiered.tier().live_head().is_some()
+                    && self
+                        .state_of(self.node)
+                        .is_some_and(|it| it.1 == ReplicaState::OutOfSync)
+            }
+            Step::Restart { .. } => false,
+        };
+        if restarts {
+            Step::Restart {
+                at,
+                keeps_copy: true,
+            }
+        } else {
+            step
+        }
     }
 
     /// Downloads what a step needs if it restarts a tiered log. `None` gives up the step, and the
@@ -74,7 +92,8 @@ impl ReplicaDriver {
     ) -> Result<RestartPlan, RemoteError> {
         let state = objects.state_at_end(tier).await?;
         let confirmed = if keeps_copy {
-            objects.confirmed_end(self.log()).await?
+            let matched = objects.confirmed_end(self.log()).await?;
+            Box::pin(objects.first_unstored(self.log(), matched)).await
         } else {
             Offset::ZERO
         };

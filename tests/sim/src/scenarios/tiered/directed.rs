@@ -145,6 +145,61 @@ fn local_retention_keeps_the_records_of_a_lost_object_until_it_is_restored() {
 }
 
 #[test]
+fn a_full_disk_keeps_the_records_of_an_unreadable_object() {
+    let mut run = tiered(1);
+    run.write(100);
+    run.eventually(|it| it.tier().end().get() == 99);
+    let first = run.objects().remove(0);
+    run.bucket
+        .unreadable
+        .replace(Some((first, Duration::from_millis(1))));
+    run.shrink_disk(SOLE);
+    fill(&mut run);
+    run.pass(20);
+    assert_eq!(run.local_start(SOLE), 0);
+    run.bucket.unreadable.take();
+    run.write(10);
+}
+
+#[test]
+fn local_retention_checks_an_object_again_after_a_long_wait_for_the_next() {
+    let mut run = tiered(1);
+    run.write(10);
+    run.eventually(|it| it.tier().end().get() == 9);
+    let names = run.objects();
+    let second = run.bucket.objects.borrow_mut().remove(&names[1]).unwrap();
+    run.set(LOCAL_RETENTION, "1");
+    run.eventually(|it| it.reports(SOLE, &names[1]));
+    run.bucket.objects.borrow_mut().remove(&names[0]);
+    run.pass(310);
+    run.bucket
+        .objects
+        .borrow_mut()
+        .insert(names[1].clone(), second);
+    run.pass(10);
+    assert_eq!(run.local_start(SOLE), 0);
+}
+
+#[test]
+fn a_follower_that_restarts_for_a_lost_marker_copies_the_records_of_a_lost_object() {
+    let mut run = tiered(3);
+    let [first, second] = run.pair();
+    run.begin_transaction();
+    run.write(1);
+    run.kill(second);
+    run.write(6);
+    run.end_transaction(true);
+    run.eventually(|it| it.tier().end().get() == 6);
+    let lost = run.objects().remove(0);
+    run.bucket.objects.borrow_mut().remove(&lost);
+    run.replace(first, second);
+    run.heal();
+    let files = run.cluster.host(first).files().into_iter();
+    let copies = files.filter(|it| it.0.starts_with("/data/removed"));
+    assert!(copies.map(|it| it.1).sum::<u64>() > 7 * 20_000);
+}
+
+#[test]
 fn an_upload_reports_the_lost_head_that_it_passes() {
     let mut run = tiered(1);
     run.write(7);
