@@ -275,12 +275,9 @@ fn secrets_are_compared_in_constant_time() {
 /// Any change may give a seed another run, so only its guard keeps its bug from returning.
 #[test]
 fn every_regression_seed_names_a_guard_that_exists() {
-    let read = |name: &str| fs::read_to_string(root().join("tests/sim").join(name)).unwrap();
-    let mutants = read("mutants.txt");
     let sources = files("rs");
-    let mut known: BTreeSet<&str> = sources.iter().flat_map(|it| test_names(&it.1)).collect();
-    known.extend(mutants.lines().filter_map(|it| it.split(' ').next()));
-    let seeds = read("seeds.txt");
+    let known: BTreeSet<&str> = sources.iter().flat_map(|it| test_names(&it.1)).collect();
+    let seeds = fs::read_to_string(root().join("tests/sim/seeds.txt")).unwrap();
     let mut lines = seeds.lines().filter(|it| !it.starts_with('#')).peekable();
     let prefix = "    # guard: ";
     let mut violations = Vec::new();

@@ -255,6 +255,23 @@ fn a_held_back_batch_can_be_retried_although_its_topic_is_deleted() -> Checked {
 }
 
 #[test]
+fn a_voter_with_a_new_disk_has_its_vote_as_soon_as_it_is_ready() -> Checked {
+    let run = Run::new(3, &[1, 2, 3])?;
+    for (node, broker) in run.cluster.nodes() {
+        run.expect("not all nodes become voters", |_| {
+            (broker.controller()).is_some_and(|it| it.status().voters.len() == 3)
+        })?;
+        run.cluster.crash(node, Crash::Process);
+        broker.host.restore_disk(&DiskImage::default());
+        run.cluster.start(node);
+        broker.wait_ready()?;
+        assert!(broker.controller().unwrap().status().observers.is_empty());
+        run.heal()?;
+    }
+    Ok(())
+}
+
+#[test]
 fn an_observer_finds_a_controller_that_has_a_new_address() -> Checked {
     let run = Run::new(2, &[1])?;
     run.stop(1)?;

@@ -171,3 +171,29 @@ impl Run {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use mirror::mutants::{Mutant, choose};
+
+    use super::*;
+
+    fn commit_after_unreplicated_output(seed: u64) -> Checked {
+        let mut run = Run::new(seed);
+        if run.state.plan.source_nodes == 1 {
+            return Ok(());
+        }
+        run.begin()?;
+        run.settle()?;
+        run.commit_unreplicated()
+    }
+
+    #[test]
+    fn an_offset_is_not_copied_before_output_that_the_source_has_not_replicated() -> Checked {
+        // The mutant finds a run in which the rule matters, whatever the seeds draw.
+        choose(Some(Mutant::OffsetsBeforeReplication));
+        let seed = (0..50).find(|&it| commit_after_unreplicated_output(it).is_err());
+        choose(None);
+        commit_after_unreplicated_output(seed.expect("some run depends on the rule"))
+    }
+}
