@@ -11,7 +11,7 @@ use types::{ByteCount, NodeId, Offset};
 use super::cluster::Cluster;
 use super::damage::{self, Segment};
 use super::fault::Fault;
-use super::settings::FIRST_DIRECTORY;
+use super::settings::{FIRST_DIRECTORY, SCRUBBER_PERIOD};
 use crate::rng::Rng;
 
 /// The checker for damage that must disappear without an operator.
@@ -36,7 +36,6 @@ pub(super) struct StoredBatch {
 impl Cluster {
     pub(super) fn decay(&self, node: NodeId, fault: Fault) {
         let mut rng = self.fork_rng();
-        (self.has_lost_data).update(|it| it || fault.is_damage());
         match fault {
             Fault::FlippedBits | Fault::BadSectors => self.damage_batches(node, fault, &mut rng),
             Fault::BadIndexes => self.damage_files(node, is_derived, &mut rng),
@@ -127,15 +126,27 @@ impl Cluster {
         self.trace_node(node, &format!("has {what} at {position} of {path}"));
     }
 
-    /// Describes a batch that a log still needs, and that is still damaged on its disk.
+    /// Returns whether a batch that has gone bad is still without its repair.
+    pub(crate) fn has_decay(&self) -> bool {
+        let batches = self.damaged_batches.borrow();
+        batches.iter().any(|it| self.needs_repair(it))
+    }
+
+    fn needs_repair(&self, batch: &StoredBatch) -> bool {
+        let StoredBatch { node, segment, .. } = batch;
+        let is_needed = match self.positions(*node, segment.log) {
+            Some(positions) => positions.start < batch.end,
+            None => self.node(*node).shards().is_none(),
+        };
+        is_needed && (self.host(*node)).is_damaged(&segment.path, batch.bytes.clone())
+    }
+
+    /// Describes a damaged batch on a node whose scrubber must find it during the run.
     pub(crate) fn unrepaired(&self) -> Option<String> {
         let is_unrepaired = |batch: &&StoredBatch| {
-            let StoredBatch { node, segment, .. } = batch;
-            let is_needed = match self.positions(*node, segment.log) {
-                Some(positions) => positions.start < batch.end,
-                None => self.node(*node).is_started() && !self.node(*node).is_ready(),
-            };
-            is_needed && (self.host(*node)).is_damaged(&segment.path, batch.bytes.clone())
+            let broker = self.node(batch.node);
+            let scrubs = broker.is_started() && broker.config().scrubber_period == SCRUBBER_PERIOD;
+            scrubs && self.needs_repair(batch)
         };
         let batches = self.damaged_batches.borrow();
         let batch = batches.iter().find(is_unrepaired)?;
@@ -148,8 +159,8 @@ impl Cluster {
         ))
     }
 
-    /// Restarts a node, because only a start reads the metadata log, and leaves it down. If it
-    /// refuses that log, its operator empties the directory as docs/cluster.md says.
+    /// Restarts a node before it has noticed the damage, and leaves it down. If it refuses its
+    /// metadata log, its operator empties the directory as docs/cluster.md says.
     pub(super) fn reread_metadata(&self, node: NodeId) {
         self.crash(node, Crash::Process);
         self.start(node);

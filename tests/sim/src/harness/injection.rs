@@ -101,7 +101,7 @@ impl Cluster {
 
     pub(crate) fn can_have(&self, fault: Fault) -> bool {
         let lacks_peer = fault.needs_peer() && self.nodes().count() == 1;
-        !(lacks_peer || (fault.is_damage() && self.has_lost_data.get()))
+        !(lacks_peer || (fault.is_damage() && (self.has_lost_data.get() || self.has_decay())))
     }
 
     /// Draws the details of a fault.

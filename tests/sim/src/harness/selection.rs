@@ -1,12 +1,21 @@
 //! How a scenario draws from all faults.
 
+use std::sync::LazyLock;
+
 use super::fault::Fault;
 use crate::rng::{Rng, mix};
 
 /// The weight of a fault that a scenario does not mention.
 pub(crate) const DEFAULT_WEIGHT: u64 = 5;
 
-/// The weight of the faults that `RIVERRUN_SIM_FAULTS` lists.
+/// The faults that `RIVERRUN_SIM_FAULTS` lists. An unknown name fails every run.
+static FAVORED: LazyLock<Vec<Fault>> = LazyLock::new(|| {
+    let names = std::env::var("RIVERRUN_SIM_FAULTS").unwrap_or_default();
+    let find = |name: &str| Fault::ALL.iter().copied().find(|it| it.name() == name);
+    let faults: Option<_> = names.split_terminator(',').map(find).collect();
+    faults.expect("RIVERRUN_SIM_FAULTS lists names of faults")
+});
+
 const FAVORED_WEIGHT: u64 = 1_000;
 
 /// The faults of a scenario whose runs have a plan of type `P`: all that it does not exclude.
@@ -66,8 +75,7 @@ impl<P> Faults<P> {
     }
 
     fn weight(&self, fault: Fault) -> u64 {
-        let favored = std::env::var("RIVERRUN_SIM_FAULTS").unwrap_or_default();
-        if favored.split(',').any(|it| it == fault.name()) {
+        if FAVORED.contains(&fault) {
             return FAVORED_WEIGHT;
         }
         let listed = self.weights.iter().find(|it| it.0 == fault);

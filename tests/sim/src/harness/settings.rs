@@ -20,6 +20,9 @@ pub(crate) const FIRST_DIRECTORY: &str = "/data";
 
 pub(crate) const SECOND_DIRECTORY: &str = "/more";
 
+/// The period of the scrubber on most nodes.
+pub(crate) const SCRUBBER_PERIOD: Duration = Duration::from_secs(3);
+
 impl Directories {
     pub(crate) fn draw(rng: &mut Rng) -> Self {
         rng.pick(&[Self::One, Self::Two])
@@ -46,7 +49,6 @@ pub(crate) fn draw_config(directories: Directories, own: &[String], rng: &mut Rn
         "log.cleaner.backoff.ms=50",
         "log.cleaner.min.cleanable.ratio=0",
         "log.cleaner.delete.retention.ms=0",
-        "log.scrubber.period.ms=3000",
         "transaction.state.log.num.partitions=2",
         "group.consumer.min.session.timeout.ms=600",
         "group.consumer.session.timeout.ms=600",
@@ -67,5 +69,9 @@ pub(crate) fn draw_config(directories: Directories, own: &[String], rng: &mut Rn
     config.disk_reserve = ByteCount::kib(256);
     // This draws from a copy, so that the seeds in `seeds.txt` keep their other choices.
     config.request_memory_max = ByteCount::kib(rng.clone().pick(&[256, 4096, 131_072]));
+    // On the other nodes, damage stays unnoticed until an election, a compaction or a move.
+    if rng.clone().fork().percent(60) {
+        config.scrubber_period = SCRUBBER_PERIOD;
+    }
     config
 }

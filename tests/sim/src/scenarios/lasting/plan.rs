@@ -112,9 +112,9 @@ impl Plan {
         matches!(self.scope, Scope::AllNodes | Scope::Controller)
     }
 
-    /// Returns whether the fault strikes only once enough was written, read or opened, at any time.
+    /// Returns whether the fault strikes only once enough was written or opened, at any time.
     pub(super) fn may_strike_late(&self) -> bool {
-        self.fault.fails_disk() || self.fault.delays_reads() || self.fault == Fault::FewDescriptors
+        self.fault.fails_disk() || self.fault == Fault::FewDescriptors
     }
 
     /// Returns the causes with which the other nodes may describe the victim, if they must name one.

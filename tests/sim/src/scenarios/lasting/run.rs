@@ -20,7 +20,7 @@ use crate::harness::context::ClientContext;
 use crate::harness::driver::{Driver, PROGRESS};
 use crate::harness::fault::Fault;
 use crate::harness::injection::{Injected, Injection, WHOLE_DISK};
-use crate::harness::settings::{Directories, FIRST_DIRECTORY, draw_config};
+use crate::harness::settings::{Directories, FIRST_DIRECTORY, SCRUBBER_PERIOD, draw_config};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
 
@@ -83,7 +83,10 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
         // The nodes have the default session timeout.
         let mut settings = cluster.membership(node, &plan.voters);
         settings.push("min.insync.replicas=2".to_owned());
-        broker.configure(draw_config(plan.directories, &settings, &mut rng));
+        let mut config = draw_config(plan.directories, &settings, &mut rng);
+        // The clients read from memory, so only the scrubber meets the faults of reads.
+        config.scrubber_period = SCRUBBER_PERIOD;
+        broker.configure(config);
     }
     cluster.trace(&format!("{plan:?}"));
     let mut run = Run {
@@ -319,7 +322,7 @@ impl Run {
             (_, Scope::Followers) => (DESERTED_PAUSE_MAX, DESERTED_PAUSE_MAX),
             _ if !nodes.contains(&self.plan.victim) => (CALM_PAUSE_MAX, Duration::ZERO),
             _ if self.plan.may_strike_late() => (PAUSE_MAX, FAULT_TIME),
-            (Fault::SlowSyncs, _) => (PAUSE_MAX, SLOW_DISK_TIME_MAX),
+            (Fault::SlowSyncs | Fault::HungReads, _) => (PAUSE_MAX, SLOW_DISK_TIME_MAX),
             _ => (PAUSE_MAX, PAUSE_MAX),
         };
         Some(Bounds {
@@ -403,7 +406,7 @@ impl Run {
     /// moments of the fault are exempt, and those that a leader has when it hands over.
     fn check_records(&mut self, during: &Range<Monotonic>) {
         let loss_time = match (self.plan.fault, self.plan.scope) {
-            (Fault::SlowSyncs, Scope::Broker) => SLOW_DISK_TIME_MAX,
+            (Fault::SlowSyncs | Fault::HungReads, Scope::Broker) => SLOW_DISK_TIME_MAX,
             (_, Scope::Followers) => DESERTED_PAUSE_MAX,
             _ if self.plan.may_strike_late() => FAULT_TIME + LOSS_TIME_MAX,
             _ => LOSS_TIME_MAX,

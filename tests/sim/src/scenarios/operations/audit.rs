@@ -23,10 +23,7 @@ const ATTEMPTS_MAX: u32 = 600;
 impl Run {
     /// Audits a healthy cluster in which every record that was sent has been acknowledged.
     pub(super) fn audit(&mut self) -> Checked {
-        self.wait_until(REPAIR_TIME_MAX, |run| run.cluster.unrepaired().is_none())?;
-        if let Some(what) = self.cluster.unrepaired() {
-            return self.fail(REPAIR, what);
-        }
+        self.await_repairs()?;
         self.trace("audit");
         self.operate(async |mut operator| {
             let caller = &mut operator.caller;
@@ -52,6 +49,12 @@ impl Run {
             self.wait_until(Duration::from_millis(200), |_| false)?;
         }
         Ok(())
+    }
+
+    /// Checks that the nodes repair the batches that have gone bad under them.
+    pub(super) fn await_repairs(&mut self) -> Checked {
+        self.wait_until(REPAIR_TIME_MAX, |run| run.cluster.unrepaired().is_none())?;
+        (self.cluster.unrepaired()).map_or(Ok(()), |what| self.fail(REPAIR, what))
     }
 
     /// Checks that each node reports the `min.insync.replicas` that it enforces.

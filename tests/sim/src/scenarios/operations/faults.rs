@@ -135,6 +135,10 @@ impl Run {
         if !restores.iter().any(|it| self.state.plan.steps.contains(it)) {
             return;
         }
+        if self.cluster.has_decay() {
+            // A restore would bring back damage that counts as repaired.
+            return;
+        }
         let mut nodes = self.fleet.members();
         // A disk on which no node has become ready is as good as an empty one.
         nodes.retain(|it| self.monitor.epochs.revisions.contains_key(it));
@@ -156,9 +160,13 @@ impl Run {
     }
 
     /// Waits until the cluster can tolerate the loss of a node's disk, and returns whether it can.
-    /// It cannot after a segment was damaged, because the damage persists until it is read.
+    /// It cannot while a segment may be damaged.
     pub(super) fn can_lose_disk(&mut self) -> Checked<bool> {
-        if self.state.context.has_damage.get() {
+        if self.cluster.has_decay() {
+            self.heal()?;
+            self.await_repairs()?;
+        }
+        if self.state.context.has_damage.get() && !self.cluster.can_have(Fault::ReplacedDisk) {
             return Ok(false);
         }
         self.heal()?;
