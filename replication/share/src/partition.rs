@@ -50,8 +50,8 @@ pub struct SharePartition {
     unstored_since: Option<Monotonic>,
     /// The time of the oldest change since the last call started.
     unsent_since: Option<Monotonic>,
-    /// The ticket of the latest close that counted as a failed attempt.
-    closed: Ticket,
+    /// The time of the latest close that counted as a failed attempt.
+    closed: Option<Monotonic>,
     counts: Counts,
 }
 
@@ -264,7 +264,7 @@ impl SharePartition {
         self.unlock(now, change, |it| *it.member == *member);
     }
 
-    /// Releases the records of a member that has closed the session with this barrier.
+    /// Releases the records of a member that has closed the session that it began at `opened`.
     ///
     /// A closing client does not show the result of its last fetch to the application, and workers
     /// that stop together pass such records on to each other. So of the sessions that were open at
@@ -274,14 +274,14 @@ impl SharePartition {
         now: Monotonic,
         limits: &Limits,
         member: &str,
-        barrier: Ticket,
+        opened: Monotonic,
     ) {
         let is_own = |lock: &Lock| *lock.member == *member;
-        if barrier < self.closed {
+        if Some(opened) <= self.closed {
             self.unlock(now, Change::Unlock, is_own);
         } else if self.locks().any(|it| is_own(it.1)) {
             self.end_session(now, limits, member);
-            self.closed = self.latest;
+            self.closed = Some(now);
         }
     }
 

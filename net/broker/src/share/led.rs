@@ -192,9 +192,9 @@ impl Led {
         }
         let (now, limits) = (runtime::now(), self.config().limits);
         let (mut machine, member) = (self.machine.borrow_mut(), &session.member);
-        match (end, self.readers.borrow().barrier(member)) {
-            (End::Closed, Some(barrier)) => machine.close_session(now, &limits, member, barrier),
-            _ => machine.end_session(now, &limits, member),
+        match end {
+            End::Closed => machine.close_session(now, &limits, member, session.opened),
+            End::Disconnected => machine.end_session(now, &limits, member),
         }
         drop(machine);
         self.settle();

@@ -103,10 +103,6 @@ impl Readers {
         Some(reader.barrier)
     }
 
-    pub(super) fn barrier(&self, member: &str) -> Option<Ticket> {
-        self.all.get(member).map(|it| it.barrier)
-    }
-
     /// Returns whether a later session of the member has taken over its records.
     pub(super) fn is_replaced(&self, session: &Handle) -> bool {
         (self.all.get(&session.member)).is_some_and(|it| it.session > session.number)

@@ -50,6 +50,8 @@ pub(super) struct Handle {
     pub(super) principal: Principal,
     /// It is higher for each later session of the member.
     pub(super) number: u64,
+    /// The time at which its connection was opened.
+    pub(super) opened: Monotonic,
     /// Whether it has been throttled since it last got records. Others may keep the quota in debt.
     pub(super) was_throttled: AtomicBool,
     is_ended: AtomicBool,
@@ -177,6 +179,7 @@ impl Sessions {
                 member: Arc::clone(&step.member),
                 principal: step.principal.clone(),
                 number: self.step_count,
+                opened: step.connection.2,
                 was_throttled: AtomicBool::new(false),
                 is_ended: AtomicBool::new(false),
                 partitions: Mutex::default(),

@@ -19,6 +19,9 @@ use crate::shard::{READ_TIME_MAX, Shard, execute_each};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
+/// A start offset that is not stored yet outlasts its session by this long.
+const RECONNECT_TIME_MAX: Duration = Duration::from_mins(1);
+
 /// The number of start offsets that a shard stores at a time, which the pool is not charged for.
 const STARTING_MAX: usize = 16_384;
 
@@ -82,16 +85,19 @@ pub(super) fn store_all(shares: &Rc<Shares>, session: &Arc<Handle>, starts: Vec<
 
 async fn run(shares: &Shares, session: &Handle, mut starts: Vec<Start>) {
     let group = &session.group;
+    let mut used = runtime::now();
     loop {
+        if !session.is_ended() {
+            used = runtime::now();
+        }
+        let is_wanted = runtime::now().since(used) < RECONNECT_TIME_MAX;
         for start in starts.iter_mut().filter(|it| it.proposed.is_none()) {
             start.proposed = proposed_start(&shares.shard, group, start.id).await;
             runtime::yield_if_due().await;
         }
         for start in std::mem::take(&mut starts) {
             match start.store(shares, group).await {
-                Err(Refusal::Unavailable | Refusal::Full) if !session.is_ended() => {
-                    starts.push(start)
-                }
+                Err(Refusal::Unavailable | Refusal::Full) if is_wanted => starts.push(start),
                 _ => drop(
                     shares
                         .starting

@@ -197,15 +197,16 @@ fn a_refused_token_drops_the_window() {
 fn workers_that_stop_together_fail_one_attempt() {
     let mut partition = empty();
     for deployment in 1..=5 {
-        let barriers = [(); 8].map(|()| partition.barrier(NOW));
-        for barrier in barriers {
+        let opened = NOW.after(Duration::from_secs(deployment));
+        for worker in 1..=8 {
             take(
                 &mut partition,
                 &LIMITS,
                 want("a", RecordLimit, 1),
                 batch(0, 1),
             );
-            partition.close_session(NOW, &LIMITS, "a", barrier);
+            let now = opened.after(Duration::from_millis(worker));
+            partition.close_session(now, &LIMITS, "a", opened);
         }
         // A record that makes every new worker stop is still given up.
         assert_eq!(partition.take_counts().given_up, u64::from(deployment == 5));
