@@ -424,7 +424,7 @@ impl Pass<'_> {
                     Some(output) => output,
                     none => {
                         let output = none.insert(self.create(path).await?);
-                        self.copy(&pieces, unchanged, output).await?;
+                        self.copy(segment, &pieces, unchanged, output).await?;
                         output
                     }
                 };
@@ -440,14 +440,27 @@ impl Pass<'_> {
     }
 
     /// Copies the unchanged prefix of a segment.
-    async fn copy(&self, from: &Pieces, end: u64, to: &mut Output) -> Result<(), Stopped> {
+    async fn copy(
+        &self,
+        segment: &Segment,
+        from: &Pieces,
+        end: u64,
+        to: &mut Output,
+    ) -> Result<(), Stopped> {
         let mut prefix = Pieces {
             file: Rc::clone(&from.file),
             position: 0,
             length: end,
+            intact_length: end,
             size: PIECE_SIZE,
         };
         while let Some(piece) = self.read(&prefix).await? {
+            if piece.is_empty() {
+                // The block has become unreadable since it was cleaned.
+                self.report_damage(segment, prefix.position);
+                let (segment, position) = (segment.base, prefix.position);
+                return Err(ReadError::Corrupt { segment, position }.into());
+            }
             self.write(&piece, to).await?;
             prefix.position += ByteCount::of(&piece).0;
         }

@@ -132,8 +132,7 @@ impl Log {
         // out of range.
         self.core.check_online()?;
         self.check_range(from)?;
-        let mut next = from;
-        let mut truncations = self.truncations();
+        let (mut next, mut truncations) = (from, self.truncations());
         loop {
             self.core.check_online()?;
             // After a truncation, the log no longer continues the batches that were already read.

@@ -231,7 +231,7 @@ pub(crate) async fn write_index(
         match Box::pin(read_block(directory, &file, floor)).await? {
             // If it is short, the file was deleted or truncated. Callers ignore `NotFound`.
             Some(block) => {
-                bytes.extend_from_slice(block.get(..size).ok_or(io::ErrorKind::NotFound)?)
+                bytes.extend_from_slice(block.get(..size).ok_or(io::ErrorKind::NotFound)?);
             }
             // Zeros are invalid entries, so the index will be rebuilt.
             None => bytes.resize(size, 0),

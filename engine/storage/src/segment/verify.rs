@@ -75,7 +75,7 @@ pub(crate) async fn verify_piece(
     while intact.end - intact.start < PIECE_SIZE_MAX && piece.batches.len() < PIECE_BATCHES_MAX {
         match scanner.next().await {
             Ok(Some(found)) if found.next <= from => {
-                intact = scanner.position()..scanner.position()
+                intact = scanner.position()..scanner.position();
             }
             Ok(Some(found)) => {
                 intact.end = scanner.position();

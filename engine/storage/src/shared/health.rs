@@ -48,7 +48,7 @@ pub(crate) fn record_read_error(shared: &Shared, core: &LogCore, error: &ReadErr
         ReadError::Corrupt { segment, .. } if core.state.borrow().missing.contains_key(segment) => {
         }
         ReadError::Corrupt { segment, position } => {
-            record_damage(shared, core, *segment, *position)
+            record_damage(shared, core, *segment, *position);
         }
         ReadError::Io(error) => {
             let text = match error.get_ref() {

@@ -68,6 +68,7 @@ mod tests {
             leader_epoch: LeaderEpoch::ZERO,
             offset: Offset::new(9).unwrap(),
             last_epoch: None,
+            last_checksum: None,
             persisted_end: Offset::new(persisted_end).unwrap(),
             log_start: Offset::ZERO,
             wants_records,

@@ -7,6 +7,7 @@
 
 mod comparison;
 mod election;
+mod follower;
 mod isolation;
 mod leader;
 #[cfg(test)]

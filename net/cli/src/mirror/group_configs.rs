@@ -89,7 +89,8 @@ pub(super) fn copy(target: &mut Cluster, missing: &[GroupConfigs]) -> Result<(),
     let mut result = Ok(());
     for it in missing {
         let resource = ConfigResource::Group(it.group.clone());
-        result = result.and(Admin::new(target).alter_configs(&resource, &it.changes));
+        let altered = Admin::new(target).alter_configs(&resource, &it.changes);
+        result = result.and(altered);
     }
     Ok(result?)
 }

@@ -124,7 +124,7 @@ impl Comparison {
                     // Retention and tiering delete at different times on each replica.
                     None if !(piece.first_offset..piece.intact_end_offset).contains(&offset) => {}
                     None if offset < uncompacted && !is_moved(node, &found, previous) => {
-                        is_compacted = true
+                        is_compacted = true;
                     }
                     copy => copies.push((node, copy.cloned())),
                 }
@@ -270,7 +270,7 @@ mod tests {
     fn a_replica_with_other_uncommitted_records_is_only_behind() {
         let compared = compare(["ab??", "abcd", "abcd"], 0);
         assert_eq!(compared.difference, None);
-        assert_eq!(Vec::from_iter(compared.unchecked.into_keys()), [NodeId(0)]);
+        assert!(compared.unchecked.into_keys().eq([NodeId(0)]));
     }
 
     #[test]

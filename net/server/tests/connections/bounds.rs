@@ -115,7 +115,7 @@ runtime::both_backends!(
             host.service.open(2);
             std::future::pending::<()>().await;
         };
-        runtime::race(runtime::join_all(again.collect()), other).await;
+        runtime::race(runtime::join_all(again.collect()), Box::pin(other)).await;
         host.assert_memory_released().await;
     }
 );
@@ -275,7 +275,7 @@ async fn assert_passes_a_stalled_large_frame(host: &Host) {
     stalled.send(&[whole.slice(..1000)]).await;
     host.assert_serves_others().await;
     let mut fast = host.client().await;
-    within(fast.send(&[whole])).await;
+    within(Box::pin(fast.send(&[whole]))).await;
     assert_eq!(fast.response().await.0, 2);
 }
 

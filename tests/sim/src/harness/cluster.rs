@@ -14,7 +14,7 @@ use types::NodeId;
 use super::broker::{Broker, PORT};
 use super::bucket::{Access, Bucket};
 use super::context::ClientContext;
-use super::decay::StoredBatch;
+use super::damage::StoredBatch;
 use crate::checkers::Checked;
 use crate::history::{Event, History, Shutdown};
 use crate::outcome::{Outcome, Verbosity};

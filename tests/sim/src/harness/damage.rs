@@ -1,13 +1,14 @@
 //! Finds the segments on a node's disk, and damages them.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use runtime::sim::{DiskImage, NodeHandle};
 use runtime::{AlignedBuffer, File, OpenMode};
 use storage::LogId;
 use types::size::block_floor;
-use types::{BLOCK_SIZE, ByteCount};
+use types::{BLOCK_SIZE, ByteCount, NodeId, Offset};
 
 use crate::rng::Rng;
 
@@ -85,4 +86,13 @@ fn in_header(segment: &[u8], rng: &mut Rng) -> Option<u64> {
     let start = ByteCount::from(rng.pick(&[last, any])).0;
     // These bytes span the fields from the base offset to the last offset delta.
     Some(start + rng.between(0, 26))
+}
+
+/// A batch on a node's disk.
+#[derive(Clone, Debug)]
+pub(super) struct StoredBatch {
+    pub(super) node: NodeId,
+    pub(super) segment: Segment,
+    pub(super) bytes: Range<u64>,
+    pub(super) end: Offset,
 }

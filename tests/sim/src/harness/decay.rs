@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use runtime::sim::Crash;
 use storage::{LogId, Positions};
-use types::{ByteCount, NodeId, Offset};
+use types::{ByteCount, NodeId};
 
 use super::cluster::Cluster;
-use super::damage::{self, Segment};
+use super::damage::{self, Segment, StoredBatch};
 use super::fault::Fault;
 use super::settings::{FIRST_DIRECTORY, SCRUBBER_PERIOD};
 use crate::rng::Rng;
@@ -23,15 +23,6 @@ pub(crate) const REPAIR_TIME_MAX: Duration = Duration::from_secs(30);
 /// The size of a batch's fields from the base offset to the last offset delta. The checksum covers
 /// only the last two.
 const FRAMING_SIZE: u64 = 27;
-
-/// A batch on a node's disk.
-#[derive(Clone, Debug)]
-pub(super) struct StoredBatch {
-    node: NodeId,
-    segment: Segment,
-    bytes: Range<u64>,
-    end: Offset,
-}
 
 impl Cluster {
     pub(super) fn decay(&self, node: NodeId, fault: Fault) {

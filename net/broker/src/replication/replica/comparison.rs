@@ -7,12 +7,8 @@ use std::rc::{Rc, Weak};
 
 use record::Batches;
 use replica::{EpochEnd, Fetch, FetchResponse};
-use runtime::Queue;
 use storage::Log;
-use types::{Monotonic, NodeId, Offset};
-
-use super::{RETRY_AFTER, ReplicaDriver, ReplicaHost};
-use crate::replication::messages::FetchRequest;
+use types::{NodeId, Offset};
 
 /// The followers whose latest fetch waits for a read of the local log. Reads finish in any order,
 /// and an earlier fetch must not replace a later one, which would then get no response.
@@ -39,42 +35,6 @@ impl Lookups {
 impl Lookup {
     pub(super) fn is_latest(&self) -> bool {
         self.0.strong_count() > 0
-    }
-}
-
-impl ReplicaDriver {
-    /// Sends a fetch once the checksum of the log's last batch is known.
-    pub(super) fn send_with_checksum(
-        &self,
-        host: &Rc<dyn ReplicaHost>,
-        leader: NodeId,
-        mut request: FetchRequest,
-        deadline: Monotonic,
-    ) {
-        request.fetch.last_checksum = self.log().known_checksum_before(request.fetch.offset);
-        if request.fetch.last_checksum.is_some() {
-            host.send_fetch(leader, request, deadline);
-            return;
-        }
-        let lookup = self.lookups.begin(self.node);
-        let log = Rc::clone(self.log());
-        let host = Rc::downgrade(host);
-        self.tasks.spawn(Queue::Latency, async move {
-            request.fetch.last_checksum = read_checksum(&log, request.fetch.offset).await;
-            if let Some(host) = host.upgrade().filter(|_| lookup.is_latest()) {
-                host.send_fetch(leader, request, deadline);
-            }
-        });
-    }
-
-    /// Fetches again after a response whose records are not in place.
-    pub(super) fn reject_records(self: &Rc<Self>, fetch: Fetch) {
-        tracing::warn!(partition = %self.id(), offset = %fetch.offset, "the leader sent a batch with a damaged offset or epoch: fetching it again");
-        let driver = Rc::clone(self);
-        self.tasks.spawn(Queue::Latency, async move {
-            runtime::sleep(RETRY_AFTER).await;
-            driver.on_failure(&fetch);
-        });
     }
 }
 
