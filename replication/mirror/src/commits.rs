@@ -132,6 +132,9 @@ fn choose<'a>(
                     copied.filter(|it| is_rewound && it.offset > committed.offset)
                 {
                     chosen.push((place, it.at_most(committed.offset)));
+                } else if copied.is_some_and(|it| it.offset >= committed.offset) {
+                    // A new copier needs this to notice a later rewind.
+                    seen.entry(key.clone()).or_insert_with(|| committed.clone());
                 }
             }
             Some((place, Limit::End(end))) => {
@@ -200,6 +203,19 @@ mod tests {
         assert_eq!(COPIED.chosen(10, Some(70), None), None);
         assert_eq!(COPIED.chosen(10, Some(70), Some(10)), None);
         assert_eq!(COPIED.chosen(20, Some(40), Some(40)), Some(20));
+    }
+
+    #[test]
+    fn a_new_copier_notices_a_rewind_while_offsets_wait() {
+        let at = |offset| Offsets::from([(place().key, Committed::at(offset))]);
+        let limits = Limits::from([(place().key, (place(), Limit::Start(0)))]);
+        let target = Target {
+            copied: &at(100),
+            has_moved: false,
+        };
+        let mut seen = Offsets::new();
+        assert!(choose(&at(100), target, &limits, &mut seen).is_empty());
+        assert_eq!(choose(&at(10), target, &limits, &mut seen)[0].1.offset, 10);
     }
 
     #[test]

@@ -107,7 +107,10 @@ pub fn force(options: Options, wait: Duration) -> Machine<Result<Promotion, Prom
             result = result.and(abort_copied(target, chosen, &mut promotion.aborted).await);
             result.and(Box::pin(keep_groups_in_range(&clusters, chosen, &mut promotion)).await)
         });
-        let failure = finished.await.err();
+        // A mistyped ID cannot be told from that of a cluster whose mirrors are promoted already.
+        let unmatched = (names.is_empty() && !topics.mirrors.is_empty())
+            .then(|| Problem("no chosen topic is a mirror of that cluster; check its ID".into()));
+        let failure = finished.await.err().or(unmatched);
         let without_policy = names
             .iter()
             .filter(|&it| topics.without_policy.contains(it));

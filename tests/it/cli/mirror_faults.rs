@@ -126,8 +126,8 @@ fn the_mirrors_of_another_source_are_left_alone() {
     assert!(error.contains("--source-cluster-id"), "{error}");
     let forced = target.json(&clusters.line("promote --force -o json"));
     assert_eq!(forced["promoted"], json!(["t"]));
-    let again = target.json(&clusters.line("promote --force -o json"));
-    assert_eq!(again["promoted"], json!([]));
+    let error = failure(target, &clusters.line("promote --force"));
+    assert!(error.contains("check its ID"), "{error}");
 
     let port = Port::reserve();
     let output = target.run(&format!(

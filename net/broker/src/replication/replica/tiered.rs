@@ -43,8 +43,9 @@ impl ReplicaDriver {
         let restarts = match step {
             // The leader may count on the untiered records of a log that matches.
             Step::Append => log.open_transaction_count() > 0 && log.positions().end <= at,
-            Step::Truncate { .. } => {
-                tiered.tier().live_head().is_some()
+            Step::Truncate { to, .. } => {
+                to <= at
+                    && tiered.tier().live_head().is_some()
                     && self
                         .state_of(self.node)
                         .is_some_and(|it| it.1 == ReplicaState::OutOfSync)
