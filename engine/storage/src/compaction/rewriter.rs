@@ -170,14 +170,18 @@ impl Rewriter {
                 Err(ScanError::Damaged { position }) => {
                     self.first_damage.get_or_insert(position);
                     let from = scanner.next_offset();
-                    let former = checksum_at(file, position).await?;
-                    let size = scanner.skip_damage((next, length)).await?;
-                    if size.is_none() {
+                    let mut former = checksum_at(file, position).await?;
+                    while scanner.skip_damage((next, length)).await?.is_none() {
+                        former = None;
                         // Only the index knows where a later batch starts.
-                        let known = open.index.first_after(position).await;
+                        let known = open.index.first_after(scanner.position()).await;
                         scanner.skip_to(known.map_err(|it| Stop::Read(io::Error::other(it)))?);
+                        // Long damage is fetched as one range. If its loss is accepted, that could
+                        // give up records that another replica has in the middle of it.
+                        if self.origin.is_loss_accepted || !scanner.is_at_damage().await? {
+                            break;
+                        }
                     }
-                    let former = former.filter(|_| size.is_some());
                     self.replace(from, scanner.next_offset(), former, find)
                         .await?;
                 }

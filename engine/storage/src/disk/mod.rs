@@ -17,5 +17,5 @@ pub(crate) use layout::{
 pub(crate) use read_buffers::{ReadBuffers, ReadKind};
 pub(crate) use space::{Reserve, Space, release_file};
 pub(crate) use unreadable::{
-    read_block, read_dispensable, read_prefix, readable_len, unless_unreadable,
+    read_block, read_dispensable, read_prefix, readable_len, unless_unreadable, unreadable_records,
 };

@@ -93,6 +93,12 @@ pub(crate) async fn read_block(
     unless_unreadable(directory, read).await
 }
 
+/// Returns the error for a write that would destroy the unreadable records in a position's block.
+pub(crate) fn unreadable_records(position: u64) -> io::Error {
+    let block = block_floor(position);
+    io::Error::other(format!("the block at byte {block} has unreadable records"))
+}
+
 /// Reads a whole file of a log that the log can do without. An unreadable one is returned as empty,
 /// which is invalid in every format.
 pub(crate) async fn read_dispensable(path: &Path, size_max: ByteCount) -> io::Result<Vec<u8>> {

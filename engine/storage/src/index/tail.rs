@@ -58,8 +58,7 @@ impl IndexTail {
     /// entry, or if its epoch differs.
     pub(crate) fn record(&mut self, batch: &Indexed, interval: u64) {
         let is_due = self.last.is_none_or(|(position, epoch)| {
-            let interval = interval.max(position / SPACING_DIVISOR);
-            batch.position >= position + interval || batch.epoch != epoch
+            batch.position >= Self::next_due(position, interval) || batch.epoch != epoch
         });
         if is_due {
             self.pending.push(Entry {
@@ -71,6 +70,11 @@ impl IndexTail {
             self.last = Some((batch.position, batch.epoch));
         }
         self.max_timestamp = self.max_timestamp.max(batch.max_timestamp);
+    }
+
+    /// Returns the position from which a batch gets an entry, if the last one is at `position`.
+    pub(crate) fn next_due(position: u64, interval: u64) -> u64 {
+        position + interval.max(position / SPACING_DIVISOR)
     }
 
     /// Adds the final entry, which points at the end of the closed segment.

@@ -6,7 +6,7 @@
 //! | was allocated, but no longer has a partition | was deleted, and its remaining files are removed |
 //! | was never allocated according to the metadata | is *unknown*, because the metadata lost it. It is replayed like any other log, moved to `unknown/`, and never deleted |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use types::{CollectMap, Incarnation, PartitionIndex, TopicId, TopicPartition};
@@ -30,6 +30,8 @@ pub(crate) enum Disposition {
 #[derive(Clone, Debug, Default)]
 pub struct KnownLogs {
     logs: BTreeMap<Incarnation, LogId>,
+    /// The logs whose partitions have other replicas.
+    replicated: BTreeSet<Incarnation>,
     /// Incarnations that were never allocated.
     unused: Vec<Range<Incarnation>>,
     /// The unknown logs, identified by their directory names.
@@ -43,9 +45,21 @@ impl KnownLogs {
         let logs = logs.into_iter().map(|id| (id.incarnation, id));
         Self {
             logs: logs.collect_map(),
+            replicated: BTreeSet::new(),
             unused,
             unknown: BTreeMap::new(),
         }
+    }
+
+    /// Names the logs whose partitions have other replicas. Any other counts as the only copy.
+    #[must_use]
+    pub fn with_replicated(mut self, logs: impl IntoIterator<Item = Incarnation>) -> Self {
+        self.replicated.extend(logs);
+        self
+    }
+
+    pub(crate) fn is_replicated(&self, incarnation: Incarnation) -> bool {
+        self.replicated.contains(&incarnation)
     }
 
     /// Records the full ID of an unknown log, since the journal has only its incarnation.

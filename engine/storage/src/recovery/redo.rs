@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use runtime::{AlignedBuffer, File, OpenMode};
@@ -12,6 +13,7 @@ use types::{BLOCK_SIZE, ByteCount, Offset};
 use super::chain::ReadFrame;
 use crate::disk::{
     aborted_name, any_segment_of, fs, index_name, read_block, read_prefix, segment_name,
+    unreadable_records,
 };
 use crate::error::Error;
 use crate::format::{Entry, Extent, LogEnd};
@@ -21,6 +23,10 @@ use crate::segment::{Marker, remove_segments, swap_in};
 
 /// The size of one read when verifying a direct write.
 const CHECKED_PIECE_SIZE: u64 = 1024 * 1024;
+
+/// How often, and at what interval, an unreadable block with records is tried again.
+const REREADS_MAX: usize = 4;
+const REREAD_PAUSE: Duration = Duration::from_millis(250);
 
 /// Consecutive bytes in one segment.
 #[derive(Debug)]
@@ -94,6 +100,17 @@ pub(crate) struct Redo {
     /// Whether the log was reset and nothing was stored since, so that its old files may still
     /// exist.
     is_reset: bool,
+    /// Whether other replicas can restore unreadable records, so that they may be overwritten.
+    pub(super) is_replicated: bool,
+}
+
+/// A segment that is being redone.
+struct Segment<'a> {
+    directory: &'a Path,
+    file: &'a File,
+    /// The position after its last batch.
+    length: u64,
+    is_replicated: bool,
 }
 
 /// Whether directory entries have changed, so that the directory must be synced.
@@ -310,9 +327,14 @@ impl Redo {
                 let checked = check_direct(&file, &path, direct).await;
                 checked.map_err(Error::io("read", &path))?;
             }
-            redo_segment(directory, &file, runs)
-                .await
-                .map_err(Error::io("redo", &path))?;
+            let target = Segment {
+                directory,
+                file: &file,
+                length,
+                is_replicated: self.is_replicated,
+            };
+            let redone = redo_segment(&target, runs).await;
+            redone.map_err(Error::io("redo", &path))?;
             if segment == end.segment {
                 // Only the journal determines where a log ends. The bytes after that may be part of
                 // an interrupted direct write, whose content a client controls.
@@ -377,7 +399,8 @@ async fn check_direct(file: &File, path: &Path, direct: &Direct) -> io::Result<(
     Ok(())
 }
 
-async fn redo_segment(directory: &Path, file: &File, runs: &[Run]) -> io::Result<()> {
+async fn redo_segment(segment: &Segment<'_>, runs: &[Run]) -> io::Result<()> {
+    let file = segment.file;
     let end = runs.iter().map(Run::end).max().unwrap_or(0);
     let size = file.size().await?;
     if size < end {
@@ -385,7 +408,7 @@ async fn redo_segment(directory: &Path, file: &File, runs: &[Run]) -> io::Result
         file.allocate(from, block_ceil(end) - from).await?;
     }
     for run in runs {
-        overlay(directory, file, run.position, &run.payload).await?;
+        overlay(segment, run.position, &run.payload).await?;
     }
     Ok(())
 }
@@ -445,13 +468,8 @@ const PIECE_SIZE: u64 = 1024 * 1024;
 
 /// Writes the concatenated pieces of `payload` at an unaligned position.
 ///
-/// The first and last block are read beforehand, so that the surrounding bytes are preserved.
-async fn overlay(
-    directory: &Path,
-    file: &File,
-    position: u64,
-    payload: &[Bytes],
-) -> io::Result<()> {
+/// The first and last block are read beforehand if they have other records to preserve.
+async fn overlay(segment: &Segment<'_>, position: u64, payload: &[Bytes]) -> io::Result<()> {
     let size: u64 = payload.iter().map(|bytes| ByteCount::of(bytes).0).sum();
     let end = position + size;
     let mut pieces = payload.iter();
@@ -463,9 +481,12 @@ async fn overlay(
         let length = block_ceil(until) - floor;
         let mut buffer = AlignedBuffer::zeroed(ByteCount(length).as_usize());
         if !mutants::is_on(Mutant::PaddedRedo) {
-            copy_block(directory, file, floor, &mut buffer, 0).await?;
-            if length > BLOCK_SIZE {
-                copy_block(directory, file, floor, &mut buffer, length - BLOCK_SIZE).await?;
+            if floor < at {
+                copy_block(segment, floor, &mut buffer, 0).await?;
+            }
+            let is_copied = floor < at && length == BLOCK_SIZE;
+            if until < segment.length.min(floor + length) && !is_copied {
+                copy_block(segment, floor, &mut buffer, length - BLOCK_SIZE).await?;
             }
         }
         let used = ByteCount(at - floor).as_usize()..ByteCount(until - floor).as_usize();
@@ -481,23 +502,34 @@ async fn overlay(
             dest.copy_from_slice(now);
             (current, target) = (later, rest);
         }
-        file.write_at(buffer, floor).await?;
+        segment.file.write_at(buffer, floor).await?;
         at = until;
     }
     Ok(())
 }
 
 /// Copies the file's block at `floor + offset` into the buffer. Bytes beyond the end of the file
-/// stay zero, and so do unreadable ones.
+/// stay zero. So does an unreadable block of a replicated log, while that of any other is an error.
 async fn copy_block(
-    directory: &Path,
-    file: &File,
+    segment: &Segment<'_>,
     floor: u64,
     buffer: &mut AlignedBuffer,
     offset: u64,
 ) -> io::Result<()> {
-    let Some(block) = read_block(directory, file, floor + offset).await? else {
-        return Ok(());
+    let position = floor + offset;
+    let mut rereads = 0;
+    let block = loop {
+        match read_block(segment.directory, segment.file, position).await? {
+            Some(block) => break block,
+            None if rereads < REREADS_MAX => rereads += 1,
+            None if segment.is_replicated => {
+                let path = segment.file.path().display();
+                tracing::error!(%path, position, "overwriting unreadable records, which another replica must restore");
+                return Ok(());
+            }
+            None => return Err(unreadable_records(position)),
+        }
+        runtime::sleep(REREAD_PAUSE).await;
     };
     let start = ByteCount(offset).as_usize();
     let dest = buffer.get_mut(start..start + block.len());

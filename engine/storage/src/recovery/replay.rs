@@ -245,10 +245,12 @@ async fn redo_all(
     let slots = Semaphore::new(CONCURRENCY);
     let tasks = TaskGroup::new();
     let results = Rc::new(RefCell::new(Vec::with_capacity(redos.len())));
-    for (incarnation, redo) in redos {
+    for (incarnation, mut redo) in redos {
         let (Some(id), Some(&end)) = (known.find(incarnation), ends.get(&incarnation)) else {
             continue;
         };
+        // Either may be outdated after a change of the replication factor.
+        redo.is_replicated = end.replicated_watermark.is_some() && known.is_replicated(incarnation);
         let permit = slots.acquire(1).await;
         let directory = layout.log(&id);
         let results = Rc::clone(&results);

@@ -308,13 +308,22 @@ impl IndexedSegment<'_> {
 
 impl KnownEpochs for IndexedSegment<'_> {
     fn in_history(&self, end: Offset) -> Option<LeaderEpoch> {
-        self.core.state.borrow().epochs.of_last_record(end)
+        let state = self.core.state.borrow();
+        // The load has missed the epochs in a hole, whose batches may be readable again.
+        let is_in_hole = state
+            .holes
+            .iter()
+            .any(|it| it.first < end && end <= it.next);
+        state.epochs.of_last_record(end).filter(|_| !is_in_hole)
     }
 
     fn in_index(&self, position: u64) -> Pin<Box<dyn Future<Output = Option<LeaderEpoch>> + '_>> {
         Box::pin(async move {
             let around = self.around(|entry| entry.position <= position).await;
-            around.ok()?.last.map(|entry| entry.epoch)
+            let entry = around.ok()?.last?;
+            // If a later entry was due, this run or an earlier one built the index around a hole.
+            let interval = self.core.state.borrow().config.index_interval.0.max(1);
+            (position < IndexTail::next_due(entry.position, interval)).then_some(entry.epoch)
         })
     }
 }

@@ -20,7 +20,7 @@ use types::{BLOCK_SIZE, ByteCount, Offset};
 use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::disk::{fs, index_name, read_block, read_prefix, segment_name};
+use crate::disk::{fs, index_name, read_block, read_prefix, segment_name, unreadable_records};
 use crate::format::checksum;
 
 const MAGIC: [u8; 8] = *b"rrlost\n\0";
@@ -83,6 +83,9 @@ impl Marker {
         let file = File::open(&directory.join(segment_name(segment)), OpenMode::Create).await?;
         let (size, block_size) = (file.size().await?, ByteCount(BLOCK_SIZE).as_usize());
         let old = read_block(directory, &file, 0).await?;
+        if old.is_none() && self.length < size.min(BLOCK_SIZE) {
+            return Err(unreadable_records(0));
+        }
         let mut block = AlignedBuffer::zeroed(block_size);
         for bytes in [old.as_deref().unwrap_or_default(), self.to_raw().as_bytes()] {
             block.split_at_mut(bytes.len()).0.copy_from_slice(bytes);

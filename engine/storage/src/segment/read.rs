@@ -16,6 +16,7 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 use super::continuity::{Continuity, Jump};
 use super::open::{OpenSegment, is_on_disk, length_at, open_at, version};
 use super::scan::{ScanError, Scanner, is_epoch_refuted, read_to_send};
+use super::write::load_partial;
 use crate::disk::ReadKind;
 use crate::error::ReadError;
 use crate::mutants::{self, Mutant};
@@ -485,8 +486,8 @@ async fn end_of_valid(
     Ok((next, position))
 }
 
-/// Reads the roll base of an active segment from its first batch. This happens at most once per
-/// run.
+/// Reads the roll base of an active segment from its first batch, and also its last block. Appends
+/// wait for this after a start or a truncation.
 ///
 /// If the batch is unreadable, the segment's age is measured from now.
 pub(crate) async fn load_roll_base(shared: &Shared, core: &LogCore) {
@@ -507,6 +508,8 @@ pub(crate) async fn load_roll_base(shared: &Shared, core: &LogCore) {
             }
         },
     };
+    // Setting the roll base admits appends, so no truncation may come between these two steps.
+    Box::pin(load_partial(shared, core)).await;
     let active = &mut core.state.borrow_mut().active;
     if active.at.segment == segment && active.at.position > 0 {
         active.roll_base = Some(RollBase::with(newest, runtime::wall_clock()));

@@ -360,6 +360,17 @@ impl<'a> Scanner<'a> {
         self.epoch = found.epoch;
     }
 
+    /// Returns whether the next batch is damaged, without advancing.
+    pub(crate) async fn is_at_damage(&mut self) -> Result<bool, ScanError> {
+        let before = (self.position, self.next, self.epoch);
+        let found = self.next().await;
+        (self.position, self.next, self.epoch) = before;
+        match found {
+            Err(ScanError::Damaged { .. }) => Ok(true),
+            other => other.map(|_| false),
+        }
+    }
+
     /// Continues at a known batch boundary, or at the end.
     pub(crate) fn skip_to(&mut self, known: (Offset, u64)) {
         (self.next, self.position) = known;

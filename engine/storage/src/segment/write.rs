@@ -13,7 +13,7 @@ use types::{BLOCK_SIZE, ByteCount, Offset};
 
 use super::flush;
 use super::missing::open_written;
-use crate::disk::{SegmentFile, read_block};
+use crate::disk::{SegmentFile, read_block, unreadable_records};
 use crate::error::{Offline, ReadError};
 use crate::mutants::{self, Mutant};
 use crate::scheduling::Pass;
@@ -200,6 +200,7 @@ pub(super) async fn prepare(
     allocated.map_err(|error| stop(shared, core, "segment allocation", error))?;
     let partial = take_partial(shared, core, &file, at)
         .await
+        .and_then(|partial| partial.ok_or_else(|| unreadable_records(position)))
         .map_err(|error| shared.fail("reading a segment's last block", &error))?;
     Ok((file, partial))
 }
@@ -259,33 +260,62 @@ pub(super) async fn write_blocks(
     Ok(last_block)
 }
 
-/// Returns the bytes that precede a position in its block. Unreadable ones become zeros, so that
-/// the log can go on while they are repaired.
+/// Reads the block that the next append would rewrite, before that append gets its position. If the
+/// block is unreadable, the append starts a new segment, because the error may pass.
+pub(super) async fn load_partial(shared: &Shared, core: &LogCore) {
+    let wanted = || {
+        let state = core.state.borrow();
+        let at = state.active.at;
+        let is_unknown = state.partial.is_none() && block_floor(at.position) < at.position;
+        (is_unknown && at == state.written_at).then_some(at)
+    };
+    if wanted().is_none() {
+        return;
+    }
+    let _io = core.io.acquire(1).await;
+    let Some(at) = wanted() else {
+        return;
+    };
+    // Other errors, such as a missing file, are handled by the write.
+    let Ok(file) = shared.open_segment(core, at.segment).await else {
+        return;
+    };
+    match take_partial(shared, core, &file, at).await {
+        Ok(Some(partial)) => core.state.borrow_mut().partial = Some(partial),
+        Ok(None) => {
+            let active = &mut core.state.borrow_mut().active;
+            active.is_damaged |= active.at == at;
+        }
+        Err(error) => tracing::debug!(log = %core.id, %error, "cannot read the last block"),
+    }
+}
+
+/// Returns the bytes that precede a position in its block, or `None` if they are unreadable.
 async fn take_partial(
     shared: &Shared,
     core: &LogCore,
     file: &SegmentFile,
     at: SegmentPosition,
-) -> io::Result<Vec<u8>> {
+) -> io::Result<Option<Vec<u8>>> {
     let SegmentPosition { segment, position } = at;
     let floor = block_floor(position);
     let size = ByteCount(position - floor).as_usize();
     if size == 0 {
-        return Ok(Vec::new());
+        return Ok(Some(Vec::new()));
     }
     let known = core.state.borrow_mut().partial.take();
     if let Some(known) = known {
         assert_eq!(known.len(), size);
-        return Ok(known);
+        return Ok(Some(known));
     }
     let directory = shared.layout.log(&core.id);
     let Some(block) = Box::pin(read_block(&directory, &file.file, floor)).await? else {
         let position = floor;
         health::record_read_error(shared, core, &ReadError::Corrupt { segment, position });
-        return Ok(vec![0; size]);
+        return Ok(None);
     };
     let partial = block.get(..size).ok_or(io::ErrorKind::UnexpectedEof)?;
-    Ok(partial.to_vec())
+    Ok(Some(partial.to_vec()))
 }
 
 /// Preallocates space up to `end`.

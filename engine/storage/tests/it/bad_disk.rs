@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use runtime::sim::this_node;
 use runtime::testing::on_sim;
-use runtime::{Chunk, both_backends};
-use storage::{DataDir, FirstBatch, Log, ReadError, ReadLimits, ReadResult};
+use runtime::{AlignedBuffer, Chunk, File, OpenMode, both_backends};
+use storage::{DataDir, FirstBatch, Log, ReadError, ReadLimits, ReadResult, Watermark};
 use types::{ByteCount, NodeId};
 
 use crate::damage::{found_in, only_segment, read};
@@ -50,6 +50,17 @@ async fn consume(log: &Log, from: i64, memory_max: ByteCount) -> Result<ReadResu
 
 fn spoil(path: &Path, position: u64) {
     this_node().make_unreadable(path, position..position + 1);
+}
+
+/// Makes a file readable again, with the bytes that it has now.
+async fn heal(path: &Path) {
+    let content = this_node().content(path);
+    let mut buffer = AlignedBuffer::zeroed(content.len().next_multiple_of(4096));
+    buffer[..content.len()].copy_from_slice(&content);
+    let file = File::open(path, OpenMode::Existing).await.unwrap();
+    file.write_at_synced(buffer, 0).await.unwrap();
+    file.set_len(ByteCount::of(&content).0).await.unwrap();
+    file.close().await.unwrap();
 }
 
 #[track_caller]
@@ -130,6 +141,104 @@ fn an_unreadable_index_or_last_block_stops_neither_a_start_nor_an_append() {
         assert_damaged(&read(&log, 19, 21).await);
         assert_eq!(read(&log, 20, 21).await.unwrap().end, Some(offset(21)));
         assert_eq!(read_all(&node.log(1)).await.len(), 20);
+        node.close().await;
+        assert_intact_after_healing(&dir).await;
+    });
+}
+
+async fn assert_intact_after_healing(dir: &Path) {
+    heal(&only_segment(dir, 0)).await;
+    let node = Node::open(dir, 2).await;
+    assert_eq!(read_all(&node.log(0)).await.len(), 21);
+    node.close().await;
+}
+
+/// Leaves a batch in the journal that shares an unreadable block with the one before it.
+async fn crash_with_unreadable_end(dir: &Path, watermark: Watermark) {
+    written(dir).await.close().await;
+    let node = Node::open(dir, 2).await;
+    node.log(0).set_watermark(watermark);
+    append_durably(&node.log(0), &batch(1, 10, 20)).await;
+    node.kill();
+    spoil(&only_segment(dir, 0), position_of(20) - 1);
+}
+
+#[test]
+fn redo_does_not_overwrite_unreadable_records_of_the_only_replica() {
+    on_sim("redo_sole", |dir| async move {
+        crash_with_unreadable_end(&dir, Watermark::Local).await;
+        let opened = Node::open_with(&dir, tiny_options(), 2, config()).await;
+        assert!(matches!(opened, Err(storage::Error::Io { .. })));
+        assert_intact_after_healing(&dir).await;
+    });
+}
+
+#[test]
+fn an_unreadable_block_does_not_stop_the_redo_of_a_replicated_log() {
+    on_sim("redo_replicated", |dir| async move {
+        crash_with_unreadable_end(&dir, Watermark::Replicated).await;
+        let node = Node::open(&dir, 2).await;
+        assert_damaged(&read(&node.log(0), 19, 21).await);
+        assert_eq!(node.log(0).positions().end, offset(21));
+        node.close().await;
+    });
+}
+
+#[test]
+fn damage_across_many_index_entries_is_fetched_as_one_range() {
+    on_sim("long_damage", |dir| async move {
+        let node = written(&dir).await;
+        let log = node.log(0);
+        let damage = position_of(3)..position_of(15) + 100;
+        this_node().make_unreadable(&only_segment(&dir, 0), damage);
+        assert_damaged(&read(&log, 3, 20).await);
+        let find = async |from, until| {
+            assert_eq!(until, offset(16));
+            found_in(&node.log(1), from, until).await
+        };
+        log.repair(offset(0), find).await.unwrap();
+        assert_eq!(read_all(&log).await, read_all(&node.log(1)).await);
+        node.close().await;
+    });
+}
+
+/// Opens a log with five batches in each of three epochs. Damage in the third batch hides the rest
+/// from the load, and then passes.
+async fn loaded_with_passing_damage(dir: &Path, value_size: usize) -> Node {
+    let node = Node::open(dir, 1).await;
+    let bytes = batch(1, value_size, 0);
+    for number in 1..=3 {
+        node.log(0).start_epoch(epoch(number)).await.unwrap();
+        for _ in 0..5 {
+            append_durably(&node.log(0), &bytes).await;
+        }
+    }
+    node.kill();
+    let node = Node::open(dir, 1).await;
+    let length_field = 2 * ByteCount::of(&bytes).0 + 8;
+    flip(&only_segment(dir, 0), length_field).await;
+    assert_damaged(&read(&node.log(0), 2, 15).await);
+    flip(&only_segment(dir, 0), length_field).await;
+    node
+}
+
+#[test]
+fn an_epoch_that_the_load_has_missed_is_no_damage() {
+    on_sim("missed_epoch", |dir| async move {
+        let node = loaded_with_passing_damage(&dir, 10).await;
+        assert_eq!(read_all(&node.log(0)).await.len(), 15);
+        node.close().await;
+    });
+}
+
+#[test]
+fn an_epoch_that_an_earlier_run_has_missed_is_no_damage() {
+    on_sim("missed_epoch_saved", |dir| async move {
+        let node = loaded_with_passing_damage(&dir, VALUE_SIZE).await;
+        append_durably(&node.log(0), &batch(1, 10, 0)).await;
+        node.close().await;
+        let node = Node::open(&dir, 1).await;
+        assert_eq!(read_all(&node.log(0)).await.len(), 16);
         node.close().await;
     });
 }

@@ -66,6 +66,7 @@ pub(crate) fn log_id(number: u64) -> LogId {
 pub(crate) fn known(logs: &[LogId]) -> KnownLogs {
     let unused = Incarnation(1 << 20)..Incarnation(u64::MAX);
     KnownLogs::new(logs.iter().copied(), vec![unused])
+        .with_replicated(logs.iter().map(|it| it.incarnation))
 }
 
 /// A single-shard node, opened in the same order as a broker.

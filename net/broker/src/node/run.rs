@@ -568,6 +568,7 @@ async fn open_controller(
 
 /// Lists the log of every partition that has a replica on `node`.
 fn known_logs(image: &Image, node: NodeId) -> KnownLogs {
+    let mut replicated = Vec::new();
     let mut logs = Vec::with_capacity(image.partition_count());
     for topic in image.topics() {
         for (entry, index) in topic.partitions.iter().zip(0..) {
@@ -575,6 +576,9 @@ fn known_logs(image: &Image, node: NodeId) -> KnownLogs {
                 continue;
             };
             let partition = PartitionIndex::new(index).expect("counted from zero");
+            if entry.replicas.len() > 1 {
+                replicated.push(replica.incarnation);
+            }
             logs.push(LogId {
                 partition: TopicPartition {
                     topic: topic.id,
@@ -584,7 +588,7 @@ fn known_logs(image: &Image, node: NodeId) -> KnownLogs {
             });
         }
     }
-    KnownLogs::new(logs, image.unused_incarnations().collect())
+    KnownLogs::new(logs, image.unused_incarnations().collect()).with_replicated(replicated)
 }
 
 /// Prepares every shard for other nodes to take over its partitions.
