@@ -230,7 +230,7 @@ mod tests {
         let source = configs(&[
             ("retention.ms", "9223372036854775807", false),
             ("segment.ms", "5", true),
-            ("segment.bytes", "7", false),
+            ("segment.bytes", "7000000", false),
             ("cleanup.policy", "compact,delete", true),
             ("min.cleanable.dirty.ratio", "1.0E-4", true),
             ("min.insync.replicas", "2", true),
@@ -240,7 +240,7 @@ mod tests {
         let copy = configs(&[
             ("retention.ms", "9223372036854775806", false),
             ("segment.ms", "5", false),
-            ("segment.bytes", "7", false),
+            ("segment.bytes", "7000000", false),
             ("cleanup.policy", "delete,compact", true),
             ("min.cleanable.dirty.ratio", "0.0001", true),
             ("min.insync.replicas", "1", false),

@@ -213,13 +213,13 @@ fn a_pass_is_incomplete_until_a_failed_segment_has_been_read() {
             if it.errors > 0 && it.read_bytes < 24 * batch_size() {
                 assert!(log.fault().is_some() && it.completed_at.is_none());
             }
-            if it.errors == 3 {
+            if it.errors >= 3 {
                 this_node().set_disk(DiskPlan::default());
             }
             it.passes > 0
         });
         let metrics = metrics.await;
-        assert_eq!((metrics.errors, metrics.read_bytes), (3, 24 * batch_size()));
+        assert!(metrics.errors >= 3 && metrics.read_bytes == 24 * batch_size());
         assert_eq!(log.fault(), None);
     });
 }

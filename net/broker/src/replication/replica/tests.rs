@@ -13,7 +13,7 @@ use runtime::testing::on_sim;
 use types::{ByteCount, NodeId, Offset, TimestampMs, TopicId};
 use wire::cluster::replication::PartitionFetch;
 
-use super::{Parked, ReplicaDriver};
+use super::{Machine, Parked, ReplicaDriver};
 use crate::partition::Partition;
 use crate::partition::tests::open;
 use crate::replication::messages::{Mailbox, read_fetch};
@@ -64,7 +64,9 @@ fn park(driver: &Rc<ReplicaDriver>, mailbox: &Rc<Mailbox>) -> bool {
         is_ready: false,
     };
     driver.parked.borrow_mut().insert(FOLLOWER, parked);
-    driver.drive();
+    if let Machine::Leader(leader) = &*driver.machine.borrow() {
+        driver.wake_parked(leader);
+    }
     driver.parked.borrow()[&FOLLOWER].is_ready
 }
 

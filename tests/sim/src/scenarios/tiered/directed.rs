@@ -140,7 +140,7 @@ fn local_retention_keeps_the_records_of_a_lost_object_until_it_is_restored() {
         run.pass(2);
         assert_eq!(run.local_start(SOLE), 0);
         run.bucket.objects.borrow_mut().insert(name, object);
-        run.eventually(|it| it.local_start(SOLE) == 10 && it.replica(SOLE).fault().is_none());
+        run.eventually(|it| it.local_start(SOLE) == 10 && it.fault(SOLE).is_none());
     }
 }
 
@@ -228,7 +228,7 @@ fn an_unreadable_head_is_reported_and_stops_no_other_read_and_no_upload() {
     run.write(1);
     run.eventually(|it| it.local_start(SOLE) == 8 && it.reports(SOLE, &head));
     run.bucket.unreadable.take();
-    run.eventually(|it| it.replica(SOLE).fault().is_none());
+    run.eventually(|it| it.fault(SOLE).is_none());
 }
 
 #[test]
@@ -253,7 +253,7 @@ fn failing_uploads_are_reported_until_one_succeeds() {
     run.write(3);
     run.eventually(|it| it.reports(SOLE, "uploads keep failing"));
     run.bucket.outage.take();
-    run.eventually(|it| it.replica(SOLE).fault().is_none());
+    run.eventually(|it| it.fault(SOLE).is_none());
 }
 
 #[test]

@@ -68,7 +68,7 @@ impl Driver for Fixture {
             .shards()
             .into_iter()
             .flat_map(|it| it.partitions());
-        let states = partitions.map(|it| (it.role(), it.log().positions(), it.fault()));
+        let states = partitions.map(|it| (it.role(), it.log().positions(), self.fault_of(&it)));
         format!("{:?}", states.collect::<Vec<_>>())
     }
 }
@@ -188,9 +188,16 @@ impl Fixture {
     }
 
     pub(super) fn reports(&self, node: NodeId, text: &str) -> bool {
-        self.replica(node)
-            .fault()
-            .is_some_and(|it| it.contains(text))
+        self.fault(node).is_some_and(|it| it.contains(text))
+    }
+
+    pub(super) fn fault(&self, node: NodeId) -> Option<String> {
+        self.fault_of(&self.replica(node))
+    }
+
+    /// Some faults depend on the clock, which only a task can read.
+    fn fault_of(&self, replica: &Partition) -> Option<String> {
+        self.simulation().block_on(async { replica.fault() })
     }
 
     pub(super) fn objects(&self) -> Vec<String> {
