@@ -78,17 +78,18 @@ runtime::both_backends!(
         leaving.send(&[request(0, &large(b"l\x01"))]).await;
         within(host.service.calls.wait_until(|&calls| calls == 1)).await;
 
-        // The second request is queued for memory by the time that the first one has its response.
-        let mut waiting = host.client().await;
-        let second = request(1, &large(b"n"));
-        let first = [request(0, b"n"), second.slice(..100)].concat();
-        waiting.send(&[first.into()]).await;
-        assert_eq!(waiting.response().await.0, 0);
+        // A request is queued for memory once it has been read. The server runs on this thread, so
+        // each round trip of another client gives it a turn to read more.
+        let (mut waiting, mut other) = (host.client().await, host.client().await);
+        waiting.send(&[request(1, &large(b"n"))]).await;
+        for number in 0..200 {
+            other.send(&[request(number, b"n")]).await;
+            assert_eq!(other.response().await.0, number);
+        }
 
         leaving.finish().await;
         leaving.assert_closed().await;
         assert_eq!(host.ends(1).await, [Err("half_closed")]);
-        waiting.send(&[second.slice(100..)]).await;
         assert_eq!(waiting.response().await.0, 1);
     }
 );
