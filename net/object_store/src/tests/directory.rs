@@ -62,7 +62,7 @@ fn a_directory_lists_in_pages_and_is_empty_after_the_last_deletion() {
             Ok(Response::Bytes(wanted.into()))
         );
     }
-    for key in keys.iter().chain(&keys) {
+    for key in keys.iter().flat_map(|it| [it, it]) {
         client.execute(&delete(key)).unwrap();
     }
     assert_eq!(

@@ -218,7 +218,7 @@ mod mutants {
             Mutant::AcquiredAfterStaleRead,
         ] {
             choose(Some(mutant));
-            let is_caught = (0..20).any(|it| std::panic::catch_unwind(|| super::run(it)).is_err());
+            let is_caught = (0..99).any(|it| std::panic::catch_unwind(|| super::run(it)).is_err());
             choose(None);
             assert!(is_caught, "{mutant:?} was not caught");
         }
