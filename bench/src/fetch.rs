@@ -21,7 +21,7 @@ use crate::report::{Report, Since, Throughput};
 use crate::tally::{Counts, Window};
 use crate::threads;
 use crate::topic::{self, OffsetRange, Topic};
-use crate::topic_configs::TopicConfigs;
+use crate::topic_configs::{Removal, TopicConfigs, UNPROVEN};
 use crate::usage::{Usage, Work};
 use crate::verification::Verification;
 use crate::workload::Consumer;
@@ -132,10 +132,15 @@ pub(crate) fn check_log(
     Ok(verification)
 }
 
-/// Takes gaps in the offsets for the work of compaction, unless the configs rule that out.
+/// Takes gaps in the offsets for the work of compaction, if the configs allow it.
 pub(crate) fn allow_compaction(verification: &mut Verification, configs: &TopicConfigs) {
-    if configs.may_compact() {
-        verification.removed = std::mem::take(&mut verification.lost);
+    match configs.gaps() {
+        Removal::Allowed => verification.removed = std::mem::take(&mut verification.lost),
+        Removal::Unproven if verification.lost > 0 => {
+            verification.unchecked = std::mem::take(&mut verification.lost);
+            verification.error = Some(UNPROVEN.to_owned());
+        }
+        Removal::Unproven | Removal::Forbidden => {}
     }
 }
 

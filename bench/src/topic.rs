@@ -79,6 +79,14 @@ impl Topic {
             offsets.push((partition.partition_index, partition.offset));
         }
         offsets.sort_unstable();
+        // A partition without offsets would escape every check.
+        let mut wanted = partitions.to_vec();
+        wanted.sort_unstable();
+        if !offsets.iter().map(|it| it.0).eq(wanted) {
+            return Err(Error::Usage(
+                "the broker did not list the offsets of the requested partitions",
+            ));
+        }
         Ok(offsets)
     }
 }

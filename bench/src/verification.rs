@@ -75,6 +75,9 @@ impl Verification {
             ));
         }
         let (error, unchecked) = (self.error.as_ref()?, self.unchecked);
+        if unchecked == 0 {
+            return Some(format!("NOT VERIFIED: {error}"));
+        }
         Some(format!(
             "NOT VERIFIED: {unchecked} records could not be read back: {error}"
         ))

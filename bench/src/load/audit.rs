@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use types::{ErrorCode, Monotonic};
+use types::{ErrorCode, Monotonic, TimestampMs};
 use wire::messages::list_offsets;
 
 use super::checker::{Checker, Circumstances, Expected, FlowLog};
@@ -15,7 +15,7 @@ use super::template::BatchTemplate;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::topic::{OffsetRange, Topic};
-use crate::topic_configs::TopicConfigs;
+use crate::topic_configs::{Expiry, TopicConfigs};
 use crate::verification::Verification;
 use crate::workload::Consumer;
 use crate::{clock, interrupt, threads};
@@ -35,6 +35,12 @@ const INTERRUPTED_TIMEOUT: Duration = Duration::from_secs(1);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The number of requests for a topic's configs, which a busy or starting broker may fail.
+const DESCRIBE_ATTEMPTS: usize = 3;
+
+/// The consumer number of the checkers that read a partition for the second time.
+const REREADER: usize = usize::MAX;
+
 type Offsets = BTreeMap<PartitionKey, i64>;
 
 /// The facts about a run that has ended.
@@ -50,6 +56,8 @@ pub(super) struct Audit<'a> {
     pub(super) reads_back: bool,
     /// A time before the first record was sent.
     pub(super) start: Monotonic,
+    /// Set if all records have this timestamp, instead of the time at which they were sent.
+    pub(super) timestamp: Option<TimestampMs>,
 }
 
 /// The promise that the broker made for the records.
@@ -70,7 +78,8 @@ impl Audit<'_> {
     ) -> (Verification, Option<Balance>) {
         let (ends, read) = match self.ends() {
             Ok(ends) if self.reads_back => {
-                let read = self.read_back(&mut checkers, &ends, STALL_MAX);
+                let added = self.add_rereaders(&mut checkers);
+                let read = self.read_back(&mut checkers, &ends, STALL_MAX).and(added);
                 if read.is_ok() && self.sent_as == SentAs::Unacknowledged {
                     // Nothing says when these records are visible, and they need not arrive at all.
                     let hoped = self.ends_if_all_stored(logs);
@@ -86,27 +95,43 @@ impl Audit<'_> {
         let balance = ends.and_then(|it| self.ledger.balance(&it));
         let overwritten = balance.or_else(|| self.ledger.balance(&self.ledger.ends()));
         verification.lost = verification.lost.max(overwritten.map_or(0, |it| it.lost));
+        let gone = verification.removed + verification.dropped;
         match read {
-            Err(error) if is_rejected(&error, ErrorCode::TopicAuthorizationFailed) => {
-                eprintln!("riverrun-bench: the records are not checked: {error}");
+            // The signal fails the command, and explains what was not read.
+            _ if interrupt::is_set() => verification.error = None,
+            Err(error) if verification.unchecked > 0 => {
+                let line = error.line();
+                verification.error = Some(format!("{line} (--no-read-back skips the check)"));
             }
-            Ok(()) | Err(Error::Interrupted) => {}
-            Err(error) => {
-                let matters = verification.unchecked > 0 && !interrupt::is_set();
-                verification.error = matters.then(|| error.line());
+            _ if self.reads_back && verification.checked == 0 && gone > 0 => {
+                verification.error = Some("no record of the run is left to check".to_owned());
             }
+            _ => {}
         }
         (verification, balance)
+    }
+
+    /// Adds a checker for each partition whose log start offset has passed records that consumers
+    /// have read. What the log has kept shows whether retention was due.
+    fn add_rereaders(&self, checkers: &mut Vec<Checker>) -> Result<(), Error> {
+        if checkers.iter().all(|it| it.kept_bytes == 0) {
+            return Ok(());
+        }
+        let starts = self
+            .cluster
+            .offsets(self.topics, list_offsets::EARLIEST, time_limit())?;
+        for (key, before) in self.ledger.starts() {
+            if starts.get(&key).is_some_and(|&it| it > before) {
+                checkers.push(Checker::new(REREADER, key, before));
+            }
+        }
+        Ok(())
     }
 
     /// Finds the end of each log. With acks=1, the latest offset is a high watermark that trails the
     /// acknowledgements, and only a fetch shows whether the leader has the records beyond it.
     fn ends(&self) -> Result<Offsets, Error> {
-        let limit = if interrupt::is_set() {
-            Duration::ZERO
-        } else {
-            REQUEST_TIMEOUT
-        };
+        let limit = time_limit();
         let mut ends = self.cluster.ends(self.topics, limit)?;
         for (key, acked) in self.ledger.ends() {
             let end = ends.entry(key).or_insert(acked);
@@ -181,10 +206,7 @@ impl Audit<'_> {
         ends: &Offsets,
         stall_max: Duration,
     ) -> Result<(), Error> {
-        let mut expected = Expected {
-            stamps: self.stamps,
-            template: self.template.clone(),
-        };
+        let mut expected = self.expected();
         let positions = |all: &[&mut Checker]| all.iter().map(|it| it.next).collect::<Vec<_>>();
         let (began, mut progress_at) = (clock::now(), clock::now());
         loop {
@@ -285,32 +307,73 @@ impl Audit<'_> {
                 writers.entry(partition).or_default().push((flow, log));
             }
         }
-        let (layout, age) = (self.stamps.layout, clock::now().since(self.start));
+        let expected = self.expected();
+        // Other programs may have written more since, and so caused retention or compaction.
+        let has_holes = checkers.iter().any(Checker::has_holes);
+        let latest = has_holes.then(|| self.cluster.ends(self.topics, time_limit()));
+        let latest = latest.and_then(Result::ok).unwrap_or_default();
         let mut configs = BTreeMap::new();
         let mut partitions: BTreeMap<PartitionKey, Verification> = BTreeMap::new();
         for checker in checkers {
             let (key, topic) = (checker.partition, &self.topics[checker.partition.0]);
-            let configs = checker.has_holes().then(|| {
-                &*configs.entry(key.0).or_insert_with(|| {
-                    // Unknown configs excuse missing records, so this waits for a slow broker.
-                    let connection = self.cluster.connect();
-                    let fetch = |mut it| TopicConfigs::fetch(&mut it, &topic.name);
-                    connection.map(fetch).unwrap_or_default()
-                })
-            });
-            let facts = Circumstances {
+            let mut facts = Circumstances {
                 end: ends.and_then(|it| it.get(&key)).map_or(i64::MAX, |it| *it),
-                may_compact: self.template.is_keyed()
-                    && configs.is_some_and(TopicConfigs::may_compact),
-                may_expire: configs.is_some_and(|it| it.may_expire(age)),
+                may_have_more: latest.get(&key).is_none_or(|&it| it > checker.next),
                 is_acks_0: self.sent_as == SentAs::Unacknowledged,
-                may_have_lookalikes: layout == Layout::Empty && !topic.is_temporary,
+                may_have_lookalikes: self.stamps.layout == Layout::Empty && !topic.is_temporary,
+                ..Circumstances::default()
             };
+            if checker.has_holes() {
+                let configs: &TopicConfigs =
+                    configs.entry(key.0).or_insert_with(|| self.configs(topic));
+                let unsent_at = self.ledger.unsent_at(key, checker.kept_start);
+                facts.retention = configs.retention(Expiry {
+                    age: self.age(unsent_at.unwrap_or(self.start)),
+                    kept_bytes: checker.kept_bytes,
+                    is_read_to_end: !facts.may_have_more,
+                });
+                if self.template.is_keyed() {
+                    facts.compaction = configs.compaction(self.age(self.start));
+                }
+            }
             let logs = writers.get(&key).map_or(&[][..], Vec::as_slice);
-            let verdict = checker.judge(layout, logs, facts);
+            let mut verdict = checker.judge(&expected, logs, facts);
+            if checker.consumer == REREADER {
+                // This counts only the records that were removed before a consumer read them.
+                verdict.removed = 0;
+            }
             partitions.entry(key).or_default().keep_highest(&verdict);
         }
         Verification::sum(partitions.values())
+    }
+
+    fn expected(&self) -> Expected<'_> {
+        Expected {
+            stamps: self.stamps,
+            template: self.template.clone(),
+        }
+    }
+
+    fn configs(&self, topic: &Topic) -> TopicConfigs {
+        let connections = (0..DESCRIBE_ATTEMPTS).filter_map(|_| self.cluster.connect().ok());
+        let mut answers = connections.map(|mut it| TopicConfigs::fetch(&mut it, &topic.name));
+        answers.find(|it| !it.is_empty()).unwrap_or_default()
+    }
+
+    /// Returns the age that a record has according to its timestamp.
+    fn age(&self, sent_at: Monotonic) -> Duration {
+        match self.timestamp {
+            Some(timestamp) => Duration::from_millis(clock::wall().0.abs_diff(timestamp.0)),
+            None => clock::now().since(sent_at),
+        }
+    }
+}
+
+fn time_limit() -> Duration {
+    if interrupt::is_set() {
+        Duration::ZERO
+    } else {
+        REQUEST_TIMEOUT
     }
 }
 

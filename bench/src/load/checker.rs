@@ -9,9 +9,12 @@ use std::ops::Range;
 use record::{Batch, DECOMPRESSED_SIZE_MAX, Record, Records};
 
 use super::cluster::PartitionKey;
+use super::compaction::{LastBatches, Survivors};
 use super::ranges::Ranges;
 use super::stamp::{Decoded, Layout, Stamps};
 use super::template::BatchTemplate;
+use crate::topic_configs::{Removal, UNPROVEN};
+use crate::units;
 use crate::verification::Verification;
 
 /// The outcomes of one flow's sends, by sequence number.
@@ -23,6 +26,7 @@ pub(crate) struct FlowLog {
     pub(crate) resent: Ranges,
     /// The number of records that were sent, counting each attempt.
     pub(crate) sent: u64,
+    pub(crate) last: LastBatches,
 }
 
 /// The records that one consumer has read of one flow.
@@ -49,6 +53,14 @@ pub(crate) struct Checker {
     pub(crate) partition: PartitionKey,
     /// The offset after the last batch that was read.
     pub(crate) next: i64,
+    /// The highest offset that reading has reached. A consumer that resets its position reads
+    /// offsets again, which repeats nothing in the log.
+    read_end: i64,
+    /// The first offset after the expired ones, and the size of the batches that were read since.
+    pub(super) kept_start: i64,
+    pub(super) kept_bytes: u64,
+    /// Absent until an offset has no record, so that a log without gaps costs nothing.
+    survivors: Option<Survivors>,
     flows: BTreeMap<usize, Seen>,
     /// The last stamp and its offset. The rest of its batch may follow in another fetched batch,
     /// because a broker need not keep the boundaries.
@@ -57,7 +69,7 @@ pub(crate) struct Checker {
     attributed_end: i64,
     checked: u64,
     changed: u64,
-    /// Offsets without a record that can be attributed. Compaction leaves these.
+    /// Offsets without a record that can be attributed, from the first gap on.
     unattributed: u64,
     /// Offsets that were below the log start offset before they were read.
     expired: u64,
@@ -65,12 +77,13 @@ pub(crate) struct Checker {
 
 /// The facts that can explain why records are missing or in surplus.
 #[derive(Clone, Copy, Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "each is an independent fact")]
 pub(crate) struct Circumstances {
     /// The log end offset after the run.
     pub(crate) end: i64,
-    pub(crate) may_compact: bool,
-    pub(crate) may_expire: bool,
+    pub(crate) compaction: Removal,
+    pub(crate) retention: Removal,
+    /// Set if the log may have records beyond those that were read, of any producer.
+    pub(crate) may_have_more: bool,
     pub(crate) is_acks_0: bool,
     /// Set if other programs' records could have been taken for those of the run.
     pub(crate) may_have_lookalikes: bool,
@@ -89,6 +102,10 @@ impl Checker {
             consumer,
             partition,
             next: start,
+            read_end: start,
+            kept_start: start,
+            kept_bytes: 0,
+            survivors: None,
             flows: BTreeMap::new(),
             last_stamp: None,
             attributed_end: start,
@@ -101,8 +118,14 @@ impl Checker {
 
     /// Skips the offsets below the log start offset.
     pub(crate) fn expire_before(&mut self, start: i64) {
-        self.expired += distance(self.next, start);
-        self.next = self.next.max(start);
+        if start > self.next {
+            self.survivors
+                .get_or_insert_with(|| Survivors::new(self.next));
+            self.expired += distance(self.next, start);
+            self.next = start;
+            self.kept_start = start;
+            self.kept_bytes = 0;
+        }
     }
 
     /// Checks the records of a batch from offset `from` on, and passes those of this run to
@@ -118,16 +141,21 @@ impl Checker {
         let base = header.base_offset().get();
         let count = u64::from(header.record_count().unsigned_abs());
         self.next = base.saturating_add(i64::from(header.last_offset_delta()) + 1);
+        self.kept_bytes += units::count(batch.bytes().len());
+        if distance(base.min(from), self.next) > count {
+            self.survivors.get_or_insert_with(|| Survivors::new(from));
+        }
+        let needs_keys = self.survivors.is_some() && expected.template.is_keyed();
         let checked_before = self.checked;
         let mut see = |checker: &mut Self, span: Span, is_intact| {
             checker.see(stamps, &span, is_intact);
             on_span(&span);
         };
         match record::decompress(batch, DECOMPRESSED_SIZE_MAX) {
-            _ if header.attributes().is_control() => return,
+            _ if header.attributes().is_control() => {}
             Err(_) => self.changed += count,
             Ok(body) => {
-                let is_whole = base >= from && distance(base, self.next) == count;
+                let is_whole = !needs_keys && base >= from && distance(base, self.next) == count;
                 let whole = is_whole.then(|| expected.whole(batch, &body, self.partition));
                 if let Some(stamp) = whole.flatten() {
                     self.last_stamp = Some((stamp, base));
@@ -143,7 +171,11 @@ impl Checker {
                         if record.offset.get() < from {
                             continue;
                         }
-                        match self.attribute(expected, &record, base.max(from)) {
+                        let found = self.attribute(expected, &record, base.max(from));
+                        if needs_keys && let Some(survivors) = &mut self.survivors {
+                            survivors.add(&record, found.is_some());
+                        }
+                        match found {
                             Some((span, is_same)) => see(self, span, is_same && is_intact),
                             None => self.changed += u64::from(!is_intact),
                         }
@@ -151,8 +183,11 @@ impl Checker {
                 }
             }
         }
-        let attributed = self.checked - checked_before;
-        self.unattributed += distance(from, self.next).saturating_sub(attributed);
+        if needs_keys {
+            let offsets = distance(from.max(self.read_end), self.next);
+            self.unattributed += offsets.saturating_sub(self.checked - checked_before);
+        }
+        self.read_end = self.read_end.max(self.next);
     }
 
     /// Finds out which sent record this is, and whether it is unchanged. `base` is the first offset
@@ -190,15 +225,16 @@ impl Checker {
 
     fn see(&mut self, stamps: &Stamps, span: &Span, is_intact: bool) {
         let count = span.records.end - span.records.start;
-        self.checked += count;
         let stamp_offset = self.last_stamp.map_or(0, |it| it.1);
         self.attributed_end = stamp_offset.saturating_add_unsigned(span.records.end);
+        let is_new = self.attributed_end > self.read_end;
+        self.checked += if is_new { count } else { 0 };
         self.changed += if is_intact { 0 } else { count };
         let Some(id) = span.stamp.id else { return };
         let range = stamps.sequences(id.batch, span.records.clone());
         let seen = self.flows.entry(id.flow).or_default();
         let behind = range.start..range.end.min(seen.all.end());
-        if !behind.is_empty() {
+        if is_new && !behind.is_empty() {
             for part in seen.all.within(behind.clone()) {
                 seen.repeated.insert(part);
             }
@@ -215,7 +251,7 @@ impl Checker {
     /// Compares what was read with the logs of the flows that wrote to the partition.
     pub(crate) fn judge(
         &self,
-        layout: Layout,
+        expected: &Expected<'_>,
         logs: &[(usize, &FlowLog)],
         facts: Circumstances,
     ) -> Verification {
@@ -225,7 +261,7 @@ impl Checker {
             ..Verification::default()
         };
         let (mut missing, nothing) = (0, Seen::default());
-        if layout.is_numbered() {
+        if expected.stamps.layout.is_numbered() {
             for (flow, log) in logs {
                 let seen = self.flows.get(flow).unwrap_or(&nothing);
                 missing += log.acked.without(&seen.all).count();
@@ -241,18 +277,70 @@ impl Checker {
                 it.repeated = self.checked.saturating_sub(sent);
             }
         }
-        let mut explain = |count: u64| {
-            let explained = missing.min(count);
-            missing -= explained;
-            explained
-        };
-        it.removed = explain(if facts.may_expire { self.expired } else { 0 });
-        if facts.may_compact {
-            it.removed += explain(self.unattributed);
+        it.add(&self.explain(missing, expected, logs, facts));
+        it
+    }
+
+    /// Divides the missing records among their causes. Those without one are lost.
+    fn explain(
+        &self,
+        mut missing: u64,
+        expected: &Expected<'_>,
+        logs: &[(usize, &FlowLog)],
+        facts: Circumstances,
+    ) -> Verification {
+        let mut compaction = facts.compaction;
+        if !facts.is_acks_0 && logs.iter().all(|it| it.1.last.is_empty()) {
+            // Without acknowledged offsets, the last record of a key is unknown.
+            compaction = compaction.min(Removal::Unproven);
         }
-        it.unchecked = explain(distance(self.next, facts.end));
-        it.dropped = explain(if facts.is_acks_0 { u64::MAX } else { 0 });
-        it.lost = missing;
+        // Compaction may also advance the log start offset, past segments that it has emptied.
+        let is_expired = facts.retention >= compaction;
+        let mut last = Verification::default();
+        if let Some(survivors) = &self.survivors
+            && compaction != Removal::Forbidden
+        {
+            let flows = logs.iter().map(|it| (it.0, &it.1.last));
+            let start = if is_expired { self.kept_start } else { 0 };
+            last = survivors.check(
+                flows,
+                expected.stamps,
+                &expected.template,
+                &(start..self.next),
+            );
+        }
+        let is_doubtful = facts.may_have_more
+            || (!is_expired && self.expired > 0 && facts.retention == Removal::Unproven);
+        let mut it = Verification {
+            changed: last.changed,
+            ..Verification::default()
+        };
+        let gone = last.lost.min(missing);
+        missing -= gone;
+        if is_doubtful {
+            it.unchecked = gone;
+        } else {
+            it.lost = gone;
+        }
+        for (count, removal) in [
+            (self.expired, facts.retention.max(compaction)),
+            (self.unattributed, compaction),
+        ] {
+            let count = count.min(missing);
+            match removal {
+                Removal::Allowed => it.removed += count,
+                Removal::Unproven => it.unchecked += count,
+                Removal::Forbidden => continue,
+            }
+            missing -= count;
+        }
+        it.error = (it.unchecked > 0).then(|| UNPROVEN.to_owned());
+        let unread = missing.min(distance(self.next, facts.end));
+        it.unchecked += unread;
+        it.lost += missing - unread;
+        if facts.is_acks_0 {
+            it.dropped = std::mem::take(&mut it.lost);
+        }
         it
     }
 }

@@ -7,6 +7,7 @@ use super::checker::{Checker, Circumstances, Expected, FlowLog};
 use super::payload::Payload;
 use super::stamp::{BatchId, Layout, Stamps, Stream};
 use super::template::{BatchTemplate, Contents, RecordShape, Sequenced};
+use crate::topic_configs::Removal;
 use crate::verification::Verification;
 
 type Pair = (Option<Vec<u8>>, Vec<u8>);
@@ -44,6 +45,10 @@ impl Sent {
             ..FlowLog::default()
         };
         log.acked.insert(0..12);
+        for (sequences, offset) in [(0..4, 0), (4..8, 4), (8..12, 8)] {
+            log.last
+                .push(sequences, offset, stamps.streams[0].key_count());
+        }
         Self {
             stamps,
             template,
@@ -73,10 +78,10 @@ impl Sent {
             let mut bytes: Vec<u8> = builder.build().unwrap().into();
             bytes[..8].copy_from_slice(&offset.to_be_bytes());
             let batch = Batch::parse(&bytes).unwrap();
-            let from = checker.next;
+            let from = checker.next.min(*offset);
             checker.read(&mut expected, from, &batch, |_| {});
         }
-        checker.judge(self.stamps.layout, &[(0, &self.log)], facts)
+        checker.judge(&expected, &[(0, &self.log)], facts)
     }
 
     /// Returns the checked, lost, repeated, reordered and changed records.
@@ -167,7 +172,7 @@ fn compaction_and_an_unread_end_explain_only_their_own_offsets() {
     let sent = Sent::new(Layout::Numbered, 50, true);
     let facts = Circumstances {
         end: 12,
-        may_compact: true,
+        compaction: Removal::Allowed,
         ..Circumstances::default()
     };
     // The second batch has lost the record with its stamp.
@@ -175,4 +180,36 @@ fn compaction_and_an_unread_end_explain_only_their_own_offsets() {
     assert_eq!([it.checked, it.removed, it.lost, it.changed], [6, 6, 0, 0]);
     let it = sent.judge(&[(0, B)], Circumstances { end: 8, ..facts });
     assert_eq!([it.removed, it.unchecked, it.lost], [0, 4, 4]);
+}
+
+#[test]
+fn compaction_must_keep_the_last_value_of_each_key() {
+    let mut sent = Sent::new(Layout::Numbered, 50, true);
+    let facts = Circumstances {
+        end: 12,
+        compaction: Removal::Allowed,
+        ..Circumstances::default()
+    };
+    // Records 2 and 7 have the same key, and no later record has it.
+    assert_eq!(sent.judge(&[(7, &[7]), (8, C)], facts).failure(), None);
+    let it = sent.judge(&[(0, A), (8, C)], facts);
+    assert_eq!([it.removed, it.lost], [3, 1]);
+    sent.records[7].1[20] ^= 1;
+    assert_eq!(sent.judge(&[(7, &[7]), (8, C)], facts).changed, 1);
+    // Now it stands for another program's record with that key.
+    assert_eq!(sent.judge(&[(8, C), (12, &[7])], facts).failure(), None);
+    // Without a gap, compaction does not explain a damaged stamp.
+    sent.records[0].1[0] ^= 1;
+    assert_eq!(sent.judge(&[(0, A), (4, B), (8, C)], facts).lost, 4);
+}
+
+#[test]
+fn offsets_that_a_consumer_reads_again_are_not_repeated() {
+    for layout in [Layout::Numbered, Layout::Constant] {
+        let sent = Sent::new(layout, 50, false);
+        assert_eq!(
+            sent.counts(&[(0, A), (4, B), (4, B), (8, C)]),
+            [12, 0, 0, 0, 0]
+        );
+    }
 }

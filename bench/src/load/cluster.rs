@@ -155,12 +155,22 @@ impl Cluster {
         topics: &[Topic],
         limit: Duration,
     ) -> Result<BTreeMap<PartitionKey, i64>, Error> {
+        self.offsets(topics, list_offsets::LATEST, limit)
+    }
+
+    /// Like [`Self::ends`], but for any timestamp.
+    pub(super) fn offsets(
+        &self,
+        topics: &[Topic],
+        timestamp: i64,
+        limit: Duration,
+    ) -> Result<BTreeMap<PartitionKey, i64>, Error> {
         self.retry(limit, |connection| {
             let topology = self.topology(connection, topics)?;
             if topology.leaders.len() < partition_count(topics) {
                 Error::check(ApiKey::Metadata, ErrorCode::LeaderNotAvailable.code())?;
             }
-            topology.ends(topics, self.timeout())
+            topology.offsets(topics, timestamp, self.timeout())
         })
     }
 
@@ -256,7 +266,16 @@ impl Topology {
         topics: &[Topic],
         timeout: Duration,
     ) -> Result<BTreeMap<PartitionKey, i64>, Error> {
-        let mut ends = BTreeMap::new();
+        self.offsets(topics, list_offsets::LATEST, timeout)
+    }
+
+    fn offsets(
+        &self,
+        topics: &[Topic],
+        timestamp: i64,
+        timeout: Duration,
+    ) -> Result<BTreeMap<PartitionKey, i64>, Error> {
+        let mut all = BTreeMap::new();
         let leading: BTreeSet<i32> = self.leaders.values().copied().collect();
         for node in leading {
             let mut connection = Connection::open_with_timeout(&self.nodes[&node], timeout)?;
@@ -265,11 +284,11 @@ impl Topology {
                 if led.is_empty() {
                     continue;
                 }
-                let offsets = topic.offsets(&mut connection, &led, list_offsets::LATEST)?;
-                ends.extend(offsets.into_iter().map(|(it, end)| ((index, it), end)));
+                let offsets = topic.offsets(&mut connection, &led, timestamp)?;
+                all.extend(offsets.into_iter().map(|(it, at)| ((index, it), at)));
             }
         }
-        Ok(ends)
+        Ok(all)
     }
 }
 

@@ -8,7 +8,7 @@
 //! an offset that was never acknowledged                 a batch was stored again when it was resent
 //! ```
 //!
-//! Adjacent ranges are merged, so memory grows only with the number of faults.
+//! Adjacent ranges are merged, so their memory grows only with the number of faults.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -17,6 +17,11 @@ use std::time::Duration;
 use types::Monotonic;
 
 use super::cluster::PartitionKey;
+
+/// The time between two samples of a partition is this, plus a share of the run so far. An hour
+/// takes about 230 samples.
+const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const SAMPLE_DIVISOR: u32 = 32;
 
 /// The ledgers of all partitions of a run, shared by the sender threads.
 #[derive(Debug)]
@@ -38,6 +43,8 @@ struct Partition {
     acked_at: Option<Monotonic>,
     /// The length and start of the longest wait for an acknowledgement.
     longest: Option<(Duration, Monotonic)>,
+    /// The offsets of some batches, and the times since which they were ready to send.
+    samples: Vec<(i64, Monotonic)>,
 }
 
 /// The acknowledgement of one batch.
@@ -91,6 +98,7 @@ impl Ledger {
             return;
         }
         it.placed += ack.records;
+        it.sample(ack.offset, since);
         let (mut start, mut end) = (ack.offset, ack.offset.saturating_add_unsigned(ack.records));
         if let Some(mut last) = it.ranges.last_entry().filter(|it| *it.get() == start) {
             last.insert(end);
@@ -130,6 +138,14 @@ impl Ledger {
         partitions.map(|(&key, it)| (key, end(&lock(it)))).collect()
     }
 
+    /// Returns the latest known time at which a batch below `offset` had not been sent yet.
+    pub(super) fn unsent_at(&self, key: PartitionKey, offset: i64) -> Option<Monotonic> {
+        let partition = lock(self.0.get(&key)?);
+        // The batches of the warm-up are entered with the time of its end.
+        let samples = partition.samples.iter().skip(1);
+        samples.filter(|it| it.0 < offset).map(|it| it.1).max()
+    }
+
     pub(crate) fn leader_changes(&self) -> u64 {
         self.0.values().map(|it| lock(it).leader_changes).sum()
     }
@@ -154,6 +170,16 @@ impl Ledger {
 }
 
 impl Partition {
+    fn sample(&mut self, offset: i64, since: Monotonic) {
+        let is_due = self.samples.last().is_none_or(|last| {
+            let share = last.1.since(self.samples[0].1) / SAMPLE_DIVISOR;
+            since >= last.1.after(SAMPLE_INTERVAL_MIN + share)
+        });
+        if is_due {
+            self.samples.push((offset, since));
+        }
+    }
+
     fn follow_leader(&mut self, ack: Ack) {
         match self.leader {
             Some((node, _)) if node == ack.node => {}
@@ -253,5 +279,20 @@ mod tests {
             Some((Duration::from_millis(300), at(5010)))
         );
         assert_eq!(ledger.leader_changes(), 1);
+    }
+
+    #[test]
+    fn the_age_of_an_offset_is_that_of_the_last_sample_before_it() {
+        let ledger = Ledger::new(&BTreeMap::from([(KEY, 0)]));
+        for (offset, since) in [(0, 0), (1, 1000), (2, 1001), (3, 9000)] {
+            let ack = Ack {
+                node: 1,
+                offset,
+                records: 1,
+            };
+            ledger.acknowledge(KEY, ack, at(since), at(since + 1));
+        }
+        let times = [1, 3, 4].map(|it| ledger.unsent_at(KEY, it));
+        assert_eq!(times, [None, Some(at(1000)), Some(at(9000))]);
     }
 }

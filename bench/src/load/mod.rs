@@ -12,6 +12,7 @@ mod checker;
 #[cfg(test)]
 mod checker_tests;
 mod cluster;
+mod compaction;
 mod connector;
 mod control;
 mod dispatcher;

@@ -428,6 +428,10 @@ impl<'a> Sender<'a> {
                     };
                     self.context.ledger.acknowledge(key, ack, since, now);
                 }
+                let sequences = self.sequences(sent.item);
+                let flow = &mut self.flows[sent.item.flow];
+                let keys = self.context.stamps.streams[flow.id].key_count();
+                flow.log.last.push(sequences, partition.base_offset, keys);
                 self.count(sent, now);
             } else if self.flows[sent.item.flow].identity.is_some() {
                 // Sequence numbers must arrive in order, so the batches behind this one are resent

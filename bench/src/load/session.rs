@@ -688,6 +688,7 @@ impl Job<'_> {
             },
             reads_back: self.reads_back,
             start: context.start,
+            timestamp: self.preset.and_then(|it| it.timestamp),
         }
     }
 }

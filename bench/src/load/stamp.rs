@@ -118,6 +118,10 @@ impl Stream {
         }
     }
 
+    pub(super) fn key_count(&self) -> u64 {
+        units::count(self.keys.len())
+    }
+
     pub(crate) fn stamped(&self) -> u64 {
         self.stamped.load(Ordering::Acquire)
     }

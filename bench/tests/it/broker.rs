@@ -58,6 +58,8 @@ pub(crate) enum Fault {
     Skip,
     /// The log start offset first moves to the end of the log.
     Expire,
+    /// The log start offset moves past the batch, once that is stored.
+    ExpireAll,
     /// Another producer's batch is stored first.
     Foreign,
 }
@@ -74,6 +76,8 @@ struct State {
     lag: i64,
     /// The number of Fetch requests that will close their connection instead of getting a response.
     fetches_to_drop: u32,
+    /// An API that withholds its answers.
+    withheld: Option<ApiKey>,
     /// The configs that topics were created with.
     configs: BTreeMap<String, BTreeMap<String, String>>,
 }
@@ -109,6 +113,11 @@ impl Cluster {
     /// Makes the high watermarks trail by `records` until a fetch has waited in vain for them.
     pub(crate) fn lag_by(&self, records: i64) {
         self.state.lock().unwrap().lag = records;
+    }
+
+    /// Denies all fetches, or leaves the responses with configs or offsets empty.
+    pub(crate) fn withhold(&self, key: ApiKey) {
+        self.state.lock().unwrap().withheld = Some(key);
     }
 
     pub(crate) fn drop_fetches(&self, count: u32) {
@@ -247,7 +256,18 @@ impl Cluster {
                 frame::response(head, &$handler(request), version).unwrap()
             }};
         }
+        let is_withheld = self.state.lock().unwrap().withheld == Some(header.key);
         match header.key {
+            ApiKey::DescribeConfigs if is_withheld => {
+                respond!(describe_configs, |_| describe_configs::Response::default())
+            }
+            ApiKey::ListOffsets if is_withheld => {
+                respond!(list_offsets, |_| list_offsets::Response::default())
+            }
+            ApiKey::Fetch if is_withheld => respond!(fetch, |_| fetch::Response {
+                error_code: ErrorCode::TopicAuthorizationFailed.code(),
+                ..Default::default()
+            }),
             ApiKey::ApiVersions => respond!(api_versions, |_| supported_versions()),
             ApiKey::Metadata => respond!(metadata, |it| self.metadata(it)),
             ApiKey::CreateTopics => respond!(create_topics, |it| self.create(it)),
@@ -547,6 +567,9 @@ impl Log {
             _ => {}
         }
         self.append(&batch);
+        if fault == Some(Fault::ExpireAll) {
+            self.start = self.end;
+        }
         if fault == Some(Fault::Skip) {
             self.batches.pop();
         }

@@ -3,9 +3,10 @@
 use std::process::Output;
 
 use serde_json::Value;
+use wire::api::ApiKey;
 
 use crate::broker::{Cluster, Fault};
-use crate::{TempDir, assert_has_result, bench, number};
+use crate::{TempDir, assert_has_result, bench, number, results};
 
 const WORKLOAD: &str = "rate = 100\nwarm-up = 0\nduration = 1\n";
 
@@ -178,5 +179,83 @@ fn a_read_back_waits_for_the_records_beyond_a_trailing_high_watermark() {
         assert!(output.status.success(), "{output:?}");
         let result = json(&output);
         assert_eq!(result["verification"]["checked"], result["records"]);
+    }
+}
+
+#[test]
+fn a_cleanup_policy_excuses_only_what_it_may_remove() {
+    let dir = TempDir::new("cleanup");
+    let compact = "cleanup.policy=compact";
+    let lagging = format!("{compact} --topic-config min.compaction.lag.ms=86400000");
+    for (keys, config, fault, lost) in [
+        ("", "retention.bytes=1000000", Fault::Expire, 20),
+        (
+            "subscriptions = 1\n",
+            "retention.bytes=-1",
+            Fault::Expire,
+            20,
+        ),
+        ("keys = 1000\n", compact, Fault::Skip, 1),
+        ("keys = 90\n", compact, Fault::Expire, 10),
+        ("keys = 3\n", lagging.as_str(), Fault::Skip, 1),
+    ] {
+        let command = format!("run FILE --json --topic-config {config}");
+        assert_violations(&run(&dir, &command, keys, fault), [lost, 0, 0, 0]);
+    }
+}
+
+#[test]
+fn a_broker_that_withholds_the_evidence_does_not_pass() {
+    let dir = TempDir::new("withheld");
+    let produce = "produce --bytes 50KiB --batch-size 1KiB";
+    for (key, fault, commands, wanted) in [
+        (
+            ApiKey::DescribeConfigs,
+            Fault::Expire,
+            &[produce][..],
+            "NOT VERIFIED: 20 records",
+        ),
+        (
+            ApiKey::DescribeConfigs,
+            Fault::Skip,
+            &[produce, "fetch"][..],
+            "NOT VERIFIED: 1 records",
+        ),
+        (ApiKey::Fetch, Fault::Skip, &[produce][..], "NOT VERIFIED"),
+        (
+            ApiKey::ListOffsets,
+            Fault::Skip,
+            &[produce][..],
+            "did not list the offsets",
+        ),
+    ] {
+        let cluster = Cluster::new(1);
+        cluster.withhold(key);
+        cluster.fail_after(20, fault);
+        let common = format!("--topic t --json -b {}", cluster.address(0));
+        let outputs = commands
+            .iter()
+            .map(|it| results(&dir, &format!("{it} {common}")).0);
+        let output = cluster.serve(|| outputs.collect::<Vec<_>>()).pop().unwrap();
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains(wanted),
+            "{output:?}"
+        );
+    }
+}
+
+#[test]
+fn a_run_without_any_record_to_check_does_not_pass() {
+    let dir = TempDir::new("none-left");
+    for option in ["--acks 0", "--topic-config retention.ms=1"] {
+        let command = format!("run FILE --json --rate 21 {option}");
+        let output = run(&dir, &command, "", Fault::ExpireAll);
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert!(
+            output
+                .stdout
+                .starts_with(b"{\"failure\":\"NOT VERIFIED: no record")
+        );
     }
 }
