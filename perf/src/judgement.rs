@@ -114,6 +114,14 @@ pub(crate) fn judge<'a>(
         if let (Some(cost), Some(it)) = (cost, assessment) {
             let verdict = it.verdict;
             scenario.decided.push(Decided { verdict, cost });
+            // High percentiles are often uncertain, so they count only if they have risen.
+            let matters = index < deciding.required || it.low > 1.0;
+            if matters && verdict == Verdict::Inconclusive && is_too_uncertain(figure.name, it) {
+                let title = title(figure.name);
+                scenario.lacks(format!(
+                    "the runs vary so much that {title} could be twice as bad"
+                ));
+            }
         } else if index < deciding.required {
             let needed = figures::pairs_needed(scenarios * deciding.required);
             scenario.lacks(gap(figure, measurements, needed));
@@ -123,15 +131,6 @@ pub(crate) fn judge<'a>(
             let note = format!("{title} does not decide, because {gap}");
             scenario.notes.push(note);
         }
-    }
-    if let Some(Some(cost)) = assessments.first()
-        && cost.verdict == Verdict::Inconclusive
-        && is_too_uncertain(figures[0].name, cost)
-    {
-        let title = title(figures[0].name);
-        scenario.lacks(format!(
-            "the runs vary so much that {title} could be twice as bad"
-        ));
     }
     match deciding.kind {
         Kind::Load => describe_load(&mut scenario, measurements),
@@ -205,6 +204,9 @@ fn describe_load(scenario: &mut Scenario, measurements: &Measurements) {
         scenario.lacks(format!("no record could be checked in {runs} of the head"));
     } else if head.records.checked > 0 {
         scenario.verification = Some(head.records);
+    }
+    if let Some(reason) = measurements.omission() {
+        scenario.lacks(reason.to_owned());
     }
     for (disturbance, count) in &measurements.repeated {
         let reason = match disturbance {

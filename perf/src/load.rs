@@ -50,6 +50,8 @@ pub(crate) struct LoadRunner<'a> {
 pub(crate) struct LoadResult {
     /// The load generator's JSON output.
     result: Value,
+    /// The number of results that the generator printed, of which this is the last.
+    results: usize,
     /// Set if the run must be discarded.
     pub(crate) disturbed: Option<Disturbance>,
     /// The violations include those that `prepare` found.
@@ -73,6 +75,7 @@ impl LoadResult {
         Self {
             verification: Verification::of(&result).unwrap(),
             result,
+            results: 1,
             disturbed,
         }
     }
@@ -94,6 +97,23 @@ impl LoadResult {
         let (_, needed) = SAMPLES_MIN.iter().find(|(known, _)| *known == name)?;
         let samples = self.result.pointer(parent)?.get("count")?.as_u64()?;
         (samples < *needed).then(|| format!("it needs {needed} samples, not {samples}"))
+    }
+
+    /// Returns the reason why the figures describe only a part of the load, if they do.
+    pub(crate) fn omission(&self) -> Option<&'static str> {
+        if self.results > 1 {
+            return Some("the load has several results, and only the last was compared");
+        }
+        if self.result["failure"].is_string() {
+            return Some("the records of a run could not be verified");
+        }
+        let omissions = [
+            ("/unanswered_records", "a run left records unacknowledged"),
+            ("/unread_records", "a run left records unread"),
+            ("/verification/dropped", "a run did not store all records"),
+        ];
+        let found = omissions.iter().find(|it| self.figure(it.0) > Some(0.0));
+        found.map(|it| it.1)
     }
 
     pub(crate) fn is_open_loop(&self) -> bool {
@@ -186,6 +206,7 @@ impl LoadRunner<'_> {
         Ok(Ok(LoadResult {
             disturbed: late.or_else(|| disturbance(&result, self.limits)),
             result,
+            results: 1 + results.iter().filter(|it| it.get("work").is_some()).count(),
             verification,
         }))
     }

@@ -154,6 +154,11 @@ impl Measurements {
         self.both_sides().any(|run| run.figure(pointer).is_some())
     }
 
+    /// Returns the reason why the figures of a valid run describe only a part of the load.
+    pub(crate) fn omission(&self) -> Option<&'static str> {
+        self.both_sides().find_map(|run| run.load()?.omission())
+    }
+
     pub(crate) fn is_open_loop(&self) -> bool {
         let mut loads = self.both_sides().filter_map(Run::load);
         loads.any(LoadResult::is_open_loop)

@@ -120,15 +120,54 @@ fn a_figure_that_the_head_lacks_does_not_pass() {
 
 #[test]
 fn runs_that_could_hide_twice_the_cost_do_not_pass() {
-    let fixture = Fixture::new("noisy");
-    fixture.commit("100");
-    let [cheap, costly] = [1, 9].map(|it| result(&[("/broker/cpu_s_per_gib", json!(it))]));
-    // The second run of every pair is the costly one.
-    let script = format!(
-        "#!/bin/sh\nif rm turn 2>/dev/null; then echo '{costly}'; else : > turn; echo '{cheap}'; fi\n"
-    );
-    fixture.program("generator", &script);
     let sentence = "Not measured: in produce, the runs vary so much that CPU time per GiB could \
                     be twice as bad.";
-    assert_eq!(fixture.gate(&[]).summary(), (3, sentence));
+    assert_eq!(
+        noisy("noisy", "/broker/cpu_s_per_gib").summary(),
+        (3, sentence)
+    );
+}
+
+#[test]
+fn a_steady_cost_does_not_excuse_runs_that_could_hide_half_the_rate() {
+    let sentence = "Not measured: in produce, the runs vary so much that record rate could be \
+                    twice as bad.";
+    assert_eq!(
+        noisy("noisy rate", "/records_per_second").summary(),
+        (3, sentence)
+    );
+}
+
+/// Compares runs in which a figure is nine times as high in the second run of every pair.
+fn noisy(name: &str, figure: &str) -> Outcome {
+    let fixture = Fixture::new(name);
+    fixture.commit("100");
+    let [low, high] = [1, 9].map(|it| result(&[(figure, json!(it))]));
+    let script = format!(
+        "#!/bin/sh\nif rm turn 2>/dev/null; then echo '{high}'; else : > turn; echo '{low}'; fi\n"
+    );
+    fixture.program("generator", &script);
+    fixture.gate(&[])
+}
+
+#[test]
+fn figures_that_leave_out_a_part_of_the_load_do_not_pass() {
+    let fixture = Fixture::new("partial");
+    fixture.commit("100");
+    let with = |field: &str, value: Value| result(&[(field, value)]).to_string();
+    let whole = with("/work", json!("run"));
+    let mut dropped = result(&[]);
+    dropped["verification"]["dropped"] = json!(7);
+    for (printed, reason) in [
+        (with("/unanswered_records", json!(7)), "unacknowledged"),
+        (with("/unread_records", json!(7)), "unread"),
+        (with("/failure", json!("NOT VERIFIED")), "not be verified"),
+        (dropped.to_string(), "did not store"),
+        (format!("{whole}\n{whole}"), "several results"),
+    ] {
+        fixture.program("generator", &format!("#!/bin/sh\necho '{printed}'\n"));
+        let outcome = fixture.gate(&[]);
+        let (code, sentence) = outcome.summary();
+        assert!(code == 3 && sentence.contains(reason), "{outcome:?}");
+    }
 }
