@@ -66,12 +66,18 @@ pub(crate) fn run(options: &args::Compare) -> Result<(), Error> {
         seconds: sum("/seconds"),
     };
     let judged = Judged {
-        verdict: None,
+        verdict: doubt(a.iter().chain(&b)),
         failure: verification::recorded_failures(a.iter().chain(&b)),
         result: &comparison,
     };
     report::print(&judged, options.json)?;
     verification::check(judged.failure)
+}
+
+fn doubt<'a>(results: impl Iterator<Item = &'a Value>) -> Option<String> {
+    let late = results.filter(|it| it["valid"] == false || it["slip"]["valid"] == false);
+    let count = late.count();
+    (count > 0).then(|| format!("Doubtful, because the generator was late in {count} of the runs."))
 }
 
 fn figures(file: &Path, results: &[Value], field: &str) -> Result<Vec<f64>, Error> {
@@ -119,5 +125,12 @@ mod tests {
         assert!((found[0] - 2.0).abs() < f64::EPSILON);
         let missing = figures(file, &results, "/broker/cpu_s");
         assert!(matches!(missing, Err(Error::MissingField { line: 2, .. })));
+    }
+
+    #[test]
+    fn invalid_runs_make_the_ratio_doubtful() {
+        let results = [json!({"valid": true}), json!({"slip": {"valid": false}})];
+        assert_eq!(doubt(results[..1].iter()), None);
+        assert!(doubt(results.iter()).unwrap().contains("in 1 of the runs"));
     }
 }

@@ -127,12 +127,8 @@ fn latency(point: &RunResult) -> Option<&Distribution> {
 }
 
 fn passes(point: &RunResult, bound: Duration) -> bool {
-    let is_complete = match point.heading.workload.acks {
-        Acks::None => point.unread_records + point.verification.dropped == 0,
-        Acks::Leader | Acks::All => true,
-    };
     let is_prompt = latency(point).is_some_and(|it| it.p99_us <= bound.as_secs_f64() * 1e6);
-    point.unanswered_records == 0 && is_complete && is_prompt && point.missed().next().is_none()
+    point.is_complete() && is_prompt && point.missed().next().is_none()
 }
 
 /// Returns whether the lowest failing rate still misses the target after subtracting the

@@ -98,8 +98,9 @@ fn sweep(
             eprintln!("riverrun-bench: stopping the sweep: the generator was late at {rate}/s");
             break;
         }
-        let keeps_up =
-            point.throughput.records_per_second >= THROUGHPUT_FRACTION_MIN * f64::from(rate.get());
+        let keeps_up = point.is_complete()
+            && point.throughput.records_per_second
+                >= THROUGHPUT_FRACTION_MIN * f64::from(rate.get());
         points.push(point);
         if until_behind && !keeps_up {
             break;

@@ -444,9 +444,7 @@ fn is_sustained(result: &RunResult) -> bool {
             .all(|it| it.p50_us <= limit_us)
     };
     let is_on_time = result.seconds <= (workload.duration() + wait).as_secs_f64();
-    result.unanswered_records + result.unread_records == 0
-        && is_on_time
-        && result.series.last().is_some_and(is_prompt)
+    result.is_complete() && is_on_time && result.series.last().is_some_and(is_prompt)
 }
 
 /// Fails for the most serious problem of any run: records that were not intact, a signal, a missed

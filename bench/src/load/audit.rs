@@ -95,6 +95,10 @@ impl Audit<'_> {
         let balance = ends.and_then(|it| self.ledger.balance(&it));
         let overwritten = balance.or_else(|| self.ledger.balance(&self.ledger.ends()));
         verification.lost = verification.lost.max(overwritten.map_or(0, |it| it.lost));
+        if !self.reads_back && verification.checked == 0 {
+            // Nobody has waited for the records that were sent with acks=0 to become visible.
+            verification.unchecked += std::mem::take(&mut verification.dropped);
+        }
         let gone = verification.removed + verification.dropped;
         match read {
             // The signal fails the command, and explains what was not read.

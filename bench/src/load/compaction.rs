@@ -89,7 +89,8 @@ impl Survivors {
                 Some(it) if it.offset > offset => {}
                 Some(it) if it.offset == offset => {
                     // An intact first record has a stamp, and so would have been checked.
-                    let differs = |value| index == 0 || value != hash(Some(template.value(index)));
+                    let differs =
+                        |value: u64| index == 0 || value != hash(Some(template.value(index)));
                     found.changed += u64::from(it.unchecked.is_some_and(differs));
                 }
                 _ => found.lost += 1,

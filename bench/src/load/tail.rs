@@ -11,7 +11,7 @@ use types::{ErrorCode, Monotonic};
 
 use super::batching::FlowSchedule;
 use super::checker::{Checker, Expected, Span};
-use super::cluster::{self, Cluster};
+use super::cluster::{self, Cluster, PartitionKey};
 use super::dispatcher::LoopMode;
 use super::meter::Meter;
 use super::reader::Reader;
@@ -167,6 +167,10 @@ impl<'a> Tail<'a> {
                     Err(error) => self.disconnect(&fetcher, error)?,
                 }
             }
+        }
+        if !self.has_ends {
+            // A partition without a leader must not hide the unread records.
+            self.end_at(&self.context.ledger.ends());
         }
         self.meter.finish();
         let ranges = self.fetchers.iter().flatten();
@@ -343,7 +347,7 @@ impl<'a> Tail<'a> {
         Ok(())
     }
 
-    /// Finds the final end offsets and drops the fetchers that have already reached them.
+    /// Finds the final end offsets.
     fn find_ends(&mut self) -> Result<(), Error> {
         // With acks=1, the latest offset is a high watermark that trails the acknowledgements.
         let mut ends = self.context.ledger.ends();
@@ -359,9 +363,15 @@ impl<'a> Tail<'a> {
                 *end = offset.max(*end);
             }
         }
+        self.end_at(&ends);
+        Ok(())
+    }
+
+    /// Sets the final end offsets, and drops the fetchers that have already reached them.
+    fn end_at(&mut self, ends: &BTreeMap<PartitionKey, i64>) {
         for slot in &mut self.fetchers {
             let Some(fetcher) = slot else { continue };
-            for (&(topic, partition), &end) in &ends {
+            for (&(topic, partition), &end) in ends {
                 if topic == fetcher.topic {
                     fetcher.reader.end_at(partition, end);
                 }
@@ -377,7 +387,6 @@ impl<'a> Tail<'a> {
             }
         }
         self.has_ends = true;
-        Ok(())
     }
 }
 

@@ -249,6 +249,11 @@ impl RunResult {
         }
     }
 
+    /// Returns whether every record was acknowledged, stored and consumed in time.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.unanswered_records + self.unread_records + self.verification.dropped == 0
+    }
+
     pub(crate) fn missed(&self) -> impl Iterator<Item = &Assessment> {
         self.requirements.iter().filter(|it| !it.met)
     }

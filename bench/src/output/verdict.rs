@@ -41,7 +41,12 @@ fn verdict(group: &[Value]) -> Option<String> {
             it["measured"].as_str()?
         ))
     });
-    let all = [missed, Some(sentence), sides.and_then(durability)];
+    let all = [
+        missed,
+        Some(sentence),
+        sides.and_then(durability),
+        unchecked(group),
+    ];
     Some(all.into_iter().flatten().collect::<Vec<_>>().join(" "))
 }
 
@@ -81,9 +86,7 @@ fn run(it: &Value) -> Option<String> {
             figure.format(figure.of(it)?)
         ))
     });
-    let is_behind =
-        ["unanswered_records", "unread_records"].map(|field| it[field].as_u64() > Some(0));
-    let verb = if is_behind.contains(&true) {
+    let verb = if is_behind(it) {
         "fell behind at"
     } else {
         "handled"
@@ -94,6 +97,37 @@ fn run(it: &Value) -> Option<String> {
         subject(it),
         latency.unwrap_or_default()
     ))
+}
+
+fn is_behind(run: &Value) -> bool {
+    let counts = [
+        &run["unanswered_records"],
+        &run["unread_records"],
+        &run["verification"]["dropped"],
+    ];
+    counts.iter().any(|it| it.as_u64() > Some(0))
+}
+
+/// The figures of a side that fell behind leave out its worst records, so they must not win.
+fn incomparable(sides: [&Value; 2]) -> Option<String> {
+    let behind = sides
+        .into_iter()
+        .filter(|it| is_behind(it) || items(&it["runs"]).iter().any(is_behind));
+    let names: Vec<_> = behind.map(subject).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "{} fell behind, so the figures cannot be compared.",
+            names.join(" and ")
+        )
+    })
+}
+
+fn unchecked(group: &[Value]) -> Option<String> {
+    let counts = group
+        .iter()
+        .flat_map(|it| ["unchecked", "removed"].map(|field| it["verification"][field].as_u64()));
+    let count = counts.flatten().fold(0, u64::saturating_add);
+    (count > 0).then(|| format!("{count} records were not checked."))
 }
 
 /// Two values of one figure, with the better one first.
@@ -147,6 +181,9 @@ fn times(factor: f64) -> String {
 }
 
 fn two_runs(a: &Value, b: &Value) -> Option<String> {
+    if let Some(sentence) = incomparable([a, b]) {
+        return Some(sentence);
+    }
     let figure = Figure::decisive(a, |it| it.of(a).is_some() && it.of(b).is_some())?;
     let values = [figure.of(a)?, figure.of(b)?];
     let contest = Contest::new(figure, [a, b].map(subject), values, values[0] / values[1])?;
@@ -201,6 +238,9 @@ fn max_rates(a: &Value, b: &Value) -> Option<String> {
 }
 
 fn versus(it: &Value) -> Option<String> {
+    if let Some(sentence) = incomparable([&it["a"], &it["b"]]) {
+        return Some(sentence);
+    }
     let (ratios, is_doubtful) = figures::ratios(it);
     let figure = Figure::decisive(it, |figure| ratios.get(figure.key).is_some())?;
     let row = &ratios[figure.key];
@@ -315,5 +355,21 @@ mod tests {
         assert_eq!(verdicts(&pair), [wanted]);
         pair[1]["failure"] = json!("VIOLATION");
         assert!(verdicts(&pair)[0].starts_with("There is no verdict"));
+    }
+
+    #[test]
+    fn a_side_that_leaves_out_records_does_not_win() {
+        for run in [
+            json!({"unanswered_records": 1}),
+            json!({"unread_records": 1}),
+            json!({"verification": {"dropped": 1}}),
+        ] {
+            let mut result = comparison("ratios", &json!({"median": 3.2}));
+            result["b"]["runs"] = json!([run]);
+            result["verification"] = json!({"unchecked": 2, "removed": 3});
+            let wanted =
+                "B fell behind, so the figures cannot be compared. 5 records were not checked.";
+            assert_eq!(verdicts(&[result]), [wanted]);
+        }
     }
 }

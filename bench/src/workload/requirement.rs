@@ -159,6 +159,17 @@ impl Requirement {
     fn value(&self, result: &Value) -> Result<f64, String> {
         let value = self.field.split('.').fold(result, |it, name| &it[name]);
         let value = value.as_f64().ok_or("not measured")?;
+        // A rate ends at the last acknowledgement, and these records have no final latency.
+        if self.samples_min.is_some() || self.field.ends_with("per_second") {
+            for (count, fate) in [
+                (&result["unanswered_records"], "acknowledged"),
+                (&result["verification"]["dropped"], "stored"),
+            ] {
+                if count.as_u64() > Some(0) {
+                    return Err(format!("not measured: {count} records were not {fate}"));
+                }
+            }
+        }
         let Some((needed, (kind, _))) = self.samples_min.zip(self.field.split_once('.')) else {
             return Ok(value);
         };
@@ -286,6 +297,20 @@ mod tests {
             "records > NaN",
         ] {
             assert!(text.parse::<Requirement>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_broker_that_leaves_out_records_meets_no_rate_or_latency() {
+        for mut result in [
+            json!({"unanswered_records": 9}),
+            json!({"verification": {"dropped": 9}}),
+        ] {
+            result["records_per_second"] = json!(1000);
+            result["latency"] = json!({"count": 1000, "p99_us": 1.0});
+            for text in ["records_per_second > 1", "latency.p99 < 1s"] {
+                assert!(assess(text, &result).contains("MISSED (not measured: 9 records"));
+            }
         }
     }
 }
