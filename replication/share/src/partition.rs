@@ -268,7 +268,7 @@ impl SharePartition {
     ///
     /// A closing client does not show the result of its last fetch to the application, and workers
     /// that stop together pass such records on to each other. So of the sessions that were open at
-    /// the same time, only the first to close fails an attempt (W7).
+    /// the same time, only the first to close fails an attempt, and a last attempt is repeated (W7).
     pub fn close_session(
         &mut self,
         now: Monotonic,
@@ -280,7 +280,7 @@ impl SharePartition {
         if Some(opened) <= self.closed {
             self.unlock(now, Change::Unlock, is_own);
         } else if self.locks().any(|it| is_own(it.1)) {
-            self.end_session(now, limits, member);
+            self.unlock(now, Change::Close(limits.delivery_limit), is_own);
             self.closed = Some(now);
         }
     }

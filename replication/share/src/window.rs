@@ -14,6 +14,12 @@ pub const RECORD_BYTES: usize = 64;
 
 const _: () = assert!(size_of::<Run>() + 8 <= RECORD_BYTES);
 
+/// The number of clean closes during a record's last attempt at which it is given up (W7).
+const CLOSES_MAX: u8 = 25;
+
+/// Those closes are counted in [`Run::failed`] from this value on, which is above any delivery limit.
+const CLOSES_BASE: u8 = 128;
+
 /// A member ID.
 pub type Member = Arc<str>;
 
@@ -78,9 +84,11 @@ pub(crate) enum Change<'a> {
     /// The offsets have no records that could be delivered.
     Skip,
     Delete,
-    /// Has the delivery limit, as has `Expire`.
+    /// Has the delivery limit, as have `Expire` and `Close`.
     Release(u8),
     Expire(u8),
+    /// A release of records that the application may not have seen.
+    Close(u8),
     /// Ends a lock without a failed attempt.
     Unlock,
 }
@@ -229,6 +237,15 @@ impl Window {
 }
 
 impl Run {
+    /// Returns the failed attempts, without the closes after which the last one was repeated.
+    pub(crate) fn failed_attempts(&self, delivery_limit: u8) -> u8 {
+        if self.failed < CLOSES_BASE {
+            self.failed
+        } else {
+            delivery_limit.saturating_sub(1)
+        }
+    }
+
     /// Returns whether the run is still unfinished (W2). Every record that is rejected or given up
     /// passes through here.
     fn change(&mut self, change: Change<'_>, counts: &mut Counts) -> bool {
@@ -252,6 +269,18 @@ impl Run {
                 }
                 (self.failed, self.lock) = (self.failed.saturating_add(1), None);
                 if self.failed < limit {
+                    return true;
+                }
+                counts.given_up += count;
+            }
+            Change::Close(limit) => {
+                counts.released += count;
+                self.lock = None;
+                self.failed = self.failed.saturating_add(1);
+                if self.failed >= limit {
+                    self.failed = self.failed.max(CLOSES_BASE + 1);
+                }
+                if self.failed < CLOSES_BASE + CLOSES_MAX {
                     return true;
                 }
                 counts.given_up += count;

@@ -196,7 +196,7 @@ fn a_refused_token_drops_the_window() {
 #[test]
 fn workers_that_stop_together_fail_one_attempt() {
     let mut partition = empty();
-    for deployment in 1..=5 {
+    for deployment in 1..=29 {
         let opened = NOW.after(Duration::from_secs(deployment));
         for worker in 1..=8 {
             take(
@@ -209,8 +209,42 @@ fn workers_that_stop_together_fail_one_attempt() {
             partition.close_session(now, &LIMITS, "a", opened);
         }
         // A record that makes every new worker stop is still given up.
-        assert_eq!(partition.take_counts().given_up, u64::from(deployment == 5));
+        assert_eq!(
+            partition.take_counts().given_up,
+            u64::from(deployment == 29)
+        );
     }
+}
+
+#[test]
+fn a_close_repeats_the_last_attempt_and_a_new_leader_continues_the_count() {
+    let mut partition = empty();
+    let read = Read {
+        offsets: range(0, 1),
+        batches: &[batch(0, 1)],
+    };
+    for worker in 1..=29_u8 {
+        let mut one = want("a", RecordLimit, 1);
+        let acquired = partition.acquire(NOW, &LIMITS, (Ticket::default(), 1), &mut one, &read);
+        assert_eq!(acquired.deliveries[0].count, worker.min(5));
+        partition.close_session(NOW, &LIMITS, "a", NOW);
+        partition = open(store(&mut partition, NOW));
+    }
+    assert_eq!(partition.unfinished(), 0);
+}
+
+#[test]
+fn a_release_ends_a_last_attempt_that_closes_have_repeated() {
+    let mut partition = empty();
+    let fetch = |it: &mut _| take(it, &LIMITS, want("a", RecordLimit, 1), batch(0, 1));
+    for worker in 1..=8 {
+        fetch(&mut partition);
+        let now = NOW.after(Duration::from_secs(worker));
+        partition.close_session(now, &LIMITS, "a", now);
+    }
+    assert_eq!(fetch(&mut partition), [range(0, 1)]);
+    settle(&mut partition, "a", range(0, 1), RELEASE);
+    assert_eq!(partition.take_counts().given_up, 1);
 }
 
 #[test]
