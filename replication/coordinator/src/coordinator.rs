@@ -504,16 +504,19 @@ impl<C: Catalog> Coordinator<C> {
     }
 
     fn capacity(&self) -> Capacity {
+        /// The reserve for start offsets is this fraction of the limit.
+        const RESERVE_PARTS: usize = 10;
         let remaining = usize::saturating_sub;
+        let offsets_max = self.settings.offsets_max;
+        let starts_max = offsets_max.saturating_add(offsets_max.div_ceil(RESERVE_PARTS));
+        let weight = self.persistent.weight() + self.reserved.offsets;
         Capacity {
             groups: remaining(
                 self.settings.groups_max,
                 self.persistent.group_count() + self.reserved.groups,
             ),
-            offsets: remaining(
-                self.settings.offsets_max,
-                self.persistent.weight() + self.reserved.offsets,
-            ),
+            offsets: remaining(offsets_max, weight),
+            starts: remaining(starts_max, weight),
             members_bytes: remaining(
                 self.settings.members_bytes_max.as_usize(),
                 self.members_bytes,

@@ -36,6 +36,8 @@ pub(crate) struct Scope<'a> {
 pub(crate) struct Capacity {
     pub(crate) groups: usize,
     pub(crate) offsets: usize,
+    /// Like `offsets`, with the reserve that only the start offsets of share groups may use.
+    pub(crate) starts: usize,
     pub(crate) members_bytes: usize,
 }
 
@@ -52,6 +54,11 @@ impl Capacity {
     /// Returns the weight of the offsets that a group may add to its `weight`.
     pub(crate) fn offsets_share(&self, weight: usize) -> usize {
         share(self.offsets, weight, SMALL_GROUP_OFFSETS)
+    }
+
+    /// Returns the number of start offsets that a share group may add to its `weight`.
+    pub(crate) fn starts_share(&self, weight: usize) -> usize {
+        share(self.starts, weight, SMALL_GROUP_OFFSETS)
     }
 }
 

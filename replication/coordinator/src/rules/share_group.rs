@@ -29,6 +29,8 @@ const OVERHEAD: usize = 96;
 #[derive(Default)]
 struct Batch {
     partitions: BTreeMap<TopicPartition, StoredPartition>,
+    /// For each topic, the first partition that starts at its beginning.
+    topics: BTreeMap<TopicId, i32>,
     size_bytes: usize,
     /// The number of partitions that had no record.
     new_count: usize,
@@ -66,7 +68,7 @@ impl<'a> Scope<'a> {
             let result = self.open_share(&call, &mut batch);
             replies.push((request_id, Response::ShareOpen(Ok(result))));
         }
-        if batch.partitions.is_empty() {
+        if batch.partitions.is_empty() && batch.topics.is_empty() {
             return self.outbox.replies.append(&mut replies);
         }
         self.write_batch(batch, LockScope::Group, Effect::Respond(replies));
@@ -85,11 +87,21 @@ impl<'a> Scope<'a> {
             return Err(Refusal::Unavailable);
         }
         let is_unused = |it: &StoredPartition| it.sequence == 0 && it.token.is_some();
+        let is_full = batch.new_count >= self.share_room();
         let snapshot = match known {
+            // Only `keep_start` writes a snapshot that has an epoch but no token.
+            Some(it) if is_full && it.token.is_none() && it.snapshot.epoch().is_some() => {
+                return Err(Refusal::Full);
+            }
             Some(it) if !(mutants::is_on(Mutant::LatestResolvedAgain) && is_unused(it)) => {
                 it.snapshot.clone()
             }
-            _ if batch.new_count >= self.share_room() => return Err(Refusal::Full),
+            _ if is_full => {
+                if id.partition.get() < *first_count {
+                    self.keep_start(call, batch);
+                }
+                return Err(Refusal::Full);
+            }
             _ => {
                 batch.new_count += 1;
                 // The group is meant to get all records of a partition that was added later.
@@ -114,6 +126,25 @@ impl<'a> Scope<'a> {
         }
         self.add(batch, id, stored);
         Ok(Opened { token, snapshot })
+    }
+
+    /// Records the start of an Open that finds no room, because the next leader would propose a
+    /// later one. Once the reserve is used up too, only the topic's beginning skips nothing.
+    fn keep_start(&self, call: &ShareOpen, batch: &mut Batch) {
+        if batch.new_count >= self.capacity.starts_share(self.shares().weight()) {
+            batch.size_bytes += self.share_record_bytes();
+            batch.topics.insert(call.partition.topic, 0);
+            return;
+        }
+        let leader_epoch = Some(call.open.leader_epoch);
+        let stored = StoredPartition {
+            leader_epoch,
+            token: None,
+            sequence: 0,
+            snapshot: Snapshot::starting_at(call.open.start, leader_epoch),
+        };
+        batch.new_count += 1;
+        self.add(batch, call.partition, stored);
     }
 
     fn store_shares(&mut self, request_id: RequestId, call: ShareStore) {
@@ -166,7 +197,8 @@ impl<'a> Scope<'a> {
             batch.new_count += usize::from(known.is_none());
             let kept = known.filter(|_| mutants::is_on(Mutant::ResetKeepsEpoch));
             let stored = StoredPartition {
-                leader_epoch: known.and_then(|it| it.leader_epoch),
+                // The partition's epoch may have fallen, as after a recovery of the metadata.
+                leader_epoch: None,
                 token: None,
                 sequence: 0,
                 snapshot: Snapshot::starting_at(*start, kept.and_then(|it| it.snapshot.epoch())),
@@ -181,13 +213,7 @@ impl<'a> Scope<'a> {
         } else if batch.new_count > self.share_room() {
             return Err(GroupError::CoordinatorFull);
         }
-        let topics = topics.into_iter();
-        let topics = topics.map(|(id, count)| self.of_share(ShareRecord::Topic(id, Some(count))));
-        let topics: Vec<Record> = topics.collect();
-        self.write_batch(batch, LockScope::Group, Effect::None);
-        if let Some(write) = &mut self.outbox.write {
-            write.records.extend(topics);
-        }
+        self.write_batch(Batch { topics, ..batch }, LockScope::Group, Effect::None);
         Ok(())
     }
 
@@ -273,7 +299,10 @@ impl<'a> Scope<'a> {
     /// Does nothing if the batch is empty.
     fn write_batch(&mut self, batch: Batch, lock_scope: LockScope, effect: Effect) {
         let record = |(id, stored)| self.of_share(ShareRecord::Partition(id, Some(stored)));
-        let records: Vec<Record> = batch.partitions.into_iter().map(record).collect();
+        let mut records: Vec<Record> = batch.partitions.into_iter().map(record).collect();
+        for (id, count) in batch.topics {
+            records.push(self.of_share(ShareRecord::Topic(id, Some(count))));
+        }
         if !records.is_empty() {
             self.outbox.write(records, lock_scope, effect);
             self.outbox.reserve(0, batch.new_count);

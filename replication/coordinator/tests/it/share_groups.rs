@@ -368,3 +368,46 @@ fn a_full_coordinator_refuses_new_snapshots_and_topics_but_no_update() {
     let response = harness.call(Request::ConsumerHeartbeat(other));
     assert_eq!(response.error(), Some(GroupError::CoordinatorFull));
 }
+
+/// Returns the start offset that a later leader gets, which proposes 50.
+fn start_of_next_leader(harness: &mut Harness, index: i32) -> i64 {
+    let Request::ShareOpen(mut call) = opening(index) else {
+        unreachable!("this is an Open");
+    };
+    call.open = Open {
+        leader_epoch: LeaderEpoch::new(1).unwrap(),
+        start: offset(50),
+    };
+    match harness.call(Request::ShareOpen(call)) {
+        Response::ShareOpen(Ok(Ok(opened))) => opened.snapshot.start().get(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_partition_that_a_full_coordinator_has_refused_skips_nothing_under_the_next_leader() {
+    let settings = Settings {
+        offsets_max: 2,
+        ..Settings::default()
+    };
+    let mut harness = with_member(settings, 3);
+    open(&mut harness, 0).unwrap();
+    // The reserve has room for one start offset.
+    for index in [1, 2, 1, 2] {
+        assert_eq!(open(&mut harness, index), Err(Refusal::Full));
+    }
+    harness.settings = Settings::default();
+    harness.restart_from_compacted_log();
+    let found = [0, 1, 2].map(|it| start_of_next_leader(&mut harness, it));
+    assert_eq!(found, [10, 10, 0]);
+}
+
+#[test]
+fn a_reset_lets_a_partition_open_whose_leader_epoch_has_fallen() {
+    let mut harness = with_member(Settings::default(), 1);
+    assert_eq!(start_of_next_leader(&mut harness, 0), 50);
+    assert_eq!(open(&mut harness, 0), Err(Refusal::StaleLeader));
+    heartbeat(&mut harness, "a", -1).unwrap();
+    assert_eq!(harness.call(reset(3)).error(), None);
+    assert_eq!(open(&mut harness, 0).unwrap().snapshot.start(), offset(3));
+}
