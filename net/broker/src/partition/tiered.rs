@@ -106,6 +106,15 @@ impl Partition {
         (self.role() == Role::Follower && self.log().latest_epoch() < unclean).then_some(end)
     }
 
+    /// Returns the offset from which no read needs the object store.
+    pub(crate) fn locally_readable_from(&self) -> Offset {
+        let overruled = self.overruled_end(Isolation::ReadCommitted);
+        self.log()
+            .positions()
+            .start
+            .max(overruled.unwrap_or(Offset::ZERO))
+    }
+
     /// Returns whether a read at `from` would return nothing until a download has ended, and starts
     /// that download.
     pub(crate) fn awaits_download(&self, from: Offset) -> bool {

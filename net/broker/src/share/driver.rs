@@ -12,7 +12,7 @@ use types::{ErrorCode, Monotonic, Offset};
 use super::led::Led;
 use super::memory::Account;
 use super::service::Shares;
-use super::start::{look_up, proposed_start};
+use super::start::{Proposal, look_up};
 use crate::partition::{PartitionOp, PartitionOpResult};
 
 /// A share-partition without locks is dropped when it has had no request for this long.
@@ -121,7 +121,8 @@ fn wake_next(led: &Led, now: Monotonic) -> Option<Monotonic> {
 
 /// Makes one call after another. Returns the error for fetches if the coordinator refuses for good.
 async fn call(shares: &Rc<Shares>, led: &Led) -> ErrorCode {
-    let (mut backoff, mut proposed) = (BACKOFF_MIN, None);
+    let mut backoff = BACKOFF_MIN;
+    let mut proposal = Proposal::default();
     loop {
         // This also sees the changes that `watch` makes, because the task polls that first.
         let is_due = |(): &()| led.machine.borrow().is_call_due();
@@ -129,7 +130,7 @@ async fn call(shares: &Rc<Shares>, led: &Led) -> ErrorCode {
         let result = if led.machine.borrow().is_open() {
             store(shares, led).await
         } else {
-            Box::pin(open(shares, led, &mut proposed)).await
+            Box::pin(open(shares, led, &mut proposal)).await
         };
         if let Err(refusal) = result {
             led.machine.borrow_mut().failed(refusal);
@@ -138,7 +139,8 @@ async fn call(shares: &Rc<Shares>, led: &Led) -> ErrorCode {
         led.settle();
         let reason = match result {
             Ok(()) | Err(Refusal::Fenced) => {
-                (backoff, proposed) = (BACKOFF_MIN, None);
+                backoff = BACKOFF_MIN;
+                proposal = Proposal::default();
                 continue;
             }
             Err(Refusal::StaleLeader) => return ErrorCode::NotLeaderOrFollower,
@@ -164,10 +166,10 @@ async fn store(shares: &Rc<Shares>, led: &Led) -> Result<(), Refusal> {
 }
 
 /// A repeated Open proposes the same start, or it would skip what was produced meanwhile (D6).
-async fn open(shares: &Shares, led: &Led, proposed: &mut Option<Offset>) -> Result<(), Refusal> {
-    if proposed.is_none() {
-        *proposed = proposed_start(&led.shard, &led.group, led.partition.id()).await;
-    }
+async fn open(shares: &Shares, led: &Led, proposal: &mut Proposal) -> Result<(), Refusal> {
+    let proposed = proposal
+        .resolve(&led.shard, &led.group, led.partition.id())
+        .await;
     // The coordinator may run a release that does not know the call.
     let is_known = led.shard.image().level() >= LEVEL_SHARE_GROUPS;
     let start = proposed.filter(|_| is_known).ok_or(Refusal::Unavailable)?;

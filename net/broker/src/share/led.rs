@@ -136,7 +136,7 @@ impl Led {
             positions.high_watermark
         };
         // Local records do not wait for older ones that are only in the object store.
-        for from in [Offset::ZERO, positions.start] {
+        for from in [Offset::ZERO, self.partition.locally_readable_from()] {
             machine.set_readable_from(from);
             let next = machine.next_offset(now, &config.limits, (barrier, self.memory.room()));
             let next = next.filter(|&next| next < end)?;

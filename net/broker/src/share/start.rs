@@ -7,14 +7,14 @@ use std::time::Duration;
 use config::OffsetReset;
 use controller::image::LEVEL_SHARE_GROUPS;
 use coordinator::GroupId;
-use runtime::{Queue, race};
+use runtime::{Queue, join_all, race};
 use share::{Open, Refusal};
 use types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
 
 use super::led::isolation_of;
 use super::service::Shares;
 use super::sessions::Handle;
-use crate::partition::{PartitionOp, PartitionOpResult, Role};
+use crate::partition::{Isolation, PartitionOp, PartitionOpResult, Role};
 use crate::shard::{READ_TIME_MAX, Shard, execute_each};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -25,11 +25,14 @@ const RECONNECT_TIME_MAX: Duration = Duration::from_mins(1);
 /// The number of start offsets that a shard stores at a time, which the pool is not charged for.
 const STARTING_MAX: usize = 16_384;
 
+/// The number of a fetch's start offsets that are searched or sent at a time.
+const CONCURRENT_MAX: usize = 64;
+
 /// A partition for which the pool has no room.
 pub(super) struct Start {
     id: TopicPartition,
     epoch: LeaderEpoch,
-    proposed: Option<Offset>,
+    proposal: Proposal,
 }
 
 impl Start {
@@ -47,16 +50,30 @@ impl Start {
         is_new.then_some(Self {
             id,
             epoch,
-            proposed: None,
+            proposal: Proposal::default(),
         })
     }
 
-    async fn store(&self, shares: &Shares, group: &GroupId) -> Result<(), Refusal> {
+    /// Makes one attempt, and returns itself if that must be repeated.
+    async fn attempt(mut self, shares: &Shares, group: &GroupId, may_repeat: bool) -> Option<Self> {
+        let result = self.store(shares, group).await;
+        if may_repeat && matches!(result, Err(Refusal::Unavailable | Refusal::Full)) {
+            return Some(self);
+        }
+        shares
+            .starting
+            .borrow_mut()
+            .remove(&(group.clone(), self.id));
+        None
+    }
+
+    async fn store(&mut self, shares: &Shares, group: &GroupId) -> Result<(), Refusal> {
+        let proposed = self.proposal.resolve(&shares.shard, group, self.id).await;
         let partition = shares.shard.partition(self.id);
         let partition = partition.filter(|it| it.role() == Role::Leader(self.epoch));
         let partition = partition.ok_or(Refusal::StaleLeader)?;
         let is_known = shares.shard.image().level() >= LEVEL_SHARE_GROUPS;
-        let start = (self.proposed.filter(|_| is_known)).ok_or(Refusal::Unavailable)?;
+        let start = proposed.filter(|_| is_known).ok_or(Refusal::Unavailable)?;
         let durable = partition.log().durable_to(start).await;
         durable.map_err(|_| Refusal::Unavailable)?;
         let open = Open {
@@ -70,6 +87,19 @@ impl Start {
 /// Stores start offsets in the background. Otherwise the group would skip the records that arrive
 /// until there is room.
 pub(super) fn store_all(shares: &Rc<Shares>, session: &Arc<Handle>, starts: Vec<Start>) {
+    // A search by time can wait for the object store, which must not delay the other partitions.
+    let is_tiered = |start: &Start| {
+        shares
+            .shard
+            .partition(start.id)
+            .is_some_and(|it| it.tiered().is_some())
+    };
+    let (tiered, local): (Vec<_>, Vec<_>) = starts.into_iter().partition(is_tiered);
+    spawn(shares, session, local);
+    spawn(shares, session, tiered);
+}
+
+fn spawn(shares: &Rc<Shares>, session: &Arc<Handle>, starts: Vec<Start>) {
     if starts.is_empty() {
         return;
     }
@@ -85,26 +115,24 @@ pub(super) fn store_all(shares: &Rc<Shares>, session: &Arc<Handle>, starts: Vec<
 
 async fn run(shares: &Shares, session: &Handle, mut starts: Vec<Start>) {
     let group = &session.group;
+    for start in &mut starts {
+        start.proposal.begin(&shares.shard, group, start.id).await;
+        runtime::yield_if_due().await;
+    }
     let mut used = runtime::now();
     loop {
         if !session.is_ended() {
             used = runtime::now();
         }
         let is_wanted = runtime::now().since(used) < RECONNECT_TIME_MAX;
-        for start in starts.iter_mut().filter(|it| it.proposed.is_none()) {
-            start.proposed = proposed_start(&shares.shard, group, start.id).await;
+        let mut due = std::mem::take(&mut starts);
+        while !due.is_empty() {
+            let next = due.split_off(due.len().saturating_sub(CONCURRENT_MAX));
+            let attempts = next
+                .into_iter()
+                .map(|it| it.attempt(shares, group, is_wanted));
+            starts.extend(join_all(attempts.collect()).await.into_iter().flatten());
             runtime::yield_if_due().await;
-        }
-        for start in std::mem::take(&mut starts) {
-            match start.store(shares, group).await {
-                Err(Refusal::Unavailable | Refusal::Full) if is_wanted => starts.push(start),
-                _ => drop(
-                    shares
-                        .starting
-                        .borrow_mut()
-                        .take(&(group.clone(), start.id)),
-                ),
-            }
         }
         if starts.is_empty() {
             return;
@@ -113,43 +141,65 @@ async fn run(shares: &Shares, session: &Handle, mut starts: Vec<Start>) {
     }
 }
 
-/// Resolves `share.auto.offset.reset` (D6).
-pub(super) async fn proposed_start(
-    shard: &Rc<Shard>,
-    group: &GroupId,
-    id: TopicPartition,
-) -> Option<Offset> {
-    let reset = OffsetReset::of(shard.image().group_configs(group.as_str()));
-    let isolation = isolation_of(
-        &shard
-            .config
-            .share
-            .config(shard.image().group_configs(group.as_str())),
-    );
-    // The end is read before the search, so that no record can arrive between the two.
-    let op = match reset {
-        OffsetReset::Earliest => PartitionOp::Start,
-        OffsetReset::Latest | OffsetReset::ByDuration(_) => PartitionOp::End(isolation),
-    };
-    let PartitionOpResult::Offset { offset, .. } = look_up(shard, id, op).await? else {
-        return None;
-    };
-    let OffsetReset::ByDuration(age) = reset else {
-        return Some(offset);
-    };
-    let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-    let time = TimestampMs(runtime::wall_clock().0.saturating_sub(age_ms).max(0));
-    let deadline = runtime::now().after(READ_TIME_MAX);
-    match look_up(
-        shard,
-        id,
-        PartitionOp::AtTimestamp(time, isolation, deadline),
-    )
-    .await?
-    {
-        PartitionOpResult::At(found) => Some(found.map_or(offset, |it| it.offset)),
-        _ => None,
+/// Resolves `share.auto.offset.reset` as of the first attempt. A later end, or an age that counted
+/// from the end of an outage, would skip records (D6).
+#[derive(Default)]
+pub(super) struct Proposal {
+    offset: Option<Offset>,
+    /// The timestamp that has yet to be searched. `offset` applies if no record has reached it.
+    search: Option<TimestampMs>,
+}
+
+impl Proposal {
+    /// Returns `None` if a lookup has failed, and may then be called again.
+    pub(super) async fn resolve(
+        &mut self,
+        shard: &Rc<Shard>,
+        group: &GroupId,
+        id: TopicPartition,
+    ) -> Option<Offset> {
+        // The end is read before the search, so that no record can arrive between the two.
+        self.begin(shard, group, id).await;
+        let end = self.offset?;
+        if let Some(time) = self.search {
+            let deadline = runtime::now().after(READ_TIME_MAX);
+            let op = PartitionOp::AtTimestamp(time, isolation(shard, group), deadline);
+            let PartitionOpResult::At(found) = look_up(shard, id, op).await? else {
+                return None;
+            };
+            self.offset = Some(found.map_or(end, |it| it.offset.min(end)));
+            self.search = None;
+        }
+        self.offset
     }
+
+    /// Does the part that needs no search.
+    async fn begin(&mut self, shard: &Rc<Shard>, group: &GroupId, id: TopicPartition) {
+        if self.offset.is_some() {
+            return;
+        }
+        let reset = OffsetReset::of(shard.image().group_configs(group.as_str()));
+        if let OffsetReset::ByDuration(age) = reset {
+            let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+            let time = TimestampMs(runtime::wall_clock().0.saturating_sub(age_ms).max(0));
+            self.search.get_or_insert(time);
+        }
+        let op = match reset {
+            OffsetReset::Earliest => PartitionOp::Start,
+            OffsetReset::Latest | OffsetReset::ByDuration(_) => {
+                PartitionOp::End(isolation(shard, group))
+            }
+        };
+        if let Some(PartitionOpResult::Offset { offset, .. }) = look_up(shard, id, op).await {
+            self.offset = Some(offset);
+        }
+    }
+}
+
+fn isolation(shard: &Shard, group: &GroupId) -> Isolation {
+    let image = shard.image();
+    let configs = image.group_configs(group.as_str());
+    isolation_of(&shard.config.share.config(configs))
 }
 
 pub(super) async fn look_up(
