@@ -133,6 +133,11 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} aborted transactions that no coordinator knew: records were lost"
+      - alert: RiverrunJobsLost
+        expr: sum by (group, outcome) (increase(riverrun_share_records_total{outcome=~"given_up|deleted"}[1h])) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "share group {{ $labels.group }} has not finished some records: {{ $labels.outcome }}"
       # These three need a job that scrapes `riverrun mirror run --metrics`.
       - alert: RiverrunCopierDown
         expr: up{job="riverrun-mirror"} == 0

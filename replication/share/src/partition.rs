@@ -304,6 +304,14 @@ impl SharePartition {
         self.apply(now, &changes);
     }
 
+    /// Moves a window that is still at offset 0 to `end`, below which the log never had records.
+    pub fn set_first_offset(&mut self, now: Monotonic, end: Offset) {
+        let start = Offset::ZERO;
+        if start < end && self.window().is_some_and(|it| it.end() == start) {
+            self.apply(now, &[(OffsetRange { start, end }, Change::Skip)]);
+        }
+    }
+
     /// Finishes the records below `end`, the log start offset (W8).
     pub fn set_log_start(&mut self, now: Monotonic, end: Offset) {
         let start = self.window().map_or(end, Window::start);

@@ -264,3 +264,13 @@ fn unreadable_records_hold_back_no_others_and_stay_unfinished() {
     partition.set_readable_from(Offset::ZERO);
     assert_eq!(fetch(&mut partition, batch(0, 2)), [range(0, 2)]);
 }
+
+#[test]
+fn the_offsets_before_the_first_record_of_a_mirror_do_not_count_as_deleted() {
+    let mut partition = empty();
+    for (start, deleted) in [(0, 0), (50, 0), (53, 3)] {
+        partition.set_first_offset(NOW, offset(start));
+        partition.set_log_start(NOW, offset(start));
+        assert_eq!(partition.take_counts().deleted, deleted);
+    }
+}
