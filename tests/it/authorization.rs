@@ -277,6 +277,32 @@ fn a_refused_reset_creates_no_share_group_and_shows_only_describable_ids() {
 }
 
 #[test]
+fn a_description_of_a_group_omits_forbidden_topics_that_are_not_assigned() {
+    let scratch = Scratch::new("acl-subscription");
+    let workers = (GROUP.0, GROUP.1, "workers");
+    let planned = (TOPIC.0, TOPIC.1, "planned");
+    let permissions = [(CLUSTER, ALTER), (workers, READ), (planned, DESCRIBE)];
+    let (_broker, mut caller) = restricted(scratch.path(), &permissions);
+    let describe = msg!(share_group_describe::Request {
+        group_ids: vec![workers.2.to_owned()]
+    });
+    loaded(|| format!("{:?}", caller.call(&describe, 1)));
+    let join = msg!(share_group_heartbeat::Request {
+        group_id: workers.2.to_owned(),
+        member_id: "a".to_owned(),
+        subscribed_topic_names: Some(vec![planned.2.to_owned()]),
+    });
+    assert_eq!(caller.call(&join, 1).error_code, 0);
+    let names = |caller: &mut Caller| {
+        let member = &caller.call(&describe, 1).groups[0].members[0];
+        member.subscribed_topic_names.join(",")
+    };
+    assert_eq!(names(&mut caller), planned.2);
+    revoke(&mut caller, (planned, DESCRIBE));
+    assert_eq!(names(&mut caller), "");
+}
+
+#[test]
 fn a_forbidden_topic_id_does_not_reveal_its_name() {
     let scratch = Scratch::new("acl-ids");
     let (_broker, mut caller) = restricted(scratch.path(), &[(CLUSTER, ALTER), (TOPIC, DESCRIBE)]);

@@ -113,7 +113,8 @@ async fn describe_all<M: Message + Send + 'static>(
                 Ok(pending) => match pending.response().await {
                     Ok(GroupResponse::ConsumerDescribe(Ok(it))) => {
                         item_count += count_items(&it);
-                        let members = members(&shard, &it, item_count).await;
+                        let mut members = members(&shard, &it, item_count).await;
+                        hide_subscriptions(&access, &mut members).await;
                         described(&access, &it, members)
                     }
                     Ok(GroupResponse::ConsumerDescribe(Err(error))) | Err(error) => Group {
@@ -153,6 +154,18 @@ async fn members(shard: &Shard, group: &DescribedConsumerGroup, item_count: usiz
         runtime::offload(build).await
     } else {
         build()
+    }
+}
+
+/// Omits the subscribed topics that the client may not describe. They need not exist or be assigned.
+async fn hide_subscriptions(access: &Access, members: &mut [Member]) {
+    if access.is_unrestricted() {
+        return;
+    }
+    for member in members {
+        let names = &mut member.subscribed_topic_names;
+        names.retain(|it| access.permits(op::Describe, on::Topic(it)));
+        runtime::yield_if_due().await;
     }
 }
 
