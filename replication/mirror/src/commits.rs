@@ -10,6 +10,10 @@ use super::partitions::Copier;
 use super::remote::{Key, Name, Place};
 use super::report::Problem;
 
+/// The metadata of a log start that stands in for an offset which must wait. It tells any later
+/// copier that this is not the group's own offset. Kafka Streams needs it to be valid Base64.
+pub const STAND_IN_METADATA: &str = "riverrun";
+
 /// The source's offsets as of the last round that dealt with each, or what it committed instead.
 pub(super) type Seen = BTreeMap<Name, Offsets>;
 
@@ -68,8 +72,10 @@ pub(super) async fn commit_all(
     for (Update { group, offsets }, result) in join_all(commits).await.into_iter().flatten() {
         let errors = result.map_err(|it| problem = Some(it)).unwrap_or_default();
         for ((place, sent), error) in offsets.iter().zip(errors) {
-            // A stand-in is recorded as it is, so that the source's offset later counts as a change.
-            let is_stand_in = error.is_none() && matches!(limits[&place.key].1, Limit::Start(_));
+            // A rewind is recorded as it is, so that the source's metadata later counts as a change.
+            let is_rewind = error.is_none()
+                && sent.metadata != STAND_IN_METADATA
+                && matches!(limits[&place.key].1, Limit::Start(_));
             match error {
                 None => copier.counters.borrow_mut().committed_offsets += 1,
                 // The group has moved. A later commit would rewind it.
@@ -85,7 +91,7 @@ pub(super) async fn commit_all(
                 }
             }
             let source = &theirs.offsets[*group][&place.key];
-            let dealt = if is_stand_in { sent } else { source };
+            let dealt = if is_rewind { sent } else { source };
             let seen = seen.entry(Name::clone(group)).or_default();
             seen.insert(place.key.clone(), dealt.clone());
         }
@@ -127,13 +133,17 @@ fn choose<'a>(
                 let floor = committed.offset.min(*start);
                 // Without an offset in the log, a consumer would by default start at the end.
                 if copied.is_none_or(|it| it.offset < floor) {
-                    chosen.push((place, Committed::at(floor)));
+                    let stand_in = Committed {
+                        offset: floor,
+                        metadata: STAND_IN_METADATA.to_owned(),
+                    };
+                    chosen.push((place, stand_in));
                 } else if let Some(it) =
                     copied.filter(|it| is_rewound && it.offset > committed.offset)
                 {
                     chosen.push((place, it.at_most(committed.offset)));
-                } else if copied.is_some_and(|it| it.offset >= committed.offset) {
-                    // A new copier needs this to notice a later rewind.
+                } else {
+                    // A new copier needs this to notice a later change.
                     seen.entry(key.clone()).or_insert_with(|| committed.clone());
                 }
             }
@@ -143,9 +153,8 @@ fn choose<'a>(
                     it.offset != committed.offset || (it != committed && !target.has_moved)
                 });
                 let is_due = |it: &Committed| {
-                    let is_behind =
-                        it.offset < wanted.offset || *it == Committed::at(wanted.offset);
-                    *it != wanted && (has_changed || (is_behind && !target.has_moved))
+                    let is_behind = it.offset < wanted.offset && !target.has_moved;
+                    *it != wanted && (has_changed || is_behind || it.metadata == STAND_IN_METADATA)
                 };
                 if copied.is_none_or(is_due) {
                     chosen.push((place, wanted));
@@ -216,6 +225,23 @@ mod tests {
         let mut seen = Offsets::new();
         assert!(choose(&at(100), target, &limits, &mut seen).is_empty());
         assert_eq!(choose(&at(10), target, &limits, &mut seen)[0].1.offset, 10);
+    }
+
+    #[test]
+    fn a_new_copier_replaces_the_stand_in_of_a_group_that_has_had_members() {
+        let source = Offsets::from([(place().key, Committed::at(40))]);
+        let mut copied = Offsets::new();
+        for (limit, offset) in [(Limit::Start(5), 5), (Limit::End(100), 40)] {
+            let limits = Limits::from([(place().key, (place(), limit))]);
+            let target = Target {
+                copied: &copied,
+                has_moved: true,
+            };
+            let (_, committed) = choose(&source, target, &limits, &mut Offsets::new()).remove(0);
+            assert_eq!(committed.offset, offset);
+            copied.insert(place().key, committed);
+        }
+        assert_eq!(copied, source);
     }
 
     #[test]

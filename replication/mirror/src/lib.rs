@@ -47,6 +47,7 @@ mod survey;
 mod topics;
 
 pub use bounds::{Bounds, Mismatch};
+pub use commits::STAND_IN_METADATA;
 pub use comparison::{Comparison, Difference};
 pub use copier::{Monitor, copy};
 pub use failover::{force, source_cluster, target_status};

@@ -229,7 +229,7 @@ impl Snapshot {
                 if !options.keeps_groups_ahead {
                     return Err(Problem(format!(
                         "group {group} has had members on the target, and would repeat records of \
-                         {topic} there; delete it on the target to have it copied again, or accept \
+                         {topic} there; reset it to the source's offsets in that topic, or accept \
                          that with --keep-groups-ahead"
                     )));
                 }

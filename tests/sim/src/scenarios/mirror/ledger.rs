@@ -219,7 +219,7 @@ impl Ledger {
             fail(OFFSETS, format!("{group} is at {place}, {what}"))
         };
         // A group whose offsets must wait gets the log start, from which it can skip nothing.
-        if committed.metadata.is_empty()
+        if ["", mirror::STAND_IN_METADATA].contains(&committed.metadata.as_str())
             && self.mirrors.contains_key(&log.0)
             && offset <= self.bounds(log).start
             && self
