@@ -98,6 +98,7 @@ impl Rounds<'_> {
         let groups = &checkpoint.groups;
         if !groups.offsets.is_empty() {
             warn_of_stopped_topic(copier);
+            checkpoint.warn_of_offline_partition(copier);
             commit_all(copier, groups, &checkpoint.limits(copier), &mut self.seen).await?;
         }
         groups.problem.clone().map_or(Ok(()), Err)?;
@@ -193,6 +194,20 @@ impl Checkpoint {
             copier.clusters.io.warn(format!(
                 "group offsets wait until {topic} partition {index} is replicated and copied up \
                  to offset {end}, and its transactions before that have ended"
+            ));
+        }
+    }
+
+    fn warn_of_offline_partition(&self, copier: &Copier) {
+        let offline = self
+            .ends
+            .values()
+            .find(|it| it.0.leader.is_none() && it.1.is_ok());
+        if let Some((place, _)) = offline.filter(|_| self.waits.is_empty()) {
+            let (topic, index) = &place.key;
+            copier.clusters.io.warn(format!(
+                "group offsets do not wait for {topic} partition {index}, which is offline and was \
+                 idle; a failover would lose a record that it accepted in its last moment"
             ));
         }
     }

@@ -20,11 +20,16 @@ const FENCING_TIME_MAX: Duration = Duration::from_mins(1);
 /// A shorter outage is waited out, because an election or a restart usually ends it.
 const OUTAGE_MIN: Duration = Duration::from_secs(15);
 
+/// A partition is not idle for this long after a write, because its producer may only be pausing.
+const QUIET_TIME_MIN: Duration = Duration::from_hours(24);
+
 #[derive(Debug)]
 struct Reading {
     id: TopicId,
     end: i64,
     at: Monotonic,
+    /// The time of the last reading that found another end than the one before.
+    written_at: Option<Monotonic>,
     /// Whether nothing suggests a write since this reading.
     is_idle: bool,
     has_failed: bool,
@@ -58,14 +63,18 @@ impl LogEnds {
         at: Monotonic,
     ) -> Result<i64, Problem> {
         if let Ok(end) = read {
+            let last = self.readings.get(&place.key);
+            let written_at = match last {
+                Some(it) if it.end != end => Some(at),
+                _ => last.and_then(|it| it.written_at),
+            };
+            let is_quiet = written_at.is_none_or(|it| at.since(it) >= QUIET_TIME_MIN);
             let reading = Reading {
                 id: place.id,
                 end,
                 at,
-                is_idle: self
-                    .readings
-                    .get(&place.key)
-                    .is_some_and(|it| it.end == end),
+                written_at,
+                is_idle: last.is_some() && is_quiet,
                 has_failed: false,
             };
             self.readings.insert(place.key.clone(), reading);
@@ -114,6 +123,19 @@ mod tests {
         assert_eq!(offline_end(&attempts, 3), None);
         assert_eq!(offline_end(&attempts, 16), Some(7));
         assert_eq!(offline_end(&attempts, 9_000), Some(7));
+    }
+
+    #[test]
+    fn a_pause_between_writes_does_not_make_a_partition_idle() {
+        for (second, end) in [(2, None), (3_600, None), (90_000, Some(7))] {
+            let attempts = [
+                (0, Some(6)),
+                (1, Some(7)),
+                (second, Some(7)),
+                (second + 1, None),
+            ];
+            assert_eq!(offline_end(&attempts, second + 99), end);
+        }
     }
 
     #[test]
