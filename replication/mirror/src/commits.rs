@@ -219,7 +219,7 @@ mod tests {
         let at = |offset| Offsets::from([(place().key, Committed::at(offset))]);
         let limits = Limits::from([(place().key, (place(), Limit::Start(0)))]);
         let target = Target {
-            copied: &at(100),
+            copied: &at(90),
             has_moved: false,
         };
         let mut seen = Offsets::new();

@@ -85,6 +85,7 @@ pub fn force(options: Options, wait: Duration) -> Machine<Result<Promotion, Prom
                 .warn(format!("the mirrors of cluster {id} are not promoted"));
         }
         release(&clusters, &names, wait).await?;
+        let unmatched = topics.unmatched(&names);
         let mut promotion = Promotion::default();
         let mut ends = BTreeMap::new();
         let finished = clusters.retry(wait, async || {
@@ -105,12 +106,12 @@ pub fn force(options: Options, wait: Duration) -> Machine<Result<Promotion, Prom
                 &names
             };
             result = result.and(abort_copied(target, chosen, &mut promotion.aborted).await);
+            if unmatched.is_some() {
+                return result;
+            }
             result.and(Box::pin(keep_groups_in_range(&clusters, chosen, &mut promotion)).await)
         });
-        // A mistyped ID cannot be told from that of a cluster whose mirrors are promoted already.
-        let unmatched = (names.is_empty() && !topics.mirrors.is_empty())
-            .then(|| Problem("no chosen topic is a mirror of that cluster; check its ID".into()));
-        let failure = finished.await.err().or(unmatched);
+        let failure = finished.await.err();
         let without_policy = names
             .iter()
             .filter(|&it| topics.without_policy.contains(it));
@@ -121,7 +122,7 @@ pub fn force(options: Options, wait: Duration) -> Machine<Result<Promotion, Prom
                 .map(|(key, &end)| ((key.0.to_string(), key.1), end))
                 .collect(),
             without_policy: without_policy.map(ToString::to_string).collect(),
-            unfinished: topics.refusal.or(failure),
+            unfinished: topics.refusal.or(failure).or(unmatched),
             ..promotion
         })
     })
@@ -171,6 +172,13 @@ impl Topics {
             }
         }
         Ok(topics)
+    }
+
+    /// A mistyped ID cannot be told from that of a cluster whose mirrors are promoted already.
+    fn unmatched(&self, chosen: &[Name]) -> Option<Problem> {
+        let text = "no chosen topic is a mirror of that cluster; check its ID, or finish an \
+                    interrupted promotion by naming its topics with --topics";
+        (chosen.is_empty() && !self.mirrors.is_empty()).then(|| Problem(text.into()))
     }
 
     /// Returns the mirrors of the given cluster, or else of the only one.

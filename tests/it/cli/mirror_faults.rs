@@ -134,8 +134,16 @@ fn the_mirrors_of_another_source_are_left_alone() {
     assert!(error.contains("--source-cluster-id"), "{error}");
     let forced = target.json(&clusters.line("promote --force -o json"));
     assert_eq!(forced["promoted"], json!(["t"]));
+    target.run_ok("group reset g --topic t --to-earliest --execute");
+    target.run_ok("topic trim t --partitions 0 --before 2 --execute");
     let error = failure(target, &clusters.line("promote --force"));
     assert!(error.contains("check its ID"), "{error}");
+    let groups_at_start = |options: &str| {
+        let output = target.run(&clusters.line(&format!("promote --force {options}")));
+        serde_json::from_slice::<Value>(&output.stdout).unwrap()["groups_at_start"].clone()
+    };
+    assert_eq!(groups_at_start("-o json"), json!([]));
+    assert_eq!(groups_at_start("-o json --topics t"), json!(["g"]));
 
     let port = Port::reserve();
     let output = target.run(&format!(
