@@ -63,11 +63,13 @@ impl Objects {
         let is_in_both = |&it: &Offset| it >= local.start.max(self.tier.get().start_or_zero());
         let mut end = local.end.min(self.tier.get().end());
         while let Some(last) = Offset::new(end.get() - 1).filter(is_in_both) {
+            let head = self.tier.get().head;
             let index = match self.find(last..end, TimestampMs(i64::MIN)).await {
                 Ok(entry) => match self.index(entry.key).await {
                     Err(_) if self.is_unreadable(entry.key) => break,
                     index => index,
                 },
+                Err(_) if head.is_some_and(|it| self.is_unreadable(it.key)) => break,
                 Err(error) => Err(error),
             };
             let footer = match index {

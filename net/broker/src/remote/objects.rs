@@ -39,7 +39,7 @@ pub(crate) struct Objects {
     pub(super) damage: RefCell<Option<(Offset, RemoteError)>>,
     /// The latest directory that has replaced a lost one.
     rebuilt: RefCell<Option<Rc<Directory>>>,
-    /// A head that keeps failing, and the time since which its predecessor has worked.
+    /// A head that keeps failing, and the time since which another object has worked.
     refused_since: Cell<Option<(Key, Monotonic)>>,
 }
 
@@ -304,9 +304,9 @@ impl Objects {
         }
     }
 
-    /// Returns whether an object has kept failing while its predecessor has worked in every call.
+    /// Returns whether an object has kept failing while another has worked in every call.
     async fn is_refused(&self, key: Key) -> bool {
-        if !self.is_unreadable(key) || !matches!(self.predecessor(key).await, Ok(Some(_))) {
+        if !self.is_unreadable(key) || !self.serves_other_than(key).await {
             self.refused_since.set(None);
             return false;
         }
@@ -314,6 +314,14 @@ impl Objects {
         let since = known.map_or_else(runtime::now, |it| it.1);
         self.refused_since.set(Some((key, since)));
         runtime::now().since(since) >= STATE_WAIT_MAX
+    }
+
+    async fn serves_other_than(&self, key: Key) -> bool {
+        match self.predecessor(key).await {
+            Ok(Some(_)) => true,
+            Ok(None) => self.remote.check_downloads().await.is_ok(),
+            Err(_) => false,
+        }
     }
 }
 

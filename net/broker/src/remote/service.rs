@@ -12,7 +12,7 @@ use controller::Image;
 use object_store::{Cause, Listing, Range, Store};
 use runtime::{LogRateLimiter, Semaphore, Sender, TaskGroup, Watch, oneshot};
 use storage::ObjectLimits;
-use tier::Commit;
+use tier::{CLAIMS, Commit};
 use types::{ByteCount, Monotonic, TopicPartition};
 
 use super::cache::{Blocks, Footers, Place};
@@ -167,6 +167,13 @@ impl Remote {
             Some(Cause::Archived) => RemoteError::damaged(name, error),
             Some(_) => RemoteError::Unavailable(error),
         })
+    }
+
+    /// Downloads the claim. A listing would also succeed while the store refuses all downloads.
+    pub(super) async fn check_downloads(&self) -> Result<(), RemoteError> {
+        let claim = self.image.borrow().claim().name;
+        let name = self.name(&format!("{CLAIMS}{claim}"));
+        self.get(&name, Range::Last(1)).await.map(drop)
     }
 
     pub(crate) async fn delete(&self, name: &str) -> Result<(), RemoteError> {

@@ -245,6 +245,25 @@ fn a_replica_starts_although_the_head_is_unreadable() {
 }
 
 #[test]
+fn a_replica_starts_although_the_only_object_is_unreadable() {
+    let mut run = tiered(3);
+    let [first, second] = run.pair();
+    run.write(1);
+    run.kill(second);
+    run.eventually(|it| it.state().isr().count() == 1);
+    run.write(3);
+    run.eventually(|it| it.tier().end().get() == 3);
+    let head = run.objects().pop().unwrap();
+    run.bucket
+        .unreadable
+        .replace(Some((head, Duration::from_millis(1))));
+    run.replace(first, second);
+    // Each download of the head waits for a backoff.
+    run.pass(60);
+    assert_eq!(run.write(1), 3);
+}
+
+#[test]
 fn failing_uploads_are_reported_until_one_succeeds() {
     let mut run = tiered(1);
     run.write(4);
