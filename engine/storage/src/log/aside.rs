@@ -22,10 +22,13 @@ impl Log {
     /// Each truncation gets its own directory, which the broker never reads or deletes. The files
     /// are in segment format, except for raw copies of the damaged remainder of a segment.
     pub async fn set_aside(&self, from: Offset) -> Result<PathBuf, Error> {
-        let (start, end) = {
-            let state = self.core.state.borrow();
-            (state.offsets.start(), state.offsets.end())
-        };
+        let end = self.core.state.borrow().offsets.end();
+        self.set_aside_between(from, end).await
+    }
+
+    /// Like [`Log::set_aside`], but stops at `end`, which must not exceed the log end offset.
+    pub async fn set_aside_between(&self, from: Offset, end: Offset) -> Result<PathBuf, Error> {
+        let start = self.core.state.borrow().offsets.start();
         let directory = self.create_removed_dir().await?;
         let mut next = from.max(start);
         while next < end {

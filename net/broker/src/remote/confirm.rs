@@ -1,7 +1,7 @@
 //! Finds the part of a log that the store has, before a restart or a deletion gives it up.
 
 use storage::Log;
-use types::{Offset, TimestampMs};
+use types::{Offset, OffsetRange, TimestampMs};
 
 use super::error::RemoteError;
 use super::objects::Objects;
@@ -10,26 +10,81 @@ use crate::mutants::{Mutant, is_on};
 /// The number of failed downloads after which an object confirms nothing.
 const ATTEMPTS_MAX: u32 = 8;
 
+/// The tiered records of a log whose objects cannot be read.
+#[derive(Default)]
+pub(crate) struct LastCopies(Vec<OffsetRange>);
+
+impl LastCopies {
+    fn push(&mut self, start: Offset, end: Offset) {
+        match self.0.last_mut() {
+            Some(last) if last.end == start => last.end = end,
+            _ => self.0.push(OffsetRange { start, end }),
+        }
+    }
+
+    pub(crate) async fn set_aside(&self, log: &Log) -> Result<(), storage::Error> {
+        let partition = log.id().partition;
+        for &OffsetRange { start, end } in &self.0 {
+            let directory = log.set_aside_between(start, end).await?;
+            tracing::warn!(%partition, %start, %end, directory = %directory.display(), "backed up tiered records whose objects cannot be read");
+        }
+        Ok(())
+    }
+}
+
 impl Objects {
-    /// Returns the first offset of `log` whose object cannot be read, or else `until`.
-    pub(crate) async fn first_unstored(&self, log: &Log, until: Offset) -> Offset {
-        let mut next = log.positions().start;
+    /// Checks the objects of the records that `log` has below `until`, with one download each.
+    /// Fails in an outage, during which the whole log would have to be copied.
+    pub(crate) async fn last_copies(
+        &self,
+        log: &Log,
+        until: Offset,
+    ) -> Result<LastCopies, RemoteError> {
+        let until = until.min(self.tier.get().end());
+        // A read may have found a damaged block in an object whose footer is intact.
+        let damaged = self.lost_offset();
+        let mut copies = LastCopies::default();
+        let mut next = Offset::ZERO;
         let mut attempts = 0;
         loop {
-            next = next.max(self.tier.get().start_or_zero());
-            if next >= until.min(self.tier.get().end()) {
-                return until;
+            next = next
+                .max(log.positions().start)
+                .max(self.tier.get().start_or_zero());
+            if next >= until {
+                return Ok(copies);
             }
             attempts += 1;
+            if attempts >= ATTEMPTS_MAX {
+                self.remote.check_downloads().await?;
+            }
             match self.check_stored(next).await {
-                Ok(end) => {
+                Ok(end) if damaged.is_none_or(|it| !(next..end).contains(&it)) => {
                     next = end;
                     attempts = 0;
                 }
                 Err(RemoteError::Unavailable(_)) if attempts < ATTEMPTS_MAX => {}
-                Err(_) => return next,
+                // The object has expired meanwhile.
+                _ if next < self.tier.get().start_or_zero() => {}
+                _ => {
+                    let end = self.end_of_entry(next).await.filter(|&it| it > next);
+                    let end = end.map_or(until, |it| it.min(until));
+                    copies.push(next, end);
+                    next = end;
+                }
             }
         }
+    }
+
+    /// Returns the end of the object with `offset`, or that of its page if that cannot be read.
+    async fn end_of_entry(&self, offset: Offset) -> Option<Offset> {
+        let mut entry = self.tier.get().root()?;
+        while entry.is_page {
+            let Ok(directory) = self.directory(entry).await else {
+                break;
+            };
+            entry = directory.find(offset, TimestampMs(i64::MIN))?;
+        }
+        Some(entry.key.end)
     }
 
     /// Checks that the store still has the object with `offset`, and returns that object's end.

@@ -15,6 +15,7 @@ mod service;
 mod tiered;
 mod time;
 
+pub(crate) use confirm::LastCopies;
 pub use error::RemoteError;
 pub(crate) use objects::{Objects, borrowed};
 pub(crate) use service::{ClaimStatus, Remote};

@@ -5,12 +5,15 @@ use replica::Step;
 use storage::{Error, Log};
 use types::Offset;
 
+use crate::remote::LastCopies;
+
 /// The tier's input to the restart of a log.
 pub(super) struct RestartPlan {
     /// The state to install, unless it is empty.
     pub(super) state: Bytes,
-    /// The records below this offset need no copy.
+    /// The records below this offset need no copy, except for `last_copies`.
     pub(super) confirmed: Offset,
+    pub(super) last_copies: LastCopies,
 }
 
 impl RestartPlan {
@@ -18,6 +21,7 @@ impl RestartPlan {
         Self {
             state: Bytes::new(),
             confirmed: Offset::ZERO,
+            last_copies: LastCopies::default(),
         }
     }
 }
@@ -38,6 +42,7 @@ pub(super) async fn execute(log: &Log, step: Step, plan: &RestartPlan) -> Result
             log.truncate(to).await
         }
         Step::Restart { at, keeps_copy } => {
+            plan.last_copies.set_aside(log).await?;
             if keeps_copy && plan.confirmed < log.positions().end {
                 set_aside(log, plan.confirmed).await?;
             } else {

@@ -12,7 +12,7 @@ use types::{Offset, OffsetRange};
 
 use super::driver::Driver;
 use crate::partition::{Partition, PartitionError};
-use crate::remote::RemoteError;
+use crate::remote::{LastCopies, RemoteError};
 use crate::replication::Replicas;
 
 /// The interval at which a held replica looks whether its last step as a follower has ended.
@@ -84,8 +84,8 @@ impl Driver {
             let Either::Right(planned) = planned else {
                 return Ok(());
             };
-            let (state, confirmed) = planned?;
-            let restart = Box::pin(self.restart(tier.end(), &state, confirmed));
+            let (state, confirmed, last_copies) = planned?;
+            let restart = Box::pin(self.restart(tier.end(), &state, confirmed, &last_copies));
             let restarted = self.partition.hold_during(restart).await;
             // The metadata may have changed meanwhile, so the replica needs its role in any case.
             (self.reassign)(&self.shard, &self.partition);
@@ -104,10 +104,13 @@ impl Driver {
         Ok(())
     }
 
-    /// Returns the state at the tiered end, and the offset below which the store has the log.
-    async fn plan_restart(&self, tier: Tier) -> Result<(Bytes, Offset), RemoteError> {
+    /// Returns the state at the tiered end, the offset below which the log was uploaded, and what
+    /// the store has lost of that.
+    async fn plan_restart(&self, tier: Tier) -> Result<(Bytes, Offset, LastCopies), RemoteError> {
         let state = self.objects().state_at_end(tier).await?;
-        Ok((state, self.objects().confirmed_end(self.log()).await?))
+        let confirmed = self.objects().confirmed_end(self.log()).await?;
+        let last_copies = Box::pin(self.objects().last_copies(self.log(), confirmed)).await?;
+        Ok((state, confirmed, last_copies))
     }
 
     /// Restarts the log at the tiered end, and keeps a copy of the records from `confirmed` on.
@@ -116,7 +119,9 @@ impl Driver {
         at: Offset,
         state: &[u8],
         confirmed: Offset,
+        last_copies: &LastCopies,
     ) -> Result<(), storage::Error> {
+        last_copies.set_aside(self.log()).await?;
         self.set_aside(confirmed).await?;
         let partition = self.partition.id();
         tracing::warn!(%partition, %at, "the log lacks tiered records: restarting it at the tiered end");

@@ -93,11 +93,15 @@ impl ReplicaDriver {
     ) -> Result<RestartPlan, RemoteError> {
         let state = objects.state_at_end(tier).await?;
         let confirmed = if keeps_copy {
-            let matched = objects.confirmed_end(self.log()).await?;
-            Box::pin(objects.first_unstored(self.log(), matched)).await
+            objects.confirmed_end(self.log()).await?
         } else {
-            Offset::ZERO
+            self.log().positions().end
         };
-        Ok(RestartPlan { state, confirmed })
+        let last_copies = Box::pin(objects.last_copies(self.log(), confirmed)).await?;
+        Ok(RestartPlan {
+            state,
+            confirmed,
+            last_copies,
+        })
     }
 }

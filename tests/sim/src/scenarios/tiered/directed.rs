@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use types::NodeId;
+use types::{ByteCount, NodeId};
 
 use super::fixture::{Fixture, VALUE};
 use super::operator::ENABLE;
@@ -194,9 +194,38 @@ fn a_follower_that_restarts_for_a_lost_marker_copies_the_records_of_a_lost_objec
     run.bucket.objects.borrow_mut().remove(&lost);
     run.replace(first, second);
     run.heal();
-    let files = run.cluster.host(first).files().into_iter();
+    // The object has three records, and one more was not tiered.
+    assert_eq!(records_set_aside(&run, first), 4);
+}
+
+#[test]
+fn a_replica_that_has_fallen_behind_copies_the_records_of_a_lost_object() {
+    for is_elected in [false, true] {
+        let mut run = tiered(3);
+        let [first, second] = run.pair();
+        run.write(6);
+        run.kill(second);
+        run.eventually(|it| it.state().isr().count() == 1);
+        run.write(4);
+        run.eventually(|it| it.tier().end().get() == 9);
+        run.set(LOCAL_RETENTION, "1");
+        run.eventually(|it| it.local_start(first) == 10);
+        let lost = run.objects().remove(0);
+        run.bucket.objects.borrow_mut().remove(&lost);
+        if is_elected {
+            run.replace(first, second);
+        } else {
+            run.heal();
+        }
+        assert_eq!(run.write(1), 10);
+        assert_eq!(records_set_aside(&run, second), 3, "{is_elected}");
+    }
+}
+
+fn records_set_aside(run: &Fixture, node: NodeId) -> u64 {
+    let files = run.cluster.host(node).files().into_iter();
     let copies = files.filter(|it| it.0.starts_with("/data/removed"));
-    assert!(copies.map(|it| it.1).sum::<u64>() > 7 * 20_000);
+    copies.map(|it| it.1).sum::<u64>() / ByteCount::of(VALUE).0
 }
 
 #[test]
