@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use record::{Batch, check_stored, crc_append_batch};
-use types::{ByteCount, LeaderEpoch, Offset, ProducerEpoch, TimestampMs};
+use types::{ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use super::handle::Log;
 use super::read::{ReadLimits, ReadResult};
@@ -13,7 +13,7 @@ use crate::object::{LastBatch, NewBlock, NewObject};
 use crate::segment::{
     Continuity, FirstBatch, is_on_disk, segment_of, segments_version, truncation_point,
 };
-use crate::state::{LogState, Snapshot, TailBatch};
+use crate::state::{Appends, LogState, Snapshot, TailBatch};
 use crate::transactions::{Aborted, Event};
 
 /// The limits of an object. A larger batch gets a block or an object of its own.
@@ -201,6 +201,33 @@ impl Log {
         found.map(|it| it.1)
     }
 
+    /// Returns whether all batches of some open transaction are below `end`.
+    pub fn has_transaction_below(&self, end: Offset) -> bool {
+        !open_below(&self.core.state.borrow(), end).is_empty()
+    }
+
+    /// Forgets the open transactions whose batches are all deleted and below `tiered_end`, as if the
+    /// log had started from an object. A crash or a repair can bring them back.
+    pub fn forget_tiered_transactions(&self, tiered_end: Offset) {
+        let producers = {
+            let state = self.core.state.borrow();
+            open_below(&state, tiered_end.min(state.offsets.durable_start()))
+        };
+        if producers.is_empty() {
+            return;
+        }
+        self.core.update(|state| {
+            for producer in producers {
+                state.transactions.remove_open(producer);
+                state.producers.set_pinned(producer, false);
+            }
+            state.snapshots.expire();
+        });
+        self.shared.logs.recount_producers(&self.core);
+        // This writes the next snapshot.
+        self.shared.queues.enqueue_write_out(&self.core);
+    }
+
     /// Reads the batch that has the offset before `offset`, if the log has one.
     pub async fn batch_before(&self, offset: Offset) -> Result<Option<LastBatch>, ReadError> {
         let positions = self.positions();
@@ -221,6 +248,21 @@ impl Log {
             identity(&batch).filter(|_| batch.header().base_offset() < offset)
         }))
     }
+}
+
+/// Lists the producers whose open transaction is known to have no batch at or above `end`.
+fn open_below(state: &LogState, end: Offset) -> Vec<ProducerId> {
+    if state.appends != Appends::Open || state.lacks_transactions() || state.has_doubts() {
+        return Vec::new();
+    }
+    let is_below = |&producer: &ProducerId| {
+        let known = state.producers.get(producer);
+        known
+            .and_then(|it| it.batches.back())
+            .is_some_and(|it| it.next <= end)
+    };
+    let open = state.transactions.open().take_while(|it| it.first < end);
+    open.map(|it| it.producer).filter(is_below).collect()
 }
 
 /// Returns the state with which another replica can start at `end`.

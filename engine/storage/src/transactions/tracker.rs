@@ -140,7 +140,7 @@ impl Transactions {
         self.markers.set_pinned(open.producer, true);
     }
 
-    pub(super) fn remove_open(&mut self, producer: ProducerId) -> Option<OpenTransaction> {
+    pub(crate) fn remove_open(&mut self, producer: ProducerId) -> Option<OpenTransaction> {
         let open = self.open.remove(&producer)?;
         self.by_first.remove(&(open.first, producer));
         self.markers.set_pinned(producer, false);

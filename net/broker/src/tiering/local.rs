@@ -11,7 +11,7 @@ use tier::{Admission, LocalLog, LogBounds, Tier};
 use types::{Offset, OffsetRange};
 
 use super::driver::Driver;
-use crate::partition::{Partition, PartitionError};
+use crate::partition::{Partition, PartitionError, Role};
 use crate::remote::{LastCopies, RemoteError};
 use crate::replication::Replicas;
 
@@ -34,6 +34,9 @@ impl Driver {
             if self.shard.is_ready() {
                 if let Err(error) = Box::pin(self.trim(tier)).await {
                     self.note("local deletion", &error);
+                }
+                if self.has_lost_marker(&tier) {
+                    self.log().forget_tiered_transactions(tier.end());
                 }
                 self.objects().retry_damage();
                 race(changed, runtime::sleep(self.interval())).await;
@@ -182,7 +185,8 @@ impl Driver {
         let high_watermark = self.partition.high_watermark();
         let limit = tier.end().min(high_watermark);
         // The store has a good copy of damaged records, which other replicas may have deleted.
-        let to = if log.damaged_segments().iter().any(|&base| base < limit) {
+        let is_damaged = log.damaged_segments().iter().any(|&base| base < limit);
+        let to = if is_damaged || self.has_lost_marker(&tier) {
             limit
         } else {
             let wanted = self.local_retention_point().await?.min(limit);
@@ -219,6 +223,21 @@ impl Driver {
             self.delete_below(to).await?;
         }
         Ok(())
+    }
+
+    /// Returns whether this follower waits for the marker of a transaction that is wholly tiered.
+    /// That marker was committed before the upload, so it is lost if an in-sync replica lacks it. A
+    /// leader that has started from an object does not know the transaction, and writes no other.
+    fn has_lost_marker(&self, tier: &Tier) -> bool {
+        let image = self.shard.image();
+        let node = self.shard.node();
+        self.partition.role() == Role::Follower
+            && self.tiered.epochs.borrow().unclean().is_some()
+            && self.is_current()
+            && !self.partition.is_held()
+            && (image.partition(self.partition.id()))
+                .is_some_and(|it| it.isr().any(|member| member == node))
+            && self.log().has_transaction_below(tier.end())
     }
 
     async fn delete_below(&self, to: Offset) -> Result<(), storage::Error> {

@@ -128,6 +128,31 @@ fn a_lost_marker_does_not_hold_back_the_returning_replica() {
 }
 
 #[test]
+fn a_lost_marker_does_not_hold_back_a_follower_that_matches_beyond_the_tiered_end() {
+    for is_committed in [false, true] {
+        let mut run = tiered(3);
+        let [first, second] = run.pair();
+        run.begin_transaction();
+        run.write(3);
+        let open = run.transaction.take();
+        let untiered = run.write(1);
+        run.transaction = open;
+        run.kill(second);
+        run.eventually(|it| it.state().isr().count() == 1);
+        run.end_transaction(is_committed);
+        run.eventually(|it| it.tier().end().get() == 3);
+        // The coordinator must finish, or it would send the marker again.
+        run.pass(2);
+        run.replace(first, second);
+        run.heal();
+        run.eventually(|it| it.local_start(first) == untiered);
+        assert!(run.shows(first, untiered));
+        assert_eq!(run.shows(first, 2), is_committed);
+        assert_eq!(run.replica(second).log().open_transaction_count(), 1);
+    }
+}
+
+#[test]
 fn local_retention_keeps_the_records_of_a_lost_object_until_it_is_restored() {
     for position in 0..3 {
         let mut run = tiered(1);

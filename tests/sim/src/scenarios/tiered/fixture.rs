@@ -46,7 +46,7 @@ pub(super) struct Fixture {
     pub(super) cluster: Cluster,
     pub(super) bucket: Rc<Bucket>,
     /// The producer of the open transaction.
-    transaction: Option<Producer>,
+    pub(super) transaction: Option<Producer>,
     rng: Rng,
 }
 
