@@ -92,7 +92,7 @@ impl Controller {
                 election,
                 partitions.as_deref(),
             )),
-            Request::BalanceLeaders => Ok(decide::elections::balance(&context)),
+            Request::BalanceLeaders { except } => Ok(decide::elections::balance(&context, except)),
             Request::RecoverPartitions(ends) => Ok(decide::elections::recover(&context, ends)),
             Request::SkipCounters => Ok(decide::rollback::skip_counters(&context)),
             Request::AlterPartitionReassignments {
@@ -171,7 +171,7 @@ fn level_of(request: &Request) -> u16 {
         | Request::AllocateProducerIds(_)
         | Request::RegisterBroker(_)
         | Request::ElectLeaders { .. }
-        | Request::BalanceLeaders
+        | Request::BalanceLeaders { .. }
         | Request::SkipCounters
         // Below the level that stores ACLs, there are none to delete.
         | Request::DeleteAcls(_)

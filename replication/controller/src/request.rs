@@ -99,7 +99,10 @@ pub enum Request {
         partitions: Option<Vec<PartitionName>>,
     },
     /// Elects preferred leaders that are in sync, up to a limit per request.
-    BalanceLeaders,
+    BalanceLeaders {
+        /// The brokers that would hand the leadership straight back.
+        except: Vec<NodeId>,
+    },
     /// Elects the replica with the longest log for partitions that have no in-sync or eligible
     /// replica, once enough log ends have been reported.
     RecoverPartitions(LogEnds),

@@ -207,8 +207,11 @@ impl ActiveController {
         let since_balanced = runtime::now().since(self.balanced_at.get());
         if self.balance_interval.is_some_and(|it| since_balanced >= it) && !self.has_bad_disk() {
             self.balanced_at.set(runtime::now());
+            let full = self.faults().into_iter().filter(Cause::is_lack_of_space);
+            let except = full.map(|it| NodeId(it.node_id)).collect();
+            let request = Request::BalanceLeaders { except };
             while let Some(Reply::BalanceLeaders { more: true }) =
-                self.execute_internal(&Request::BalanceLeaders).await
+                self.execute_internal(&request).await
             {}
         }
     }

@@ -93,7 +93,12 @@ impl BrokerHealth {
     pub(super) fn complete(&self, heartbeat: &mut Heartbeat) {
         heartbeat.wants_fence = self.wants_fence();
         heartbeat.cannot_persist = self.cannot_persist();
-        let full = || Cause::FullDisk.of(self.config.node_id, "a data directory is full");
+        let cause = if (0..self.config.data_dirs.len()).all(|it| self.health.is_full(it)) {
+            Cause::FullDisk
+        } else {
+            Cause::PartlyFull
+        };
+        let full = || cause.of(self.config.node_id, "a data directory is full");
         let full = self.health.has_full_disk().then(full);
         heartbeat.faults.extend(self.fault().or(full));
         let is_broken = heartbeat.wants_fence || heartbeat.cannot_persist;

@@ -9,11 +9,11 @@ use controller::request::Resignation;
 use replica::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample};
 use runtime::{Queue, TaskGroup, race};
 use storage::ShardStore;
-use types::{ByteCount, NodeId, Offset, TopicPartition};
+use types::{ByteCount, Monotonic, NodeId, Offset, TopicPartition};
 
 use super::replicas::Replicas;
 use crate::mutants::{Mutant, is_on};
-use crate::shard::{Cause, Shard};
+use crate::shard::{Cause, Shard, Space};
 
 /// The bounds on the interval between checks of the node's contact with the controller.
 const CONTACT_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -21,6 +21,10 @@ const CONTACT_CHECK_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 /// The interval between checks for leaders without followers.
 const FOLLOWER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The interval between handovers to followers that may be full too, and then hand back. Each
+/// election cancels the uploads that would free space, so this exceeds their timeout.
+const TRIAL_INTERVAL: Duration = Duration::from_mins(2);
 
 /// Reports the condition of a store's disk, and hands over the leadership of its partitions while
 /// it is full, hung or slow. Runs until the store goes offline.
@@ -34,6 +38,7 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, replicas: Rc<Replicas>, store: 
     let own = (shard.id(), directory);
     let mut monitor = DiskMonitor::new(runtime::now());
     let (mut was_full, resigning) = (false, TaskGroup::new());
+    let mut trials = Trials::default();
     while store.offline().is_none() {
         runtime::sleep(DISK_CHECK_INTERVAL).await;
         let metrics = store.metrics();
@@ -65,9 +70,10 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, replicas: Rc<Replicas>, store: 
         let cannot_read = health.disk(directory) == DiskCondition::ReadsHung;
         if (is_behind || stays_full || cannot_read) && resigning.is_empty() {
             let mut elected = replicas.elected(&store);
+            let now = runtime::now();
             elected.retain(|&id| {
                 is_behind
-                    || (stays_full && has_follower_with_space(&shard, id))
+                    || (stays_full && trials.hands_over(follower_space(&shard, id), now))
                     || (cannot_read && has_follower_that_reads(&shard, id))
             });
             if !elected.is_empty() {
@@ -80,16 +86,37 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, replicas: Rc<Replicas>, store: 
     health.set_outlier(own, false);
 }
 
-/// Returns whether an in-sync follower is better off than a leader with a full disk. Otherwise the
-/// leadership would rotate, and no leader would last long enough to free space.
-fn has_follower_with_space(shard: &Shard, id: TopicPartition) -> bool {
-    let full = shard.health().full_nodes();
+/// Limits a store's handovers to followers whose space is unknown.
+#[derive(Default)]
+struct Trials {
+    latest: Option<Monotonic>,
+}
+
+impl Trials {
+    /// Decides for a leader with a full disk. All partitions of one check pass the same `now`.
+    fn hands_over(&mut self, follower: Space, now: Monotonic) -> bool {
+        let is_due = self
+            .latest
+            .is_none_or(|at| at == now || now.since(at) >= TRIAL_INTERVAL);
+        let is_trial = is_due && follower == Space::Unknown;
+        if is_trial {
+            self.latest = Some(now);
+        }
+        is_trial || follower == Space::Free
+    }
+}
+
+/// Returns the best that is known of any in-sync follower's space. If the leadership rotated among
+/// full replicas, no leader would last long enough to free any.
+fn follower_space(shard: &Shard, id: TopicPartition) -> Space {
     let image = shard.image();
-    let mut isr = image
+    let isr = image
         .partition(id)
         .into_iter()
         .flat_map(image::Partition::isr);
-    isr.any(|node| node != shard.node() && !full.contains(&node))
+    let followers = isr.filter(|&node| node != shard.node());
+    let spaces = followers.map(|node| shard.health().space_of(node));
+    spaces.max().unwrap_or(Space::Full)
 }
 
 /// Returns whether an in-sync follower has no hung disk. Otherwise the leadership would rotate,
@@ -177,5 +204,29 @@ async fn watch_controller_contact(shard: &Shard, replicas: &Replicas) {
             );
         }
         health.set_refused(shard.id(), refused);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_leader_tries_a_partly_full_follower_once_per_interval() {
+        runtime::testing::on_sim("trials", |_| async {
+            let mut trials = Trials::default();
+            let start = runtime::now();
+            for (seconds, follower, hands_over) in [
+                (0, Space::Full, false),
+                (1, Space::Unknown, true),
+                (1, Space::Unknown, true),
+                (2, Space::Free, true),
+                (120, Space::Unknown, false),
+                (121, Space::Unknown, true),
+            ] {
+                let now = start.after(Duration::from_secs(seconds));
+                assert_eq!(trials.hands_over(follower, now), hands_over, "{seconds}");
+            }
+        });
     }
 }

@@ -21,8 +21,11 @@ pub(crate) enum Cause {
     HungShard,
     HungDisk,
     SlowDisk,
-    /// This only informs the other nodes. Operators see the state of each data directory instead.
+    /// All data directories are full. This and the next only inform the other nodes. Operators see
+    /// the state of each data directory instead.
     FullDisk,
+    /// Some data directories are full, and other nodes do not know which partitions they have.
+    PartlyFull,
     /// The node reaches the controller, but the controller does not reach it.
     NoMetadata,
     /// The node reaches no controller. Only the node itself knows this.
@@ -41,11 +44,17 @@ impl Cause {
             Self::HungDisk => "hung_disk",
             Self::SlowDisk => "slow_disk",
             Self::FullDisk => "full_disk",
+            Self::PartlyFull => "partly_full",
             Self::NoMetadata => "no_metadata",
             Self::NoController => "no_controller",
             Self::NoHeartbeat => "no_heartbeat",
             Self::MissingClaim => "missing_claim",
         }
+    }
+
+    /// Returns whether a fault says that at least one data directory is full.
+    pub(crate) fn is_lack_of_space(fault: &NodeFault) -> bool {
+        fault.cause == Self::FullDisk.name() || fault.cause == Self::PartlyFull.name()
     }
 
     pub(crate) fn of(self, node: NodeId, reason: impl Into<String>) -> NodeFault {
@@ -55,6 +64,14 @@ impl Cause {
             reason: reason.into(),
         }
     }
+}
+
+/// What is known about the free space for a replica on another node, from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Space {
+    Full,
+    Unknown,
+    Free,
 }
 
 /// The node's relation to the controller, which decides whether its replicas serve clients.
@@ -217,10 +234,17 @@ impl NodeHealth {
     /// Returns the other nodes that have reported a full data directory to the controller.
     pub(crate) fn full_nodes(&self) -> Vec<NodeId> {
         let faults = lock(&self.faults);
-        let full = faults
-            .iter()
-            .filter(|it| it.cause == Cause::FullDisk.name());
+        let full = faults.iter().filter(|it| Cause::is_lack_of_space(it));
         full.map(|it| NodeId(it.node_id)).collect()
+    }
+
+    /// A node reports only its most serious fault, so any other one may hide a full disk.
+    pub(crate) fn space_of(&self, node: NodeId) -> Space {
+        match lock(&self.faults).iter().find(|it| it.node_id == node.0) {
+            Some(fault) if fault.cause == Cause::FullDisk.name() => Space::Full,
+            Some(_) => Space::Unknown,
+            None => Space::Free,
+        }
     }
 
     /// Returns the worst condition that any shard sees in a data directory.
@@ -271,7 +295,7 @@ impl NodeHealth {
 
     pub(crate) fn faults(&self) -> Vec<NodeFault> {
         let mut faults = lock(&self.faults).clone();
-        faults.retain(|it| it.cause != Cause::FullDisk.name());
+        faults.retain(|it| !Cause::is_lack_of_space(it));
         faults
     }
 

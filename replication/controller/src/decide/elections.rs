@@ -238,14 +238,19 @@ fn with_leader(
 }
 
 /// Elects every preferred leader that is in sync but not currently leading.
-pub(crate) fn balance(context: &Context<'_>) -> Decision {
+pub(crate) fn balance(context: &Context<'_>, except: &[NodeId]) -> Decision {
     let image = context.image;
     let mut changes = Changes::new(image);
     let all = image
         .topics()
         .flat_map(|topic| partitions(topic).map(move |it| (topic, it)));
     for (topic, (id, partition)) in all {
-        if let Ok(next) = elect_preferred(image, topic, partition) {
+        if let Ok(next) = elect_preferred(image, topic, partition)
+            && partition
+                .replicas
+                .first()
+                .is_none_or(|it| !except.contains(&it.node))
+        {
             changes.put(id, next);
             if changes.len() == BALANCE_ELECTIONS_MAX {
                 break;

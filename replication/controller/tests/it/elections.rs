@@ -92,11 +92,11 @@ fn leaderships_return_to_the_preferred_leaders() {
     harness.restart(1);
     assert_eq!(harness.summary(2), "3@1 1i 3i");
     let balanced = Ok(Reply::BalanceLeaders { more: false });
-    assert_eq!(harness.commit(&Request::BalanceLeaders), balanced);
+    assert_eq!(harness.commit(&balance(&[])), balanced);
     assert_eq!(harness.summary(0), "1@2 1i 2i");
     assert_eq!(harness.summary(2), "1@2 1i 3i");
     let length = harness.log.len();
-    assert_eq!(harness.commit(&Request::BalanceLeaders), balanced);
+    assert_eq!(harness.commit(&balance(&[])), balanced);
     assert_eq!(harness.log.len(), length);
 }
 
@@ -109,6 +109,21 @@ fn resigned(harness: &mut Harness, node: i32, resignation: Resignation) -> (bool
     };
     let has_changed = harness.commit(&request).unwrap() == Reply::Resign(1);
     (has_changed, harness.summary(0))
+}
+
+fn balance(except: &[i32]) -> Request {
+    let except = except.iter().copied().map(NodeId).collect();
+    Request::BalanceLeaders { except }
+}
+
+#[test]
+fn balancing_passes_over_the_excepted_brokers_only() {
+    let mut harness = cluster(2, &[&[1, 2]]);
+    resigned(&mut harness, 1, Resignation::Leadership { successor: None });
+    harness.commit(&balance(&[1])).unwrap();
+    assert_eq!(harness.summary(0), "2@1 1i 2i");
+    harness.commit(&balance(&[2])).unwrap();
+    assert_eq!(harness.summary(0), "1@2 1i 2i");
 }
 
 fn in_favor_of(node: i32) -> Resignation {

@@ -21,7 +21,7 @@ impl World {
             2 => self.grow(),
             3 => self.set_min_isr_somewhere(),
             4 | 5 => self.reassign(),
-            6 => drop(self.commit(&Request::BalanceLeaders)),
+            6 => drop(self.commit(&Request::BalanceLeaders { except: Vec::new() })),
             7 => (0..3).for_each(|_| self.elect()),
             8 => self.raise_level(),
             9 => self.resign(),
