@@ -24,6 +24,10 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The number of unknown tiers that are reported in one run.
 const REPORTED_MAX: usize = 1_000;
 
+/// The number of renewals without another change of the metadata, after which a full disk pauses
+/// them. By then, earlier claims are deleted, and a node that has registered has seen a new one.
+const IDLE_RENEWALS_MAX: u64 = 32;
+
 struct Claims {
     shard: Rc<Shard>,
     controller: Rc<ControllerClient>,
@@ -38,6 +42,8 @@ struct Ages {
     seen: Option<Monotonic>,
     /// The time of this node's latest renewal.
     renewed: Option<Monotonic>,
+    /// The number of this node's renewals since any other change of the metadata.
+    idle_renewals: u64,
 }
 
 /// Starts the tasks, if this is shard 0 of a node with tiered storage.
@@ -77,6 +83,7 @@ impl Claims {
             inherited: self.shard.image().claim(),
             seen: None,
             renewed: None,
+            idle_renewals: 0,
         };
         loop {
             let changed = self.shard.metadata_changed();
@@ -143,6 +150,13 @@ impl Claims {
         let Some(number) = next.filter(|_| is_due && self.is_controller()) else {
             return Ok(());
         };
+        // A claim's number is the revision before its own record.
+        if number != claim.name.number + 1 {
+            ages.idle_renewals = 0;
+        }
+        if ages.idle_renewals >= IDLE_RENEWALS_MAX && self.lacks_space().await {
+            return Ok(());
+        }
         let nonce = u32::from_le_bytes(runtime::random_bytes());
         let (previous, name) = (claim, ClaimName { number, nonce });
         remote.put(&format!("{prefix}{name}"), Vec::new()).await?;
@@ -150,11 +164,23 @@ impl Claims {
         let deadline = runtime::now().after(COMMIT_TIMEOUT);
         if let Ok(Reply::ChangeClaim(true)) = self.controller.execute(request, deadline).await {
             ages.renewed = Some(runtime::now());
+            ages.idle_renewals += 1;
             for older in listed.iter().filter(|it| it.number < claim.name.number) {
                 remote.delete(&format!("{prefix}{older}")).await?;
             }
         }
         Ok(())
+    }
+
+    /// Returns whether renewals may use up a metadata log's reserve, which deletions need.
+    async fn lacks_space(&self) -> bool {
+        let config = &self.shard.config;
+        // Only a write shows a store that its disk is full, and this node may have no partition.
+        let space = runtime::disk_space(&config.data_dirs[0]).await;
+        let health = self.shard.health();
+        space.is_ok_and(|it| it.free < config.disk_reserve)
+            || health.is_full(0)
+            || !health.full_nodes().is_empty()
     }
 
     async fn publish(&self, status: ClaimStatus) {

@@ -187,6 +187,21 @@ fn a_full_disk_keeps_the_records_of_an_unreadable_object() {
 }
 
 #[test]
+fn a_full_disk_pauses_the_renewals_of_the_claim_while_nothing_else_changes() {
+    let mut run = tiered(1);
+    run.set("remote.log.copy.disable", "true");
+    run.write(100);
+    run.shrink_disk(SOLE);
+    fill(&mut run);
+    run.pass(80);
+    let paused = run.image();
+    run.pass(10);
+    assert_eq!(run.image().revision(), paused.revision());
+    run.set("retention.ms", "-1");
+    run.eventually(|it| it.image().claim() != paused.claim());
+}
+
+#[test]
 fn local_retention_checks_an_object_again_after_a_long_wait_for_the_next() {
     let mut run = tiered(1);
     run.write(10);

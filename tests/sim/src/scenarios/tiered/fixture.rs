@@ -149,7 +149,7 @@ impl Fixture {
         });
     }
 
-    fn image(&self) -> Image {
+    pub(super) fn image(&self) -> Image {
         let shards = self.cluster.shards();
         let newest = shards.iter().max_by_key(|it| it.image().revision());
         newest.unwrap().image().clone()
