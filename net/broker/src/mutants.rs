@@ -105,6 +105,16 @@ types::mutants! {
         AllocatedTierDeleted,
         /// A node trusts a claim from before its start, which a copy of the store has too.
         InheritedClaimTrusted,
+        /// Local retention deletes records without checking that the store still has them.
+        EvictionTrustsCommit,
+        /// A leader with a full disk hands over to a follower whose disk is full too.
+        FullLeadersRotate,
+        /// A full disk keeps its tiered segments.
+        FullDiskKeepsTiered,
+        /// An object that keeps failing is never bypassed.
+        UnreadableObjectAwaited,
+        /// A replica's own log decides the result of a tiered transaction whose marker is lost.
+        LostMarkerIgnored,
     }
 }
 
@@ -121,6 +131,8 @@ pub mod shares {
             AbortedDelivered,
             /// A response lacks a batch whose records it has acquired.
             AcquiredBeyondResponse,
+            /// A group gets no start offset while the pool is full.
+            StartNeedsMemory,
         }
     }
 }

@@ -90,7 +90,7 @@ impl NodeConfig {
             Pool::AbortedTransactions => self.aborted_size_max(),
             // While the key map grows, it still holds part of its previous table.
             Pool::Compaction => ByteCount(self.compaction_keys_max.0 / u64::from(shards) / 8 * 9),
-            Pool::Shares => self.scaled(ByteCount::mib(32)),
+            Pool::Shares => self.scaled(self.share.memory_max),
             Pool::Remote if self.remote.is_enabled => self.scaled(ByteCount::mib(128)),
             Pool::Remote => ByteCount::ZERO,
         }

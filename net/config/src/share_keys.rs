@@ -6,6 +6,7 @@ use controller::ConfigRefusal;
 use controller::image::Configs;
 use coordinator::{ShareSettings, Timing};
 use share::Limits;
+use types::ByteCount;
 
 use super::key::{INT_MAX, Key};
 use super::kind::{Kind, Unit, Value};
@@ -118,6 +119,8 @@ pub(super) const GROUP_ONLY_KEYS: &[Key] = &[
 pub struct ShareDefaults {
     pub membership: ShareSettings,
     pub sessions_max: usize,
+    /// The size of a shard's pool before it is fitted to the budget. It has no key.
+    pub memory_max: ByteCount,
     limits: Limits,
     /// The minimum and maximum of each config in [`BOUNDED`].
     bounds: [(i64, i64); BOUNDED.len()],
@@ -159,6 +162,7 @@ impl ShareDefaults {
                 group_max_size: number("share.max.size").try_into().expect(in_range),
             },
             sessions_max: (number("share.max.share.sessions").try_into()).expect(in_range),
+            memory_max: ByteCount::mib(32),
             limits: Limits {
                 lock_duration: time(LOCK_DURATION),
                 delivery_limit: number(DELIVERY_LIMIT).try_into().expect(in_range),

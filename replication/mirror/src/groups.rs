@@ -226,6 +226,7 @@ impl Checkpoint {
                 Ok(end) if self.waits.is_empty() && has_reached(copier, place, end) => {
                     Limit::End(end)
                 }
+                _ if is_on(Mutant::WaitingGroupGetsNothing) => continue,
                 _ => Limit::Start(partition.copy_bounds.map_or(0, |it| it.start)),
             };
             limits.insert(key.clone(), (partition.target.clone(), limit));

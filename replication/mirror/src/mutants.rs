@@ -17,5 +17,9 @@ types::mutants! {
         PromotedWhileBehind,
         /// A promotion ignores the source's records above its high watermark.
         UnreplicatedIgnored,
+        /// A mirror is compacted although the target has refused the source's other configs.
+        CompactsWithDefaults,
+        /// A group gets no offset while any partition holds back the checkpoint.
+        WaitingGroupGetsNothing,
     }
 }

@@ -92,7 +92,9 @@ impl Pair {
         let is_of_compaction = |it: &Setting| COMPACTION_KEYS.contains(&it.0.as_str());
         if self.changes.is_empty() {
             ConfigState::Equal
-        } else if self.copy_policy.contains("compact") && self.changes.iter().any(is_of_compaction)
+        } else if self.copy_policy.contains("compact")
+            && self.changes.iter().any(is_of_compaction)
+            && !is_on(Mutant::CompactsWithDefaults)
         {
             ConfigState::CompactsDifferently
         } else {
@@ -286,7 +288,12 @@ pub(super) async fn create(target: &Remote, pairs: &mut [Pair]) -> Result<bool, 
 }
 
 fn new_topic(pair: &Pair, partitions: usize) -> create_topics::Topic {
-    let settings = [(SOURCE_KEY, pair.origin.as_str()), (POLICY_KEY, "")];
+    let policy = if is_on(Mutant::CompactsWithDefaults) {
+        pair.policy.as_str()
+    } else {
+        ""
+    };
+    let settings = [(SOURCE_KEY, pair.origin.as_str()), (POLICY_KEY, policy)];
     let configs = settings.map(|(name, value)| create_topics::Config {
         name: name.to_owned(),
         value: Some(value.to_owned()),

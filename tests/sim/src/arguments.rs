@@ -107,6 +107,9 @@ struct Arguments {
     /// Simulate tiered topics and their object store
     #[arg(long)]
     tiered: bool,
+    /// Simulate a random subset of all features and faults together
+    #[arg(long)]
+    combined: bool,
     /// The number of worker processes (default: one per core)
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
@@ -147,6 +150,7 @@ impl Arguments {
             (self.queues, Kind::Queues),
             (self.mirror, Kind::Mirror),
             (self.tiered, Kind::Tiered),
+            (self.combined, Kind::Combined),
         ];
         let selected = flags.into_iter().filter(|(is_set, _)| *is_set);
         let kinds: Vec<Kind> = selected.map(|(_, kind)| kind).collect();

@@ -7,6 +7,7 @@ use config::mutants::Mutant as Config;
 use controller::mutants::Mutant as Controller;
 use coordinator::mutants::Mutant as Group;
 use mirror::mutants::Mutant as Mirror;
+use object_store::mutants::Mutant as Store;
 use quorum::mutants::Mutant as Quorum;
 use replica::mutants::Mutant as Replica;
 use share::mutants::Mutant as Share;
@@ -34,6 +35,7 @@ pub(crate) enum Mutant {
     /// A mutant of the broker's part of share groups.
     Serving(Serving),
     Tier(Tier),
+    Store(Store),
 }
 
 /// The mutants that node and storage runs catch. The remaining coordinator mutants need
@@ -192,6 +194,23 @@ const TIERED_MUTANTS: &[Mutant] = &[
     Mutant::Broker(Broker::InheritedClaimTrusted),
 ];
 
+/// The mutants that combined runs catch, by the guarantee that they break.
+const COMBINED_MUTANTS: &[Mutant] = &[
+    // An irreversible step needs evidence.
+    Mutant::Store(Store::ErrorPageIsUpload),
+    Mutant::Broker(Broker::EvictionTrustsCommit),
+    Mutant::Mirror(Mirror::CompactsWithDefaults),
+    Mutant::Serving(Serving::StartNeedsMemory),
+    // The cluster recovers when a cause ends.
+    Mutant::Broker(Broker::FullLeadersRotate),
+    Mutant::Broker(Broker::FullDiskKeepsTiered),
+    // One stuck thing stops only what depends on it.
+    Mutant::Broker(Broker::UnreadableObjectAwaited),
+    Mutant::Mirror(Mirror::WaitingGroupGetsNothing),
+    // Every replica shows the same records.
+    Mutant::Broker(Broker::LostMarkerIgnored),
+];
+
 fn all() -> impl Iterator<Item = Mutant> {
     NODE_MUTANTS
         .iter()
@@ -201,6 +220,7 @@ fn all() -> impl Iterator<Item = Mutant> {
         .chain(QUEUES_MUTANTS)
         .chain(MIRROR_MUTANTS)
         .chain(TIERED_MUTANTS)
+        .chain(COMBINED_MUTANTS)
         .copied()
 }
 
@@ -242,6 +262,7 @@ pub(crate) fn kinds(mutant: Mutant) -> Option<Vec<Kind>> {
         (QUEUES_MUTANTS, Kind::Queues),
         (MIRROR_MUTANTS, Kind::Mirror),
         (TIERED_MUTANTS, Kind::Tiered),
+        (COMBINED_MUTANTS, Kind::Combined),
     ];
     let has_it = |(table, _): &(&[Mutant], Kind)| table.contains(&mutant);
     tables.into_iter().find(has_it).map(|(_, kind)| vec![kind])
@@ -268,6 +289,7 @@ pub(crate) fn choose(mutant: Mutant, is_enabled: bool) -> bool {
         Mutant::Serving(mutant) => broker::mutants::shares::choose(is_enabled.then_some(mutant)),
         Mutant::Broker(mutant) => broker::mutants::choose(is_enabled.then_some(mutant)),
         Mutant::Tier(mutant) => tier::mutants::choose(is_enabled.then_some(mutant)),
+        Mutant::Store(mutant) => object_store::mutants::choose(is_enabled.then_some(mutant)),
         Mutant::Config(mutant) => config::mutants::choose(is_enabled.then_some(mutant)),
         Mutant::Mirror(mutant) => mirror::mutants::choose(is_enabled.then_some(mutant)),
     }
@@ -317,5 +339,7 @@ mod tests {
         assert_eq!(config.count(), Config::ALL.len());
         let mirror = all().filter(|it| matches!(it, Mutant::Mirror(_)));
         assert_eq!(mirror.count(), Mirror::ALL.len());
+        let store = all().filter(|it| matches!(it, Mutant::Store(_)));
+        assert_eq!(store.count(), Store::ALL.len());
     }
 }

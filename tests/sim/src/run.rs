@@ -33,10 +33,12 @@ pub(crate) enum Kind {
     Mirror,
     /// One or three nodes with tiered topics and an object store. Every third seed is a queues run.
     Tiered,
+    /// A mirror run with a random subset of all features and faults.
+    Combined,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::Node,
         Self::Storage,
         Self::Cluster,
@@ -45,6 +47,7 @@ impl Kind {
         Self::Queues,
         Self::Mirror,
         Self::Tiered,
+        Self::Combined,
     ];
 
     /// The default kinds. Clusters are left out because their runs take much longer.
@@ -62,6 +65,7 @@ impl fmt::Display for Kind {
             Self::Queues => "queues",
             Self::Mirror => "mirror",
             Self::Tiered => "tiered",
+            Self::Combined => "combined",
         })
     }
 }
@@ -116,6 +120,7 @@ impl SimRun {
             Kind::Mirror => mirror::run(self.seed, verbosity),
             Kind::Tiered if self.seed % 3 == 2 => queues::run_with_tiers(self.seed, verbosity),
             Kind::Tiered => tiered::run(self.seed, verbosity),
+            Kind::Combined => mirror::combined::run(self.seed, verbosity),
         }));
         result.unwrap_or_else(|_| Outcome {
             violations: vec![Violation {

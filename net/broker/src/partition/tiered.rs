@@ -12,6 +12,7 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 use super::handle::{Partition, PartitionError};
 use super::role::{Isolation, Role};
 use super::tier_link::DeletionGuard;
+use crate::mutants::{Mutant, is_on};
 use crate::remote::{RemoteError, Tiered};
 
 /// The interval at which the first commit looks whether earlier deletions have ended.
@@ -100,7 +101,10 @@ impl Partition {
         let tiered = self.tiered()?;
         let unclean = tiered.epochs.borrow().unclean()?;
         let end = tiered.tier().end();
-        if isolation == Isolation::ReadCommitted && self.log().has_transactions() {
+        if isolation == Isolation::ReadCommitted
+            && self.log().has_transactions()
+            && !is_on(Mutant::LostMarkerIgnored)
+        {
             return Some(self.log().reached_at(unclean).map_or(end, |it| it.min(end)));
         }
         (self.role() == Role::Follower && self.log().latest_epoch() < unclean).then_some(end)

@@ -14,6 +14,7 @@ use types::{Monotonic, Offset, TimestampMs, TopicPartition};
 use super::cache::Index;
 use super::error::RemoteError;
 use super::service::{Pages, Remote};
+use crate::mutants::{Mutant, is_on};
 
 /// An object whose downloads have failed for this long is reported, and is bypassed if others work.
 const UNREADABLE_AFTER: Duration = Duration::from_secs(2);
@@ -79,6 +80,7 @@ impl Objects {
     /// Returns whether the downloads from an object keep failing, possibly with all others.
     pub(super) fn is_unreadable(&self, key: Key) -> bool {
         (self.remote.store()).is_ok_and(|it| it.failing_for(&self.name(key)) >= UNREADABLE_AFTER)
+            && !is_on(Mutant::UnreadableObjectAwaited)
     }
 
     /// Downloads a range of an object, and reports the object if that keeps failing.

@@ -102,7 +102,7 @@ impl Trials {
         if is_trial {
             self.latest = Some(now);
         }
-        is_trial || follower == Space::Free
+        is_trial || follower == Space::Free || is_on(Mutant::FullLeadersRotate)
     }
 }
 

@@ -121,7 +121,7 @@ fn attach(
             return None;
         }
         let new = Led::new(&shares.shard, &session.group, (partition, epoch), &memory);
-        if new.is_none() {
+        if new.is_none() && !is_on(Mutant::StartNeedsMemory) {
             starts.extend(Start::claim(shares, session, id, epoch));
         }
         new.map(Rc::new).inspect(|new| driver::start(shares, new))

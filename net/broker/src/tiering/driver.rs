@@ -10,6 +10,7 @@ use tier::{Attempt, Commit, Tier};
 use types::{LeaderEpoch, Monotonic, Offset};
 
 use crate::causes::with_causes;
+use crate::mutants::{Mutant, is_on};
 use crate::partition::{Partition, Role};
 use crate::remote::{Objects, Tiered};
 use crate::replication::{Replicas, hand_over_gap};
@@ -110,7 +111,7 @@ impl Driver {
     pub(super) fn is_disk_full(&self) -> bool {
         let mut directories = self.shard.config.data_dirs.iter();
         let own = directories.position(|it| it == self.log().directory());
-        own.is_some_and(|it| self.shard.health().is_full(it))
+        own.is_some_and(|it| self.shard.health().is_full(it)) && !is_on(Mutant::FullDiskKeepsTiered)
     }
 
     /// Returns whether another replica may need an upload before it can free its last segment.

@@ -8,6 +8,7 @@ use tier::{Key, Tier};
 use types::Offset;
 
 use super::driver::Driver;
+use crate::mutants::{Mutant, is_on};
 use crate::remote::RemoteError;
 
 /// The time that one round of checks may take before the replica deletes what it has checked.
@@ -23,6 +24,9 @@ impl Driver {
     /// Returns how far the local records below `to` may be deleted. Returns early if the replica has
     /// other work, and then continues in the next call.
     pub(super) async fn stored_end(&self, tier: &Tier, to: Offset) -> Offset {
+        if is_on(Mutant::EvictionTrustsCommit) {
+            return to;
+        }
         let start = self.log().positions().start.max(tier.start_or_zero());
         let now = runtime::now();
         if self.checked_end.get() <= start || now.since(self.checked_at.get()) > CHECK_AGE_MAX {

@@ -9,5 +9,6 @@ mod signer;
 mod versions;
 
 pub(crate) use bucket::Bucket;
+pub use responses::interpret_simulated;
 #[cfg(test)]
 pub(crate) use signer::Signer;

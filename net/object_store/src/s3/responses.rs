@@ -11,6 +11,7 @@ use types::ByteCount;
 use ureq::http;
 
 use crate::error::{Cause, Error, quoted};
+use crate::mutants::{Mutant, is_on};
 use crate::request::{Range, Request, Response};
 
 pub(super) type HttpResponse = http::Response<Bytes>;
@@ -49,6 +50,28 @@ pub(super) struct Entry {
     size: Option<u64>,
 }
 
+/// Applies these rules to a response without headers, for the simulator, which has no HTTP.
+/// `listed_size` is the size that a listing would show for the object.
+pub fn interpret_simulated(
+    request: &Request,
+    status: u16,
+    body: Bytes,
+    listed_size: Option<u64>,
+) -> Result<Response, Error> {
+    let response = http::Response::builder().status(status).body(body);
+    let response = response.map_err(|error| invalid(error.to_string()))?;
+    let listed = listed_size.map(|size| Entry {
+        name: request.name().to_owned(),
+        size: Some(size),
+    });
+    match interpret(request, &response)? {
+        Outcome::Doubtful(_) if !confirms(listed.as_ref(), request, &response) => {
+            Err(invalid("the listing contradicts the response"))
+        }
+        Outcome::Certain(result) | Outcome::Doubtful(result) => Ok(result),
+    }
+}
+
 /// Interprets the response to a request for one object.
 pub(super) fn interpret(request: &Request, response: &HttpResponse) -> Result<Outcome, Error> {
     let (status, body) = (response.status().as_u16(), response.body());
@@ -57,7 +80,9 @@ pub(super) fn interpret(request: &Request, response: &HttpResponse) -> Result<Ou
     let has_upload_tag =
         || header(response, "etag").is_some() && header(response, "last-modified").is_none();
     match (request, status) {
-        (Request::Put { .. }, 200) if is_blank() && has_upload_tag() => {
+        (Request::Put { .. }, 200)
+            if (is_blank() && has_upload_tag()) || is_on(Mutant::ErrorPageIsUpload) =>
+        {
             Ok(Outcome::Certain(Response::Done))
         }
         (Request::Delete { .. }, 204) => Ok(Outcome::Certain(Response::Done)),

@@ -96,7 +96,7 @@ impl Broker {
         self.config.replace(Some(Arc::new(config)));
     }
 
-    pub(super) fn config(&self) -> Arc<NodeConfig> {
+    pub(crate) fn config(&self) -> Arc<NodeConfig> {
         let config = self.config.borrow().clone();
         config.expect("the scenario has configured the node")
     }

@@ -1,4 +1,4 @@
-//! The simulated object store. It delays and fails requests, damages downloads, and applies a
+//! The simulated object store. It delays and fails requests, damages downloads, lies, and applies a
 //! change even after its caller has given up or died.
 
 use std::cell::{Cell, RefCell};
@@ -10,7 +10,9 @@ use std::time::Duration;
 use broker::shard::Shard;
 use bytes::Bytes;
 use controller::Image;
-use object_store::{Backend, Cause, Error, Listing, Page, Range, Request, Response, Store};
+use object_store::{
+    Backend, Cause, Error, Listing, Page, Range, Request, Response, Store, interpret_simulated,
+};
 use storage::Footer;
 use tier::{TIERS, TierName};
 use types::{ByteCount, Monotonic, NodeId, PartitionIndex, TopicId, TopicPartition};
@@ -23,6 +25,15 @@ const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The longest that a change takes effect after its caller has seen it fail.
 const LATENESS_MAX_MS: u64 = 3_000;
+
+/// What a store or a gateway sends with status 200 although the request has had no effect.
+const ERROR_PAGES: [&str; 3] = [
+    "<Error><Code>InternalError</Code></Error>",
+    "<html><body>Please try again later.</body></html>",
+    "",
+];
+
+const ACCESS_DENIED: &str = "<Error><Code>AccessDenied</Code></Error>";
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Conditions {
@@ -55,6 +66,10 @@ pub(crate) struct Bucket {
     pub(crate) outage: Cell<Option<Outage>>,
     /// The gets of the keys with this prefix hang for this long, and then fail.
     pub(crate) unreadable: RefCell<Option<(String, Duration)>>,
+    /// The gets of this key have status 403.
+    pub(crate) forbidden: RefCell<Option<String>>,
+    /// The share of requests that get a status of success with an error page or a short body.
+    pub(crate) lie_percent: Cell<u64>,
     /// The number of puts and deletions that the nodes have sent.
     pub(crate) changes: Cell<u64>,
     /// The number of objects that were deleted.
@@ -98,6 +113,8 @@ impl Bucket {
             conditions: Cell::new(conditions),
             outage: Cell::new(None),
             unreadable: RefCell::default(),
+            forbidden: RefCell::default(),
+            lie_percent: Cell::new(0),
             changes: Cell::new(0),
             deletions: Cell::new(0),
             pending: RefCell::default(),
@@ -149,6 +166,7 @@ impl Bucket {
     pub(crate) fn calm(&self, now: Monotonic) {
         self.conditions.take();
         self.outage.take();
+        self.lie_percent.take();
         self.advance(now.after(Duration::from_millis(LATENESS_MAX_MS)));
     }
 
@@ -169,6 +187,10 @@ impl Bucket {
             Duration::from_micros(100 + rng.between(0, conditions.latency_max_ms * 1_000));
         let fails = outage().is_some() || rng.percent(conditions.failure_percent);
         let arrival = runtime::now().after(latency);
+        if !fails && let Some(result) = self.lie(&request, rng.clone().fork()) {
+            runtime::sleep_until(arrival).await;
+            return result;
+        }
         if matches!(request, Request::Put { .. } | Request::Delete { .. }) {
             let number = self.changes.replace(self.changes.get() + 1);
             let late = runtime::now().after(Duration::from_millis(rng.between(0, LATENESS_MAX_MS)));
@@ -195,6 +217,29 @@ impl Bucket {
                 let page = self.list(&prefix, listing, token.as_ref(), length);
                 Ok(Response::Page(page))
             }
+        }
+    }
+
+    /// Returns what the S3 client makes of a lie or a refusal, if the request gets one.
+    fn lie(&self, request: &Request, mut rng: Rng) -> Option<Result<Response, Error>> {
+        let object = self.objects.borrow().get(request.name()).cloned();
+        let size = object.as_ref().map(|it| ByteCount::of(it).0);
+        let respond = |status, body| Some(interpret_simulated(request, status, body, size));
+        let lies = rng.percent(self.lie_percent.get());
+        match (request, object) {
+            (Request::Get { key, .. }, _) if self.forbidden.borrow().as_ref() == Some(key) => {
+                respond(403, Bytes::from(ACCESS_DENIED))
+            }
+            _ if !lies => None,
+            (Request::Get { range, .. }, Some(object)) if rng.percent(50) => {
+                let range = range.within(ByteCount::of(&object).0);
+                let end = rng.between(range.start, range.end);
+                respond(
+                    206,
+                    object.slice(ByteCount(range.start).as_usize()..ByteCount(end).as_usize()),
+                )
+            }
+            _ => respond(200, Bytes::from(rng.pick(&ERROR_PAGES))),
         }
     }
 

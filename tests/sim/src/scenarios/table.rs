@@ -40,6 +40,7 @@ fn render() -> String {
         ("queues", column(&queues::run::FAULTS)),
         ("mirror", column(&mirror::faults::FAULTS)),
         ("tiered", column(&tiered::faults::FAULTS)),
+        ("combined", column(&mirror::faults::FAULTS)),
     ];
     let names: Vec<&str> = columns.iter().map(|it| it.0).collect();
     let (names, rule) = (names.join(" | "), "---|".repeat(columns.len()));

@@ -7,6 +7,7 @@ use tier::Tier;
 use types::{LeaderEpoch, Offset};
 
 use super::{Machine, RETRY_AFTER, ReplicaDriver};
+use crate::mutants::{Mutant, is_on};
 use crate::remote::{Objects, RemoteError};
 use crate::replication::truncation::RestartPlan;
 
@@ -35,6 +36,7 @@ impl ReplicaDriver {
         };
         let log = self.log();
         if !log.has_transactions()
+            || is_on(Mutant::LostMarkerIgnored)
             || log.known_last_record_epoch() >= tiered.epochs.borrow().unclean()
         {
             return step;

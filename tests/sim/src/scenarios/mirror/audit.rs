@@ -343,7 +343,7 @@ pub(super) fn check_copy(
 
 /// Returns what an application makes of a range: each committed record by its offset, or with
 /// compaction the last one of each key that has a value.
-fn visible(
+pub(super) fn visible(
     contents: &Contents,
     range: std::ops::Range<i64>,
     is_compacted: bool,

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use client::admin::PartitionKey;
 use mirror::Side;
+use types::NodeId;
 use wire::Call;
 
 use super::state::{Site, State};
@@ -18,6 +19,8 @@ use crate::harness::link::pause;
 pub(super) struct Sided {
     pub(super) state: Rc<State>,
     pub(super) side: Side,
+    /// The node that gets the fetches instead of the leader.
+    pub(super) replica: Option<NodeId>,
 }
 
 impl Deref for Sided {

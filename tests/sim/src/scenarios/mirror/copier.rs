@@ -35,7 +35,7 @@ pub(super) const CHANGES: [ApiKey; 5] = [
 ];
 
 /// The requests that change nothing in the source. FindCoordinator can create a topic.
-const READS: [ApiKey; 9] = [
+const READS: [ApiKey; 11] = [
     ApiKey::DescribeCluster,
     ApiKey::Metadata,
     ApiKey::DescribeConfigs,
@@ -45,6 +45,8 @@ const READS: [ApiKey; 9] = [
     ApiKey::OffsetFetch,
     ApiKey::DescribeGroups,
     ApiKey::ConsumerGroupDescribe,
+    ApiKey::ShareGroupDescribe,
+    ApiKey::DescribeShareGroupOffsets,
 ];
 
 /// More than a machine has routes.

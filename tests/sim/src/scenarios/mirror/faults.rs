@@ -252,7 +252,7 @@ impl Run {
         Ok(keys)
     }
 
-    fn elect_uncleanly(&mut self, keys: &[PartitionKey]) -> Checked {
+    pub(super) fn elect_uncleanly(&mut self, keys: &[PartitionKey]) -> Checked {
         if keys.is_empty() {
             return Ok(());
         }

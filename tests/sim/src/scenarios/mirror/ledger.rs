@@ -91,6 +91,12 @@ pub(super) struct Ledger {
     pub(super) forgetful: BTreeSet<String>,
     /// The topics whose mirror an operator has deleted.
     pub(super) restarted: BTreeSet<String>,
+    /// The topics that the source has refused to describe, for which group offsets do not wait.
+    pub(super) hidden: BTreeSet<String>,
+    /// The number of each record that the source has acknowledged with `acks=all`.
+    pub(super) replicated: BTreeMap<(PartitionKey, i64), usize>,
+    /// The transactions whose commit was acknowledged.
+    pub(super) committed: BTreeSet<usize>,
     /// The mirrors that had an open transaction when the source's log start passed their end.
     pub(super) overtaken: BTreeSet<TopicId>,
     /// The outputs that the source has acknowledged with `acks=1`, with the leader and the epoch
@@ -268,7 +274,11 @@ impl Ledger {
     fn lacks(&self, key: &PartitionKey, offset: i64) -> bool {
         let (name, index) = key;
         let may_be_lost = self.unreplicated.get(&(key.clone(), offset)) == Some(&None);
-        if may_be_lost || self.lossy.contains(name) || self.restarted.contains(name) {
+        if may_be_lost
+            || self.lossy.contains(name)
+            || self.restarted.contains(name)
+            || self.hidden.contains(name)
+        {
             return false;
         }
         let mirror = self.mirrors.iter().find(|(_, it)| it.name == *name);

@@ -40,6 +40,7 @@
 
 mod audit;
 mod caller;
+pub(crate) mod combined;
 mod copier;
 pub(super) mod faults;
 mod ledger;

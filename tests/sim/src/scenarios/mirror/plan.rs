@@ -19,6 +19,9 @@ pub(super) const RECREATED: &str = "recreated";
 /// Is created while the copiers are running.
 pub(super) const LATE: &str = "late";
 
+/// Is compacted with such a lag that it keeps every record.
+pub(super) const LAGGED: &str = "lagged";
+
 /// Is an ordinary topic in both clusters, so it is never copied.
 pub(super) const TAKEN: &str = "taken";
 
@@ -50,6 +53,11 @@ pub(super) enum Ending {
 pub(crate) struct Plan {
     pub(super) source_nodes: i32,
     pub(super) target_nodes: i32,
+    pub(super) copiers: usize,
+    pub(super) has_transactions: bool,
+    pub(super) has_compaction: bool,
+    /// The longest pause of a reader of the target.
+    pub(super) reader_idle_max_ms: u64,
     pub(super) actions: Vec<Action>,
     /// Whether the source may lose committed records.
     pub(super) loses_records: bool,
@@ -85,6 +93,10 @@ impl Plan {
         Self {
             source_nodes: rng.pick(&[1, 3]),
             target_nodes: rng.pick(&[1, 3]),
+            copiers: 2,
+            has_transactions: true,
+            has_compaction: true,
+            reader_idle_max_ms: 80,
             actions,
             loses_records: rng.percent(40),
             forgets_tombstones: rng.percent(30),
@@ -108,7 +120,13 @@ impl Plan {
     /// Returns the configs of a topic in the source.
     pub(super) fn configs(&self, topic: &str) -> Vec<(&'static str, &'static str)> {
         let mut configs = vec![("segment.ms", "200")];
-        if topic == COMPACTED {
+        if topic == LAGGED {
+            configs.extend([
+                ("cleanup.policy", "compact"),
+                ("min.compaction.lag.ms", "86400000"),
+            ]);
+        }
+        if topic == COMPACTED && self.has_compaction {
             let retention_ms = if self.forgets_tombstones {
                 "300"
             } else {

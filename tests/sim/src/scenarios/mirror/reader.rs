@@ -16,6 +16,8 @@ use crate::harness::link::pause;
 
 const FETCH_SIZE: i32 = 1 << 20;
 
+const DOWNLOAD_WAIT_MS: i32 = 1_000;
+
 /// All that a partition's leader serves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Contents {
@@ -58,7 +60,7 @@ pub(super) async fn follow_groups(mut caller: Caller) {
 }
 
 async fn wait(caller: &mut Caller) {
-    pause(&mut caller.rng, 5, 80).await;
+    pause(&mut caller.rng, 5, caller.state.plan.reader_idle_max_ms).await;
     while caller.state.is_quiet.get() {
         pause(&mut caller.rng, 500, 1_000).await;
     }
@@ -109,7 +111,7 @@ pub(super) async fn contents(caller: &mut Caller, key: &PartitionKey) -> Content
     }
 }
 
-async fn read_all(caller: &mut Caller, key: &PartitionKey) -> Option<Contents> {
+pub(super) async fn read_all(caller: &mut Caller, key: &PartitionKey) -> Option<Contents> {
     let log = caller.site().log(key)?;
     let mut contents = Contents {
         start: list_offset(caller, key, OffsetQuery::Beginning).await?,
@@ -159,7 +161,8 @@ async fn read(
     }
 }
 
-/// Fetches from a partition's leader, and returns the response unless it has an error.
+/// Fetches from the caller's replica or the leader, and returns the response unless it has an error
+/// or is empty because of a download.
 pub(super) async fn fetch(
     caller: &mut Caller,
     key: &PartitionKey,
@@ -167,7 +170,16 @@ pub(super) async fn fetch(
     fetch_offset: i64,
     is_read_committed: bool,
 ) -> Option<fetch::PartitionResponse> {
+    let is_tiered = |caller: &Caller| {
+        caller
+            .site()
+            .tier(key)
+            .is_some_and(|it| fetch_offset < it.end().get())
+    };
+    let waits = is_tiered(caller);
     let request = fetch::Request {
+        max_wait_ms: if waits { DOWNLOAD_WAIT_MS } else { 0 },
+        min_bytes: waits.into(),
         max_bytes: FETCH_SIZE,
         isolation_level: is_read_committed.into(),
         topics: vec![fetch::Topic {
@@ -182,9 +194,19 @@ pub(super) async fn fetch(
         }],
         ..fetch::Request::default()
     };
-    let response = caller.call_leader(key, &request, i16::MAX).await?;
+    let leader = caller.site().leadership(key)?.0;
+    let node = caller.state.replica.unwrap_or(leader);
+    let response = caller.call(node, &request, i16::MAX).await?;
     let mut partitions = response.responses.into_iter().flat_map(|it| it.partitions);
-    partitions.find(|it| it.error_code == 0)
+    let found = partitions.find(|it| it.error_code == 0)?;
+    let end = if is_read_committed {
+        found.last_stable_offset
+    } else {
+        found.high_watermark
+    };
+    let is_empty = found.records.as_deref().unwrap_or_default().is_empty();
+    let is_downloading = is_empty && fetch_offset < end && is_tiered(caller);
+    (!is_downloading).then_some(found)
 }
 
 pub(super) async fn list_offset(

@@ -30,7 +30,7 @@ pub(super) fn replicas(cluster: &Cluster) -> Vec<(Log, Bounds, bool)> {
     let replicas = partitions.map(|partition| {
         let (id, positions) = (partition.id(), partition.log().positions());
         let bounds = Bounds {
-            start: positions.start.get(),
+            start: partition.start_offset().get(),
             last_stable: positions.last_stable.get(),
             high_watermark: positions.high_watermark.get(),
             end: positions.end.get(),

@@ -102,11 +102,16 @@ impl Run {
     pub(super) fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let plan = Plan::draw(&mut rng);
+        Self::with_plan(seed, plan, &[], rng)
+    }
+
+    /// Gives the nodes of both clusters the `settings` too.
+    pub(super) fn with_plan(seed: u64, plan: Plan, settings: &[String], mut rng: Rng) -> Self {
         let mut source = Cluster::with_seed(seed, plan.source_nodes, &rng);
-        configure(&source, &mut rng);
+        configure(&source, settings, &mut rng);
         let context = |_| Rc::clone(&source.context);
         let mut target = Cluster::new(&source.simulation, plan.target_nodes, &rng, context);
-        configure(&target, &mut rng);
+        configure(&target, settings, &mut rng);
         (source.node_name, target.node_name) = ("source node", "target node");
         let mut ledger = Ledger::default();
         if plan.forgets_tombstones {
@@ -145,7 +150,14 @@ impl Run {
 
     pub(super) fn caller(&mut self, side: Side) -> Caller {
         let state = Rc::clone(&self.state);
-        Caller::new(&Sided { state, side }, self.rng.fork())
+        Caller::new(
+            &Sided {
+                state,
+                side,
+                replica: None,
+            },
+            self.rng.fork(),
+        )
     }
 
     pub(super) fn trace(&self, what: &str) {
@@ -159,7 +171,7 @@ impl Run {
 
     /// Starts a new copier process unless this one is running.
     pub(super) fn start_copier(&mut self, index: usize) {
-        if !self.copiers.contains_key(&index) {
+        if index < self.state.plan.copiers && !self.copiers.contains_key(&index) {
             let (machine, monitor) = mirror::copy(copier::options(&self.state, false));
             let (state, rng) = (Rc::clone(&self.state), self.rng.fork());
             let name = format!("copier {index}");
@@ -255,7 +267,7 @@ impl Run {
     }
 }
 
-fn configure(cluster: &Cluster, rng: &mut Rng) {
+fn configure(cluster: &Cluster, further: &[String], rng: &mut Rng) {
     for (node, broker) in cluster.nodes() {
         let mut settings = cluster.membership_with_two_replicas(node);
         settings.extend([
@@ -263,6 +275,7 @@ fn configure(cluster: &Cluster, rng: &mut Rng) {
             "log.cleaner.backoff.ms=150".to_owned(),
             "log.roll.ms=1000".to_owned(),
         ]);
+        settings.extend_from_slice(further);
         let mut config = draw_config(Directories::One, &settings, rng);
         config.offsets_partitions = config.offsets_partitions.min(2);
         broker.configure(config);

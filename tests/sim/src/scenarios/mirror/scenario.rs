@@ -32,13 +32,18 @@ const INTRUDERS: [Client; 2] = [(Kind::Plain, None), (Kind::Transactional("intru
 pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let mut run = Run::new(seed);
     let checked = run.execute();
-    let mut outcome = run.cluster(Side::Source).outcome(checked, verbosity);
-    let ledger = run.state.ledger.borrow();
-    (outcome.tally.acknowledged, outcome.tally.read) = (ledger.batches, ledger.reads);
-    outcome
+    run.outcome(checked, verbosity)
 }
 
 impl Run {
+    pub(super) fn outcome(&self, checked: Checked, verbosity: Verbosity) -> Outcome {
+        let mut outcome = self.cluster(Side::Source).outcome(checked, verbosity);
+        let ledger = self.state.ledger.borrow();
+        outcome.tally.acknowledged = ledger.batches;
+        outcome.tally.read = ledger.reads;
+        outcome
+    }
+
     fn execute(&mut self) -> Checked {
         let plan = self.state.plan.clone();
         self.trace(&format!("{plan:?}"));
@@ -77,7 +82,7 @@ impl Run {
         self.audit_promoted()
     }
 
-    fn begin(&mut self) -> Checked {
+    pub(super) fn begin(&mut self) -> Checked {
         Side::BOTH.into_iter().try_for_each(|it| self.heal(it))?;
         let [mut source, mut target] = Side::BOTH.map(|it| self.caller(it));
         self.finish("creating the topics", async {
@@ -105,8 +110,12 @@ impl Run {
     }
 
     fn start_clients(&mut self, side: Side, clients: &[Client]) {
+        let has_transactions = self.state.plan.has_transactions;
+        let clients = clients
+            .iter()
+            .filter(|it| has_transactions || !matches!(it.0, Kind::Transactional(_)));
         let writer = |&(kind, group): &Client| Writer::new(self.caller(side), kind, group);
-        let writers: Vec<Writer> = clients.iter().map(writer).collect();
+        let writers: Vec<Writer> = clients.map(writer).collect();
         self.spawn(async move {
             let tasks = TaskGroup::new();
             for writer in writers {

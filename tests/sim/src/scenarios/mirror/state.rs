@@ -8,7 +8,8 @@ use std::rc::Rc;
 use client::admin::PartitionKey;
 use controller::Image;
 use mirror::Side;
-use types::{NodeId, TopicId};
+use tier::Tier;
+use types::{NodeId, PartitionIndex, TopicId, TopicPartition};
 use wire::api::ApiKey;
 
 use super::ledger::{Ledger, Observation};
@@ -70,6 +71,23 @@ impl Site {
         let partitions = &image.topic_named(name)?.partitions;
         let partition = partitions.get(usize::try_from(*index).ok()?)?;
         Some((partition.leader?, partition.leader_epoch.get()))
+    }
+
+    pub(super) fn id(&self, key: &PartitionKey) -> Option<TopicPartition> {
+        let (topic, index) = self.log(key)?;
+        let partition = PartitionIndex::new(index)?;
+        Some(TopicPartition { topic, partition })
+    }
+
+    pub(super) fn tier(&self, key: &PartitionKey) -> Option<Tier> {
+        self.image.borrow().tier(self.id(key)?)
+    }
+
+    pub(super) fn replicas(&self, key: &PartitionKey) -> Vec<NodeId> {
+        let image = self.image.borrow();
+        let partition = self.id(key).and_then(|id| image.partition(id));
+        let replicas = partition.into_iter().flat_map(|it| &it.replicas);
+        replicas.map(|it| it.node).collect()
     }
 
     pub(super) fn config(&self, topic: &str, key: &str) -> Option<String> {

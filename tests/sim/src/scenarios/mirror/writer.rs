@@ -40,13 +40,15 @@ pub(super) struct Writer {
     caller: Caller,
     kind: Kind,
     pub(super) acks: i16,
+    /// Whether each batch is one record of 20 kB.
+    pub(super) is_large: bool,
     group: Option<&'static str>,
     identity: Option<(i64, i16)>,
     /// Whether this instance uses version 1 of the transaction protocol, which keeps its epoch.
     is_v1: bool,
     sequences: BTreeMap<PartitionKey, Sequence>,
     /// The last acknowledged offset in each partition that the target must get.
-    outputs: BTreeMap<PartitionKey, i64>,
+    pub(super) outputs: BTreeMap<PartitionKey, i64>,
 }
 
 impl Writer {
@@ -55,6 +57,7 @@ impl Writer {
             caller,
             kind,
             acks: -1,
+            is_large: false,
             group,
             identity: None,
             is_v1: true,
@@ -96,8 +99,16 @@ impl Writer {
         // A producer that vanishes leaves its transaction to its successor.
         self.caller.rng.percent(95).then_some(())?;
         let commits = self.caller.rng.percent(70);
-        state.ledger.borrow_mut().may_commit[transaction] = commits;
-        self.end(commits).await
+        self.decide(transaction, commits).await
+    }
+
+    /// Ends a transaction, and tells the ledger.
+    pub(super) async fn decide(&mut self, transaction: usize, commits: bool) -> Option<()> {
+        self.caller.state.ledger.borrow_mut().may_commit[transaction] = commits;
+        self.end(commits).await?;
+        let mut ledger = self.caller.state.ledger.borrow_mut();
+        ledger.committed.extend(commits.then_some(transaction));
+        Some(())
     }
 
     /// Starts a new instance, which writes one batch and leaves its transaction open.
@@ -107,7 +118,7 @@ impl Writer {
         Box::pin(self.write(key, transaction)).await
     }
 
-    fn next_transaction(&self) -> Option<usize> {
+    pub(super) fn next_transaction(&self) -> Option<usize> {
         self.transactional_id()?;
         let may_commit = &mut self.caller.state.ledger.borrow_mut().may_commit;
         may_commit.push(false);
@@ -121,7 +132,7 @@ impl Writer {
         }
     }
 
-    async fn initialize(&mut self) -> Option<()> {
+    pub(super) async fn initialize(&mut self) -> Option<()> {
         let request = init_producer_id::Request {
             transactional_id: self.transactional_id().map(str::to_owned),
             transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
@@ -186,8 +197,16 @@ impl Writer {
     /// Returns the numbers of a few new records, and their batch.
     fn build(&mut self, key: &PartitionKey, transaction: Option<usize>) -> (Vec<usize>, Bytes) {
         let (side, rng) = (self.caller.state.side, &mut self.caller.rng);
-        let count: u8 = rng.pick(&[1, 1, 1, 2, 5]);
-        let compression = rng.pick(&[Compression::None, Compression::None, Compression::Lz4]);
+        let count: u8 = if self.is_large {
+            1
+        } else {
+            rng.pick(&[1, 1, 1, 2, 5])
+        };
+        let compression = if self.is_large {
+            Compression::None
+        } else {
+            rng.pick(&[Compression::None, Compression::None, Compression::Lz4])
+        };
         let mut builder = BatchBuilder::new(compression);
         if let Some((id, epoch)) = self.identity {
             let next = self.sequences.entry(key.clone()).or_insert(Sequence::ZERO);
@@ -209,7 +228,12 @@ impl Writer {
                 Side::Target => KEYS + number,
             };
             let is_tombstone = side == Side::Source && key.0 == COMPACTED && rng.percent(25);
-            let value = number.to_be_bytes().repeat(rng.pick(&[1, 1, 10, 80]));
+            let words = if self.is_large {
+                2_500
+            } else {
+                rng.pick(&[1, 1, 10, 80])
+            };
+            let value = number.to_be_bytes().repeat(words);
             let record = NewRecord {
                 timestamp: runtime::wall_clock(),
                 key: Some(&record_key.to_be_bytes()),
@@ -234,6 +258,10 @@ impl Writer {
                 state.observe(Observation::Acknowledged(log, offset, number));
             } else if key.0 != RECREATED && key.0 != TAKEN {
                 self.outputs.insert(key.clone(), offset);
+                if self.acks == -1 {
+                    let mut ledger = state.ledger.borrow_mut();
+                    ledger.replicated.insert((key.clone(), offset), number);
+                }
             }
         }
     }
@@ -262,6 +290,14 @@ impl Writer {
     /// Commits an offset near the end of a partition. Some offsets go back, and some lie beyond it.
     pub(super) async fn commit_offset(&mut self, group: &'static str) -> Option<()> {
         let key = self.caller.pick(&self.caller.site().partitions())?;
+        self.commit_offset_in(group, key).await
+    }
+
+    pub(super) async fn commit_offset_in(
+        &mut self,
+        group: &'static str,
+        key: PartitionKey,
+    ) -> Option<()> {
         let site = self.caller.site();
         let (log, (_, leader_epoch)) = (site.log(&key)?, site.leadership(&key)?);
         let distance = self.caller.rng.pick(&[0, 0, 0, 0, 0, -1, -1, -2, -20, 3]);

@@ -1,0 +1,128 @@
+//! The episodes in which a store lies, loses an object or forbids one.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use mirror::Side;
+use runtime::sim::Crash;
+use tier::TierName;
+
+use super::operator::LOCAL_RETENTION;
+use super::run::{Combined, EVIDENCE, ISOLATION, RECOVERY, RETRY_PAUSE, watched};
+use crate::checkers::{Checked, fail};
+use crate::harness::driver::Driver;
+use crate::scenarios::mirror::reader;
+
+/// A committed object with records of the watched partition.
+#[derive(Debug)]
+struct Object {
+    name: String,
+    end: i64,
+}
+
+impl Combined {
+    pub(super) fn tell_lies(&mut self, side: Side) -> Checked {
+        let bucket = Rc::clone(&self.buckets[&side]);
+        bucket.lie_percent.set(self.rng.pick(&[30, 60, 100]));
+        for _ in 0..4 {
+            self.write(&watched())?;
+            let is_missing = |it: Object| !bucket.objects.borrow().contains_key(&it.name);
+            if self.until(Duration::from_millis(400), |_| {
+                self.head(side).is_some_and(is_missing)
+            })? {
+                return fail(
+                    EVIDENCE,
+                    format!("{:?} is committed, but not stored", self.head(side)),
+                );
+            }
+        }
+        self.add_fault_or_move(side)?;
+        bucket.lie_percent.take();
+        Ok(())
+    }
+
+    pub(super) fn lose_object(&mut self, side: Side) -> Checked {
+        let bucket = Rc::clone(&self.buckets[&side]);
+        let object = self.upload_and_keep(side)?;
+        let lost = bucket.objects.borrow_mut().remove_entry(&object.name);
+        self.check_last_copy(side, &object)?;
+        bucket.objects.borrow_mut().extend(lost);
+        self.await_eviction(side, &object)
+    }
+
+    pub(super) fn forbid_object(&mut self, side: Side) -> Checked {
+        let bucket = Rc::clone(&self.buckets[&side]);
+        let object = self.upload_and_keep(side)?;
+        bucket.forbidden.replace(Some(object.name.clone()));
+        if self.rng.percent(70) {
+            // The nodes forget the object's footer, which leads to all other objects.
+            self.cluster(side).crash_all(Crash::Process);
+            self.cluster(side).start_all();
+        }
+        self.probe(side, ISOLATION)?;
+        self.check_last_copy(side, &object)?;
+        let key = watched();
+        let mut caller = self.caller(side);
+        let log = caller.site().log(&key).expect("the partition exists");
+        self.finish("a read of another object", async {
+            while reader::fetch(&mut caller, &key, log, 0, true)
+                .await
+                .is_none()
+            {
+                runtime::sleep(RETRY_PAUSE).await;
+            }
+        })?;
+        bucket.forbidden.take();
+        self.await_eviction(side, &object)
+    }
+
+    fn head(&self, side: Side) -> Option<Object> {
+        let site = self.state.site(side);
+        let partition = site.id(&watched())?;
+        let tier = site.tier(&watched())?;
+        let key = tier.live_head().filter(|it| !it.is_empty)?.key;
+        let name = TierName {
+            id: tier.id,
+            topic: partition.topic,
+        };
+        let prefix = name.prefix(partition.partition);
+        Some(Object {
+            name: self.buckets[&side].name(&format!("{prefix}{key}"))?,
+            end: key.end.get(),
+        })
+    }
+
+    /// Returns a new object, which is not the first, and whose records are still on the disks.
+    fn upload_and_keep(&mut self, side: Side) -> Checked<Object> {
+        self.set(side, LOCAL_RETENTION, None)?;
+        self.heal(side)?;
+        loop {
+            let has_objects = self.tiered_end(side) > 0;
+            self.probe(side, RECOVERY)?;
+            if let Some(object) = self.head(side).filter(|_| has_objects) {
+                self.trace(&format!("{object:?} becomes unreadable"));
+                return Ok(object);
+            }
+        }
+    }
+
+    /// Lets local retention reach an unreadable object. A move would rightly lose its records.
+    fn check_last_copy(&mut self, side: Side, object: &Object) -> Checked {
+        self.set(side, LOCAL_RETENTION, Some("1"))?;
+        self.add_fault(side)?;
+        self.write(&watched())?;
+        self.wait(1_000, 1_000)?;
+        let failure = format!("no replica has kept the records of {object:?}");
+        self.require(EVIDENCE, &failure, || {
+            self.local_starts(side).iter().any(|&it| it < object.end)
+        })
+    }
+
+    fn await_eviction(&mut self, side: Side, object: &Object) -> Checked {
+        self.write(&watched())?;
+        let failure = format!("local retention does not pass {object:?}, which is back");
+        self.require(RECOVERY, &failure, || {
+            self.local_starts(side).iter().all(|&it| it >= object.end)
+        })
+    }
+}
