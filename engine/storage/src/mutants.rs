@@ -86,5 +86,7 @@ types::mutants! {
         WrittenDataTrusted,
         /// An unreadable block is an I/O error instead of damage, so it is never repaired.
         ReadErrorNotRepaired,
+        /// A base offset that fits between its neighbors is not compared with the index.
+        MovedOffsetAccepted,
     }
 }

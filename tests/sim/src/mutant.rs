@@ -75,6 +75,7 @@ const NODE_MUTANTS: &[Mutant] = &[
     Mutant::Storage(Storage::TruncationForgetsProducers),
     Mutant::Storage(Storage::DiscardedGroupIsClean),
     Mutant::Storage(Storage::RepairKeepsAborted),
+    Mutant::Storage(Storage::MovedOffsetAccepted),
     Mutant::Storage(Storage::LastStableGuessed),
 ];
 

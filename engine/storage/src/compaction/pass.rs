@@ -31,7 +31,7 @@ use crate::disk::{SegmentFile, compacted_name, fs, read_prefix};
 use crate::error::{Offline, ReadError};
 use crate::log::Log;
 use crate::mutants::{self, Mutant};
-use crate::segment::{open_at, segments_version, summary_at};
+use crate::segment::{OpenSegment, open_at, segments_version, summary_at};
 use crate::shared::{Shared, health};
 use crate::state::LogCore;
 use crate::transactions::Summary;
@@ -77,7 +77,9 @@ pub(super) struct Pass<'a> {
 }
 
 /// A closed segment that is read piece by piece.
-struct Pieces {
+struct Pieces<'a> {
+    /// The index that confirms the base offsets, if the pieces start at batch boundaries.
+    open: Option<Box<OpenSegment<'a>>>,
     /// Reads end here, so that the walk finds damage that the batches alone do not show.
     intact_length: u64,
     file: Rc<SegmentFile>,
@@ -190,7 +192,7 @@ impl Pass<'_> {
         }
     }
 
-    async fn open(&self, segment: &Segment) -> Result<Pieces, Stopped> {
+    async fn open(&self, segment: &Segment) -> Result<Pieces<'_>, Stopped> {
         let file = match self.shared.open_segment(self.core, segment.base).await {
             Ok(file) => file,
             Err(error) => {
@@ -206,16 +208,21 @@ impl Pass<'_> {
         let damage = Box::pin(async {
             let open = open_at(self.shared, self.core, segment.base).await?;
             let damage = open.damage_at_boundaries().await?;
-            Ok::<_, ReadError>(damage.filter(|_| Rc::ptr_eq(&open.file, &file)))
+            Ok::<_, ReadError>((Box::new(open), damage))
         });
         let damage = damage.await;
         self.check()?;
         if segment.base < self.core.state.borrow().offsets.first_segment() {
             return Err(Stopped::Changed);
         }
+        let (open, damage) = damage?;
+        if !Rc::ptr_eq(&open.file, &file) {
+            return Err(Stopped::Changed);
+        }
         Ok(Pieces {
+            open: Some(open),
             file,
-            intact_length: damage?.unwrap_or(segment.length),
+            intact_length: damage.unwrap_or(segment.length),
             position: 0,
             length: segment.length,
             size: PIECE_SIZE,
@@ -223,7 +230,7 @@ impl Pass<'_> {
     }
 
     /// Reads the next piece, or returns `None` at the end of the segment.
-    async fn read(&self, pieces: &Pieces) -> Result<Option<Bytes>, Stopped> {
+    async fn read(&self, pieces: &Pieces<'_>) -> Result<Option<Bytes>, Stopped> {
         self.check()?;
         let size = pieces.size.min(pieces.length - pieces.position);
         if size == 0 {
@@ -232,7 +239,16 @@ impl Pass<'_> {
         let intact = pieces.intact_length.saturating_sub(pieces.position);
         let len = ByteCount(size.min(intact)).as_usize();
         let read = read_prefix(&pieces.file.file, pieces.position, len).await;
-        let piece = read.map_err(ReadError::Io)?.into_bytes();
+        let mut piece = read.map_err(ReadError::Io)?.into_bytes();
+        if let Some(open) = &pieces.open {
+            // The walk finds damage where a piece ends early.
+            let unrefuted = open.unrefuted_len(pieces.position, &piece).await;
+            match unrefuted {
+                Ok(len) => piece.truncate(len),
+                Err(_) if !open.index.is_current() => return Err(Stopped::Changed),
+                Err(error) => return Err(ReadError::Io(error).into()),
+            }
+        }
         self.shared
             .count(|counters| counters.compaction.read_bytes += size);
         self.throttle.spend(size).await;
@@ -242,7 +258,7 @@ impl Pass<'_> {
     }
 
     /// Advances past the processed part of a piece. Returns whether the segment is damaged there.
-    fn step(&self, segment: &Segment, pieces: &mut Pieces, step: Step) -> bool {
+    fn step(&self, segment: &Segment, pieces: &mut Pieces<'_>, step: Step) -> bool {
         match step {
             Step::Done(done) => {
                 pieces.position += done;
@@ -443,11 +459,12 @@ impl Pass<'_> {
     async fn copy(
         &self,
         segment: &Segment,
-        from: &Pieces,
+        from: &Pieces<'_>,
         end: u64,
         to: &mut Output,
     ) -> Result<(), Stopped> {
         let mut prefix = Pieces {
+            open: None,
             file: Rc::clone(&from.file),
             position: 0,
             length: end,

@@ -270,6 +270,7 @@ pub(super) fn page_length(page: u64, count: u64) -> usize {
 mod tests {
     use types::{LeaderEpoch, TimestampMs};
 
+    use super::super::span::Span;
     use super::*;
 
     const LOG: Incarnation = Incarnation(1);
@@ -280,6 +281,7 @@ mod tests {
             position: 0,
             max_timestamp: TimestampMs::NONE,
             epoch: LeaderEpoch::ZERO,
+            span: Span::EMPTY,
         };
         vec![entry; count]
     }

@@ -6,6 +6,7 @@ use types::{LeaderEpoch, Offset, TimestampMs};
 use zerocopy::little_endian::{I32, I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::span::Span;
 use crate::format::checksum;
 
 pub(crate) const INDEX_VERSION: u32 = 1;
@@ -62,6 +63,8 @@ pub(crate) struct Entry {
     pub(crate) max_timestamp: TimestampMs,
     /// The batch's leader epoch. Every change of epoch has an entry.
     pub(crate) epoch: LeaderEpoch,
+    /// The batches since the previous entry. It is empty unless there is a gap since that entry.
+    pub(crate) span: Span,
 }
 
 impl IndexKey {
@@ -129,27 +132,43 @@ impl IndexKey {
 
     fn read_entry(self, bytes: &[u8]) -> Option<Entry> {
         let raw = RawEntry::read_from_bytes(bytes).ok()?;
-        if raw.crc != checksum(self.crc_seed(), &raw, &[]) {
+        let crc = checksum(self.crc_seed(), &raw, &[]).get();
+        let field = raw.position.get();
+        let (position, span) = if raw.crc.get() == crc {
+            (field, Span::EMPTY)
+        } else if raw.crc.get() == !crc {
+            (
+                field & u64::from(u32::MAX),
+                Span(u32::try_from(field >> 32).ok()?),
+            )
+        } else {
             return None;
-        }
+        };
         Some(Entry {
             offset: Offset::new(raw.offset.get())?,
-            position: raw.position.get(),
+            position,
             max_timestamp: TimestampMs(raw.max_timestamp.get()),
             epoch: LeaderEpoch::new(raw.epoch.get())?,
+            span,
         })
     }
 
     /// Encodes one entry.
     pub(crate) fn entry(self, entry: &Entry) -> [u8; ENTRY_SIZE] {
+        let has_span = entry.span != Span::EMPTY && u32::try_from(entry.position).is_ok();
+        let span = if has_span { entry.span } else { Span::EMPTY };
         let mut raw = RawEntry {
             offset: entry.offset.get().into(),
-            position: entry.position.into(),
+            position: (entry.position | (u64::from(span.0) << 32)).into(),
             max_timestamp: entry.max_timestamp.0.into(),
             epoch: entry.epoch.get().into(),
             crc: 0.into(),
         };
         raw.crc = checksum(self.crc_seed(), &raw, &[]);
+        if has_span {
+            // Earlier releases would take the span for a position. This makes them rebuild the index.
+            raw.crc = (!raw.crc.get()).into();
+        }
         zerocopy::transmute!(raw)
     }
 }
@@ -171,6 +190,7 @@ mod tests {
             position: u64::try_from(offset - 100).unwrap() * 50,
             max_timestamp: TimestampMs(offset),
             epoch: LeaderEpoch::new(1).unwrap(),
+            span: Span::EMPTY,
         }
     }
 
@@ -213,6 +233,24 @@ mod tests {
                 whole,
                 "bit {bit}"
             );
+        }
+    }
+
+    #[test]
+    fn an_entry_with_a_span_round_trips_and_is_invalid_for_earlier_releases() {
+        let entry = Entry {
+            span: Span(0x0102_0304),
+            ..entry(101)
+        };
+        let good = key().entry(&entry);
+        assert_eq!(good[8..16], [50, 0, 0, 0, 4, 3, 2, 1]);
+        assert_eq!(key().read_entry(&good), Some(entry));
+        let crc = crc32c::crc32c_append(key().crc_seed(), &good[..28]);
+        assert_eq!(good[28..], (!crc).to_le_bytes());
+        for bit in 0..ENTRY_SIZE * 8 {
+            let mut bytes = good;
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(key().read_entry(&bytes), None);
         }
     }
 

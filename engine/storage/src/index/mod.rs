@@ -5,20 +5,22 @@
 //!  entry: offset, position in the segment, largest timestamp before it, epoch, checksum
 //! ```
 //!
-//! There is one entry every few KiB of log, one at every change of epoch, and one at the end of a
-//! closed segment. The file is written after the segment and is not synced, because missing or
-//! invalid entries can be rebuilt from the segment.
+//! There is one entry every few KiB of log, one on each side of a change of epoch, and one for the
+//! last batch and the end of a closed segment. The file is written after the segment and is not
+//! synced, because missing or invalid entries can be rebuilt from the segment.
 //!
 //! The index also protects the base offset and leader epoch of a batch, which the batch checksum
-//! does not cover. Between two entries, every batch must start where the previous one ended and
-//! have the first entry's epoch.
+//! does not cover. Between two entries, every batch must have the first entry's epoch. It must also
+//! start where the previous one ended, or else the second entry has a checksum of the offsets.
 
 mod cache;
 mod entry;
 mod file;
+mod span;
 mod tail;
 
 pub(crate) use cache::{Entries, IndexCache};
 pub(crate) use entry::{ENTRY_SIZE, Entry, IndexKey};
 pub(crate) use file::{Around, IndexFile, Miss};
+pub(crate) use span::Span;
 pub(crate) use tail::{IndexTail, Indexed};

@@ -284,13 +284,21 @@ async fn scan_closed(
             next = segment;
         }
         let file = shared.open_segment(core, segment).await?;
+        let index = async || closed_index(shared, core, segment, (end_offset, length)).await;
+        let entries = if end.has_gaps {
+            index().await
+        } else {
+            Vec::new()
+        };
+        let entries = entries.as_slice();
         let scanner = Scanner::new(&file.file, start, length, next, epoch);
         let continuity = Continuity::below(end_offset, end.has_gaps);
         let mut scanner = scanner
             .with_continuity(continuity)
-            .with_epoch_max(end.epoch);
+            .with_epoch_max(end.epoch)
+            .with_known_offsets(&entries);
         let known = async |position| {
-            let entries = closed_index(shared, core, segment, (end_offset, length)).await;
+            let entries = index().await;
             first_after(&entries, position).unwrap_or((end_offset, length))
         };
         while let Some(found) = result.next_valid(&mut scanner, segment, &known).await? {
@@ -335,7 +343,8 @@ async fn scan_last(
     let scanner = Scanner::new(&file.file, start.0, end.position, start.1, start.2);
     let mut scanner = scanner
         .with_continuity(continuity)
-        .with_epoch_max(end.epoch);
+        .with_epoch_max(end.epoch)
+        .with_known_offsets(&entries);
     let known = async |position| first_after(entries, position).unwrap_or((end.next, end.position));
     while let Some(found) = result.next_valid(&mut scanner, end.segment, &known).await? {
         if found.position >= by_snapshot.0 {

@@ -171,6 +171,10 @@ impl Log {
                     Ok(Some(found)) => index.record(&found.indexed(), interval),
                     Ok(None) => break,
                     Err(ScanError::Io(error)) => return Err(error.into()),
+                    // The truncation would remove the entry that shows this damage.
+                    Err(error) if scanner.is_in_refuted_span() => {
+                        return Err(error.in_segment(at.segment));
+                    }
                     Err(ScanError::Damaged { .. }) => {
                         // The damage remains, and cannot be repaired until the log follows its
                         // leader again.
@@ -187,6 +191,9 @@ impl Log {
         };
         for batch in state.tail.from(next).filter(remains) {
             index.record(&batch.indexed(), interval);
+        }
+        if state.staged_end.has_gaps {
+            index.end_with_gap();
         }
         index.restore(entries);
         Ok(index)

@@ -48,7 +48,7 @@ impl Continuity {
 /// A batch that starts after a gap, or that has a later epoch than the previous one.
 ///
 /// The checksum covers neither field, so corruption of either looks the same. Only the next batch
-/// can reveal it.
+/// or the index can reveal it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Jump {
     /// The batch's end offset and epoch without the jump.

@@ -96,9 +96,14 @@ pub(super) async fn close_segment(
 /// The caller must hold the log's `io` permit.
 pub(super) async fn flush_due(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
     let due = {
-        let state = core.state.borrow();
+        let state = &mut *core.state.borrow_mut();
         let segment = state.written_at.segment;
-        (is_flush_due(&state) && is_known(&state, segment)).then_some(segment)
+        if state.staged_end.has_gaps
+            && let Some(index) = state.indexes.get_mut(&segment)
+        {
+            index.cover_gaps();
+        }
+        (is_flush_due(state) && is_known(state, segment)).then_some(segment)
     };
     if let Some(segment) = due {
         flush_index(shared, core, segment).await?;
@@ -119,7 +124,8 @@ pub(crate) fn needs_load_to_flush(core: &LogCore) -> bool {
     is_flush_due(&state) && !is_known(&state, state.written_at.segment)
 }
 
-/// Returns whether the segment being written has accumulated enough index entries.
+/// Returns whether the segment being written has accumulated enough index entries, or has a gap
+/// that nothing on disk would protect after a crash.
 fn is_flush_due(state: &LogState) -> bool {
     let SegmentPosition { segment, position } = state.written_at;
     let Some(index) = state.indexes.get(&segment) else {
@@ -130,6 +136,7 @@ fn is_flush_due(state: &LogState) -> bool {
         .first()
         .map_or(position, |entry| entry.position);
     index.pending.len() >= PENDING_ENTRIES_MAX
+        || (state.staged_end.has_gaps && index.unsaved_gap.is_some())
         || position.saturating_sub(oldest) >= DISTANCE_MAX
         || (index.pending.len() >= PENDING_ENTRIES_MIN && is_long_ago(index.flushed_at))
 }
@@ -193,6 +200,8 @@ pub(crate) async fn flush_index(
     let mut state = core.state.borrow_mut();
     let is_current = state.truncations == truncations;
     if let Some(index) = state.indexes.get_mut(&segment).filter(|_| is_current) {
+        let saved = entries.last().map(|entry| entry.position);
+        index.unsaved_gap.take_if(|gap| Some(*gap) <= saved);
         index.pending.drain(..entries.len());
         index.pending.shrink_to(2 * index.pending.len());
         index.flushed = flushed + ByteCount::from(entries.len()).0;

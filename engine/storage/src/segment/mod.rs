@@ -19,6 +19,7 @@ mod direct;
 mod flush;
 mod gaps;
 mod missing;
+mod offsets;
 mod open;
 mod placeholder;
 mod read;

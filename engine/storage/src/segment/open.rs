@@ -11,13 +11,17 @@ use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 
+use record::Batches;
 use types::{BLOCK_SIZE, ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::continuity::Continuity;
+use super::offsets::{KnownOffsets, Located, Lookup, OffsetCheck};
 use super::scan::{KnownEpochs, ScanError, Scanner};
 use crate::disk::{SegmentFile, fs, index_name, read_dispensable, unless_unreadable};
 use crate::error::ReadError;
-use crate::index::{Around, ENTRY_SIZE, Entries, Entry, IndexFile, IndexKey, IndexTail, Miss};
+use crate::index::{
+    Around, ENTRY_SIZE, Entries, Entry, IndexFile, IndexKey, IndexTail, Miss, Span,
+};
 use crate::shared::Shared;
 use crate::state::{LogCore, LogState};
 
@@ -39,6 +43,26 @@ impl OpenSegment<'_> {
             .with_continuity(self.index.continuity)
             .with_epoch_max(self.index.epoch_max)
             .with_known_epochs(&self.index)
+            .with_known_offsets(&self.index)
+    }
+
+    /// Returns the length of `bytes` up to the first batch whose base offset the index contradicts.
+    /// They were read at `position`, where a batch starts.
+    pub(crate) async fn unrefuted_len(&self, position: u64, bytes: &[u8]) -> io::Result<usize> {
+        let Some(check) = OffsetCheck::new(&self.file.file, &self.index, self.index.continuity)
+        else {
+            return Ok(bytes.len());
+        };
+        let mut batches = Batches::new(bytes);
+        let mut len = 0;
+        while let Some(Ok(_)) = batches.next() {
+            let at = position + ByteCount::from(len).0;
+            if check.refutes(at, bytes.split_at(len).1).await? {
+                return Ok(len);
+            }
+            len = batches.position();
+        }
+        Ok(bytes.len())
     }
 
     /// Returns the position of the first damage around the ends of the segment and of its epochs.
@@ -190,6 +214,8 @@ impl IndexedSegment<'_> {
     /// segment.
     pub(crate) async fn first_after(&self, position: u64) -> Result<(Offset, u64), ReadError> {
         let next = self.around(|entry| entry.position <= position).await?.next;
+        // Batches have their entries before they are written.
+        let next = next.filter(|entry| entry.position < self.end.1);
         Ok(next.map_or(self.end, |entry| (entry.offset, entry.position)))
     }
 
@@ -201,6 +227,7 @@ impl IndexedSegment<'_> {
             position: 0,
             max_timestamp: TimestampMs::NONE,
             epoch: LeaderEpoch::ZERO,
+            span: Span::EMPTY,
         }))
     }
 
@@ -253,7 +280,7 @@ impl IndexedSegment<'_> {
     }
 
     /// Returns whether the log has been neither truncated nor compacted since this was opened.
-    pub(super) fn is_current(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         version(self.core) == self.wanted.version
     }
 
@@ -328,6 +355,31 @@ impl KnownEpochs for IndexedSegment<'_> {
     }
 }
 
+impl KnownOffsets for IndexedSegment<'_> {
+    fn entries_around(&self, position: u64) -> Lookup<'_> {
+        Box::pin(async move {
+            let around = self.around(|entry| entry.position <= position).await;
+            around.map_err(|error| match error {
+                ReadError::Io(error) => error,
+                error => io::Error::other(error),
+            })
+        })
+    }
+
+    fn unwritten_below(&self, position: u64) -> Vec<Located> {
+        let state = self.core.state.borrow();
+        let unwritten = state.tail.from(state.offsets.written());
+        unwritten
+            .take_while(|it| it.segment == self.segment && it.position < position)
+            .map(|it| Located {
+                position: it.position,
+                size: it.size(),
+                first: it.first,
+            })
+            .collect()
+    }
+}
+
 fn replaced() -> ReadError {
     io::Error::other("the log was truncated or compacted during the read").into()
 }
@@ -361,7 +413,10 @@ async fn index_of<'a>(
             epoch_max: state.epochs.latest().0,
             version: version(core),
         };
-        let pending = tail.map_or_else(Vec::new, |tail| tail.pending.clone());
+        let mut pending = tail.map_or_else(Vec::new, |tail| tail.pending.clone());
+        if state.staged_end.has_gaps {
+            pending.extend(tail.and_then(IndexTail::provisional));
+        }
         (wanted, pending, flushed)
     };
     let cached = shared.indexes.find(core.id.incarnation, segment);

@@ -453,8 +453,9 @@ async fn end_of_valid(
     let bytes = &read.bytes[..];
     let mut next = start.0;
     let mut position = start.1;
-    let range = bytes.get(..ByteCount(length).as_usize());
-    let mut batches = Batches::new(range.unwrap_or(bytes));
+    let range = bytes.get(..ByteCount(length).as_usize()).unwrap_or(bytes);
+    let unrefuted = open.unrefuted_len(start.1, range).await?;
+    let mut batches = Batches::new(range.split_at(unrefuted).0);
     while let Some(Ok(batch)) = batches.next() {
         let Ok(checked) = record::check_stored(batch) else {
             break;

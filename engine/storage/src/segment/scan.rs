@@ -2,6 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use record::{
@@ -14,6 +15,7 @@ use types::limits::FRAME_SIZE_MAX;
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::continuity::{Continuity, Jump};
+use super::offsets::{KnownOffsets, OffsetCheck};
 use super::placeholder::Marker;
 use crate::damage::Hole;
 use crate::disk::{read_prefix, readable_len};
@@ -73,6 +75,7 @@ impl Found {
         };
         Indexed {
             offset: self.first,
+            next: self.next,
             position: self.position,
             max_timestamp,
             epoch: self.epoch,
@@ -133,6 +136,7 @@ pub(crate) struct Scanner<'a> {
     piece: Option<(u64, ReadBuffer)>,
     piece_size: u64,
     known_epochs: Option<&'a dyn KnownEpochs>,
+    offsets: Option<Rc<OffsetCheck<'a>>>,
     /// Set if a batch that is validated in pieces will be sent from the file.
     sending: Option<Caching>,
     digests: Vec<Digest>,
@@ -161,6 +165,7 @@ impl<'a> Scanner<'a> {
             piece: None,
             piece_size: PIECE_SIZE,
             known_epochs: None,
+            offsets: None,
             sending: None,
             digests: Vec::new(),
         }
@@ -183,6 +188,18 @@ impl<'a> Scanner<'a> {
     pub(crate) fn with_known_epochs(mut self, known: &'a dyn KnownEpochs) -> Self {
         self.known_epochs = Some(known);
         self
+    }
+
+    /// Treats a batch as damaged if the index has another base offset for it. The continuity must
+    /// already be set.
+    pub(crate) fn with_known_offsets(mut self, index: &'a dyn KnownOffsets) -> Self {
+        self.offsets = OffsetCheck::new(self.file, index, self.continuity).map(Rc::new);
+        self
+    }
+
+    /// Returns whether the scan has stopped in damage that only the next index entry shows.
+    pub(crate) fn is_in_refuted_span(&self) -> bool {
+        self.offsets.as_ref().is_some_and(|it| it.is_span_refuted())
     }
 
     /// Keeps the digests of the batches that are too large to hold in memory.
@@ -328,10 +345,15 @@ impl<'a> Scanner<'a> {
         epoch >= self.epoch && self.epoch_max.is_none_or(|latest| epoch <= latest)
     }
 
-    /// Checks the batch of `size` bytes at the current position against the known epochs, and
-    /// against the next batch if it makes a [`Jump`].
+    /// Checks the batch of `size` bytes at the current position against the known offsets and
+    /// epochs, and against the next batch if it makes a [`Jump`].
     async fn check_jump(&self, found: &Found, size: u64) -> Result<(), ScanError> {
         let (position, before) = (self.position, (self.next, self.epoch));
+        if let Some(offsets) = &self.offsets
+            && offsets.refutes(position, self.bytes()).await?
+        {
+            return Err(ScanError::Damaged { position });
+        }
         if let Some(known) = self.known_epochs
             && is_epoch_refuted(known, position, found.next, found.epoch).await
         {
@@ -424,6 +446,7 @@ impl<'a> Scanner<'a> {
         let mut ahead = ahead.with_continuity(self.continuity);
         ahead.epoch_max = self.epoch_max;
         ahead.known_epochs = self.known_epochs;
+        ahead.offsets.clone_from(&self.offsets);
         let mut valid = None;
         loop {
             match ahead.next().await {

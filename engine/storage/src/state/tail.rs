@@ -139,6 +139,7 @@ impl TailBatch {
     pub(crate) fn indexed(&self) -> Indexed {
         Indexed {
             offset: self.first,
+            next: self.next,
             position: self.position,
             max_timestamp: self.max_timestamp,
             epoch: self.epoch,

@@ -33,7 +33,7 @@ async fn written(dir: &Path) -> Node {
     node
 }
 
-async fn write_out(log: &Log, last: i64) {
+pub(crate) async fn write_out(log: &Log, last: i64) {
     while log.is_in_memory(offset(last)) {
         drop(consume(log, last, ByteCount::ZERO).await);
     }

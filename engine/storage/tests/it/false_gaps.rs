@@ -4,12 +4,13 @@
 use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
-use record::stamp;
+use record::{Compression, stamp};
 use runtime::both_backends;
 use storage::{FirstBatch, Log, ReadError, ReadLimits, StoreOptions};
 use types::ByteCount;
 
-use crate::compaction::compacted;
+use crate::bad_disk::write_out;
+use crate::compaction::{compact, compacted, keyed};
 use crate::damage::{found_in, only_segment};
 use crate::support::*;
 
@@ -84,10 +85,9 @@ async fn repair(log: &Log, intact: &Log) {
 }
 
 /// Corrupts `field` in each of the first `count` batches, using a separate log for each.
-async fn damage_each(dir: &Path, field: u64, count: u64) {
-    let batches = batches(40);
+async fn damage_each(dir: &Path, batches: &[Bytes], field: u64, count: u64) {
     let (want, size) = (stored(&batches.concat()), ByteCount::of(&batches[0]).0);
-    write(dir, BATCHES + 1, &batches).await;
+    write(dir, BATCHES + 1, batches).await;
     for number in 0..count {
         flip(&only_segment(dir, number), number * size + field).await;
     }
@@ -103,14 +103,57 @@ async fn damage_each(dir: &Path, field: u64, count: u64) {
 both_backends!(
     a_damaged_base_offset_is_not_mistaken_for_a_gap,
     |dir| async move {
-        damage_each(&dir, BASE_OFFSET, BATCHES).await;
+        damage_each(&dir, &batches(40), BASE_OFFSET, BATCHES).await;
+    }
+);
+
+/// Returns equally sized batches whose base offsets a flip moves within the gaps around them.
+fn far_apart() -> Vec<Bytes> {
+    let value = "x".repeat(700);
+    let bytes = keyed(&[("key", Some(&value))], Compression::None, NOW.0);
+    let at = |number: u64| {
+        let mut bytes = BytesMut::from(&bytes[..]);
+        stamp(&mut bytes, offset(number.cast_signed() * 200), epoch(0));
+        bytes.freeze()
+    };
+    (0..BATCHES).map(at).collect()
+}
+
+both_backends!(
+    a_base_offset_that_moves_within_its_gap_is_damage,
+    |dir| async move {
+        damage_each(&dir, &far_apart(), BASE_OFFSET, BATCHES).await;
+    }
+);
+
+both_backends!(
+    neither_compaction_nor_truncation_hides_a_moved_base_offset,
+    |dir| async move {
+        let batches = far_apart();
+        let want = stored(&batches.concat());
+        let node = Node::open(&dir, 1).await;
+        let log = node.log(0);
+        let end = log.copy(&batches.concat().into(), NOW).unwrap();
+        write_out(&log, end.get() - 1).await;
+        let size = ByteCount::of(&batches[0]).0;
+        flip(&only_segment(&dir, 0), 2 * size + BASE_OFFSET).await;
+        log.set_config(compacted(ByteCount::kib(4)));
+        let next = append_durably(&log, &batches[0]).await;
+        write_out(&log, next.first.get()).await;
+        compact(&node, NOW.0).await;
+        assert_eq!(log.damaged_segment(), Some(offset(0)));
+        log.truncate(end).await.unwrap();
+        // The seventh batch has the entry with the checksum.
+        log.truncate(want[6].first).await.unwrap_err();
+        assert!(check_reads(&log, &want).await > 0);
+        node.close().await;
     }
 );
 
 both_backends!(
     a_damaged_last_offset_delta_is_not_mistaken_for_a_gap,
     |dir| async move {
-        damage_each(&dir, LAST_OFFSET_DELTA, BATCHES).await;
+        damage_each(&dir, &batches(40), LAST_OFFSET_DELTA, BATCHES).await;
     }
 );
 
@@ -118,7 +161,7 @@ both_backends!(
     a_damaged_epoch_is_not_mistaken_for_a_new_epoch,
     |dir| async move {
         // A corrupt epoch in the last batch is undetectable, because no later batch contradicts it.
-        damage_each(&dir, EPOCH, BATCHES - 1).await;
+        damage_each(&dir, &batches(40), EPOCH, BATCHES - 1).await;
     }
 );
 

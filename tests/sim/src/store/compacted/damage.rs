@@ -1,8 +1,10 @@
 //! Damages the files of a replica, and repairs it from the others.
 
 use std::io;
-use std::path::Path;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 
+use runtime::sim::this_node;
 use runtime::{AlignedBuffer, File, OpenMode};
 use types::ByteCount;
 use types::size::block_ceil;
@@ -15,6 +17,9 @@ const LENGTH_AT: usize = 8;
 
 /// The position from which a batch's checksum covers it.
 const CHECKED_AT: usize = 21;
+
+/// The number of base offsets that the last audit moves in each replica.
+const MOVES: usize = 4;
 
 impl Replica {
     /// Removes the files whose names contain `part`. The log must not be loaded yet.
@@ -30,6 +35,56 @@ impl Replica {
 
     /// Flips a bit in a closed segment. The log must not be loaded yet.
     pub(super) async fn damage(&mut self) -> io::Result<()> {
+        let Some((path, mut bytes, batch)) = self.pick_batch().await? else {
+            return Ok(());
+        };
+        let checked = CHECKED_AT + self.rng.index(batch.len() - CHECKED_AT);
+        bytes[batch.start + self.rng.pick(&[LENGTH_AT, checked])] ^= 0x40;
+        self.faults().was_damaged.set(true);
+        overwrite(&path, &bytes).await
+    }
+
+    /// Moves base offsets a little, one at a time, and checks that no read returns them. The log
+    /// must be intact and idle.
+    pub(super) async fn check_moved_offsets(&mut self) -> Result<(), String> {
+        // This also rebuilds the indexes that a power failure has lost.
+        let intact = self.readable_bytes().await;
+        for _ in 0..MOVES {
+            let picked = self.pick_batch().await.expect("the disk is healthy");
+            let Some((path, _, batch)) = picked else {
+                continue;
+            };
+            let position = ByteCount::from(batch.start + LENGTH_AT - 1).0;
+            let mask = self.rng.pick(&[1, 1, 2, 4]);
+            this_node().flip_bits(&path, position, mask);
+            let read = self.readable_bytes().await;
+            this_node().flip_bits(&path, position, mask);
+            if !intact.starts_with(&read) {
+                return Err(format!(
+                    "serves the flipped byte {position} of {}",
+                    path.display()
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the log up to its first damage.
+    async fn readable_bytes(&self) -> Vec<u8> {
+        let positions = self.log.positions();
+        let mut next = positions.start;
+        let mut bytes = Vec::new();
+        while next < positions.end
+            && let Some(found) = batches(&self.log, next, positions.end).await
+        {
+            bytes.extend_from_slice(&found.batches);
+            next = found.next;
+        }
+        bytes
+    }
+
+    /// Returns a closed segment, its content, and the place of one of its batches.
+    async fn pick_batch(&mut self) -> io::Result<Option<(PathBuf, Vec<u8>, Range<usize>)>> {
         let directory = stores::directory_of(self.number.into());
         let files = runtime::list_dir(&directory).await.unwrap_or_default();
         let paths = files.into_iter().map(|file| directory.join(file.name));
@@ -38,21 +93,18 @@ impl Replica {
         segments.sort();
         segments.pop();
         if segments.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
-        let path = &segments[self.rng.index(segments.len())];
-        let mut bytes = runtime::read_file(path, ByteCount::mib(1)).await?;
+        let path = segments.swap_remove(self.rng.index(segments.len()));
+        let bytes = runtime::read_file(&path, ByteCount::mib(1)).await?;
         let batches = record::Batches::new(&bytes).map_while(Result::ok);
         let sizes: Vec<usize> = batches.map(|batch| batch.bytes().len()).collect();
         if sizes.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         let batch = self.rng.index(sizes.len());
-        let checked = CHECKED_AT + self.rng.index(sizes[batch] - CHECKED_AT);
         let start: usize = sizes[..batch].iter().sum();
-        bytes[start + self.rng.pick(&[LENGTH_AT, checked])] ^= 0x40;
-        self.faults().was_damaged.set(true);
-        overwrite(path, &bytes).await
+        Ok(Some((path, bytes, start..start + sizes[batch])))
     }
 
     /// Repairs the log until the process ends.

@@ -229,6 +229,13 @@ impl Process {
             let verdict = follower.replica.check(true).await;
             follower.replica.report(verdict);
         }
+        if self.phase == Phase::AuditWithoutSnapshots {
+            for number in 0..REPLICAS {
+                let mut replica = self.replica(stores, number);
+                let verdict = replica.check_moved_offsets().await;
+                replica.report(verdict);
+            }
+        }
     }
 }
 
