@@ -171,9 +171,8 @@ impl Rewriter {
                 Err(ScanError::Damaged { position }) => {
                     self.first_damage.get_or_insert(position);
                     let from = scanner.next_offset();
-                    let mut former = checksum_at(file, position).await?;
+                    let header = header_at(file, position).await?;
                     while scanner.skip_damage((next, length)).await?.is_none() {
-                        former = None;
                         // Only the index knows where a later batch starts.
                         let known = open.index.first_after(scanner.position()).await;
                         scanner.skip_to(known.map_err(|it| Stop::Read(io::Error::other(it)))?);
@@ -183,6 +182,11 @@ impl Rewriter {
                             break;
                         }
                     }
+                    // One batch's checksum says nothing about a tombstone in the next.
+                    let size = ByteCount(scanner.position() - position).as_usize();
+                    let former = header
+                        .filter(|it| it.total_size() == size)
+                        .map(|it| it.crc());
                     self.replace(from, scanner.next_offset(), former, find)
                         .await?;
                 }
@@ -379,9 +383,9 @@ where
     available
 }
 
-/// Returns the checksum in the header of the batch at `position`.
-async fn checksum_at(file: &File, position: u64) -> Result<Option<u32>, Stop> {
+/// Returns the header of the batch at `position`.
+async fn header_at(file: &File, position: u64) -> Result<Option<BatchHeader>, Stop> {
     let read = read_prefix(file, position, BATCH_HEADER_SIZE).await;
     let read = read.map_err(Stop::Read)?;
-    Ok(BatchHeader::read(&read).ok().map(BatchHeader::crc))
+    Ok(BatchHeader::read(&read).ok().copied())
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use bytes::{Bytes, BytesMut};
 use record::{Compression, stamp};
 use runtime::both_backends;
-use storage::{FirstBatch, Log, ReadError, ReadLimits, StoreOptions};
+use storage::{FirstBatch, FoundBatches, Log, ReadError, ReadLimits, StoreOptions};
 use types::ByteCount;
 
 use crate::bad_disk::write_out;
@@ -263,6 +263,29 @@ both_backends!(
         log.until_writable().await.unwrap();
         let end = log.copy(&batches[4], NOW).unwrap();
         assert_eq!(log.known_checksum_before(end), crc(4));
+        node.close().await;
+    }
+);
+
+both_backends!(
+    one_matching_batch_does_not_replace_two_damaged_ones,
+    |dir| async move {
+        let batches = far_apart();
+        write(&dir, 1, &batches).await;
+        let size = ByteCount::of(&batches[0]).0;
+        for number in [2, 3] {
+            flip(&only_segment(&dir, 0), number * size + 500).await;
+        }
+        let node = Node::open(&dir, 1).await;
+        // The other replica has removed the second one, which may have been a tombstone.
+        let find = async |from, until| {
+            (from == offset(201)).then(|| FoundBatches {
+                batches: batches[2].clone(),
+                next: until,
+                tombstones_removed: until,
+            })
+        };
+        node.log(0).repair(offset(0), find).await.unwrap_err();
         node.close().await;
     }
 );
