@@ -12,7 +12,7 @@ use types::{BLOCK_SIZE, ByteCount, CollectMap, Incarnation, ShardId};
 
 use crate::config::{LogConfig, StoreOptions};
 use crate::disk::{Layout, fs, journal_name};
-use crate::error::{Error, Offline};
+use crate::error::{Error, Offline, ReadError};
 use crate::format::LogEnd;
 use crate::journal::{
     Journal, JournalFile, checkpoint_logs, chunk_size_max, fail_journal,
@@ -22,10 +22,10 @@ use crate::log::{Log, limit_aborted, load};
 use crate::log_id::LogId;
 use crate::metrics::{CompactionMetrics, StoreMetrics};
 use crate::recovery;
-use crate::recovery::with_reserves;
+use crate::recovery::{Replayed, with_reserves};
 use crate::segment;
 use crate::shared::{Shared, health};
-use crate::state::{EXCLUSIVE_PERMITS, LoadState, LogCore};
+use crate::state::{EXCLUSIVE_PERMITS, LoadState, LogCore, SegmentPosition};
 
 /// The number of logs that are written out concurrently, in addition to those of a checkpoint.
 const WRITE_OUT_TASKS: usize = 4;
@@ -125,6 +125,15 @@ impl ShardStore {
             shared,
             journal,
         }))
+    }
+
+    /// Records the damage that replay has left in this store's logs, which starts their repair.
+    pub fn report_damage(&self, replayed: &Replayed) {
+        for &(incarnation, SegmentPosition { segment, position }) in &replayed.overwritten {
+            if let Some(log) = self.log(incarnation) {
+                log.record_error(ReadError::Corrupt { segment, position });
+            }
+        }
     }
 
     /// Returns one of the shard's logs.

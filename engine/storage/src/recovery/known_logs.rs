@@ -30,7 +30,7 @@ pub(crate) enum Disposition {
 #[derive(Clone, Debug, Default)]
 pub struct KnownLogs {
     logs: BTreeMap<Incarnation, LogId>,
-    /// The logs whose partitions have other replicas.
+    /// The logs whose committed records another replica has too.
     replicated: BTreeSet<Incarnation>,
     /// Incarnations that were never allocated.
     unused: Vec<Range<Incarnation>>,
@@ -51,7 +51,7 @@ impl KnownLogs {
         }
     }
 
-    /// Names the logs whose partitions have other replicas. Any other counts as the only copy.
+    /// Names the logs whose committed records another replica has. Any other is the only copy.
     #[must_use]
     pub fn with_replicated(mut self, logs: impl IntoIterator<Item = Incarnation>) -> Self {
         self.replicated.extend(logs);

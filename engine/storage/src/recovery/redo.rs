@@ -1,5 +1,6 @@
 //! Redo for one log: writes its frames to its segments, and removes anything after its end.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,6 +21,7 @@ use crate::format::{Entry, Extent, LogEnd};
 use crate::index::{ENTRY_SIZE, IndexKey};
 use crate::mutants::{self, Mutant};
 use crate::segment::{Marker, remove_segments, swap_in};
+use crate::state::SegmentPosition;
 
 /// The size of one read when verifying a direct write.
 const CHECKED_PIECE_SIZE: u64 = 1024 * 1024;
@@ -111,6 +113,8 @@ struct Segment<'a> {
     /// The position after its last batch.
     length: u64,
     is_replicated: bool,
+    /// The position of an unreadable block that was overwritten.
+    overwritten: Cell<Option<u64>>,
 }
 
 /// Whether directory entries have changed, so that the directory must be synced.
@@ -248,11 +252,16 @@ impl Redo {
     /// Applies the frames, so that the files contain exactly the log up to `end`. A segment that
     /// was deleted externally becomes a placeholder with the batches that the journal still has.
     ///
-    /// This is idempotent, so it can be retried after an error.
-    pub(crate) async fn apply(self, directory: &Path, end: &LogEnd) -> Result<(), Error> {
+    /// Returns where it has overwritten unreadable records. It can be retried after an error.
+    pub(crate) async fn apply(
+        self,
+        directory: &Path,
+        end: &LogEnd,
+    ) -> Result<Vec<SegmentPosition>, Error> {
         if self.is_reset {
             let removed = remove_segments(directory).await;
-            return removed.map_err(Error::io("removal", directory));
+            removed.map_err(Error::io("removal", directory))?;
+            return Ok(Vec::new());
         }
         if let Some(file) = self.compacted {
             let renamed = swap_in(directory, file.segment, file.next, file.number).await;
@@ -267,16 +276,22 @@ impl Redo {
                 remove(directory.join(aborted_name(end.segment))).await?;
             }
         }
-        self.write(directory, end, &mut names).await?;
+        let overwritten = self.write(directory, end, &mut names).await?;
         if names == Names::Changed && !mutants::is_on(Mutant::DirectoryNotSynced) {
             fs::sync_if_there(directory)
                 .await
                 .map_err(Error::io("sync", directory))?;
         }
-        Ok(())
+        Ok(overwritten)
     }
 
-    async fn write(self, directory: &Path, end: &LogEnd, names: &mut Names) -> Result<(), Error> {
+    async fn write(
+        self,
+        directory: &Path,
+        end: &LogEnd,
+        names: &mut Names,
+    ) -> Result<Vec<SegmentPosition>, Error> {
+        let mut overwritten = Vec::new();
         for (&segment, &(length, next)) in &self.lengths {
             let is_empty = segment == end.segment && length == 0;
             if segment < end.first_segment || is_empty {
@@ -332,22 +347,30 @@ impl Redo {
                 file: &file,
                 length,
                 is_replicated: self.is_replicated,
+                overwritten: Cell::new(None),
             };
             let redone = redo_segment(&target, runs).await;
             redone.map_err(Error::io("redo", &path))?;
-            if segment == end.segment {
-                // Only the journal determines where a log ends. The bytes after that may be part of
-                // an interrupted direct write, whose content a client controls.
-                let truncated = fs::truncate_segment(directory, &file, end.position).await;
-                truncated.map_err(Error::io("truncation", &path))?;
-            } else {
-                close(&file, length)
-                    .await
-                    .map_err(Error::io("closing", &path))?;
-            }
+            let block = target.overwritten.get();
+            overwritten.extend(block.map(|it| SegmentPosition::new(segment, it)));
+            set_end(&target, segment, end).await?;
             file.close().await.map_err(Error::io("closing", &path))?;
         }
-        Ok(())
+        Ok(overwritten)
+    }
+}
+
+/// Removes the bytes after the last batch of a segment, and syncs it.
+async fn set_end(target: &Segment<'_>, segment: Offset, end: &LogEnd) -> Result<(), Error> {
+    let file = target.file;
+    if segment == end.segment {
+        // Only the journal determines where a log ends. The bytes after that may be part of an
+        // interrupted direct write, whose content a client controls.
+        let truncated = fs::truncate_segment(target.directory, file, end.position).await;
+        truncated.map_err(Error::io("truncation", file.path()))
+    } else {
+        let closed = close(file, target.length).await;
+        closed.map_err(Error::io("closing", file.path()))
     }
 }
 
@@ -525,6 +548,7 @@ async fn copy_block(
             None if segment.is_replicated => {
                 let path = segment.file.path().display();
                 tracing::error!(%path, position, "overwriting unreadable records, which another replica must restore");
+                segment.overwritten.set(Some(position));
                 return Ok(());
             }
             None => return Err(unreadable_records(position)),

@@ -18,6 +18,7 @@ use crate::disk::Layout;
 use crate::error::Error;
 use crate::format::{Entry, LogEnd};
 use crate::journal::Head;
+use crate::state::SegmentPosition;
 
 /// The number of logs that are redone concurrently.
 const CONCURRENCY: u64 = 16;
@@ -42,12 +43,15 @@ pub struct Replayed {
     ends: BTreeMap<Incarnation, (EndSource, LogEnd)>,
     /// The logs whose files are missing.
     lost: BTreeSet<Incarnation>,
+    /// The unreadable blocks whose records were replaced with zeros.
+    pub(crate) overwritten: Vec<(Incarnation, SegmentPosition)>,
 }
 
 impl Replayed {
     /// Merges in another shard's result.
     pub fn merge(&mut self, other: Self) {
         self.lost.extend(other.lost);
+        self.overwritten.extend(other.overwritten);
         for (incarnation, found) in other.ends {
             self.record(incarnation, found);
         }
@@ -146,8 +150,9 @@ async fn replay(
                 position: 0,
             });
         };
-        let lost = redo_all(layout, known, &ends, redos).await?;
-        replayed.lost.extend(lost.into_iter().flatten());
+        for found in redo_all(layout, known, &ends, redos).await? {
+            replayed.merge(found);
+        }
         for (incarnation, end) in ends {
             replayed.record(incarnation, (EndSource::Journal, end));
         }
@@ -235,13 +240,13 @@ fn by_incarnation(ends: &[LogEnd], is_wanted: impl Fn(&Incarnation) -> bool) -> 
     wanted.map(|end| (end.incarnation, *end)).collect_map()
 }
 
-/// Redoes several logs concurrently, and returns those whose directory was missing.
+/// Redoes several logs concurrently, and returns the damage found in each.
 async fn redo_all(
     layout: &Layout,
     known: &KnownLogs,
     ends: &Ends,
     redos: Redos,
-) -> Result<Vec<Option<Incarnation>>, Error> {
+) -> Result<Vec<Replayed>, Error> {
     let slots = Semaphore::new(CONCURRENCY);
     let tasks = TaskGroup::new();
     let results = Rc::new(RefCell::new(Vec::with_capacity(redos.len())));
@@ -257,8 +262,13 @@ async fn redo_all(
         tasks.spawn(Queue::Throughput, async move {
             let redone = async {
                 let is_lost = redo.is_lost(&directory, &end).await?;
-                redo.apply(&directory, &end).await?;
-                Ok(is_lost.then_some(incarnation))
+                let blocks = redo.apply(&directory, &end).await?;
+                let mut found = Replayed::default();
+                found.lost.extend(is_lost.then_some(incarnation));
+                found
+                    .overwritten
+                    .extend(blocks.into_iter().map(|at| (incarnation, at)));
+                Ok(found)
             };
             let result = redone.await;
             results.borrow_mut().push(result);

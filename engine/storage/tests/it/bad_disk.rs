@@ -178,8 +178,16 @@ fn an_unreadable_block_does_not_stop_the_redo_of_a_replicated_log() {
     on_sim("redo_replicated", |dir| async move {
         crash_with_unreadable_end(&dir, Watermark::Replicated).await;
         let node = Node::open(&dir, 2).await;
-        assert_damaged(&read(&node.log(0), 19, 21).await);
-        assert_eq!(node.log(0).positions().end, offset(21));
+        let log = node.log(0);
+        assert_eq!(log.damaged_segment(), Some(offset(0)), "without a read");
+        assert_eq!(node.store.metrics().damaged_segments, 1);
+        assert_damaged(&read(&log, 19, 21).await);
+        assert_eq!(log.positions().end, offset(21));
+        append_durably(&node.log(1), &batch(1, 10, 20)).await;
+        log.advance_high_watermark(offset(21));
+        let find = async |from, until| found_in(&node.log(1), from, until).await;
+        log.repair(offset(0), find).await.unwrap();
+        assert_eq!(read_all(&log).await, read_all(&node.log(1)).await);
         node.close().await;
     });
 }

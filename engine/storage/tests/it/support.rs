@@ -106,6 +106,7 @@ impl Node {
         let blocking_work = BlockingWork::new();
         let turn = blocking_work.clone();
         let store = ShardStore::open(dir.layout(), ShardId(0), options, logs, turn).await?;
+        store.report_damage(&replayed);
         dir.retire_journals(1).await?;
         dir.remove_deleted_logs(&known).await?;
         Ok(Self {

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use config::{ListenerAddress, NodeConfig};
 use controller::Image;
-use controller::image::{Endpoint, Partition, Run, Topic};
+use controller::image::{Endpoint, Partition, ReplicaState, Run, Topic};
 use controller::request::Registration;
 use runtime::{Either, Queue, Signal, Task, TaskGroup, Watch, race};
 use server::{Acceptor, ConnectionBounds, IncomingConnection};
@@ -576,7 +576,8 @@ fn known_logs(image: &Image, node: NodeId) -> KnownLogs {
                 continue;
             };
             let partition = PartitionIndex::new(index).expect("counted from zero");
-            if entry.replicas.len() > 1 {
+            let mut others = entry.replicas.iter().filter(|it| it.node != node);
+            if others.any(|it| matches!(it.state, ReplicaState::InSync | ReplicaState::Eligible)) {
                 replicated.push(replica.incarnation);
             }
             logs.push(LogId {

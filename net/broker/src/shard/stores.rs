@@ -135,9 +135,10 @@ impl Stores {
         let mut stores = Vec::with_capacity(by_directory.len() + 1);
         for (directory, logs) in directories.list.iter().zip(by_directory) {
             let opened = match &directory.found {
-                Ok((layout, _)) => {
+                Ok((layout, replayed)) => {
                     let (logs, work) = (logs.clone(), blocking_work.clone());
                     let opened = ShardStore::open(layout, shard, options, logs, work).await;
+                    let opened = opened.inspect(|store| store.report_damage(replayed));
                     if stores.is_empty() {
                         Ok(opened?)
                     } else {
