@@ -31,7 +31,7 @@ use crate::disk::{SegmentFile, compacted_name, fs, read_prefix};
 use crate::error::{Offline, ReadError};
 use crate::log::Log;
 use crate::mutants::{self, Mutant};
-use crate::segment::{OpenSegment, open_at, segments_version, summary_at};
+use crate::segment::{OpenSegment, open_at, open_or_report, segments_version, summary_at};
 use crate::shared::{Shared, health};
 use crate::state::LogCore;
 use crate::transactions::Summary;
@@ -193,7 +193,7 @@ impl Pass<'_> {
     }
 
     async fn open(&self, segment: &Segment) -> Result<Pieces<'_>, Stopped> {
-        let file = match self.shared.open_segment(self.core, segment.base).await {
+        let file = match open_or_report(self.shared, self.core, segment.base).await {
             Ok(file) => file,
             Err(error) => {
                 self.check()?;

@@ -13,12 +13,12 @@ use super::compactor::closed_below;
 use super::output::Output;
 use super::plan::Segment;
 use super::rewriter::{FoundBatches, Rewriter, Scope, Stop};
-use crate::disk::{compacted_name, fs};
+use crate::disk::{compacted_name, fs, segment_name, segment_of};
 use crate::error::{Error, Offline, ReadError};
 use crate::index::Entry;
 use crate::log::Log;
 use crate::producers::Producers;
-use crate::segment::{Marker, open_at, put_placeholder, version};
+use crate::segment::{Marker, open_at, put_placeholder, try_open, version};
 use crate::shared::health;
 use crate::state::EXCLUSIVE_PERMITS;
 
@@ -91,16 +91,61 @@ impl Log {
     /// deleted must be removed here too. All segments up to the damaged one are then replaced with
     /// that replica's version, oldest first.
     ///
-    /// On an error the segment is unchanged.
+    /// On an error the segment is unchanged, unless its file could not be opened.
     pub async fn repair<F>(&self, base: Offset, find: F) -> Result<(), RepairError>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
     {
+        Box::pin(self.set_aside_unopenable(base, &find)).await?;
         let repaired = self.repair_up_to(base, &find).await;
         // Earlier segments may have been replaced even if the repair has failed.
         let scanned = self.rescan_transactions().await;
         repaired?;
         Ok(scanned?)
+    }
+
+    /// Moves a file whose inode is unreadable to `removed/`, which makes the segment a missing one.
+    /// The error may pass, so other replicas must first show that they have all its records.
+    async fn set_aside_unopenable<F>(&self, base: Offset, find: &F) -> Result<(), RepairError>
+    where
+        F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
+    {
+        let (shared, core) = (&self.shared, &self.core);
+        let is_unopenable = async || matches!(try_open(shared, core, base).await, Ok(None));
+        let before = version(core);
+        core.check_online()?;
+        if !is_unopenable().await {
+            return Ok(());
+        }
+        // The file may have kept the log from loading its list of segments.
+        let directory = shared.layout.log(&core.id);
+        let listed = fs::list_dir(&directory).await?;
+        let bases = listed.iter().filter_map(|entry| segment_of(&entry.name));
+        let positions = self.positions();
+        let until = bases
+            .filter(|&it| it > base)
+            .fold(positions.written, Offset::min);
+        let mut from = base.max(positions.start);
+        while from < until && !self.is_loss_accepted(base) {
+            let found = find(from, until).await.filter(|it| it.next > from);
+            from = found.ok_or(RepairError::NotFound { from })?.next;
+        }
+        let segments_lock = core.segments_lock.acquire(EXCLUSIVE_PERMITS).await;
+        core.check_online()?;
+        if version(core) != before || !is_unopenable().await {
+            return Err(RepairError::Changed);
+        }
+        let name = segment_name(base);
+        let aside = self
+            .create_removed_dir()
+            .await?
+            .join(format!("{name}.unreadable"));
+        let moved = runtime::rename(&directory.join(name), &aside).await;
+        moved.map_err(ReadError::Io)?;
+        drop(segments_lock);
+        health::clear_rewritten(shared, core, base..=base);
+        self.inspect_files().await?;
+        Ok(())
     }
 
     async fn repair_up_to<F>(&self, base: Offset, find: &F) -> Result<(), RepairError>

@@ -15,8 +15,8 @@ use crate::format::LogEnd;
 use crate::index::{Entry, IndexKey, IndexTail};
 use crate::producers::{LOG_PRODUCERS_MAX, ProducerBatch, Producers};
 use crate::segment::{
-    Continuity, Found, Marker, ScanError, Scanner, list_closed, open_written, read_index,
-    restore_closed,
+    Continuity, Found, Marker, ScanError, Scanner, list_closed, open_or_report, open_written,
+    read_index, restore_closed,
 };
 use crate::shared::{Shared, health};
 use crate::state::{Epochs, LoadState, LogCore, SegmentPosition, Snapshot};
@@ -102,7 +102,7 @@ async fn check_last(shared: &Shared, core: &LogCore, end: &LogEnd) -> Result<(),
     if end.position == 0 {
         return Ok(());
     }
-    let open = async || shared.open_segment(core, end.segment).await;
+    let open = async || open_or_report(shared, core, end.segment).await;
     let size = match open().await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
         opened => opened?.file.linked_size()?,

@@ -12,6 +12,7 @@ use types::{BLOCK_SIZE, ByteCount, LeaderEpoch, Offset};
 
 use super::continuity::Continuity;
 use super::missing::put_placeholder;
+use super::open::open_or_report;
 use super::placeholder::Marker;
 use super::scan::{ScanError, Scanner};
 use crate::disk::{any_segment_of, fs, index_name, is_compacted_name, segment_of};
@@ -64,7 +65,7 @@ pub(crate) async fn list_closed(
     let first = bases.first().copied().unwrap_or(end.segment);
     fill(&mut closed, end.first_segment, first).await?;
     for (&base, &next) in bases.iter().zip(bases.iter().skip(1)) {
-        let file = shared.open_segment(core, base).await?;
+        let file = open_or_report(shared, core, base).await?;
         let length = file.file.size().await?;
         closed.push((base, length));
         if let Some(marker) = Marker::read(&file.file).await? {

@@ -37,8 +37,8 @@ pub(crate) use flush::{
 pub(crate) use gaps::list_closed;
 pub(crate) use missing::{open_written, put_placeholder, restore_closed, restore_written};
 pub(crate) use open::{
-    OpenSegment, end_on_disk, index_at, is_on_disk, length_at, open_at, read_index, segment_of,
-    version,
+    OpenSegment, end_on_disk, index_at, is_on_disk, length_at, open_at, open_or_report, read_index,
+    segment_of, try_open, version,
 };
 pub(crate) use placeholder::Marker;
 pub use read::FirstBatch;

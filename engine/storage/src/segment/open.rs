@@ -17,12 +17,12 @@ use types::{BLOCK_SIZE, ByteCount, LeaderEpoch, Offset, TimestampMs};
 use super::continuity::Continuity;
 use super::offsets::{KnownOffsets, Located, Lookup, OffsetCheck};
 use super::scan::{KnownEpochs, ScanError, Scanner};
-use crate::disk::{SegmentFile, fs, index_name, read_dispensable, unless_unreadable};
+use crate::disk::{SegmentFile, fs, index_name, read_dispensable, segment_name, unless_unreadable};
 use crate::error::ReadError;
 use crate::index::{
     Around, ENTRY_SIZE, Entries, Entry, IndexFile, IndexKey, IndexTail, Miss, Span,
 };
-use crate::shared::Shared;
+use crate::shared::{Shared, health};
 use crate::state::{LogCore, LogState};
 
 /// The largest index file that is read: one entry per 4 KiB of a 4 GiB segment.
@@ -113,12 +113,9 @@ pub(crate) async fn open_at<'a>(
         let (segment, before) = (segment_of(&core.state.borrow(), offset), version(core));
         let opened = async {
             let index = index_of(shared, core, segment).await?;
-            let file = match shared.open_segment(core, segment).await {
-                Err(error) if runtime::is_unreadable(&error) => {
-                    Box::pin(reopen(shared, core, segment)).await?
-                }
-                opened => opened?,
-            };
+            let file = try_open(shared, core, segment).await?;
+            let position = 0;
+            let file = file.ok_or(ReadError::Corrupt { segment, position })?;
             Ok(OpenSegment { file, index })
         };
         let opened = opened.await;
@@ -129,16 +126,34 @@ pub(crate) async fn open_at<'a>(
     }
 }
 
-/// Opens a segment after a read error. If its inode stays unreadable, all of it is damaged.
-async fn reopen(
+/// Opens a segment's file. Returns `None` if its inode is unreadable, so that all of it is damaged.
+pub(crate) async fn try_open(
     shared: &Shared,
     core: &LogCore,
     segment: Offset,
-) -> Result<Rc<SegmentFile>, ReadError> {
-    let open = async || shared.open_segment(core, segment).await;
-    let file = unless_unreadable(&shared.layout.log(&core.id), open).await?;
-    let position = 0;
-    file.ok_or(ReadError::Corrupt { segment, position })
+) -> io::Result<Option<Rc<SegmentFile>>> {
+    match shared.open_segment(core, segment).await {
+        Err(error) if runtime::is_unreadable(&error) => {
+            let directory = shared.layout.log(&core.id);
+            let open = async || shared.open_segment(core, segment).await;
+            Box::pin(unless_unreadable(&directory, open)).await
+        }
+        opened => opened.map(Some),
+    }
+}
+
+/// Like [`try_open`], but records the damage and fails with an error that clients retry.
+pub(crate) async fn open_or_report(
+    shared: &Shared,
+    core: &LogCore,
+    segment: Offset,
+) -> io::Result<Rc<SegmentFile>> {
+    try_open(shared, core, segment).await?.ok_or_else(|| {
+        let position = 0;
+        health::record_read_error(shared, core, &ReadError::Corrupt { segment, position });
+        let path = shared.layout.log(&core.id).join(segment_name(segment));
+        io::Error::other(format!("{}: its inode is unreadable", path.display()))
+    })
 }
 
 /// Returns the index of the segment that contains `offset`, for which [`is_on_disk`] must be true.
@@ -507,7 +522,7 @@ async fn read_or_rebuild(
         return Ok(entries);
     }
     tracing::info!(log = %core.id, segment = %key.segment, "rebuilding an index");
-    let file = shared.open_segment(core, key.segment).await?;
+    let file = open_or_report(shared, core, key.segment).await?;
     let entries = rebuild(&file, core, &segment).await?;
     if !is_stale {
         write_rebuilt_index(shared, core, segment, &entries).await?;

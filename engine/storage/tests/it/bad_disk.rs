@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::path::Path;
 use std::time::Duration;
 
-use runtime::sim::this_node;
+use runtime::sim::{DiskError, DiskFault, DiskPlan, Operation, this_node};
 use runtime::testing::on_sim;
 use runtime::{AlignedBuffer, Chunk, File, OpenMode, both_backends};
 use storage::{DataDir, FirstBatch, Log, ReadError, ReadLimits, ReadResult, Watermark};
@@ -190,6 +190,54 @@ fn an_unreadable_block_does_not_stop_the_redo_of_a_replicated_log() {
         assert_eq!(read_all(&log).await, read_all(&node.log(1)).await);
         node.close().await;
     });
+}
+
+fn fail_opens(path: &Path, times: u64) {
+    let fault = DiskFault {
+        path_contains: path.display().to_string(),
+        times,
+        ..DiskFault::once(Operation::Open, 0, DiskError::Io)
+    };
+    this_node().set_disk(DiskPlan {
+        faults: vec![fault],
+        ..DiskPlan::default()
+    });
+}
+
+#[test]
+fn a_segment_that_cannot_be_opened_is_replaced_once_another_replica_has_it() {
+    for is_closed in [false, true] {
+        on_sim("inode", move |dir| async move {
+            let node = written(&dir).await;
+            if is_closed {
+                for log in [node.log(0), node.log(1)] {
+                    log.set_config(small_segments(ByteCount::kib(16)));
+                    append_durably(&log, &batch(1, 10, 20)).await;
+                }
+            }
+            node.close().await;
+            let node = Node::open(&dir, 2).await;
+            let log = node.log(0);
+            let path = only_segment(&dir, 0);
+            fail_opens(&path, u64::MAX);
+            read(&log, 0, 20).await.unwrap_err();
+            assert_eq!(log.damaged_segment(), Some(offset(0)));
+            log.repair(offset(0), async |_, _| None).await.unwrap_err();
+            assert!(runtime::exists(&path).await.unwrap());
+            let is_first = Cell::new(true);
+            let find = async |from, until| {
+                if is_first.replace(false) {
+                    // The fault belongs to the path, so it must end with the last try of this inode.
+                    fail_opens(&path, 4);
+                }
+                found_in(&node.log(1), from, until).await
+            };
+            log.repair(offset(0), find).await.unwrap();
+            assert_eq!(read_all(&log).await, read_all(&node.log(1)).await);
+            assert_eq!(log.fault(), None);
+            node.close().await;
+        });
+    }
 }
 
 #[test]
