@@ -26,6 +26,10 @@ use crate::state::{LogCore, LogState, RollBase, SegmentPosition};
 /// The maximum amount of unvalidated data that is read at a time.
 const CHECKED_READ_SIZE_MAX: u64 = 1024 * 1024;
 
+/// The broker's own reads return a batch of up to this size in memory. A file range is read again
+/// when it is sent, and an error then closes the connection that a follower's partitions share.
+const OWN_BATCH_SIZE_MAX: u64 = 16 * 1024 * 1024;
+
 /// The read size for short scans.
 pub(crate) const WALK_PIECE_SIZE: u64 = 16 * 1024;
 
@@ -235,13 +239,14 @@ async fn read_uncached(
     let Some((end, digests)) = choose_end(open, start, stop, bounded).await? else {
         return Ok(RangeRead::Nothing);
     };
-    if limits.may_use_files && !digests.is_empty() {
+    let length = end.1 - start.1;
+    let prefers_memory = limits.memory_max.is_none() && length <= OWN_BATCH_SIZE_MAX;
+    if limits.may_use_files && !digests.is_empty() && !prefers_memory {
         // This is a single batch that is too large to hold in memory. It was validated in pieces
         // during the search for its end.
         let reader = shared.files.trust(&open.file, &digests);
         return Ok(RangeRead::Checked(file_chunk(reader, start.1, end), end.0));
     }
-    let length = end.1 - start.1;
     let fits = limits.memory_max.is_none_or(|max| length <= max);
     if !fits && !limits.may_use_files {
         return Ok(RangeRead::NeedsMemory(length));

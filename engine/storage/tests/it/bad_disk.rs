@@ -39,7 +39,11 @@ pub(crate) async fn write_out(log: &Log, last: i64) {
     }
 }
 
-async fn consume(log: &Log, from: i64, memory_max: ByteCount) -> Result<ReadResult, ReadError> {
+pub(crate) async fn consume(
+    log: &Log,
+    from: i64,
+    memory_max: ByteCount,
+) -> Result<ReadResult, ReadError> {
     let limits = ReadLimits {
         size_max: ByteCount::mib(1),
         until: log.positions().end,

@@ -11,6 +11,7 @@ use storage::{
 };
 use types::{ByteCount, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
+use crate::bad_disk::consume;
 use crate::support::*;
 
 pub(crate) fn only_segment(dir: &Path, number: u64) -> PathBuf {
@@ -115,7 +116,10 @@ both_backends!(
 
         let node = open().await.unwrap();
         let log = node.log(0);
-        let found = read(&log, 2, 8).await.unwrap();
+        let for_follower = read(&log, 2, 8).await.unwrap();
+        assert!(matches!(for_follower.chunks[..], [Chunk::Memory(_)]));
+        assert!(bytes_of(for_follower.chunks).await[61..] == large[61..]);
+        let found = consume(&log, 2, ByteCount::mib(8)).await.unwrap();
         assert_eq!(found.end, Some(offset(4)));
         assert!(matches!(found.chunks[..], [Chunk::File { .. }]));
         assert!(bytes_of(found.chunks).await[61..] == large[61..]);
