@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use record::{Compression, stamp};
 use runtime::both_backends;
 use storage::{FirstBatch, FoundBatches, Log, ReadError, ReadLimits, StoreOptions};
-use types::ByteCount;
+use types::{ByteCount, Offset};
 
 use crate::bad_disk::write_out;
 use crate::compaction::{compact, compacted, keyed};
@@ -278,7 +278,7 @@ both_backends!(
         }
         let node = Node::open(&dir, 1).await;
         // The other replica has removed the second one, which may have been a tombstone.
-        let find = async |from, until| {
+        let find = async |from: Offset, until: Offset| {
             (from == offset(201)).then(|| FoundBatches {
                 batches: batches[2].clone(),
                 next: until,

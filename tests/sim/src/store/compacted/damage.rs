@@ -51,7 +51,8 @@ impl Replica {
         let intact = self.readable_bytes().await;
         for _ in 0..MOVES {
             let picked = self.pick_batch().await.expect("the disk is healthy");
-            let Some((path, _, batch)) = picked else {
+            // Earlier damage below the log start offset is not repaired, and would be a second fault.
+            let Some((path, _, batch)) = picked.filter(|it| is_intact(&it.1)) else {
                 continue;
             };
             let position = ByteCount::from(batch.start + LENGTH_AT - 1).0;
@@ -137,6 +138,12 @@ impl Replica {
         }
         damaged.is_empty() && matches!(read, Ok(Some(_)))
     }
+}
+
+fn is_intact(segment: &[u8]) -> bool {
+    let mut batches = record::Batches::new(segment);
+    batches.all(|it| it.is_ok_and(|it| record::check_stored(it).is_ok()))
+        && batches.remainder().is_empty()
 }
 
 async fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
