@@ -166,7 +166,7 @@ impl IndexKey {
         };
         raw.crc = checksum(self.crc_seed(), &raw, &[]);
         if has_span {
-            // Earlier releases would take the span for a position. This makes them rebuild the index.
+            // Earlier releases would take the span for a position, so they must reject the entry.
             raw.crc = (!raw.crc.get()).into();
         }
         zerocopy::transmute!(raw)

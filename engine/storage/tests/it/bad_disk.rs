@@ -231,7 +231,7 @@ fn a_segment_that_cannot_be_opened_is_replaced_once_another_replica_has_it() {
             let is_first = Cell::new(true);
             let find = async |from, until| {
                 if is_first.replace(false) {
-                    // The fault belongs to the path, so it must end with the last try of this inode.
+                    // The fault belongs to the path, so it must end when the file is moved.
                     fail_opens(&path, 4);
                 }
                 found_in(&node.log(1), from, until).await

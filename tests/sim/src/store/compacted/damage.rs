@@ -51,7 +51,7 @@ impl Replica {
         let intact = self.readable_bytes().await;
         for _ in 0..MOVES {
             let picked = self.pick_batch().await.expect("the disk is healthy");
-            // Earlier damage below the log start offset is not repaired, and would be a second fault.
+            // Damage below the log start offset is not repaired, and would be a second fault.
             let Some((path, _, batch)) = picked.filter(|it| is_intact(&it.1)) else {
                 continue;
             };
