@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use runtime::{Pacer, Traffic};
+use runtime::{Pacer, Traffic, Watch};
 use types::Monotonic;
 use wire::api::Api;
 
@@ -15,6 +15,7 @@ use crate::report::Reports;
 use crate::reservation::ResponseBudget;
 use crate::service::{Reply, Service};
 use crate::session::Session;
+use crate::socket_buffer::{SocketAllowance, SocketBuffer};
 use crate::unauthenticated::{Ticket, Unauthenticated};
 use crate::window::Window;
 
@@ -23,6 +24,9 @@ pub(crate) struct Shared<S> {
     pub(crate) service: Rc<S>,
     pub(crate) options: ServerOptions,
     pub(crate) budget: Rc<Budget>,
+    pub(crate) socket_allowance: SocketAllowance,
+    /// Notified repeatedly while a slow sender holds memory for arriving large frames.
+    pub(crate) slow_large_frame: Watch<()>,
     pub(crate) metrics: RefCell<Metrics>,
     pub(crate) reports: Reports,
     pub(crate) unauthenticated: Unauthenticated,
@@ -46,6 +50,7 @@ pub(crate) struct Connection<S> {
     pub(crate) window: Window<Pending>,
     pub(crate) liveness: Liveness,
     pub(crate) traffic: Traffic,
+    pub(crate) socket_buffer: SocketBuffer,
     /// The time until which its Produce requests use the account for stalled frames.
     pub(crate) stalled_until: Cell<Monotonic>,
     /// Set if the connection is new and its listener is secured.

@@ -69,6 +69,7 @@ mod reservation;
 mod server;
 mod service;
 mod session;
+mod socket_buffer;
 mod unauthenticated;
 mod window;
 mod writing;

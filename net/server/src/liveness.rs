@@ -49,7 +49,7 @@ pub(crate) enum Reading {
     /// Waiting for the rest of a frame.
     Frame {
         since: Monotonic,
-        /// The frame's declared length, without a part that has waited in the socket.
+        /// The frame's declared length.
         length: ByteCount,
     },
     /// Waiting for the server: a window slot, the end of a mute, memory, or the service.

@@ -9,7 +9,6 @@
 //! the producers of a slow disk delay only each other.
 
 use std::io;
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,7 +20,7 @@ use crate::account::Account;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::liveness::Reading;
-use crate::memory::{Budget, Charge};
+use crate::memory::Charge;
 
 /// A frame up to this size never waits for memory, if fewer than [`TINY_FRAMES_MAX`] requests are
 /// in flight on its connection.
@@ -32,7 +31,7 @@ const TINY_FRAMES_MAX: usize = 4;
 /// which is at least 6 MiB by default.
 const IN_SOCKET_MAX: ByteCount = ByteCount::kib(2560);
 
-/// A larger frame counts as complete if [`IN_SOCKET_MAX`] of it arrives in this time.
+/// A larger frame counts as complete while [`IN_SOCKET_MAX`] of it arrives in this time.
 const FILL_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A connection counts as stalled for [`STALLED_FOR`] after an append that took [`STALL_MIN`].
@@ -93,58 +92,96 @@ async fn charge_incomplete<S>(
     account: Account,
     length: ByteCount,
 ) -> Result<Charge, Error> {
-    let budget = &connection.shared.budget;
+    let shared = &connection.shared;
+    let budget = &shared.budget;
     let is_large = account == Account::LargeFrames;
     let arriving = if is_large {
         Account::ArrivingLargeFrames
     } else {
         Account::ArrivingFrames
     };
-    let arrival = wait_in_socket(budget, reader, account, length);
+    let arrival = wait_in_socket(connection, reader, account, length);
     // No timeout applies to this wait, because a full socket is not the client's fault.
     let first = runtime::race(budget.charge(arriving, length), arrival).await;
+    let began = runtime::coarse_now();
+    let note_read = || {
+        let time = runtime::coarse_now().since(began);
+        connection.socket_buffer.note_read(length, time);
+    };
     match first {
-        // If it left its account, a second frame that exceeds the pool could be read beside it.
-        Either::Left(charge) if is_large => Ok(charge),
+        Either::Left(charge) if is_large => {
+            begin_frame(connection, length);
+            while !read_while_fast(connection, reader, length).await? {
+                shared.slow_large_frame.set(());
+            }
+            note_read();
+            // If it left its account, a second frame that exceeds the pool could be read beside it.
+            Ok(charge)
+        }
         Either::Left(_arriving) => {
             begin_frame(connection, length);
             reader.buffer_frame(length).await.map_err(Error::of_frame)?;
+            note_read();
             connection.liveness.reading.set(Reading::Serving);
             Ok(budget.charge(account, length).await)
         }
         Either::Right(result) => {
             result.map_err(Error::of_frame)?;
             let charge = budget.charge(account, length).await;
-            // The bytes in the socket earn the client no time for the end of an encrypted frame.
-            begin_frame(
-                connection,
-                ByteCount(length.0.saturating_sub(IN_SOCKET_MAX.0)),
-            );
-            reader.buffer_frame(length).await.map_err(Error::of_frame)?;
+            // The end of a large or encrypted frame is still to come, and complete ones wait for it.
+            begin_frame(connection, length);
+            let mut slow_for = Duration::ZERO;
+            while !read_while_fast(connection, reader, length).await? {
+                slow_for += FILL_TIME_MAX;
+                if slow_for >= shared.options.pressure_timeout && budget.has_waiters(account) {
+                    return Err(Error::SlowWriter { length: length.0 });
+                }
+            }
             Ok(charge)
         }
     }
 }
 
 /// Waits until a frame may use `account` although it has not been read, which may never happen.
-async fn wait_in_socket(
-    budget: &Rc<Budget>,
+async fn wait_in_socket<S>(
+    connection: &Connection<S>,
     reader: &mut FrameReader,
     account: Account,
     length: ByteCount,
 ) -> io::Result<()> {
+    let budget = &connection.shared.budget;
+    if length > IN_SOCKET_MAX.max(budget.limit(account)) {
+        // Two such frames at once take far more than the pool, so fast senders take turns.
+        connection.shared.slow_large_frame.changed().await;
+    }
     // A socket's memory is outside the budget, so it does not grow while complete frames are stuck.
     drop(budget.charge(account, ByteCount::ZERO).await);
     if length <= IN_SOCKET_MAX {
-        return reader.wait_for_arrival(length).await;
+        return Box::pin(connection.socket_buffer.fill(reader, length)).await;
     }
-    if length <= budget.limit(account)
-        && let Ok(filled) =
-            runtime::timeout(FILL_TIME_MAX, reader.wait_for_arrival(IN_SOCKET_MAX)).await
-    {
-        return filled;
+    let filling = connection.socket_buffer.fill_quickly(reader, IN_SOCKET_MAX);
+    let is_fast = runtime::timeout(FILL_TIME_MAX, Box::pin(filling)).await;
+    if is_fast.unwrap_or(Ok(false))? {
+        return Ok(());
     }
     std::future::pending().await
+}
+
+/// Reads the rest of a frame. Returns `false` once it has been slow for [`FILL_TIME_MAX`].
+async fn read_while_fast<S>(
+    connection: &Connection<S>,
+    reader: &mut FrameReader,
+    length: ByteCount,
+) -> Result<bool, Error> {
+    loop {
+        let before = connection.traffic.now().received;
+        if let Ok(read) = runtime::timeout(FILL_TIME_MAX, reader.buffer_frame(length)).await {
+            return read.map(|()| true).map_err(Error::of_frame);
+        }
+        if connection.traffic.now().received < before + IN_SOCKET_MAX.0 {
+            return Ok(false);
+        }
+    }
 }
 
 fn begin_frame<S>(connection: &Connection<S>, length: ByteCount) {

@@ -26,6 +26,7 @@ use crate::report::Reports;
 use crate::reservation::ResponseBudget;
 use crate::service::Service;
 use crate::session::Session;
+use crate::socket_buffer::{SocketAllowance, SocketBuffer};
 use crate::unauthenticated::{Ticket, Unauthenticated};
 use crate::window::Window;
 use crate::writing::write_responses;
@@ -122,6 +123,8 @@ impl<S: Service> Server<S> {
         let shared = Rc::new(Shared {
             service,
             budget: Budget::new(options.memory_max),
+            socket_allowance: SocketAllowance::for_pool(options.memory_max),
+            slow_large_frame: Watch::new(()),
             metrics: RefCell::new(Metrics::default()),
             unauthenticated: Unauthenticated::new(
                 options.authentication_memory_max,
@@ -216,6 +219,7 @@ impl<S: Service> Server<S> {
             session: Rc::new(session),
             budget: ResponseBudget::new(Rc::clone(&self.shared.budget)),
             window: Window::new(self.shared.options.requests_max),
+            socket_buffer: SocketBuffer::new(self.shared.socket_allowance.clone()),
             stalled_until: Cell::new(Monotonic::ZERO),
             ticket: is_secured.then(|| self.shared.unauthenticated.enter()),
         });

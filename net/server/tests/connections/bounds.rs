@@ -37,7 +37,7 @@ runtime::both_backends!(
 );
 
 /// Returns a Produce request of `size` bytes for the fake service.
-fn produce(correlation: i32, command: &[u8], size: usize) -> Bytes {
+pub(crate) fn produce(correlation: i32, command: &[u8], size: usize) -> Bytes {
     let mut body = command.to_vec();
     body.resize(size, 0);
     framed(&header(0, 3, correlation), &body)
@@ -258,15 +258,18 @@ runtime::both_backends!(
 /// The simulated clock keeps a busy machine from making the second sender slow too.
 #[test]
 fn a_fast_frame_that_no_socket_holds_passes_a_slow_one() {
-    runtime::sim::Simulation::new(1).block_on(async {
-        let host = Host::start(ServerOptions {
-            memory_max: ByteCount::mib(20),
-            frame_timeout: Duration::from_mins(10),
-            pressure_timeout: Duration::from_mins(10),
-            ..ServerOptions::default()
+    // The frames exceed the pool, exceed a quarter of it, and fit.
+    for pool in [1, 8, 20] {
+        runtime::sim::Simulation::new(1).block_on(async move {
+            let host = Host::start(ServerOptions {
+                memory_max: ByteCount::mib(pool),
+                frame_timeout: Duration::from_mins(10),
+                pressure_timeout: Duration::from_mins(10),
+                ..ServerOptions::default()
+            });
+            assert_passes_a_stalled_large_frame(&host).await;
         });
-        assert_passes_a_stalled_large_frame(&host).await;
-    });
+    }
 }
 
 async fn assert_passes_a_stalled_large_frame(host: &Host) {

@@ -15,4 +15,6 @@ mod muting;
 #[cfg(test)]
 mod order;
 #[cfg(test)]
+mod slow_senders;
+#[cfg(test)]
 mod support;

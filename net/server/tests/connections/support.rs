@@ -19,19 +19,22 @@
 //! | `b` | respond with the number of bytes given in the next four |
 //! | `f` | respond with a file range between two memory chunks |
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
+use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use runtime::{Chunk, ChunkWriter, FrameReader, Listener, Queue, TaskGroup, Watch};
+use runtime::sim::SimulatedCipher;
+use runtime::{Chunk, ChunkWriter, Cipher, FrameReader, Listener, Queue, TaskGroup, Watch};
 use server::{
-    Acceptor, ConnectionBounds, DeferredReply, Error, IncomingConnection, Refusal, Reply, Request,
-    Response, Served, Server, ServerOptions, Service, Session,
+    Acceptor, ConnectionBounds, DeferredReply, Encryption, Endpoint, Error, IncomingConnection,
+    Refusal, Reply, Request, Response, Served, Server, ServerOptions, Service, Session,
 };
-use types::{ByteCount, ErrorCode, ShardId};
+use types::{ByteCount, ErrorCode, Principal, ShardId};
 
 pub(crate) const METADATA: i16 = 3;
 
@@ -173,6 +176,19 @@ fn mute(session: &Session, body: &[u8]) {
     session.mute(runtime::now().after(time));
 }
 
+#[derive(Debug)]
+struct FakeTls;
+
+impl Encryption for FakeTls {
+    fn cipher(&self) -> io::Result<Box<dyn Cipher>> {
+        Ok(Box::new(SimulatedCipher::new([1; 32])))
+    }
+
+    fn principal(&self, _: &[u8]) -> Result<Option<Principal>, String> {
+        Ok(None)
+    }
+}
+
 /// A server and its acceptor, all on the current shard.
 pub(crate) struct Host {
     pub(crate) service: Rc<FakeService>,
@@ -183,6 +199,8 @@ pub(crate) struct Host {
     /// The result of each closed connection, in order of closing.
     pub(crate) ends: Rc<Watch<Vec<Result<(), &'static str>>>>,
     pub(crate) address: SocketAddr,
+    /// The listener of new connections, unless it is the default one.
+    endpoint: Rc<OnceCell<Arc<Endpoint>>>,
     _tasks: Rc<TaskGroup>,
 }
 
@@ -195,6 +213,16 @@ impl Host {
                 per_address_max: 100,
             },
         )
+    }
+
+    pub(crate) fn encrypted(options: ServerOptions) -> Self {
+        let host = Self::start(options);
+        let endpoint = Endpoint {
+            tls: Some(Arc::new(FakeTls)),
+            ..Endpoint::default()
+        };
+        host.endpoint.set(Arc::new(endpoint)).unwrap();
+        host
     }
 
     pub(crate) fn bounded(options: ServerOptions, bounds: ConnectionBounds) -> Self {
@@ -212,19 +240,25 @@ impl Host {
             address: acceptor.local_addrs()[0],
             acceptor,
             ends,
+            endpoint: Rc::default(),
             _tasks: Rc::clone(&tasks),
         };
         let servers = [Rc::clone(&host.server), Rc::clone(&host.other)];
         let acceptor = Rc::clone(&host.acceptor);
         let ends = Rc::clone(&host.ends);
+        let endpoint = Rc::clone(&host.endpoint);
         let group = Rc::downgrade(&tasks);
         tasks.spawn(Queue::Latency, async move {
             loop {
                 let (accepted, permit) = acceptor.accept(0).await.unwrap();
                 let (servers, acceptor) = (servers.clone(), Rc::clone(&acceptor));
                 let ends = Rc::clone(&ends);
+                let incoming = match endpoint.get() {
+                    Some(endpoint) => IncomingConnection::on(accepted, Arc::clone(endpoint)),
+                    None => IncomingConnection::new(accepted),
+                };
                 group.upgrade().unwrap().spawn(Queue::Latency, async move {
-                    let ended = serve_at_each(&servers, IncomingConnection::new(accepted)).await;
+                    let ended = serve_at_each(&servers, incoming).await;
                     acceptor.closed(permit);
                     let ended = ended.map_err(|error: Error| error.label());
                     ends.update(|ends| ends.push(ended));
@@ -251,7 +285,19 @@ impl Host {
     }
 
     pub(crate) async fn client(&self) -> Client {
-        Client::connect(self.address).await
+        let mut client = Client::connect(self.address).await;
+        if self.endpoint.get().is_some() {
+            let cipher = Box::new(SimulatedCipher::new([2; 32]));
+            let writer = client.writer.as_mut().unwrap();
+            within(Box::pin(runtime::handshake(
+                &mut client.reader,
+                writer,
+                cipher,
+            )))
+            .await
+            .unwrap();
+        }
+        client
     }
 
     /// Asserts that a new connection is served.
@@ -298,6 +344,15 @@ impl Client {
         let writer = self.writer.as_mut().unwrap();
         writer.queue(Chunk::Memory(whole.freeze()));
         within(writer.flush()).await.unwrap();
+    }
+
+    /// Sends one byte at a time, twice a second, until the server closes the connection.
+    pub(crate) async fn trickle(&mut self, mut bytes: Bytes) {
+        let writer = self.writer.as_mut().unwrap();
+        while !bytes.is_empty() && writer.flush().await.is_ok() {
+            runtime::sleep(Duration::from_millis(500)).await;
+            writer.queue(Chunk::Memory(bytes.split_to(1)));
+        }
     }
 
     /// Reads the next available bytes.
