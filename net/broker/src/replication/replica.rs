@@ -78,6 +78,14 @@ enum Machine {
     Follower(Follower),
 }
 
+/// The search for missing files that precedes a report after a quorum recovery.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Inspection {
+    NotStarted,
+    Running,
+    Finished(LeaderEpoch),
+}
+
 /// A fetch that waits for new records or new offsets.
 struct Parked {
     fetch: Fetch,
@@ -116,6 +124,7 @@ pub(super) struct ReplicaDriver {
     parked: RefCell<BTreeMap<NodeId, Parked>>,
     sent_marks: RefCell<BTreeMap<NodeId, SentMarks>>,
     lookups: Lookups,
+    inspection: Cell<Inspection>,
     pace: RefCell<Pace>,
     /// The time of the next scheduled wakeup.
     timer: Cell<Option<Monotonic>>,
@@ -149,6 +158,7 @@ impl ReplicaDriver {
             parked: RefCell::default(),
             sent_marks: RefCell::default(),
             lookups: Lookups::default(),
+            inspection: Cell::new(Inspection::NotStarted),
             pace: RefCell::default(),
             timer: Cell::new(None),
             failure: Cell::default(),

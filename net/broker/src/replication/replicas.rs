@@ -362,7 +362,7 @@ impl Replicas {
             }
             let (leaderless, drivers) = (self.leaderless.borrow(), self.drivers.borrow());
             let drivers = leaderless.iter().filter_map(|id| drivers.get(id));
-            let ends: Vec<_> = drivers.filter_map(|it| it.log_end()).collect();
+            let ends: Vec<_> = drivers.filter_map(ReplicaDriver::log_end).collect();
             if !ends.is_empty() {
                 return ends;
             }

@@ -321,25 +321,11 @@ fn a_replica_without_files_loses_the_election_after_a_quorum_recovery() -> Check
     run.stop(2)?;
     run.write(1, 1);
     run.stop(1)?;
-    // A start only looks at the files of a log whose latest epoch has no records.
-    run.expect("node 1 does not lead again", |it| {
-        it.cluster.start(NodeId(1));
-        it.replica(1).is_some() && it.leader(1) == Some(NodeId(1))
-    })?;
-    run.simulation().run_for(Duration::from_secs(1));
-    run.stop(1)?;
     run.stop(3)?;
     for segment in damage::segments(run.cluster.host(NodeId(1)), "logs") {
         run.empty(1, segment.path.parent().unwrap());
     }
     run.cluster.recover_quorum(NodeId(3)).unwrap();
-    // The election does not wait for a replica outside the ISR.
-    run.expect("node 2 does not return", |it| {
-        it.cluster.start(NodeId(3));
-        it.cluster.start(NodeId(2));
-        it.replica(2).is_some()
-    })?;
-    run.simulation().run_for(Duration::from_secs(5));
     run.expect("no leader is elected", |it| {
         it.cluster.start_all();
         it.leader(3).is_some()

@@ -1,13 +1,17 @@
 //! What a replica reports for an election that compares logs.
 
+use std::rc::Rc;
+
+use runtime::Queue;
 use types::{LeaderEpoch, Offset};
 use wire::cluster::calls::LogEnd;
 
-use super::ReplicaDriver;
+use super::{Inspection, ReplicaDriver};
 
 impl ReplicaDriver {
-    /// Returns the log's end for a leader election, or `None` if the partition has a leader.
-    pub(in super::super) fn log_end(&self) -> Option<LogEnd> {
+    /// Returns the log's end for a leader election, or `None` if the partition has a leader or
+    /// the files are still being inspected.
+    pub(in super::super) fn log_end(self: &Rc<Self>) -> Option<LogEnd> {
         let id = self.id();
         let (leader_epoch, unclean_epoch) = {
             let image = self.image.borrow();
@@ -18,6 +22,10 @@ impl ReplicaDriver {
         // After a quorum recovery, replicas outside the ISR compete too. One without files would
         // win with records that nobody can read or replicate.
         let is_recovery = unclean_epoch == Some(leader_epoch);
+        if is_recovery && self.inspection.get() != Inspection::Finished(leader_epoch) {
+            self.inspect_files(leader_epoch);
+            return None;
+        }
         let (reached, end) = if is_recovery && self.log().has_lost_all_records() {
             (None, Offset::ZERO)
         } else {
@@ -36,5 +44,18 @@ impl ReplicaDriver {
             high_watermark: self.log().positions().high_watermark.get(),
             is_synced: (self.log().config().durability == storage::Durability::Group).into(),
         })
+    }
+
+    /// Starts an inspection in its own task, so that a hung disk delays no other log's report.
+    fn inspect_files(self: &Rc<Self>, epoch: LeaderEpoch) {
+        if self.inspection.replace(Inspection::Running) == Inspection::Running {
+            return;
+        }
+        let driver = Rc::clone(self);
+        self.tasks.spawn(Queue::Background, async move {
+            // An error is recorded as the log's fault. It may pass, so the records still count.
+            let _result = Box::pin(driver.log().inspect_files()).await;
+            driver.inspection.set(Inspection::Finished(epoch));
+        });
     }
 }
