@@ -83,6 +83,8 @@ const NODE_MUTANTS: &[Mutant] = &[
 const CLUSTER_MUTANTS: &[Mutant] = &[
     Mutant::Replica(Replica::PowerFailureIgnored),
     Mutant::Replica(Replica::NewerLeaderIgnored),
+    Mutant::Replica(Replica::LastBatchNotCompared),
+    Mutant::Controller(Controller::OlderCopyCounts),
     Mutant::Broker(Broker::HungShardKeepsLease),
     Mutant::Broker(Broker::HungShardKeepsClients),
     Mutant::Broker(Broker::DeafBrokerKeepsLease),

@@ -7,7 +7,9 @@ use std::str::FromStr;
 
 use crate::checkers::Violation;
 use crate::outcome::{Outcome, Tally, Verbosity};
-use crate::scenarios::{cluster, lasting, mirror, node, operations, queues, tiered, transactions};
+use crate::scenarios::{
+    cluster, lasting, mirror, node, operations, queues, restores, tiered, transactions,
+};
 use crate::store;
 
 thread_local! {
@@ -21,7 +23,7 @@ pub(crate) enum Kind {
     Node,
     /// The stores of a node, without a broker.
     Storage,
-    /// Several nodes with clients. One seed in eight is a lasting run.
+    /// Several nodes with clients. One seed in eight is a lasting run, and one a restore run.
     Cluster,
     /// A cluster with several topics and with operators.
     Operations,
@@ -112,6 +114,7 @@ impl SimRun {
         let result = panic::catch_unwind(AssertUnwindSafe(|| match self.kind {
             Kind::Node => node::run(self.seed, verbosity),
             Kind::Storage => store::run(self.seed, verbosity),
+            Kind::Cluster if self.seed % 8 == 1 => restores::run(self.seed, verbosity),
             Kind::Cluster if self.seed % 8 == 2 => lasting::run(self.seed, verbosity),
             Kind::Cluster => cluster::run(self.seed, verbosity),
             Kind::Operations => operations::run(self.seed, verbosity),
