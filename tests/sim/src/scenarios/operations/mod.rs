@@ -32,7 +32,7 @@
 //! - In those runs, clients also log in with SCRAM while passwords are set, replaced and deleted. A
 //!   node accepts exactly the passwords that it must know, applies the ACLs to the session, and
 //!   serves nothing that is sent after its end.
-//! - A restore loses records only as docs/cluster.md says under "When a restore loses records". A
+//! - A restore loses records only as docs/decisions/0034-lost-metadata.md says at its end. A
 //!   node then reports the fork, the documented procedure heals the cluster, and replicas in an ISR
 //!   never differ and keep the records from before the copy.
 //! - Topics persist, and logs unknown to a recovered quorum are set aside.

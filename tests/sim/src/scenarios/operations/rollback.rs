@@ -1,6 +1,6 @@
 //! Follows a voter that has lost metadata, and applies the procedures of docs/cluster.md.
 //!
-//! Records may be lost only in the cases that the manual lists: no other node had the latest change,
+//! Records may be lost only in the cases of decision 0034: no other node had the latest change,
 //! or a copy that cannot be recognized has voted while other nodes were missing. In the second case
 //! a node must report the fork. In both, replicas in the ISR must stay identical, and must keep the
 //! records from before the copy.
