@@ -145,6 +145,13 @@ impl IndexTail {
         self.unsaved_gap = self.last.map(|(position, _)| position);
     }
 
+    /// Forgets the unwritten batches from `position` on, which have moved to another segment. No
+    /// further batch may be recorded.
+    pub(crate) fn forget_from(&mut self, position: u64) {
+        self.pending.retain(|entry| entry.position < position);
+        self.newest.take_if(|it| it.entry.position >= position);
+    }
+
     /// Returns the position from which a batch gets an entry, if the last one is at `position`.
     pub(crate) fn next_due(position: u64, interval: u64) -> u64 {
         position + interval.max(position / SPACING_DIVISOR)
@@ -300,6 +307,19 @@ mod tests {
         tail.close(Offset::new(6).unwrap(), 6);
         let positions: Vec<_> = tail.pending.iter().map(|it| it.position).collect();
         assert_eq!(positions, [0, 2, 3, 5, 6]);
+    }
+
+    #[test]
+    fn a_batch_that_has_moved_to_another_segment_gets_no_entry() {
+        let mut tail = IndexTail::default();
+        for (offset, position) in [0, 1, 2, 5].into_iter().zip(0..) {
+            tail.record(&batch(offset, position, 0, 0), 100);
+        }
+        tail.forget_from(2);
+        assert_eq!(tail.provisional(), None);
+        tail.close(Offset::new(2).unwrap(), 2);
+        let positions: Vec<_> = tail.pending.iter().map(|it| it.position).collect();
+        assert_eq!(positions, [0, 2]);
     }
 
     #[test]

@@ -428,7 +428,7 @@ fn roll_at_staged(state: &mut LogState) {
     }
     state.indexes.insert(segment, index);
     if let Some(index) = state.indexes.get_mut(&old.segment) {
-        index.pending.retain(|entry| entry.position < old.position);
+        index.forget_from(old.position);
     }
     if state.active.at.segment == old.segment {
         let position = state.active.at.position - old.position;
