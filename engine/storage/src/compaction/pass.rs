@@ -243,9 +243,10 @@ impl Pass<'_> {
         if let Some(open) = &pieces.open {
             // The walk finds damage where a piece ends early.
             let unrefuted = open.unrefuted_len(pieces.position, &piece).await;
+            let is_deleted = open.index.segment < self.core.state.borrow().offsets.first_segment();
             match unrefuted {
                 Ok(len) => piece.truncate(len),
-                Err(_) if !open.index.is_current() => return Err(Stopped::Changed),
+                Err(_) if is_deleted || !open.index.is_current() => return Err(Stopped::Changed),
                 Err(error) => return Err(ReadError::Io(error).into()),
             }
         }

@@ -1,7 +1,7 @@
 //! Opens a segment with its index, which is rebuilt if necessary.
 //!
 //! Compaction may replace a segment at any time. An open segment always has a matching file and
-//! index, and can be kept indefinitely.
+//! index. In a log with gaps, every scan searches the index.
 //!
 //! The index is read in pages during a search. After a truncation or compaction the search fails,
 //! and the caller opens the segment again.
