@@ -191,7 +191,7 @@ impl Combined {
                 .finish("a write", writer.write(&key, transaction))?
                 .is_some()
             {
-                first.get_or_insert(writer.outputs[&key]);
+                first.get_or_insert_with(|| writer.outputs[&key]);
             }
             if let Some(node) = victim.filter(|_| index == copied) {
                 self.cluster(Side::Source).crash(node, Crash::Process);
