@@ -47,8 +47,12 @@ impl SocketBuffer {
 
     /// Waits until a whole frame is in the socket, or forever if the buffer may not grow that far.
     pub(crate) async fn fill(&self, reader: &mut FrameReader, length: ByteCount) -> io::Result<()> {
-        if length > STEP && !self.fill_quickly(reader, length).await? && !self.take(length) {
-            return std::future::pending().await;
+        if length > STEP && !self.fill_quickly(reader, length).await? {
+            if !self.take(length) {
+                return std::future::pending().await;
+            }
+            // The allowance covers the steps so far, so one pause need not count against later frames.
+            self.is_slow.set(false);
         }
         reader.wait_for_arrival(length).await
     }

@@ -108,3 +108,24 @@ fn fast_frames_that_exceed_the_pool_take_turns() {
         second.await;
     }));
 }
+
+#[test]
+fn a_sender_that_has_paused_once_passes_slow_ones_with_its_next_frame() {
+    const SMALL: usize = 2_000_000;
+    const LARGE: usize = 4 << 20;
+    Simulation::new(1).block_on(Box::pin(async {
+        let host = Host::start(patient(ByteCount::mib(20)));
+        let mut clients = Vec::new();
+        for size in [SMALL, LARGE, SMALL] {
+            let mut client = host.client().await;
+            client.send(&[produce(1, b"n", size).slice(..1000)]).await;
+            runtime::sleep(LIMIT).await;
+            clients.push(client);
+        }
+        let paused = clients.last_mut().unwrap();
+        paused.send(&[produce(1, b"n", SMALL).slice(1000..)]).await;
+        assert_eq!(paused.response().await.0, 1);
+        paused.send(&[produce(2, b"n", LARGE)]).await;
+        assert_eq!(paused.response().await.0, 2);
+    }));
+}
