@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::args;
 use crate::error::Error;
+use crate::output::is_behind;
 use crate::report;
 use crate::saved;
 use crate::statistics::{Ratio, Spread};
@@ -74,7 +75,13 @@ pub(crate) fn run(options: &args::Compare) -> Result<(), Error> {
     verification::check(judged.failure)
 }
 
-fn doubt<'a>(results: impl Iterator<Item = &'a Value>) -> Option<String> {
+fn doubt<'a>(results: impl Iterator<Item = &'a Value> + Clone) -> Option<String> {
+    let behind = results.clone().filter(|it| is_behind(it)).count();
+    if behind > 0 {
+        return Some(format!(
+            "The broker fell behind in {behind} of the runs, so the figures cannot be compared."
+        ));
+    }
     let late = results.filter(|it| it["valid"] == false || it["slip"]["valid"] == false);
     let count = late.count();
     (count > 0).then(|| format!("Doubtful, because the generator was late in {count} of the runs."))
@@ -125,6 +132,18 @@ mod tests {
         assert!((found[0] - 2.0).abs() < f64::EPSILON);
         let missing = figures(file, &results, "/broker/cpu_s");
         assert!(matches!(missing, Err(Error::MissingField { line: 2, .. })));
+    }
+
+    #[test]
+    fn runs_that_leave_out_records_cannot_be_compared() {
+        let results = [
+            json!({"unanswered_records": 0}),
+            json!({"unanswered_records": 1}),
+            json!({"unread_records": 1}),
+            json!({"verification": {"dropped": 1}}),
+        ];
+        let sentence = doubt(results.iter()).unwrap();
+        assert!(sentence.contains("fell behind in 3 of the runs"));
     }
 
     #[test]

@@ -17,4 +17,4 @@ pub(crate) use markdown::markdown;
 pub(crate) use page::page;
 pub(crate) use result::{Heading, Probed, ProgressLine, Row, RunResult};
 pub(crate) use trackers::{bencher, otava_entry};
-pub(crate) use verdict::verdicts;
+pub(crate) use verdict::{is_behind, verdicts};

@@ -99,7 +99,8 @@ fn run(it: &Value) -> Option<String> {
     ))
 }
 
-fn is_behind(run: &Value) -> bool {
+/// Returns whether a run has left records unacknowledged, unstored or unread.
+pub(crate) fn is_behind(run: &Value) -> bool {
     let counts = [
         &run["unanswered_records"],
         &run["unread_records"],
