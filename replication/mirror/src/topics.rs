@@ -55,8 +55,6 @@ pub(super) struct Pair {
     copy_policy: String,
     /// The configs that the mirror lacks.
     pub(super) changes: Vec<Setting>,
-    /// Whether the copier lacks the permission to set them, which only an operator can change.
-    is_refused: bool,
     /// Names the source topic's configs that the target cannot have.
     pub(super) config_warnings: Vec<String>,
 }
@@ -78,7 +76,6 @@ impl Pair {
             policy: String::new(),
             copy_policy: String::new(),
             changes: Vec::new(),
-            is_refused: false,
             config_warnings: Vec::new(),
         }
     }
@@ -99,17 +96,6 @@ impl Pair {
             ConfigState::CompactsDifferently
         } else {
             ConfigState::Different
-        }
-    }
-
-    /// Returns whether the topic is copied or soon will be, so that group offsets wait for it.
-    pub(super) fn is_expected(&self) -> bool {
-        match self.relation {
-            Relation::Mirror => {
-                !(self.is_refused && self.config_state() == ConfigState::CompactsDifferently)
-            }
-            Relation::Missing | Relation::Unknown(_) => true,
-            Relation::Ordinary | Relation::Gone(_) | Relation::Refused(..) => false,
         }
     }
 
@@ -361,13 +347,6 @@ pub(super) async fn configure(target: &Remote, pairs: &mut [Pair]) -> Result<(),
             target.io.warn(target.refusal(&action, error));
             if error.known() == Some(ErrorCode::InvalidConfig) && !pair.copy_policy.is_empty() {
                 kept.push(fenced(pair, vec![(POLICY_KEY.to_owned(), String::new())]));
-            } else {
-                pair.is_refused = matches!(
-                    error.known(),
-                    Some(
-                        ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed
-                    )
-                );
             }
         }
         if !kept.is_empty() {

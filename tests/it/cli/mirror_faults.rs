@@ -51,17 +51,9 @@ fn a_mirror_is_not_compacted_with_other_configs_than_its_source() {
     source.run_ok("config set --topic t min.compaction.lag.ms=86400000");
     source.produce("t -f json", record);
     source.run_ok("group reset g --topic t --to-latest --execute");
-    source.run_ok("topic create u --partitions 1");
-    source.produce("u -f json", record);
-    source.run_ok("group reset other --topic u --to-latest --execute");
-    let mut copier = clusters.copier("");
-    copier.await_warning("group offsets do not wait for t");
-    eventually(|| {
-        let output = target.run(&clusters.line("status -o json --topics u"));
-        let status: Value = serde_json::from_slice(&output.stdout).unwrap();
-        status["groups"][0]["behind"] == 0
-    });
-    assert_eq!(clusters.status()["groups"][0]["behind"], 1);
+    clusters
+        .copier("")
+        .await_warning("group offsets wait until t");
     assert_eq!(target.records("t").len(), 1);
     assert_eq!(clusters.status()["state"], "unknown");
 }
