@@ -103,6 +103,10 @@ impl Audit<'_> {
         match read {
             // The signal fails the command, and explains what was not read.
             _ if interrupt::is_set() => verification.error = None,
+            // Released versions needed no permission to read, and their exit code must stay.
+            Err(error) if is_rejected(&error, ErrorCode::TopicAuthorizationFailed) => {
+                eprintln!("riverrun-bench: the records are not checked: {error}");
+            }
             Err(error) if verification.unchecked > 0 => {
                 let line = error.line();
                 verification.error = Some(format!("{line} (--no-read-back skips the check)"));

@@ -221,7 +221,6 @@ fn a_broker_that_withholds_the_evidence_does_not_pass() {
             &[produce, "fetch"][..],
             "NOT VERIFIED: 1 records",
         ),
-        (ApiKey::Fetch, Fault::Skip, &[produce][..], "NOT VERIFIED"),
         (
             ApiKey::ListOffsets,
             Fault::Skip,
@@ -258,4 +257,22 @@ fn a_run_without_any_record_to_check_does_not_pass() {
                 .starts_with(b"{\"failure\":\"NOT VERIFIED: no record")
         );
     }
+}
+
+#[test]
+fn a_user_who_may_only_write_gets_a_warning_and_the_released_exit_code() {
+    let dir = TempDir::new("write-only");
+    let cluster = Cluster::new(1);
+    cluster.withhold(ApiKey::Fetch);
+    let command = format!(
+        "produce --bytes 50KiB --batch-size 1KiB --topic t --json -b {}",
+        cluster.address(0)
+    );
+    let output = cluster.serve(|| results(&dir, &command).0);
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+    let warnings = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        warnings.contains("the records are not checked"),
+        "{output:?}"
+    );
 }
