@@ -237,9 +237,8 @@ impl ShardStore {
             if core.check_online().is_err() {
                 continue;
             }
-            let written = core.state.borrow().written_at.segment;
             if core.state.borrow().load_state == LoadState::Loaded {
-                segment::flush_index(shared, core, written).await?;
+                segment::flush_last_index(shared, core).await?;
             }
             segment::close_snapshot(shared, core).await?;
             drop(permit);

@@ -139,6 +139,14 @@ impl IndexTail {
         }
     }
 
+    /// Gives the newest batch an entry if the log has moved on to a later epoch, which damage could
+    /// otherwise give to that batch.
+    pub(crate) fn end_epoch_before(&mut self, latest: LeaderEpoch) {
+        if self.last.is_some_and(|(_, epoch)| epoch < latest) {
+            self.index_newest();
+        }
+    }
+
     /// Records that a gap may follow the newest batch, as after a truncation.
     pub(crate) fn end_with_gap(&mut self) {
         self.index_newest();

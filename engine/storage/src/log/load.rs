@@ -284,23 +284,16 @@ async fn scan_closed(
             next = segment;
         }
         let file = shared.open_segment(core, segment).await?;
-        let index = async || closed_index(shared, core, segment, (end_offset, length)).await;
-        let entries = if end.has_gaps {
-            index().await
-        } else {
-            Vec::new()
-        };
+        let entries = closed_index(shared, core, segment, (end_offset, length)).await;
         let entries = entries.as_slice();
         let scanner = Scanner::new(&file.file, start, length, next, epoch);
         let continuity = Continuity::below(end_offset, end.has_gaps);
         let mut scanner = scanner
             .with_continuity(continuity)
             .with_epoch_max(end.epoch)
+            .with_known_epochs(&entries)
             .with_known_offsets(&entries);
-        let known = async |position| {
-            let entries = index().await;
-            first_after(&entries, position).unwrap_or((end_offset, length))
-        };
+        let known = async |position| first_after(entries, position).unwrap_or((end_offset, length));
         while let Some(found) = result.next_valid(&mut scanner, segment, &known).await? {
             result.record(&found, end.has_producers);
             epoch = found.epoch;
@@ -344,6 +337,7 @@ async fn scan_last(
     let mut scanner = scanner
         .with_continuity(continuity)
         .with_epoch_max(end.epoch)
+        .with_known_epochs(&entries)
         .with_known_offsets(&entries);
     let known = async |position| first_after(entries, position).unwrap_or((end.next, end.position));
     while let Some(found) = result.next_valid(&mut scanner, end.segment, &known).await? {

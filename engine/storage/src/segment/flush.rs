@@ -150,15 +150,24 @@ fn is_known(state: &LogState, segment: Offset) -> bool {
     state.load_state == LoadState::Loaded || segment > state.opened.segment
 }
 
+/// Like [`flush_index`] for the last segment of a loaded log, when the store closes.
+pub(crate) async fn flush_last_index(shared: &Shared, core: &LogCore) -> Result<(), Offline> {
+    let segment = {
+        let state = &mut *core.state.borrow_mut();
+        let segment = state.written_at.segment;
+        if let Some(index) = state.indexes.get_mut(&segment) {
+            index.end_epoch_before(state.epochs.latest().0);
+        }
+        segment
+    };
+    flush_index(shared, core, segment).await
+}
+
 /// Writes the index entries of the batches that are already in the segment.
 ///
 /// The caller must hold the log's `io` permit. Errors that only affect the index, such as a full
 /// disk, are ignored.
-pub(crate) async fn flush_index(
-    shared: &Shared,
-    core: &LogCore,
-    segment: Offset,
-) -> Result<(), Offline> {
+async fn flush_index(shared: &Shared, core: &LogCore, segment: Offset) -> Result<(), Offline> {
     let (key, truncations, flushed, entries) = {
         let state = core.state.borrow();
         let Some(index) = state.indexes.get(&segment) else {

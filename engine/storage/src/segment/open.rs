@@ -359,13 +359,13 @@ impl KnownEpochs for IndexedSegment<'_> {
         state.epochs.of_last_record(end).filter(|_| !is_in_hole)
     }
 
-    fn in_index(&self, position: u64) -> Pin<Box<dyn Future<Output = Option<LeaderEpoch>> + '_>> {
+    fn in_index(&self, position: u64) -> Pin<Box<dyn Future<Output = Option<Entry>> + '_>> {
         Box::pin(async move {
             let around = self.around(|entry| entry.position <= position).await;
             let entry = around.ok()?.last?;
             // If a later entry was due, this run or an earlier one built the index around a hole.
             let interval = self.core.state.borrow().config.index_interval.0.max(1);
-            (position < IndexTail::next_due(entry.position, interval)).then_some(entry.epoch)
+            (position < IndexTail::next_due(entry.position, interval)).then_some(entry)
         })
     }
 }

@@ -20,7 +20,7 @@ use super::placeholder::Marker;
 use crate::damage::Hole;
 use crate::disk::{read_prefix, readable_len};
 use crate::error::ReadError;
-use crate::index::Indexed;
+use crate::index::{Around, Entry, Indexed};
 use crate::transactions::Event;
 
 /// The default size of one read, in bytes.
@@ -88,12 +88,25 @@ pub(crate) trait KnownEpochs {
     /// Returns the epoch of the record before `end` in the log's history.
     fn in_history(&self, end: Offset) -> Option<LeaderEpoch>;
 
-    /// Returns the epoch at a position in the segment's index.
-    fn in_index(&self, position: u64) -> Pin<Box<dyn Future<Output = Option<LeaderEpoch>> + '_>>;
+    /// Returns the index entry that has the epoch at a position.
+    fn in_index(&self, position: u64) -> Pin<Box<dyn Future<Output = Option<Entry>> + '_>>;
 }
 
-/// Returns whether both records agree on another epoch for a batch. One is not enough, because the
-/// history may lack batches that a repair has restored, and an index may be incomplete.
+/// A log that is being loaded has no history yet.
+impl KnownEpochs for &[Entry] {
+    fn in_history(&self, _end: Offset) -> Option<LeaderEpoch> {
+        None
+    }
+
+    fn in_index(&self, position: u64) -> Pin<Box<dyn Future<Output = Option<Entry>> + '_>> {
+        let around = Around::of(self, |entry| entry.position <= position);
+        Box::pin(std::future::ready(around.last))
+    }
+}
+
+/// Returns whether a batch is known to have another epoch. Unless it has an index entry of its own,
+/// both records must agree, because the history may lack batches that a repair has restored, and an
+/// index may be incomplete.
 pub(super) async fn is_epoch_refuted(
     known: &dyn KnownEpochs,
     position: u64,
@@ -101,7 +114,12 @@ pub(super) async fn is_epoch_refuted(
     epoch: LeaderEpoch,
 ) -> bool {
     let expected = known.in_history(end);
-    expected.is_some_and(|it| it != epoch) && known.in_index(position).await == expected
+    if expected == Some(epoch) {
+        return false;
+    }
+    known.in_index(position).await.is_some_and(|entry| {
+        entry.epoch != epoch && (entry.position == position || expected == Some(entry.epoch))
+    })
 }
 
 /// Reads bytes that will be checked and then sent. They end before the first unreadable block.

@@ -289,3 +289,42 @@ both_backends!(
         node.close().await;
     }
 );
+
+/// Writes five batches in epoch 0 and `later` ones in epoch 64. While the store is closed, one batch
+/// gets the other of those epochs.
+async fn check_swapped_epoch(dir: &Path, later: u64, damaged: u64) {
+    let bytes = batch(1, 100, 0);
+    let node = Node::open(dir, 2).await;
+    for log in [node.log(0), node.log(1)] {
+        for _ in 0..5 {
+            append_durably(&log, &bytes).await;
+        }
+        log.start_epoch(epoch(64)).await.unwrap();
+        for _ in 0..later {
+            append_durably(&log, &bytes).await;
+        }
+    }
+    node.close().await;
+    let position = damaged * ByteCount::of(&bytes).0 + EPOCH;
+    flip(&only_segment(dir, 0), position).await;
+    let node = Node::open(dir, 2).await;
+    let log = node.log(0);
+    assert!(log.verify(Offset::ZERO).await.unwrap().damage.is_some());
+    repair(&log, &node.log(1)).await;
+    assert_eq!(read_all(&log).await, read_all(&node.log(1)).await);
+    node.close().await;
+}
+
+both_backends!(
+    the_first_batch_of_an_epoch_cannot_move_to_the_previous_one,
+    |dir| async move {
+        check_swapped_epoch(&dir, 3, 5).await;
+    }
+);
+
+both_backends!(
+    the_last_batch_cannot_move_to_an_empty_epoch,
+    |dir| async move {
+        check_swapped_epoch(&dir, 0, 4).await;
+    }
+);
