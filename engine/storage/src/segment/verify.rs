@@ -111,6 +111,10 @@ pub(crate) async fn verify_piece(
     if version(core) != before {
         return Ok(piece);
     }
+    if from == core.state.borrow().offsets.start() {
+        // Earlier damage is in deleted records, which no check reads again.
+        intact.start = 0;
+    }
     health::clear_intact(core, index.segment, &intact);
     // With a sparse index, each piece would scan the earlier ones again. Otherwise the few cursors
     // are left to consumers.

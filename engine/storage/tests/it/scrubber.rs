@@ -237,3 +237,18 @@ both_backends!(
         }
     }
 );
+
+both_backends!(
+    a_sole_replica_is_healthy_once_its_damaged_records_are_deleted,
+    |dir| async move {
+        let node = filled(&dir).await;
+        let log = node.log(0);
+        log.size().await.unwrap();
+        flip(&only_segment(&dir, 0), batch_size() + 100).await;
+        for (start, is_damaged) in [(1, true), (2, false)] {
+            log.delete_prefix(offset(start)).await.unwrap();
+            verify_all(&log).await;
+            assert_eq!(log.fault().is_some(), is_damaged);
+        }
+    }
+);
