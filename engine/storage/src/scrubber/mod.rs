@@ -3,6 +3,7 @@
 //! Followers never read their logs, and consumers rarely read old records. Without the scrubber,
 //! damage would go unnoticed until the other copies have failed too.
 
+mod findings;
 mod pace;
 mod pass;
 mod progress;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use types::{Incarnation, Monotonic, Offset, TimestampMs};
 
+use super::findings::keep_findings;
 use super::pace::{ScrubberOptions, Step};
 use super::progress::Progress;
 use crate::error::{Offline, ReadError};
@@ -24,7 +25,8 @@ const BEGINNING: (Incarnation, Offset) = (Incarnation(0), Offset::ZERO);
 pub async fn run_scrubber(store: ShardStore, options: ScrubberOptions) {
     if store.offline().is_none() {
         let scrubbing = async { Scrubber::resume(&store, options).await.run().await };
-        runtime::race(store.shared().until_offline(), Box::pin(scrubbing)).await;
+        let both = runtime::race(Box::pin(keep_findings(&store)), Box::pin(scrubbing));
+        runtime::race(store.shared().until_offline(), both).await;
     }
 }
 

@@ -252,3 +252,23 @@ both_backends!(
         }
     }
 );
+
+#[test]
+fn unrepaired_damage_is_known_again_after_a_restart() {
+    on_sim("findings", |dir| async move {
+        let node = filled(&dir).await;
+        for number in 0..2 {
+            node.log(number).size().await.unwrap();
+            flip(&only_segment(&dir, number), batch_size() + 100).await;
+        }
+        scrub_until(&node, SLOW, |it| it.passes > 0).await;
+        node.close().await;
+        flip(&only_segment(&dir, 0), batch_size() + 100).await;
+
+        let node = open(&dir).await;
+        let metrics = scrub_until(&node, SLOW, |_| node.log(1).fault().is_some()).await;
+        assert_eq!(metrics.read_bytes, 0, "the next pass has not begun");
+        assert_eq!(node.log(1).damaged_segments(), [offset(0)]);
+        assert_eq!(node.log(0).fault(), None, "its damage has passed");
+    });
+}
