@@ -67,7 +67,12 @@ impl ClientContext {
 
     /// Returns whether a fetch that failed with this error code may succeed later.
     pub(crate) fn may_read_later(&self, code: i16) -> bool {
-        is_transient(code) || (self.has_damage.get() && code == ErrorCode::CorruptMessage.code())
+        is_transient(code) || self.is_due_to_damage(code)
+    }
+
+    /// Returns whether injected damage explains the error code of a fetch.
+    pub(crate) fn is_due_to_damage(&self, code: i16) -> bool {
+        self.has_damage.get() && code == ErrorCode::CorruptMessage.code()
     }
 
     /// Appends an event to the history.

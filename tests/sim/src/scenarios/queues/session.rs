@@ -227,7 +227,10 @@ impl Session {
         if code != 0 {
             self.unwanted.insert(partition);
             let is_elsewhere = code == ErrorCode::NotLeaderOrFollower.code();
-            let is_excused = is_elsewhere || (may_pass(code) && !self.is_undisturbed(partition));
+            // Damage stays until it is found, which may be long after its fault.
+            let is_damaged = self.group.shared.context.is_due_to_damage(code);
+            let is_excused =
+                is_elsewhere || is_damaged || (may_pass(code) && !self.is_undisturbed(partition));
             let what = || format!("the fetch of {partition:?} got {}", error_name(code));
             return is_excused.then_some(()).ok_or_else(what);
         }
