@@ -190,9 +190,10 @@ pub(super) async fn discover(clusters: &Clusters) -> Result<Vec<Pair>, Problem> 
                 .source_cluster(name)
                 .filter(|it| *it != source.cluster_id);
             let mut pair = Pair::new(name, &source, &target);
-            let theirs = Some(take(&clusters.source, theirs, name));
-            let theirs =
-                theirs.filter(|it| topic.is_some() || matches!(it, Err(Relation::Refused(..))));
+            let theirs = match topic {
+                Some(_) => Some(take(&clusters.source, theirs, name)),
+                None => unlisted(&clusters.source, theirs.take(name)).map(Err),
+            };
             if let Some(Ok(configs)) = &theirs {
                 let upstream = configs.get(SOURCE_KEY).parse::<Source>();
                 pair.is_reversed = upstream.is_ok_and(|it| it.cluster_id == target.cluster_id);
@@ -221,14 +222,28 @@ pub(super) async fn discover(clusters: &Clusters) -> Result<Vec<Pair>, Problem> 
 }
 
 fn take(remote: &Remote, described: &mut Described, name: &str) -> Result<Configs, Relation> {
-    described.take(name).map_err(|error| {
-        let problem = remote.refusal("describe the topic's configs", &error);
-        if error.is_retriable() {
-            Relation::Unknown(problem)
-        } else {
-            Relation::Refused(State::Unknown, problem)
+    described.take(name).map_err(|it| undescribed(remote, &it))
+}
+
+/// Returns the relation of a mirror whose topic the source does not list, unless it is gone.
+fn unlisted(source: &Remote, described: Result<Configs, BrokerError>) -> Option<Relation> {
+    match described {
+        Err(error) if error.known() == Some(ErrorCode::UnknownTopicOrPartition) => None,
+        Err(error) => Some(undescribed(source, &error)),
+        Ok(_) => {
+            let text = "the source has the topic but does not list it; the user may lack Describe";
+            Some(Relation::Refused(State::Unknown, Problem(text.into())))
         }
-    })
+    }
+}
+
+fn undescribed(remote: &Remote, error: &BrokerError) -> Relation {
+    let problem = remote.refusal("describe the topic's configs", error);
+    if error.is_retriable() {
+        Relation::Unknown(problem)
+    } else {
+        Relation::Refused(State::Unknown, problem)
+    }
 }
 
 /// Creates the missing mirrors, and returns whether there are new ones.
@@ -362,4 +377,20 @@ pub(super) async fn configure(target: &Remote, pairs: &mut [Pair]) -> Result<(),
 fn fenced(pair: &Pair, mut settings: Vec<Setting>) -> (Name, Vec<Setting>) {
     settings.push((SOURCE_KEY.to_owned(), pair.origin.clone()));
     (Name::clone(&pair.name), settings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::Options;
+
+    #[test]
+    fn an_unlisted_topic_is_gone_only_if_the_source_calls_it_unknown() {
+        let clusters = Clusters::new(Options::new(Vec::new(), Vec::new()));
+        let is_gone = |described| unlisted(&clusters.source, described).is_none();
+        assert!(is_gone(Err(ErrorCode::UnknownTopicOrPartition.into())));
+        assert!(!is_gone(Err(ErrorCode::TopicAuthorizationFailed.into())));
+        assert!(!is_gone(Err(ErrorCode::RequestTimedOut.into())));
+        assert!(!is_gone(Ok(Configs::default())));
+    }
 }
