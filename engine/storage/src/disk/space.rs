@@ -48,7 +48,11 @@ impl Reserve {
                 // that is already allocated.
                 Err(error) if is_disk_full(&error) && file.size().await? > 0 => {
                     file.set_len(0).await?;
-                    file.allocate(0, self.size).await?;
+                    if let Err(error) = file.allocate(0, self.size).await {
+                        // A failed allocation keeps all the space that it has found.
+                        file.set_len(0).await?;
+                        return Err(error);
+                    }
                 }
                 allocated => allocated?,
             }
@@ -244,5 +248,29 @@ impl Space {
                 self.is_full.set(false);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use runtime::Mesh;
+    use runtime::sim::{DiskPlan, Simulation};
+
+    use super::*;
+
+    #[test]
+    fn a_reserve_that_does_not_fit_leaves_the_free_space_to_others() {
+        let simulation = Simulation::new(0);
+        let node = simulation.spawn_node("node", 1, |_: Mesh<(), ()>| async {
+            let large = Reserve::new("/large".into(), ByteCount::kib(256));
+            assert!(!large.try_acquire().await.unwrap());
+            let small = Reserve::new("/small".into(), ByteCount::kib(64));
+            assert!(small.try_acquire().await.unwrap());
+        });
+        node.set_disk(DiskPlan {
+            capacity: ByteCount::kib(128),
+            ..DiskPlan::default()
+        });
+        simulation.join(&node);
     }
 }
