@@ -91,8 +91,8 @@ pub(super) struct Ledger {
     pub(super) forgetful: BTreeSet<String>,
     /// The topics whose mirror an operator has deleted.
     pub(super) restarted: BTreeSet<String>,
-    /// The topics that the source has refused to describe, for which group offsets do not wait.
-    pub(super) hidden: BTreeSet<String>,
+    /// The topics that a refusal has stopped. Group offsets do not wait for them (decision 0056).
+    pub(super) refused: BTreeSet<String>,
     /// The number of each record that the source has acknowledged with `acks=all`.
     pub(super) replicated: BTreeMap<(PartitionKey, i64), usize>,
     /// The transactions whose commit was acknowledged.
@@ -277,7 +277,7 @@ impl Ledger {
         if may_be_lost
             || self.lossy.contains(name)
             || self.restarted.contains(name)
-            || self.hidden.contains(name)
+            || self.refused.contains(name)
         {
             return false;
         }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use mirror::Side;
 use runtime::sim::DiskPlan;
-use types::ByteCount;
 use types::size::block_ceil;
+use types::{ByteCount, NodeId};
 
 use super::operator::LOCAL_RETENTION;
 use super::run::{Combined, RECOVERY, watched};
@@ -21,7 +21,7 @@ pub(super) const MIN_ISR: &str = "min.insync.replicas";
 const WRITES_MAX: usize = 40;
 
 /// A node learns late that another is full, so a few elections may not help.
-const ELECTIONS_MAX: i32 = 3;
+const LEADERS_MAX: usize = 4;
 
 impl Combined {
     pub(super) fn fill_disks(&mut self, side: Side) -> Checked {
@@ -37,7 +37,7 @@ impl Combined {
             .outage
             .set(Some(Outage { node: None, hangs }));
         let first = self.write(&watched())?;
-        self.write_large(side, 8)?;
+        self.write_large(side, 16)?;
         for &node in &nodes {
             let host = cluster.host(node);
             let used: u64 = host.files().iter().map(|it| block_ceil(it.1)).sum();
@@ -46,8 +46,9 @@ impl Combined {
                 ..DiskPlan::default()
             });
         }
-        let is_full = !self.write_large(side, WRITES_MAX)?;
-        self.trace(&format!("the disks of {nodes:?} are full: {is_full}"));
+        self.write_large(side, WRITES_MAX)?;
+        let full: Vec<_> = nodes.iter().map(|&it| self.is_full(side, it)).collect();
+        self.trace(&format!("the disks of {nodes:?} are full: {full:?}"));
         self.check_leader_stays(side)?;
         self.buckets[&side].outage.take();
         self.await_space(side, first)?;
@@ -58,8 +59,8 @@ impl Combined {
         self.set(side, MIN_ISR, None)
     }
 
-    /// Writes large records until one does not reach a cluster. Returns whether all have.
-    fn write_large(&mut self, side: Side, count: usize) -> Checked<bool> {
+    /// Writes large records until one does not reach a cluster.
+    fn write_large(&mut self, side: Side, count: usize) -> Checked {
         let key = watched();
         let mut writer = Writer::new(self.caller(Side::Source), Kind::Plain, None);
         writer.is_large = true;
@@ -67,49 +68,54 @@ impl Combined {
             self.wait(60, 60)?;
             let written = self.finish("a large write", writer.write(&key, None))?;
             if written.is_none()
-                || !self.until(Duration::from_secs(3), |_| {
+                || !self.until(Duration::from_secs(1), |_| {
                     self.has_committed(side, &key, writer.outputs[&key])
                 })?
             {
-                return Ok(false);
+                break;
             }
         }
-        Ok(true)
+        Ok(())
     }
 
-    fn check_leader_stays(&mut self, side: Side) -> Checked {
-        let before = self.state.site(side).leadership(&watched());
-        self.wait(3_000, 3_000)?;
-        let after = self.state.site(side).leadership(&watched());
-        if before
-            .zip(after)
-            .is_some_and(|(old, new)| new.1 - old.1 > ELECTIONS_MAX)
-        {
+    fn check_leader_stays(&self, side: Side) -> Checked {
+        let mut leaders = Vec::new();
+        let rotates = self.until(Duration::from_secs(3), |run| {
+            leaders.extend(run.state.site(side).leadership(&watched()));
+            leaders.dedup();
+            leaders.len() > LEADERS_MAX
+        })?;
+        if rotates {
             return fail(
                 RECOVERY,
-                format!("full replicas rotate their leader and epoch from {before:?} to {after:?}"),
+                format!("full replicas rotate their leader: {leaders:?}"),
             );
         }
         Ok(())
     }
 
     /// Other files may keep a disk full, but then it must have deleted the segment with `offset`.
-    fn await_space(&mut self, side: Side, offset: i64) -> Checked {
-        for _ in 0..20 {
-            let is_freed = self.until(Duration::from_secs(1), |_| {
-                self.local_starts(side).iter().all(|&it| it > offset)
+    fn await_space(&self, side: Side, offset: i64) -> Checked {
+        for node in self.state.site(side).replicas(&watched()) {
+            let failure =
+                format!("the store is back, but the full node {node} keeps offset {offset}");
+            self.require(RECOVERY, &failure, || {
+                let start = self
+                    .replica(side, node)
+                    .map(|it| it.log().positions().start.get());
+                start > Some(offset) || !self.is_full(side, node)
             })?;
-            if is_freed || self.write_large(side, 1)? {
-                return Ok(());
-            }
         }
-        fail(
-            RECOVERY,
-            format!(
-                "the store is back, but full replicas keep offset {offset}: they start at {:?}, and the tier ends at {}",
-                self.local_starts(side),
-                self.tiered_end(side)
-            ),
-        )
+        Ok(())
+    }
+
+    /// A store does without its reserve for as long as it refuses writes.
+    fn is_full(&self, side: Side, node: NodeId) -> bool {
+        let broker = self.cluster(side).node(node);
+        let whole = broker.config().disk_reserve.0;
+        let files = broker.host.files();
+        files.iter().any(|(path, size)| {
+            *size < whole && path.ends_with("reserve") && !path.ends_with("metadata/reserve")
+        })
     }
 }

@@ -35,13 +35,11 @@ impl Combined {
     pub(super) fn refuse_permission(&mut self) -> Checked {
         let topic = self.rng.pick(&[COMPACTED, TRIMMED]);
         let operation = self.rng.pick(&[READ, DESCRIBE, DESCRIBE_CONFIGS]);
-        if operation != READ {
-            self.state
-                .ledger
-                .borrow_mut()
-                .hidden
-                .insert(topic.to_owned());
-        }
+        self.state
+            .ledger
+            .borrow_mut()
+            .refused
+            .insert(topic.to_owned());
         self.deny(Side::Source, topic, operation)?;
         let side = self.rng.pick(&Side::BOTH);
         self.add_fault_or_move(side)?;

@@ -9,7 +9,7 @@ use broker::partition::Partition;
 use client::admin::PartitionKey;
 use config::NodeConfig;
 use mirror::Side;
-use types::NodeId;
+use types::{ByteCount, NodeId};
 
 use super::features::{Feature, Features};
 use crate::checkers::{Checked, Violation, fail};
@@ -69,7 +69,11 @@ impl Combined {
         let tuning = combined.features.tuning;
         for side in Side::BOTH {
             let bucket = Rc::new(Bucket::new(tuning.conditions, rng.fork()));
-            combined.reconfigure(side, |it| tuning.apply(it));
+            combined.reconfigure(side, |config| {
+                tuning.apply(config);
+                // With more, the few records of a run would fill no disk.
+                config.tail_memory_max = ByteCount::kib(256);
+            });
             if !combined.features.tiered_sides().is_empty() {
                 for node in combined.cluster(side).ids() {
                     combined.cluster(side).set_store(node, &bucket);
@@ -106,8 +110,13 @@ impl Combined {
                         let fault = self.simulation().block_on(async { replica.fault() });
                         let image = shard.image();
                         self.trace(&format!(
-                            "{side:?} node {node} ends with {}-{}: {:?}, fault {fault:?}, {:?}, {:?}, {:?}",
-                            shard.topic_name(id.topic), id.partition.get(), replica.role(), replica.log().positions(), image.tier(id), image.partition(id),
+                            "{side:?} {node} ends with {}-{}: {:?} {fault:?} {:?} {:?} {:?}",
+                            shard.topic_name(id.topic),
+                            id.partition.get(),
+                            replica.role(),
+                            replica.log().positions(),
+                            image.tier(id),
+                            image.partition(id),
                         ));
                     }
                 }
