@@ -11,7 +11,7 @@
 //! secret keeps the two apart.
 
 use std::io::{self, BufRead as _, BufReader, Read as _};
-use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs as _};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs as _};
 use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -156,12 +156,9 @@ fn common_config(base: &Path, host: IpAddr, count: u16) -> Result<PathBuf, Failu
     } else {
         host
     };
-    let (mut voters, mut reserved) = (Vec::new(), Vec::new());
+    let mut voters = Vec::new();
     for number in 1..=count {
-        // Keep each port bound, so that the next one differs.
-        let listener = TcpListener::bind((host, 0))?;
-        voters.push(format!("{number}@{}", listener.local_addr()?));
-        reserved.push(listener);
+        voters.push(format!("{number}@{}", free_address(host)?));
     }
     secret_files::write(&secret, &(random_secret() + "\n"))?;
     let secret = fs::canonicalize(&secret)?;
@@ -189,8 +186,16 @@ fn common_config(base: &Path, host: IpAddr, count: u16) -> Result<PathBuf, Failu
     Ok(path)
 }
 
+/// Reserves a port for a node. It is left in `TIME_WAIT`, so for a minute the kernel assigns it to no
+/// socket that asks for any port, while the node can bind it with `SO_REUSEADDR`.
 fn free_address(host: IpAddr) -> io::Result<SocketAddr> {
-    TcpListener::bind((host, 0))?.local_addr()
+    let listener = TcpListener::bind((host, 0))?;
+    let address = listener.local_addr()?;
+    let mut client = TcpStream::connect(address)?;
+    // The end that closes first enters `TIME_WAIT`.
+    drop(listener.accept()?);
+    client.read_to_end(&mut Vec::new())?;
+    Ok(address)
 }
 
 /// Returns a node's data directory. Node 1 takes over the data of an earlier single-node run in
@@ -479,5 +484,14 @@ mod tests {
         assert_eq!(data_dir(&base, 1), base);
         assert_eq!(data_dir(&base, 2), base.join("2"));
         fs::remove_dir_all(&base).unwrap();
+    }
+
+    #[test]
+    fn a_reserved_port_is_not_assigned_again() {
+        // Without a reservation, about 18 of these would repeat.
+        let reserve = |_| free_address(IpAddr::from([127, 0, 0, 1])).unwrap();
+        let addresses: std::collections::BTreeSet<_> = (0..500).map(reserve).collect();
+        assert_eq!(addresses.len(), 500);
+        TcpListener::bind(addresses.first().unwrap()).unwrap();
     }
 }
