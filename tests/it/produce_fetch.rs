@@ -177,9 +177,15 @@ fn many_partitions_are_read_from_the_disk_at_once_within_the_limits() {
     assert_eq!(read.len(), PARTITIONS);
     assert!(read.iter().zip(&batches).all(|(r, w)| is_like(r, w)));
 
-    // A consumer makes progress even with a partition limit of zero.
-    let read = fetch_all(&mut caller, "many", count, (0, i32::MAX));
-    assert!(read.iter().zip(&batches).all(|(r, w)| is_like(r, w)));
+    // A consumer makes progress even with a partition limit of zero. As in Kafka, it gets the first
+    // batch. It gets the others too once they are checked in the page cache and need no memory.
+    let gets_all = (0..20).any(|_| {
+        let read = fetch_all(&mut caller, "many", count, (0, i32::MAX));
+        assert!(is_like(&read[0], &batches[0]));
+        fetch_all(&mut caller, "many", count, (size, i32::MAX));
+        read.iter().zip(&batches).all(|(r, w)| is_like(r, w))
+    });
+    assert!(gets_all);
 
     let max_bytes = size * i32::try_from(FITTING).unwrap() + size / 2;
     // The response limit holds whether the partition limit is one batch or the whole response.
