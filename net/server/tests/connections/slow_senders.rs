@@ -103,8 +103,10 @@ fn fast_frames_that_exceed_the_pool_take_turns() {
         let mut first = host.client().await;
         first.send(&[produce(1, b"w\x01", 4 << 20)]).await;
         let mut second = Box::pin(assert_serves(&host, 4 << 20));
-        assert!(runtime::timeout(LIMIT / 2, &mut second).await.is_err());
+        assert!(runtime::timeout(2 * LIMIT, &mut second).await.is_err());
         host.service.open(1);
+        // The response is a slice of the request, and holds its memory.
+        assert_eq!(first.response().await.0, 1);
         second.await;
     }));
 }
