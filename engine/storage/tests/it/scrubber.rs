@@ -199,14 +199,15 @@ fn a_pass_is_incomplete_until_a_failed_segment_has_been_read() {
         let node = filled(&dir).await;
         let log = node.log(1);
         log.size().await.unwrap();
-        // Unlike EIO, this error is not damage.
-        let fault = DiskFault {
-            path_contains: only_segment(&dir, 1).display().to_string(),
+        // An error is not damage if the directory's `meta` file fails too.
+        let fault = |path_contains| DiskFault {
+            path_contains,
             times: u64::MAX,
-            ..DiskFault::once(Operation::Read, 0, DiskError::Full)
+            ..DiskFault::once(Operation::Read, 0, DiskError::Io)
         };
+        let segment = only_segment(&dir, 1).display().to_string();
         this_node().set_disk(DiskPlan {
-            faults: vec![fault],
+            faults: vec![fault(segment), fault("/meta".to_owned())],
             ..DiskPlan::default()
         });
         let metrics = scrub_until(&node, SLOW, |it| {
