@@ -103,7 +103,7 @@ pub(super) async fn offsets(
 pub(super) async fn contents(caller: &mut Caller, key: &PartitionKey) -> Contents {
     let mut previous = None;
     loop {
-        match (Box::pin(read_all(caller, key)).await, previous.take()) {
+        match (Box::pin(read_all(caller, key, 0)).await, previous.take()) {
             (Some(contents), Some(previous)) if contents == previous => return contents,
             (Some(contents), _) => previous = Some(contents),
             (None, _) => pause(&mut caller.rng, 10, 50).await,
@@ -111,10 +111,15 @@ pub(super) async fn contents(caller: &mut Caller, key: &PartitionKey) -> Content
     }
 }
 
-pub(super) async fn read_all(caller: &mut Caller, key: &PartitionKey) -> Option<Contents> {
+/// Reads from the leader's log start, or from `start_min` if that is higher.
+pub(super) async fn read_all(
+    caller: &mut Caller,
+    key: &PartitionKey,
+    start_min: i64,
+) -> Option<Contents> {
     let log = caller.site().log(key)?;
     let mut contents = Contents {
-        start: list_offset(caller, key, OffsetQuery::Beginning).await?,
+        start: start_min.max(list_offset(caller, key, OffsetQuery::Beginning).await?),
         ..Contents::default()
     };
     let mut position = contents.start;

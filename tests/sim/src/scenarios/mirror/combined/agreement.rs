@@ -14,7 +14,7 @@ use crate::checkers::{Checked, fail};
 use crate::harness::driver::Driver;
 use crate::scenarios::mirror::audit::{only_verify_can_tell, visible};
 use crate::scenarios::mirror::logs::Content;
-use crate::scenarios::mirror::plan::{COMPACTED, PLAIN};
+use crate::scenarios::mirror::plan::{COMPACTED, PLAIN, TRIMMED};
 use crate::scenarios::mirror::reader::{self, Contents};
 use crate::scenarios::mirror::run::Run;
 use crate::scenarios::mirror::writer::{Kind, Writer};
@@ -32,9 +32,19 @@ impl Combined {
     ) -> Checked<Contents> {
         let mut caller = self.caller(side);
         caller.state.replica = node;
+        // An unclean election can undo a deletion that another replica has applied.
+        let is_undone = side == Side::Source
+            && key.0 == TRIMMED
+            && self.state.ledger.borrow().lossy.contains(TRIMMED);
+        let replica = node
+            .filter(|_| is_undone)
+            .and_then(|it| self.replica(side, key, it));
+        let start_min = replica.map_or(0, |it| it.start_offset().get());
         self.finish(&format!("reading {key:?} from {node:?} of {side}"), async {
             loop {
-                if let Some(contents) = Box::pin(reader::read_all(&mut caller, key)).await {
+                if let Some(contents) =
+                    Box::pin(reader::read_all(&mut caller, key, start_min)).await
+                {
                     return contents;
                 }
                 runtime::sleep(RETRY_PAUSE).await;

@@ -101,7 +101,7 @@ impl Combined {
                 format!("the store is back, but the full node {node} keeps offset {offset}");
             self.require(RECOVERY, &failure, || {
                 let start = self
-                    .replica(side, node)
+                    .replica(side, &watched(), node)
                     .map(|it| it.log().positions().start.get());
                 start > Some(offset) || !self.is_full(side, node)
             })?;

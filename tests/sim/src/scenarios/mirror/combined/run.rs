@@ -138,16 +138,21 @@ impl Combined {
         fail(checker, failure.to_owned())
     }
 
-    /// Returns a node's replica of the watched partition, if the node is ready.
-    pub(super) fn replica(&self, side: Side, node: NodeId) -> Option<Rc<Partition>> {
-        let id = self.state.site(side).id(&watched())?;
+    /// Returns a node's replica of a partition, if the node is ready.
+    pub(super) fn replica(
+        &self,
+        side: Side,
+        key: &PartitionKey,
+        node: NodeId,
+    ) -> Option<Rc<Partition>> {
+        let id = self.state.site(side).id(key)?;
         let shards = self.cluster(side).node(node).shards()?;
         shards.iter().find_map(|it| it.partition(id))
     }
 
     pub(super) fn local_starts(&self, side: Side) -> Vec<i64> {
         let nodes = self.state.site(side).replicas(&watched()).into_iter();
-        let replicas = nodes.filter_map(|it| self.replica(side, it));
+        let replicas = nodes.filter_map(|it| self.replica(side, &watched(), it));
         replicas
             .map(|it| it.log().positions().start.get())
             .collect()
