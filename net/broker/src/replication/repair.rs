@@ -137,7 +137,11 @@ async fn repair(
     // Take the stall first. Only an attempt that starts after a stall proves that repair cannot
     // resolve it.
     let stall = partition.take_stall();
-    let others = other_replicas(shard, id);
+    let mut others = other_replicas(shard, id);
+    if awaits_recovery_election(shard, id) && log.has_lost_all_records() {
+        // After a partial repair, this log would win with records that no replica has.
+        others.clear();
+    }
     let find = async |from, until| fetch_batches(calls?, &others, id, (from, until)).await;
     let topic = shard.topic_name(id.topic);
     let (mut has_progressed, mut failure) = (false, None);
@@ -184,6 +188,12 @@ async fn repair(
 async fn resign(controller: Rc<ControllerClient>, partitions: Vec<(TopicPartition, Resignation)>) {
     let resigned = controller.with_lifecycle(|it| async move { it.resign(partitions).await });
     resigned.await;
+}
+
+fn awaits_recovery_election(shard: &Shard, id: TopicPartition) -> bool {
+    let image = shard.image();
+    let entry = image.partition(id);
+    entry.is_some_and(|it| it.leader.is_none() && it.unclean_epoch == Some(it.leader_epoch))
 }
 
 /// Lists the other active brokers that have a replica, with ISR members first.

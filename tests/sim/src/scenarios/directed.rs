@@ -52,8 +52,12 @@ impl Driver for Run {
 
 impl Run {
     fn new(count: i32, voters: &[i32]) -> Checked<Self> {
-        let rng = Rng::new(1);
-        let cluster = Cluster::with_seed(1, count, &rng);
+        Self::with_seed(1, count, voters)
+    }
+
+    fn with_seed(seed: u64, count: i32, voters: &[i32]) -> Checked<Self> {
+        let rng = Rng::new(seed);
+        let cluster = Cluster::with_seed(seed, count, &rng);
         let run = Self { cluster, rng };
         for node in 1..=count {
             run.start(node, voters);
@@ -315,7 +319,12 @@ fn the_voters_find_a_quorum_that_was_recovered_on_a_broker() -> Checked {
 
 #[test]
 fn a_replica_without_files_loses_the_election_after_a_quorum_recovery() -> Checked {
-    let run = Run::new(3, &[3])?;
+    // The seed decides the order in which the replicas start and report.
+    (0..16).try_for_each(elect_after_losing_files)
+}
+
+fn elect_after_losing_files(seed: u64) -> Checked {
+    let run = Run::with_seed(seed, 3, &[3])?;
     run.create(TOPIC, &[1, 2])?;
     run.write(1, 0);
     run.stop(2)?;
