@@ -26,7 +26,7 @@ pub(crate) enum Removal {
     Allowed,
 }
 
-/// What is known about a log whose start offset has passed records of the run.
+/// The evidence about a log whose start offset has passed records of the run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Expiry {
     /// At least one of these records is no older than this.

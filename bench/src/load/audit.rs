@@ -364,8 +364,8 @@ impl Audit<'_> {
 
     fn configs(&self, topic: &Topic) -> TopicConfigs {
         let connections = (0..DESCRIBE_ATTEMPTS).filter_map(|_| self.cluster.connect().ok());
-        let mut answers = connections.map(|mut it| TopicConfigs::fetch(&mut it, &topic.name));
-        answers.find(|it| !it.is_empty()).unwrap_or_default()
+        let mut configs = connections.map(|mut it| TopicConfigs::fetch(&mut it, &topic.name));
+        configs.find(|it| !it.is_empty()).unwrap_or_default()
     }
 
     /// Returns the age that a record has according to its timestamp.

@@ -76,7 +76,7 @@ struct State {
     lag: i64,
     /// The number of Fetch requests that will close their connection instead of getting a response.
     fetches_to_drop: u32,
-    /// An API that withholds its answers.
+    /// An API whose responses are empty or refused.
     withheld: Option<ApiKey>,
     /// The configs that topics were created with.
     configs: BTreeMap<String, BTreeMap<String, String>>,

@@ -64,7 +64,7 @@ struct Interval {
     verdict: Verdict,
 }
 
-/// What the index says about the batches after an entry.
+/// The index's description of the batches after an entry.
 #[derive(Default)]
 enum Verdict {
     /// There is no checksum, or other damage hides some of the batches that it covers.

@@ -66,7 +66,7 @@ impl Cause {
     }
 }
 
-/// What is known about the free space for a replica on another node, from worst to best.
+/// The known free space for a replica on another node, from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Space {
     Full,
