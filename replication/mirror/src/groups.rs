@@ -32,12 +32,7 @@ pub(super) async fn run(copier: Rc<Copier>) {
         log_ends: LogEnds::new(clusters.options.interval),
         pending: None,
     };
-    // It takes two readings to tell that a partition is idle.
-    let _only_for_the_ends = Box::pin(Checkpoint::take(&copier, &mut rounds.log_ends))
-        .await
-        .is_ok();
     let short_pause = clusters.options.interval.min(4 * clusters.options.backoff);
-    clusters.io.sleep(short_pause).await;
     let mut has_failed = false;
     loop {
         let mut pause = clusters.options.interval;
@@ -206,8 +201,8 @@ impl Checkpoint {
         if let Some((place, _)) = offline.filter(|_| self.waits.is_empty()) {
             let (topic, index) = &place.key;
             copier.clusters.io.warn(format!(
-                "group offsets do not wait for {topic} partition {index}, which is offline and was \
-                 idle; a failover would lose a record that it accepted in its last moment"
+                "group offsets do not wait for {topic} partition {index}, which is offline and had \
+                 no record; a failover would lose a record that it accepted in its last moment"
             ));
         }
     }
@@ -318,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offline_partition_holds_back_no_group_if_it_was_idle_and_is_copied() {
+    fn an_offline_partition_is_reached_only_if_the_last_fetch_agrees_with_its_end() {
         assert!(has_reached(&copier(10), &place(), 10));
         assert!(!has_reached(&copier(9), &place(), 10));
         assert!(!has_reached(&copier(10), &place(), 9));

@@ -1,7 +1,8 @@
 //! Follows the ends of the source's logs, to tell where one ends that has lost its leader.
 //!
-//! Nobody can write to an offline partition, but nobody can ask for its end either. The last known
-//! end is used only if the partition was idle, and the copier has watched it go offline.
+//! Nobody can ask for the end of an offline partition, and any pause between writes may have ended
+//! just before the outage. So an end is assumed only for a partition that has never had a record,
+//! and only if the copier has watched it go offline.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,18 +21,12 @@ const FENCING_TIME_MAX: Duration = Duration::from_mins(1);
 /// A shorter outage is waited out, because an election or a restart usually ends it.
 const OUTAGE_MIN: Duration = Duration::from_secs(15);
 
-/// A partition is not idle for this long after a write, because its producer may only be pausing.
-const QUIET_TIME_MIN: Duration = Duration::from_hours(24);
-
 #[derive(Debug)]
 struct Reading {
     id: TopicId,
-    end: i64,
     at: Monotonic,
-    /// The time of the last reading that found another end than the one before.
-    written_at: Option<Monotonic>,
-    /// Whether nothing suggests a write since this reading.
-    is_idle: bool,
+    /// Whether the end was 0, and nothing suggests a write since this reading.
+    is_unused: bool,
     has_failed: bool,
 }
 
@@ -63,28 +58,20 @@ impl LogEnds {
         at: Monotonic,
     ) -> Result<i64, Problem> {
         if let Ok(end) = read {
-            let last = self.readings.get(&place.key);
-            let written_at = match last {
-                Some(it) if it.end != end => Some(at),
-                _ => last.and_then(|it| it.written_at),
-            };
-            let is_quiet = written_at.is_none_or(|it| at.since(it) >= QUIET_TIME_MIN);
             let reading = Reading {
                 id: place.id,
-                end,
                 at,
-                written_at,
-                is_idle: last.is_some() && is_quiet,
+                is_unused: end == 0,
                 has_failed: false,
             };
             self.readings.insert(place.key.clone(), reading);
         } else if let Some(last) = self.readings.get_mut(&place.key) {
             let outage = at.since(last.at);
-            last.is_idle &= last.has_failed || outage <= self.interval * GAP_INTERVALS_MAX;
-            last.is_idle &= place.leader.is_none() || outage <= FENCING_TIME_MAX;
+            last.is_unused &= last.has_failed || outage <= self.interval * GAP_INTERVALS_MAX;
+            last.is_unused &= place.leader.is_none() || outage <= FENCING_TIME_MAX;
             last.has_failed = true;
-            if last.is_idle && place.leader.is_none() && outage >= OUTAGE_MIN {
-                return Ok(last.end);
+            if last.is_unused && place.leader.is_none() && outage >= OUTAGE_MIN {
+                return Ok(0);
             }
         }
         read
@@ -118,38 +105,34 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_partition_keeps_its_end_in_a_lasting_outage() {
-        let attempts = [(0, Some(7)), (1, Some(7)), (2, None)];
+    fn an_unused_partition_keeps_its_end_in_a_lasting_outage() {
+        let attempts = [(0, Some(0)), (1, Some(0)), (2, None)];
         assert_eq!(offline_end(&attempts, 3), None);
-        assert_eq!(offline_end(&attempts, 16), Some(7));
-        assert_eq!(offline_end(&attempts, 9_000), Some(7));
+        assert_eq!(offline_end(&attempts, 16), Some(0));
+        assert_eq!(offline_end(&attempts, 9_000), Some(0));
     }
 
     #[test]
-    fn a_pause_between_writes_does_not_make_a_partition_idle() {
-        for (second, end) in [(2, None), (3_600, None), (90_000, Some(7))] {
-            let attempts = [
-                (0, Some(6)),
-                (1, Some(7)),
-                (second, Some(7)),
-                (second + 1, None),
-            ];
-            assert_eq!(offline_end(&attempts, second + 99), end);
+    fn the_end_of_a_used_partition_is_unknown_whenever_the_copier_has_started() {
+        for first in [0, 5] {
+            for second in [2, 90_000] {
+                let attempts = [
+                    (0, Some(first)),
+                    (1, Some(5)),
+                    (second, Some(5)),
+                    (second + 1, None),
+                ];
+                assert_eq!(offline_end(&attempts, second + 99), None);
+            }
         }
     }
 
     #[test]
-    fn the_end_is_unknown_if_the_partition_was_busy_or_not_watched() {
+    fn the_end_is_unknown_if_the_partition_was_not_watched() {
         assert_eq!(offline_end(&[], 99), None);
+        assert_eq!(offline_end(&[(1, Some(0)), (6, None)], 99), None);
         assert_eq!(
-            offline_end(&[(0, Some(6)), (1, Some(7)), (2, None)], 99),
-            None
-        );
-        assert_eq!(offline_end(&[(0, Some(7)), (1, None)], 99), None);
-        let idle = [(0, Some(7)), (1, Some(7))];
-        assert_eq!(offline_end(&[idle[0], idle[1], (6, None)], 99), None);
-        assert_eq!(
-            offline_end(&[idle[0], idle[1], (2, None), (70, None)], 99),
+            offline_end(&[(1, Some(0)), (2, None), (70, None)], 99),
             None
         );
     }

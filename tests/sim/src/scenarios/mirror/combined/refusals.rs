@@ -28,7 +28,7 @@ const ALTER_CONFIGS: i8 = 11;
 /// Commits its first offset while a partition is offline.
 const NEW_GROUP: &str = "new";
 
-/// This is less than the time after which the copier stops waiting for an idle offline partition.
+/// This is less than the time after which the copier stops waiting for an unused partition.
 const OFFSET_TIME_MAX: Duration = Duration::from_secs(12);
 
 impl Combined {
