@@ -153,17 +153,8 @@ impl Manager {
     }
 
     fn entry(&self, pair: &Pair, previous: Option<Entry>) -> Entry {
-        let is_expected = matches!(
-            pair.relation,
-            Relation::Mirror | Relation::Missing | Relation::Unknown(_)
-        );
         let mut entry = Entry {
             status: pair.status(),
-            excluded: pair
-                .source
-                .as_ref()
-                .filter(|_| !is_expected)
-                .map(|it| it.id),
             partitions: Vec::new(),
         };
         match pair.relation {

@@ -61,6 +61,7 @@ pub fn target_status(options: Options) -> Machine<Result<Vec<TopicStatus>, Probl
                     partitions: view.topics.get(name).map_or(0, |it| it.partitions.len()),
                     lag: None,
                     is_compacted: false,
+                    is_awaited: false,
                     groups: Vec::new(),
                 });
             }

@@ -8,14 +8,14 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use types::Monotonic;
+use types::{Monotonic, TopicId};
 
 use super::commits::{Limit, Limits, Seen, commit_all};
 use super::log_ends::LogEnds;
 use super::offsets::{self, Groups};
-use super::partitions::{Copier, Entry, Shared};
+use super::partitions::{Copier, Shared};
 use super::reads;
-use super::remote::{Key, Place, View};
+use super::remote::{Key, Name, Place, View};
 use super::report::{Problem, State};
 use crate::mutants::{Mutant, is_on};
 
@@ -92,7 +92,7 @@ impl Rounds<'_> {
         let copier = self.copier;
         let groups = &checkpoint.groups;
         if !groups.offsets.is_empty() {
-            warn_of_stopped_topic(copier);
+            warn_of_conflict(copier);
             checkpoint.warn_of_offline_partition(copier);
             commit_all(copier, groups, &checkpoint.limits(copier), &mut self.seen).await?;
         }
@@ -104,12 +104,14 @@ impl Rounds<'_> {
     }
 }
 
+type Ends = BTreeMap<Key, (Place, Result<i64, Problem>)>;
+
 struct Checkpoint {
     at: Monotonic,
     /// The source's topics before the offsets were read.
     view: Rc<View>,
     groups: Groups,
-    ends: BTreeMap<Key, (Place, Result<i64, Problem>)>,
+    ends: Ends,
     /// The partitions whose copies have not reached their ends.
     waits: Vec<Key>,
 }
@@ -125,6 +127,7 @@ impl Checkpoint {
         }
         let places = source.census().await?;
         log_ends.retain(&places);
+        let mut ends = unlisted(copier, &places);
         let is_related = |it: &Place| is_expected(copier, it) || partition_of(copier, it).is_some();
         let places: Vec<Place> = places.into_values().filter(is_related).collect();
         // With `acks=1`, a group's output may still be above the high watermark.
@@ -133,7 +136,6 @@ impl Checkpoint {
         } else {
             reads::log_ends(source, &places).await
         };
-        let mut ends = BTreeMap::new();
         for (place, end) in places.into_iter().zip(read) {
             let end = log_ends.observe(&place, end, at);
             ends.insert(place.key.clone(), (place, end));
@@ -230,12 +232,31 @@ impl Checkpoint {
     }
 }
 
-/// One stopped topic does not hold back every group, although one of them may write to it.
-fn warn_of_stopped_topic(copier: &Copier) {
+/// Returns an unknown end for each awaited topic that the source does not list. It may only be
+/// hidden from this user, while groups still write to it.
+fn unlisted(copier: &Copier, places: &BTreeMap<Key, Place>) -> Ends {
+    let topics = copier.topics.borrow();
+    let mut ends = Ends::new();
+    for (name, entry) in topics.iter().flatten() {
+        let key = (Name::clone(name), 0);
+        if entry.status.is_awaited && !places.contains_key(&key) {
+            let problem = Problem(format!("the source does not list {name}"));
+            let place = Place {
+                key: key.clone(),
+                id: TopicId::ZERO,
+                leader: None,
+            };
+            ends.insert(key, (place, Err(problem)));
+        }
+    }
+    ends
+}
+
+/// Nothing can be copied into such a topic, and a promoted one gets this state as it ages.
+fn warn_of_conflict(copier: &Copier) {
     let topics = copier.topics.borrow();
     let mut entries = topics.iter().flatten();
-    let is_left_out = |it: &Entry| it.excluded.is_some() && it.status.state != State::Promoted;
-    if let Some((topic, _)) = entries.find(|(_, it)| it.is_stopped() || is_left_out(it)) {
+    if let Some((topic, _)) = entries.find(|(_, it)| it.status.state == State::Conflict) {
         copier.clusters.io.warn(format!(
             "group offsets do not wait for {topic}, which is not copied; after a failover, an \
              application that writes to it would not write the missing records again"
@@ -243,11 +264,17 @@ fn warn_of_stopped_topic(copier: &Copier) {
     }
 }
 
-/// Returns whether a source partition is copied, or soon will be.
+/// Returns whether group offsets wait for a source partition.
 fn is_expected(copier: &Copier, place: &Place) -> bool {
     let topics = copier.topics.borrow();
-    let entry = topics.as_ref().and_then(|it| it.get(&place.key.0));
-    entry.is_none_or(|it| it.expects(place.id))
+    let Some(entry) = topics.as_ref().and_then(|it| it.get(&place.key.0)) else {
+        return true;
+    };
+    if is_on(Mutant::StoppedTopicIgnored) && entry.current_status().state == State::Unknown {
+        return false;
+    }
+    // A topic that was gone may have been created again since.
+    entry.status.is_awaited || entry.status.state == State::SourceGone
 }
 
 /// Returns the copier's state for a source partition, if that has a mirror.
@@ -259,22 +286,28 @@ fn partition_of(copier: &Copier, place: &Place) -> Option<Shared> {
     is_same.then(|| Rc::clone(partition))
 }
 
-/// Returns whether a source partition has a mirror that is stable up to `end`.
+/// Returns whether a source partition has a mirror that is stable up to `end`, or needs none.
 fn has_reached(copier: &Copier, place: &Place, end: i64) -> bool {
     let Some(shared) = partition_of(copier, place) else {
-        return false;
+        return end == 0;
     };
     let partition = shared.borrow();
     // The end of an offline partition is an earlier reading, which a fetch may have disproved.
     if place.leader.is_none() && partition.source_bounds.is_none_or(|it| it.end != end) {
         return false;
     }
+    // A stopped topic holds back no group until it gets a record.
+    if partition.is_stopped() || partition.is_held() {
+        let copy = partition.copy_bounds;
+        return !partition.is_diverged()
+            && copy.is_some_and(|it| it.stable == end && it.end == end);
+    }
     // Nothing can be compared without both leaders.
     let is_offline = place.leader.is_none() || partition.target.leader.is_none();
     let is_stable = partition
         .copy_bounds
         .is_some_and(|it| it.stable >= end || is_on(Mutant::OffsetsBeforeRecords));
-    is_stable && !partition.is_stopped() && (partition.is_compared || is_offline)
+    is_stable && (partition.is_compared || is_offline)
 }
 
 #[cfg(test)]
@@ -285,7 +318,8 @@ mod tests {
     use crate::bounds::Bounds;
     use crate::options::Options;
     use crate::partitions::tests::{entry, place};
-    use crate::remote::{Clusters, Leader, Name};
+    use crate::remote::{Clusters, Leader};
+    use crate::report::Stop;
 
     /// Returns a copier of one partition, which has fetched it up to offset 10.
     fn copier(stable: i64) -> Copier {
@@ -310,6 +344,39 @@ mod tests {
         let online = Place { leader, ..place() };
         assert!(has_reached(&copier(4), &online, 4));
         assert!(!has_reached(&copier(4), &online, 5));
+    }
+
+    #[test]
+    fn a_stopped_topic_holds_back_offsets_unless_its_copy_is_complete() {
+        let leader = Some(Leader {
+            node: NodeId(1),
+            epoch: 0,
+        });
+        let online = Place { leader, ..place() };
+        let copier = copier(10);
+        let shared = partition_of(&copier, &online).unwrap();
+        for _ in 0..10 {
+            copier.stop(&mut shared.borrow_mut(), Problem("refused".into()).into());
+        }
+        assert!(is_expected(&copier, &online));
+        assert!(has_reached(&copier, &online, 10));
+        assert!(!has_reached(&copier, &online, 11));
+        copier.stop(&mut shared.borrow_mut(), Stop::diverged("differs".into()));
+        assert!(is_expected(&copier, &online));
+        assert!(!has_reached(&copier, &online, 10));
+    }
+
+    #[test]
+    fn a_topic_that_is_not_a_mirror_is_not_awaited_under_a_new_id() {
+        let copier = copier(10);
+        let mut entry = entry();
+        entry.status.is_awaited = false;
+        copier
+            .topics
+            .replace(Some(BTreeMap::from([(Name::from("t"), entry)])));
+        let id = TopicId([1; 16]);
+        assert!(!is_expected(&copier, &Place { id, ..place() }));
+        assert!(unlisted(&copier, &BTreeMap::new()).is_empty());
     }
 
     #[test]

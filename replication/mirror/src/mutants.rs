@@ -21,5 +21,7 @@ types::mutants! {
         CompactsWithDefaults,
         /// A group gets no offset while any partition holds back the checkpoint.
         WaitingGroupGetsNothing,
+        /// Group offsets do not wait for a topic that a refusal has stopped.
+        StoppedTopicIgnored,
     }
 }

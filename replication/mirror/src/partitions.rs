@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::BrokerError;
-use types::{ErrorCode, Monotonic, NodeId, TopicId};
+use types::{ErrorCode, Monotonic, NodeId};
 
 use super::bounds::Bounds;
 use super::machine::Side;
@@ -25,10 +25,6 @@ const WAITING_SIZE_MAX: usize = 32 << 20;
 
 /// The limit that also holds when fetches in flight take several nodes beyond their shares.
 const BUFFERED_SIZE_MAX: usize = 2 * WAITING_SIZE_MAX + FETCHING_SIZE_MAX;
-
-/// The number of checks that must find a topic stopped before group offsets go on without it. One
-/// deposed leader can make it look diverged.
-const LASTING_STOP_CHECKS: u32 = 3;
 
 pub(super) type Shared = Rc<RefCell<Partition>>;
 
@@ -98,8 +94,8 @@ pub(super) struct Partition {
     suspected: Option<i64>,
     /// The last difference between the source's batches and the copy's, until it is refuted.
     difference: Option<Stop>,
-    /// The reason that the partition is stopped, and the number of checks in a row that found one.
-    stop: Option<(Stop, u32)>,
+    /// The reason that the partition is stopped.
+    stop: Option<Stop>,
     /// The number of the topic's partitions that are stopped.
     stopped: Rc<Cell<usize>>,
 }
@@ -128,7 +124,7 @@ impl Partition {
     }
 
     pub(super) fn is_diverged(&self) -> bool {
-        let state = self.stop.as_ref().map(|it| it.0.state);
+        let state = self.stop.as_ref().map(|it| it.state);
         state == Some(State::Diverged)
     }
 
@@ -163,8 +159,7 @@ impl Partition {
         let (old, new) = (self.stop.is_some(), stop.is_some());
         self.stopped
             .update(|count| count + usize::from(new) - usize::from(old));
-        let checks = self.stop.as_ref().map_or(0, |it| it.1);
-        self.stop = stop.map(|it| (it, checks.saturating_add(1)));
+        self.stop = stop;
     }
 
     /// Returns whether the last fetch has reached the source's end, and nothing is amiss.
@@ -193,8 +188,6 @@ impl Partition {
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) status: TopicStatus,
-    /// The source topic of this name that will not be copied, if there is one.
-    pub(super) excluded: Option<TopicId>,
     /// Empty unless the topic is a mirror of the source's.
     pub(super) partitions: Vec<Shared>,
 }
@@ -223,21 +216,6 @@ impl Entry {
         })));
     }
 
-    /// Returns whether a source topic is copied or soon will be, so that group offsets wait for it.
-    pub(super) fn expects(&self, id: TopicId) -> bool {
-        let is_lasting = |shared: &Shared| {
-            let partition = shared.borrow();
-            let checks = partition.stop.as_ref().map_or(0, |it| it.1);
-            partition.source.id == id && checks >= LASTING_STOP_CHECKS
-        };
-        self.excluded != Some(id) && !(self.is_stopped() && self.partitions.iter().any(is_lasting))
-    }
-
-    pub(super) fn is_stopped(&self) -> bool {
-        let first = self.partitions.first();
-        first.is_some_and(|it| it.borrow().is_stopped())
-    }
-
     pub(super) fn current_status(&self) -> TopicStatus {
         let mut status = self.status.clone();
         if !self.partitions.is_empty() {
@@ -248,7 +226,7 @@ impl Entry {
             let bounds = partition.source_bounds.zip(partition.copy_bounds);
             let lag = bounds.map(|(source, copy)| source.beyond(copy.end));
             status.lag = status.lag.zip(lag).map(|(sum, it)| sum.saturating_add(it));
-            if let Some((stop, _)) = &partition.stop {
+            if let Some(stop) = &partition.stop {
                 status.stop(stop.clone());
             }
         }
@@ -413,6 +391,8 @@ impl Copier {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use types::TopicId;
+
     use super::*;
 
     pub(crate) fn place() -> Place {
@@ -432,11 +412,11 @@ pub(super) mod tests {
             partitions: 1,
             lag: None,
             is_compacted: false,
+            is_awaited: true,
             groups: Vec::new(),
         };
         let mut entry = Entry {
             status,
-            excluded: None,
             partitions: Vec::new(),
         };
         entry.add(&place(), &place());
@@ -449,17 +429,14 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_refusal_of_the_next_records_becomes_lasting_although_each_comparison_passes() {
+    fn a_refusal_of_the_next_records_lasts_although_each_comparison_passes() {
         let entry = entry();
-        for _ in 0..LASTING_STOP_CHECKS {
-            assert!(entry.expects(TopicId::ZERO));
-            let mut partition = entry.partitions[0].borrow_mut();
-            partition.confirm_without_records(5);
-            partition.set_stop(Some(Problem("refused".into()).into()));
-        }
-        assert!(!entry.expects(TopicId::ZERO));
-        entry.partitions[0].borrow_mut().confirm_without_records(10);
-        assert!(!entry.is_stopped());
+        let mut partition = entry.partitions[0].borrow_mut();
+        partition.set_stop(Some(Problem("refused".into()).into()));
+        partition.confirm_without_records(5);
+        assert!(partition.is_stopped());
+        partition.confirm_without_records(10);
+        assert!(!partition.is_stopped());
     }
 
     #[test]

@@ -96,6 +96,8 @@ pub struct TopicStatus {
     /// The number of the source's offsets that are not copied yet, if it is known.
     pub lag: Option<u64>,
     pub is_compacted: bool,
+    /// Whether group offsets wait for the topic's records, even while it is stopped.
+    pub is_awaited: bool,
     /// The groups that have offsets for the topic on the source. Only [`super::status`] lists them.
     pub groups: Vec<GroupStatus>,
 }

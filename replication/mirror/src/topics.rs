@@ -49,6 +49,8 @@ pub(super) struct Pair {
     pub(super) relation: Relation,
     /// Whether the source's topic is a mirror of one in the target's cluster.
     pub(super) is_reversed: bool,
+    /// Whether the target's topic is known not to be a mirror of the source's cluster.
+    is_taken: bool,
     /// The value of `mirror.source` for a mirror of this source topic.
     origin: String,
     policy: String,
@@ -72,6 +74,7 @@ impl Pair {
             copy: target.topics.get(name).cloned(),
             relation: Relation::Missing,
             is_reversed: false,
+            is_taken: false,
             origin: origin.map(|it| it.to_string()).unwrap_or_default(),
             policy: String::new(),
             copy_policy: String::new(),
@@ -120,6 +123,7 @@ impl Pair {
             Relation::Refused(state, problem) => (*state, Some(&*problem.0)),
         };
         let topic = self.source.as_ref().or(self.copy.as_ref());
+        let is_deleted = state == State::SourceGone && self.source.is_none();
         TopicStatus {
             topic: self.name.to_string(),
             state,
@@ -127,7 +131,22 @@ impl Pair {
             partitions: topic.map_or(0, |it| it.partitions.len()),
             lag: None,
             is_compacted: self.policy.contains("compact"),
+            is_awaited: !(self.is_taken || self.is_reversed || is_deleted),
             groups: Vec::new(),
+        }
+    }
+
+    fn relate_described(
+        &mut self,
+        source: Result<Option<Configs>, Relation>,
+        copy: Result<Option<Configs>, Relation>,
+    ) -> Relation {
+        if let Ok(Some(copy)) = &copy {
+            self.is_taken = copy.get(SOURCE_KEY).is_empty();
+        }
+        match (source, copy) {
+            (Ok(source), Ok(copy)) => self.relate(source.as_ref(), copy.as_ref()),
+            (Err(relation), _) | (_, Err(relation)) => relation,
         }
     }
 
@@ -202,10 +221,7 @@ pub(super) async fn discover(clusters: &Clusters) -> Result<Vec<Pair>, Problem> 
                 .copy
                 .as_ref()
                 .map(|_| take(&clusters.target, ours, name));
-            pair.relation = match (theirs.transpose(), ours.transpose()) {
-                (Ok(theirs), Ok(ours)) => pair.relate(theirs.as_ref(), ours.as_ref()),
-                (Err(relation), _) | (_, Err(relation)) => relation,
-            };
+            pair.relation = pair.relate_described(theirs.transpose(), ours.transpose());
             if pair.is_reversed && pair.relation == Relation::Missing {
                 // A copy would bring the deleted records back, in a topic that is read-only.
                 let text = "the source's topic is a mirror of one that the target has deleted";
@@ -214,6 +230,7 @@ pub(super) async fn discover(clusters: &Clusters) -> Result<Vec<Pair>, Problem> 
             if let Some(id) = foreign {
                 let text = format!("the target's topic is a mirror of another cluster, {id}");
                 pair.relation = Relation::Refused(State::Conflict, Problem(text));
+                pair.is_taken = true;
             }
             pairs.push(pair);
         }

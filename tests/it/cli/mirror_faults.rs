@@ -113,6 +113,45 @@ fn a_group_whose_offsets_wait_for_a_transaction_skips_nothing_in_a_failover() {
 }
 
 #[test]
+fn offsets_wait_for_output_that_the_source_forbids_hides_or_has_in_a_new_topic() {
+    let clusters = Clusters {
+        source: allowing_everyone("mirror-output-source", "auto.create.topics.enable=false"),
+        target: Fixture::new("mirror-output-target"),
+    };
+    let Clusters { source, target } = &clusters;
+    source.run_ok("topic create t read describe again --partitions 1");
+    let copier = clusters.copier("");
+    eventually(|| target.run(&clusters.line("status")).status.success());
+    copier.stop();
+    source.run_ok("topic delete again");
+    source.run_ok("topic create again --partitions 1");
+    for topic in ["t", "read", "describe", "again"] {
+        source.produce(topic, b"a\n");
+    }
+    source.run_ok("group reset g --topic t --to-latest --execute");
+    for operation in ["read", "describe"] {
+        let acl = format!("acl add --principal ANONYMOUS --topic {operation} --operation");
+        source.run_ok(&format!("{acl} all"));
+        source.run_ok(&format!("{acl} {operation} --deny"));
+    }
+    for (topic, warning) in [
+        ("read", "group offsets wait until read"),
+        ("describe", "the source does not list describe"),
+        ("again", "group offsets wait until again"),
+    ] {
+        let chosen = format!("--topics t|{topic}");
+        let mut copier = clusters.copier(&chosen);
+        copier.await_warning(warning);
+        eventually(|| clusters.status()["groups"][0]["repeats"] == 1);
+        let output = target.run(&clusters.line(&format!("status {chosen}")));
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(text.contains("group offsets wait"), "{text}");
+    }
+    let _copier = clusters.copier("--topics t");
+    eventually(|| clusters.status()["groups"][0]["behind"] == 0);
+}
+
+#[test]
 fn the_mirrors_of_another_source_are_left_alone() {
     let clusters = Clusters::new("mirror-east");
     let target = &clusters.target;

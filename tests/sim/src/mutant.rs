@@ -210,6 +210,7 @@ const COMBINED_MUTANTS: &[Mutant] = &[
     // One stuck thing stops only what depends on it.
     Mutant::Broker(Broker::UnreadableObjectAwaited),
     Mutant::Mirror(Mirror::WaitingGroupGetsNothing),
+    Mutant::Mirror(Mirror::StoppedTopicIgnored),
     // Every replica shows the same records.
     Mutant::Broker(Broker::LostMarkerIgnored),
 ];

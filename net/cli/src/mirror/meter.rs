@@ -132,6 +132,7 @@ mod tests {
                 partitions: 1,
                 lag,
                 is_compacted: false,
+                is_awaited: true,
                 groups: Vec::new(),
             };
             let progress = Progress {

@@ -1,6 +1,6 @@
 //! `riverrun mirror status`.
 
-use mirror::{self, GroupStatus, TopicStatus};
+use mirror::{self, GroupStatus, State, TopicStatus};
 use serde_json::json;
 
 use super::args::{Clusters, Selection};
@@ -73,17 +73,25 @@ fn text(topics: &[TopicStatus]) -> String {
             reasons.push_str(&escape_control(&format!("{}: {reason}", it.topic)));
         }
     }
-    if topics.iter().any(|it| !it.state.is_healthy())
-        && topics.iter().any(|it| !it.groups.is_empty())
-    {
-        reasons.push_str(
-            "\na failover can lose what a group has written to a topic that is not mirroring",
-        );
+    if topics.iter().any(|it| !it.groups.is_empty()) {
+        if topics.iter().any(delays_groups) {
+            reasons.push_str(
+                "\ngroup offsets wait for the records of stopped topics, so a failover repeats work",
+            );
+        }
+        if topics.iter().any(|it| it.state == State::Conflict) {
+            reasons
+                .push_str("\na failover can lose what a group has written to a topic in conflict");
+        }
     }
     if !reasons.is_empty() {
         reasons.push('\n');
     }
     format!("{table}{reasons}")
+}
+
+fn delays_groups(topic: &TopicStatus) -> bool {
+    topic.is_awaited && !topic.state.is_healthy()
 }
 
 /// Describes what a failover would do to a group that is behind.
@@ -116,6 +124,7 @@ fn to_json(topic: &TopicStatus) -> serde_json::Value {
         "reason": topic.reason,
         "partitions": topic.partitions,
         "lag": topic.lag,
+        "delays_groups": delays_groups(topic),
         "groups": groups.collect::<Vec<_>>(),
     })
 }

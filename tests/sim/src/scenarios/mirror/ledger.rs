@@ -91,8 +91,6 @@ pub(super) struct Ledger {
     pub(super) forgetful: BTreeSet<String>,
     /// The topics whose mirror an operator has deleted.
     pub(super) restarted: BTreeSet<String>,
-    /// The topics that a refusal has stopped. Group offsets do not wait for them (decision 0056).
-    pub(super) refused: BTreeSet<String>,
     /// The number of each record that the source has acknowledged with `acks=all`.
     pub(super) replicated: BTreeMap<(PartitionKey, i64), usize>,
     /// The transactions whose commit was acknowledged.
@@ -270,22 +268,16 @@ impl Ledger {
         }
     }
 
-    /// Returns whether a mirror is not stable at an offset, although nothing may have stopped it.
+    /// Returns whether a mirror is not stable at an offset, although the record cannot be lost.
     fn lacks(&self, key: &PartitionKey, offset: i64) -> bool {
         let (name, index) = key;
         let may_be_lost = self.unreplicated.get(&(key.clone(), offset)) == Some(&None);
-        if may_be_lost
-            || self.lossy.contains(name)
-            || self.restarted.contains(name)
-            || self.refused.contains(name)
-        {
+        if may_be_lost || self.lossy.contains(name) || self.restarted.contains(name) {
             return false;
         }
         let mirror = self.mirrors.iter().find(|(_, it)| it.name == *name);
         mirror.is_none_or(|(id, mirror)| {
-            !mirror.is_promoted
-                && !self.overtaken.contains(id)
-                && self.bounds((*id, *index)).last_stable <= offset
+            !mirror.is_promoted && self.bounds((*id, *index)).last_stable <= offset
         })
     }
 

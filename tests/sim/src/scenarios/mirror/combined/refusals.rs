@@ -11,7 +11,7 @@ use super::run::{Combined, EVIDENCE, ISOLATION, RETRY_PAUSE, watched};
 use crate::checkers::{Checked, fail};
 use crate::harness::driver::Driver;
 use crate::scenarios::mirror::audit::check_copy;
-use crate::scenarios::mirror::plan::{COMPACTED, LAGGED, TRIMMED};
+use crate::scenarios::mirror::plan::{COMPACTED, GROUPS, LAGGED, TRIMMED};
 use crate::scenarios::mirror::writer::{Kind, Writer};
 use crate::scenarios::mirror::{copier, operator, reader};
 
@@ -35,12 +35,14 @@ impl Combined {
     pub(super) fn refuse_permission(&mut self) -> Checked {
         let topic = self.rng.pick(&[COMPACTED, TRIMMED]);
         let operation = self.rng.pick(&[READ, DESCRIBE, DESCRIBE_CONFIGS]);
-        self.state
-            .ledger
-            .borrow_mut()
-            .refused
-            .insert(topic.to_owned());
         self.deny(Side::Source, topic, operation)?;
+        let output = (topic.to_owned(), 0);
+        let mut writer = Writer::new(self.caller(Side::Source), Kind::Plain, None);
+        self.finish("a commit after a write to a forbidden topic", async {
+            Box::pin(writer.write(&output, None)).await?;
+            Box::pin(writer.commit_offset_in(GROUPS[1], watched())).await
+        })?;
+        self.until(5 * self.state.plan.interval, |_| false)?;
         let side = self.rng.pick(&Side::BOTH);
         self.add_fault_or_move(side)?;
         self.wait(1_000, 2_000)?;
