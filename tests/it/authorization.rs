@@ -201,6 +201,52 @@ fn creating_or_promoting_a_mirror_also_needs_cluster_action() {
 }
 
 #[test]
+fn cluster_action_may_empty_the_cleanup_policy_of_a_mirror_and_alter_nothing_else() {
+    use crate::mirror_topics::requests::{SOURCE, mirror_creation};
+
+    let scratch = Scratch::new("acl-cleanup");
+    let permissions = [
+        (CLUSTER, ALTER),
+        (CLUSTER, CREATE),
+        (CLUSTER, CLUSTER_ACTION),
+    ];
+    let (_broker, mut caller) = restricted(scratch.path(), &permissions);
+    let created = caller.call(&mirror_creation("copy", &[]), 7);
+    assert_eq!(created.topics[0].error_code, 0);
+    let request = |topic: &str, policy: &str, source: &str| {
+        let settings = [
+            ("cleanup.policy", policy),
+            (types::mirror::SOURCE_KEY, source),
+        ];
+        let configs = settings.map(|(name, value)| m::incremental_alter_configs::Change {
+            name: name.to_owned(),
+            config_operation: 0,
+            value: Some(value.to_owned()),
+        });
+        let resources = vec![m::incremental_alter_configs::Resource {
+            resource_type: 2,
+            resource_name: topic.to_owned(),
+            configs: configs.into(),
+        }];
+        msg!(incremental_alter_configs::Request { resources })
+    };
+    for (alter, want) in [
+        (request("copy", "", SOURCE), 0),
+        (request("copy", "compact", SOURCE), TOPIC.1.code()),
+        (request("copy", "", " "), TOPIC.1.code()),
+        (
+            request(TOPIC.2, "", SOURCE),
+            ErrorCode::InvalidConfig.code(),
+        ),
+    ] {
+        assert_eq!(caller.call(&alter, 1).responses[0].error_code, want);
+    }
+    revoke(&mut caller, (CLUSTER, CLUSTER_ACTION));
+    let response = caller.call(&request("copy", "", SOURCE), 1);
+    assert_eq!(response.responses[0].error_code, TOPIC.1.code());
+}
+
+#[test]
 fn a_malformed_config_resource_is_invalid_even_without_permission() {
     let scratch = Scratch::new("acl-order");
     let (_broker, mut caller) = restricted(scratch.path(), &[(TOPIC, DESCRIBE)]);

@@ -172,7 +172,7 @@ impl Manager {
             self.copier.clusters.io.warn(text);
         }
         let mut kept = previous.map(|it| it.partitions).unwrap_or_default();
-        if let Some((source, copy)) = pair.mirror() {
+        if let Some((source, copy)) = pair.copied() {
             let ids = |it: &Shared| (it.borrow().source.id, it.borrow().target.id);
             if kept.first().map(ids) == Some((source.id, copy.id)) {
                 entry.partitions = std::mem::take(&mut kept);

@@ -51,6 +51,8 @@ pub(super) struct Pair {
     pub(super) is_reversed: bool,
     /// Whether the target's topic is known not to be a mirror of the source's cluster.
     is_taken: bool,
+    /// Whether this is a mirror of a topic whose configs the source refuses to describe.
+    is_undescribed: bool,
     /// The value of `mirror.source` for a mirror of this source topic.
     origin: String,
     policy: String,
@@ -75,6 +77,7 @@ impl Pair {
             relation: Relation::Missing,
             is_reversed: false,
             is_taken: false,
+            is_undescribed: false,
             origin: origin.map(|it| it.to_string()).unwrap_or_default(),
             policy: String::new(),
             copy_policy: String::new(),
@@ -88,12 +91,18 @@ impl Pair {
         both.filter(|_| self.relation == Relation::Mirror)
     }
 
+    /// Like [`Self::mirror`], but records are also copied while the source's configs are not known.
+    pub(super) fn copied(&self) -> Option<(&Rc<Topic>, &Rc<Topic>)> {
+        let both = self.source.as_ref().zip(self.copy.as_ref());
+        both.filter(|_| self.relation == Relation::Mirror || self.is_undescribed)
+    }
+
     pub(super) fn config_state(&self) -> ConfigState {
         let is_of_compaction = |it: &Setting| COMPACTION_KEYS.contains(&it.0.as_str());
-        if self.changes.is_empty() {
+        if self.changes.is_empty() && !self.is_undescribed {
             ConfigState::Equal
         } else if self.copy_policy.contains("compact")
-            && self.changes.iter().any(is_of_compaction)
+            && (self.is_undescribed || self.changes.iter().any(is_of_compaction))
             && !is_on(Mutant::CompactsWithDefaults)
         {
             ConfigState::CompactsDifferently
@@ -143,6 +152,10 @@ impl Pair {
     ) -> Relation {
         if let Ok(Some(copy)) = &copy {
             self.is_taken = copy.get(SOURCE_KEY).is_empty();
+            self.is_undescribed = matches!(source, Err(Relation::Refused(..)))
+                && self.source.is_some()
+                && copy.get(SOURCE_KEY) == self.origin;
+            self.copy_policy = copy.get(POLICY_KEY).into();
         }
         match (source, copy) {
             (Ok(source), Ok(copy)) => self.relate(source.as_ref(), copy.as_ref()),
@@ -170,7 +183,6 @@ impl Pair {
                 self.origin
             ));
         }
-        self.copy_policy = copy.get(POLICY_KEY).into();
         (self.changes, self.config_warnings) = source.missing_from(copy);
         Relation::Mirror
     }
@@ -329,7 +341,7 @@ fn new_topic(pair: &Pair, partitions: usize) -> create_topics::Topic {
 pub(super) async fn grow(target: &Remote, pairs: &[Pair]) -> Result<bool, Problem> {
     let mut has_grown = false;
     for pair in pairs {
-        let Some((source, copy)) = pair.mirror() else {
+        let Some((source, copy)) = pair.copied() else {
             continue;
         };
         let (wanted, present) = (source.partitions.len(), copy.partitions.len());
@@ -365,24 +377,30 @@ pub(super) async fn configure(target: &Remote, pairs: &mut [Pair]) -> Result<(),
     for pairs in pairs.chunks_mut(configs::TOPICS_MAX) {
         let changed = pairs.iter().filter(|it| !it.changes.is_empty());
         let topics: Vec<_> = changed.map(|it| fenced(it, it.changes.clone())).collect();
-        if topics.is_empty() {
-            continue;
-        }
-        let refusals = configs::set(target, &topics, false).await?;
+        let refusals = if topics.is_empty() {
+            Vec::new()
+        } else {
+            configs::set(target, &topics, false).await?
+        };
         let mut kept = Vec::new();
         for pair in pairs {
-            let Some((name, error)) = refusals.iter().find(|it| *pair.name == it.0) else {
+            let mut is_outdated = pair.is_undescribed;
+            if let Some((name, error)) = refusals.iter().find(|it| *pair.name == it.0) {
+                let action = format!("change the configs of {name}");
+                target.io.warn(target.refusal(&action, error));
+                is_outdated |= matches!(
+                    error.known(),
+                    Some(ErrorCode::InvalidConfig | ErrorCode::TopicAuthorizationFailed)
+                );
+            } else {
                 pair.changes.clear();
-                continue;
-            };
-            let action = format!("change the configs of {name}");
-            target.io.warn(target.refusal(&action, error));
-            if error.known() == Some(ErrorCode::InvalidConfig) && !pair.copy_policy.is_empty() {
+            }
+            if is_outdated && !pair.copy_policy.is_empty() {
                 kept.push(fenced(pair, vec![(POLICY_KEY.to_owned(), String::new())]));
             }
         }
         if !kept.is_empty() {
-            // The next round finds out whether this has taken effect.
+            // This needs no AlterConfigs. The next round finds out whether this has taken effect.
             configs::set(target, &kept, false).await?;
         }
     }
@@ -400,6 +418,20 @@ fn fenced(pair: &Pair, mut settings: Vec<Setting>) -> (Name, Vec<Setting>) {
 mod tests {
     use super::*;
     use crate::options::Options;
+
+    #[test]
+    fn a_mirror_gets_no_records_while_it_may_compact_differently() {
+        let mut pair = Pair::new(&"t".into(), &View::default(), &View::default());
+        pair.copy_policy = "compact".into();
+        assert_eq!(pair.config_state(), ConfigState::Equal);
+        pair.changes = vec![("min.compaction.lag.ms".into(), "9".into())];
+        assert_eq!(pair.config_state(), ConfigState::CompactsDifferently);
+        pair.changes.clear();
+        pair.is_undescribed = true;
+        assert_eq!(pair.config_state(), ConfigState::CompactsDifferently);
+        pair.copy_policy.clear();
+        assert_eq!(pair.config_state(), ConfigState::Different);
+    }
 
     #[test]
     fn an_unlisted_topic_is_gone_only_if_the_source_calls_it_unknown() {

@@ -50,12 +50,27 @@ fn a_mirror_is_not_compacted_with_other_configs_than_its_source() {
     target.run_ok(&format!("acl add {acl} alter-configs --deny"));
     source.run_ok("config set --topic t min.compaction.lag.ms=86400000");
     source.produce("t -f json", record);
-    source.run_ok("group reset g --topic t --to-latest --execute");
-    clusters
-        .copier("")
-        .await_warning("group offsets wait until t");
-    assert_eq!(target.records("t").len(), 1);
+    let _copier = clusters.copier("");
+    eventually(|| target.records("t").len() == 2);
+    clusters.await_refusal("lacks cleanup.policy=compact");
+}
+
+#[test]
+fn a_topic_with_forbidden_configs_is_copied_and_loses_its_cleanup_policy() {
+    let clusters = Clusters {
+        source: allowing_everyone("mirror-secret-source", "auto.create.topics.enable=false"),
+        target: Fixture::new("mirror-secret-target"),
+    };
+    let Clusters { source, target } = &clusters;
+    source.run_ok("topic create t --partitions 1 -c cleanup.policy=compact");
+    clusters.copier("").await_copy();
+    source.produce("t -f json", br#"{"key": "k", "value": "v"}"#);
+    source.run_ok("acl add --principal ANONYMOUS --topic t --operation read");
+    let _copier = clusters.copier("");
+    eventually(|| target.records("t").len() == 1);
     assert_eq!(clusters.status()["state"], "unknown");
+    let forced = target.json("mirror promote --force -o json");
+    assert_eq!(forced["without_policy"], json!(["t"]));
 }
 
 #[test]

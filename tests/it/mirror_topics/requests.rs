@@ -19,7 +19,7 @@ use crate::support::librdkafka::{TIMEOUT, read_partition};
 use crate::support::requests::{fetch_request, produce_request};
 
 pub(crate) const TOPIC: &str = "orders";
-pub(super) const SOURCE: &str = "source-cluster/AAECAwQFBgcICQoLDA0ODw";
+pub(crate) const SOURCE: &str = "source-cluster/AAECAwQFBgcICQoLDA0ODw";
 pub(super) const TIME: TimestampMs = TimestampMs(1_600_000_000_000);
 
 /// A connection for one mirror topic.

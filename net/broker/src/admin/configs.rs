@@ -406,10 +406,13 @@ pub(crate) async fn incremental_alter_configs(
         for change in &requested.configs {
             changes.push((change.name.clone(), operation(change)?));
         }
-        Ok(ConfigAlteration {
-            resource: alterable(context, kind, name)?,
-            change: ConfigChanges::Edit(changes),
-        })
+        let change = ConfigChanges::Edit(changes);
+        let resource = if kind == RESOURCE_TOPIC && may_suspend_cleanup(context, &change) {
+            parse_resource(context.shard, kind, name)?
+        } else {
+            alterable(context, kind, name)?
+        };
+        Ok(ConfigAlteration { resource, change })
     };
     let planned = body.resources.iter().map(plan).collect();
     let results = execute(context, controller, request, planned, body.validate_only).await;
@@ -463,6 +466,27 @@ fn alterable(
         return Err((ErrorCode::InvalidRequest, text));
     }
     resolve_for_alter(context.shard, kind, name)
+}
+
+/// Returns whether a copier only empties the `cleanup.policy` of a mirror, which must not delete
+/// records by configs that the copier may not update. The controller refuses the repeated
+/// `mirror.source` for any other topic.
+fn may_suspend_cleanup(access: &Access, change: &ConfigChanges) -> bool {
+    let ConfigChanges::Edit(all) = change else {
+        return false;
+    };
+    let [
+        (policy_key, ConfigOperation::Set(policy)),
+        (source_key, ConfigOperation::Set(source)),
+    ] = all.as_slice()
+    else {
+        return false;
+    };
+    policy_key == "cleanup.policy"
+        && policy.is_empty()
+        && source_key == SOURCE_KEY
+        && !source.trim().is_empty()
+        && access.permits(op::ClusterAction, on::Cluster)
 }
 
 fn operation(change: &edit::Change) -> Result<ConfigOperation, Failure> {
@@ -600,6 +624,11 @@ fn audit(access: &Access, resource: &ConfigResource, change: &ConfigChanges) {
     // Only accepted changes get here, and no secret can be changed at run time.
     let (alter, items) = (op::AlterConfigs, items.join(", "));
     match resource {
+        ConfigResource::Topic(name) if may_suspend_cleanup(access, change) => access.audit_change(
+            op::ClusterAction,
+            on::Cluster,
+            format_args!("{verb} configs of topic {name}: {items}"),
+        ),
         ConfigResource::Topic(name) => access.audit_change(
             alter,
             on::Topic(name.as_str()),

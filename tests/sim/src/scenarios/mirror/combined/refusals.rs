@@ -3,11 +3,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use client::admin::ConfigResource;
 use mirror::{Filter, Options, Patience, PromotionError, Side, State};
 use runtime::sim::Crash;
 use wire::messages::{create_acls, delete_acls};
 
-use super::run::{Combined, EVIDENCE, ISOLATION, RETRY_PAUSE, watched};
+use super::run::{Combined, EVIDENCE, ISOLATION, RECOVERY, RETRY_PAUSE, watched};
 use crate::checkers::{Checked, fail};
 use crate::harness::driver::Driver;
 use crate::scenarios::mirror::audit::check_copy;
@@ -80,7 +81,37 @@ impl Combined {
         let log = self.state.source.log(&key).expect("the partition exists");
         check_copy(&self.state.ledger.borrow(), (&key, log), &source, &copy)?;
         self.state.source.is_open.set(true);
-        self.allow(Side::Target, ALTER_CONFIGS)
+        self.allow(Side::Target, ALTER_CONFIGS)?;
+        self.refuse_change()
+    }
+
+    /// Lets the source keep its records for longer than the mirror's configs say.
+    fn refuse_change(&mut self) -> Checked {
+        self.require(RECOVERY, "a mirror does not get its configs", || {
+            self.is_compacting()
+        })?;
+        self.deny(Side::Target, LAGGED, ALTER_CONFIGS)?;
+        let topic = ConfigResource::Topic(LAGGED.to_owned());
+        self.alter(
+            Side::Source,
+            &topic,
+            "min.compaction.lag.ms",
+            Some("172800000"),
+        )?;
+        self.require(EVIDENCE, "a mirror compacts by outdated configs", || {
+            let lags =
+                Side::BOTH.map(|it| self.state.site(it).config(LAGGED, "min.compaction.lag.ms"));
+            !self.is_compacting() || lags.iter().all(|it| it.as_deref() == Some("172800000"))
+        })?;
+        self.allow(Side::Target, ALTER_CONFIGS)?;
+        self.require(RECOVERY, "a mirror does not compact again", || {
+            self.is_compacting()
+        })
+    }
+
+    fn is_compacting(&self) -> bool {
+        let policy = self.state.target.config(LAGGED, "cleanup.policy");
+        policy.is_some_and(|it| it == "compact")
     }
 
     fn check_promotion_is_refused(&mut self) -> Checked {
