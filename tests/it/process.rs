@@ -133,6 +133,8 @@ fn doctor_runs_checks_and_measurements() {
     for wanted in [
         "io_uring",
         "write and sync 4 KiB",
+        "sync time",
+        "sync rate",
         "loopback round trip",
         "p99_us",
     ] {

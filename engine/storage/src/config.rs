@@ -100,6 +100,9 @@ pub struct StoreOptions {
     /// The period over which the disk is measured to choose between the journal and direct writes.
     /// With `None`, the size from which writes are direct is fixed.
     pub write_path_window: Option<Duration>,
+    /// The limit on the rounds of all journals in the data directory, or zero for no limit. With
+    /// `None`, it is found from the disk's stalls.
+    pub syncs_per_second_max: Option<u32>,
 }
 
 impl StoreOptions {
@@ -130,6 +133,7 @@ impl Default for StoreOptions {
             producer_expiry: Duration::from_hours(24),
             producers_max: 200_000,
             write_path_window: Some(Duration::from_millis(500)),
+            syncs_per_second_max: None,
         }
     }
 }

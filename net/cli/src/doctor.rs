@@ -17,8 +17,8 @@ use broker::rpc::{CallError, ClusterSettings, Dialer, RpcClient};
 use config::NodeConfig;
 use controller::Image;
 use peer::Identity;
-use runtime::{AlignedBuffer, Check, Chunk, File, Listener, OpenMode, Outcome, Queue};
-use types::{BLOCK_SIZE, ByteCount, NodeId};
+use runtime::{Check, Chunk, Listener, Outcome, Queue};
+use types::{ByteCount, NodeId};
 use wire::cluster::calls::NodeStatus;
 
 use crate::args::OutputFormat;
@@ -29,6 +29,7 @@ use crate::mount_options::mounted_with_discard;
 use crate::output::Stdout;
 use crate::secret_files;
 use crate::shard::on_shard;
+use crate::sync_probe::probe_syncs;
 
 /// Arguments of `riverrun doctor`.
 #[derive(Debug, clap::Args)]
@@ -127,14 +128,16 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
     if can_start {
         checks.extend(check_nodes(&config)?);
     }
-    let measured = if can_start {
-        measure(&config, &usable).unwrap_or_else(|error| {
-            checks.push(measurement_failed(error.as_ref()));
-            Vec::new()
-        })
-    } else {
-        Vec::new()
-    };
+    let mut measured = Vec::new();
+    if can_start {
+        match measure(&config, &usable) {
+            Ok((rows, verdicts)) => {
+                measured = rows;
+                checks.extend(verdicts);
+            }
+            Err(error) => checks.push(measurement_failed(error.as_ref())),
+        }
+    }
     let all_ok = checks.iter().all(Check::is_ok);
     let mut stdout = Stdout::open()?;
     match command.output {
@@ -249,14 +252,18 @@ fn failed(name: &'static str, what: String, fix: &str) -> Check {
     Check::new(name, Outcome::failed(what, fix))
 }
 
-fn measure(config: &NodeConfig, directories: &[PathBuf]) -> Result<Vec<Measurement>, Failure> {
+fn measure(
+    config: &NodeConfig,
+    directories: &[PathBuf],
+) -> Result<(Vec<Measurement>, Vec<Check>), Failure> {
     let directories = directories.to_vec();
     Ok(on_shard(config.io_backend, async move || {
         measure_on_shard(&directories).await
     })??)
 }
 
-async fn measure_on_shard(directories: &[PathBuf]) -> io::Result<Vec<Measurement>> {
+async fn measure_on_shard(directories: &[PathBuf]) -> io::Result<(Vec<Measurement>, Vec<Check>)> {
+    let mut verdicts = Vec::new();
     let mut measured = Vec::new();
     for directory in directories {
         let name = format!(
@@ -265,34 +272,16 @@ async fn measure_on_shard(directories: &[PathBuf]) -> io::Result<Vec<Measurement
             std::process::id()
         );
         let path = directory.join(name);
-        let times = syncs(&path).await;
+        let probed = probe_syncs(&path, SAMPLES).await;
         runtime::remove_file(&path).await?;
+        let (times, checks) = probed?;
+        verdicts.extend(checks);
         let name = "write and sync 4 KiB";
-        measured.push(Measurement::new(name, Some(directory), times?));
+        measured.push(Measurement::new(name, Some(directory), times));
     }
     let name = "loopback round trip";
     measured.push(Measurement::new(name, None, round_trips().await?));
-    Ok(measured)
-}
-
-/// Measures synced writes of one block each, overwriting blocks that are already allocated.
-async fn syncs(path: &Path) -> io::Result<Vec<Duration>> {
-    const BLOCKS: u64 = 256;
-    let block = ByteCount(BLOCK_SIZE).as_usize();
-    let file = File::open(path, OpenMode::Create).await?;
-    let zeros = AlignedBuffer::zeroed(block * ByteCount(BLOCKS).as_usize());
-    file.write_at(zeros, 0).await?;
-    file.sync_data().await?;
-    let mut times = Vec::with_capacity(SAMPLES);
-    for sample in 0..SAMPLES {
-        let position = ByteCount::from(sample).0 % BLOCKS * BLOCK_SIZE;
-        let started = runtime::now();
-        file.write_at_synced(AlignedBuffer::zeroed(block), position)
-            .await?;
-        times.push(runtime::now().since(started));
-    }
-    file.close().await?;
-    Ok(times)
+    Ok((measured, verdicts))
 }
 
 /// Measures round trips of a small message over the loopback interface.

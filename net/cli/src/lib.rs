@@ -40,6 +40,7 @@ mod secret_files;
 mod shard;
 mod start;
 mod start_at;
+mod sync_probe;
 mod table;
 mod timestamp;
 mod top;

@@ -49,6 +49,7 @@ impl NodeConfig {
             write_path_window: default
                 .write_path_window
                 .filter(|_| self.has_direct_write_trials),
+            syncs_per_second_max: self.disk_syncs_per_second,
         }
     }
 }

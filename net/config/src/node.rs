@@ -266,6 +266,11 @@ node_keys! {
     /// The memory per shard for cached segment indexes.
     index_cache_max: ByteCount = "index.cache.max.bytes",
         Kind::Integer { min: MIB, max: BYTES_MAX }, Bytes, Some("8388608");
+    /// The maximum rate of journal syncs in each data directory, for all shards together. A sync of
+    /// 128 KiB or more does not wait for it. If not set, the broker finds the rate that the disk
+    /// sustains without stalls. With 0, there is no limit. `riverrun doctor` suggests a value.
+    disk_syncs_per_second: Option<u32> = "disk.max.syncs.per.second",
+        Kind::Integer { min: 0, max: COUNT_MAX }, None, None;
     /// The disk space that each shard reserves in each data directory, so that it can still write
     /// the data that it has accepted when the disk fills up.
     disk_reserve: ByteCount = "disk.reserve.bytes",

@@ -1,11 +1,13 @@
 //! The paths and file names in a data directory.
 
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use types::{Offset, ShardId};
 
 use crate::format::Run;
 use crate::log_id::LogId;
+use crate::scheduling::SyncLimit;
 
 /// The subdirectory for logs that are missing from the metadata.
 pub const UNKNOWN_LOGS: &str = "unknown";
@@ -16,18 +18,30 @@ pub(crate) const RESERVE_NAME: &str = "reserve";
 /// The file that identifies a data directory.
 pub(crate) const META_NAME: &str = "meta";
 
-/// The paths of an open data directory, and the node's current run on it. Each shard has a clone.
+/// The paths of an open data directory, the node's current run on it, and the limits of its disk.
+/// Each shard has a clone.
 #[derive(Clone, Debug)]
 pub struct Layout {
     root: PathBuf,
     run: Run,
+    sync_limit: Arc<Mutex<SyncLimit>>,
 }
 
 impl Layout {
     /// Creates the layout and starts a run with a new secret.
     pub(crate) fn new(root: PathBuf, generation: u32) -> Self {
         let run = Run::begin(generation);
-        Self { root, run }
+        Self {
+            root,
+            run,
+            sync_limit: Arc::new(Mutex::new(SyncLimit::new())),
+        }
+    }
+
+    /// Locks the limit that all shards share. It is held only for arithmetic, which costs a round
+    /// far less than a message would.
+    pub(crate) fn sync_limit(&self) -> MutexGuard<'_, SyncLimit> {
+        self.sync_limit.lock().expect("a panic ends the process")
     }
 
     /// Returns the data directory.

@@ -19,7 +19,7 @@ use crate::config::{aligned_size_min, journalled_size_max};
 use crate::error::Offline;
 use crate::format::{frame_padding, frame_size};
 use crate::mutants::{self, Mutant};
-use crate::scheduling::{Linger, Pass, RoundPacer};
+use crate::scheduling::{Linger, Pass, Round, RoundPacer};
 use crate::shared::Shared;
 
 /// The maximum size of a chunk, unless a single batch is larger.
@@ -59,12 +59,13 @@ struct DeferredSync {
 
 /// Runs the rounds of a shard until its store is closed. Fails if the store goes offline.
 pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Result<(), Offline> {
+    let pacer = RoundPacer::new(shared.options.syncs_per_second_max);
     let mut rounds = Rounds {
         shared,
         journal,
         deferred: Deferred::default(),
         deferred_sync: None,
-        pacer: RoundPacer::new(),
+        pacer,
     };
     loop {
         rounds.wait().await?;
@@ -76,8 +77,8 @@ pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Resu
             }
             continue;
         }
-        rounds.linger().await;
-        rounds.round().await?;
+        let due = rounds.linger().await;
+        rounds.round(due).await?;
         rounds.sync_deferred().await?;
         runtime::yield_if_due().await;
     }
@@ -111,21 +112,23 @@ impl Rounds {
         Ok(())
     }
 
-    /// On a busy shard, gives more appends time to join the round.
-    async fn linger(&self) {
+    /// On a busy shard or a limited disk, gives more appends time to join the round. Returns the
+    /// deadline of that wait.
+    async fn linger(&self) -> Option<Monotonic> {
         let backlog = &self.shared.queues.backlog;
         if self.shared.is_closing() {
-            return;
+            return None;
         }
-        if self.shared.writes.expects_direct_frames() && !backlog.has_payload() {
-            let linger = Linger::for_direct_writes(runtime::now());
-            backlog.linger(linger).await;
-        } else if let Some(linger) = self.pacer.linger(runtime::now(), backlog.count()) {
-            backlog.linger(linger).await;
-        }
+        let linger = if self.shared.writes.expects_direct_frames() && !backlog.has_payload() {
+            Linger::for_direct_writes(runtime::now())
+        } else {
+            self.pacer.linger(runtime::now(), backlog.count())?
+        };
+        backlog.linger(linger).await;
+        Some(linger.until)
     }
 
-    async fn round(&mut self) -> Result<(), Offline> {
+    async fn round(&mut self, due: Option<Monotonic>) -> Result<(), Offline> {
         let carried = self.shared.queues.backlog.take();
         let chunk = self.collect();
         if chunk.drafts.is_empty() {
@@ -171,9 +174,17 @@ impl Rounds {
         }
         measured.finish();
         let ended = runtime::now();
-        let arrived = self.shared.queues.backlog.count();
-        let busy_time = runtime::busy_time();
-        self.pacer.record(began, ended, carried, arrived, busy_time);
+        let round = Round {
+            due,
+            began,
+            ended,
+            size: payload.0,
+            carried,
+            arrived: self.shared.queues.backlog.count(),
+            busy_time: runtime::busy_time(),
+        };
+        self.pacer
+            .record(round, &mut self.shared.layout.sync_limit());
         self.end_sync(counter, ended.since(began), chunk.staged);
         Ok(())
     }

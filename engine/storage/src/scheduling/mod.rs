@@ -2,8 +2,12 @@
 
 mod forecast;
 mod pace;
+#[cfg(test)]
+mod pace_tests;
+mod sync_limit;
 mod write_path;
 
 pub(crate) use forecast::Forecast;
-pub(crate) use pace::{Backlog, LINGER_BYTES_MAX, Linger, RoundPacer};
+pub(crate) use pace::{Backlog, LINGER_BYTES_MAX, Linger, Round, RoundPacer};
+pub(crate) use sync_limit::SyncLimit;
 pub(crate) use write_path::{Pass, WritePath};

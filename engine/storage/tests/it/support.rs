@@ -38,6 +38,7 @@ pub(crate) fn tiny_options() -> StoreOptions {
         producer_expiry: Duration::from_hours(24),
         producers_max: 1_000,
         write_path_window: Some(Duration::from_millis(250)),
+        syncs_per_second_max: None,
     }
 }
 

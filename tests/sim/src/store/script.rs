@@ -143,6 +143,7 @@ pub(super) fn options(rng: &mut Rng) -> StoreOptions {
         reserve_size: ByteCount::kib(64),
         // Short enough for the write path to switch several times between two crashes.
         write_path_window: Some(Duration::from_millis(rng.pick(&[1, 5, 250]))),
+        syncs_per_second_max: (file == 256).then_some(500),
         ..StoreOptions::default()
     }
 }
