@@ -92,6 +92,9 @@ pub struct StoreOptions {
     /// Disk space that is reserved so that accepted batches can be written out when the disk is
     /// full.
     pub reserve_size: ByteCount,
+    /// The bandwidth of the data directory for all shards, or zero for no limit. With `None`, it is
+    /// found from the disk's stalls.
+    pub bytes_per_second_max: Option<u64>,
     /// The state of an idempotent producer expires after it has been idle for this long.
     pub producer_expiry: Duration,
     /// The maximum number of idempotent producers across all logs. A producer counts once for each
@@ -130,6 +133,7 @@ impl Default for StoreOptions {
             read_buffers_max: ByteCount::mib(24),
             aborted_size_max: ByteCount::mib(16),
             reserve_size: ByteCount::mib(16),
+            bytes_per_second_max: None,
             producer_expiry: Duration::from_hours(24),
             producers_max: 200_000,
             write_path_window: Some(Duration::from_millis(500)),

@@ -275,6 +275,12 @@ node_keys! {
     /// the data that it has accepted when the disk fills up.
     disk_reserve: ByteCount = "disk.reserve.bytes",
         Kind::Integer { min: 0, max: BYTES_MAX }, Bytes, Some("16777216");
+    /// The bandwidth of each data directory, for all shards together. Segment writes, cold reads
+    /// and background work share what the journal leaves, but each waits at most 200 ms. If not
+    /// set, the broker finds a limit while bulk I/O stalls small appends. With 0, there is no
+    /// limit.
+    disk_bytes_per_second: Option<ByteCount> = "disk.max.bytes.per.second",
+        Kind::Integer { min: 0, max: BYTES_MAX }, Bytes, None;
     /// The maximum number of incremental fetch sessions. Additional clients fetch without a
     /// session.
     fetch_sessions_max: usize = "fetch.sessions.max",

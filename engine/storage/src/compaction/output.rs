@@ -68,8 +68,9 @@ impl Output {
     }
 
     async fn write_blocks(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.check_free_space(block_ceil(ByteCount::of(bytes).0))
-            .await?;
+        let size = block_ceil(ByteCount::of(bytes).0);
+        self.shared.admit(size).await;
+        self.check_free_space(size).await?;
         self.file.write_at(fs::padded(bytes), self.position).await?;
         self.position += block_floor(ByteCount::of(bytes).0);
         Ok(())

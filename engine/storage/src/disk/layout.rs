@@ -7,7 +7,7 @@ use types::{Offset, ShardId};
 
 use crate::format::Run;
 use crate::log_id::LogId;
-use crate::scheduling::SyncLimit;
+use crate::scheduling::{IoScheduler, SyncLimit};
 
 /// The subdirectory for logs that are missing from the metadata.
 pub const UNKNOWN_LOGS: &str = "unknown";
@@ -23,6 +23,7 @@ pub(crate) const META_NAME: &str = "meta";
 #[derive(Clone, Debug)]
 pub struct Layout {
     root: PathBuf,
+    scheduler: Arc<Mutex<IoScheduler>>,
     run: Run,
     sync_limit: Arc<Mutex<SyncLimit>>,
 }
@@ -33,6 +34,7 @@ impl Layout {
         let run = Run::begin(generation);
         Self {
             root,
+            scheduler: Arc::new(Mutex::new(IoScheduler::new())),
             run,
             sync_limit: Arc::new(Mutex::new(SyncLimit::new())),
         }
@@ -47,6 +49,11 @@ impl Layout {
     /// Returns the data directory.
     pub fn path(&self) -> &Path {
         &self.root
+    }
+
+    /// Locks the scheduler that all shards share.
+    pub(crate) fn scheduler(&self) -> MutexGuard<'_, IoScheduler> {
+        self.scheduler.lock().expect("a panic ends the process")
     }
 
     /// Returns the current run, which all journals in the directory share.

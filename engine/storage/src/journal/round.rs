@@ -148,6 +148,11 @@ impl Rounds {
             counters.copied_bytes += built.buffer.copied_size().0;
             counters.journal_payload_bytes += payload.0;
         });
+        let stated = self.shared.options.bytes_per_second_max;
+        // Deferred chunks share their blocks.
+        let size = if defers { payload } else { built.buffer.size() };
+        let layout = &self.shared.layout;
+        layout.scheduler().add_journal_write(began, size.0, stated);
         if defers {
             return self.defer(built, chunk.staged).await;
         }
@@ -186,6 +191,8 @@ impl Rounds {
         self.pacer
             .record(round, &mut self.shared.layout.sync_limit());
         self.end_sync(counter, ended.since(began), chunk.staged);
+        let layout = &self.shared.layout;
+        layout.scheduler().observe_round(began, ended, payload.0);
         Ok(())
     }
 

@@ -18,9 +18,7 @@ use runtime::{Either, Piece, Queue, Semaphore, TaskGroup};
 use types::size::block_floor;
 use types::{ByteCount, Offset};
 
-use super::write::{
-    PIECE_SIZE_MAX, Stop, close_written, prepare, while_full, write_blocks, write_out,
-};
+use super::write::{Stop, close_written, piece_size, prepare, while_full, write_blocks, write_out};
 use crate::config::journalled_size_max;
 use crate::format::Entry;
 use crate::mutants::{self, Mutant};
@@ -170,7 +168,7 @@ async fn write_run(
     let measured = shared.writes.measure(Pass::Direct, size);
     while position < end {
         core.check_online()?;
-        let size = PIECE_SIZE_MAX.min(end - position);
+        let size = piece_size(shared).min(end - position);
         let pieces = take_front(&mut rest, ByteCount(size).as_usize());
         partial = write_blocks(shared, core, &file, &pieces, position).await?;
         shared.writes.record_direct_progress();

@@ -255,6 +255,7 @@ async fn read_uncached(
     let with_header = length + ByteCount::from(BATCH_HEADER_SIZE).0;
     let wanted = ByteCount(with_header.min(open.index.end.1 - start.1)).as_usize();
     let epoch = open.index.floor(start.0).await?.epoch;
+    shared.admit(length).await;
     let mut read = read_to_send(&open.file.file, start.1, wanted, limits.caching).await?;
     let end = if skips_check(core, start.0) && read.bytes.len() == wanted {
         end

@@ -108,6 +108,8 @@ pub(crate) async fn verify_piece(
         }
     }
     piece.size = scanner.position().saturating_sub(start.1);
+    // The size is known only now, so the wait delays the next piece.
+    shared.admit(piece.size).await;
     if version(core) != before {
         return Ok(piece);
     }

@@ -21,7 +21,7 @@ use crate::shared::{Shared, health};
 use crate::state::{LogCore, SegmentPosition, TailBatch};
 
 /// The maximum size of one write, in bytes.
-pub(super) const PIECE_SIZE_MAX: u64 = 1024 * 1024;
+const PIECE_SIZE_MAX: u64 = 1024 * 1024;
 
 /// The first preallocation of a segment. Each further one doubles the file, up to the maximum step.
 const ALLOCATION_MIN: u64 = 16 * 1024;
@@ -89,7 +89,7 @@ async fn write_below(shared: &Rc<Shared>, core: &Rc<LogCore>, until: Offset) -> 
     loop {
         core.check_online()?;
         complete_direct_write(shared, core);
-        let Some(run) = take_run(core, until) else {
+        let Some(run) = take_run(core, until, piece_size(shared)) else {
             break;
         };
         let written_in = core.state.borrow().written_at.segment;
@@ -151,7 +151,14 @@ fn stop(shared: &Shared, core: &LogCore, what: &str, error: io::Error) -> Stop {
     }
 }
 
-fn take_run(core: &LogCore, until: Offset) -> Option<Run> {
+/// Returns the size of one write, which is a multiple of the block size.
+pub(super) fn piece_size(shared: &Shared) -> u64 {
+    let stated = shared.options.bytes_per_second_max;
+    let limited = shared.layout.scheduler().piece_size(stated);
+    limited.map_or(PIECE_SIZE_MAX, |size| size.min(PIECE_SIZE_MAX))
+}
+
+fn take_run(core: &LogCore, until: Offset, size_max: u64) -> Option<Run> {
     let state = core.state.borrow();
     let until = until.min(state.offsets.durable());
     let mut batches = state.tail.from(state.offsets.written());
@@ -165,7 +172,7 @@ fn take_run(core: &LogCore, until: Offset) -> Option<Run> {
     for batch in batches {
         let size = run.size + batch.size();
         let continues = batch.segment == first.segment && !batch.is_direct;
-        if !continues || batch.next > until || size > PIECE_SIZE_MAX {
+        if !continues || batch.next > until || size > size_max {
             break;
         }
         run.batches.push_back(batch.bytes.clone());
@@ -234,6 +241,8 @@ pub(super) async fn write_blocks(
     pieces: &VecDeque<Piece>,
     position: u64,
 ) -> Result<Vec<u8>, Offline> {
+    let size: u64 = pieces.iter().map(|piece| ByteCount::of(piece).0).sum();
+    shared.admit(block_ceil(size)).await;
     let write = async || {
         let mut gather = Gather::with_capacity(2 * pieces.len());
         for piece in pieces {
@@ -248,7 +257,6 @@ pub(super) async fn write_blocks(
     };
     let written = shared.retry_while_full(core, "segment write", write);
     written.await?;
-    let size: u64 = pieces.iter().map(|piece| ByteCount::of(piece).0).sum();
     shared.count(|counters| counters.segment_written_bytes += block_ceil(size));
     let mut skipped = ByteCount(block_floor(size)).as_usize();
     let mut last_block = Vec::with_capacity(ByteCount(size % BLOCK_SIZE).as_usize());

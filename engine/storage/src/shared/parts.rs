@@ -122,6 +122,16 @@ impl Shared {
         })
     }
 
+    /// Waits until the data directory has bandwidth for a read or write of `size` bytes.
+    pub(crate) async fn admit(&self, size: u64) {
+        let now = runtime::now();
+        let stated = self.options.bytes_per_second_max;
+        let start = self.layout.scheduler().admit(now, size, stated);
+        if start > now && !self.is_closing() {
+            runtime::sleep_until(start).await;
+        }
+    }
+
     /// Takes the whole store offline after a failed write or sync, which is never retried.
     pub(crate) fn fail(&self, what: &str, error: &io::Error) -> Offline {
         self.take_offline(Offline::Failed, format!("{what}: {error}"))

@@ -35,6 +35,7 @@ pub(crate) fn tiny_options() -> StoreOptions {
         read_buffers_max: ByteCount::mib(6),
         aborted_size_max: ByteCount::mib(1),
         reserve_size: ByteCount::kib(64),
+        bytes_per_second_max: None,
         producer_expiry: Duration::from_hours(24),
         producers_max: 1_000,
         write_path_window: Some(Duration::from_millis(250)),

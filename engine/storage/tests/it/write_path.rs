@@ -113,3 +113,34 @@ fn the_batches_that_a_producer_has_in_flight_share_one_direct_write() {
         assert!(rounds <= 45, "{rounds} rounds for 200 batches");
     });
 }
+
+#[test]
+fn a_stated_bandwidth_delays_large_appends_but_not_small_ones() {
+    on_node(|set_disk| async move {
+        set_disk(DiskPlan {
+            slow_permille: 0,
+            ..DiskPlan::default()
+        });
+        let options = StoreOptions {
+            bytes_per_second_max: Some(ByteCount::mib(4).0),
+            ..StoreOptions::default()
+        };
+        let open = || Node::open_with(Path::new("/disk"), options, 2, config());
+        let node = open().await.unwrap();
+        let began = runtime::now();
+        let large = node.log(0);
+        let end = append(&large, &batch(1, 900_000, 0)).await.unwrap().end;
+        while large.positions().durable < end {
+            let sent = runtime::now();
+            append_durably(&node.log(1), &batch(1, 100, 0)).await;
+            assert!(runtime::now().since(sent) < Duration::from_millis(20));
+        }
+        // The last of four pieces starts once the others are paid for.
+        assert!(runtime::now().since(began) > Duration::from_millis(180));
+        drop(large);
+        node.kill();
+        let node = open().await.unwrap();
+        assert_eq!(read_all(&node.log(0)).await.len(), 1);
+        node.close().await;
+    });
+}

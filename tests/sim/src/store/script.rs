@@ -141,6 +141,7 @@ pub(super) fn options(rng: &mut Rng) -> StoreOptions {
         open_files_max: rng.pick(&[2, 8, 64]),
         index_cache_size_max: ByteCount::kib(rng.pick(&[4, 64])),
         reserve_size: ByteCount::kib(64),
+        bytes_per_second_max: (file == 128).then_some(ByteCount::mib(16).0),
         // Short enough for the write path to switch several times between two crashes.
         write_path_window: Some(Duration::from_millis(rng.pick(&[1, 5, 250]))),
         syncs_per_second_max: (file == 256).then_some(500),

@@ -1,0 +1,149 @@
+//! Finds the bandwidth at which bulk I/O stops stalling small appends (decision 0059).
+//!
+//! A limit costs throughput, so there is one only while small appends need it and gain from it.
+
+use std::time::Duration;
+
+use types::Monotonic;
+
+/// A smaller round has appends that care about latency, and cannot be the cause of its own stall.
+const SMALL_SIZE_MAX: u64 = 32 * 1024;
+
+const STALL_MIN: Duration = Duration::from_millis(10);
+
+/// A window ends with a stall if it can, so that it covers whole slices of a capped disk.
+const WINDOW_MIN: Duration = Duration::from_millis(450);
+const WINDOW_MAX: Duration = Duration::from_millis(600);
+
+/// A window is saturated if it has this many stalls, which take one part in this many of its time.
+const STALLS_MIN: u32 = 3;
+const STALLED_PARTS: u32 = 4;
+
+/// Stalls at fewer bytes a second are taken to have another cause.
+const CAPACITY_MIN: u64 = 16 * 1024 * 1024;
+
+/// In percent of the capacity: the limit, its rise in each window of a probe, and the probe's end.
+const LIMIT_PERCENT: u64 = 90;
+const STEP_PERCENT: u64 = 4;
+const LIFT_PERCENT: u64 = 125;
+
+/// The wait after a probe that has stalled or a limit that has not helped, which doubles each time.
+const BACKOFF_MIN: Duration = Duration::from_secs(8);
+const BACKOFF_MAX: Duration = Duration::from_secs(64);
+
+/// The estimate of one disk's bandwidth.
+#[derive(Debug)]
+pub(super) struct Bandwidth {
+    began: Monotonic,
+    window: Window,
+    last_stall_ended: Monotonic,
+    was_saturated: bool,
+    /// The bytes per second of the saturated disk, while there is a limit.
+    capacity: Option<u64>,
+    percent: u64,
+    held_until: Monotonic,
+    backoff: Duration,
+}
+
+#[derive(Debug, Default)]
+struct Window {
+    bytes: u64,
+    has_small_appends: bool,
+    stalls: u32,
+    stalled: Duration,
+}
+
+impl Bandwidth {
+    pub(super) fn new() -> Self {
+        Self {
+            began: Monotonic::ZERO,
+            window: Window::default(),
+            last_stall_ended: Monotonic::ZERO,
+            was_saturated: false,
+            capacity: None,
+            percent: LIMIT_PERCENT,
+            held_until: Monotonic::ZERO,
+            backoff: BACKOFF_MIN,
+        }
+    }
+
+    /// Returns the limit in bytes per second, if there is one.
+    pub(super) fn limit(&self) -> Option<u64> {
+        self.capacity.map(|it| it / 100 * self.percent)
+    }
+
+    /// Counts bytes that are read or written.
+    pub(super) fn add(&mut self, now: Monotonic, size: u64) {
+        if now.since(self.began) >= WINDOW_MAX {
+            self.end_window(now);
+        }
+        self.window.bytes += size;
+    }
+
+    /// Records the time of a round with `size` bytes of batches.
+    pub(super) fn observe(&mut self, began: Monotonic, ended: Monotonic, size: u64) {
+        self.window.has_small_appends |= (1..SMALL_SIZE_MAX).contains(&size);
+        // Every journal that was waiting reports the same stall.
+        let took = ended.since(began.max(self.last_stall_ended));
+        if took < STALL_MIN || size >= SMALL_SIZE_MAX {
+            return;
+        }
+        self.last_stall_ended = ended;
+        self.window.stalls += 1;
+        self.window.stalled += took;
+        if self.percent > 100 && self.window.stalls > 1 {
+            self.percent = LIMIT_PERCENT;
+            self.back_off(ended);
+        }
+        if ended.since(self.began) >= WINDOW_MIN {
+            self.end_window(ended);
+        }
+    }
+
+    fn end_window(&mut self, now: Monotonic) {
+        let length = now.since(std::mem::replace(&mut self.began, now));
+        let window = std::mem::take(&mut self.window);
+        let rate = u128::from(window.bytes) * 1_000_000 / length.as_micros().max(1);
+        let rate = u64::try_from(rate).unwrap_or(0);
+        let is_saturated = window.stalls >= STALLS_MIN && window.stalled * STALLED_PARTS >= length;
+        // The first such window includes a disk's burst, or the queue from before the limit.
+        let is_lasting = std::mem::replace(&mut self.was_saturated, is_saturated) && is_saturated;
+        if !window.has_small_appends {
+            self.set_capacity(None);
+        } else if self.capacity.is_none() {
+            if is_lasting && rate >= CAPACITY_MIN && now >= self.held_until {
+                self.set_capacity(Some(rate));
+            }
+        } else if is_lasting {
+            self.set_capacity(None);
+            self.back_off(now);
+        } else if now >= self.held_until && !is_saturated && !self.is_at_capacity(rate) {
+            self.percent += STEP_PERCENT;
+            if self.percent > LIFT_PERCENT {
+                self.set_capacity(None);
+                self.backoff = BACKOFF_MIN;
+            }
+        }
+    }
+
+    /// Returns whether the disk itself keeps the rate below the limit. Smaller pieces alone have
+    /// then ended the stalls, which would return if the limit were lifted.
+    fn is_at_capacity(&self, rate: u64) -> bool {
+        let below_limit = LIMIT_PERCENT..self.percent - STEP_PERCENT;
+        self.capacity
+            .is_some_and(|it| below_limit.contains(&(rate / (it / 100))))
+    }
+
+    fn set_capacity(&mut self, capacity: Option<u64>) {
+        if std::mem::replace(&mut self.capacity, capacity).is_some() {
+            self.held_until = Monotonic::ZERO;
+        }
+        self.percent = LIMIT_PERCENT;
+        self.was_saturated = false;
+    }
+
+    fn back_off(&mut self, now: Monotonic) {
+        self.held_until = now.after(self.backoff);
+        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+    }
+}
