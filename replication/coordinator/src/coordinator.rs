@@ -517,6 +517,7 @@ impl<C: Catalog> Coordinator<C> {
             ),
             offsets: remaining(offsets_max, weight),
             starts: remaining(starts_max, weight),
+            is_reserve_used: weight > offsets_max,
             members_bytes: remaining(
                 self.settings.members_bytes_max.as_usize(),
                 self.members_bytes,

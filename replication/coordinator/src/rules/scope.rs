@@ -38,6 +38,7 @@ pub(crate) struct Capacity {
     pub(crate) offsets: usize,
     /// Like `offsets`, with the reserve that only the start offsets of share groups may use.
     pub(crate) starts: usize,
+    pub(crate) is_reserve_used: bool,
     pub(crate) members_bytes: usize,
 }
 

@@ -88,9 +88,10 @@ impl<'a> Scope<'a> {
         }
         let is_unused = |it: &StoredPartition| it.sequence == 0 && it.token.is_some();
         let is_full = batch.new_count >= self.share_room();
+        // Only `keep_start` writes a snapshot that has an epoch but no token.
+        let is_kept = |it: &StoredPartition| it.token.is_none() && it.snapshot.epoch().is_some();
         let snapshot = match known {
-            // Only `keep_start` writes a snapshot that has an epoch but no token.
-            Some(it) if is_full && it.token.is_none() && it.snapshot.epoch().is_some() => {
+            Some(it) if is_kept(it) && self.capacity.is_reserve_used => {
                 return Err(Refusal::Full);
             }
             Some(it) if !(mutants::is_on(Mutant::LatestResolvedAgain) && is_unused(it)) => {

@@ -411,3 +411,17 @@ fn a_reset_lets_a_partition_open_whose_leader_epoch_has_fallen() {
     assert_eq!(harness.call(reset(3)).error(), None);
     assert_eq!(open(&mut harness, 0).unwrap().snapshot.start(), offset(3));
 }
+
+#[test]
+fn a_kept_start_is_opened_as_soon_as_it_fits_the_limit() {
+    let settings = Settings {
+        offsets_max: 2,
+        ..Settings::default()
+    };
+    let mut harness = with_member(settings, 2);
+    open(&mut harness, 0).unwrap();
+    assert_eq!(open(&mut harness, 1), Err(Refusal::Full));
+    harness.settings.offsets_max = 3;
+    harness.restart_from_compacted_log();
+    assert_eq!(start_of_next_leader(&mut harness, 1), 10);
+}
