@@ -96,8 +96,7 @@ impl Plan<'_> {
                 hard: suspects.unwrap_or(u32::MAX),
                 is_rounded: is_rounded && suspects.is_none(),
             };
-            let failed = run.failed_attempts(limits.delivery_limit);
-            let is_whole = self.visit(run.offsets, failed, quota);
+            let is_whole = self.visit(run.offsets, run.failed, quota);
             if suspects.is_some() && !self.want.is_empty {
                 return self.want.records = 0;
             } else if !is_whole {

@@ -15,6 +15,12 @@ use crate::window::{Change, Changes, Counts, Limits, Lock, Run, Window};
 /// work that a crash repeats.
 pub const STORE_WAIT_MAX: Duration = Duration::from_secs(4);
 
+/// A share-partition without locks is dropped when it has had no request for this long.
+const IDLE_TIME_MAX: Duration = Duration::from_mins(1);
+
+/// The same if only the leader knows the group's start (D6) or a count of closes (W7).
+pub const UNSTORED_IDLE_TIME_MAX: Duration = Duration::from_hours(24);
+
 /// A point in the history of a share-partition. The default is before everything.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(u64);
@@ -52,6 +58,8 @@ pub struct SharePartition {
     unsent_since: Option<Monotonic>,
     /// The time of the latest close that counted as a failed attempt.
     closed: Option<Monotonic>,
+    /// Whether the latest failure was for lack of room, in which case the start is stored.
+    is_waiting_for_room: bool,
     counts: Counts,
 }
 
@@ -144,6 +152,7 @@ impl SharePartition {
     /// Reports that a call has failed, or gives it up. A refused token drops the window (D5).
     pub fn failed(&mut self, refusal: Refusal) {
         self.in_flight = None;
+        self.is_waiting_for_room = refusal == Refusal::Full;
         if refusal == Refusal::Fenced {
             (self.state, self.lost) = (None, Some(self.latest));
         } else if let Some(state) = &mut self.state
@@ -339,6 +348,16 @@ impl SharePartition {
     /// Returns whether dropping this would lose neither a lock nor a change.
     pub fn is_idle(&self) -> bool {
         !self.is_open() || (self.stored == self.latest && self.locks().next().is_none())
+    }
+
+    /// Returns for how long this must be kept after the latest request, even if it is idle.
+    pub fn idle_time_max(&self) -> Duration {
+        let has_closes = |window: &Window| window.runs().iter().any(|it| it.closes > 0);
+        if self.window().map_or(!self.is_waiting_for_room, has_closes) {
+            UNSTORED_IDLE_TIME_MAX
+        } else {
+            IDLE_TIME_MAX
+        }
     }
 
     pub fn unfinished(&self) -> u32 {

@@ -17,9 +17,6 @@ const _: () = assert!(size_of::<Run>() + 8 <= RECORD_BYTES);
 /// The number of clean closes during a record's last attempt at which it is given up (W7).
 const CLOSES_MAX: u8 = 25;
 
-/// Those closes are counted in [`Run::failed`] from this value on, which is above any delivery limit.
-const CLOSES_BASE: u8 = 128;
-
 /// A member ID.
 pub type Member = Arc<str>;
 
@@ -70,6 +67,8 @@ pub(crate) struct Lock {
 pub(crate) struct Run {
     pub(crate) offsets: OffsetRange,
     pub(crate) failed: u8,
+    /// The closes after which the last attempt was repeated. They are not stored.
+    pub(crate) closes: u8,
     pub(crate) lock: Option<Lock>,
 }
 
@@ -99,7 +98,7 @@ pub(crate) type Changes<'a> = Vec<(OffsetRange, Change<'a>)>;
 /// An end offset and the unfinished runs below it. All other records below the end are finished.
 ///
 /// Invariants:
-/// 1. The runs ascend, and adjacent ones differ in their failed attempts or their lock.
+/// 1. The runs ascend, and adjacent ones differ in their failed attempts, closes or lock.
 /// 2. `unfinished` is the number of their records, and at most [`UNFINISHED_MAX`].
 #[derive(Debug)]
 pub(crate) struct Window {
@@ -116,6 +115,7 @@ impl Window {
         let run = |(offsets, failed)| Run {
             offsets,
             failed,
+            closes: 0,
             lock: None,
         };
         Self {
@@ -195,6 +195,7 @@ impl Window {
             self.runs.push(Run {
                 offsets: OffsetRange { start, end },
                 failed: 0,
+                closes: 0,
                 lock: None,
             });
         }
@@ -227,7 +228,8 @@ impl Window {
         match self.runs.last_mut() {
             Some(last)
                 if last.offsets.end == run.offsets.start
-                    && (last.failed, &last.lock) == (run.failed, &run.lock) =>
+                    && (last.failed, last.closes) == (run.failed, run.closes)
+                    && last.lock == run.lock =>
             {
                 last.offsets.end = run.offsets.end;
             }
@@ -237,15 +239,6 @@ impl Window {
 }
 
 impl Run {
-    /// Returns the failed attempts, without the closes after which the last one was repeated.
-    pub(crate) fn failed_attempts(&self, delivery_limit: u8) -> u8 {
-        if self.failed < CLOSES_BASE {
-            self.failed
-        } else {
-            delivery_limit.saturating_sub(1)
-        }
-    }
-
     /// Returns whether the run is still unfinished (W2). Every record that is rejected or given up
     /// passes through here.
     fn change(&mut self, change: Change<'_>, counts: &mut Counts) -> bool {
@@ -276,11 +269,12 @@ impl Run {
             Change::Close(limit) => {
                 counts.released += count;
                 self.lock = None;
-                self.failed = self.failed.saturating_add(1);
-                if self.failed >= limit {
-                    self.failed = self.failed.max(CLOSES_BASE + 1);
+                if self.failed.saturating_add(1) < limit {
+                    self.failed += 1;
+                } else {
+                    self.closes += 1;
                 }
-                if self.failed < CLOSES_BASE + CLOSES_MAX {
+                if self.closes < CLOSES_MAX {
                     return true;
                 }
                 counts.given_up += count;

@@ -15,9 +15,6 @@ use super::service::Shares;
 use super::start::{Proposal, look_up};
 use crate::partition::{PartitionOp, PartitionOpResult};
 
-/// A share-partition without locks is dropped when it has had no request for this long.
-const IDLE_TIME_MAX: Duration = Duration::from_mins(1);
-
 /// The time after which the next fetch is woken if the one before has not come for the records.
 const WAKE_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -75,13 +72,14 @@ async fn watch(shares: &Shares, led: &Led) {
         led.charge_records();
         shares.count(led, now);
         let has_waiters = led.readers.borrow_mut().has_waiters();
-        if now.since(led.used.get()) >= IDLE_TIME_MAX {
+        let idle_time_max = led.machine.borrow().idle_time_max();
+        if now.since(led.used.get()) >= idle_time_max {
             if !has_waiters && led.machine.borrow().is_idle() {
                 return;
             }
             led.used.set(now);
         }
-        let idle = led.used.get().after(IDLE_TIME_MAX);
+        let idle = led.used.get().after(idle_time_max);
         let next = deadlines.into_iter().flatten().fold(idle, Monotonic::min);
         let event = race(changed, runtime::sleep_until(next));
         if has_waiters {

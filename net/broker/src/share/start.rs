@@ -8,7 +8,7 @@ use config::OffsetReset;
 use controller::image::LEVEL_SHARE_GROUPS;
 use coordinator::GroupId;
 use runtime::{Queue, join_all, race};
-use share::{Open, Refusal};
+use share::{Open, Refusal, UNSTORED_IDLE_TIME_MAX};
 use types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
 
 use super::led::isolation_of;
@@ -18,9 +18,6 @@ use crate::partition::{Isolation, PartitionOp, PartitionOpResult, Role};
 use crate::shard::{READ_TIME_MAX, Shard, execute_each};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-
-/// A start offset that is not stored yet outlasts its session by this long.
-const RECONNECT_TIME_MAX: Duration = Duration::from_mins(1);
 
 /// The number of start offsets that a shard stores at a time, which the pool is not charged for.
 const STARTING_MAX: usize = 16_384;
@@ -57,7 +54,8 @@ impl Start {
     /// Makes one attempt, and returns itself if that must be repeated.
     async fn attempt(mut self, shares: &Shares, group: &GroupId, may_repeat: bool) -> Option<Self> {
         let result = self.store(shares, group).await;
-        if may_repeat && matches!(result, Err(Refusal::Unavailable | Refusal::Full)) {
+        // A coordinator that is full has kept the start all the same.
+        if may_repeat && result == Err(Refusal::Unavailable) {
             return Some(self);
         }
         shares
@@ -124,7 +122,7 @@ async fn run(shares: &Shares, session: &Handle, mut starts: Vec<Start>) {
         if !session.is_ended() {
             used = runtime::now();
         }
-        let is_wanted = runtime::now().since(used) < RECONNECT_TIME_MAX;
+        let is_wanted = runtime::now().since(used) < UNSTORED_IDLE_TIME_MAX;
         let mut due = std::mem::take(&mut starts);
         while !due.is_empty() {
             let next = due.split_off(due.len().saturating_sub(CONCURRENT_MAX));

@@ -62,7 +62,7 @@ impl Run {
 
     fn step(&mut self) {
         let member = self.rng.choose(&MEMBERS);
-        match self.rng.below(100) {
+        match self.rng.below(106) {
             0..40 => self.acquire(member),
             40..82 => self.acknowledge(member),
             82..90 => {
@@ -85,9 +85,14 @@ impl Run {
                 self.log.remove(index);
             }
             98 => self.configure(),
+            100.. => {
+                let opened = self.rng.choose(&[Monotonic::ZERO, self.now]);
+                (self.partition).close_session(self.now, &self.limits, member, opened);
+                (self.model).close_session(self.now, &self.limits, member, opened);
+            }
             _ => {
                 self.partition = open(store(&mut self.partition, self.now));
-                (self.model.records.values_mut()).for_each(|it| it.lock = None);
+                self.model.change_leader();
             }
         }
         self.compare();

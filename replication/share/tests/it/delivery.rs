@@ -7,7 +7,7 @@ use share::{
     AckError, Acknowledgement, Batch, Limits, Outcome, Read, Refusal, STORE_WAIT_MAX,
     SharePartition, Snapshot, Ticket, Want,
 };
-use types::{Monotonic, Offset, OffsetRange};
+use types::{LeaderEpoch, Monotonic, Offset, OffsetRange};
 
 use crate::support::{ACCEPT, LIMITS, RELEASE, batch, offset, open, range, store, want};
 
@@ -217,7 +217,7 @@ fn workers_that_stop_together_fail_one_attempt() {
 }
 
 #[test]
-fn a_close_repeats_the_last_attempt_and_a_new_leader_continues_the_count() {
+fn a_close_repeats_the_last_attempt_and_snapshots_stay_below_the_limit() {
     let mut partition = empty();
     let read = Read {
         offsets: range(0, 1),
@@ -227,10 +227,25 @@ fn a_close_repeats_the_last_attempt_and_a_new_leader_continues_the_count() {
         let mut one = want("a", RecordLimit, 1);
         let acquired = partition.acquire(NOW, &LIMITS, (Ticket::default(), 1), &mut one, &read);
         assert_eq!(acquired.deliveries[0].count, worker.min(5));
-        partition.close_session(NOW, &LIMITS, "a", NOW);
-        partition = open(store(&mut partition, NOW));
+        let stored = store(&mut partition, NOW).runs();
+        assert_eq!(stored, [(range(0, 1), worker.min(5) - 1)]);
+        // The count must outlast a worker that takes long to restart.
+        let minutes = if worker > 5 { 24 * 60 } else { 1 };
+        assert_eq!(partition.idle_time_max(), Duration::from_mins(minutes));
+        let now = NOW.after(Duration::from_secs(worker.into()));
+        partition.close_session(now, &LIMITS, "a", now);
     }
     assert_eq!(partition.unfinished(), 0);
+}
+
+#[test]
+fn a_start_that_the_coordinator_lacks_outlasts_a_pause_of_the_workers() {
+    let mut partition = SharePartition::new(LeaderEpoch::ZERO);
+    for (refusal, minutes) in [(Refusal::Unavailable, 24 * 60), (Refusal::Full, 1)] {
+        partition.start_open(Offset::ZERO).unwrap();
+        partition.failed(refusal);
+        assert_eq!(partition.idle_time_max(), Duration::from_mins(minutes));
+    }
 }
 
 #[test]

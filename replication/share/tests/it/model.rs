@@ -10,6 +10,7 @@ use crate::support::{ACCEPT, GAP, REJECT, RELEASE, RENEW};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Unfinished {
     pub(crate) failed: u8,
+    closes: u8,
     pub(crate) lock: Option<(Member, Monotonic)>,
 }
 
@@ -18,6 +19,7 @@ pub(crate) struct Model {
     pub(crate) records: BTreeMap<i64, Unfinished>,
     pub(crate) end: i64,
     pub(crate) counts: Counts,
+    closed: Option<Monotonic>,
 }
 
 impl Model {
@@ -162,6 +164,37 @@ impl Model {
         for offset in self.held_by(member) {
             self.counts.released += 1;
             self.fail(offset, limits);
+        }
+    }
+
+    pub(crate) fn close_session(
+        &mut self,
+        now: Monotonic,
+        limits: &Limits,
+        member: &str,
+        opened: Monotonic,
+    ) {
+        let is_first = self.closed.is_none_or(|it| it < opened);
+        for offset in self.held_by(member) {
+            self.counts.released += 1;
+            let record = self.records.get_mut(&offset).unwrap();
+            record.lock = None;
+            if is_first {
+                self.closed = Some(now);
+                let is_last = record.failed + 1 >= limits.delivery_limit;
+                record.closes += u8::from(is_last);
+                if !is_last || record.closes == 25 {
+                    self.fail(offset, limits);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn change_leader(&mut self) {
+        self.closed = None;
+        for record in self.records.values_mut() {
+            record.lock = None;
+            record.closes = 0;
         }
     }
 
