@@ -12,8 +12,9 @@ pub struct Token(pub i64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Open {
     pub leader_epoch: LeaderEpoch,
-    /// The start offset, in case the group has none yet.
-    pub start: Offset,
+    /// The start offset, in case the group has none yet. Without either, the call fails as
+    /// [`Refusal::Unavailable`].
+    pub start: Option<Offset>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

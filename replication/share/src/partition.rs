@@ -87,13 +87,14 @@ impl SharePartition {
 
     /// Starts an Open if one is due. It proposes `start`, which must not be past the log end.
     /// A call may be sent only once the log is durable up to the offset that comes with it (D9).
-    pub fn start_open(&mut self, start: Offset) -> Option<(Offset, Open)> {
+    pub fn start_open(&mut self, start: Option<Offset>) -> Option<(Offset, Open)> {
         let leader_epoch = self.leader_epoch;
         let open = Open {
             leader_epoch,
             start,
         };
-        (self.is_call_due() && !self.is_open()).then(|| (self.start_call(start), open))
+        let end = start.unwrap_or(Offset::ZERO);
+        (self.is_call_due() && !self.is_open()).then(|| (self.start_call(end), open))
     }
 
     /// Starts a Store of the present window if one is due (D2).

@@ -29,7 +29,7 @@ impl Shares {
             topic_id: id.topic,
             partition: id.partition.get(),
             leader_epoch: open.leader_epoch.get(),
-            start: open.start.get(),
+            start: open.start.map_or(-1, Offset::get),
         };
         let response = self.send(group, request, async |it| self.open_here(it).await);
         let response = response.await.ok_or(Refusal::Unavailable)?;
@@ -102,7 +102,7 @@ impl Shares {
             partition: partition_id(call.topic_id, call.partition)?,
             open: Open {
                 leader_epoch: LeaderEpoch::new(call.leader_epoch)?,
-                start: Offset::new(call.start)?,
+                start: Offset::new(call.start),
             },
             random: i64::from_be_bytes(runtime::random_bytes()),
         });

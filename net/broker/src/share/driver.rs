@@ -4,7 +4,6 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use controller::image::LEVEL_SHARE_GROUPS;
 use runtime::{Either, Queue, race};
 use share::{Refusal, Ticket};
 use types::{ErrorCode, Monotonic, Offset};
@@ -165,12 +164,9 @@ async fn store(shares: &Rc<Shares>, led: &Led) -> Result<(), Refusal> {
 
 /// A repeated Open proposes the same start, or it would skip what was produced meanwhile (D6).
 async fn open(shares: &Shares, led: &Led, proposal: &mut Proposal) -> Result<(), Refusal> {
-    let proposed = proposal
+    let start = proposal
         .resolve(&led.shard, &led.group, led.partition.id())
-        .await;
-    // The coordinator may run a release that does not know the call.
-    let is_known = led.shard.image().level() >= LEVEL_SHARE_GROUPS;
-    let start = proposed.filter(|_| is_known).ok_or(Refusal::Unavailable)?;
+        .await?;
     let started = led.machine.borrow_mut().start_open(start);
     let (end, open) = started.expect("an Open is due");
     durable(led, end).await?;

@@ -70,9 +70,11 @@ impl Start {
         let partition = shares.shard.partition(self.id);
         let partition = partition.filter(|it| it.role() == Role::Leader(self.epoch));
         let partition = partition.ok_or(Refusal::StaleLeader)?;
-        let is_known = shares.shard.image().level() >= LEVEL_SHARE_GROUPS;
-        let start = proposed.filter(|_| is_known).ok_or(Refusal::Unavailable)?;
-        let durable = partition.log().durable_to(start).await;
+        let start = proposed?;
+        let durable = partition
+            .log()
+            .durable_to(start.unwrap_or(Offset::ZERO))
+            .await;
         durable.map_err(|_| Refusal::Unavailable)?;
         let open = Open {
             leader_epoch: self.epoch,
@@ -146,29 +148,43 @@ pub(super) struct Proposal {
     offset: Option<Offset>,
     /// The timestamp that has yet to be searched. `offset` applies if no record has reached it.
     search: Option<TimestampMs>,
+    /// Whether the latest attempt left out the search.
+    was_search_skipped: bool,
 }
 
 impl Proposal {
-    /// Returns `None` if a lookup has failed, and may then be called again.
+    /// Returns the start for the next Open. After a failure, it may be called again.
+    ///
+    /// Each search follows an attempt without a start, so that a group which has one does not
+    /// depend on old records.
     pub(super) async fn resolve(
         &mut self,
         shard: &Rc<Shard>,
         group: &GroupId,
         id: TopicPartition,
-    ) -> Option<Offset> {
+    ) -> Result<Option<Offset>, Refusal> {
         // The end is read before the search, so that no record can arrive between the two.
         self.begin(shard, group, id).await;
-        let end = self.offset?;
+        // The coordinator may run a release that does not know the call.
+        let is_known = shard.image().level() >= LEVEL_SHARE_GROUPS;
+        let end = self
+            .offset
+            .filter(|_| is_known)
+            .ok_or(Refusal::Unavailable)?;
         if let Some(time) = self.search {
+            self.was_search_skipped = !self.was_search_skipped;
+            if self.was_search_skipped {
+                return Ok(None);
+            }
             let deadline = runtime::now().after(READ_TIME_MAX);
             let op = PartitionOp::AtTimestamp(time, isolation(shard, group), deadline);
-            let PartitionOpResult::At(found) = look_up(shard, id, op).await? else {
-                return None;
+            let Some(PartitionOpResult::At(found)) = look_up(shard, id, op).await else {
+                return Err(Refusal::Unavailable);
             };
             self.offset = Some(found.map_or(end, |it| it.offset.min(end)));
             self.search = None;
         }
-        self.offset
+        Ok(self.offset)
     }
 
     /// Does the part that needs no search.

@@ -87,6 +87,7 @@ impl<'a> Scope<'a> {
             return Err(Refusal::Unavailable);
         }
         let is_unused = |it: &StoredPartition| it.sequence == 0 && it.token.is_some();
+        let proposed = open.start.ok_or(Refusal::Unavailable);
         let is_full = batch.new_count >= self.share_room();
         // Only `keep_start` writes a snapshot that has an epoch but no token.
         let is_kept = |it: &StoredPartition| it.token.is_none() && it.snapshot.epoch().is_some();
@@ -99,20 +100,16 @@ impl<'a> Scope<'a> {
             }
             _ if is_full => {
                 if id.partition.get() < *first_count {
-                    self.keep_start(call, batch);
+                    self.keep_start(call, proposed?, batch);
                 }
                 return Err(Refusal::Full);
             }
-            _ => {
-                batch.new_count += 1;
-                // The group is meant to get all records of a partition that was added later.
-                if id.partition.get() >= *first_count {
-                    Snapshot::starting_at(Offset::ZERO, None)
-                } else {
-                    Snapshot::starting_at(open.start, leader_epoch)
-                }
-            }
+            // The group is meant to get all records of a partition that was added later.
+            _ if id.partition.get() >= *first_count => Snapshot::starting_at(Offset::ZERO, None),
+            _ => Snapshot::starting_at(proposed?, leader_epoch),
         };
+        let is_new = known.is_none();
+        batch.new_count += usize::from(is_new);
         if mutants::is_on(Mutant::LeaderChoosesToken) {
             token = Token(i64::from(open.leader_epoch.get()) + 1);
         }
@@ -131,7 +128,7 @@ impl<'a> Scope<'a> {
 
     /// Records the start of an Open that finds no room, because the next leader would propose a
     /// later one. Once the reserve is used up too, only the topic's beginning skips nothing.
-    fn keep_start(&self, call: &ShareOpen, batch: &mut Batch) {
+    fn keep_start(&self, call: &ShareOpen, start: Offset, batch: &mut Batch) {
         if batch.new_count >= self.capacity.starts_share(self.shares().weight()) {
             batch.size_bytes += self.share_record_bytes();
             batch.topics.insert(call.partition.topic, 0);
@@ -142,7 +139,7 @@ impl<'a> Scope<'a> {
             leader_epoch,
             token: None,
             sequence: 0,
-            snapshot: Snapshot::starting_at(call.open.start, leader_epoch),
+            snapshot: Snapshot::starting_at(start, leader_epoch),
         };
         batch.new_count += 1;
         self.add(batch, call.partition, stored);

@@ -52,7 +52,7 @@ fn heartbeat(harness: &mut Harness, id: &str, epoch: i32) -> Result<MemberUpdate
 fn opening(index: i32) -> Request {
     let open = Open {
         leader_epoch: LeaderEpoch::ZERO,
-        start: offset(10),
+        start: Some(offset(10)),
     };
     Request::ShareOpen(ShareOpen {
         group: group(),
@@ -376,7 +376,7 @@ fn start_of_next_leader(harness: &mut Harness, index: i32) -> i64 {
     };
     call.open = Open {
         leader_epoch: LeaderEpoch::new(1).unwrap(),
-        start: offset(50),
+        start: Some(offset(50)),
     };
     match harness.call(Request::ShareOpen(call)) {
         Response::ShareOpen(Ok(Ok(opened))) => opened.snapshot.start().get(),
@@ -424,4 +424,19 @@ fn a_kept_start_is_opened_as_soon_as_it_fits_the_limit() {
     harness.settings.offsets_max = 3;
     harness.restart_from_compacted_log();
     assert_eq!(start_of_next_leader(&mut harness, 1), 10);
+}
+
+#[test]
+fn an_open_that_proposes_no_start_needs_a_stored_one() {
+    let mut harness = with_member(Settings::default(), 1);
+    let mut request = opening(0);
+    if let Request::ShareOpen(call) = &mut request {
+        call.open.start = None;
+    }
+    let refused = Response::ShareOpen(Ok(Err(Refusal::Unavailable)));
+    assert_eq!(harness.call(request.clone()), refused);
+    assert!(starts(&mut harness).is_empty());
+    let opened = Response::ShareOpen(Ok(open(&mut harness, 0)));
+    assert_eq!(harness.call(request), opened);
+    assert_eq!(starts(&mut harness), [10]);
 }

@@ -242,7 +242,7 @@ fn a_close_repeats_the_last_attempt_and_snapshots_stay_below_the_limit() {
 fn a_start_that_the_coordinator_lacks_outlasts_a_pause_of_the_workers() {
     let mut partition = SharePartition::new(LeaderEpoch::ZERO);
     for (refusal, minutes) in [(Refusal::Unavailable, 24 * 60), (Refusal::Full, 1)] {
-        partition.start_open(Offset::ZERO).unwrap();
+        partition.start_open(Some(Offset::ZERO)).unwrap();
         partition.failed(refusal);
         assert_eq!(partition.idle_time_max(), Duration::from_mins(minutes));
     }

@@ -47,7 +47,7 @@ pub(crate) fn want(member: &str, mode: AcquireMode, records: u32) -> Want {
 
 pub(crate) fn open(snapshot: Snapshot) -> SharePartition {
     let mut partition = SharePartition::new(LeaderEpoch::new(7).unwrap());
-    partition.start_open(Offset::ZERO).unwrap();
+    partition.start_open(Some(Offset::ZERO)).unwrap();
     let token = Token(1);
     partition.opened(Monotonic::ZERO, &Opened { token, snapshot }, None);
     partition

@@ -118,7 +118,7 @@ impl Leader {
         if let Some((end, store)) = self.partition.start_store() {
             self.unsent = Some((end, Body::Store(store)));
         } else if !self.sessions.is_empty()
-            && let Some((end, open)) = self.partition.start_open(offset(start))
+            && let Some((end, open)) = self.partition.start_open(Some(offset(start)))
         {
             self.unsent = Some((end, Body::Open(open)));
         }

@@ -74,7 +74,7 @@ impl Admin {
             ("share.delivery.count.limit", &*limit, true),
             (
                 "share.auto.offset.reset",
-                "earliest",
+                choices.reset,
                 !choices.starts_at_latest,
             ),
             (

@@ -29,6 +29,8 @@ pub(super) struct Choices {
     pub(super) favorite: Partition,
     pub(super) is_read_committed: bool,
     pub(super) starts_at_latest: bool,
+    /// Otherwise, the value of `share.auto.offset.reset` with which it gets all records.
+    pub(super) reset: &'static str,
     /// A high limit leaves no doubt that a record was skipped rather than given up.
     pub(super) delivery_limit: i16,
     /// Whether the group has the lowest limit on record locks. The default is never reached.
@@ -61,6 +63,7 @@ impl Group {
             favorite: (certain, 0),
             is_read_committed: rng.percent(60),
             starts_at_latest: rng.percent(30),
+            reset: rng.pick(&["earliest", "earliest", "by_duration:P36500D"]),
             delivery_limit: rng.pick(&[2, 3, 6, 25, 25, 25]),
             has_few_locks: rng.percent(40),
             workers: rng.pick(&[2, 3, 5]),
