@@ -302,6 +302,11 @@ impl SharePartition {
         }
     }
 
+    /// Returns whether every record below `offset` has been delivered or finished.
+    pub fn has_reached(&self, offset: Offset) -> bool {
+        self.window().is_some_and(|it| it.end() >= offset)
+    }
+
     /// Ends the locks whose deadlines have been reached.
     pub fn expire(&mut self, now: Monotonic, limits: &Limits) {
         let change = Change::Expire(limits.delivery_limit);

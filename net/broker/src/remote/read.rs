@@ -90,6 +90,14 @@ impl Objects {
         !matches!(self.block(from, Purpose::Fetch), Ok(None))
     }
 
+    /// Returns whether a read at `from` fails, because its download has just failed.
+    pub(crate) fn has_failed(&self, from: Offset) -> bool {
+        matches!(
+            self.remote.downloads.borrow().get(&(self.id, from)),
+            Some(Err(_))
+        )
+    }
+
     /// Returns whether a download is running whose end wakes the readers at `from`.
     pub(crate) fn is_downloading(&self, from: Offset) -> bool {
         let (place, downloads) = ((self.id, from), self.remote.downloads.borrow());

@@ -144,11 +144,16 @@ impl Led {
             positions.high_watermark
         };
         // Local records do not wait for older ones that are only in the object store.
-        for from in [Offset::ZERO, self.partition.locally_readable_from()] {
+        let local = self.partition.locally_readable_from();
+        for from in [Offset::ZERO, local] {
             machine.set_readable_from(from);
             let next = machine.next_offset(now, &config.limits, (barrier, self.memory.room()));
             let next = next.filter(|&next| next < end)?;
-            if !self.partition.awaits_download(next) {
+            // Clients queue errors in front of records, so only a group that is stuck gets them.
+            let is_passed = next < local
+                && machine.has_reached(local)
+                && (self.partition.tiered()).is_some_and(|it| it.objects.has_failed(next));
+            if !is_passed && !self.partition.awaits_download(next) {
                 return Some(next);
             }
         }
