@@ -416,10 +416,14 @@ fn a_group_starts_where_it_first_fetched_although_its_start_is_stored_later() {
 
 /// Starts three nodes and creates the topic. Also returns its leader, its next replica and the
 /// group's coordinator.
-fn cluster(name: &str, replica_count: usize) -> (Nodes, [SocketAddr; 3], [usize; 3]) {
+fn cluster(
+    name: &str,
+    replica_count: usize,
+    settings: &[String],
+) -> (Nodes, [SocketAddr; 3], [usize; 3]) {
     let mut nodes = Nodes::reserve(name, 3);
     for id in 1..=3 {
-        nodes.spawn(id, &[ONE_COORDINATOR.to_owned()]);
+        nodes.spawn(id, &[settings, &[ONE_COORDINATOR.to_owned()]].concat());
     }
     for id in 1..=3 {
         nodes.await_log(id, " ready");
@@ -443,9 +447,28 @@ fn cluster(name: &str, replica_count: usize) -> (Nodes, [SocketAddr; 3], [usize;
     (nodes, addresses, replicas.map(|it| it.try_into().unwrap()))
 }
 
+fn elect_uncleanly(addresses: &[SocketAddr]) {
+    let election = m::elect_leaders::Request {
+        election_type: m::elect_leaders::ELECTION_UNCLEAN,
+        topic_partitions: Some(vec![m::elect_leaders::Topic {
+            topic: TOPIC.to_owned(),
+            partitions: vec![0],
+        }]),
+        timeout_ms: 30_000,
+    };
+    ask(addresses, &election, 2, |it| {
+        let result = it
+            .replica_election_results
+            .first()?
+            .partition_result
+            .first()?;
+        (result.error_code == 0).then_some(())
+    });
+}
+
 #[test]
 fn records_that_replace_lost_ones_after_an_unclean_election_are_delivered() {
-    let (mut nodes, addresses, [leader, follower, _]) = cluster("queue-unclean", 2);
+    let (mut nodes, addresses, [leader, follower, _]) = cluster("queue-unclean", 2, &[]);
     nodes.run_ok("config set --topic jobs min.insync.replicas=1", b"");
     produce(&addresses, 1);
     create_group(&addresses, GROUP, 1);
@@ -459,22 +482,7 @@ fn records_that_replace_lost_ones_after_an_unclean_election_are_delivered() {
     nodes.kill(leader);
     nodes.spawn(follower, &[ONE_COORDINATOR.to_owned()]);
     nodes.await_log(follower, " ready");
-    let election = m::elect_leaders::Request {
-        election_type: m::elect_leaders::ELECTION_UNCLEAN,
-        topic_partitions: Some(vec![m::elect_leaders::Topic {
-            topic: TOPIC.to_owned(),
-            partitions: vec![0],
-        }]),
-        timeout_ms: 30_000,
-    };
-    ask(&addresses, &election, 2, |it| {
-        let result = it
-            .replica_election_results
-            .first()?
-            .partition_result
-            .first()?;
-        (result.error_code == 0).then_some(())
-    });
+    elect_uncleanly(&addresses);
     produce(&addresses, 3);
     assert_eq!(
         Worker::new(&addresses, "b").take(3),
@@ -484,7 +492,7 @@ fn records_that_replace_lost_ones_after_an_unclean_election_are_delivered() {
 
 #[test]
 fn acknowledgements_survive_the_loss_of_the_coordinator_and_of_the_leader() {
-    let (mut nodes, addresses, [leader, _, coordinator]) = cluster("queue-cluster", 3);
+    let (mut nodes, addresses, [leader, _, coordinator]) = cluster("queue-cluster", 3, &[]);
     produce(&addresses, 4);
     create_group(&addresses, GROUP, 1);
     let mut worker = Worker::new(&addresses, "a");
@@ -538,14 +546,207 @@ fn partitions_beyond_the_pool_get_a_start_offset() {
     let mut worker = Worker::new(&addresses, "a");
     (1..PARTITIONS).for_each(|index| worker.add_partition(worker.topic, index.into()));
     worker.send_fetch(1);
+    await_starts(&addresses, TOPIC, PARTITIONS.into());
+}
+
+/// Waits until `count` partitions of a topic have the start offset 0.
+fn await_starts(addresses: &[SocketAddr], topic: &str, count: usize) {
     let groups = vec![m::describe_share_group_offsets::Group {
         group_id: GROUP.to_owned(),
         topics: None,
     }];
     let request = m::describe_share_group_offsets::Request { groups };
-    ask(&addresses, &request, 1, |it| {
-        let partitions = it.groups[0].topics.first()?.partitions.iter();
-        (partitions.filter(|it| it.start_offset == 0).count() == usize::from(PARTITIONS))
-            .then_some(())
+    ask(addresses, &request, 1, |it| {
+        let partitions = it.groups[0]
+            .topics
+            .iter()
+            .find(|it| it.topic_name == topic)?
+            .partitions
+            .iter();
+        (partitions.filter(|it| it.start_offset == 0).count() == count).then_some(())
     });
+}
+
+fn tier_settings(store: &Scratch) -> Vec<String> {
+    let url = format!("remote.storage.url=file://{}/store", store.path().display());
+    let all = [
+        "remote.log.storage.system.enable=true",
+        &url,
+        tiered::TASK_INTERVAL,
+        "transaction.state.log.num.partitions=1",
+        ONE_COORDINATOR,
+    ];
+    all.map(str::to_owned).into()
+}
+
+/// Makes every access to the store fail.
+fn interrupt(store: &Scratch) {
+    let path = store.path().join("store");
+    std::fs::rename(&path, path.with_extension("away")).unwrap();
+    std::fs::write(path, b"").unwrap();
+}
+
+/// A node with a small pool, a tiered topic, and a group that starts an hour ago.
+struct TieredQueue {
+    nodes: Nodes,
+    store: Scratch,
+    addresses: [SocketAddr; 1],
+}
+
+impl TieredQueue {
+    fn new(name: &str, partitions: i32) -> Self {
+        let nodes = Nodes::reserve(name, 1);
+        let mut queue = Self {
+            addresses: [nodes.client_port(1).address()],
+            nodes,
+            store: Scratch::new(&format!("{name}-store")),
+        };
+        queue.start();
+        let configs = "-c remote.storage.enable=true -c retention.ms=-1";
+        queue.run(&format!(
+            "topic create jobs --partitions {partitions} {configs}"
+        ));
+        queue.run("config set --group workers share.auto.offset.reset=by_duration:PT1H");
+        queue
+    }
+
+    fn start(&mut self) {
+        let mut settings = tier_settings(&self.store);
+        let own = [
+            "default.replication.factor=1",
+            "offsets.topic.replication.factor=1",
+            "memory.max.bytes=128MiB",
+        ];
+        settings.extend(own.map(str::to_owned));
+        self.nodes.spawn(1, &settings);
+        self.nodes.await_log(1, " ready");
+        await_coordinators(&mut Caller::new(self.addresses[0], "test"));
+    }
+
+    fn run(&self, command: &str) {
+        self.nodes.run_ok(command, b"job\n");
+    }
+
+    fn join(&self, topics: &[&str]) -> Worker {
+        let join = msg!(share_group_heartbeat::Request {
+            group_id: GROUP.to_owned(),
+            member_id: "a".to_owned(),
+            subscribed_topic_names: Some(topics.iter().map(|&it| it.to_owned()).collect()),
+        });
+        ask(&self.addresses, &join, 1, |it| it.assignment);
+        Worker::new(&self.addresses, "a")
+    }
+
+    /// Leaves the present records only in the store, and in no cache.
+    fn evict(&mut self) {
+        self.run("config set --topic jobs local.retention.ms=1");
+        tiered::await_eviction(self.addresses[0], TOPIC);
+        self.run("config unset --topic jobs local.retention.ms");
+        self.nodes.stop(1);
+        self.start();
+    }
+}
+
+#[test]
+fn a_group_starts_at_its_age_and_then_needs_no_finished_record() {
+    let mut queue = TieredQueue::new("queue-age", 1);
+    // These have timestamps from 2023.
+    produce(&queue.addresses, 2);
+    queue.run("produce jobs");
+    let mut worker = queue.join(&[TOPIC]);
+    assert_eq!(worker.take(1), [(2, 1)]);
+    assert_eq!(worker.acknowledge(&[(2, ACCEPT)]), ErrorCode::None);
+    queue.evict();
+    produce(&queue.addresses, 1);
+    interrupt(&queue.store);
+    assert_eq!(Worker::new(&queue.addresses, "b").take(1), [(3, 1)]);
+}
+
+#[test]
+fn a_released_record_in_a_damaged_object_holds_back_no_local_one() {
+    let mut queue = TieredQueue::new("queue-damaged", 1);
+    queue.run("config unset --group workers share.auto.offset.reset");
+    produce(&queue.addresses, 1);
+    create_group(&queue.addresses, GROUP, 1);
+    let mut worker = Worker::new(&queue.addresses, "a");
+    assert_eq!(worker.take(1), [(0, 1)]);
+    assert_eq!(worker.acknowledge(&[(0, RELEASE)]), ErrorCode::None);
+    queue.evict();
+    let object = tiered::objects(queue.store.path()).remove(0);
+    let flip = || {
+        let mut bytes = std::fs::read(&object).unwrap();
+        bytes[7] ^= 1;
+        std::fs::write(&object, bytes).unwrap();
+    };
+    flip();
+    let mut worker = Worker::new(&queue.addresses, "b");
+    worker.template.max_wait_ms = 100;
+    let deadline = Instant::now() + TIMEOUT;
+    while queue.nodes.run("cluster health", b"").status.success() {
+        assert!(Instant::now() < deadline, "the damage is not reported");
+        worker.send_fetch(1);
+        assert_eq!(worker.receive_fetch(), Ok(Records::new()));
+    }
+    produce(&queue.addresses, 1);
+    assert_eq!(worker.take(1), [(1, 1)]);
+    flip();
+    assert_eq!(worker.take(1), [(0, 2)]);
+}
+
+#[test]
+fn searches_in_an_unavailable_store_delay_no_other_start_beyond_the_pool() {
+    // One after another, this many searches would take longer than a test may.
+    const TIERED: i32 = 16;
+    let mut queue = TieredQueue::new("queue-searches", TIERED);
+    for index in (0..TIERED).rev() {
+        queue.run(&format!("produce jobs --partition {index}"));
+    }
+    queue.evict();
+    interrupt(&queue.store);
+    queue.run("topic create plain --partitions 400");
+    let plain = Caller::new(queue.addresses[0], "test").call(&metadata("plain", false), 12);
+    let plain = plain.topics[0].topic_id;
+    let mut worker = queue.join(&[TOPIC, "plain"]);
+    worker.template.max_wait_ms = 0;
+    (1..400).for_each(|index| worker.add_partition(plain, index));
+    worker.send_fetch(1);
+    await_starts(&queue.addresses, "plain", 399);
+    (1..TIERED).for_each(|index| worker.add_partition(worker.topic, index));
+    worker.add_partition(plain, 0);
+    worker.send_fetch(1);
+    await_starts(&queue.addresses, "plain", 400);
+}
+
+#[test]
+fn local_records_pass_one_that_needs_the_store_since_an_unclean_election() {
+    let store = Scratch::new("queue-overruled-store");
+    let settings = tier_settings(&store);
+    let (mut nodes, addresses, [leader, follower, _]) = cluster("queue-overruled", 2, &settings);
+    let configs = "min.insync.replicas=1 remote.storage.enable=true retention.ms=-1";
+    nodes.run_ok(&format!("config set --topic jobs {configs}"), b"");
+    nodes.run_ok("produce jobs --transactional-id t", b"job\n");
+    create_group(&addresses, GROUP, 1);
+    // The marker has offset 1.
+    await_offsets(&addresses, (0, 2));
+    nodes.run_ok("produce jobs", b"job\n");
+    let mut worker = Worker::new(&addresses, "a");
+    assert_eq!(worker.take(2), [(0, 1), (2, 1)]);
+    assert_eq!(
+        worker.acknowledge(&[(0, RELEASE), (2, ACCEPT)]),
+        ErrorCode::None
+    );
+
+    nodes.stop(follower);
+    nodes.await_partition(TOPIC, |it| it["in_sync"].as_array().unwrap().len() == 1);
+    // The records are tiered, but stay on the follower's disk.
+    nodes.run_ok("config set --topic jobs local.retention.ms=1", b"");
+    tiered::await_eviction(addresses[leader - 1], TOPIC);
+    nodes.run_ok("config unset --topic jobs local.retention.ms", b"");
+    nodes.kill(leader);
+    nodes.spawn(follower, &settings);
+    nodes.await_log(follower, " ready");
+    elect_uncleanly(&addresses);
+    produce(&addresses, 1);
+    interrupt(&store);
+    assert_eq!(Worker::new(&addresses, "b").take(1), [(3, 1)]);
 }

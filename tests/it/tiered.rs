@@ -136,7 +136,7 @@ fn delete_records(address: SocketAddr, offset: i64) {
 }
 
 /// Returns the objects of all tiers below a directory, oldest first.
-fn objects(directory: &Path) -> Vec<PathBuf> {
+pub(crate) fn objects(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();

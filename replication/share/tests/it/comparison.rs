@@ -196,7 +196,7 @@ fn run(seed: u64) -> share::Counts {
 fn runs_behave_like_one_state_for_each_offset() {
     let is_full = std::env::var_os("RIVERRUN_FULL").is_some();
     let mut counts = share::Counts::default();
-    for seed in 0..if is_full { 3_000 } else { 150 } {
+    for seed in 0..if is_full { 3_000 } else { 200 } {
         counts += run(seed);
     }
     let all = [
