@@ -170,7 +170,7 @@ impl Remote {
     }
 
     /// Downloads the claim. A listing would also succeed while the store refuses all downloads.
-    pub(super) async fn check_downloads(&self) -> Result<(), RemoteError> {
+    pub(crate) async fn check_downloads(&self) -> Result<(), RemoteError> {
         let claim = self.image.borrow().claim().name;
         let name = self.name(&format!("{CLAIMS}{claim}"));
         self.get(&name, Range::Last(1)).await.map(drop)

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use object_store::Store;
 use runtime::{Either, race};
 use tier::{Key, Tier};
 use types::Offset;
@@ -17,7 +18,7 @@ const ROUND_TIME_MAX: Duration = Duration::from_secs(5);
 /// The time for which a check counts. A segment may wait much longer for another of its objects.
 const CHECK_AGE_MAX: Duration = Duration::from_mins(5);
 
-/// The time for which listings must fail too before a failed check counts as an outage.
+/// The time for which other requests must fail too before a failed check counts as an outage.
 const OUTAGE_TIME_MIN: Duration = Duration::from_secs(5);
 
 impl Driver {
@@ -61,16 +62,41 @@ impl Driver {
         }
         // A read may have found a damaged block in an object whose footer is intact.
         let lost = self.objects().lost_offset().filter(|&it| it >= start);
-        let is_refuted = lost.is_some() || self.tiered.last_copy_fault(start).is_some();
-        // An outage refutes no commit, and must not stop the producers.
-        if is_stuck && !is_refuted && self.is_disk_full() {
+        if is_stuck {
             let interrupted = self.tiered.changed.wait_until(has_other_work);
-            let listed = runtime::timeout(OUTAGE_TIME_MIN, Box::pin(self.until_listed()));
-            if let Either::Right(Err(_)) = race(interrupted, listed).await {
+            if let Either::Right(true) = race(interrupted, Box::pin(self.trusts_commits())).await {
                 return to;
             }
         }
         checked.min(to).min(lost.unwrap_or(to))
+    }
+
+    /// Returns whether the disk is full during an outage, which refutes no commit and must not stop
+    /// the producers. A listing alone would not show an outage, because it waits behind the uploads.
+    pub(super) async fn trusts_commits(&self) -> bool {
+        let is_allowed = || self.is_disk_full() && !self.knows_of_loss();
+        let response = race(
+            Box::pin(self.until_listed()),
+            Box::pin(self.until_downloaded()),
+        );
+        is_allowed() && runtime::timeout(OUTAGE_TIME_MIN, response).await.is_err() && is_allowed()
+    }
+
+    fn knows_of_loss(&self) -> bool {
+        let start = self
+            .log()
+            .positions()
+            .start
+            .max(self.tier().start_or_zero());
+        self.objects().lost_offset() >= Some(start)
+            || self.tiered.last_copy_fault(start).is_some()
+            || self.shard.remote.store().is_ok_and(Store::lacks_bucket)
+    }
+
+    async fn until_downloaded(&self) {
+        while let Err(RemoteError::Unavailable(_)) = self.shard.remote.check_downloads().await {
+            self.back_off().await;
+        }
     }
 
     async fn until_listed(&self) {

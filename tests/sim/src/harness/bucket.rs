@@ -34,6 +34,7 @@ const ERROR_PAGES: [&str; 3] = [
 ];
 
 const ACCESS_DENIED: &str = "<Error><Code>AccessDenied</Code></Error>";
+const NO_SUCH_BUCKET: &str = "<Error><Code>NoSuchBucket</Code></Error>";
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Conditions {
@@ -68,6 +69,10 @@ pub(crate) struct Bucket {
     pub(crate) unreadable: RefCell<Option<(String, Duration)>>,
     /// The gets of this key have status 403.
     pub(crate) forbidden: RefCell<Option<String>>,
+    /// Whether every request is told that the bucket does not exist.
+    pub(crate) is_deleted: Cell<bool>,
+    /// Whether listings wait, as they do behind slow uploads.
+    pub(crate) stalls_listings: Cell<bool>,
     /// The share of requests that get a status of success with an error page or a short body.
     pub(crate) lie_percent: Cell<u64>,
     /// The number of puts and deletions that the nodes have sent.
@@ -114,6 +119,8 @@ impl Bucket {
             outage: Cell::new(None),
             unreadable: RefCell::default(),
             forbidden: RefCell::default(),
+            is_deleted: Cell::new(false),
+            stalls_listings: Cell::new(false),
             lie_percent: Cell::new(0),
             changes: Cell::new(0),
             deletions: Cell::new(0),
@@ -172,7 +179,8 @@ impl Bucket {
 
     async fn serve(&self, node: NodeId, request: Request) -> Result<Response, Error> {
         let outage = || (self.outage.get()).filter(|it| it.node.is_none_or(|it| it == node));
-        while outage().is_some_and(|it| it.hangs) {
+        let is_listing = matches!(request, Request::List { .. });
+        while outage().is_some_and(|it| it.hangs) || (is_listing && self.stalls_listings.get()) {
             runtime::sleep(HANG_CHECK_INTERVAL).await;
         }
         let unreadable = self.unreadable.borrow().clone();
@@ -227,6 +235,7 @@ impl Bucket {
         let respond = |status, body| Some(interpret_simulated(request, status, body, size));
         let lies = rng.percent(self.lie_percent.get());
         match (request, object) {
+            _ if self.is_deleted.get() => respond(404, Bytes::from(NO_SUCH_BUCKET)),
             (Request::Get { key, .. }, _) if self.forbidden.borrow().as_ref() == Some(key) => {
                 respond(403, Bytes::from(ACCESS_DENIED))
             }

@@ -182,7 +182,25 @@ fn a_full_disk_keeps_the_records_of_an_unreadable_object() {
     fill(&mut run);
     run.pass(20);
     assert_eq!(run.local_start(SOLE), 0);
+    run.bucket.stalls_listings.set(true);
+    run.pass(30);
+    assert_eq!(run.local_start(SOLE), 0);
+    run.bucket.stalls_listings.set(false);
     run.bucket.unreadable.take();
+    run.write(10);
+}
+
+#[test]
+fn a_full_disk_does_not_take_a_deleted_bucket_for_an_outage() {
+    let mut run = tiered(1);
+    run.write(100);
+    run.eventually(|it| it.tier().end().get() == 99);
+    run.bucket.is_deleted.set(true);
+    run.shrink_disk(SOLE);
+    fill(&mut run);
+    run.pass(30);
+    assert_eq!(run.local_start(SOLE), 0);
+    run.bucket.is_deleted.set(false);
     run.write(10);
 }
 
