@@ -17,6 +17,7 @@ use super::services::Services;
 use crate::partition::Partition;
 use crate::replication::announce_offline;
 use crate::shard::{MetadataChange, OpenParams, Shard, Stores, TopicConfigs};
+use crate::tiering::defer_removal;
 use crate::transactions::start_sweeping;
 
 /// Applies metadata to one shard: first to its image, then to its partitions, replicas and
@@ -219,12 +220,17 @@ impl<'a> Applier<'a> {
         let Some(partition) = self.shard.table.remove(id) else {
             return;
         };
-        partition.log().mark_removed();
-        partition.set_tiered(None);
+        let is_deferred = defer_removal(self.shard, &partition);
+        if !is_deferred {
+            partition.log().mark_removed();
+            partition.set_tiered(None);
+        }
         self.services.replicas.forget(id);
         self.services.coordinators.drivers.forget(&partition);
         self.services.transactions.drivers.forget(&partition);
-        self.shard.delete_log(stores, partition.log().id());
+        if !is_deferred {
+            self.shard.delete_log(stores, partition.log().id());
+        }
     }
 }
 

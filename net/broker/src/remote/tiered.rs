@@ -38,6 +38,8 @@ pub(crate) struct Tiered {
     /// The replica's high watermark when this was last its tier. Later records are not the tier's,
     /// even below its log start offset.
     pub(crate) last_high_watermark: Cell<Offset>,
+    /// Whether a move has dropped the replica, whose log waits for a check of its objects.
+    pub(crate) is_dropped: Cell<bool>,
     /// Held by the one operation of [`Self::on_disk`] that is running.
     disk: Semaphore,
 }
@@ -62,6 +64,7 @@ impl Tiered {
             upload_failure: RefCell::new(None),
             last_copy: RefCell::new(None),
             last_high_watermark: Cell::new(Offset::ZERO),
+            is_dropped: Cell::new(false),
             disk: Semaphore::new(1),
         }
     }

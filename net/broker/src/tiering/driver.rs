@@ -81,7 +81,9 @@ impl Driver {
     /// Returns whether the replica is still online and has this tier.
     pub(super) fn is_current(&self) -> bool {
         let current = self.partition.tiered();
-        current.is_some_and(|it| Rc::ptr_eq(&it, &self.tiered)) && self.partition.is_online()
+        current.is_some_and(|it| Rc::ptr_eq(&it, &self.tiered))
+            && self.partition.is_online()
+            && !self.tiered.is_dropped.get()
     }
 
     pub(super) fn tier(&self) -> Tier {

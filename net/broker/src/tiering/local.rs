@@ -44,6 +44,9 @@ impl Driver {
                 race(changed, self.shard.ready()).await;
             }
         }
+        if self.tiered.is_dropped.get() {
+            return Box::pin(self.remove_log()).await;
+        }
         // Without the tier, only the log remembers which records were deleted.
         let high_watermark = self
             .tiered

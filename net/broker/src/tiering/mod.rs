@@ -3,6 +3,7 @@
 //! ```text
 //!   every replica    local      admits a log that matches the tier, and deletes local records
 //!                    eviction   checks the objects of those records first
+//!                    removal    does so before a move deletes the whole log
 //!   its leader       adoption   verifies the tier after a recovery of the quorum
 //!                    retention  raises the log start offset
 //!                    upload     uploads and commits objects
@@ -19,6 +20,7 @@ mod driver;
 mod eviction;
 mod local;
 mod metrics;
+mod removal;
 mod retention;
 mod service;
 mod sweep;
@@ -28,4 +30,5 @@ pub(crate) use claims::start_claims;
 #[cfg(test)]
 pub(crate) use metrics::TIERING_METRICS;
 pub(crate) use metrics::{report_tiering, write_tiering_metrics};
+pub(crate) use removal::defer_removal;
 pub(crate) use service::Tiering;

@@ -7,6 +7,7 @@ use types::{ByteCount, NodeId};
 
 use super::fixture::{Fixture, VALUE};
 use super::operator::ENABLE;
+use crate::harness::bucket::Outage;
 use crate::outcome::TierEvent;
 
 const SOLE: NodeId = NodeId(1);
@@ -277,6 +278,37 @@ fn a_replica_that_has_fallen_behind_copies_the_records_of_a_lost_object() {
         }
         assert_eq!(run.write(1), 10);
         assert_eq!(records_set_aside(&run, second), 3, "{is_elected}");
+    }
+}
+
+#[test]
+fn a_move_waits_for_the_store_and_copies_only_the_records_of_a_lost_object() {
+    for (position, is_lost) in [(0, true), (1, true), (0, false)] {
+        let mut run = tiered(3);
+        let node = run.pair()[position];
+        run.write(31);
+        run.eventually(|it| it.tier().end().get() == 30);
+        if is_lost {
+            let name = run.objects().remove(1);
+            run.bucket.objects.borrow_mut().remove(&name);
+        }
+        let name = run.replica(node).log().id().directory_name();
+        let directory = Path::new("/data/logs").join(name);
+        let has_log = |run: &Fixture| {
+            let files = run.cluster.host(node).files();
+            files.iter().any(|it| it.0.starts_with(&directory))
+        };
+        run.bucket.outage.set(Some(Outage {
+            node: Some(node),
+            hangs: true,
+        }));
+        run.move_off(node);
+        assert_eq!(run.write(1), 31);
+        run.pass(2);
+        assert!(has_log(&run));
+        run.bucket.outage.take();
+        run.eventually(|it| !has_log(it));
+        assert_eq!(records_set_aside(&run, node), if is_lost { 3 } else { 0 });
     }
 }
 

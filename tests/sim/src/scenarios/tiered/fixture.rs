@@ -267,6 +267,15 @@ impl Fixture {
         self.insist(&request, |it| it.state().leader == Some(new));
     }
 
+    /// Moves the partition off a node, and onto the other two.
+    pub(super) fn move_off(&mut self, node: NodeId) {
+        let mut others = self.cluster.ids();
+        others.retain(|&it| it != node);
+        let targets = admin::Targets::from([((TOPIC.to_owned(), 0), Some(others))]);
+        let request = admin::reassign(&targets, TIMEOUT);
+        self.insist(&request, |it| it.state().replica(node).is_none());
+    }
+
     pub(super) fn trim(&mut self, offset: i64) {
         let topics = vec![delete_records::Topic {
             name: TOPIC.to_owned(),

@@ -6,7 +6,9 @@ use std::time::Duration;
 use mirror::Side;
 use runtime::sim::Crash;
 use tier::TierName;
+use types::NodeId;
 
+use super::features::Feature;
 use super::operator::LOCAL_RETENTION;
 use super::run::{Combined, EVIDENCE, ISOLATION, RECOVERY, RETRY_PAUSE, watched};
 use crate::checkers::{Checked, fail};
@@ -46,6 +48,9 @@ impl Combined {
         let object = self.upload_and_keep(side)?;
         let lost = bucket.objects.borrow_mut().remove_entry(&object.name);
         self.check_last_copy(side, &object)?;
+        if self.features.has(Feature::Moves) && self.cluster(side).ids().len() > 1 {
+            self.move_last_copy(side, &object)?;
+        }
         bucket.objects.borrow_mut().extend(lost);
         self.await_eviction(side, &object)
     }
@@ -106,7 +111,7 @@ impl Combined {
         }
     }
 
-    /// Lets local retention reach an unreadable object. A move would rightly lose its records.
+    /// Lets local retention reach an unreadable object.
     fn check_last_copy(&mut self, side: Side, object: &Object) -> Checked {
         self.set(side, LOCAL_RETENTION, Some("1"))?;
         self.add_fault(side)?;
@@ -115,6 +120,37 @@ impl Combined {
         let failure = format!("no replica has kept the records of {object:?}");
         self.require(EVIDENCE, &failure, || {
             self.local_starts(side).iter().any(|&it| it < object.end)
+        })
+    }
+
+    /// Moves the partition off a follower that has records of a lost object.
+    fn move_last_copy(&mut self, side: Side, object: &Object) -> Checked {
+        // A new replica takes its producers from the head, which must not be the lost object.
+        self.probe(side, ISOLATION)?;
+        self.heal(side)?;
+        let key = watched();
+        let cluster = Rc::clone(self.cluster(side));
+        let leader = self.state.site(side).leadership(&key).map(|it| it.0);
+        let kept_log = |node: NodeId| {
+            let replica = self.replica(side, &key, node)?;
+            let local = replica.log().positions();
+            let has_copy = (local.start.get()..local.end.get()).contains(&(object.end - 1));
+            (has_copy && Some(node) != leader).then(|| (node, replica.log().id().directory_name()))
+        };
+        let Some((node, log)) = cluster.ids().into_iter().find_map(kept_log) else {
+            return Ok(());
+        };
+        let mut others = cluster.ids();
+        others.retain(|&it| it != node);
+        others.sort_by_key(|&it| Some(it) != leader);
+        self.reassign(side, &key, others)?;
+        let copy = format!("removed/{log}");
+        let failure = format!("a move off node {node} keeps no copy of {object:?}");
+        self.require(EVIDENCE, &failure, || {
+            let files = cluster.host(node).files();
+            files
+                .iter()
+                .any(|it| it.0.to_string_lossy().contains(&copy))
         })
     }
 
