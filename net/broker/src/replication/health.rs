@@ -77,8 +77,19 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, replicas: Rc<Replicas>, store: 
                     || (cannot_read && has_follower_that_reads(&shard, id))
             });
             if !elected.is_empty() {
+                // A follower whose space is unknown may have the same fault as this disk.
+                let least = if is_behind || cannot_read {
+                    Space::Free
+                } else {
+                    Space::Unknown
+                };
+                let choose = |id| (id, successor(&followers(&shard, id), least));
+                let successors = elected.into_iter().map(choose).collect();
                 // The samples must go on while the controller is slow to respond.
-                resigning.spawn(Queue::Latency, hand_over(Rc::clone(&replicas), elected));
+                resigning.spawn(
+                    Queue::Latency,
+                    hand_over_to(Rc::clone(&replicas), successors),
+                );
             }
         }
     }
@@ -109,14 +120,27 @@ impl Trials {
 /// Returns the best that is known of any in-sync follower's space. If the leadership rotated among
 /// full replicas, no leader would last long enough to free any.
 fn follower_space(shard: &Shard, id: TopicPartition) -> Space {
-    let image = shard.image();
-    let isr = image
-        .partition(id)
-        .into_iter()
-        .flat_map(image::Partition::isr);
-    let followers = isr.filter(|&node| node != shard.node());
-    let spaces = followers.map(|node| shard.health().space_of(node));
+    let spaces = followers(shard, id).into_iter().map(|it| it.1);
     spaces.max().unwrap_or(Space::Full)
+}
+
+/// Lists the in-sync followers in the order in which the leadership rotates through them.
+fn followers(shard: &Shard, id: TopicPartition) -> Vec<(NodeId, Space)> {
+    let image = shard.image();
+    let state = image.partition(id).into_iter();
+    let mut isr: Vec<NodeId> = state.flat_map(image::Partition::isr).collect();
+    let own = isr.iter().position(|&it| it == shard.node());
+    isr.rotate_left(own.unwrap_or(0));
+    let others = isr.into_iter().filter(|&it| it != shard.node());
+    others.map(|it| (it, shard.health().space_of(it))).collect()
+}
+
+/// Names the first follower with the best space, unless that is below `least` or the rotation
+/// leads there anyway.
+fn successor(followers: &[(NodeId, Space)], least: Space) -> Option<NodeId> {
+    let next = followers.first()?;
+    let best = followers.iter().rev().max_by_key(|it| it.1)?;
+    (best.1 > next.1 && best.1 >= least).then_some(best.0)
 }
 
 /// Returns whether an in-sync follower has no hung disk. Otherwise the leadership would rotate,
@@ -135,8 +159,14 @@ fn has_follower_that_reads(shard: &Shard, id: TopicPartition) -> bool {
 /// A slow disk delays the metadata with the new leaders by seconds, so the partitions are refused
 /// from the controller's response on.
 pub(crate) async fn hand_over(replicas: Rc<Replicas>, partitions: Vec<TopicPartition>) {
-    let resignation = Resignation::Leadership { successor: None };
-    let resignations = partitions.iter().map(|&id| (id, resignation)).collect();
+    let successors = partitions.into_iter().map(|id| (id, None)).collect();
+    hand_over_to(replicas, successors).await;
+}
+
+async fn hand_over_to(replicas: Rc<Replicas>, successors: Vec<(TopicPartition, Option<NodeId>)>) {
+    let partitions: Vec<TopicPartition> = successors.iter().map(|it| it.0).collect();
+    let resign = |(id, successor)| (id, Resignation::Leadership { successor });
+    let resignations = successors.into_iter().map(resign).collect();
     let controller = &replicas.controller;
     let resigned = controller.with_lifecycle(|it| async move { it.resign(resignations).await });
     if let Some(revision) = resigned.await.flatten() {
@@ -210,6 +240,25 @@ async fn watch_controller_contact(shard: &Shard, replicas: &Replicas) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_handover_skips_the_followers_that_are_worse_off() {
+        use Space::{Free, Full, Unknown};
+        for (spaces, least, wanted) in [
+            ([Full, Free, Free], Unknown, Some(2)),
+            ([Unknown, Full, Free], Free, Some(3)),
+            ([Full, Unknown, Full], Unknown, Some(2)),
+            ([Full, Unknown, Full], Free, None),
+            ([Free, Full, Free], Unknown, None),
+        ] {
+            let followers: Vec<_> = (1..).map(NodeId).zip(spaces).collect();
+            assert_eq!(
+                successor(&followers, least),
+                wanted.map(NodeId),
+                "{spaces:?}"
+            );
+        }
+    }
 
     #[test]
     fn a_full_leader_tries_a_partly_full_follower_once_per_interval() {

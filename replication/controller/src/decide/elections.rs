@@ -179,9 +179,9 @@ pub(crate) fn resign(
     Ok(changes.commit(context, Reply::Resign(count)))
 }
 
-/// Transfers leadership to the next in-sync replica in assignment order, so that repeated
-/// resignations rotate through the ISR. If there is no other in-sync replica, an eligible
-/// `successor` swaps roles with the leader.
+/// Transfers leadership to `successor` if it is in sync, or else to the next in-sync replica in
+/// assignment order, so that repeated resignations rotate through the ISR. If there is no other
+/// in-sync replica, an eligible `successor` swaps roles with the leader.
 fn hand_over(
     image: &Image,
     topic: &Topic,
@@ -192,7 +192,11 @@ fn hand_over(
     let position = current.replicas.iter().position(|it| it.node == leader);
     let position = position.filter(|_| current.leader == Some(leader))?;
     let (before, after) = current.replicas.split_at(position);
-    let mut others = after.iter().chain(before).filter(|it| it.node != leader);
+    let named = successor.and_then(|it| current.replica(it)).into_iter();
+    let mut others = named
+        .chain(after)
+        .chain(before)
+        .filter(|it| it.node != leader);
     if let Some(next) = others.find(|it| it.state == ReplicaState::InSync) {
         return with_leader(image, topic, current, next.node);
     }

@@ -163,8 +163,8 @@ pub struct ReplicaAssignment {
 pub enum Resignation {
     /// The leader hands over to another in-sync replica.
     Leadership {
-        /// An eligible replica to elect if no other is in sync, because it cannot catch up with
-        /// this leader.
+        /// The in-sync replica to prefer, or an eligible one to elect if no other is in sync,
+        /// because it cannot catch up with this leader.
         successor: Option<NodeId>,
     },
     /// An eligible follower has to truncate records that may be committed, so elections must not

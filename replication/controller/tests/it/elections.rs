@@ -132,6 +132,13 @@ fn in_favor_of(node: i32) -> Resignation {
 }
 
 #[test]
+fn a_named_successor_that_is_in_sync_goes_before_the_next_replica() {
+    let mut harness = cluster(3, &[&[1, 2, 3]]);
+    let changed = (true, "3@1 1i 2i 3i".to_owned());
+    assert_eq!(resigned(&mut harness, 1, in_favor_of(3)), changed);
+}
+
+#[test]
 fn the_only_isr_member_hands_over_only_to_an_active_eligible_replica() {
     let mut harness = cluster(4, &[&[1, 2, 3, 4]]);
     harness.set_min_isr(3);
