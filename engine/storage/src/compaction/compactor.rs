@@ -353,8 +353,7 @@ impl Compactor {
             return;
         };
         let directory = shared.layout.log(&core.id);
-        let write = async || mark.write(&directory).await;
-        if let Err(error) = shared.space.try_with_reserve(write).await {
+        if let Err(error) = mark.write(&directory).await {
             tracing::debug!(log = %core.id, %error, "cannot persist the progress of compaction");
         }
     }

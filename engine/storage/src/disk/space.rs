@@ -6,8 +6,8 @@
 //! Reads and deletions continue throughout.
 //!
 //! Use [`Space::retry_while_full`] for required work that can wait, [`Space::try_with_reserve`] for
-//! optional work, and the `reclaim` module before any store is open. An exhausted quota counts as a
-//! full disk.
+//! deletions and snapshots, and the `reclaim` module before any store is open. An exhausted quota
+//! counts as a full disk.
 
 use std::cell::Cell;
 use std::io;

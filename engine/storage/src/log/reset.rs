@@ -134,7 +134,7 @@ impl Log {
             runtime::create_dir_all(&directory).await?;
             runtime::write_file_durably(&path, &bytes).await
         };
-        let written = self.shared.write_optional(write).await;
+        let written = self.shared.write_snapshot(write).await;
         written.map_err(|error| self.shared.fail("snapshot write", &error))?;
         Ok(())
     }

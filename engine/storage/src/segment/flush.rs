@@ -436,7 +436,7 @@ pub(super) async fn write_base_snapshot(
         file.close().await?;
         fs::sync_if_there(&directory).await
     };
-    let written = shared.write_optional(write).await;
+    let written = shared.write_snapshot(write).await;
     let is_written = written.map_err(|error| shared.fail("snapshot write", &error))?;
     Ok(is_written.then_some(snapshot.sequence))
 }
@@ -449,7 +449,7 @@ async fn write_snapshot(
     let name = snapshot_name(snapshot.sequence);
     let path = shared.layout.log(&core.id).join(name);
     let write = async || fs::write_unsynced(&path, &snapshot.to_bytes()).await;
-    let written = shared.write_optional(write).await;
+    let written = shared.write_snapshot(write).await;
     written.map_err(|error| shared.fail("snapshot write", &error))?;
     Ok(())
 }

@@ -229,13 +229,30 @@ pub(crate) fn is_dispensable(error: &io::Error) -> bool {
 
 impl Shared {
     /// Writes a file that can be rebuilt, and returns whether that succeeded. Fails only on an error
-    /// that concerns more than this file.
+    /// that concerns more than this file. It leaves the reserve to accepted batches and deletions.
     pub(crate) async fn write_optional(
         &self,
         write: impl AsyncFn() -> io::Result<()>,
     ) -> io::Result<bool> {
-        match self.space.try_with_reserve(write).await {
-            Err(error) if is_dispensable(&error) => Ok(false),
+        self.is_written(write().await)
+    }
+
+    /// Like [`Self::write_optional`], but may release the reserve. Once a full disk has deleted its
+    /// segments, only a snapshot has their producers.
+    pub(crate) async fn write_snapshot(
+        &self,
+        write: impl AsyncFn() -> io::Result<()>,
+    ) -> io::Result<bool> {
+        self.is_written(self.space.try_with_reserve(write).await)
+    }
+
+    fn is_written(&self, result: io::Result<()>) -> io::Result<bool> {
+        match result {
+            Err(error) if is_dispensable(&error) => {
+                let logs = self.layout.logs();
+                tracing::debug!(directory = %logs.display(), %error, "an optional file is not written");
+                Ok(false)
+            }
             written => written.map(|()| true),
         }
     }

@@ -69,6 +69,32 @@ async fn append_when_accepted(node: &Node) {
 }
 
 #[test]
+fn a_rebuilt_index_does_not_take_the_reserve() {
+    on_node(|handle| async move {
+        let dir = PathBuf::from("/disk");
+        let node = open(&dir).await.unwrap();
+        for seed in 0..50 {
+            append_durably(&node.log(0), &batch(1, 8_000, seed)).await;
+        }
+        let log = dir
+            .join("data/logs")
+            .join(node.log(0).id().directory_name());
+        node.close().await;
+        let index = log.join(format!("{:020}.index", 0));
+        runtime::remove_file(&index).await.unwrap();
+        let node = open(&dir).await.unwrap();
+        // The journal grows after a start. This time is simulated.
+        runtime::sleep(Duration::from_secs(1)).await;
+        fill(&handle, SpaceLimit::Disk).await;
+        assert_eq!(read_all(&node.log(0)).await.len(), 50);
+        let files = handle.files();
+        let reserve = files.iter().find(|it| it.0.ends_with("shard-0/reserve"));
+        assert_eq!(reserve.unwrap().1, options().reserve_size.0);
+        node.kill();
+    });
+}
+
+#[test]
 fn a_start_on_a_full_disk_serves_reads_and_deletions_and_later_accepts_appends() {
     for (is_clean, space_limit) in [
         (true, SpaceLimit::Disk),
