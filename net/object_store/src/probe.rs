@@ -65,7 +65,14 @@ fn try_object(client: &Client, content: &Bytes) -> Result<(), (Operation, Error)
         expect(get(range), &|result| *result == wanted)
     };
     let parts = vec![content.clone()];
-    expect(Request::Put { key: key(), parts }, &Result::is_ok)?;
+    expect(
+        Request::Put {
+            key: key(),
+            parts,
+            crc: None,
+        },
+        &Result::is_ok,
+    )?;
     let list = Request::List {
         prefix: prefix.clone(),
         listing: Listing::Keys,

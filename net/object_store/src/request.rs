@@ -25,6 +25,8 @@ pub enum Request {
     Put {
         key: String,
         parts: Vec<Bytes>,
+        /// The CRC-32C of all parts, which can save the store's client a hash of them.
+        crc: Option<u32>,
     },
     Get {
         key: String,

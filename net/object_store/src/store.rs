@@ -96,9 +96,11 @@ impl Store {
     }
 
     /// Durably stores an object that consists of `parts`. It appears whole or not at all.
-    pub async fn put(&self, key: &str, parts: Vec<Bytes>) -> Result<(), Error> {
+    pub async fn put(&self, key: &str, parts: Vec<Bytes>, crc: Option<u32>) -> Result<(), Error> {
         let key = key.to_owned();
-        self.execute(Request::Put { key, parts }).await.map(drop)
+        self.execute(Request::Put { key, parts, crc })
+            .await
+            .map(drop)
     }
 
     /// Returns the bytes that the object has in a range, which may be fewer than its size or none.

@@ -1,6 +1,7 @@
 //! Assembles an object for its upload.
 
 use bytes::Bytes;
+use record::crc_combine;
 use types::{ByteCount, Offset, TimestampMs};
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{I64, U32};
@@ -88,8 +89,9 @@ impl NewObject {
         TimestampMs(timestamps.fold(TimestampMs::NONE.0, Ord::max))
     }
 
-    /// Adds the footer, and returns the object's bytes in parts.
-    pub fn finish(mut self, key: &str, log_start: Offset, directory: &[u8]) -> Vec<Bytes> {
+    /// Adds the footer, and returns the object's bytes in parts, with the CRC-32C of the whole. That
+    /// follows from the checksums of the blocks, so it also exposes damage since their verification.
+    pub fn finish(mut self, key: &str, log_start: Offset, directory: &[u8]) -> (Vec<Bytes>, u32) {
         let (blocks, aborted) = (self.blocks.as_bytes(), self.aborted.as_bytes());
         let sections = [&*self.state, blocks, aborted, directory, key.as_bytes()];
         let mut trailer = RawTrailer {
@@ -115,8 +117,14 @@ impl NewObject {
             trailer.as_bytes(),
         ]
         .concat();
+        let mut crc = 0;
+        for (block, bytes) in self.blocks.iter().zip(&self.parts) {
+            crc = crc_combine(crc, block.section.crc.get(), bytes.len());
+        }
+        crc = crc_combine(crc, trailer.sections[0].crc.get(), self.state.len());
+        crc = crc32c::crc32c_append(crc, &rest);
         self.parts.extend([self.state, rest.into()]);
-        self.parts
+        (self.parts, crc)
     }
 }
 

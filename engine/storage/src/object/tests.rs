@@ -40,7 +40,10 @@ fn object(blocks: &[(u32, i64, Vec<u8>)], aborted: &[(u32, u32)], directory: &[u
             open_from: Offset::ZERO,
         });
     }
-    object.finish(KEY, offset(40), directory).concat()
+    let (parts, crc) = object.finish(KEY, offset(40), directory);
+    let bytes = parts.concat();
+    assert_eq!(crc, crc32c::crc32c(&bytes));
+    bytes
 }
 
 fn example() -> Vec<u8> {

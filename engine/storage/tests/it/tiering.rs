@@ -32,7 +32,7 @@ struct Object {
 async fn upload(log: &Log, from: Offset, until: Offset) -> Result<Object, ReadError> {
     let object = log.read_object(from, until, LIMITS).await?;
     let summary = (object.size(), object.max_timestamp());
-    let bytes = object.finish("key", Offset::ZERO, b"").concat();
+    let bytes = object.finish("key", Offset::ZERO, b"").0.concat();
     let footer = Footer::decode("key", &bytes).unwrap();
     assert_eq!((footer.size(), footer.max_timestamp()), summary);
     let part = |section: storage::Section| {

@@ -395,7 +395,7 @@ mod tests {
         runtime::testing::on_sim("held", |_| async {
             let blocks = Blocks::new(10);
             let object = storage::NewObject::empty(Offset::ZERO, Bytes::new());
-            let object = object.finish("key", Offset::ZERO, &[]).concat();
+            let object = object.finish("key", Offset::ZERO, &[]).0.concat();
             let place = begin(&blocks, 0);
             let block = Block {
                 end: place.1,

@@ -132,9 +132,9 @@ impl Objects {
             crc: it.crc,
         });
         let name = self.name(object.key);
-        let parts = content.finish(&name, object.commit.start, &object.directory.to_bytes());
+        let (parts, crc) = content.finish(&name, object.commit.start, &object.directory.to_bytes());
         let footer = parts.last().cloned().unwrap_or_default();
-        self.remote.put(&name, parts).await?;
+        self.remote.put(&name, parts, Some(crc)).await?;
         let decoded = self.decode(object.key, &footer);
         (decoded.map(drop)).map_err(|error| RemoteError::damaged(&name, error))
     }

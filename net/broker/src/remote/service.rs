@@ -155,8 +155,13 @@ impl Remote {
         self.blocks.drop_idle();
     }
 
-    pub(crate) async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), RemoteError> {
-        let put = self.store()?.put(name, parts).await;
+    pub(crate) async fn put(
+        &self,
+        name: &str,
+        parts: Vec<Bytes>,
+        crc: Option<u32>,
+    ) -> Result<(), RemoteError> {
+        let put = self.store()?.put(name, parts, crc).await;
         put.map_err(RemoteError::Unavailable)
     }
 

@@ -159,7 +159,9 @@ impl Claims {
         }
         let nonce = u32::from_le_bytes(runtime::random_bytes());
         let (previous, name) = (claim, ClaimName { number, nonce });
-        remote.put(&format!("{prefix}{name}"), Vec::new()).await?;
+        remote
+            .put(&format!("{prefix}{name}"), Vec::new(), None)
+            .await?;
         let request = Request::ChangeClaim { previous, name };
         let deadline = runtime::now().after(COMMIT_TIMEOUT);
         if let Ok(Reply::ChangeClaim(true)) = self.controller.execute(request, deadline).await {

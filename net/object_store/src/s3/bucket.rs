@@ -10,6 +10,7 @@ use ureq::SendBody;
 use ureq::http::request::Parts;
 use ureq::http::{self, HeaderValue, Method};
 
+use super::checksums::{CRC_HEADER, Checksums, header_value};
 use super::connections::{Connections, DOCUMENT_SIZE_MAX};
 use super::cursor::Cursor;
 use super::redirect;
@@ -17,11 +18,15 @@ use super::responses::{self, Entry, HttpResponse, Outcome, header, invalid};
 use super::signer::Signer;
 use super::versions::Versions;
 use crate::error::{Cause, Error, quoted};
-use crate::request::{Listing, Page, Range, Request, Response};
+use crate::request::{Listing, Page, Range, Request, Response, random_name};
 use crate::settings::{S3Settings, Source};
 
 /// The number of redirects that one request follows.
 const REDIRECTS_MAX: usize = 3;
+
+/// The content with which a store's checksums are tried, and its CRC-32C.
+const TRIAL_CONTENT: &[u8] = b"123456789";
+const TRIAL_CRC: u32 = 0xE306_9283;
 
 pub(crate) struct Bucket {
     name: String,
@@ -30,6 +35,9 @@ pub(crate) struct Bucket {
     connections: Connections,
     signer: Signer,
     versions: Versions,
+    /// Without TLS, only the signature protects a payload, because anyone can match a CRC.
+    has_tls: bool,
+    checksums: Checksums,
 }
 
 /// An HTTP request, relative to the address of the bucket.
@@ -42,6 +50,8 @@ struct Call<'a> {
     query: String,
     range: Option<Range>,
     payload: &'a [Bytes],
+    /// Replaces the signed hash of the payload.
+    crc: Option<u32>,
 }
 
 impl Bucket {
@@ -64,7 +74,14 @@ impl Bucket {
             connections: Connections::new(settings, settings.proxy.clone(), connections_max),
             signer: Signer::new(settings, variables, source),
             versions: Versions::default(),
+            has_tls: settings.bucket_url.starts_with("https://"),
+            checksums: Checksums::default(),
         }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn assume_tls(&mut self) {
+        self.has_tls = true;
     }
 
     pub(crate) fn execute(
@@ -75,7 +92,8 @@ impl Bucket {
         let result = match request {
             Request::List { listing, token, .. } => self.page(request, *listing, token.as_deref()),
             Request::Delete { key } if self.delete_version(key) => Ok(Response::Done),
-            _ => self.access_object(request, buffer),
+            Request::Put { crc: Some(crc), .. } if self.has_tls => self.put_over_tls(request, *crc),
+            _ => self.access_object(request, None, buffer),
         };
         if result.as_ref().err().and_then(Error::cause) == Some(Cause::Credentials) {
             self.signer.forget();
@@ -88,9 +106,45 @@ impl Bucket {
         self.versions.is_denied()
     }
 
-    fn access_object(&self, request: &Request, buffer: &mut Vec<u8>) -> Result<Response, Error> {
+    /// A refused upload is not repeated with a signature, which would cover any damage in memory.
+    fn put_over_tls(&self, request: &Request, crc: u32) -> Result<Response, Error> {
+        let crc = self.checksums.is_verified().then_some(crc);
+        let result = self.access_object(request, crc, &mut Vec::new());
+        if crc.is_some() {
+            self.checksums.on_unsigned(result.is_ok());
+        } else if result.is_ok() && self.checksums.on_signed() {
+            self.checksums.on_trial(self.verifies_crc());
+        }
+        result
+    }
+
+    /// Returns whether the store refuses an object with a wrong CRC, and confirms the right one.
+    fn verifies_crc(&self) -> bool {
+        let key = format!("doctor/{}/checksum", random_name());
+        let request = Request::Put {
+            key: key.clone(),
+            parts: vec![Bytes::from_static(TRIAL_CONTENT)],
+            crc: None,
+        };
+        let put = |crc: u32| self.access_object(&request, Some(crc), &mut Vec::new());
+        // The services have different codes for this refusal.
+        let is_verified = put(!TRIAL_CRC).is_err_and(|it| it.cause() == Some(Cause::Rejected))
+            && put(TRIAL_CRC).is_ok();
+        if let Err(error) = self.execute(&Request::Delete { key }, &mut Vec::new()) {
+            tracing::debug!(%error, "the object of a checksum trial is not deleted");
+        }
+        is_verified
+    }
+
+    fn access_object(
+        &self,
+        request: &Request,
+        crc: Option<u32>,
+        buffer: &mut Vec<u8>,
+    ) -> Result<Response, Error> {
         let key = request.name();
         let mut call = self.object_call(Method::DELETE, key);
+        call.crc = crc;
         match request {
             Request::Put { parts, .. } => (call.method, call.payload) = (Method::PUT, parts),
             Request::Get { range, .. } => (call.method, call.range) = (Method::GET, Some(*range)),
@@ -114,6 +168,11 @@ impl Bucket {
             && let Some(version) = header(&response, "x-amz-version-id")
         {
             self.versions.remember(key, version);
+        }
+        if crc.is_some_and(|it| header(&response, CRC_HEADER) != Some(header_value(it).as_str())) {
+            return Err(invalid(
+                "the server has not confirmed the checksum of an upload",
+            ));
         }
         Ok(result)
     }
@@ -205,7 +264,11 @@ impl Bucket {
     /// next request starts at the endpoint again.
     fn send(&self, call: &Call<'_>, buffer: &mut Vec<u8>) -> Result<HttpResponse, Error> {
         let mut url = self.url.clone();
-        let hash = sha256(call.payload);
+        let hash = if call.crc.is_some() {
+            "UNSIGNED-PAYLOAD".to_owned()
+        } else {
+            sha256(call.payload)
+        };
         for _ in 0..=REDIRECTS_MAX {
             let response = self.send_to(&url, call, &hash, buffer)?;
             let is_redirect = matches!(response.status().as_u16(), 301 | 302 | 307 | 308);
@@ -233,6 +296,9 @@ impl Bucket {
             .method(&call.method)
             .uri(format!("{url}{}{}", call.path, call.query))
             .header("x-amz-content-sha256", hash);
+        if let Some(crc) = call.crc {
+            head = head.header(CRC_HEADER, header_value(crc));
+        }
         let mut size_max = DOCUMENT_SIZE_MAX;
         if let Some(range) = call.range {
             // One more byte shows that a server has ignored the range.

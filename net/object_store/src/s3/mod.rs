@@ -1,6 +1,7 @@
 //! A blocking client for S3's REST API, with Signature Version 4.
 
 mod bucket;
+mod checksums;
 mod connections;
 mod cursor;
 mod redirect;

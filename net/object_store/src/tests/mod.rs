@@ -1,5 +1,6 @@
 //! Tests of the crate. They connect only to servers of their own on the loopback interface.
 
+mod checksums;
 mod credentials;
 mod directory;
 mod evidence;

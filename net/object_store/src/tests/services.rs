@@ -20,7 +20,11 @@ fn first_lines(requests: &[String]) -> Vec<&str> {
 fn large() -> Request {
     let key = "a".to_owned();
     let parts = vec![vec![b'x'; 32 << 20].into()];
-    Request::Put { key, parts }
+    Request::Put {
+        key,
+        parts,
+        crc: None,
+    }
 }
 
 #[test]

@@ -100,7 +100,7 @@ fn refused_uploads_back_off_although_listings_succeed() {
         let store = Store::new(Rc::new(Fake::default()));
         let (started, mut count) = (now(), 0);
         while now().since(started) < Duration::from_secs(100) {
-            store.put("denied", Vec::new()).await.unwrap_err();
+            store.put("denied", Vec::new(), None).await.unwrap_err();
             let listing = store.list("key/", Listing::Keys, None);
             let listed = timeout(Duration::from_secs(1), listing).await;
             assert_eq!(listed.unwrap(), Ok(Page::default()));
@@ -116,12 +116,16 @@ fn reads_are_delayed_neither_by_failing_writes_nor_by_missing_objects() {
         let store = Store::new(Rc::new(Fake::default()));
         let started = now();
         assert_eq!(
-            store.put("hung", Vec::new()).await.unwrap_err().cause(),
+            store
+                .put("hung", Vec::new(), None)
+                .await
+                .unwrap_err()
+                .cause(),
             Some(Cause::Unavailable)
         );
         assert_eq!(now().since(started).as_secs(), 60);
         for _ in 0..10 {
-            store.put("denied", Vec::new()).await.unwrap_err();
+            store.put("denied", Vec::new(), None).await.unwrap_err();
         }
         let started = now();
         for _ in 0..10 {
@@ -142,7 +146,10 @@ fn a_shard_runs_more_requests_than_it_has_threads() {
         let store = &store;
         let round_trip = |number| async move {
             let key = format!("a/{number}");
-            store.put(&key, vec![key.clone().into()]).await.unwrap();
+            store
+                .put(&key, vec![key.clone().into()], None)
+                .await
+                .unwrap();
             assert_eq!(store.get(&key, Range::Last(9)).await.unwrap(), key);
         };
         join_all((0..30).map(round_trip).collect()).await;

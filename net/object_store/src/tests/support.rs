@@ -20,6 +20,7 @@ pub(super) fn put(key: &str, parts: &[&'static str]) -> Request {
     Request::Put {
         key: key.to_owned(),
         parts,
+        crc: None,
     }
 }
 

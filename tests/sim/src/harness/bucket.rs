@@ -160,7 +160,7 @@ impl Bucket {
         let (mut pending, mut objects) = (self.pending.borrow_mut(), self.objects.borrow_mut());
         while let Some(due) = pending.first_entry().filter(|it| it.key().0 <= now) {
             match due.remove() {
-                Request::Put { key, parts } => drop(objects.insert(key, parts.concat().into())),
+                Request::Put { key, parts, .. } => drop(objects.insert(key, parts.concat().into())),
                 deletion => {
                     let is_deleted = objects.remove(deletion.name()).is_some();
                     self.deletions.update(|it| it + u64::from(is_deleted));
