@@ -96,8 +96,13 @@ impl Log {
                 return Ok(None);
             };
             let continuity = Continuity::below(end, self.core.state.borrow().staged_end.has_gaps);
-            let bytes = self.pieces_of(read).await?.concat();
-            let check = move || check_block(bytes, (from, end), previous, continuity);
+            let is_checked = read.checked == read.size;
+            let bytes = match self.pieces_of(read).await?.as_slice() {
+                [piece] if is_checked => piece.clone(),
+                // A slow upload must not keep the memory of the tail alive.
+                pieces => Bytes::from(pieces.concat()),
+            };
+            let check = move || check_block(bytes, is_checked, (from, end), previous, continuity);
             let block = runtime::in_background(check).await;
             let segment = {
                 let state = &*self.core.state.borrow();
@@ -289,13 +294,15 @@ fn state_at(state: &LogState, end: Offset, aborted: &[Aborted]) -> Snapshot {
 }
 
 /// Returns a block if the batches are valid, follow `previous` and cover the given offsets.
+/// `is_checked` says that their read from the disk has already verified their checksums.
 fn check_block(
-    bytes: Vec<u8>,
+    bytes: Bytes,
+    is_checked: bool,
     (mut next, end): (Offset, Offset),
     mut previous: Option<LastBatch>,
     continuity: Continuity,
 ) -> Option<NewBlock> {
-    let (mut rest, mut crc, mut max_timestamp) = (bytes.as_slice(), 0, TimestampMs::NONE);
+    let (mut rest, mut crc, mut max_timestamp) = (&bytes[..], 0, TimestampMs::NONE);
     while !rest.is_empty() {
         let batch;
         (batch, rest) = Batch::split_first(rest).ok()?;
@@ -307,10 +314,11 @@ fn check_block(
         } else {
             next.min(first)
         };
-        let is_valid = (check_stored(batch).is_ok() || mutants::is_on(Mutant::UploadUnchecked))
-            && continuity.allows(expected, first, after)
-            && next < after
-            && previous.is_none_or(|it| it.epoch <= own.epoch);
+        let is_valid =
+            (is_checked || check_stored(batch).is_ok() || mutants::is_on(Mutant::UploadUnchecked))
+                && continuity.allows(expected, first, after)
+                && next < after
+                && previous.is_none_or(|it| it.epoch <= own.epoch);
         if !is_valid {
             return None;
         }
@@ -320,7 +328,7 @@ fn check_block(
         (next, previous, crc) = (after, Some(own), crc_append_batch(crc, batch.bytes()));
     }
     continuity.reaches(next, end).then_some(NewBlock {
-        bytes: bytes.into(),
+        bytes,
         crc,
         end: next,
         max_timestamp,
