@@ -89,8 +89,8 @@ impl NewObject {
         TimestampMs(timestamps.fold(TimestampMs::NONE.0, Ord::max))
     }
 
-    /// Adds the footer, and returns the object's bytes in parts, with the CRC-32C of the whole. That
-    /// follows from the checksums of the blocks, so it also exposes damage since their verification.
+    /// Adds the footer, and returns the object's bytes in parts, with their CRC-32C. That
+    /// follows from the checksums of the blocks, so it exposes damage since their verification.
     pub fn finish(mut self, key: &str, log_start: Offset, directory: &[u8]) -> (Vec<Bytes>, u32) {
         let (blocks, aborted) = (self.blocks.as_bytes(), self.aborted.as_bytes());
         let sections = [&*self.state, blocks, aborted, directory, key.as_bytes()];

@@ -72,7 +72,7 @@ impl Driver {
     }
 
     /// Returns whether the disk is full during an outage, which refutes no commit and must not stop
-    /// the producers. A listing alone would not show an outage, because it waits behind the uploads.
+    /// the producers. A listing alone would not show an outage, because it waits behind uploads.
     pub(super) async fn trusts_commits(&self) -> bool {
         let is_allowed = || self.is_disk_full() && !self.knows_of_loss();
         let response = race(

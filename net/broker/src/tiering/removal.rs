@@ -1,4 +1,4 @@
-//! Deletes the log of a replica that a move has dropped. New replicas do not copy tiered records, so
+//! Deletes the log of a replica that a move has dropped. New replicas copy no tiered records, so
 //! this log may have the last copy of an object that the store has lost.
 
 use runtime::{Either, race};

@@ -1,6 +1,6 @@
 //! Decides whether an upload over TLS has a CRC-32C instead of a signed SHA-256.
 //!
-//! Some stores ignore the CRC, refuse it, or return it unchecked. Uploads are therefore signed until
+//! Some stores ignore the CRC, refuse it, or return it unchecked. So uploads are signed until
 //! a trial has shown that the store verifies it, and again after any failure.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
