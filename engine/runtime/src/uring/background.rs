@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak, mpsc};
 use std::thread;
 
 use super::poller::Registration;
+use super::priority::Priority;
 use super::{context, sys};
 use crate::job_hook;
 
@@ -127,9 +128,7 @@ pub(crate) async fn in_background<T: Send + 'static>(
 }
 
 fn serve(queued: &Mutex<mpsc::Receiver<Weak<dyn Run>>>) {
-    if let Err(error) = sys::lower_priority() {
-        tracing::debug!(%error, "the priority of a background thread could not be lowered");
-    }
+    Priority::Background.apply();
     // The lock is released before the job runs.
     let next = || {
         queued

@@ -18,6 +18,7 @@ use std::sync::{Arc, mpsc};
 use super::descriptor::Descriptor;
 use super::disk_call::Call;
 use super::file_threads::Pool;
+use super::priority::Priority;
 use super::sys;
 
 /// The threads of one pool, which start on demand. This covers a shard's concurrent checkpoint
@@ -112,8 +113,8 @@ impl DiskThreads {
             return pools.clone();
         }
         let pools = Pools {
-            reads: Pool::new("disk-read", directory, THREADS_MAX),
-            writes: Pool::new("disk", directory, THREADS_MAX),
+            reads: Pool::new("disk-read", directory, THREADS_MAX, Priority::Normal),
+            writes: Pool::new("disk", directory, THREADS_MAX, Priority::Normal),
         };
         all.push(pools.clone());
         pools

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use types::Monotonic;
 
+use super::priority::Priority;
 use super::{clock, sys};
 use crate::job_hook;
 use crate::oneshot::{Sender, oneshot};
@@ -37,6 +38,7 @@ pub(super) struct Pool {
     /// The name of the threads.
     name: &'static str,
     threads_max: usize,
+    priority: Priority,
     /// `None` for the pool that serves all other paths.
     directory: Option<PathBuf>,
     state: Mutex<PoolState>,
@@ -96,7 +98,7 @@ impl FileThreads {
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self {
             directories: RefCell::default(),
-            others: Pool::new("files", None, THREADS_MAX),
+            others: Pool::new("files", None, THREADS_MAX, Priority::Files),
             waiting: RefCell::default(),
             next_number: Cell::new(0),
             finished: Arc::new(Finished {
@@ -116,7 +118,7 @@ impl FileThreads {
     pub(super) fn add_directory(&self, path: &Path) {
         let mut directories = self.directories.borrow_mut();
         if directories.iter().all(|it| it.directory() != Some(path)) {
-            directories.push(Pool::new("files", Some(path), THREADS_MAX));
+            directories.push(Pool::new("files", Some(path), THREADS_MAX, Priority::Files));
         }
     }
 
@@ -233,10 +235,12 @@ impl Pool {
         name: &'static str,
         directory: Option<&Path>,
         threads_max: usize,
+        priority: Priority,
     ) -> Arc<Self> {
         Arc::new(Self {
             name,
             threads_max,
+            priority,
             directory: directory.map(Path::to_owned),
             state: Mutex::default(),
             has_job: Condvar::new(),
@@ -298,6 +302,7 @@ impl Pool {
         if let Err(error) = sys::unpin() {
             tracing::debug!(%error, "a helper thread stays on the core of its shard");
         }
+        self.priority.apply();
         loop {
             let mut state = lock(&self.state);
             state.idle += 1;

@@ -58,6 +58,7 @@ mod mesh;
 mod poller;
 mod pool;
 mod preflight;
+mod priority;
 mod pump;
 mod pump_waker;
 mod reactor;

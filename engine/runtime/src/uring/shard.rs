@@ -36,6 +36,7 @@ use super::file_threads::{FileThreads, Pool};
 use super::io_polls::IoPolls;
 use super::mesh::{self, Doorbell, Port};
 use super::poller::Poller;
+use super::priority::Priority;
 use super::pump_waker::PumpWaker;
 use super::reactor::Reactor;
 use super::ring_probe::{self, Refusal};
@@ -330,7 +331,7 @@ fn assemble(
         files,
         arena: Rc::new(Arena::new()?),
         reactor,
-        offload: Pool::new("offload", None, OFFLOAD_THREADS),
+        offload: Pool::new("offload", None, OFFLOAD_THREADS, Priority::Offload),
         cold: ColdLimits::new(),
         tcp_congestion: options.tcp_congestion.clone(),
         shortages: Rc::new(Shortages::new()),

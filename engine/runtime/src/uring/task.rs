@@ -13,6 +13,7 @@ use types::Monotonic;
 
 use super::context;
 use super::executor::Task;
+use super::priority::Priority;
 use crate::contract::Queue;
 use crate::job_hook;
 
@@ -84,6 +85,7 @@ async fn offload_boxed<T: Send + 'static>(work: Box<dyn FnOnce() -> T + Send>) -
         return context::on_pool(&pool, work).await;
     };
     let working = glommio::executor().spawn_blocking(move || {
+        Priority::Offload.apply();
         job_hook::run();
         catch_unwind(AssertUnwindSafe(work))
     });

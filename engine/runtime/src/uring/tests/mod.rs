@@ -6,6 +6,7 @@ mod fallback;
 mod files;
 mod mesh;
 mod pump;
+mod scheduling;
 mod send_file;
 mod shards;
 mod sockets;
