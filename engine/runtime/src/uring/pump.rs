@@ -133,7 +133,9 @@ impl Pump {
             self.io_polls.complete();
             // A task that has run may have woken others, and a yield is cheaper than the barrier.
             let has_run = std::mem::replace(&mut polls, self.turn.polls()) != self.turn.polls();
-            if (found > 0 || is_awaited || has_run) && queue_time <= TURN_MAX {
+            // The woken tasks of all queues must run before more are woken.
+            let has_backlog = self.io_polls.is_awaited();
+            if (found > 0 || is_awaited || has_run) && queue_time <= TURN_MAX && !has_backlog {
                 yield_in_queue().await;
                 continue;
             }
