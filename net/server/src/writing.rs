@@ -29,6 +29,10 @@ use crate::service::{DeferredReply, Outcome, Reply, Response};
 /// between.
 const FLUSH_SIZE_MAX: ByteCount = ByteCount::mib(1);
 
+/// Other connections may run before a response of this size, because one append can complete the
+/// fetches of many consumers.
+const YIELD_SIZE_MIN: ByteCount = ByteCount::kib(64);
+
 /// Chunks up to this size are copied, which is cheaper than another entry in a vectored write.
 const COPIED_SIZE_MAX: usize = 1024;
 
@@ -190,6 +194,9 @@ impl<S> WritingHalf<S> {
 
     /// Queues one response, flushing whenever [`FLUSH_SIZE_MAX`] is reached.
     async fn send(&mut self, head: &Head, response: Response) -> Result<(), Error> {
+        if response.size() >= YIELD_SIZE_MIN {
+            runtime::yield_if_due().await;
+        }
         head.put(&response, &mut self.small);
         for chunk in response.into_chunks() {
             if let Chunk::Memory(bytes) = &chunk

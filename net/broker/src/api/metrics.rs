@@ -74,7 +74,7 @@ const API_FAMILIES: &[ApiFamily] = &[
     (&RESPONSE_BYTES, |api| api.bytes_out),
 ];
 
-pub(crate) fn write_request_metrics(page: &mut Exposition, reports: &[ShardReport]) {
+pub(crate) async fn write_request_metrics(page: &mut Exposition, reports: &[ShardReport]) {
     let merged = merged(reports);
     for (family, value) in API_FAMILIES {
         let mut samples = page.family(family);
@@ -93,6 +93,7 @@ pub(crate) fn write_request_metrics(page: &mut Exposition, reports: &[ShardRepor
     for (key, api) in &merged.apis {
         if api.latencies.count() > 0 {
             samples.add_histogram(&[key.api().name], &api.latencies);
+            runtime::yield_if_due().await;
         }
     }
 }

@@ -30,7 +30,7 @@ pub(super) async fn render(
     transactions: &TransactionReport,
     acceptor: AcceptorMetrics,
 ) -> String {
-    let mut page = totals(node, reports, acceptor);
+    let mut page = totals(node, reports, acceptor).await;
     write_log_metrics(&mut page, reports).await;
     write_transaction_metrics(&mut page, transactions);
     write_coordinator_metrics(&mut page, groups);
@@ -40,7 +40,7 @@ pub(super) async fn render(
 }
 
 /// Starts a page with the families that have no samples for each partition or group.
-pub(super) fn totals(
+pub(super) async fn totals(
     node: &NodeReport,
     reports: &[ShardReport],
     acceptor: AcceptorMetrics,
@@ -50,15 +50,19 @@ pub(super) fn totals(
     write_controller_metrics(&mut page, node);
     write_disk_metrics(&mut page, node);
     write_shard_metrics(&mut page, reports);
+    runtime::yield_if_due().await;
     write_connection_metrics(&mut page, reports, acceptor);
     write_security_metrics(&mut page, reports);
     write_fetch_metrics(&mut page, reports);
-    write_request_metrics(&mut page, reports);
+    write_request_metrics(&mut page, reports).await;
     write_quota_metrics(&mut page, reports);
     write_store_metrics(&mut page, reports);
+    runtime::yield_if_due().await;
     write_partition_metrics(&mut page, reports);
     write_replication_metrics(&mut page, reports);
+    runtime::yield_if_due().await;
     write_topic_metrics(&mut page, reports);
+    runtime::yield_if_due().await;
     write_tiering_metrics(&mut page, reports);
     page
 }

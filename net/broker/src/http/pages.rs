@@ -251,7 +251,7 @@ impl Pages {
         }
         let _permit = self.chart_builds.acquire(1).await;
         let (reports, node) = (self.reports().await, self.report().await);
-        let mut page = totals(&node, &reports, self.acceptor.metrics());
+        let mut page = totals(&node, &reports, self.acceptor.metrics()).await;
         if (call.names.iter()).any(|it| it.starts_with("riverrun_share_")) {
             write_share_metrics(&mut page, &reports).await;
         }

@@ -79,7 +79,7 @@ pub(crate) fn traffic(
 
 /// The number of group or partition rows to process before yielding to other tasks. There may be a
 /// million rows.
-pub(crate) const ROWS_PER_YIELD: usize = 1_000;
+pub(crate) const ROWS_PER_YIELD: usize = 250;
 
 /// Writes one sample for each partition that has a value, and yields periodically.
 pub(crate) async fn by_partition<'a, V: Display>(

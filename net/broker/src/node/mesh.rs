@@ -47,7 +47,7 @@ pub(super) async fn serve(node: Rc<Worker>) {
             ShardRequest::Report => {
                 let node = Rc::clone(&node);
                 shard.tasks.spawn(Queue::Latency, async move {
-                    responder.respond(ShardResponse::Report(Box::new(node.report())));
+                    responder.respond(ShardResponse::Report(Box::new(node.report().await)));
                 });
             }
             ShardRequest::Stop => {

@@ -16,7 +16,8 @@ use crate::causes::with_causes;
 use crate::controller::LocalController;
 use crate::http::Pages;
 use crate::metrics::{
-    MemoryReport, PartitionFault, PartitionReport, PoolReport, ReplicaCounts, ShardReport,
+    MemoryReport, PartitionFault, PartitionReport, PoolReport, ROWS_PER_YIELD, ReplicaCounts,
+    ShardReport,
 };
 use crate::partition::Partition;
 use crate::replication::{announce_offline, repair_logs, watch_contact, watch_disk};
@@ -287,54 +288,42 @@ impl Worker {
     }
 
     /// Collects this shard's metrics.
-    pub(super) fn report(&self) -> ShardReport {
-        let mut partitions = self.shard.partitions();
-        let faults = partitions.iter().filter_map(|partition| {
-            let id = partition.id();
-            Some(PartitionFault {
-                reason: partition.fault()?,
-                topic: self.shard.topic_name(id.topic),
-                partition: id.partition,
-            })
-        });
-        let faults = faults.collect();
-        let stale = partitions.iter().filter(|it| it.is_stale_mirror());
-        let stale_mirrors = stale.map(|it| it.id().topic).collect();
-        // The offsets of offline partitions may be unknown.
-        partitions.retain(|partition| partition.is_online());
-        let image = self.shard.image();
-        let partitions = partitions.into_iter().map(|partition| {
-            let id = partition.id();
-            let in_sync_min = self.shard.topic_config(id.topic);
-            let in_sync_min = in_sync_min.map_or(1, |config| config.min_insync_replicas());
-            let entry = image.partition(id);
-            let replicas = entry.map_or_else(ReplicaCounts::default, |entry| ReplicaCounts {
-                count: entry.replicas.len(),
-                in_sync: entry.isr().count(),
-                in_sync_min,
-                leader: entry.leader,
-                preferred: entry.replicas.first().map(|replica| replica.node),
-            });
-            PartitionReport {
-                leads: replicas.leader == Some(self.shard.node()),
-                replicas,
-                traffic: partition.traffic(),
-                topic: self.shard.topic_name(id.topic),
-                topic_id: id.topic,
-                partition: id.partition,
-                start: partition.start_offset(),
-                high_watermark: partition.high_watermark(),
-                last_stable: partition.log().transactional_last_stable(),
-                end: partition.log().positions().end,
+    pub(super) async fn report(&self) -> ShardReport {
+        let all = self.shard.partitions();
+        let mut partitions = Vec::with_capacity(all.len());
+        let mut faults = Vec::new();
+        let mut stale_mirrors = Vec::new();
+        // A shard that becomes ready meanwhile may have more partitions than these.
+        let ready = self.shard.is_ready();
+        for (row, listed) in all.into_iter().enumerate() {
+            if (row + 1) % ROWS_PER_YIELD == 0 {
+                runtime::yield_if_due().await;
             }
-        });
+            let id = listed.id();
+            // The partition may have been deleted or replaced during a yield.
+            let Some(partition) = self.shard.partition(id) else {
+                continue;
+            };
+            faults.extend(partition.fault().map(|reason| PartitionFault {
+                reason,
+                topic: self.shard.topic_name(id.topic),
+                partition: id.partition,
+            }));
+            if partition.is_stale_mirror() {
+                stale_mirrors.push(id.topic);
+            }
+            // The offsets of offline partitions may be unknown.
+            if partition.is_online() {
+                partitions.push(self.report_partition(&partition));
+            }
+        }
         let (server, stores) = (
             self.server.metrics(),
             self.shard.stores().map_or_else(Vec::new, Stores::metrics),
         );
         ShardReport {
             shard: self.shard.id(),
-            ready: self.shard.is_ready(),
+            ready,
             memory: self.memory(&server, &stores),
             server,
             stores,
@@ -344,11 +333,38 @@ impl Worker {
             fetch_sessions: self.services.fetches.sessions.borrow().count(),
             shares: self.services.shares.report(),
             tiering: report_tiering(&self.shard),
-            partitions: partitions.collect(),
+            partitions,
             faults,
             stale_mirrors,
             mesh_requests: self.mesh_requests.get(),
             leader_changes: self.services.replicas.leader_changes(),
+        }
+    }
+
+    fn report_partition(&self, partition: &Partition) -> PartitionReport {
+        let image = self.shard.image();
+        let id = partition.id();
+        let in_sync_min = self.shard.topic_config(id.topic);
+        let in_sync_min = in_sync_min.map_or(1, |config| config.min_insync_replicas());
+        let entry = image.partition(id);
+        let replicas = entry.map_or_else(ReplicaCounts::default, |entry| ReplicaCounts {
+            count: entry.replicas.len(),
+            in_sync: entry.isr().count(),
+            in_sync_min,
+            leader: entry.leader,
+            preferred: entry.replicas.first().map(|replica| replica.node),
+        });
+        PartitionReport {
+            leads: replicas.leader == Some(self.shard.node()),
+            replicas,
+            traffic: partition.traffic(),
+            topic: self.shard.topic_name(id.topic),
+            topic_id: id.topic,
+            partition: id.partition,
+            start: partition.start_offset(),
+            high_watermark: partition.high_watermark(),
+            last_stable: partition.log().transactional_last_stable(),
+            end: partition.log().positions().end,
         }
     }
 }

@@ -13,6 +13,9 @@ use runtime::BlockingWork;
 use types::ByteCount;
 use types::limits::DECOMPRESSED_IN_PLACE_MAX;
 
+/// The time to validate a batch also grows with the number of its records.
+const INLINE_RECORDS_MAX: i32 = 16_384;
+
 /// A topic's requirements for produced batches.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BatchValidator {
@@ -56,8 +59,8 @@ impl BatchValidator {
         .await
     }
 
-    /// Returns the largest decompressed size to process inline, or `None` if the body already
-    /// exceeds it.
+    /// Returns the largest decompressed size to process inline, or `None` if the batch is already
+    /// known to be too large.
     fn inline_max(&self, records: &[u8]) -> Option<ByteCount> {
         let batch = match Batch::split_first(records) {
             Ok((batch, _)) if ByteCount::of(batch.bytes()) <= self.rules.batch_size_max => batch,
@@ -69,7 +72,9 @@ impl BatchValidator {
             Some(target) if source != Ok(target) => recompress_inline_max(target),
             _ => DECOMPRESSED_IN_PLACE_MAX,
         };
-        (ByteCount::of(batch.body()) <= max).then_some(max)
+        let max = source.map_or(max, |source| max.min(decompress_inline_max(source)));
+        let has_few_records = batch.header().record_count() <= INLINE_RECORDS_MAX;
+        (has_few_records && ByteCount::of(batch.body()) <= max).then_some(max)
     }
 
     fn convert(
@@ -87,6 +92,16 @@ impl BatchValidator {
             Some(bytes) => Ok(validate_owned(&bytes, &self.rules, DECOMPRESSED_SIZE_MAX)?),
             None => Ok(batch),
         }
+    }
+}
+
+/// Returns the most that the shard decompresses, which is less for a slower codec.
+fn decompress_inline_max(source: Compression) -> ByteCount {
+    match source {
+        Compression::None => DECOMPRESSED_IN_PLACE_MAX,
+        Compression::Snappy | Compression::Lz4 => ByteCount::kib(512),
+        Compression::Zstd => ByteCount::kib(256),
+        Compression::Gzip => ByteCount::kib(128),
     }
 }
 
@@ -151,11 +166,14 @@ mod tests {
             // The producer's codec, the topic's codec, and the inline size limit in KiB.
             let cases = [
                 (Plain, None, 1_024),
-                (Zstd, None, 1_024),
-                (Zstd, Some(Zstd), 1_024),
+                (Lz4, None, 512),
+                (Gzip, None, 128),
+                (Zstd, None, 256),
+                (Zstd, Some(Zstd), 256),
                 (Plain, Some(Gzip), 16),
                 (Zstd, Some(Gzip), 16),
-                (Gzip, Some(Plain), 256),
+                (Gzip, Some(Plain), 128),
+                (Lz4, Some(Plain), 256),
                 (Plain, Some(Snappy), 64),
                 (Snappy, Some(Lz4), 64),
                 (Lz4, Some(Zstd), 64),

@@ -29,6 +29,9 @@ const FETCHES_MAX: usize = 1_000;
 /// The largest response frame accepted. It can hold at least one batch each from many partitions.
 const FRAME_SIZE_MAX: ByteCount = ByteCount::mib(256);
 
+/// Other tasks may run before this many bytes of a response are checked and copied.
+const YIELD_SIZE_MIN: usize = 16 * 1024;
+
 /// Callbacks from a fetcher to the shard's follower replicas.
 pub(super) trait Followers {
     /// Returns the epoch of this broker's current registration.
@@ -189,6 +192,7 @@ impl ReplicaFetcher {
                     followers.on_high_watermark(&request, high_watermark);
                 }
             }
+            drop(followers);
             for message in &responses.partitions {
                 let Some(id) = partition_id(message.topic_id, message.partition) else {
                     return;
@@ -197,6 +201,12 @@ impl ReplicaFetcher {
                 if size > records.len() {
                     return;
                 }
+                if size >= YIELD_SIZE_MIN {
+                    runtime::yield_if_due().await;
+                }
+                let Some(followers) = self.followers.upgrade() else {
+                    return;
+                };
                 let partition_records = Records::of(&held, records.split_to(size));
                 let Some(request) = link.complete(id, message.number.cast_unsigned()) else {
                     continue;
@@ -206,7 +216,7 @@ impl ReplicaFetcher {
                     None => followers.on_failure(&request),
                 }
             }
-            drop((followers, held, frame, records));
+            drop((held, frame, records));
             self.buffers.wait_to_receive().await;
             runtime::yield_if_due().await;
         }

@@ -433,6 +433,8 @@ impl Shard {
     pub(crate) fn delete_log(&self, stores: &Stores, id: LogId) {
         let stores = stores.clone();
         self.tasks.spawn(Queue::Background, async move {
+            // All logs of a deleted topic get here in the same turn.
+            runtime::yield_if_due().await;
             if let Err(error) = stores.remove_log(id.incarnation).await {
                 let reason = with_causes(&error);
                 tracing::warn!(log = %id, reason, "the files of a deleted log could not be deleted");
