@@ -6,7 +6,7 @@
 //!
 //! | item | signature |
 //! |---|---|
-//! | `spawn` | `fn<F: Future + 'static>(Queue, F) -> Task<F::Output>` |
+//! | `spawn_named` | `fn<F: Future + 'static>(Queue, &'static str, F) -> Task<F::Output>` |
 //! | `Task<T>` | `Future<Output = T> + Unpin` with `fn detach(self)`. Dropping it cancels the task. |
 //! | `yield_if_due` | `async fn()` |
 //! | `sleep_until` | `async fn(Monotonic)`. Returns immediately if the deadline has passed. |
@@ -32,15 +32,16 @@
 //! | `WriteHalf` | `async fn send(&mut self, &mut SendQueue) -> io::Result<()>` drains the queue. It is cancel-safe, because it advances the queue as soon as the kernel accepts bytes. `async fn read_front(&mut self, &SendQueue, size_max: u64) -> io::Result<Bytes>` reads the start of the file range at the front of the queue, for encryption. `async fn finish(self) -> io::Result<()>` shuts down writing and drops the half. |
 //! | both halves | They share the socket. Dropping the last one closes the connection if `finish` was called, and resets it otherwise. |
 //! | `Mesh<Q, R>`, `Reply<R>`, `Responder<R>` | Like the public types. |
-//! | `boot_id`, `io_backend`, `next_signal`, `stalls`, `denied`, `find_denied` | Like the public functions. |
+//! | `boot_id`, `io_backend`, `next_signal`, `stalls`, `turns`, `denied`, `find_denied` | Like the public functions. |
 //! | `shortages` | `fn() -> Rc<Shortages>` returns this shard's descriptor shortage state. Every open goes through `descriptors::retry_on_shortage`. |
 //! | `launch`, `allowed_cpus`, `preflight`, `check_data_dir`, `raise_limits`, `denied_below`, `block_signals`, `register_memory_barrier` | Like the public functions. Only `uring` has them. |
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use types::{ByteCount, ShardId};
+use types::{ByteCount, Latencies, ShardId};
 
 /// The scheduling class of a task, which determines its share of the shard's CPU time.
 ///
@@ -78,6 +79,17 @@ pub struct Stalls {
     pub count: u64,
     /// The duration of the longest stall.
     pub longest: Duration,
+}
+
+/// A shard's turns since it started. A turn is the time between two polls of I/O.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Turns {
+    /// The elapsed times, which include any time for which the shard was preempted or blocked.
+    pub durations: Latencies,
+    /// The most CPU time that one turn has used.
+    pub cpu_time_max: Duration,
+    /// The number of turns with a millisecond of CPU time or more, by the task that ran longest.
+    pub long: BTreeMap<&'static str, u64>,
 }
 
 /// A connection's byte counters since it was opened.

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 
 use crate::contract::Queue;
-use crate::task::Task;
+use crate::task::{Task, spawn_named};
 use crate::watch::Watch;
 
 /// Owns a set of tasks. Dropping the group cancels those that are still running.
@@ -42,12 +42,17 @@ impl TaskGroup {
 
     /// Spawns a task that belongs to this group.
     pub fn spawn<F: Future<Output = ()> + 'static>(&self, queue: Queue, future: F) {
-        self.spawn_boxed(queue, Box::pin(future));
+        self.spawn_boxed(queue, std::any::type_name::<F>(), Box::pin(future));
     }
 
     /// This is not generic, so the executor's code for a task is compiled once for all groups.
     /// Without the box, the async block would also store the future twice.
-    fn spawn_boxed(&self, queue: Queue, future: Pin<Box<dyn Future<Output = ()>>>) {
+    fn spawn_boxed(
+        &self,
+        queue: Queue,
+        name: &'static str,
+        future: Pin<Box<dyn Future<Output = ()>>>,
+    ) {
         self.reap();
         let key = {
             let mut started = self.progress.started.borrow_mut();
@@ -56,7 +61,7 @@ impl TaskGroup {
         };
         self.progress.running.update(|running| *running += 1);
         let progress = Rc::clone(&self.progress);
-        let task = crate::spawn(queue, async move {
+        let task = spawn_named(queue, name, async move {
             future.await;
             progress.ended.borrow_mut().push(key);
             progress.running.update(|running| *running -= 1);

@@ -92,7 +92,7 @@ pub use combinators::{Either, Elapsed, join_all, race, timeout};
 pub use contract::{
     Check, Denied, DirEntry, DiskSpace, EntryKind, IoBackend, LaunchError, LaunchOptions,
     LockError, OpenMode, Outcome, PROBE_FILE_PREFIX, PeerGone, Pinning, Queue, Signal, Stalls,
-    Synced, Transferred, is_disk_full, is_unreadable,
+    Synced, Transferred, Turns, is_disk_full, is_unreadable,
 };
 pub use descriptors::{FILE_DESCRIPTORS, SHARD_DESCRIPTORS, descriptor_shortage};
 pub use dir::{
@@ -120,6 +120,7 @@ pub use resolver::Resolver;
 pub use semaphore::{Permit, Semaphore};
 pub use shard::{
     allowed_cpus, check_data_dir, io_backend, launch, preflight, register_memory_barrier, stalls,
+    turns,
 };
 pub use supervisor::{Supervisor, supervise};
 pub use task::{Task, in_background, offload, sleep, sleep_until, spawn, yield_if_due};

@@ -37,6 +37,10 @@ pub fn memory_limit() -> Option<ByteCount> {
 pub struct ProcessUsage {
     /// The CPU time of all threads, with a resolution of 10 ms.
     pub cpu_time: Duration,
+    /// The time that the hypervisor has taken from all CPUs of the machine since it booted.
+    pub steal_time: Duration,
+    /// The time for which CPU quotas have throttled the process's cgroups.
+    pub throttled_time: Duration,
     /// The start time, measured from the Unix epoch.
     pub started_at: Duration,
     pub open_files: u64,
@@ -65,11 +69,19 @@ pub fn process_usage() -> Option<ProcessUsage> {
     let limit = limit.split_whitespace().next()?;
     Some(ProcessUsage {
         cpu_time: ticks(14)? + ticks(15)?,
+        steal_time: steal_time(&boot).unwrap_or_default(),
+        throttled_time: crate::uring::throttled_time(),
         started_at: Duration::from_secs(booted.trim().parse().ok()?) + ticks(22)?,
         // Exclude the descriptor that was used to list the directory.
         open_files: u64::try_from(open_files).ok()?.saturating_sub(1),
         open_files_max: limit.parse().unwrap_or(u64::MAX),
     })
+}
+
+fn steal_time(stat: &str) -> Option<Duration> {
+    let all_cpus = stat.lines().next()?.strip_prefix("cpu ")?;
+    let ticks: u64 = all_cpus.split_whitespace().nth(7)?.parse().ok()?;
+    Some(Duration::from_millis(ticks.saturating_mul(10)))
 }
 
 /// Raises the soft limits on open files and locked memory to the hard limits, and returns the new
@@ -100,6 +112,12 @@ pub fn block_signals() -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn steal_time_is_the_eighth_column() {
+        let found = steal_time("cpu  1 2 3 4 5 6 7 8 9 10\ncpu0 1\n");
+        assert_eq!(found, Some(Duration::from_millis(80)));
+    }
 
     #[test]
     fn usage_reports_the_start_time_and_open_files() {

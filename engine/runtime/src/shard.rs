@@ -4,7 +4,7 @@ use std::future::Future;
 use std::io;
 use std::path::Path;
 
-use crate::contract::{Check, IoBackend, LaunchError, LaunchOptions, Stalls};
+use crate::contract::{Check, IoBackend, LaunchError, LaunchOptions, Stalls, Turns};
 use crate::mesh::Mesh;
 
 /// Returns the cores that this process may use: its affinity mask, limited to the cgroup CPU quota
@@ -61,4 +61,9 @@ pub fn io_backend() -> Option<IoBackend> {
 /// Returns the current shard's stall statistics, which are always zero in the simulator.
 pub fn stalls() -> Stalls {
     dispatch!(stalls())
+}
+
+/// Returns the statistics of the current shard's turns, which are empty in the simulator.
+pub fn turns() -> Turns {
+    dispatch!(turns())
 }

@@ -41,7 +41,16 @@ where
     F: Future + 'static,
     F::Output: 'static,
 {
-    Task(dispatch!(TaskBackend => spawn(queue, future)))
+    spawn_named(queue, std::any::type_name::<F>(), future)
+}
+
+/// Spawns a task that has this name in [`crate::Turns`].
+pub(crate) fn spawn_named<F>(queue: Queue, name: &'static str, future: F) -> Task<F::Output>
+where
+    F: Future + 'static,
+    F::Output: 'static,
+{
+    Task(dispatch!(TaskBackend => spawn_named(queue, name, future)))
 }
 
 /// Yields so that I/O can be polled, if the shard's current turn has exceeded about 200

@@ -49,9 +49,9 @@ pub(crate) use disk::directory::{
 pub(crate) use disk::file::{File, FileReader};
 pub(crate) use mesh::{Mesh, Reply, Responder};
 pub(crate) use network::stream::{Accepted, Listener, ReadHalf, Traffic, WriteHalf, connect};
-pub(crate) use node::{boot_id, io_backend, next_signal, shortages, stalls};
+pub(crate) use node::{boot_id, io_backend, next_signal, shortages, stalls, turns};
 pub(crate) use pool::{Lease, Pool};
 pub(crate) use supervisor::Supervisor;
 pub(crate) use task::{
-    BackgroundThreads, Task, fill_random, in_background, offload, spawn, yield_if_due,
+    BackgroundThreads, Task, fill_random, in_background, offload, spawn_named, yield_if_due,
 };

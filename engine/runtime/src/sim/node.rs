@@ -12,7 +12,7 @@ use super::disk::DiskImage;
 use super::executor::HostId;
 use super::faults::{DiskPlan, Operation};
 use super::world::Host;
-use crate::contract::{IoBackend, Signal, Stalls};
+use crate::contract::{IoBackend, Signal, Stalls, Turns};
 use crate::descriptors::Shortages;
 
 /// A kind of crash.
@@ -213,6 +213,10 @@ pub(crate) fn shortages() -> Rc<Shortages> {
 /// A simulated shard never stalls, because its polls take almost no virtual time.
 pub(crate) fn stalls() -> Stalls {
     Stalls::default()
+}
+
+pub(crate) fn turns() -> Turns {
+    Turns::default()
 }
 
 /// A simulated shard uses neither io_uring nor threads.

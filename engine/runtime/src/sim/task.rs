@@ -66,7 +66,7 @@ impl<T> Drop for Task<T> {
 }
 
 /// Spawns a task. The queue is ignored, because any interleaving is possible on a real machine.
-pub(crate) fn spawn<F>(_queue: Queue, future: F) -> Task<F::Output>
+pub(crate) fn spawn_named<F>(_queue: Queue, _name: &'static str, future: F) -> Task<F::Output>
 where
     F: Future + 'static,
     F::Output: 'static,

@@ -1,7 +1,8 @@
-//! Finds the process's cgroups (v1 and v2) and their memory limit.
+//! Finds the process's cgroups (v1 and v2), their memory limit and their CPU throttling.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use types::ByteCount;
 
@@ -81,9 +82,33 @@ fn lowest_memory_limit(root: &Path, groups: &str) -> Option<ByteCount> {
     files.filter_map(limit).min().map(ByteCount)
 }
 
+/// Returns the time for which a CPU quota has throttled the process's cgroup or one above it.
+pub(crate) fn throttled_time() -> Duration {
+    let groups = directories(Path::new(ROOT), &own_groups(), "cpu");
+    let read = |path: &Path| parse_throttled(&fs::read_to_string(path.join("cpu.stat")).ok()?);
+    let times = groups.iter().filter_map(|(_, path)| read(path));
+    times.sum()
+}
+
+fn parse_throttled(stat: &str) -> Option<Duration> {
+    stat.lines().find_map(|line| match line.split_once(' ')? {
+        ("throttled_usec", count) => count.parse().ok().map(Duration::from_micros),
+        ("throttled_time", count) => count.parse().ok().map(Duration::from_nanos),
+        _ => None,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn throttling_is_read_in_the_units_of_v1_and_v2() {
+        let time = Some(Duration::from_micros(7));
+        assert_eq!(parse_throttled("nr_throttled 2\nthrottled_usec 7\n"), time);
+        assert_eq!(parse_throttled("throttled_time 7000\n"), time);
+        assert_eq!(parse_throttled("usage_usec 7\n"), None);
+    }
 
     #[test]
     fn the_lowest_memory_limit_applies_in_v1_and_v2() {

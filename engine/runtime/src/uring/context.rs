@@ -27,7 +27,7 @@ use super::sys;
 use super::timers::Timers;
 use super::turn::Turn;
 use super::watchdog::Heartbeat;
-use crate::contract::{IoBackend, Queue, Signal, Stalls};
+use crate::contract::{IoBackend, Queue, Signal, Stalls, Turns};
 use crate::descriptors::Shortages;
 
 /// The components of one shard, which live as long as its thread.
@@ -108,11 +108,11 @@ pub(crate) fn finish_file_operations() {
 }
 
 /// Records that a task is being polled on this shard.
-pub(super) fn record_poll() {
+pub(super) fn record_poll(task: &'static str) {
     CONTEXT.with(|context| {
         // The context is missing during the first poll of the task that installs it.
         if let Some(context) = context.get() {
-            context.turn.record_poll();
+            context.turn.record_poll(task);
         }
     });
 }
@@ -155,6 +155,10 @@ pub(crate) fn io_backend() -> Option<IoBackend> {
 
 pub(crate) fn stalls() -> Stalls {
     with(|context| context.heartbeat.stalls())
+}
+
+pub(crate) fn turns() -> Turns {
+    with(|context| context.turn.stats.borrow().turns())
 }
 
 pub(crate) fn shortages() -> Rc<Shortages> {

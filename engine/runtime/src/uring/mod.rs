@@ -74,6 +74,7 @@ mod task;
 mod tcp;
 mod timers;
 mod turn;
+mod turn_stats;
 mod watchdog;
 
 #[cfg(test)]
@@ -81,11 +82,11 @@ mod tests;
 
 pub(crate) use background::{BackgroundThreads, in_background};
 pub(crate) use buffer::{AlignedBuffer, ReadBuffer};
-pub(crate) use cgroup::memory_limit;
+pub(crate) use cgroup::{memory_limit, throttled_time};
 pub(crate) use clock::{boot_id, fill_random, now, wall_clock};
 pub(crate) use context::{
     busy_time, coarse_now, finish_file_operations, io_backend, next_signal, shortages, stalls,
-    take_buffer,
+    take_buffer, turns,
 };
 pub(crate) use cpus::allowed_cpus;
 pub(crate) use dir::{
@@ -101,5 +102,5 @@ pub(crate) use preflight::{direct_io, preflight, raise_limits};
 pub(crate) use shard::launch;
 pub(crate) use supervisor::Supervisor;
 pub(crate) use sys::{block_signals, register_memory_barrier};
-pub(crate) use task::{offload, sleep_until, spawn, yield_if_due};
+pub(crate) use task::{offload, sleep_until, spawn_named, yield_if_due};
 pub(crate) use tcp::{Accepted, Listener, ReadHalf, Traffic, WriteHalf, connect};

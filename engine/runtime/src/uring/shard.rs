@@ -240,7 +240,7 @@ where
     }
     backend::replace(Some(backend::Kind::Uring));
     let run = AssertUnwindSafe(|| {
-        executor.run(Box::pin(TaskFuture::new(async move {
+        executor.run(Box::pin(TaskFuture::new("main", async move {
             let load = port.load();
             assemble(shard, heartbeat, &options, driver)?.install();
             let mesh = context::with(|context| port.open(&context.poller))?;

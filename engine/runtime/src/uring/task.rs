@@ -21,11 +21,15 @@ use crate::job_hook;
 ///
 /// Destructors may use the executor, as files do to close themselves, and glommio aborts if it has
 /// stopped. The leak is harmless, because the thread is exiting.
-pub(super) struct TaskFuture<F>(ManuallyDrop<F>);
+pub(super) struct TaskFuture<F> {
+    name: &'static str,
+    future: ManuallyDrop<F>,
+}
 
 impl<F> TaskFuture<F> {
-    pub(super) fn new(future: F) -> Self {
-        Self(ManuallyDrop::new(future))
+    pub(super) fn new(name: &'static str, future: F) -> Self {
+        let future = ManuallyDrop::new(future);
+        Self { name, future }
     }
 }
 
@@ -33,10 +37,10 @@ impl<F: Future> Future for TaskFuture<F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        context::record_poll();
+        context::record_poll(self.name);
         // SAFETY: the field is structurally pinned. Nothing moves it, `drop` below drops it in
         // place, and there is no manual `Unpin` impl.
-        let future = unsafe { self.map_unchecked_mut(|future| &mut *future.0) };
+        let future = unsafe { self.map_unchecked_mut(|task| &mut *task.future) };
         future.poll(context)
     }
 }
@@ -46,17 +50,25 @@ impl<F> Drop for TaskFuture<F> {
         if !context::has_ended() {
             context::record_drop();
             // SAFETY: the future is dropped only here, and is not used afterwards.
-            unsafe { ManuallyDrop::drop(&mut self.0) };
+            unsafe { ManuallyDrop::drop(&mut self.future) };
         }
     }
 }
 
-pub(crate) fn spawn<F>(queue: Queue, future: F) -> Task<F::Output>
+pub(super) fn spawn<F>(queue: Queue, future: F) -> Task<F::Output>
 where
     F: Future + 'static,
     F::Output: 'static,
 {
-    context::with(|context| context.queue(queue)).spawn(TaskFuture::new(future))
+    spawn_named(queue, std::any::type_name::<F>(), future)
+}
+
+pub(crate) fn spawn_named<F>(queue: Queue, name: &'static str, future: F) -> Task<F::Output>
+where
+    F: Future + 'static,
+    F::Output: 'static,
+{
+    context::with(|context| context.queue(queue)).spawn(TaskFuture::new(name, future))
 }
 
 /// Yields until I/O has been polled, if the shard's current turn has run too long.

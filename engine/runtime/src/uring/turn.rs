@@ -2,14 +2,15 @@
 //!
 //! A new turn begins with each iteration of the pump, and whenever glommio has run its reactor.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
 
 use types::Monotonic;
 
-use super::clock;
+use super::turn_stats::TurnStats;
 use super::watchdog::Heartbeat;
+use super::{clock, sys};
 use crate::contract::IoBackend;
 
 /// The duration after which `yield_if_due` ends a turn, so that I/O is polled.
@@ -32,6 +33,7 @@ pub(super) struct Turn {
     /// The total duration of the turns that have ended.
     busy: Cell<Duration>,
     heartbeat: Arc<Heartbeat>,
+    pub(super) stats: RefCell<TurnStats>,
 }
 
 impl Turn {
@@ -46,12 +48,15 @@ impl Turn {
             polls: Cell::new(0),
             busy: Cell::new(Duration::ZERO),
             heartbeat,
+            stats: RefCell::new(TurnStats::new(sys::thread_time())),
         }
     }
 
-    pub(super) fn record_poll(&self) {
+    pub(super) fn record_poll(&self, task: &'static str) {
         self.polls.set(self.polls.get() + 1);
         self.refresh();
+        let elapsed = || clock::now().since(self.began());
+        self.stats.borrow_mut().begin_poll(task, elapsed);
     }
 
     /// Counts as a poll, because the destructors of a cancelled task may wake other tasks.
@@ -102,6 +107,7 @@ impl Turn {
     fn end(&self, ran: Duration) {
         self.busy.update(|busy| busy + ran);
         self.heartbeat.turn(ran);
+        self.stats.borrow_mut().end_turn(ran, sys::thread_time);
     }
 
     pub(super) fn busy_time(&self) -> Duration {

@@ -16,6 +16,10 @@ families! {
     IO_BACKEND_INFO = "riverrun_io_backend_info", Gauge, ["backend"], "";
     /// CPU time used by the process.
     PROCESS_CPU = "process_cpu_seconds_total", Counter, [], "";
+    /// Time that the hypervisor has taken from all CPUs of the machine since it booted.
+    CPU_STEAL = "riverrun_cpu_steal_seconds_total", Counter, [], "";
+    /// Time for which CPU quotas have throttled the cgroups of the process since they were created.
+    CPU_THROTTLED = "riverrun_cpu_throttled_seconds_total", Counter, [], "";
     /// Resident memory of the process.
     PROCESS_MEMORY = "process_resident_memory_bytes", Gauge, [], "";
     /// Open file descriptors.
@@ -58,6 +62,10 @@ pub(crate) fn write_process_metrics(
         &PROCESS_CPU,
         usage.map(|it| it.cpu_time.as_secs_f64()),
     );
+    let steal = usage.map(|it| it.steal_time.as_secs_f64());
+    single(page, &CPU_STEAL, steal);
+    let throttled = usage.map(|it| it.throttled_time.as_secs_f64());
+    single(page, &CPU_THROTTLED, throttled);
     single(page, &PROCESS_MEMORY, Some(node.memory_bytes));
     single(page, &PROCESS_FILES, usage.map(|it| it.open_files));
     single(page, &PROCESS_FILES_MAX, usage.map(|it| it.open_files_max));

@@ -35,6 +35,7 @@ pub struct ShardReport {
     pub(crate) quota_waits: BTreeMap<QuotaKind, Latencies>,
     /// The times that a task blocked the shard.
     pub(crate) stalls: runtime::Stalls,
+    pub(crate) turns: runtime::Turns,
     /// The number of requests received from other shards.
     pub(crate) mesh_requests: u64,
     /// The listener, the kind of store, and the Unix time at which its first certificate expires.

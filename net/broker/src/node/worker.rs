@@ -329,6 +329,7 @@ impl Worker {
             stores,
             quota_waits: self.services.usage.waits(),
             stalls: runtime::stalls(),
+            turns: runtime::turns(),
             expiries: (self.services.certificates.get()).map_or_else(Vec::new, |it| it.expiries()),
             fetch_sessions: self.services.fetches.sessions.borrow().count(),
             shares: self.services.shares.report(),

@@ -18,6 +18,13 @@ families! {
     SHARD_STALLS = "riverrun_shard_stalls_total", Counter, ["shard"], "keeps increasing";
     /// Longest time that a task blocked the shard.
     SHARD_STALL_MAX = "riverrun_shard_stall_seconds_max", Gauge, ["shard"], "";
+    /// Time for which tasks ran between two polls of I/O, including any time for which the shard
+    /// was preempted or blocked.
+    TURN_TIME = "riverrun_shard_turn_seconds", Histogram, ["shard"], "";
+    /// Most CPU time that one turn of the shard has used.
+    TURN_CPU_MAX = "riverrun_shard_turn_cpu_seconds_max", Gauge, ["shard"], "";
+    /// Turns that used 1 ms of CPU time or more, by the task that ran longest.
+    LONG_TURNS = "riverrun_shard_long_turns_total", Counter, ["shard", "task"], "";
     /// Requests that the shard received from other shards. Each also causes one response.
     SHARD_REQUESTS = "riverrun_shard_requests_total", Counter, ["shard"], "";
 
@@ -139,6 +146,19 @@ pub(crate) fn write_shard_metrics(page: &mut Exposition, reports: &[ShardReport]
     by_shard(page, &SHARD_STALL_MAX, reports, |it| {
         it.stalls.longest.as_secs_f64()
     });
+    let mut samples = page.family(&TURN_TIME);
+    for report in reports {
+        samples.add_histogram(&[&report.shard.to_string()], &report.turns.durations);
+    }
+    by_shard(page, &TURN_CPU_MAX, reports, |it| {
+        it.turns.cpu_time_max.as_secs_f64()
+    });
+    let mut samples = page.family(&LONG_TURNS);
+    for report in reports {
+        for (&task, count) in &report.turns.long {
+            samples.add(&[&report.shard.to_string(), task], count);
+        }
+    }
 }
 
 /// A metric family and the store metric that it exports.

@@ -1,6 +1,10 @@
 //! Tests of how a shard shares its core.
 
+use std::time::Duration;
+
+use super::super::sys;
 use super::support::on_shard;
+use crate::{Queue, TaskGroup};
 
 #[test]
 fn helper_threads_have_a_lower_priority_than_their_shard() {
@@ -17,5 +21,27 @@ fn helper_threads_have_a_lower_priority_than_their_shard() {
             assert_eq!(crate::in_background(nice).await, (own + 10).min(19));
         }
         assert_eq!(nice(), own);
+    });
+}
+
+#[test]
+fn a_long_turn_is_counted_under_the_function_of_its_task() {
+    async fn compute() {
+        // A stall of the test machine may make another task the longest of a turn.
+        for _ in 0..5 {
+            let end = sys::thread_time() + Duration::from_millis(3);
+            while sys::thread_time() < end {}
+            crate::yield_if_due().await;
+        }
+    }
+
+    on_shard("long-turn", |_| async {
+        let tasks = TaskGroup::new();
+        tasks.spawn(Queue::Background, compute());
+        tasks.join_all().await;
+        let turns = crate::turns();
+        assert!(turns.cpu_time_max >= Duration::from_millis(2), "{turns:?}");
+        let is_named = turns.long.keys().any(|it| it.ends_with("::compute"));
+        assert!(is_named, "{turns:?}");
     });
 }
