@@ -61,6 +61,7 @@ mod mesh;
 mod oneshot;
 mod pages;
 mod pending;
+mod phase;
 mod pool;
 mod ports;
 mod process;
@@ -69,6 +70,7 @@ mod ranges;
 mod resolver;
 mod semaphore;
 mod shard;
+mod stopwatch;
 mod supervisor;
 mod task;
 mod tcp;
@@ -109,6 +111,7 @@ pub use job_hook::before_helper_jobs;
 pub use log_rate_limiter::LogRateLimiter;
 pub use mesh::{Mesh, Reply, Responder};
 pub use oneshot::{Dropped, Receiver, Sender, oneshot};
+pub use phase::Phase;
 pub use pool::{PagePool, Piece};
 pub use ports::{NewCipher, Ports};
 pub use process::{
@@ -122,6 +125,7 @@ pub use shard::{
     allowed_cpus, check_data_dir, io_backend, launch, preflight, register_memory_barrier, stalls,
     turns,
 };
+pub use stopwatch::{Stopwatch, Waits};
 pub use supervisor::{Supervisor, supervise};
 pub use task::{Task, in_background, offload, sleep, sleep_until, spawn, yield_if_due};
 pub use tcp::{Accepted, ChunkWriter, Connection, Listener, Traffic, bind_retrying, connect};

@@ -238,6 +238,9 @@ node_keys! {
     /// The broker closes a client connection that has sent no request for this long.
     connection_idle_max: Duration = "connections.idle.ms",
         Kind::Integer { min: 1, max: i64::MAX }, Milliseconds, Some("600000");
+    /// Each shard logs the phases of a request that takes this long, at most once a minute.
+    slow_request_min: Duration = "request.slow.ms",
+        Kind::Integer { min: 1, max: i64::MAX }, Milliseconds, Some("100");
     /// The TCP congestion control algorithm for client connections, as the kernel names it. If not
     /// set, the system default is used.
     tcp_congestion: Option<String> = "tcp.congestion", Kind::Text, None, None;

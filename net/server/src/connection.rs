@@ -3,9 +3,9 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use runtime::{Pacer, Traffic, Watch};
+use runtime::{LogRateLimiter, Pacer, Stopwatch, Traffic, Waits, Watch};
 use types::Monotonic;
-use wire::api::Api;
+use wire::api::{Api, ApiKey};
 
 use crate::liveness::Liveness;
 use crate::memory::{Budget, Charge};
@@ -16,6 +16,7 @@ use crate::reservation::ResponseBudget;
 use crate::service::{Reply, Service};
 use crate::session::Session;
 use crate::socket_buffer::{SocketAllowance, SocketBuffer};
+use crate::timing::{Timing, is_slow, log_slow};
 use crate::unauthenticated::{Ticket, Unauthenticated};
 use crate::window::Window;
 
@@ -29,6 +30,7 @@ pub(crate) struct Shared<S> {
     pub(crate) slow_large_frame: Watch<()>,
     pub(crate) metrics: RefCell<Metrics>,
     pub(crate) reports: Reports,
+    pub(crate) slow_requests: LogRateLimiter,
     pub(crate) unauthenticated: Unauthenticated,
     pub(crate) pacer: Pacer,
 }
@@ -55,6 +57,33 @@ pub(crate) struct Connection<S> {
     pub(crate) stalled_until: Cell<Monotonic>,
     /// Set if the connection is new and its listener is secured.
     pub(crate) ticket: Option<Ticket>,
+    /// The time at which the request that is being read began to arrive.
+    pub(crate) request_began: Cell<Monotonic>,
+    /// The waits of that request.
+    pub(crate) stopwatch: Stopwatch,
+}
+
+impl<S> Connection<S> {
+    /// Returns the timing of the request that is being read, as it is queued.
+    pub(crate) fn timing(&self) -> Timing {
+        let waits = self.stopwatch.waits();
+        Timing::queued(&self.session, self.request_began.get(), waits)
+    }
+
+    /// Returns the timing of a step of a login, which leaves out the delay after a failure.
+    pub(crate) fn login_timing(&self) -> Timing {
+        Timing::queued(&self.session, runtime::coarse_now(), Waits::default())
+    }
+
+    /// Counts the phases of a request, and logs them if it was slow.
+    pub(crate) fn record_phases(&self, key: ApiKey, timing: Timing, ended: Monotonic) {
+        let shared = &self.shared;
+        let waits = timing.finish(&self.session, ended);
+        shared.metrics.borrow_mut().record_phases(key, &waits);
+        if is_slow(&waits, shared.options.slow_request_min) && shared.slow_requests.is_due() {
+            log_slow(&self.session, key, &waits);
+        }
+    }
 }
 
 /// A request that has been read and is waiting for its response to be written.
@@ -65,6 +94,7 @@ pub(crate) struct Pending {
     /// The size of the request header, in bytes.
     pub(crate) header_size: usize,
     pub(crate) received: Monotonic,
+    pub(crate) timing: Timing,
     pub(crate) reply: Reply,
     /// The memory that the request still holds. It is released when the reply resolves.
     pub(crate) charge: Charge,

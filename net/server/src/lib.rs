@@ -70,6 +70,7 @@ mod server;
 mod service;
 mod session;
 mod socket_buffer;
+mod timing;
 mod unauthenticated;
 mod window;
 mod writing;

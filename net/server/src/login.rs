@@ -449,6 +449,7 @@ async fn queue<S>(connection: &Connection<S>, frame: &Frame, reply: Reply) {
         correlation_id: frame.header.correlation_id,
         header_size: frame.header_size,
         received: frame.received,
+        timing: connection.login_timing(),
         reply,
         charge: connection.shared.budget.open(Account::ControlResponses),
         queued_charge: None,

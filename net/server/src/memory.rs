@@ -23,6 +23,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
+use runtime::Phase;
 use types::ByteCount;
 use wire::api::ApiKey;
 
@@ -333,6 +334,7 @@ impl<'a> Waiter<'a> {
                 return Poll::Ready(());
             }
             store_waker(&mut self.waiting.waker.borrow_mut(), context);
+            Phase::Memory.mark();
             Poll::Pending
         })
         .await;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use runtime::{Phase, Waits};
 use types::{ByteCount, CollectMap, Latencies};
 use wire::api::{self, ApiKey};
 
@@ -23,6 +24,8 @@ pub struct ApiMetrics {
     pub bytes_out: u64,
     /// The time from receiving the last byte of a request until its response is queued for writing.
     pub latencies: Latencies,
+    /// The time in each of [`Phase::ALL`]. It is empty until the API is used.
+    pub phases: Vec<Latencies>,
 }
 
 impl ApiMetrics {
@@ -35,6 +38,15 @@ impl ApiMetrics {
         self.bytes_in += other.bytes_in;
         self.bytes_out += other.bytes_out;
         self.latencies.merge(&other.latencies);
+        for (index, phase) in other.phases.iter().enumerate() {
+            self.phases_mut()[index].merge(phase);
+        }
+    }
+
+    fn phases_mut(&mut self) -> &mut [Latencies] {
+        self.phases
+            .resize_with(Phase::ALL.len(), Latencies::default);
+        &mut self.phases
     }
 }
 
@@ -95,6 +107,13 @@ impl Metrics {
         let api = self.apis.entry(key).or_default();
         api.requests += 1;
         api.bytes_in += frame.0;
+    }
+
+    pub(crate) fn record_phases(&mut self, key: ApiKey, waits: &Waits) {
+        let phases = self.apis.entry(key).or_default().phases_mut();
+        for (latencies, phase) in phases.iter_mut().zip(Phase::ALL) {
+            latencies.record(waits.of(phase));
+        }
     }
 
     /// Counts a completed request.

@@ -28,6 +28,8 @@ pub struct ServerOptions {
     pub authentication_timeout: Duration,
     /// The shard's memory for handshakes and logins. It is separate from `memory_max`.
     pub authentication_memory_max: ByteCount,
+    /// A request that takes this long is logged, at most once a minute.
+    pub slow_request_min: Duration,
 }
 
 impl Default for ServerOptions {
@@ -42,6 +44,7 @@ impl Default for ServerOptions {
             pressure_timeout: Duration::from_secs(5),
             authentication_timeout: Duration::from_secs(10),
             authentication_memory_max: ByteCount::mib(16),
+            slow_request_min: Duration::from_millis(100),
         }
     }
 }

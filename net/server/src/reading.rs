@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use runtime::{Either, FrameReader};
+use runtime::{Either, FrameReader, Phase};
 use types::{ByteCount, Monotonic, ShardId};
 use wire::api::{Api, ApiKey};
 use wire::header::{HeaderError, RequestHeader};
@@ -24,6 +24,7 @@ use crate::memory::Charge;
 use crate::receiving::{note_appended, receive};
 use crate::service::{Outcome, Reply, Request, Service};
 use crate::session::Session;
+use crate::timing::default_phase;
 
 /// Responses up to this size are not charged while they are queued in the window.
 const UNCHARGED_MAX: ByteCount = ByteCount::kib(1);
@@ -125,7 +126,11 @@ async fn next_frame<S>(
     // Check the mute only now, because a response may have muted the connection during the wait for
     // the length.
     runtime::race(unmuted(&connection.session), liveness.draining()).await;
-    receive(connection, reader, length).await
+    let stopwatch = &connection.stopwatch;
+    stopwatch.reset();
+    connection.request_began.set(runtime::coarse_now());
+    let frame = pin!(receive(connection, reader, length));
+    stopwatch.measure(Phase::Socket.during(frame)).await
 }
 
 /// Waits until the connection is not muted. This is one comparison if it has never been muted.
@@ -174,7 +179,11 @@ async fn dispatch<S: Service>(
         budget: connection.budget.clone(),
     };
     connection.budget.replace_frame(Some(charge));
-    let reply = shared.service.call(session, request).await;
+    let reply = {
+        let call = pin!(shared.service.call(session, request));
+        let call = default_phase(api.key).during(call);
+        connection.stopwatch.measure(call).await
+    };
     if api.key == ApiKey::Produce {
         note_appended(connection, received);
     }
@@ -183,9 +192,7 @@ async fn dispatch<S: Service>(
     let mut queued_charge = None;
     let next = match &reply {
         Reply::None => {
-            let took = runtime::now().since(received);
-            let mut metrics = shared.metrics.borrow_mut();
-            metrics.completed(api.key, ByteCount::ZERO, Outcome::Served, took);
+            complete_without_response(connection, api.key, received);
             return Ok(Next::Read);
         }
         Reply::Close(_) => Next::Stop,
@@ -203,6 +210,7 @@ async fn dispatch<S: Service>(
         correlation_id: header.correlation_id,
         header_size,
         received,
+        timing: connection.timing(),
         reply,
         charge,
         queued_charge,
@@ -211,6 +219,13 @@ async fn dispatch<S: Service>(
         drain(connection).await;
     }
     Ok(next)
+}
+
+fn complete_without_response<S>(connection: &Connection<S>, key: ApiKey, received: Monotonic) {
+    let now = runtime::now();
+    connection.record_phases(key, connection.timing(), now);
+    let mut metrics = connection.shared.metrics.borrow_mut();
+    metrics.completed(key, ByteCount::ZERO, Outcome::Served, now.since(received));
 }
 
 /// Handles a frame with an invalid header. Only ApiVersions gets a response.
@@ -263,6 +278,7 @@ fn queue_unsupported_version<S>(
         correlation_id,
         header_size: 0,
         received,
+        timing: connection.timing(),
         reply: Reply::Now(login::unsupported_version()),
         charge,
         queued_charge: None,

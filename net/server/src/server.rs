@@ -9,7 +9,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use runtime::{Accepted, ChunkWriter, Either, FrameReader, Pacer, Queue, Task, Watch};
+use runtime::{
+    Accepted, ChunkWriter, Either, FrameReader, LogRateLimiter, Pacer, Queue, Stopwatch, Task,
+    Watch,
+};
 use types::{Monotonic, ShardId};
 
 use crate::authenticator::CERTIFICATE_LOGIN;
@@ -133,6 +136,7 @@ impl<S: Service> Server<S> {
             pacer: Pacer::new(),
             options,
             reports: Reports::default(),
+            slow_requests: LogRateLimiter::default(),
         });
         let connections = Rc::new(Connections {
             open: RefCell::new(BTreeMap::new()),
@@ -222,6 +226,8 @@ impl<S: Service> Server<S> {
             socket_buffer: SocketBuffer::new(self.shared.socket_allowance.clone()),
             stalled_until: Cell::new(Monotonic::ZERO),
             ticket: is_secured.then(|| self.shared.unauthenticated.enter()),
+            request_began: Cell::new(Monotonic::ZERO),
+            stopwatch: Stopwatch::default(),
         });
         let (mut reader, writer) = socket.split();
         reader.limit_read_ahead_while(Rc::clone(self.shared.budget.contention()));

@@ -4,6 +4,7 @@ use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use runtime::Stopwatch;
 use sasl::Mechanism;
 use types::{ClientId, Monotonic, Principal, ShardId};
 
@@ -44,6 +45,7 @@ pub struct Session {
     reports_end: Cell<bool>,
     rejected_batches: RefCell<RejectedBatches>,
     first_batches: RefCell<FirstBatches>,
+    stopwatch: Stopwatch,
 }
 
 /// The result of a SASL authentication.
@@ -86,6 +88,7 @@ impl Session {
             reports_end: Cell::new(false),
             rejected_batches: RefCell::default(),
             first_batches: RefCell::default(),
+            stopwatch: Stopwatch::default(),
         }
     }
 
@@ -105,6 +108,11 @@ impl Session {
             needs_login: false,
         };
         self.endpoint.as_deref().unwrap_or(&DEFAULT)
+    }
+
+    /// Returns the stopwatch of the writing half, which runs each [`crate::Reply::Later`].
+    pub fn stopwatch(&self) -> &Stopwatch {
+        &self.stopwatch
     }
 
     /// Returns the client's address.

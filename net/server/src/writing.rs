@@ -12,8 +12,8 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use bytes::{BufMut, BytesMut};
-use runtime::{Chunk, ChunkWriter, Either};
-use types::ByteCount;
+use runtime::{Chunk, ChunkWriter, Either, Phase};
+use types::{ByteCount, Monotonic};
 use wire::api::ApiKey;
 use wire::frame::LENGTH_SIZE;
 use wire::header::ResponseHeader;
@@ -24,6 +24,7 @@ use crate::error::{Error, Refusal, RequestSummary};
 use crate::liveness::Writing;
 use crate::memory::Charge;
 use crate::service::{DeferredReply, Outcome, Reply, Response};
+use crate::timing::{Timing, default_phase};
 
 /// Responses are written in pieces of at most this size, so that other connections can run in
 /// between.
@@ -52,8 +53,10 @@ pub(crate) async fn write_responses<S>(
         small: BytesMut::new(),
         fetch_responses: budget.open(Account::FetchResponses),
         control_responses: budget.open(Account::ControlResponses),
+        unsent: None,
     };
     let running = pin!(half.run());
+    let running = connection.session.stopwatch().measure(running);
     match runtime::race(connection.liveness.writing_aborted(), running).await {
         Either::Right(Ok(writer)) => Some(writer),
         Either::Right(Err(error)) => {
@@ -71,6 +74,8 @@ struct WritingHalf<S> {
     small: BytesMut,
     fetch_responses: Charge,
     control_responses: Charge,
+    /// The last response and the time at which it was ready, until it is sent or another follows.
+    unsent: Option<(ApiKey, Timing, Monotonic)>,
 }
 
 impl<S> WritingHalf<S> {
@@ -84,7 +89,12 @@ impl<S> WritingHalf<S> {
                 version: pending.version,
                 correlation_id: pending.correlation_id,
             };
-            let (head, reply) = self.resolve(pending).await?;
+            let timing = pending.timing;
+            let (head, reply) = {
+                let resolved = pin!(self.resolve(pending));
+                default_phase(key).during(resolved).await?
+            };
+            self.record_phases();
             let (size, outcome) = match &reply {
                 DeferredReply::Response(response) => {
                     (head.frame_size(response), response.outcome())
@@ -92,7 +102,8 @@ impl<S> WritingHalf<S> {
                 DeferredReply::None => (ByteCount::ZERO, Outcome::Served),
                 DeferredReply::Close(_) => (ByteCount::ZERO, Outcome::Refused),
             };
-            let took = runtime::now().since(received);
+            let ready = runtime::now();
+            let took = ready.since(received);
             self.connection
                 .shared
                 .metrics
@@ -115,6 +126,7 @@ impl<S> WritingHalf<S> {
                     return Err(Error::Refused { request, refusal });
                 }
             }
+            self.unsent = Some((key, timing, ready));
             self.connection.window.complete();
         }
         self.flush().await?;
@@ -244,10 +256,18 @@ impl<S> WritingHalf<S> {
         Ok(())
     }
 
-    /// Releases the memory of the responses that have been sent.
+    /// Releases the memory of the responses that have been sent, and ends their timing.
     fn release(&mut self) {
         self.fetch_responses.clear();
         self.control_responses.clear();
+        self.record_phases();
+    }
+
+    fn record_phases(&mut self) {
+        if let Some((key, timing, ready)) = self.unsent.take() {
+            let ended = ready.max(runtime::coarse_now());
+            self.connection.record_phases(key, timing, ended);
+        }
     }
 
     /// Sends what is queued, which may be only part of a response. A caller that has more to send
@@ -265,7 +285,7 @@ impl<S> WritingHalf<S> {
             let charge = self.connection.shared.budget.open(Account::FetchResponses);
             encrypted.insert(charge).add(size);
         }
-        self.writer.flush().await?;
+        Phase::Socket.during(pin!(self.writer.flush())).await?;
         drop(encrypted);
         liveness.writing.set(Writing::Idle {
             since: runtime::coarse_now(),

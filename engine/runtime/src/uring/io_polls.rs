@@ -19,6 +19,7 @@ use types::Monotonic;
 use super::clock;
 use super::pump_waker::PumpWaker;
 use super::turn::TURN_MAX;
+use crate::phase::Phase;
 
 /// Tasks resume for this long after a poll. The first may use a whole turn, and those with short
 /// steps must still get theirs.
@@ -110,6 +111,7 @@ impl Future for NextIoPoll {
         polls.waiting.borrow_mut().insert(place, waker);
         polls.pump.wake();
         self.place = Some(place);
+        Phase::Shard.mark();
         Poll::Pending
     }
 }

@@ -1,6 +1,7 @@
 //! Metrics of client connections, requests and quotas.
 
 use controller::quota::QuotaKind;
+use runtime::Phase;
 use server::{AcceptorMetrics, ApiMetrics};
 use types::{ErrorCode, Latencies};
 
@@ -34,6 +35,9 @@ families! {
     /// Time from receiving the last byte of a request until its response is passed to the
     /// connection. For Fetch and JoinGroup, this includes the wait that the client requested.
     REQUEST_TIME = "riverrun_request_seconds", Histogram, ["api"], "";
+    /// Time that each request spent in a phase, from its first byte until its response is sent. A
+    /// phase is listed once it has taken any time.
+    REQUEST_PHASES = "riverrun_request_phase_seconds", Histogram, ["api", "phase"], "";
     /// Throttle times imposed on clients that exceeded a quota.
     QUOTA_THROTTLE = "riverrun_quota_throttle_seconds", Histogram, ["quota"], "";
 }
@@ -94,6 +98,15 @@ pub(crate) async fn write_request_metrics(page: &mut Exposition, reports: &[Shar
         if api.latencies.count() > 0 {
             samples.add_histogram(&[key.api().name], &api.latencies);
             runtime::yield_if_due().await;
+        }
+    }
+    let mut samples = page.family(&REQUEST_PHASES);
+    for (key, api) in &merged.apis {
+        for (latencies, phase) in api.phases.iter().zip(Phase::ALL) {
+            if !latencies.sum().is_zero() {
+                samples.add_histogram(&[key.api().name, phase.name()], latencies);
+                runtime::yield_if_due().await;
+            }
         }
     }
 }

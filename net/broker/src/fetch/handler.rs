@@ -274,7 +274,7 @@ async fn gather(
         delivery = wait::for_data(shard, watchlist, (wants, positions), budget, deadline).await;
         if size_min > 1 {
             let next = last_read.after(REREAD_INTERVAL);
-            runtime::sleep_until(next.min(deadline.requested)).await;
+            wait::delay_until(next.min(deadline.requested)).await;
         }
         let planned_at = std::mem::replace(&mut revision, shard.image().revision());
         if revision != planned_at || !context.is_unrestricted() {

@@ -1,8 +1,9 @@
 //! Long polling: a fetch waits until any of its partitions has data, or until its deadline.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use runtime::{Either, race};
+use runtime::{Either, Phase, race};
 use server::{ResponseBudget, Session};
 use types::Monotonic;
 
@@ -47,12 +48,18 @@ impl Deadline {
     }
 
     pub(crate) async fn passed(self, budget: &ResponseBudget) {
-        runtime::sleep_until(self.contended).await;
+        delay_until(self.contended).await;
         while !self.has_passed(budget) {
             let next = runtime::now().after(CONTENDED_WAIT_MAX);
-            runtime::sleep_until(next.min(self.requested)).await;
+            delay_until(next.min(self.requested)).await;
         }
     }
+}
+
+/// Sleeps as part of the wait that the client has asked for.
+pub(super) async fn delay_until(deadline: Monotonic) {
+    let sleep = pin!(runtime::sleep_until(deadline));
+    Phase::Delay.during(sleep).await;
 }
 
 /// Waits until a partition of the watchlist has new data or a new state, the deadline passes, or

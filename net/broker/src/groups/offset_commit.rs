@@ -1,6 +1,7 @@
 //! OffsetCommit (8) and OffsetDelete (47).
 
 use std::fmt::Display;
+use std::pin::pin;
 
 use controller::Image;
 use coordinator::{
@@ -58,8 +59,10 @@ pub(crate) async fn offset_commit(
     };
     let pending = submit(shard, coordinators, &group, commit).await;
     affinity::record_group_request(context, request, requester(&body), pending.owner(shard));
+    let phase = shard.commit_phase();
     Ok(Reply::later(async move {
-        let result = match pending.committed().await {
+        let committed = pin!(pending.committed());
+        let result = match phase.during(committed).await {
             Ok(GroupResponse::OffsetCommit(result)) => result,
             Ok(_) => Err(GroupError::NotAvailable),
             Err(error) => Err(error),

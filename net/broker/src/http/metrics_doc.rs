@@ -47,6 +47,7 @@ Counters start at 0 when the node starts. Histogram buckets double in size from 
 | `directory` | the path of the data directory |
 | `api` | the Kafka API, such as `Produce` |
 | `task` | the function that a [task](latency.md#turns) runs, whose name may change in any release |
+| `phase` | the [phase of a request](latency.md#phases) |
 | `error` | the name of the Kafka error code |
 | `listener` | the name of a listener, or `admin` for the admin port |
 | `store` | `keystore` or `truststore` |

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use config::TopicConfig;
 use controller::image;
 use record::{Invalid, RecompressError, Rules, TimestampWindow};
-use runtime::{BlockingWork, Either, Watch, race};
+use runtime::{BlockingWork, Either, Phase, Watch, race};
 use storage::{
     AppendContext, AppendError, Appended, Duplicate, FirstSequence, Log, Offline, ReadError,
     Watermark,
@@ -442,7 +442,8 @@ impl Partition {
     /// Waits until a failed append can be retried, or fails if it cannot. The disk may hang, so a
     /// change of the role ends the wait too.
     pub(super) async fn prepare_retry(&self, error: AppendError) -> Result<(), AppendRejection> {
-        match race(self.role.changed(), Box::pin(self.recover_from(error))).await {
+        let recovered = Phase::Disk.during(Box::pin(self.recover_from(error)));
+        match race(self.role.changed(), recovered).await {
             Either::Left(_) => Ok(()),
             Either::Right(recovered) => recovered,
         }

@@ -1,13 +1,14 @@
 //! Waits until appended batches can be acknowledged, on the shard that owns their partitions.
 
 use std::cell::Cell;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
 
-use runtime::{LocalQueue, Queue, Responder};
-use types::{Monotonic, TopicPartition};
+use runtime::{LocalQueue, Phase, Queue, Responder, Stopwatch};
+use types::{Monotonic, Offset, TopicPartition};
 
-use crate::partition::{Acks, AppendRejection, AppendedBatch};
+use crate::partition::{Acks, AppendRejection, AppendedBatch, Partition};
 use crate::shard::{AppendPart, Shard, ShardResponse};
 
 /// The most tasks of [`Acknowledgers`] that stay without work. Each takes about 1 KiB.
@@ -75,8 +76,10 @@ impl Acknowledgers {
     async fn serve(self: Rc<Self>) {
         while let Some((targets, appended, acks, responder)) = self.queue.pop().await {
             self.idle.update(|idle| idle - 1);
-            let results = acknowledge_each(&self.shard, &targets, appended, acks).await;
-            responder.respond(ShardResponse::Appended(results));
+            let stopwatch = Stopwatch::default();
+            let results = pin!(acknowledge_each(&self.shard, &targets, appended, acks));
+            let results = stopwatch.measure(results).await;
+            responder.respond(ShardResponse::Acknowledged(results, stopwatch.waits()));
             if self.idle.get() >= IDLE_TASKS_MAX {
                 return;
             }
@@ -109,7 +112,15 @@ pub(super) async fn acknowledge(
     deadline: Monotonic,
 ) -> Result<AppendedBatch, AppendRejection> {
     let partition = shard.partition(id).ok_or_else(|| missing(shard, id))?;
-    let acknowledged = pin!(partition.acknowledged(appended, acks));
+    let mut waiting = pin!(partition.acknowledged(appended, acks));
+    // Any progress of the log wakes this task, so the phase changes with the local sync.
+    let acknowledged = poll_fn(|context| {
+        let polled = waiting.as_mut().poll(context);
+        if polled.is_pending() {
+            phase_of(&partition, appended.end).mark();
+        }
+        polled
+    });
     if matches!(acks, Acks::InSyncBy(_)) && partition.is_replicated() {
         // This wait has its own timeout, and a leader with a hung disk resigns.
         return acknowledged.await;
@@ -117,6 +128,15 @@ pub(super) async fn acknowledge(
     let limit = shard.acknowledgement_limit(deadline);
     let acknowledged = partition.within(limit, acknowledged).await;
     acknowledged.unwrap_or_else(|why| Err(partition.write_error(why)))
+}
+
+/// Returns what the unacknowledged records below `end` are waiting for.
+fn phase_of(partition: &Partition, end: Offset) -> Phase {
+    if partition.is_replicated() && partition.log().positions().acknowledged >= end {
+        Phase::Followers
+    } else {
+        Phase::Disk
+    }
 }
 
 /// Returns the error for a partition that this shard does not have.

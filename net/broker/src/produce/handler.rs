@@ -106,7 +106,7 @@ pub(crate) async fn produce(
         let _work = work;
         let mut texts = Budget::for_error_messages();
         for (slots, pending) in appends {
-            let results = pending.finish(&shard, ack).await;
+            let results = pending.finish(&shard, ack, Some(session.stopwatch())).await;
             fill_results(&mut outcomes, &slots, results, &mut texts);
         }
         match ack {

@@ -1,9 +1,10 @@
 //! Hands the batches of a request to the shards that own their partitions, and waits for them.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::{Either, Queue, race};
+use runtime::{Either, Phase, Queue, Stopwatch, Waits, race};
 use transaction::TransactionalId;
 use types::{ErrorCode, Monotonic, ShardId};
 
@@ -138,7 +139,7 @@ impl PendingAppend {
             (&Some((.., acks)), _) | (None, AppendAck::Acknowledged(acks)) => Some(acks),
             (None, AppendAck::Appended) => None,
         };
-        self.stage = match (sent.finish(shard, AppendAck::Appended).await, acks) {
+        self.stage = match (sent.finish(shard, AppendAck::Appended, None).await, acks) {
             (Ok(appended), Some(acks)) => {
                 let acknowledge = move |shard: Rc<Shard>| async move {
                     acknowledge_each(&shard, &targets, appended, acks).await
@@ -157,9 +158,15 @@ impl PendingAppend {
     }
 
     /// Waits for the acknowledgement that `ack` requires. Fails with one code for all batches if
-    /// their shard has stopped or is stuck.
-    pub(super) async fn finish(self, shard: &Shard, ack: AppendAck) -> Result<Results, ErrorCode> {
+    /// their shard has stopped or is stuck. The waits on another shard are added to `stopwatch`.
+    pub(super) async fn finish(
+        self,
+        shard: &Shard,
+        ack: AppendAck,
+        stopwatch: Option<&Stopwatch>,
+    ) -> Result<Results, ErrorCode> {
         let stopped = ErrorCode::NotLeaderOrFollower;
+        let began = runtime::coarse_now();
         match (self.stage, ack) {
             (Stage::Local(targets, appended), AppendAck::Acknowledged(acks)) => {
                 Ok(acknowledge_each(shard, &targets, appended, acks).await)
@@ -167,14 +174,31 @@ impl PendingAppend {
             (Stage::Local(_, results) | Stage::Done(results), _) => Ok(results),
             (Stage::Queued(reply), _) => match until(self.deadline, reply).await? {
                 Ok(ShardResponse::Appended(results)) => Ok(results),
+                Ok(ShardResponse::Acknowledged(results, waits)) => {
+                    if let Some(stopwatch) = stopwatch {
+                        record_owner_waits(stopwatch, &waits, runtime::coarse_now().since(began));
+                    }
+                    Ok(results)
+                }
                 Ok(_) | Err(_) => Err(stopped),
             },
             (Stage::Transactional(results) | Stage::Acknowledging(results), _) => {
-                until(self.deadline, results).await?.map_err(|_| stopped)
+                let results = pin!(until(self.deadline, results));
+                let results = shard.commit_phase().during(results).await?;
+                results.map_err(|_| stopped)
             }
             (Stage::Failed(code), _) => Err(code),
         }
     }
+}
+
+/// Records the last part of an owner's waits, for which the connection has `waited` too. Before
+/// that, it was waiting for other batches.
+fn record_owner_waits(stopwatch: &Stopwatch, waits: &Waits, waited: Duration) {
+    let followers = waits.of(Phase::Followers).min(waited);
+    let disk = waits.of(Phase::Disk).min(waited.saturating_sub(followers));
+    stopwatch.record(Phase::Followers, followers);
+    stopwatch.record(Phase::Disk, disk);
 }
 
 /// Waits for another shard until `deadline`. The timer is only set if there is a wait.

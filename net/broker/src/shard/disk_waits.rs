@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::Queue;
+use runtime::{Phase, Queue};
 use types::Monotonic;
 
 use super::state::Shard;
@@ -27,6 +27,15 @@ pub(crate) const READ_TIME_MAX: Duration = Duration::from_secs(10);
 type DiskRead<T> = Pin<Box<dyn Future<Output = Result<T, PartitionError>>>>;
 
 impl Shard {
+    /// Returns the phase of a wait for a commit whose local sync the request cannot see.
+    pub(crate) fn commit_phase(&self) -> Phase {
+        if self.is_clustered() {
+            Phase::Followers
+        } else {
+            Phase::Disk
+        }
+    }
+
     /// Returns the limit for an append or a read.
     pub(crate) fn wait_limit(&self, deadline: Monotonic) -> WaitLimit {
         self.limit(deadline, NEW_WORK_STALL_MAX)
@@ -60,7 +69,7 @@ impl Shard {
         if partition.is_hung(limit) || abandoned.borrow().contains(&log) {
             return Err(partition.read_error(GaveUp::DirectoryHung));
         }
-        let why = match partition.within(limit, &mut read).await {
+        let why = match partition.within(limit, Phase::Disk.during(&mut read)).await {
             Ok(result) => return result,
             Err(why) => why,
         };

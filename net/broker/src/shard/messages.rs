@@ -12,7 +12,7 @@ use bytes::Bytes;
 use controller::quota::{QuotaEntity, QuotaKind};
 use controller::{Image, Record};
 use coordinator::GroupError;
-use runtime::Mesh;
+use runtime::{Mesh, Waits};
 use server::IncomingConnection;
 use storage::FirstSequence;
 use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, PartitionIndex, TopicPartition};
@@ -72,6 +72,8 @@ pub enum ShardRequest {
 pub enum ShardResponse {
     Done,
     Appended(Vec<Result<AppendedBatch, AppendRejection>>),
+    /// Also has what the acknowledgement has waited for.
+    Acknowledged(Vec<Result<AppendedBatch, AppendRejection>>, Waits),
     Read(Vec<Result<PartitionData, PartitionError>>),
     Coordinated(Result<coordinator::Response, GroupError>),
     /// The time for which the client is throttled.

@@ -15,6 +15,8 @@ mod muting;
 #[cfg(test)]
 mod order;
 #[cfg(test)]
+mod phases;
+#[cfg(test)]
 mod slow_senders;
 #[cfg(test)]
 mod support;

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `n` | respond now with the rest of the body |
 //! | `l` | respond later, when the gate numbered by the next byte opens |
+//! | `d` | respond later, after waiting a second for the disk |
 //! | `w` | block in `call` until that gate opens, then respond |
 //! | `m` | mute for the milliseconds in the next two bytes (`u16::MAX` is forever), and respond now |
 //! | `M` | mute and respond later, when gate 1 opens |
@@ -29,7 +30,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use runtime::sim::SimulatedCipher;
-use runtime::{Chunk, ChunkWriter, Cipher, FrameReader, Listener, Queue, TaskGroup, Watch};
+use runtime::{Chunk, ChunkWriter, Cipher, FrameReader, Listener, Phase, Queue, TaskGroup, Watch};
 use server::{
     Acceptor, ConnectionBounds, DeferredReply, Encryption, Endpoint, Error, IncomingConnection,
     Refusal, Reply, Request, Response, Served, Server, ServerOptions, Service, Session,
@@ -109,6 +110,11 @@ impl Service for FakeService {
                 let _counted = counted;
                 opened(body[1]).await;
                 DeferredReply::Response(Response::from(body.slice(2..)))
+            }),
+            b'd' => Reply::later(async move {
+                let sync = Box::pin(runtime::sleep(Duration::from_secs(1)));
+                Phase::Disk.during(sync).await;
+                DeferredReply::Response(Response::from(body.slice(1..)))
             }),
             b'w' => {
                 opened(body[1]).await;
