@@ -45,6 +45,10 @@ fn metrics_reflect_produced_records() {
     assert_eq!(status, 200);
     assert!(sample(&page, "riverrun_requests_total{api=\"Produce\"}") >= 1.0);
     assert!(sample(&page, "riverrun_request_seconds_count{api=\"Produce\"}") >= 1.0);
+    let disk = "riverrun_request_phase_seconds_sum{api=\"Produce\",phase=\"disk\"}";
+    assert!(sample(&page, disk) > 0.0);
+    assert!(sample(&page, "riverrun_shard_turn_seconds_count{") >= 1.0);
+    assert!(sample(&page, "riverrun_cpu_steal_seconds_total") >= 0.0);
     let watermark = "riverrun_high_watermark{topic=\"counted\",partition=\"0\"}";
     assert_eq!(sample(&page, watermark).to_bits(), 100_f64.to_bits());
     assert!(sample(&page, "riverrun_memory_resident_bytes") > 1e6);

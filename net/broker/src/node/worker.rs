@@ -297,7 +297,7 @@ impl Worker {
         // A shard that becomes ready meanwhile may have more partitions than these.
         let ready = self.shard.is_ready();
         for (row, listed) in all.into_iter().enumerate() {
-            if (row + 1) % ROWS_PER_YIELD == 0 {
+            if (row + 1).is_multiple_of(ROWS_PER_YIELD) {
                 runtime::yield_if_due().await;
             }
             let id = listed.id();
