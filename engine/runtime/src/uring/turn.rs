@@ -21,8 +21,6 @@ pub(super) const TURN_MAX: Duration = Duration::from_micros(200);
 #[derive(Debug)]
 pub(super) struct Turn {
     has_reactor: bool,
-    /// The executor's total run time at the last reactor run. It changes with every run.
-    mark: Cell<Duration>,
     began: Cell<Monotonic>,
     /// The time of the last reactor run.
     in_reactor: Cell<Monotonic>,
@@ -41,7 +39,6 @@ impl Turn {
         let now = clock::now();
         Self {
             has_reactor: backend == IoBackend::Uring,
-            mark: Cell::new(Duration::ZERO),
             began: Cell::new(now),
             in_reactor: Cell::new(now),
             accounted: Cell::new(Duration::ZERO),
@@ -77,12 +74,11 @@ impl Turn {
         if !self.has_reactor {
             return;
         }
-        let mark = glommio::executor().executor_stats().total_runtime();
-        let before = self.mark.replace(mark);
-        if mark != before {
+        // glommio adds to this before each run of its reactor, and reading it resets it.
+        let ran = glommio::executor().executor_stats().total_runtime();
+        if !ran.is_zero() {
             self.began.set(clock::now());
             self.in_reactor.set(self.began());
-            let ran = mark.saturating_sub(before);
             self.end(ran.saturating_sub(self.accounted.take()));
         }
     }
