@@ -108,6 +108,8 @@ pub struct LaunchOptions {
     /// The core of each shard, indexed by shard ID. One shard is started per entry.
     pub cpus: Vec<usize>,
     pub pinning: Pinning,
+    /// The time for which an idle shard polls before it sleeps.
+    pub poll_time: Duration,
     /// With `None`, the shards use io_uring if the kernel permits it. Otherwise they use threads,
     /// and the reason is logged.
     pub io_backend: Option<IoBackend>,
@@ -161,6 +163,7 @@ impl Default for LaunchOptions {
         Self {
             cpus: vec![0],
             pinning: Pinning::Unpinned,
+            poll_time: Duration::ZERO,
             io_backend: None,
             io_memory: ByteCount::mib(10),
             tcp_congestion: None,

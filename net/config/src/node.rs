@@ -205,6 +205,8 @@ node_keys! {
     /// every core that the process can run on, so not if `cores` or a CPU quota leaves cores
     /// unused. Set it to false for nodes that share cores.
     shards_pinned: Option<bool> = "shards.pinned", Kind::Boolean, None, None;
+    /// The microseconds for which an idle shard polls before it sleeps. This needs dedicated cores.
+    shards_poll_us: u32 = "shards.poll.us", Kind::Integer { min: 0, max: 100_000 }, None, Some("0");
     /// Whether a topic that does not exist is created when a client requests its metadata.
     auto_create_topics: bool = "auto.create.topics.enable", Kind::Boolean, None, Some("true");
     /// The default number of partitions for a new topic.

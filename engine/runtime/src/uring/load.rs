@@ -62,6 +62,11 @@ impl Gauge {
         }
     }
 
+    /// Leaves out time spent polling, or an idle shard would accept no connections from others.
+    pub(super) fn exclude(&self, time: Duration) {
+        self.ran.update(|ran| ran + time);
+    }
+
     /// Publishes the load if the current window has ended.
     ///
     /// This costs one comparison, plus one system call per [`WINDOW`].

@@ -57,6 +57,7 @@ pub(super) fn start(
     context: &ShardContext,
     mesh: Rc<dyn Mailbox>,
     load: Arc<Load>,
+    poll_time: Duration,
 ) -> Vec<Task<()>> {
     let [latency, others @ ..] = context.queues;
     let barrier = Rc::new(QueueBarrier::default());
@@ -77,6 +78,7 @@ pub(super) fn start(
         mesh,
         gauge: Gauge::new(load),
         barrier,
+        poll_time,
     };
     tasks.push(latency.spawn(pump.run()));
     tasks
@@ -95,6 +97,7 @@ struct Pump {
     mesh: Rc<dyn Mailbox>,
     gauge: Gauge,
     barrier: Rc<QueueBarrier>,
+    poll_time: Duration,
 }
 
 impl Pump {
@@ -177,7 +180,7 @@ impl Pump {
         let retry = self.disk.is_behind().then_some(RESUBMIT_INTERVAL);
         let wait = timer.into_iter().chain(retry).min();
         if !self.reactor.as_ref().is_some_and(|it| it.is_needed()) {
-            let events = self.poller.sleep(wait.unwrap_or(SLEEP_MAX));
+            let events = self.poll_then_sleep(wait.unwrap_or(SLEEP_MAX));
             self.turn.restart();
             return events.map_or(Sockets::Due, Sockets::Polled);
         }
@@ -199,6 +202,30 @@ impl Pump {
         })
         .await;
         Sockets::Polled(self.poller.collect())
+    }
+
+    /// Like [`Poller::sleep`], but keeps the core awake at first. The shard counts as asleep
+    /// meanwhile, so every kind of event arrives through epoll.
+    fn poll_then_sleep(&self, timeout: Duration) -> Option<usize> {
+        if self.poll_time.is_zero() {
+            return self.poller.sleep(timeout);
+        }
+        let began = clock::now();
+        let (events, polled_for) = loop {
+            let events = self.poller.collect();
+            let polled_for = clock::now().since(began);
+            if events > 0 || polled_for >= self.poll_time.min(timeout) {
+                break (events, polled_for);
+            }
+            // The thread that completes a write may need this core.
+            std::thread::yield_now();
+        };
+        self.gauge.exclude(polled_for);
+        self.turn.stats.borrow_mut().exclude(polled_for);
+        if events > 0 {
+            return Some(events);
+        }
+        self.poller.sleep(timeout.saturating_sub(polled_for))
     }
 }
 

@@ -244,7 +244,8 @@ where
             let load = port.load();
             assemble(shard, heartbeat, &options, driver)?.install();
             let mesh = context::with(|context| port.open(&context.poller))?;
-            let serving = context::with(|context| pump::start(context, mesh.mailbox(), load));
+            let poll_time = options.poll_time;
+            let serving = context::with(|it| pump::start(it, mesh.mailbox(), load, poll_time));
             main(Mesh(MeshBackend::Uring(mesh.clone()))).await;
             mesh.close();
             context::with(|context| context.disk.drain());

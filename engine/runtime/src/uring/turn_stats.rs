@@ -71,6 +71,11 @@ impl TurnStats {
         self.longest = START;
     }
 
+    /// Leaves out time spent polling, which belongs to no turn.
+    pub(super) fn exclude(&mut self, time: Duration) {
+        self.unsampled_time += time;
+    }
+
     fn sample(&mut self, ran: Duration, thread_time: Duration) {
         let before = self.sampled + self.unsampled_time;
         let used = thread_time.saturating_sub(before).min(ran);

@@ -303,6 +303,7 @@ fn launch_options(config: &NodeConfig) -> Result<LaunchOptions, Failure> {
         },
         io_backend: config.io_backend,
         io_memory: config.io_memory,
+        poll_time: Duration::from_micros(config.shards_poll_us.into()),
         tcp_congestion: config.tcp_congestion.clone(),
     })
 }

@@ -248,3 +248,27 @@ fn a_busy_queue_lets_the_others_run() {
         talking.await;
     });
 }
+
+#[test]
+fn a_polling_shard_notices_timers_sockets_and_the_disk() {
+    for poll_time in [Duration::from_micros(50), Duration::from_hours(1)] {
+        let options = crate::LaunchOptions {
+            poll_time,
+            ..crate::testing::launch_options()
+        };
+        let launched = crate::launch(&options, |_: crate::Mesh<(), ()>| async {
+            let dir = tempfile::tempdir().unwrap();
+            let file = write_pattern(&dir.path().join("file"), 4096).await;
+            file.sync_data().await.unwrap();
+            let _connected = pair().await;
+            // With only the watchdog's wake-ups, these would take minutes.
+            let naps = async {
+                for _ in 0..100 {
+                    crate::sleep(Duration::from_micros(200)).await;
+                }
+            };
+            crate::timeout(Duration::from_secs(30), naps).await.unwrap();
+        });
+        launched.unwrap();
+    }
+}
