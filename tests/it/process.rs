@@ -146,6 +146,16 @@ fn doctor_runs_checks_and_measurements() {
 }
 
 #[test]
+fn doctor_can_skip_the_search_for_the_sync_rate() {
+    let scratch = Scratch::new("doctor-no-rate");
+    let data = scratch.path().to_str().unwrap();
+    let output = riverrun(&["doctor", "--data", data, "--no-sync-rate"]);
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(text.contains("sync time"), "{text}");
+    assert!(!text.contains("sync rate"), "{text}");
+}
+
+#[test]
 fn doctor_reports_both_passed_and_failed_checks() {
     let scratch = Scratch::new("doctor-failure");
     let data = scratch.path().join("a/b");

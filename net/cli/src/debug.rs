@@ -211,6 +211,7 @@ fn add_machine(archive: &mut Archive, command: &Bundle) -> std::io::Result<()> {
     archive.add_result("machine/log.txt", log)?;
     let mut doctor = vec![
         "doctor".to_owned(),
+        "--no-sync-rate".to_owned(),
         "--output".to_owned(),
         "json".to_owned(),
     ];

@@ -29,7 +29,7 @@ use crate::mount_options::mounted_with_discard;
 use crate::output::Stdout;
 use crate::secret_files;
 use crate::shard::on_shard;
-use crate::sync_probe::probe_syncs;
+use crate::sync_probe::{Probe, probe_syncs};
 
 /// Arguments of `riverrun doctor`.
 #[derive(Debug, clap::Args)]
@@ -45,6 +45,9 @@ pub(crate) struct Doctor {
         default_value = "./riverrun-data"
     )]
     pub(crate) data: Vec<PathBuf>,
+    /// Skip the search for the disk's highest rate of syncs, which slows down a running node
+    #[arg(long)]
+    pub(crate) no_sync_rate: bool,
     /// The output format
     #[arg(short, long, value_enum, default_value = "text")]
     pub(crate) output: OutputFormat,
@@ -130,7 +133,12 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
     }
     let mut measured = Vec::new();
     if can_start {
-        match measure(&config, &usable) {
+        let probe = if command.no_sync_rate {
+            Probe::Time
+        } else {
+            Probe::TimeAndRate
+        };
+        match measure(&config, &usable, probe) {
             Ok((rows, verdicts)) => {
                 measured = rows;
                 checks.extend(verdicts);
@@ -255,14 +263,18 @@ fn failed(name: &'static str, what: String, fix: &str) -> Check {
 fn measure(
     config: &NodeConfig,
     directories: &[PathBuf],
+    probe: Probe,
 ) -> Result<(Vec<Measurement>, Vec<Check>), Failure> {
     let directories = directories.to_vec();
     Ok(on_shard(config.io_backend, async move || {
-        measure_on_shard(&directories).await
+        measure_on_shard(&directories, probe).await
     })??)
 }
 
-async fn measure_on_shard(directories: &[PathBuf]) -> io::Result<(Vec<Measurement>, Vec<Check>)> {
+async fn measure_on_shard(
+    directories: &[PathBuf],
+    probe: Probe,
+) -> io::Result<(Vec<Measurement>, Vec<Check>)> {
     let mut verdicts = Vec::new();
     let mut measured = Vec::new();
     for directory in directories {
@@ -272,7 +284,7 @@ async fn measure_on_shard(directories: &[PathBuf]) -> io::Result<(Vec<Measuremen
             std::process::id()
         );
         let path = directory.join(name);
-        let probed = probe_syncs(&path, SAMPLES).await;
+        let probed = probe_syncs(&path, SAMPLES, probe).await;
         runtime::remove_file(&path).await?;
         let (times, checks) = probed?;
         verdicts.extend(checks);

@@ -25,6 +25,13 @@ const STALL_FACTOR: u32 = 4;
 /// A rate is not sustained if it has this many stalls in a second.
 const STALLS_MIN: u32 = 3;
 
+/// What to measure. The search for the rate stalls the disk on purpose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Probe {
+    Time,
+    TimeAndRate,
+}
+
 /// The counts of one second.
 #[derive(Clone, Copy, Debug, Default)]
 struct Trial {
@@ -45,7 +52,8 @@ impl Trial {
 pub(crate) async fn probe_syncs(
     path: &Path,
     samples: usize,
-) -> io::Result<(Vec<Duration>, [Check; 2])> {
+    probe: Probe,
+) -> io::Result<(Vec<Duration>, Vec<Check>)> {
     let file = File::open(path, OpenMode::Create).await?;
     let zeros = AlignedBuffer::zeroed(ByteCount(BLOCKS * BLOCK_SIZE).as_usize());
     file.write_at(zeros, 0).await?;
@@ -58,21 +66,21 @@ pub(crate) async fn probe_syncs(
     }
     times.sort_unstable();
     let median = times.get(samples / 2).copied().unwrap_or_default();
-    let stall_min = STALL_MIN.max(median * STALL_FACTOR);
-    let first = try_rate(&file, RATE_MAX, stall_min).await?;
-    let mut last = first;
-    for _ in 1..TRIALS_MAX {
-        let Some(rate) = last.next_rate() else {
-            break;
-        };
-        last = try_rate(&file, rate, stall_min).await?;
+    let directory = path.parent().unwrap_or(path);
+    let mut checks = vec![Check::new("sync time", judge_time(directory, median))];
+    if probe == Probe::TimeAndRate {
+        let stall_min = STALL_MIN.max(median * STALL_FACTOR);
+        let first = try_rate(&file, RATE_MAX, stall_min).await?;
+        let mut last = first;
+        for _ in 1..TRIALS_MAX {
+            let Some(rate) = last.next_rate() else {
+                break;
+            };
+            last = try_rate(&file, rate, stall_min).await?;
+        }
+        checks.push(Check::new("sync rate", judge_rate(directory, first, last)));
     }
     file.close().await?;
-    let directory = path.parent().unwrap_or(path);
-    let checks = [
-        Check::new("sync time", judge_time(directory, median)),
-        Check::new("sync rate", judge_rate(directory, first, last)),
-    ];
     Ok((times, checks))
 }
 
