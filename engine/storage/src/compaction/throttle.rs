@@ -10,8 +10,9 @@ use types::Monotonic;
 /// shards find the disk and the core idle.
 const REST_FACTOR: u32 = 4;
 
-/// The longest time that one piece of work is charged for, even if it was stalled.
-const WORK_MAX: Duration = Duration::from_millis(50);
+/// The longest time that one piece of work is charged for. A longer piece has mostly waited for the
+/// I/O scheduler, the disk or the core, and has thus given way already.
+const WORK_MAX: Duration = Duration::from_millis(2);
 
 /// The compaction throttle of one shard.
 #[derive(Debug)]
@@ -70,10 +71,10 @@ mod tests {
     fn a_pass_sleeps_longer_than_it_works() {
         let throttle = Throttle::new(None);
         throttle.rested_at.set(at(100));
-        assert_eq!(throttle.charge(at(103), 1 << 40), at(115));
+        assert_eq!(throttle.charge(at(101), 1 << 40), at(105));
         assert_eq!(
             throttle.charge(at(9_000), 1),
-            at(9_200),
+            at(9_008),
             "a stall is capped"
         );
     }
