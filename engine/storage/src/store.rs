@@ -410,7 +410,7 @@ async fn open_ring(shared: &Rc<Shared>) -> Result<Journal, Error> {
     } else {
         let path = directory.join(journal_name(next_index));
         let size = types::size::block_ceil(smallest.max(least));
-        let made = make_file(&path, next_index, size, run).await;
+        let made = make_file(shared, &path, next_index, size).await;
         (made.map_err(Error::io("creation", path))?, next_index + 1)
     };
 

@@ -155,7 +155,8 @@ impl Rewriter {
             .with_continuity(Continuity::below(next, self.origin.has_gaps))
             .with_epoch_max(self.origin.epochs.latest().0)
             .with_known_epochs(&open.index)
-            .with_known_offsets(&open.index);
+            .with_known_offsets(&open.index)
+            .with_scheduler(open.index.shared);
         loop {
             let copy = |batch: &CheckedBatch<'_>| Bytes::copy_from_slice(batch.bytes());
             match scanner.next_with(copy).await {

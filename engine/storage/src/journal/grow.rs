@@ -14,7 +14,7 @@ use super::head::{HEADERS_SIZE, Head};
 use super::ring::{Journal, JournalFile};
 use crate::config::{StoreOptions, largest_next};
 use crate::disk::{fs, journal_name};
-use crate::format::{Run, Sequence};
+use crate::format::Sequence;
 use crate::shared::Shared;
 
 /// The size of one write, in bytes.
@@ -43,7 +43,7 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
             .layout
             .journal(shared.shard)
             .join(journal_name(index));
-        match make_file(&path, index, next, shared.layout.run()).await {
+        match make_file(shared, &path, index, next).await {
             Ok(file) => journal.add_file(file),
             Err(error) if runtime::is_disk_full(&error) => {
                 // The existing ring keeps working, it just wraps around sooner.
@@ -85,10 +85,10 @@ fn next_file_size(options: &StoreOptions, ring_size: u64, needed: u64) -> u64 {
 /// The file starts with a head that marks it as unused, so a file without a valid head always
 /// indicates a torn write or damage.
 pub(crate) async fn make_file(
+    shared: &Shared,
     path: &Path,
     index: u64,
     size: u64,
-    run: Run,
 ) -> io::Result<JournalFile> {
     let file = File::open(path, OpenMode::Create).await?;
     file.allocate(0, size).await?;
@@ -96,12 +96,17 @@ pub(crate) async fn make_file(
     while position < size {
         let length = PIECE_SIZE.min(size - position);
         let zeros = AlignedBuffer::zeroed(ByteCount(length).as_usize());
+        // A round may be waiting for this file.
+        shared.add_journal_write(runtime::now(), length);
         file.write_at(zeros, position).await?;
         position += length;
         runtime::yield_if_due().await;
     }
     let unused = Head {
-        sequence: Sequence { run, counter: 0 },
+        sequence: Sequence {
+            run: shared.layout.run(),
+            counter: 0,
+        },
         live_from: 0,
         ends: Vec::new(),
     };

@@ -148,11 +148,9 @@ impl Rounds {
             counters.copied_bytes += built.buffer.copied_size().0;
             counters.journal_payload_bytes += payload.0;
         });
-        let stated = self.shared.options.bytes_per_second_max;
         // Deferred chunks share their blocks.
         let size = if defers { payload } else { built.buffer.size() };
-        let layout = &self.shared.layout;
-        layout.scheduler().add_journal_write(began, size.0, stated);
+        self.shared.add_journal_write(began, size.0);
         if defers {
             return self.defer(built, chunk.staged).await;
         }

@@ -292,7 +292,8 @@ async fn scan_closed(
             .with_continuity(continuity)
             .with_epoch_max(end.epoch)
             .with_known_epochs(&entries)
-            .with_known_offsets(&entries);
+            .with_known_offsets(&entries)
+            .with_scheduler(shared);
         let known = async |position| first_after(entries, position).unwrap_or((end_offset, length));
         while let Some(found) = result.next_valid(&mut scanner, segment, &known).await? {
             result.record(&found, end.has_producers);
@@ -338,7 +339,8 @@ async fn scan_last(
         .with_continuity(continuity)
         .with_epoch_max(end.epoch)
         .with_known_epochs(&entries)
-        .with_known_offsets(&entries);
+        .with_known_offsets(&entries)
+        .with_scheduler(shared);
     let known = async |position| first_after(entries, position).unwrap_or((end.next, end.position));
     while let Some(found) = result.next_valid(&mut scanner, end.segment, &known).await? {
         if found.position >= by_snapshot.0 {

@@ -165,7 +165,9 @@ impl Log {
                 (position, next, epoch) = (last.position, last.offset, last.epoch);
             }
             let end = at.position.min(known.end.1);
-            let mut scanner = open.walk((next, position), epoch);
+            let mut scanner = open
+                .walk((next, position), epoch)
+                .with_scheduler(open.index.shared);
             while scanner.position() < end {
                 match scanner.next().await {
                     Ok(Some(found)) => index.record(&found.indexed(), interval),

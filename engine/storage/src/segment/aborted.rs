@@ -243,7 +243,9 @@ impl Scan {
     async fn segment(&mut self, open: &OpenSegment<'_>, from: Offset) -> Result<(), ReadError> {
         let (segment, end) = (open.index.segment, open.index.end);
         let entry = open.index.floor(from).await?;
-        let mut scanner = open.walk((entry.offset, entry.position), entry.epoch);
+        let mut scanner = open
+            .walk((entry.offset, entry.position), entry.epoch)
+            .with_scheduler(open.index.shared);
         while self.wants(scanner.next_offset()) {
             let position = match scanner.next().await {
                 Ok(Some(found)) if found.first < from => continue,

@@ -196,7 +196,7 @@ pub(crate) struct IndexedSegment<'a> {
     pub(crate) continuity: Continuity,
     /// No valid batch in the segment has a later epoch.
     pub(crate) epoch_max: LeaderEpoch,
-    shared: &'a Shared,
+    pub(crate) shared: &'a Shared,
     core: &'a LogCore,
     wanted: Segment,
     /// The key of the index file, and its number of entries.
@@ -523,7 +523,7 @@ async fn read_or_rebuild(
     }
     tracing::info!(log = %core.id, segment = %key.segment, "rebuilding an index");
     let file = open_or_report(shared, core, key.segment).await?;
-    let entries = rebuild(&file, core, &segment).await?;
+    let entries = rebuild(shared, &file, core, &segment).await?;
     if !is_stale {
         write_rebuilt_index(shared, core, segment, &entries).await?;
     }
@@ -571,6 +571,7 @@ pub(crate) async fn read_index(
 /// Rebuilds the index of a closed segment from its batches, stopping at damage that cannot be
 /// skipped.
 async fn rebuild(
+    shared: &Shared,
     file: &SegmentFile,
     core: &LogCore,
     segment: &Segment,
@@ -581,7 +582,8 @@ async fn rebuild(
     let scanner = Scanner::new(&file.file, 0, end.1, key.segment, LeaderEpoch::ZERO);
     let mut scanner = scanner
         .with_continuity(continuity)
-        .with_epoch_max(segment.epoch_max);
+        .with_epoch_max(segment.epoch_max)
+        .with_scheduler(shared);
     loop {
         match scanner.next().await {
             Ok(Some(found)) => tail.record(&found.indexed(), interval),

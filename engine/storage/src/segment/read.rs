@@ -426,7 +426,8 @@ async fn choose_end(
     let scanner = open.walk(start, open.index.floor(start.0).await?.epoch);
     let mut scanner = scanner
         .with_piece_size(WALK_PIECE_SIZE)
-        .with_digests(limits.caching);
+        .with_digests(limits.caching)
+        .with_scheduler(open.index.shared);
     let mut end = None;
     while scanner.position() < stop.1 {
         let found = match scanner.next().await {

@@ -21,6 +21,7 @@ use crate::damage::Hole;
 use crate::disk::{read_prefix, readable_len};
 use crate::error::ReadError;
 use crate::index::{Around, Entry, Indexed};
+use crate::shared::Shared;
 use crate::transactions::Event;
 
 /// The default size of one read, in bytes.
@@ -28,6 +29,9 @@ const PIECE_SIZE: u64 = 256 * 1024;
 
 /// A larger batch is validated in pieces of this size, and never held in memory as a whole.
 const HELD_SIZE_MAX: u64 = 1024 * 1024;
+
+/// A smaller read is a lookup, which does not wait for the I/O scheduler.
+const SCHEDULED_SIZE_MIN: u64 = 64 * 1024;
 
 /// The reason why a scan stopped early.
 #[derive(Debug, Error)]
@@ -158,6 +162,7 @@ pub(crate) struct Scanner<'a> {
     /// Set if a batch that is validated in pieces will be sent from the file.
     sending: Option<Caching>,
     digests: Vec<Digest>,
+    scheduler: Option<&'a Shared>,
 }
 
 impl<'a> Scanner<'a> {
@@ -186,7 +191,14 @@ impl<'a> Scanner<'a> {
             offsets: None,
             sending: None,
             digests: Vec::new(),
+            scheduler: None,
         }
+    }
+
+    /// Makes large reads wait for the store's I/O scheduler.
+    pub(crate) fn with_scheduler(mut self, shared: &'a Shared) -> Self {
+        self.scheduler = Some(shared);
+        self
     }
 
     /// Sets whether offset gaps are allowed.
@@ -301,6 +313,7 @@ impl<'a> Scanner<'a> {
         while checked < size {
             let piece_size = ByteCount(HELD_SIZE_MAX.min(size - checked));
             let position = self.position + checked;
+            self.admit(piece_size.0).await;
             let piece = read_to_send(self.file, position, piece_size.as_usize(), caching).await?;
             // The checksum does not cover all of the header, which has now been read twice.
             let has_changed = checked == 0
@@ -539,8 +552,15 @@ impl<'a> Scanner<'a> {
             .unwrap_or(&[])
     }
 
+    async fn admit(&self, size: u64) {
+        if let Some(shared) = self.scheduler.filter(|_| size >= SCHEDULED_SIZE_MIN) {
+            shared.admit(size).await;
+        }
+    }
+
     async fn read(&mut self, size: u64) -> Result<(), ScanError> {
         let size = size.min(self.end - self.position);
+        self.admit(size).await;
         let piece = read_prefix(self.file, self.position, ByteCount(size).as_usize()).await?;
         self.piece = Some((self.position, piece));
         Ok(())

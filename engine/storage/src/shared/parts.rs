@@ -6,7 +6,7 @@ use std::io;
 use std::rc::Rc;
 
 use runtime::{BlockingWork, Watch};
-use types::{Offset, ShardId};
+use types::{Monotonic, Offset, ShardId};
 
 use super::logs::Logs;
 use super::queues::Queues;
@@ -130,6 +130,12 @@ impl Shared {
         if start > now && !self.is_closing() {
             runtime::sleep_until(start).await;
         }
+    }
+
+    /// Charges the data directory's bandwidth for a write that starts at once.
+    pub(crate) fn add_journal_write(&self, now: Monotonic, size: u64) {
+        let stated = self.options.bytes_per_second_max;
+        self.layout.scheduler().add_journal_write(now, size, stated);
     }
 
     /// Takes the whole store offline after a failed write or sync, which is never retried.
