@@ -66,6 +66,7 @@ pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Resu
         deferred: Deferred::default(),
         deferred_sync: None,
         pacer,
+        has_remainder: false,
     };
     loop {
         rounds.wait().await?;
@@ -90,6 +91,8 @@ struct Rounds {
     deferred: Deferred,
     deferred_sync: Option<DeferredSync>,
     pacer: RoundPacer,
+    /// Whether the last chunk had no room for some appends, which the backlog no longer counts.
+    has_remainder: bool,
 }
 
 impl Rounds {
@@ -116,7 +119,7 @@ impl Rounds {
     /// deadline of that wait.
     async fn linger(&self) -> Option<Monotonic> {
         let backlog = &self.shared.queues.backlog;
-        if self.shared.is_closing() {
+        if self.shared.is_closing() || self.has_remainder {
             return None;
         }
         let linger = if self.shared.writes.expects_direct_frames() && !backlog.has_payload() {
@@ -131,6 +134,7 @@ impl Rounds {
     async fn round(&mut self, due: Option<Monotonic>) -> Result<(), Offline> {
         let carried = self.shared.queues.backlog.take();
         let chunk = self.collect();
+        self.has_remainder = !self.shared.queues.pending.is_empty();
         if chunk.drafts.is_empty() {
             if !self.shared.queues.pending.is_empty() {
                 self.next_file().await?;
