@@ -26,6 +26,13 @@ pub struct StoreMetrics {
     /// Rounds that waited for a free journal file, because the ring is too small or the disk too
     /// slow.
     pub journal_stalls: u64,
+    /// The data directory's current limits, which are stated or found.
+    pub syncs_per_second_max: Option<u64>,
+    pub bytes_per_second_max: Option<u64>,
+    /// The total time for which rounds have lingered.
+    pub linger_time: Duration,
+    /// The total time for which reads and writes have waited for the I/O scheduler.
+    pub bandwidth_wait_time: Duration,
     /// Journal files that were checkpointed.
     pub checkpoints: u64,
     /// The longest checkpoint, in microseconds.

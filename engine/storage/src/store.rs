@@ -297,6 +297,10 @@ impl ShardStore {
             metrics.journal_live_bytes = journal.live_size();
         }
         metrics.direct_size_min = shared.writes.direct_size_min(&shared.options);
+        let stated = shared.options.syncs_per_second_max;
+        metrics.syncs_per_second_max = shared.layout.sync_limit().limit(stated);
+        let stated = shared.options.bytes_per_second_max;
+        metrics.bytes_per_second_max = shared.layout.scheduler().limit(stated);
         metrics.tail_bytes = shared.tails.size();
         metrics.tail_memory_bytes = shared.tails.memory();
         metrics.index_cache_bytes = shared.indexes.size();

@@ -122,12 +122,15 @@ impl Rounds {
         if self.shared.is_closing() || self.has_remainder {
             return None;
         }
+        let now = runtime::now();
         let linger = if self.shared.writes.expects_direct_frames() && !backlog.has_payload() {
-            Linger::for_direct_writes(runtime::now())
+            Linger::for_direct_writes(now)
         } else {
-            self.pacer.linger(runtime::now(), backlog.count())?
+            self.pacer.linger(now, backlog.count())?
         };
         backlog.linger(linger).await;
+        let waited = runtime::now().since(now);
+        self.shared.count(|counters| counters.linger_time += waited);
         Some(linger.until)
     }
 

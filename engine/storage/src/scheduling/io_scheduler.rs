@@ -80,7 +80,8 @@ impl IoScheduler {
         Some((size / PIECE_SIZE_MIN).max(1) * PIECE_SIZE_MIN)
     }
 
-    fn limit(&self, stated: Option<u64>) -> Option<u64> {
+    /// Returns the limit in bytes per second, if there is one.
+    pub(crate) fn limit(&self, stated: Option<u64>) -> Option<u64> {
         stated
             .or_else(|| self.bandwidth.limit())
             .filter(|&it| it > 0)

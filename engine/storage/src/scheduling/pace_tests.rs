@@ -373,6 +373,8 @@ fn a_pause_during_a_linger_counts_as_a_stall() {
         );
     }
     assert!(pacer.linger(now, 1).is_some());
+    assert!((2_500..2_800).contains(&limit.limit(None).unwrap()));
+    assert_eq!(limit.limit(Some(0)), None);
 }
 
 #[test]

@@ -114,6 +114,12 @@ impl SyncLimit {
         }
     }
 
+    /// Returns the limit in syncs per second, if there is one.
+    pub(crate) fn limit(&self, stated: Option<u32>) -> Option<u64> {
+        let found = 1_000_000_000_u32.checked_div(self.interval.subsec_nanos());
+        stated.or(found).filter(|&it| it > 0).map(u64::from)
+    }
+
     /// Records a sync, and returns the time from which the same journal may start its next one.
     /// `stated` is [`crate::StoreOptions::syncs_per_second_max`].
     pub(super) fn record(&mut self, sync: SyncSample, stated: Option<u32>) -> Monotonic {

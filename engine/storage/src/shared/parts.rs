@@ -129,6 +129,7 @@ impl Shared {
         let start = self.layout.scheduler().admit(now, size, stated);
         if start > now && !self.is_closing() {
             runtime::sleep_until(start).await;
+            self.count(|counters| counters.bandwidth_wait_time += start.since(now));
         }
     }
 

@@ -41,6 +41,14 @@ families! {
     /// Writes that had to wait for free space in the journal, because the disk is too slow for the
     /// load or `journal.max.bytes` is too small.
     JOURNAL_STALLS = "riverrun_journal_stalls_total", Counter, ["shard", "directory"], "keeps increasing";
+    /// Time that journal rounds waited for more appends or for the limit on syncs.
+    JOURNAL_LINGER = "riverrun_journal_linger_seconds_total", Counter, ["shard", "directory"], "";
+    /// Stated or found limit on syncs, which the directory's shards share, or 0 for none.
+    DISK_SYNC_LIMIT = "riverrun_disk_limit_syncs_per_second", Gauge, ["shard", "directory"], "";
+    /// Stated or found limit on bandwidth, which the directory's shards share, or 0 for none.
+    DISK_BYTE_LIMIT = "riverrun_disk_limit_bytes_per_second", Gauge, ["shard", "directory"], "";
+    /// Time that reads and writes waited for the limit on bandwidth.
+    DISK_WAIT = "riverrun_disk_limit_wait_seconds_total", Counter, ["shard", "directory"], "";
     /// Bytes written to segments.
     SEGMENT_BYTES = "riverrun_segment_bytes_total", Counter, ["shard", "directory"], "";
     /// Size from which a partition's pending batches bypass the journal. It is lower while that
@@ -171,6 +179,8 @@ const STORE_FAMILIES: &[StoreFamily<u64>] = &[
     (&JOURNAL_SIZE, |it| it.journal_size_bytes),
     (&JOURNAL_USED, |it| it.journal_live_bytes),
     (&JOURNAL_STALLS, |it| it.journal_stalls),
+    (&DISK_SYNC_LIMIT, |it| it.syncs_per_second_max.unwrap_or(0)),
+    (&DISK_BYTE_LIMIT, |it| it.bytes_per_second_max.unwrap_or(0)),
     (&SEGMENT_BYTES, |it| it.segment_written_bytes),
     (&DIRECT_WRITE_THRESHOLD, |it| it.direct_size_min),
     (&SEGMENTS_DAMAGED, |it| it.damaged_segments),
@@ -208,6 +218,8 @@ const FRACTION_FAMILIES: &[StoreFamily<f64>] = &[
     (&CHECKPOINT_TIME_MAX, |it| {
         Duration::from_micros(it.checkpoint_us_max).as_secs_f64()
     }),
+    (&JOURNAL_LINGER, |it| it.linger_time.as_secs_f64()),
+    (&DISK_WAIT, |it| it.bandwidth_wait_time.as_secs_f64()),
     (&COMPACTION_DIRTY_RATIO, |it| it.compaction.dirty_ratio_max),
     (&COMPACTION_TIME_MAX, |it| {
         it.compaction.pass_time_max.as_secs_f64()
