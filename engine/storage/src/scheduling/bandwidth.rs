@@ -38,6 +38,7 @@ pub(super) struct Bandwidth {
     window: Window,
     last_stall_ended: Monotonic,
     was_saturated: bool,
+    had_small_appends: bool,
     /// The bytes per second of the saturated disk, while there is a limit.
     capacity: Option<u64>,
     percent: u64,
@@ -60,6 +61,7 @@ impl Bandwidth {
             window: Window::default(),
             last_stall_ended: Monotonic::ZERO,
             was_saturated: false,
+            had_small_appends: false,
             capacity: None,
             percent: LIMIT_PERCENT,
             held_until: Monotonic::ZERO,
@@ -70,6 +72,11 @@ impl Bandwidth {
     /// Returns the limit in bytes per second, if there is one.
     pub(super) fn limit(&self) -> Option<u64> {
         self.capacity.map(|it| it / 100 * self.percent)
+    }
+
+    /// Returns whether this window or the previous one has had small appends.
+    pub(super) fn has_small_appends(&self) -> bool {
+        self.window.has_small_appends || self.had_small_appends
     }
 
     /// Counts bytes that are read or written.
@@ -103,6 +110,7 @@ impl Bandwidth {
     fn end_window(&mut self, now: Monotonic) {
         let length = now.since(std::mem::replace(&mut self.began, now));
         let window = std::mem::take(&mut self.window);
+        self.had_small_appends = window.has_small_appends;
         let rate = u128::from(window.bytes) * 1_000_000 / length.as_micros().max(1);
         let rate = u64::try_from(rate).unwrap_or(0);
         let is_saturated = window.stalls >= STALLS_MIN && window.stalled * STALLED_PARTS >= length;

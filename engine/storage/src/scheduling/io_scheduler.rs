@@ -3,6 +3,7 @@
 //! Journal rounds never wait. Each piece of other work gets the next free start time. No start
 //! depends on the end of another operation, so one that hangs blocks nothing.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use types::Monotonic;
@@ -26,6 +27,10 @@ const JOURNAL_DEBT_MAX: u64 = 4 * 1024 * 1024;
 const PIECES_PER_SECOND: u64 = 500;
 const PIECE_SIZE_MIN: u64 = 256 * 1024;
 
+/// Beside small appends, the writers divide this size, so that a round queues behind little. Less
+/// would leave the disk idle between the pieces.
+const IN_FLIGHT_SIZE: u64 = 1024 * 1024;
+
 /// The scheduler of one data directory. In its methods, `stated` is
 /// [`crate::StoreOptions::bytes_per_second_max`].
 #[derive(Debug)]
@@ -35,6 +40,8 @@ pub(crate) struct IoScheduler {
     free_at: Monotonic,
     /// The bytes that journals have written ahead of waiting pieces.
     journal_debt: u64,
+    /// Each task that is writing to a segment holds a clone.
+    writers: Arc<()>,
 }
 
 impl IoScheduler {
@@ -43,6 +50,7 @@ impl IoScheduler {
             bandwidth: Bandwidth::new(),
             free_at: Monotonic::ZERO,
             journal_debt: 0,
+            writers: Arc::new(()),
         }
     }
 
@@ -74,9 +82,21 @@ impl IoScheduler {
         self.bandwidth.observe(began, ended, size);
     }
 
-    /// Returns the largest size of a segment write, if there is a limit.
+    /// Counts a task as writing to a segment until the result is dropped.
+    pub(crate) fn add_writer(&self) -> Arc<()> {
+        Arc::clone(&self.writers)
+    }
+
+    /// Returns the largest size of a segment write, if there is a limit or small appends need one.
     pub(crate) fn piece_size(&self, stated: Option<u64>) -> Option<u64> {
-        let size = self.limit(stated)? / PIECES_PER_SECOND;
+        let size = match self.limit(stated) {
+            Some(rate) => rate / PIECES_PER_SECOND,
+            None if self.bandwidth.has_small_appends() => {
+                let writers = u64::try_from(Arc::strong_count(&self.writers) - 1).ok()?;
+                IN_FLIGHT_SIZE.checked_div(writers)?
+            }
+            None => return None,
+        };
         Some((size / PIECE_SIZE_MIN).max(1) * PIECE_SIZE_MIN)
     }
 
@@ -215,6 +235,21 @@ mod tests {
             }
         };
         assert!(run(disk, 100, None).0 >= 850);
+    }
+
+    #[test]
+    fn writers_divide_a_mebibyte_only_beside_small_appends() {
+        let mut scheduler = IoScheduler::new();
+        let mut writers = vec![scheduler.add_writer(); 8];
+        assert_eq!(scheduler.piece_size(None), None);
+        scheduler.observe_round(at(0), at(100), 100);
+        for (count, size) in [(8, MIB / 4), (2, MIB / 2), (1, MIB)] {
+            writers.truncate(count);
+            assert_eq!(scheduler.piece_size(None), Some(size));
+        }
+        scheduler.admit(at(SECOND), MIB, None);
+        scheduler.admit(at(2 * SECOND), MIB, None);
+        assert_eq!(scheduler.piece_size(None), None);
     }
 
     #[test]

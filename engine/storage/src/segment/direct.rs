@@ -166,6 +166,7 @@ async fn write_run(
     let (mut position, end) = (block_floor(at.position), at.position + size);
     let mut partial = Vec::new();
     let measured = shared.writes.measure(Pass::Direct, size);
+    let _writer = shared.layout.scheduler().add_writer();
     while position < end {
         core.check_online()?;
         let size = piece_size(shared).min(end - position);

@@ -86,6 +86,7 @@ pub(super) async fn while_full(
 async fn write_below(shared: &Rc<Shared>, core: &Rc<LogCore>, until: Offset) -> Result<(), Stop> {
     // Only one write per log may be in flight, on any path.
     let permit = core.io.acquire(1).await;
+    let _writer = shared.layout.scheduler().add_writer();
     loop {
         core.check_online()?;
         complete_direct_write(shared, core);
