@@ -2,6 +2,7 @@
 //!
 //! A limit costs throughput, so there is one only while small appends need it and gain from it.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use types::Monotonic;
@@ -22,14 +23,19 @@ const STALLED_PARTS: u32 = 4;
 /// Stalls at fewer bytes a second are taken to have another cause.
 const CAPACITY_MIN: u64 = 16 * 1024 * 1024;
 
-/// In percent of the capacity: the limit, its rise in each window of a probe, and the probe's end.
+/// In percent of the capacity: the limit, its rise in each window of a probe, and its highest value.
 const LIMIT_PERCENT: u64 = 90;
-const STEP_PERCENT: u64 = 4;
-const LIFT_PERCENT: u64 = 125;
+const STEP_PERCENT: u64 = 50;
+const PERCENT_MAX: u64 = 190;
 
-/// The wait after a probe that has stalled or a limit that has not helped, which doubles each time.
-const BACKOFF_MIN: Duration = Duration::from_secs(8);
+/// The rates of a probe that confirm the capacity, in percent of it. Stalls alone do not, because a
+/// busy machine has them at any rate.
+const CONFIRMING_PERCENT: Range<u64> = 85..115;
+
+/// The wait after a probe that has stalled or a limit that has not helped, which grows each time.
+const BACKOFF_MIN: Duration = Duration::from_secs(2);
 const BACKOFF_MAX: Duration = Duration::from_secs(64);
+const BACKOFF_GROWTH: u32 = 4;
 
 /// The estimate of one disk's bandwidth.
 #[derive(Debug)]
@@ -44,6 +50,7 @@ pub(super) struct Bandwidth {
     percent: u64,
     held_until: Monotonic,
     backoff: Duration,
+    backed_off_at: Monotonic,
 }
 
 #[derive(Debug, Default)]
@@ -66,6 +73,7 @@ impl Bandwidth {
             percent: LIMIT_PERCENT,
             held_until: Monotonic::ZERO,
             backoff: BACKOFF_MIN,
+            backed_off_at: Monotonic::ZERO,
         }
     }
 
@@ -98,10 +106,6 @@ impl Bandwidth {
         self.last_stall_ended = ended;
         self.window.stalls += 1;
         self.window.stalled += took;
-        if self.percent > 100 && self.window.stalls > 1 {
-            self.percent = LIMIT_PERCENT;
-            self.back_off(ended);
-        }
         if ended.since(self.began) >= WINDOW_MIN {
             self.end_window(ended);
         }
@@ -122,24 +126,27 @@ impl Bandwidth {
             if is_lasting && rate >= CAPACITY_MIN && now >= self.held_until {
                 self.set_capacity(Some(rate));
             }
+        } else if self.percent > LIMIT_PERCENT {
+            self.judge_probe(now, rate, window.stalls);
         } else if is_lasting {
             self.set_capacity(None);
             self.back_off(now);
-        } else if now >= self.held_until && !is_saturated && !self.is_at_capacity(rate) {
+        } else if now >= self.held_until && !is_saturated {
             self.percent += STEP_PERCENT;
-            if self.percent > LIFT_PERCENT {
-                self.set_capacity(None);
-                self.backoff = BACKOFF_MIN;
-            }
         }
     }
 
-    /// Returns whether the disk itself keeps the rate below the limit. Smaller pieces alone have
-    /// then ended the stalls, which would return if the limit were lifted.
-    fn is_at_capacity(&self, rate: u64) -> bool {
-        let below_limit = LIMIT_PERCENT..self.percent - STEP_PERCENT;
-        self.capacity
-            .is_some_and(|it| below_limit.contains(&(rate / (it / 100))))
+    fn judge_probe(&mut self, now: Monotonic, rate: u64, stalls: u32) {
+        let is_confirmed = |capacity: u64| CONFIRMING_PERCENT.contains(&(rate / (capacity / 100)));
+        if !self.capacity.is_some_and(is_confirmed) {
+            self.set_capacity(None);
+        } else if stalls >= STALLS_MIN {
+            self.set_capacity(self.capacity);
+            self.back_off(now);
+        } else {
+            // Smaller pieces alone may have ended the stalls, which would return without a limit.
+            self.percent = (self.percent + STEP_PERCENT).min(PERCENT_MAX);
+        }
     }
 
     fn set_capacity(&mut self, capacity: Option<u64>) {
@@ -151,7 +158,11 @@ impl Bandwidth {
     }
 
     fn back_off(&mut self, now: Monotonic) {
+        if now.since(self.backed_off_at) > BACKOFF_MAX * 2 {
+            self.backoff = BACKOFF_MIN;
+        }
+        self.backed_off_at = now;
         self.held_until = now.after(self.backoff);
-        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+        self.backoff = (self.backoff * BACKOFF_GROWTH).min(BACKOFF_MAX);
     }
 }

@@ -253,6 +253,23 @@ mod tests {
     }
 
     #[test]
+    fn a_limit_from_a_busy_moment_does_not_survive_on_occasional_stalls() {
+        for every in [150_000, 250_000] {
+            let mut fast = queue(1_000);
+            let disk = |now: u64, size: u64| {
+                let (period, pause) = if now < 3 * SECOND / 2 {
+                    (100_000, 95_000)
+                } else {
+                    (every, 22_000)
+                };
+                fast(now.max(now / period * period + pause), size)
+            };
+            let rate = run(disk, 100, None).0;
+            assert!(rate >= 800, "{rate} MiB/s");
+        }
+    }
+
+    #[test]
     fn a_journal_that_takes_all_bandwidth_starves_nothing() {
         let stated = Some(100 * MIB);
         let mut scheduler = IoScheduler::new();
