@@ -110,12 +110,23 @@ impl Manager {
         let changed = changed.await;
         let ordinary = self.update(&pairs);
         assign(&copier);
-        let (statuses, _) = survey::inspect(&copier.clusters, &ordinary).await;
-        for status in statuses {
+        let (statuses, ends) = survey::inspect(&copier.clusters, &ordinary).await;
+        for (pair, status) in ordinary.iter().zip(statuses) {
+            let source = pair
+                .source
+                .as_ref()
+                .filter(|_| status.state == State::Promoted);
+            let promoted = source.map(|topic| {
+                let places = topic.partitions.iter();
+                let mut compared = BTreeMap::new();
+                compared.extend(places.filter_map(|it| Some((it.key.1, *ends.get(&it.key)?))));
+                (topic.id, compared)
+            });
             let mut topics = copier.topics.borrow_mut();
             if let Some(entry) = topics.as_mut().and_then(|it| it.get_mut(&*status.topic)) {
                 self.announce(Some(&entry.status), &status);
                 entry.status = status;
+                entry.promoted = promoted;
             }
         }
         changed
@@ -156,6 +167,7 @@ impl Manager {
         let mut entry = Entry {
             status: pair.status(),
             partitions: Vec::new(),
+            promoted: None,
         };
         match pair.relation {
             Relation::Ordinary => entry

@@ -252,11 +252,10 @@ fn unlisted(copier: &Copier, places: &BTreeMap<Key, Place>) -> Ends {
     ends
 }
 
-/// Nothing can be copied into such a topic, and a promoted one gets this state as it ages.
 fn warn_of_conflict(copier: &Copier) {
     let topics = copier.topics.borrow();
     let mut entries = topics.iter().flatten();
-    if let Some((topic, _)) = entries.find(|(_, it)| it.status.state == State::Conflict) {
+    if let Some((topic, _)) = entries.find(|(_, it)| it.status.is_ignored_conflict()) {
         copier.clusters.io.warn(format!(
             "group offsets do not wait for {topic}, which is not copied; after a failover, an \
              application that writes to it would not write the missing records again"
@@ -286,10 +285,17 @@ fn partition_of(copier: &Copier, place: &Place) -> Option<Shared> {
     is_same.then(|| Rc::clone(partition))
 }
 
+/// Returns the end up to which a promoted topic is known to have a source partition's records.
+fn promoted_end(copier: &Copier, place: &Place) -> Option<i64> {
+    let topics = copier.topics.borrow();
+    let (id, ends) = topics.as_ref()?.get(&place.key.0)?.promoted.as_ref()?;
+    ends.get(&place.key.1).copied().filter(|_| *id == place.id)
+}
+
 /// Returns whether a source partition has a mirror that is stable up to `end`, or needs none.
 fn has_reached(copier: &Copier, place: &Place, end: i64) -> bool {
     let Some(shared) = partition_of(copier, place) else {
-        return end == 0;
+        return end == 0 || promoted_end(copier, place) == Some(end);
     };
     let partition = shared.borrow();
     // The end of an offline partition is an earlier reading, which a fetch may have disproved.
@@ -367,7 +373,22 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_is_not_a_mirror_is_not_awaited_under_a_new_id() {
+    fn a_promoted_topic_holds_back_offsets_once_its_source_changes() {
+        let copier = copier(10);
+        let mut entry = entry();
+        entry.partitions.clear();
+        entry.promoted = Some((place().id, BTreeMap::from([(place().key.1, 10)])));
+        copier
+            .topics
+            .replace(Some(BTreeMap::from([(Name::from("t"), entry)])));
+        assert!(has_reached(&copier, &place(), 10));
+        assert!(!has_reached(&copier, &place(), 11));
+        let id = TopicId([1; 16]);
+        assert!(!has_reached(&copier, &Place { id, ..place() }, 10));
+    }
+
+    #[test]
+    fn a_topic_that_is_not_awaited_stays_so_under_a_new_id() {
         let copier = copier(10);
         let mut entry = entry();
         entry.status.is_awaited = false;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::BrokerError;
-use types::{ErrorCode, Monotonic, NodeId};
+use types::{ErrorCode, Monotonic, NodeId, TopicId};
 
 use super::bounds::Bounds;
 use super::machine::Side;
@@ -190,6 +190,8 @@ pub(super) struct Entry {
     pub(super) status: TopicStatus,
     /// Empty unless the topic is a mirror of the source's.
     pub(super) partitions: Vec<Shared>,
+    /// For a promoted topic, the source's ID and the ends at which its partitions were compared.
+    pub(super) promoted: Option<(TopicId, BTreeMap<i32, i64>)>,
 }
 
 impl Entry {
@@ -391,8 +393,6 @@ impl Copier {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use types::TopicId;
-
     use super::*;
 
     pub(crate) fn place() -> Place {
@@ -418,6 +418,7 @@ pub(super) mod tests {
         let mut entry = Entry {
             status,
             partitions: Vec::new(),
+            promoted: None,
         };
         entry.add(&place(), &place());
         entry.partitions[0].borrow_mut().source_bounds = Some(Bounds {

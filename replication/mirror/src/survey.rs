@@ -271,6 +271,8 @@ fn measure<'a>(
         if has_records {
             let reason = "it has none of the source's offsets, so it cannot be compared";
             status.stop(Stop::diverged(reason.to_owned()));
+            // Every promoted topic gets here as it ages, and then must not hold back all groups.
+            status.is_awaited = false;
         } else {
             status.reason = Some("the source has no records, so nothing was compared".to_owned());
         }

@@ -49,8 +49,6 @@ pub(super) struct Pair {
     pub(super) relation: Relation,
     /// Whether the source's topic is a mirror of one in the target's cluster.
     pub(super) is_reversed: bool,
-    /// Whether the target's topic is known not to be a mirror of the source's cluster.
-    is_taken: bool,
     /// Whether this is a mirror of a topic whose configs the source refuses to describe.
     is_undescribed: bool,
     /// The value of `mirror.source` for a mirror of this source topic.
@@ -76,7 +74,6 @@ impl Pair {
             copy: target.topics.get(name).cloned(),
             relation: Relation::Missing,
             is_reversed: false,
-            is_taken: false,
             is_undescribed: false,
             origin: origin.map(|it| it.to_string()).unwrap_or_default(),
             policy: String::new(),
@@ -140,7 +137,7 @@ impl Pair {
             partitions: topic.map_or(0, |it| it.partitions.len()),
             lag: None,
             is_compacted: self.policy.contains("compact"),
-            is_awaited: !(self.is_taken || self.is_reversed || is_deleted),
+            is_awaited: !(self.is_reversed || is_deleted),
             groups: Vec::new(),
         }
     }
@@ -151,7 +148,6 @@ impl Pair {
         copy: Result<Option<Configs>, Relation>,
     ) -> Relation {
         if let Ok(Some(copy)) = &copy {
-            self.is_taken = copy.get(SOURCE_KEY).is_empty();
             self.is_undescribed = matches!(source, Err(Relation::Refused(..)))
                 && self.source.is_some()
                 && copy.get(SOURCE_KEY) == self.origin;
@@ -242,7 +238,6 @@ pub(super) async fn discover(clusters: &Clusters) -> Result<Vec<Pair>, Problem> 
             if let Some(id) = foreign {
                 let text = format!("the target's topic is a mirror of another cluster, {id}");
                 pair.relation = Relation::Refused(State::Conflict, Problem(text));
-                pair.is_taken = true;
             }
             pairs.push(pair);
         }

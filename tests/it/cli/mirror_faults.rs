@@ -167,6 +167,28 @@ fn offsets_wait_for_output_that_the_source_forbids_hides_or_has_in_a_new_topic()
 }
 
 #[test]
+fn offsets_wait_for_a_conflict_but_not_for_a_promoted_topic() {
+    let clusters = Clusters::new("mirror-conflict");
+    let Clusters { source, target } = &clusters;
+    source.run_ok("topic create aged out --partitions 1");
+    source.produce("aged", b"a\n");
+    source.produce("out", b"a\n");
+    let copier = clusters.copier("");
+    target.run_ok(&clusters.line("promote --quiet-for 200ms --topics aged|out"));
+    copier.stop();
+    target.run_ok("topic trim aged --partitions 0 --before 1 --execute");
+    source.run_ok("group reset g --topic t --to-latest --execute");
+    let mut copier = clusters.copier("");
+    eventually(|| clusters.status()["groups"][0]["behind"] == 0);
+
+    source.produce("out", b"b\n");
+    source.produce("t --partition 0", b"e\n");
+    source.run_ok("group reset g --topic t --to-latest --execute");
+    copier.await_warning("group offsets wait until out");
+    assert_eq!(clusters.status()["groups"][0]["repeats"], 1);
+}
+
+#[test]
 fn the_mirrors_of_another_source_are_left_alone() {
     let clusters = Clusters::new("mirror-east");
     let target = &clusters.target;

@@ -1,6 +1,6 @@
 //! `riverrun mirror status`.
 
-use mirror::{self, GroupStatus, State, TopicStatus};
+use mirror::{self, GroupStatus, TopicStatus};
 use serde_json::json;
 
 use super::args::{Clusters, Selection};
@@ -79,7 +79,7 @@ fn text(topics: &[TopicStatus]) -> String {
                 "\ngroup offsets wait for the records of stopped topics, so a failover repeats work",
             );
         }
-        if topics.iter().any(|it| it.state == State::Conflict) {
+        if topics.iter().any(TopicStatus::is_ignored_conflict) {
             reasons
                 .push_str("\na failover can lose what a group has written to a topic in conflict");
         }

@@ -84,13 +84,15 @@ impl Run {
         loop {
             let monitors = self.copiers.values().map(|it| it.1.progress().topics);
             let monitors: Vec<Vec<TopicStatus>> = monitors.collect();
-            let mut checked = monitors.iter().try_for_each(|it| self.check_states(it));
+            let mut checked = monitors
+                .iter()
+                .try_for_each(|it| self.check_states(it, true));
             if checked.is_ok() {
                 let machine = mirror::status(copier::options(&self.state, false));
                 let (state, rng) = (Rc::clone(&self.state), self.rng.fork());
                 let found = self.finish("status", copier::drive(state, machine, "status", rng))?;
                 checked = match found.map(|it| with_remembered(it, &monitors)) {
-                    Ok(statuses) => match self.check_states(&statuses) {
+                    Ok(statuses) => match self.check_states(&statuses, false) {
                         Ok(()) => return Ok(statuses),
                         failure => failure,
                     },
@@ -104,7 +106,7 @@ impl Run {
         }
     }
 
-    fn check_states(&self, statuses: &[TopicStatus]) -> Checked {
+    fn check_states(&self, statuses: &[TopicStatus], excludes_taken: bool) -> Checked {
         let mut names = BTreeSet::new();
         for side in Side::BOTH {
             names.extend(
@@ -115,6 +117,7 @@ impl Run {
                     .map(|it| it.0),
             );
         }
+        names.retain(|it| !excludes_taken || it != TAKEN);
         for name in names {
             let status = statuses.iter().find(|it| it.topic == name);
             let Some(state) = status.map(|it| it.state) else {

@@ -52,11 +52,12 @@ const READS: [ApiKey; 11] = [
 /// More than a machine has routes.
 const REQUESTS_MAX: usize = 1_024;
 
-/// Returns the options of a copier. Those of a promotion leave out the topic that is not a mirror.
-pub(super) fn options(state: &State, is_promotion: bool) -> Options {
+/// Returns the options of a copier. The topic that is not a mirror holds back all groups and any
+/// promotion, unless it is excluded.
+pub(super) fn options(state: &State, excludes_taken: bool) -> Options {
     let addresses = |site: &Site| site.brokers.iter().map(ToString::to_string).collect();
     Options {
-        topics: Filter::new(move |name| !is_promotion || name != TAKEN),
+        topics: Filter::new(move |name| !excludes_taken || name != TAKEN),
         interval: state.plan.interval,
         request_timeout: Duration::from_millis(1_500),
         backoff: Duration::from_millis(50),

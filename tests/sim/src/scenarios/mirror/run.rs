@@ -172,7 +172,7 @@ impl Run {
     /// Starts a new copier process unless this one is running.
     pub(super) fn start_copier(&mut self, index: usize) {
         if index < self.state.plan.copiers && !self.copiers.contains_key(&index) {
-            let (machine, monitor) = mirror::copy(copier::options(&self.state, false));
+            let (machine, monitor) = mirror::copy(copier::options(&self.state, true));
             let (state, rng) = (Rc::clone(&self.state), self.rng.fork());
             let name = format!("copier {index}");
             self.trace(&format!("{name} starts"));

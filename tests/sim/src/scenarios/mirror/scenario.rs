@@ -1,5 +1,6 @@
 //! The course of a mirror run: the load begins, faults follow, and the copy is audited or promoted.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use mirror::Side;
@@ -8,7 +9,7 @@ use runtime::{Queue, TaskGroup};
 use super::plan::{COMPACTED, Ending, GROUPS, PLAIN, RECREATED, TAKEN, TRIMMED};
 use super::run::{COPIERS, Run};
 use super::writer::{Kind, Writer};
-use super::{operator, reader};
+use super::{copier, operator, reader};
 use crate::checkers::Checked;
 use crate::harness::driver::Driver;
 use crate::outcome::{Outcome, Verbosity};
@@ -66,7 +67,8 @@ impl Run {
             Ending::Standby => {
                 self.settle()?;
                 self.commit_unreplicated()?;
-                return self.delete_marker();
+                self.delete_marker()?;
+                return self.commit_after_conflict();
             }
             Ending::Promote if !self.promote()? => return Ok(()),
             Ending::Promote => {}
@@ -107,6 +109,29 @@ impl Run {
             self.start_copier(index);
         }
         Ok(())
+    }
+
+    /// Lets a group commit after output that no copier can copy. This must end the run, because a
+    /// copier that excludes the topic rightly copies the offset.
+    fn commit_after_conflict(&mut self) -> Checked {
+        for index in COPIERS {
+            self.kill_copier(index);
+        }
+        let key = (TAKEN.to_owned(), 0);
+        let mut writer = Writer::new(self.caller(Side::Source), Kind::Plain, None);
+        self.finish("a commit after a write to a conflict", async {
+            Box::pin(writer.write(&key, None)).await?;
+            // The topic has no mirror, so the target lacks every offset.
+            writer.outputs.insert(key.clone(), 0);
+            Box::pin(writer.commit_offset_in(GROUPS[1], (PLAIN.to_owned(), 0))).await
+        })?;
+        let (machine, _) = mirror::copy(copier::options(&self.state, false));
+        let (state, rng) = (Rc::clone(&self.state), self.rng.fork());
+        self.spawn(async move {
+            copier::drive(state, machine, "copier of all topics", rng).await;
+        });
+        self.until(5 * self.state.plan.interval, |_| false)
+            .map(drop)
     }
 
     fn start_clients(&mut self, side: Side, clients: &[Client]) {
