@@ -247,6 +247,21 @@ fn denies_that_would_miss_their_user_or_stop_all_writes_are_not_copied() {
 }
 
 #[test]
+fn access_copies_the_rest_and_fails_if_it_cannot_read_the_configs_of_a_group() {
+    let setting = "auto.create.topics.enable=false";
+    let clusters = Clusters {
+        source: allowing_everyone("mirror-unread-source", setting),
+        target: allowing_everyone("mirror-unread-target", setting),
+    };
+    let Clusters { source, target } = &clusters;
+    source.run_ok("config set --group q share.isolation.level=read_committed");
+    source.run_ok("acl add --principal bob --operation read --group q");
+    let error = failure(target, &clusters.line("access --execute"));
+    assert!(error.contains("1 group could not be read"), "{error}");
+    assert!(target.run_ok("acl list").contains("bob"));
+}
+
+#[test]
 fn a_share_group_keeps_its_isolation_level_but_not_its_offset_reset() {
     let clusters = Clusters::new("mirror-isolation");
     let Clusters { source, target } = &clusters;

@@ -75,7 +75,8 @@ pub(super) fn run(clusters: &Clusters, command: &Access) -> Result<(), Failure> 
     let mut pair = Pair::connect(clusters)?;
     let (source, target) = (pair.on(Side::Source, read)?, pair.on(Side::Target, read)?);
     let mut plan = Plan::new(&source, &target)?;
-    plan.missing_group_configs = group_configs::missing(&mut pair)?;
+    let (missing, unread) = group_configs::missing(&mut pair)?;
+    plan.missing_group_configs = missing;
     let changes_principals = source.acls.is_some() && settings::compare(&mut pair)?;
     if source.acls.is_none() {
         print_stderr("the source has no authorizer, so the target's ACLs stay as they are");
@@ -108,7 +109,13 @@ pub(super) fn run(clusters: &Clusters, command: &Access) -> Result<(), Failure> 
         text: plan.to_text(command)?,
         json: plan.to_json(command),
     };
-    Ok(report.print(clusters.common.output)?)
+    report.print(clusters.common.output)?;
+    // This comes last, so that one group cannot keep a revoked permission in force.
+    if unread > 0 {
+        let count = counted(unread, "group");
+        return Err(format!("the configs of {count} could not be read").into());
+    }
+    Ok(())
 }
 
 /// Fails if the two addresses seem to be swapped, which would change the cluster that is in use.

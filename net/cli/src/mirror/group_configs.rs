@@ -21,9 +21,11 @@ pub(super) struct GroupConfigs {
     pub(super) changes: Vec<ConfigChange>,
 }
 
-/// Returns the configs to copy, and warns of those that are left out.
-pub(super) fn missing(pair: &mut Pair) -> Result<Vec<GroupConfigs>, Failure> {
+/// Returns the configs to copy and the number of groups whose configs cannot be read. Warns of
+/// those that are left out.
+pub(super) fn missing(pair: &mut Pair) -> Result<(Vec<GroupConfigs>, usize), Failure> {
     let mut missing = Vec::new();
+    let mut unread = 0;
     for group in pair.on(Side::Source, configured_groups)? {
         let resource = ConfigResource::Group(group.clone());
         let theirs = Admin::new(&mut pair.source).configs(&resource);
@@ -35,14 +37,17 @@ pub(super) fn missing(pair: &mut Pair) -> Result<Vec<GroupConfigs>, Failure> {
                     missing.push(GroupConfigs { group, changes });
                 }
             }
-            (Err(error), _) | (_, Err(error)) => print_stderr(&format!(
-                "warning: the configs of group {group}, such as share.isolation.level, are not \
-                 copied: {}",
-                describe_error(&error)
-            )),
+            (Err(error), _) | (_, Err(error)) => {
+                unread += 1;
+                print_stderr(&format!(
+                    "warning: the configs of group {group}, such as share.isolation.level, are not \
+                     copied: {}",
+                    describe_error(&error)
+                ));
+            }
         }
     }
-    Ok(missing)
+    Ok((missing, unread))
 }
 
 fn configured_groups(cluster: &mut Cluster) -> Result<Vec<String>, Failure> {
