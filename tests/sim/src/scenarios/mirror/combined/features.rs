@@ -35,6 +35,7 @@ pub(super) enum Episode {
     ForbiddenObject(Side),
     FullDisks(Side),
     FullSharePool,
+    LostJob,
     RefusedPermission,
     RefusedConfigs,
     OfflinePartition,
@@ -137,6 +138,9 @@ impl Features {
         }
         if self.has(Feature::ShareGroups) {
             all.push(Episode::FullSharePool);
+            if self.has(Feature::Tiering(Side::Source)) {
+                all.push(Episode::LostJob);
+            }
         }
         if self.has(Feature::Mirroring) && self.has(Feature::Acls) {
             all.extend([Episode::RefusedPermission, Episode::RefusedConfigs]);

@@ -17,6 +17,7 @@
 //! 3. One stuck thing stops only what depends on it. A forbidden object stops neither uploads nor
 //!    reads of other objects. A forbidden topic or an offline partition stops no other copy, and the
 //!    latter leaves no group without an offset. Neither lets an offset pass its group's output.
+//!    A lost object keeps no local job from a share group that has passed it.
 //! 4. Every replica shows the same records, which include the acknowledged ones. A tiered record
 //!    keeps its transaction's result if an unclean election loses the marker.
 

@@ -81,6 +81,29 @@ impl Combined {
         self.await_eviction(side, &object)
     }
 
+    /// Loses the object of an unfinished job, in a group that started by age. A new leader must
+    /// deliver local jobs, although it can neither read that job nor repeat the search.
+    pub(super) fn lose_job(&mut self) -> Checked {
+        let side = Side::Source;
+        let bucket = Rc::clone(&self.buckets[&side]);
+        let object = self.upload_and_keep(side)?;
+        // A replica that starts needs the newest object.
+        self.probe(side, RECOVERY)?;
+        self.set(side, LOCAL_RETENTION, Some("1"))?;
+        self.await_eviction(side, &object)?;
+        self.set(side, LOCAL_RETENTION, None)?;
+        let queue = self.start_queue("by_duration:P36500D")?;
+        queue.withhold(Some(object.end - 1));
+        let first = self.finish_job(&queue, RECOVERY)?;
+        let lost = bucket.objects.borrow_mut().remove_entry(&object.name);
+        self.cluster(side).crash_all(Crash::Process);
+        self.cluster(side).start_all();
+        self.finish_job(&queue, ISOLATION)?;
+        bucket.objects.borrow_mut().extend(lost);
+        queue.withhold(None);
+        self.audit_queue(&queue, first)
+    }
+
     fn head(&self, side: Side) -> Option<Object> {
         let site = self.state.site(side);
         let partition = site.id(&watched())?;

@@ -33,11 +33,21 @@ pub(super) struct Queue {
     worker: NodeHandle,
 }
 
+impl Queue {
+    /// Keeps the worker from acknowledging the job at an offset.
+    pub(super) fn withhold(&self, offset: Option<i64>) {
+        self.group.withheld.set(offset);
+    }
+}
+
 #[derive(Default)]
 struct Group {
     name: &'static str,
     /// The number of fetches that have returned without an error.
     fetches: Cell<u32>,
+    withheld: Cell<Option<i64>>,
+    /// The highest offset whose acknowledgement has succeeded.
+    acknowledged: Cell<Option<i64>>,
     /// By offset.
     accepted: RefCell<BTreeMap<i64, Content>>,
 }
@@ -81,6 +91,29 @@ impl Combined {
         self.add_fault_or_move(Side::Source)?;
         self.restart_with_pool(usual)?;
         self.audit_queue(&queue, first)
+    }
+
+    /// Writes jobs until the group has stored its progress up to the first, and returns its offset.
+    pub(super) fn finish_job(&mut self, queue: &Queue, checker: &'static str) -> Checked<i64> {
+        let key = watched();
+        let first = self.write(&key)?;
+        let deadline = self.simulation().now().after(Run::PATIENCE);
+        while queue.group.acknowledged.get() < Some(first) {
+            if self.simulation().now() > deadline {
+                let log = self.state.source.log(&key).expect("the partition exists");
+                // A transaction that never ends rightly holds back the group.
+                if self.state.ledger.borrow().bounds(log).last_stable <= first {
+                    break;
+                }
+                return fail(
+                    checker,
+                    format!("no job from offset {first} on is delivered"),
+                );
+            }
+            self.wait(300, 600)?;
+            self.write(&key)?;
+        }
+        Ok(first)
     }
 
     fn restart_with_pool(&self, size: ByteCount) -> Checked {
@@ -147,8 +180,9 @@ impl Group {
             .call_route(route, (&join, i16::MAX), |it| it.error_code == 0)
             .await?;
         let key = watched();
-        let mut acknowledgements = Vec::new();
+        let mut acknowledgements: Vec<AcknowledgementBatch> = Vec::new();
         for share_session_epoch in 0..SESSION_FETCHES_MAX {
+            let last = acknowledgements.last().map(|it| it.last_offset);
             let request = share_fetch::Request {
                 group_id: Some(self.name.to_owned()),
                 member_id: Some(member.clone()),
@@ -170,6 +204,9 @@ impl Group {
             let topics = response.filter(|it| it.error_code == 0)?.responses;
             for partition in topics.into_iter().flat_map(|it| it.partitions) {
                 (partition.error_code == 0).then_some(())?;
+                if partition.acknowledge_error_code == 0 {
+                    self.acknowledged.update(|it| it.max(last));
+                }
                 let verdict = caller.rng.pick(&[ACCEPT, ACCEPT, ACCEPT, RELEASE]);
                 acknowledgements = self.process(partition, verdict);
             }
@@ -197,11 +234,18 @@ impl Group {
                     .borrow_mut()
                     .extend(jobs.map(|it| (it.offset, it.entry.content)));
             }
-            acknowledgements.push(AcknowledgementBatch {
-                first_offset: range.first_offset,
-                last_offset: range.last_offset,
-                acknowledge_types: vec![verdict],
-            });
+            let (first, last) = (range.first_offset, range.last_offset);
+            let withheld = self.withheld.get().filter(|it| (first..=last).contains(it));
+            let gap = withheld.unwrap_or(last + 1);
+            for (first_offset, last_offset) in [(first, gap - 1), (gap + 1, last)] {
+                if first_offset <= last_offset {
+                    acknowledgements.push(AcknowledgementBatch {
+                        first_offset,
+                        last_offset,
+                        acknowledge_types: vec![verdict],
+                    });
+                }
+            }
         }
         acknowledgements
     }

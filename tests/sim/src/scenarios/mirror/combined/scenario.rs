@@ -114,6 +114,7 @@ impl Combined {
             Episode::ForbiddenObject(side) => self.forbid_object(side),
             Episode::FullDisks(side) => self.fill_disks(side),
             Episode::FullSharePool => self.fill_share_pool(),
+            Episode::LostJob => self.lose_job(),
             Episode::RefusedPermission => self.refuse_permission(),
             Episode::RefusedConfigs => self.refuse_configs(),
             Episode::OfflinePartition => self.lose_partition(),
