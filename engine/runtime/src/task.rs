@@ -61,6 +61,13 @@ pub async fn yield_if_due() {
     dispatch!(yield_if_due().await);
 }
 
+/// Like [`yield_if_due`], but does not wait in line behind the other tasks that have yielded.
+///
+/// This is for tasks that serve many clients, and whose number does not grow with theirs.
+pub async fn yield_briefly_if_due() {
+    dispatch!(yield_briefly_if_due().await);
+}
+
 pub async fn sleep(duration: Duration) {
     sleep_until(crate::now().after(duration)).await;
 }

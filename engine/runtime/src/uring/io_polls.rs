@@ -4,7 +4,7 @@
 //!
 //! Each task that resumes takes at least one step, so many of them would add up to a long turn.
 //! They therefore share a budget. The rest keep their places for the next poll, and the first in
-//! line always resumes, so none starves.
+//! line always resumes, so none starves. Tasks that serve many clients skip the line.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -27,6 +27,9 @@ const RESUMING_MAX: Duration = TURN_MAX.saturating_mul(2);
 
 /// The most tasks that one poll wakes, which limits the cost of those that cannot resume.
 const WAKES_MAX: usize = 128;
+
+/// The places below this one belong to tasks that skip the line.
+const LINE_START: u64 = 1 << 63;
 
 #[derive(Debug)]
 pub(super) struct IoPolls {
@@ -59,12 +62,13 @@ impl IoPolls {
     /// Records that I/O was polled, and wakes the tasks that have waited longest.
     pub(super) fn complete(&self) {
         self.resumed_at.set(None);
-        for index in 0..WAKES_MAX {
+        let skipping = self.waiting.borrow().range(..LINE_START).count();
+        for index in 0..skipping + WAKES_MAX {
             let first = self.waiting.borrow_mut().pop_first();
             let Some((place, waker)) = first else {
                 return;
             };
-            if index == 0 {
+            if index == skipping {
                 self.first_place.set(place);
             }
             waker.wake();
@@ -74,14 +78,26 @@ impl IoPolls {
     /// Waits until the pump has polled all I/O, and the budget allows the task to resume.
     pub(super) fn next(self: &Rc<Self>) -> NextIoPoll {
         NextIoPoll {
+            start: LINE_START,
             place: None,
             polls: Rc::clone(self),
+        }
+    }
+
+    /// Waits only until the pump has polled all I/O.
+    pub(super) fn next_skipping_line(self: &Rc<Self>) -> NextIoPoll {
+        NextIoPoll {
+            start: 0,
+            ..self.next()
         }
     }
 
     fn try_resume(&self, place: u64) -> bool {
         if self.waiting.borrow().contains_key(&place) {
             return false;
+        }
+        if place < LINE_START {
+            return true;
         }
         let now = clock::now();
         let began = self.resumed_at.get().unwrap_or(now);
@@ -93,6 +109,8 @@ impl IoPolls {
 /// The future returned by [`IoPolls::next`]. If it is dropped, its task gets a spurious wake-up.
 #[derive(Debug)]
 pub(super) struct NextIoPoll {
+    /// The lowest place that the task can get.
+    start: u64,
     place: Option<u64>,
     polls: Rc<IoPolls>,
 }
@@ -105,7 +123,7 @@ impl Future for NextIoPoll {
         let place = match self.place {
             Some(place) if polls.try_resume(place) => return Poll::Ready(()),
             Some(place) => place,
-            None => polls.next_place.replace(polls.next_place.get() + 1),
+            None => self.start + polls.next_place.replace(polls.next_place.get() + 1),
         };
         let waker = context.waker().clone();
         polls.waiting.borrow_mut().insert(place, waker);
@@ -128,6 +146,20 @@ mod tests {
     fn take_long_step() {
         let began = clock::now();
         while clock::now().since(began) < RESUMING_MAX {}
+    }
+
+    #[test]
+    fn tasks_that_skip_the_line_wait_for_one_poll_and_do_not_starve_it() {
+        let polls = Rc::new(IoPolls::new(Rc::default()));
+        let mut line: Vec<_> = (0..=WAKES_MAX).map(|_| polls.next()).collect();
+        let mut skipping: Vec<_> = line.iter().map(|_| polls.next_skipping_line()).collect();
+        assert!(!line.iter_mut().chain(&mut skipping).any(resumes));
+        assert!(!skipping.iter_mut().any(resumes));
+        polls.complete();
+        assert!(resumes(&mut line[1]));
+        take_long_step();
+        assert!(skipping.iter_mut().all(resumes));
+        assert!(resumes(&mut line[0]));
     }
 
     #[test]

@@ -79,6 +79,13 @@ pub(crate) async fn yield_if_due() {
     }
 }
 
+pub(crate) async fn yield_briefly_if_due() {
+    let polled = context::with(|it| it.turn.is_due().then(|| it.io_polls.next_skipping_line()));
+    if let Some(polled) = polled {
+        polled.await;
+    }
+}
+
 pub(crate) async fn sleep_until(deadline: Monotonic) {
     context::with(|context| context.timers.sleep_until(deadline)).await;
 }

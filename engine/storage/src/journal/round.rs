@@ -81,7 +81,7 @@ pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Resu
         let due = rounds.linger().await;
         rounds.round(due).await?;
         rounds.sync_deferred().await?;
-        runtime::yield_if_due().await;
+        runtime::yield_briefly_if_due().await;
     }
 }
 

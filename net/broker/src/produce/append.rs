@@ -187,7 +187,7 @@ async fn append_in_order(
         // The records pin their frame, which must not outlast its request.
         drop(parts);
         if !queue.appends.is_empty() {
-            runtime::yield_if_due().await;
+            runtime::yield_briefly_if_due().await;
         }
     }
 }

@@ -202,7 +202,7 @@ impl ReplicaFetcher {
                     return;
                 }
                 if size >= YIELD_SIZE_MIN {
-                    runtime::yield_if_due().await;
+                    runtime::yield_briefly_if_due().await;
                 }
                 let Some(followers) = self.followers.upgrade() else {
                     return;
@@ -218,7 +218,7 @@ impl ReplicaFetcher {
             }
             drop((held, frame, records));
             self.buffers.wait_to_receive().await;
-            runtime::yield_if_due().await;
+            runtime::yield_briefly_if_due().await;
         }
     }
 }

@@ -439,7 +439,7 @@ impl Replicas {
                 };
                 self.fetched(Broker { node, epoch }, &request, mailbox);
             }
-            runtime::yield_if_due().await;
+            runtime::yield_briefly_if_due().await;
         }
     }
 

@@ -18,7 +18,7 @@ use controller::Image;
 use controller::image::Topic;
 use object_store::Store;
 use peer::Identity;
-use runtime::{BlockingWork, Queue, TaskGroup, Watch};
+use runtime::{BlockingWork, Queue, Semaphore, TaskGroup, Watch};
 use storage::LogId;
 use types::{ByteCount, Incarnation, NodeId, PartitionIndex, ShardId, TopicId, TopicPartition};
 use wire::cluster::calls::NodeFault;
@@ -64,6 +64,8 @@ pub struct Shard {
     /// Tasks that serve other shards.
     pub(crate) tasks: TaskGroup,
     pub(crate) blocking_work: BlockingWork,
+    /// Lets the deletions of logs begin one after another.
+    deletion_slot: Rc<Semaphore>,
     /// The logs with a read that its request has abandoned and that has not completed yet.
     pub(super) abandoned_reads: Rc<RefCell<BTreeSet<Incarnation>>>,
     pub(crate) refusals: Refusals,
@@ -100,6 +102,7 @@ impl Shard {
             faults: FaultLog::default(),
             tasks: TaskGroup::new(),
             blocking_work: BlockingWork::new(),
+            deletion_slot: Rc::new(Semaphore::new(1)),
             abandoned_reads: Rc::default(),
             refusals: Refusals::default(),
             parked: ParkedFetches::default(),
@@ -432,9 +435,13 @@ impl Shard {
     /// Deletes the files of a log in the background.
     pub(crate) fn delete_log(&self, stores: &Stores, id: LogId) {
         let stores = stores.clone();
+        let slot = Rc::clone(&self.deletion_slot);
         self.tasks.spawn(Queue::Background, async move {
-            // All logs of a deleted topic get here in the same turn.
+            // All logs of a deleted topic get here in the same turn. Only one yields at a time, or
+            // a connection that yields would wait in line behind all of them.
+            let permit = slot.acquire(1).await;
             runtime::yield_if_due().await;
+            drop(permit);
             if let Err(error) = stores.remove_log(id.incarnation).await {
                 let reason = with_causes(&error);
                 tracing::warn!(log = %id, reason, "the files of a deleted log could not be deleted");
