@@ -24,7 +24,7 @@ use types::{
 use super::role::{Role, Stall};
 use super::signals::SharedCount;
 use super::tier_link::TierLink;
-use super::validator::{BatchValidator, ValidationError};
+use super::validator::{BatchValidator, LastOversized, ValidationError};
 use super::watchers::Watchers;
 use crate::mutants::{self, Mutant};
 use crate::remote::RemoteError;
@@ -36,6 +36,7 @@ const COPIER_GRACE: Duration = Duration::from_secs(30);
 pub struct Partition {
     pub(super) log: Rc<Log>,
     pub(super) blocking_work: BlockingWork,
+    last_oversized: LastOversized,
     pub(super) role: Watch<Role>,
     /// The last epoch in which this node was the leader, and the high watermark when that epoch
     /// ended.
@@ -184,6 +185,7 @@ impl Partition {
         Self {
             log,
             blocking_work,
+            last_oversized: LastOversized::default(),
             role: Watch::new(Role::Follower),
             last_led: Cell::new(None),
             is_sole_replica: Cell::new(true),
@@ -413,7 +415,9 @@ impl Partition {
             rules,
             compression: config.compression(),
         };
-        let batch = validator.validate(records, &self.blocking_work).await?;
+        let batch = validator
+            .validate(records, &self.blocking_work, &self.last_oversized)
+            .await?;
         let batch = batch.checked();
         loop {
             let Role::Leader(leader_epoch) = self.role.get() else {

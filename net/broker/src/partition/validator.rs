@@ -4,6 +4,8 @@
 //! worker thread. They would stall the shard, because a compressed batch of a few KiB can hold
 //! millions of headers. Batches stay ordered if the caller awaits each in turn.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 use record::{
     Batch, Compression, DECOMPRESSED_SIZE_MAX, Invalid, OwnedBatch, RecompressError, Rules,
@@ -14,7 +16,33 @@ use types::ByteCount;
 use types::limits::DECOMPRESSED_IN_PLACE_MAX;
 
 /// The time to validate a batch also grows with the number of its records.
-const INLINE_RECORDS_MAX: i32 = 16_384;
+const INLINE_RECORDS_MAX: i32 = 65_536;
+
+/// The number of similar batches that go straight to a worker thread after one was too large.
+const SKIPS_MAX: u8 = 32;
+
+/// A partition's last batch that turned out to be too large for the shard. The next ones tend to be
+/// alike, and would each be decompressed twice.
+#[derive(Debug, Default)]
+pub(super) struct LastOversized {
+    compressed_size: Cell<usize>,
+    skips_left: Cell<u8>,
+}
+
+impl LastOversized {
+    fn record(&self, records: &[u8]) {
+        self.compressed_size.set(records.len());
+        self.skips_left.set(SKIPS_MAX);
+    }
+
+    /// Returns whether a batch skips the attempt to process it inline.
+    fn try_skip(&self, records: &[u8]) -> bool {
+        let left = self.skips_left.get();
+        let skips = left > 0 && records.len() >= self.compressed_size.get() / 4 * 3;
+        self.skips_left.set(left - u8::from(skips));
+        skips
+    }
+}
 
 /// A topic's requirements for produced batches.
 #[derive(Clone, Copy, Debug)]
@@ -44,10 +72,15 @@ impl BatchValidator {
         self,
         records: &Bytes,
         work: &BlockingWork,
+        oversized: &LastOversized,
     ) -> Result<OwnedBatch, ValidationError> {
-        if let Some(max) = self.inline_max(records) {
+        if let Some(max) = self.inline_max(records)
+            && !oversized.try_skip(records)
+        {
             match self.convert(records, max) {
-                Err(ValidationError::Invalid(Invalid::DecompressedTooLarge { .. })) => {}
+                Err(ValidationError::Invalid(Invalid::DecompressedTooLarge { .. })) => {
+                    oversized.record(records);
+                }
                 converted => return converted,
             }
         }
@@ -98,8 +131,7 @@ impl BatchValidator {
 /// Returns the most that the shard decompresses, which is less for a slower codec.
 fn decompress_inline_max(source: Compression) -> ByteCount {
     match source {
-        Compression::None => DECOMPRESSED_IN_PLACE_MAX,
-        Compression::Snappy | Compression::Lz4 => ByteCount::kib(512),
+        Compression::None | Compression::Snappy | Compression::Lz4 => DECOMPRESSED_IN_PLACE_MAX,
         Compression::Zstd => ByteCount::kib(256),
         Compression::Gzip => ByteCount::kib(128),
     }
@@ -155,8 +187,28 @@ mod tests {
     /// Returns whether validation yields to other tasks before it completes.
     async fn yields(validator: BatchValidator, records: &Bytes) -> bool {
         let work = BlockingWork::new();
-        let result = race(validator.validate(records, &work), async {}).await;
+        let last = LastOversized::default();
+        let result = race(validator.validate(records, &work, &last), async {}).await;
         matches!(result, Either::Right(()))
+    }
+
+    #[test]
+    fn batches_like_an_oversized_one_are_decompressed_only_once() {
+        on_uring("oversized", |_| async {
+            let work = BlockingWork::new();
+            let last = LastOversized::default();
+            let large = batch(Compression::Gzip, &vec![7; 200 << 10]);
+            for left in [SKIPS_MAX, SKIPS_MAX - 1] {
+                validator(None)
+                    .validate(&large, &work, &last)
+                    .await
+                    .unwrap();
+                assert_eq!(last.skips_left.get(), left);
+            }
+            assert!(!last.try_skip(&batch(Compression::Gzip, b"small")));
+            assert!((1..SKIPS_MAX).all(|_| last.try_skip(&large)));
+            assert!(!last.try_skip(&large));
+        });
     }
 
     #[test]
@@ -166,7 +218,7 @@ mod tests {
             // The producer's codec, the topic's codec, and the inline size limit in KiB.
             let cases = [
                 (Plain, None, 1_024),
-                (Lz4, None, 512),
+                (Lz4, None, 1_024),
                 (Gzip, None, 128),
                 (Zstd, None, 256),
                 (Zstd, Some(Zstd), 256),
@@ -188,7 +240,11 @@ mod tests {
                 assert!(yields(validator(target), &offloaded).await, "{name}");
                 for sent in [inline, offloaded] {
                     let work = BlockingWork::new();
-                    let result = validator(target).validate(&sent, &work).await.unwrap();
+                    let last = LastOversized::default();
+                    let result = validator(target)
+                        .validate(&sent, &work, &last)
+                        .await
+                        .unwrap();
                     let compression = result.checked().header().attributes().compression();
                     assert_eq!(compression, Ok(target.unwrap_or(source)), "{name}");
                 }
@@ -200,22 +256,25 @@ mod tests {
     fn invalid_batches_are_rejected_regardless_of_size() {
         on_uring("refused", |_| async {
             let work = BlockingWork::new();
+            let last = LastOversized::default();
             let mut garbled = batch(Compression::Zstd, &vec![7; 5 << 20]).to_vec();
             let last = garbled.len() - 1;
             garbled[last] ^= 1;
-            let result = validator(None).validate(&garbled.into(), &work).await;
+            let result = validator(None)
+                .validate(&garbled.into(), &work, &last)
+                .await;
             assert!(matches!(
                 result,
                 Err(ValidationError::Invalid(Invalid::Checksum(_)))
             ));
             let plain = Some(Compression::None);
             let grown = batch(Compression::Zstd, &vec![7; 3 << 20]);
-            let result = validator(plain).validate(&grown, &work).await;
+            let result = validator(plain).validate(&grown, &work, &last).await;
             assert!(matches!(
                 result,
                 Err(ValidationError::Invalid(Invalid::TooLarge { .. }))
             ));
-            let nothing = validator(plain).validate(&Bytes::new(), &work).await;
+            let nothing = validator(plain).validate(&Bytes::new(), &work, &last).await;
             assert!(matches!(
                 nothing,
                 Err(ValidationError::Invalid(Invalid::Malformed(_)))
