@@ -116,6 +116,10 @@ impl<S> WritingHalf<S> {
                 }
             }
             drop(queued_charge); // The response was just charged to another account.
+            if matches!(key, ApiKey::JoinGroup | ApiKey::SyncGroup) {
+                // All members of a group get these responses in the same turn.
+                runtime::yield_if_due().await;
+            }
             match reply {
                 DeferredReply::Response(response) => self.send(&head, response).await?,
                 DeferredReply::None => {}

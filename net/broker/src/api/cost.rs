@@ -29,7 +29,7 @@ pub(crate) async fn reserve(shard: &Shard, request: &Request) -> [Reservation; 2
     let work = decoded_size(request);
     let work = (work + described_size(shard, request)).min(WORK_SIZE_MAX);
     let reserved = request.budget.for_work(ByteCount::from(work)).await;
-    // The Metadata handler never yields, so only its response coexists with other requests.
+    // A shard builds one large Metadata response at a time, so only the encoded ones add up.
     let response = (work + metadata_size(shard, request)) / ENCODING_GAIN;
     let response = request.budget.for_response(ByteCount::from(response));
     [reserved, response.await]

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use config::is_internal;
+use controller::Image;
 use controller::image::{self, Replica, ReplicaState};
 use server::Request;
 use types::{ErrorCode, NodeId, PartitionIndex, TopicId, TopicName, TopicPartition};
@@ -23,6 +24,9 @@ use crate::shard::Shard;
 /// The first version in which an unknown topic ID gets a null name instead of an empty one.
 const NULL_NAME_VERSION: i16 = 12;
 
+/// Other tasks may run after this many partitions of a response.
+const PARTITIONS_PER_YIELD: usize = 1_000;
+
 /// Handles Metadata.
 pub(crate) async fn metadata(
     context: &RequestContext<'_>,
@@ -33,37 +37,22 @@ pub(crate) async fn metadata(
     let RequestContext { shard, session, .. } = *context;
     let body: Body = decode(request)?;
     let version = request.version;
-    let include = body.include_topic_authorized_operations;
-    let topics = match requested(&body, version) {
-        None => all_topics(context, include),
-        Some(requested) => {
-            let creations = if body.allow_auto_topic_creation && shard.config.auto_create_topics {
-                create_missing(context, controller, requested).await
-            } else {
-                BTreeMap::new()
-            };
-            let mut topics = Vec::with_capacity(requested.len());
-            let mut seen = BTreeSet::new();
-            for topic in requested {
-                // A topic that is requested twice is returned once.
-                if seen.insert((&topic.name, topic.topic_id)) {
-                    topics.push(one_topic(context, topic, include, &creations));
-                }
-            }
-            topics
+    let requested = requested(&body, version);
+    let creations = match requested {
+        Some(topics) if body.allow_auto_topic_creation && shard.config.auto_create_topics => {
+            create_missing(context, controller, topics).await
         }
+        _ => BTreeMap::new(),
     };
-    let topics: Vec<Topic> = topics
-        .into_iter()
-        .map(|topic| Topic {
-            name: topic
-                .name
-                .or_else(|| (version < NULL_NAME_VERSION).then(String::new)),
-            ..topic
-        })
-        .collect();
-    let codes = outcome(topics.iter().map(|topic| topic.error_code));
-    let response = Response {
+    let is_large = count_partitions(&shard.image(), requested) >= PARTITIONS_PER_YIELD;
+    let _permit = if is_large {
+        Some(shard.metadata_slot.acquire(1).await)
+    } else {
+        None
+    };
+    // The brokers and the leaders must come from the same image, whatever changes during a yield.
+    let image = Image::clone(&shard.image());
+    let mut response = Response {
         brokers: brokers(shard, session)
             .filter(|broker| !broker.is_fenced || fenced.is_listed(shard, session, broker.node))
             .map(|broker| Broker {
@@ -75,7 +64,6 @@ pub(crate) async fn metadata(
             .collect(),
         cluster_id: Some(shard.cluster_id().to_owned()),
         controller_id: admin_target(shard, session),
-        topics,
         cluster_authorized_operations: if body.include_cluster_authorized_operations {
             cluster_operations(context)
         } else {
@@ -83,6 +71,25 @@ pub(crate) async fn metadata(
         },
         ..Default::default()
     };
+    let include = body.include_topic_authorized_operations;
+    response.topics = if let Some(requested) = requested {
+        // A topic that is requested twice is returned once.
+        let mut seen = BTreeSet::new();
+        let unique = requested
+            .iter()
+            .filter(|&it| seen.insert((&it.name, it.topic_id)));
+        let topics = unique.map(|it| one_topic(context, &image, it, include, &creations));
+        with_partitions(shard, topics).await
+    } else {
+        let topics = context.topics(op::Describe, &image);
+        with_partitions(shard, topics.map(|it| known(context, it, include))).await
+    };
+    if version < NULL_NAME_VERSION {
+        for topic in &mut response.topics {
+            topic.name.get_or_insert_default();
+        }
+    }
+    let codes = outcome(response.topics.iter().map(|topic| topic.error_code));
     respond(&response, version, codes)
 }
 
@@ -97,12 +104,50 @@ fn requested(body: &Body, version: i16) -> Option<&[RequestTopic]> {
     }
 }
 
-fn all_topics(context: &RequestContext<'_>, include_operations: bool) -> Vec<Topic> {
-    let image = context.shard.image();
-    let topics = context.topics(op::Describe, &image);
+/// Returns an upper bound on the number of partitions in the response.
+fn count_partitions(image: &Image, requested: Option<&[RequestTopic]>) -> usize {
+    let Some(requested) = requested else {
+        return image.partition_count();
+    };
+    let topics = requested.iter().filter_map(|topic| match &topic.name {
+        Some(name) => image.topic_named(name),
+        None => image.topic(topic.topic_id),
+    });
+    topics.map(|topic| topic.partitions.len()).sum()
+}
+
+/// A topic's result without its partitions, and their source if the client may describe them.
+type Found<'a> = (Topic, Option<&'a image::Topic>);
+
+async fn with_partitions(shard: &Shard, found: impl Iterator<Item = Found<'_>>) -> Vec<Topic> {
+    let mut topics = Vec::new();
+    let mut count = 0_usize;
+    for (mut topic, source) in found {
+        topic
+            .partitions
+            .reserve_exact(source.map_or(0, |it| it.partitions.len()));
+        for state in source
+            .into_iter()
+            .flat_map(|it| PartitionState::of(shard, it))
+        {
+            topic.partitions.push(Partition {
+                error_code: state.error_code,
+                partition_index: state.index,
+                leader_id: state.leader,
+                leader_epoch: state.leader_epoch,
+                replica_nodes: state.replicas,
+                isr_nodes: state.in_sync,
+                offline_replicas: state.offline,
+            });
+            count += 1;
+            if count.is_multiple_of(PARTITIONS_PER_YIELD) {
+                // The other large requests are waiting for this one.
+                runtime::yield_briefly_if_due().await;
+            }
+        }
+        topics.push(topic);
+    }
     topics
-        .map(|topic| known(context, topic, include_operations))
-        .collect()
 }
 
 /// Creates the topics that do not exist, if the client may. For each, returns the error code to use
@@ -143,16 +188,17 @@ async fn create_missing<'a>(
     codes
 }
 
-fn one_topic(
+fn one_topic<'a>(
     context: &RequestContext<'_>,
+    image: &'a Image,
     requested: &RequestTopic,
     include_operations: bool,
     creations: &BTreeMap<&str, ErrorCode>,
-) -> Topic {
+) -> Found<'a> {
     let Some(name) = &requested.name else {
-        return by_id(context, requested.topic_id, include_operations);
+        return by_id(context, image, requested.topic_id, include_operations);
     };
-    let code = match context.topic_named(op::Describe, &context.shard.image(), name) {
+    let code = match context.topic_named(op::Describe, image, name) {
         Ok(topic) => return known(context, topic, include_operations),
         Err(ErrorCode::UnknownTopicOrPartition) => match creations.get(name.as_str()) {
             Some(&code) => code,
@@ -162,12 +208,13 @@ fn one_topic(
         Err(code) => code,
     };
     let include_operations = include_operations && code != ErrorCode::TopicAuthorizationFailed;
-    Topic {
+    let result = Topic {
         error_code: code.code(),
         name: Some(name.clone()),
         topic_authorized_operations: operations(context, name, include_operations),
         ..Default::default()
-    }
+    };
+    (result, None)
 }
 
 fn operations(context: &RequestContext<'_>, topic: &str, include: bool) -> i32 {
@@ -178,41 +225,40 @@ fn operations(context: &RequestContext<'_>, topic: &str, include: bool) -> i32 {
     }
 }
 
-fn by_id(context: &RequestContext<'_>, id: TopicId, include_operations: bool) -> Topic {
-    match context.topic(op::Describe, &context.shard.image(), &TopicRef::Id(id)) {
+fn by_id<'a>(
+    context: &RequestContext<'_>,
+    image: &'a Image,
+    id: TopicId,
+    include_operations: bool,
+) -> Found<'a> {
+    match context.topic(op::Describe, image, &TopicRef::Id(id)) {
         Ok(topic) => known(context, topic, include_operations),
-        Err(code) => Topic {
-            error_code: code.code(),
-            name: None,
-            topic_id: id,
-            ..Default::default()
-        },
+        Err(code) => {
+            let result = Topic {
+                error_code: code.code(),
+                name: None,
+                topic_id: id,
+                ..Default::default()
+            };
+            (result, None)
+        }
     }
 }
 
-fn known(
+fn known<'a>(
     context: &RequestContext<'_>,
-    topic: Allowed<op::Describe, &image::Topic>,
+    topic: Allowed<op::Describe, &'a image::Topic>,
     include_operations: bool,
-) -> Topic {
-    let (shard, topic) = (context.shard, topic.into_inner());
-    let partitions = PartitionState::of(shard, topic).map(|state| Partition {
-        error_code: state.error_code,
-        partition_index: state.index,
-        leader_id: state.leader,
-        leader_epoch: state.leader_epoch,
-        replica_nodes: state.replicas,
-        isr_nodes: state.in_sync,
-        offline_replicas: state.offline,
-    });
-    Topic {
+) -> Found<'a> {
+    let topic = topic.into_inner();
+    let result = Topic {
         name: Some(topic.name.as_str().to_owned()),
         topic_id: topic.id,
         is_internal: is_internal(topic.name.as_str()),
-        partitions: partitions.collect(),
         topic_authorized_operations: operations(context, topic.name.as_str(), include_operations),
         ..Default::default()
-    }
+    };
+    (result, Some(topic))
 }
 
 /// The leader ID of a partition that has no leader.

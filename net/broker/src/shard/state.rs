@@ -64,6 +64,8 @@ pub struct Shard {
     /// Tasks that serve other shards.
     pub(crate) tasks: TaskGroup,
     pub(crate) blocking_work: BlockingWork,
+    /// Limits the memory of large Metadata responses that are being built to that of one.
+    pub(crate) metadata_slot: Semaphore,
     /// Lets the deletions of logs begin one after another.
     deletion_slot: Rc<Semaphore>,
     /// The logs with a read that its request has abandoned and that has not completed yet.
@@ -102,6 +104,7 @@ impl Shard {
             faults: FaultLog::default(),
             tasks: TaskGroup::new(),
             blocking_work: BlockingWork::new(),
+            metadata_slot: Semaphore::new(1),
             deletion_slot: Rc::new(Semaphore::new(1)),
             abandoned_reads: Rc::default(),
             refusals: Refusals::default(),
