@@ -284,3 +284,19 @@ fn a_recreated_topic_has_higher_leader_epochs_after_a_restart_of_all_nodes() {
     client.call(&creation("t", &[1, 2, 3]), 7);
     assert!(topics(&mut client, &["t"], false)[0].partitions[0].leader_epoch > epoch);
 }
+
+#[test]
+fn a_metadata_response_that_is_built_in_steps_has_each_partition_once() {
+    let nodes = Nodes::start("control-wide", 1);
+    nodes.run_ok("topic create wide -p 1001 -r 1", b"");
+    let mut caller = caller(&nodes, 1);
+    for _ in 0..2 {
+        let found = topics(&mut caller, &["wide", "missing", "wide"], false);
+        assert_eq!(
+            codes(&found),
+            [ErrorCode::None, ErrorCode::UnknownTopicOrPartition]
+        );
+        let indexes = found[0].partitions.iter().map(|it| it.partition_index);
+        assert!(indexes.eq(0..1_001));
+    }
+}

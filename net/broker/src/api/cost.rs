@@ -1,5 +1,6 @@
 //! Estimates, before decoding, the memory needed to serve a request other than Produce or Fetch.
 
+use controller::Image;
 use server::{Request, Reservation};
 use types::ByteCount;
 use wire::Message as _;
@@ -76,17 +77,24 @@ fn metadata_size(shard: &Shard, request: &Request) -> usize {
     let Ok(body) = metadata::Request::decode(&request.body, request.version) else {
         return 0;
     };
-    let image = shard.image();
-    let partitions_of = |topic: &metadata::RequestTopic| {
-        let known = match &topic.name {
-            Some(name) => image.topic_named(name),
-            None => image.topic(topic.topic_id),
-        };
-        known.map_or(0, |known| known.partitions.len())
-    };
     let named = body
         .topics
         .filter(|it| request.version > 0 || !it.is_empty());
-    let named = named.map(|topics| topics.iter().map(partitions_of).sum());
-    named.unwrap_or(usize::MAX).min(image.partition_count()) * ENTRY_SIZE
+    let image = shard.image();
+    count_partitions(&image, named.as_deref()).min(image.partition_count()) * ENTRY_SIZE
+}
+
+/// Returns an upper bound on the number of partitions in a Metadata response.
+pub(crate) fn count_partitions(
+    image: &Image,
+    requested: Option<&[metadata::RequestTopic]>,
+) -> usize {
+    let Some(requested) = requested else {
+        return image.partition_count();
+    };
+    let topics = requested.iter().filter_map(|topic| match &topic.name {
+        Some(name) => image.topic_named(name),
+        None => image.topic(topic.topic_id),
+    });
+    topics.map(|topic| topic.partitions.len()).sum()
 }

@@ -17,7 +17,7 @@ use wire::messages::topic::TopicRef;
 use super::cluster::{admin_target, brokers, cluster_operations};
 use super::fenced_brokers::FencedBrokers;
 use crate::admin::auto_create;
-use crate::api::{Allowed, HandlerResult, RequestContext, decode, on, op, outcome, respond};
+use crate::api::{Allowed, HandlerResult, RequestContext, cost, decode, on, op, outcome, respond};
 use crate::controller::ControllerClient;
 use crate::shard::Shard;
 
@@ -44,7 +44,7 @@ pub(crate) async fn metadata(
         }
         _ => BTreeMap::new(),
     };
-    let is_large = count_partitions(&shard.image(), requested) >= PARTITIONS_PER_YIELD;
+    let is_large = cost::count_partitions(&shard.image(), requested) >= PARTITIONS_PER_YIELD;
     let _permit = if is_large {
         Some(shard.metadata_slot.acquire(1).await)
     } else {
@@ -102,18 +102,6 @@ fn requested(body: &Body, version: i16) -> Option<&[RequestTopic]> {
     } else {
         Some(topics)
     }
-}
-
-/// Returns an upper bound on the number of partitions in the response.
-fn count_partitions(image: &Image, requested: Option<&[RequestTopic]>) -> usize {
-    let Some(requested) = requested else {
-        return image.partition_count();
-    };
-    let topics = requested.iter().filter_map(|topic| match &topic.name {
-        Some(name) => image.topic_named(name),
-        None => image.topic(topic.topic_id),
-    });
-    topics.map(|topic| topic.partitions.len()).sum()
 }
 
 /// A topic's result without its partitions, and their source if the client may describe them.

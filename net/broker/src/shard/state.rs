@@ -67,7 +67,7 @@ pub struct Shard {
     /// Limits the memory of large Metadata responses that are being built to that of one.
     pub(crate) metadata_slot: Semaphore,
     /// Lets the deletions of logs begin one after another.
-    deletion_slot: Rc<Semaphore>,
+    deletion_slot: Semaphore,
     /// The logs with a read that its request has abandoned and that has not completed yet.
     pub(super) abandoned_reads: Rc<RefCell<BTreeSet<Incarnation>>>,
     pub(crate) refusals: Refusals,
@@ -105,7 +105,7 @@ impl Shard {
             tasks: TaskGroup::new(),
             blocking_work: BlockingWork::new(),
             metadata_slot: Semaphore::new(1),
-            deletion_slot: Rc::new(Semaphore::new(1)),
+            deletion_slot: Semaphore::new(1),
             abandoned_reads: Rc::default(),
             refusals: Refusals::default(),
             parked: ParkedFetches::default(),
@@ -438,11 +438,11 @@ impl Shard {
     /// Deletes the files of a log in the background.
     pub(crate) fn delete_log(&self, stores: &Stores, id: LogId) {
         let stores = stores.clone();
-        let slot = Rc::clone(&self.deletion_slot);
+        let slot = self.deletion_slot.acquire(1);
         self.tasks.spawn(Queue::Background, async move {
             // All logs of a deleted topic get here in the same turn. Only one yields at a time, or
             // a connection that yields would wait in line behind all of them.
-            let permit = slot.acquire(1).await;
+            let permit = slot.await;
             runtime::yield_if_due().await;
             drop(permit);
             if let Err(error) = stores.remove_log(id.incarnation).await {
