@@ -330,6 +330,10 @@ impl BrokerLifecycle {
                 _ => -1,
             },
             is_follower: resignation == Resignation::Eligibility,
+            preferred: match resignation {
+                Resignation::Handover { preferred } => preferred.0,
+                Resignation::Leadership { .. } | Resignation::Eligibility => -1,
+            },
         };
         let call = Resign {
             broker_epoch: self.epoch.get().map_or(-1, |epoch| epoch.0),

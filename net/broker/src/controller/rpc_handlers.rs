@@ -206,6 +206,9 @@ impl RpcHandler for calls::Resign {
         let resigned = |it: calls::ResignedPartition| {
             let resignation = if it.is_follower {
                 Resignation::Eligibility
+            } else if it.preferred >= 0 {
+                let preferred = NodeId(it.preferred);
+                Resignation::Handover { preferred }
             } else {
                 let successor = (it.successor >= 0).then_some(NodeId(it.successor));
                 Resignation::Leadership { successor }

@@ -165,7 +165,10 @@ pub(crate) async fn hand_over(replicas: Rc<Replicas>, partitions: Vec<TopicParti
 
 async fn hand_over_to(replicas: Rc<Replicas>, successors: Vec<(TopicPartition, Option<NodeId>)>) {
     let partitions: Vec<TopicPartition> = successors.iter().map(|it| it.0).collect();
-    let resign = |(id, successor)| (id, Resignation::Leadership { successor });
+    let resign = |(id, successor): (TopicPartition, Option<NodeId>)| match successor {
+        Some(preferred) => (id, Resignation::Handover { preferred }),
+        None => (id, Resignation::Leadership { successor: None }),
+    };
     let resignations = successors.into_iter().map(resign).collect();
     let controller = &replicas.controller;
     let resigned = controller.with_lifecycle(|it| async move { it.resign(resignations).await });

@@ -565,5 +565,7 @@ message! {
         pub successor: i32 [0+ tag 0] default (-1),
         /// Whether the node is a follower that is giving up its eligibility to lead.
         pub is_follower: bool [0+ tag 1],
+        /// A replica that should become leader only if it is in sync, or -1 for none.
+        pub preferred: i32 [0+ tag 2] default (-1),
     }
 }

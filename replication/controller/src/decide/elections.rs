@@ -171,6 +171,10 @@ pub(crate) fn resign(
             Resignation::Leadership { successor } => {
                 hand_over(image, topic, current, node, successor)
             }
+            Resignation::Handover { preferred } => {
+                let in_sync = current.isr().find(|&it| it == preferred);
+                hand_over(image, topic, current, node, in_sync)
+            }
             Resignation::Eligibility => revoke_eligibility(image, topic, current, node),
         };
         changes.put(id, next);

@@ -167,6 +167,9 @@ pub enum Resignation {
         /// because it cannot catch up with this leader.
         successor: Option<NodeId>,
     },
+    /// Like `Leadership`, but `preferred` counts only while it is in sync. The leader's metadata may
+    /// be too old to show that this replica has lost records.
+    Handover { preferred: NodeId },
     /// An eligible follower has to truncate records that may be committed, so elections must not
     /// rely on it.
     Eligibility,

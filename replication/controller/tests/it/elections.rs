@@ -139,6 +139,20 @@ fn a_named_successor_that_is_in_sync_goes_before_the_next_replica() {
 }
 
 #[test]
+fn a_preferred_successor_is_elected_only_while_it_is_in_sync() {
+    let mut harness = cluster(3, &[&[1, 2, 3]]);
+    harness.set_min_isr(3);
+    let prefer = |node| Resignation::Handover {
+        preferred: NodeId(node),
+    };
+    let changed = (true, "3@1 1i 2i 3i".to_owned());
+    assert_eq!(resigned(&mut harness, 1, prefer(3)), changed);
+    harness.set_isr(0, &[3]);
+    let unchanged = (false, "3@1 1e 2e 3i".to_owned());
+    assert_eq!(resigned(&mut harness, 3, prefer(2)), unchanged);
+}
+
+#[test]
 fn the_only_isr_member_hands_over_only_to_an_active_eligible_replica() {
     let mut harness = cluster(4, &[&[1, 2, 3, 4]]);
     harness.set_min_isr(3);
