@@ -5,10 +5,11 @@ use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use runtime::{AlignedBuffer, File, OpenMode};
-use types::ByteCount;
 use types::size::block_ceil;
+use types::{ByteCount, Monotonic};
 
 use super::head::{HEADERS_SIZE, Head};
 use super::ring::{Journal, JournalFile};
@@ -23,8 +24,12 @@ const PIECE_SIZE: u64 = 1024 * 1024;
 /// A ring with very large heads may have this many files even if that exceeds its size limit.
 const FILES_MIN: u64 = 4;
 
+/// The pause after an optional file did not fit. Each attempt may fill the disk for a moment.
+const RETRY_AFTER: Duration = Duration::from_mins(1);
+
 /// Creates files whenever the ring should grow. Returns only if a write or sync fails.
 pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Result<Infallible> {
+    let mut retry_at: Option<Monotonic> = None;
     loop {
         delete_undersized(journal).await?;
         let (size, wanted, needed) = journal.sizes();
@@ -33,7 +38,8 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
         let too_small =
             may_grow && !journal.has_free() && needed > largest_next(&shared.options, size);
         let stuck = too_small || !journal.has_other();
-        if size >= wanted && !stuck {
+        let is_paused = retry_at.is_some_and(|it| runtime::now() < it || shared.space.is_full());
+        if (size >= wanted || is_paused) && !stuck {
             journal.changed.changed().await;
             continue;
         }
@@ -50,6 +56,10 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
                 journal.stop_wanting();
                 fs::remove_if_there(&path).await?;
                 delete_undersized(journal).await?;
+                if !stuck {
+                    retry_at = Some(runtime::now().after(RETRY_AFTER));
+                    continue;
+                }
                 shared.space.report_full().await?;
                 // A ring that has no usable file stalls until space is freed.
                 shared.space.until_not_full().await;

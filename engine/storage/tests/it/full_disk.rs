@@ -69,6 +69,27 @@ async fn append_when_accepted(node: &Node) {
 }
 
 #[test]
+fn optional_growth_of_the_journal_does_not_take_the_reserve() {
+    on_node(|handle| async move {
+        // The ring wants four files, and there is room for three.
+        let room = options().journal_file_size.0 * 7 / 2;
+        handle.set_disk(DiskPlan {
+            capacity: ByteCount(options().reserve_size.0 + room),
+            ..DiskPlan::default()
+        });
+        let node = open(Path::new("/disk")).await.unwrap();
+        for _ in 0..100 {
+            let files = handle.files();
+            let reserve = files.iter().find(|it| it.0.ends_with("shard-0/reserve"));
+            assert_eq!(reserve.unwrap().1, options().reserve_size.0);
+            runtime::sleep(Duration::from_millis(10)).await;
+        }
+        append_durably(&node.log(0), &batch(1, 10, 0)).await;
+        node.kill();
+    });
+}
+
+#[test]
 fn a_rebuilt_index_does_not_take_the_reserve() {
     on_node(|handle| async move {
         let dir = PathBuf::from("/disk");
