@@ -114,6 +114,9 @@ fn an_unmounted_store_is_an_outage_and_gets_nothing_below_its_mount_point() {
             assert_eq!(cause, Some(Cause::Directory), "{request:?}");
         }
         assert_eq!(listed(&other, "c/claims/", Listing::Keys), [""; 0]);
+        // A full disk would take any other error for an outage, and delete its last copies.
+        let claim = get("c/claims/1", Range::Last(1));
+        assert_eq!(other.execute(&claim), Err(Error::Missing));
 
         // This fails unless the mount point is still empty.
         std::fs::rename(&volume, &point).unwrap();
