@@ -4,6 +4,7 @@
 //! |---|---|
 //! | belongs to a partition | is opened |
 //! | was allocated, but no longer has a partition | was deleted, and its remaining files are removed |
+//! | is like that, but its topic is tiered | is *dropped*. It is opened, because it may have the last copy of an object |
 //! | was never allocated according to the metadata | is *unknown*, because the metadata lost it. It is replayed like any other log, moved to `unknown/`, and never deleted |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +18,7 @@ use crate::mutants::{self, Mutant};
 /// The action to take for a log that is found at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Disposition {
-    /// The metadata lists the log.
+    /// The metadata lists the log, or it is a dropped one.
     Keep,
     /// The log was deleted.
     Removed,
@@ -36,6 +37,9 @@ pub struct KnownLogs {
     unused: Vec<Range<Incarnation>>,
     /// The unknown logs, identified by their directory names.
     unknown: BTreeMap<Incarnation, LogId>,
+    tiered: BTreeSet<TopicId>,
+    /// The logs of those topics that a move has dropped.
+    dropped: BTreeMap<Incarnation, LogId>,
 }
 
 impl KnownLogs {
@@ -48,6 +52,8 @@ impl KnownLogs {
             replicated: BTreeSet::new(),
             unused,
             unknown: BTreeMap::new(),
+            tiered: BTreeSet::new(),
+            dropped: BTreeMap::new(),
         }
     }
 
@@ -58,20 +64,36 @@ impl KnownLogs {
         self
     }
 
+    /// Names the tiered topics, whose dropped logs the caller must open and delete.
+    #[must_use]
+    pub fn with_tiered(mut self, topics: impl IntoIterator<Item = TopicId>) -> Self {
+        self.tiered.extend(topics);
+        self
+    }
+
+    /// Returns the dropped logs that can be opened. The others count as deleted from now on.
+    pub fn retain_dropped(&mut self, can_open: impl Fn(Incarnation) -> bool) -> Vec<LogId> {
+        self.dropped.retain(|&log, _| can_open(log));
+        self.dropped.values().copied().collect()
+    }
+
     pub(crate) fn is_replicated(&self, incarnation: Incarnation) -> bool {
         self.replicated.contains(&incarnation)
     }
 
-    /// Records the full ID of an unknown log, since the journal has only its incarnation.
+    /// Records the full ID of an unlisted log, since the journal has only its incarnation.
     pub(crate) fn record(&mut self, id: LogId) {
-        if self.disposition(&id) == Disposition::SetAside {
+        let disposition = self.disposition(&id);
+        if disposition == Disposition::SetAside {
             self.unknown.insert(id.incarnation, id);
+        } else if disposition == Disposition::Removed && self.tiered.contains(&id.partition.topic) {
+            self.dropped.insert(id.incarnation, id);
         }
     }
 
     /// Returns the log with this incarnation, or `None` if it was deleted.
     pub(crate) fn find(&self, incarnation: Incarnation) -> Option<LogId> {
-        let named = self.logs.get(&incarnation);
+        let named = self.opened(incarnation);
         let named = named.or_else(|| self.unknown.get(&incarnation)).copied();
         named.or_else(|| self.is_unused(incarnation).then(|| anonymous(incarnation)))
     }
@@ -81,12 +103,17 @@ impl KnownLogs {
     /// If the incarnation belongs to a different partition, it cannot have been allocated to this
     /// log, so the log is unknown.
     pub(crate) fn disposition(&self, id: &LogId) -> Disposition {
-        match self.logs.get(&id.incarnation) {
+        match self.opened(id.incarnation) {
             Some(known) if known == id => Disposition::Keep,
             _ if mutants::is_on(Mutant::UnknownLogRemoved) => Disposition::Removed,
             None if !self.is_unused(id.incarnation) => Disposition::Removed,
             Some(_) | None => Disposition::SetAside,
         }
+    }
+
+    fn opened(&self, incarnation: Incarnation) -> Option<&LogId> {
+        let listed = self.logs.get(&incarnation);
+        listed.or_else(|| self.dropped.get(&incarnation))
     }
 
     fn is_unused(&self, incarnation: Incarnation) -> bool {
@@ -114,6 +141,19 @@ mod tests {
         let mut id = anonymous(Incarnation(incarnation));
         id.partition.topic = TopicId([topic; 16]);
         id
+    }
+
+    #[test]
+    fn a_dropped_log_is_kept_if_its_topic_is_tiered_and_it_can_be_opened() {
+        let mut known = KnownLogs::new([id(1, 4)], Vec::new()).with_tiered([TopicId([1; 16])]);
+        let logs = [id(1, 1), id(1, 2), id(2, 3), id(1, 4)];
+        for log in logs {
+            known.record(log);
+        }
+        assert_eq!(known.find(Incarnation(2)), Some(id(1, 2)));
+        assert_eq!(known.retain_dropped(|it| it.0 != 2), [id(1, 1)]);
+        let kept = logs.map(|it| known.disposition(&it) == Disposition::Keep);
+        assert_eq!(kept, [true, false, false, true]);
     }
 
     #[test]

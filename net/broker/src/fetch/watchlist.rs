@@ -342,6 +342,7 @@ mod tests {
             found: Err("there is no disk".to_owned()),
         };
         let params = OpenParams {
+            dropped: Vec::new(),
             directories: Directories {
                 list: vec![directory],
                 is_complete: true,

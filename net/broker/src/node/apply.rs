@@ -34,7 +34,11 @@ impl<'a> Applier<'a> {
 
     /// Opens the logs of the shard and creates its partitions.
     pub(super) async fn open(&self, params: OpenParams) -> Result<(), storage::Error> {
+        let dropped = params.dropped.clone();
         self.restore(self.shard.open(params).await?);
+        for id in dropped {
+            self.services.tiering.resume_removal(id);
+        }
         Ok(())
     }
 
@@ -338,6 +342,7 @@ mod tests {
                 found: Err("there is no disk".to_owned()),
             };
             let params = OpenParams {
+                dropped: Vec::new(),
                 directories: Directories {
                     list: vec![directory],
                     is_complete: true,

@@ -425,11 +425,15 @@ async fn open_logs(
     let previous_epoch = image.broker(shard.node()).map(|it| it.epoch);
     let mut known = known_logs(&image, shard.node());
     let newest_log = data.scan_logs(&mut known).await?;
-    let known = Arc::new(known);
+    let mut known = Arc::new(known);
     let directories = directories::replay(shard, &mut data, &known).await?;
     let newest_log = newest_log.max(directories.newest_log());
     let conditions = Conditions::of(&image, (shard.node(), &shard.config), &directories);
+    // A log without an end was already being deleted.
+    let can_open = |log| directories.end_of(log).is_some() && !directories.is_duplicated(log);
+    let dropped = Arc::make_mut(&mut known).retain_dropped(can_open);
     let opening = OpenParams {
+        dropped,
         directories,
         image,
         cluster_id: data.first().cluster_id().to_string(),
@@ -589,7 +593,10 @@ fn known_logs(image: &Image, node: NodeId) -> KnownLogs {
             });
         }
     }
-    KnownLogs::new(logs, image.unused_incarnations().collect()).with_replicated(replicated)
+    let topics = image.topics().map(|it| it.id);
+    KnownLogs::new(logs, image.unused_incarnations().collect())
+        .with_replicated(replicated)
+        .with_tiered(topics.filter(|&it| image.tier_id(it).is_some()))
 }
 
 /// Prepares every shard for other nodes to take over its partitions.

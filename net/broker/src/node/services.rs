@@ -28,7 +28,7 @@ pub(super) struct Services {
     pub(super) local_controller: Rc<LocalController>,
     pub(super) replicas: Rc<Replicas>,
     throttle_schedule: Rc<ThrottleSchedule>,
-    tiering: Tiering,
+    pub(super) tiering: Tiering,
     pub(super) coordinators: Rc<Coordinators>,
     pub(super) transactions: Rc<Transactions>,
     pub(super) fetches: Rc<FetchManager>,

@@ -42,6 +42,8 @@ const COMMIT_WAIT: Duration = Duration::from_millis(200);
 /// The parameters with which a shard opens its logs.
 #[derive(Clone, Debug)]
 pub(crate) struct OpenParams {
+    /// The node's tiered logs that a move has dropped, and whose objects are not checked yet.
+    pub(crate) dropped: Vec<LogId>,
     pub(crate) directories: Directories,
     pub(crate) image: Image,
     pub(crate) cluster_id: String,
@@ -289,6 +291,7 @@ impl Shard {
     /// Opens this shard's logs, and returns the image that the caller must apply next.
     pub(crate) async fn open(&self, params: OpenParams) -> Result<Image, storage::Error> {
         let OpenParams {
+            dropped,
             directories,
             image,
             cluster_id,
@@ -314,6 +317,13 @@ impl Shard {
                     incarnation,
                 };
                 logs.push((id, config.log()));
+            }
+        }
+        for id in dropped {
+            if self.router.owner(id.partition) == self.id()
+                && let Some(topic) = image.topic(id.partition.topic)
+            {
+                logs.push((id, configs.of(topic).log()));
             }
         }
         let options = self.config.store_options();

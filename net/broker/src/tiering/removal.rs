@@ -30,6 +30,8 @@ pub(crate) fn defer_removal(shard: &Shard, partition: &Partition) -> bool {
 impl Driver {
     /// Deletes the log once each of its tiered records is in the store, in `removed/` or deleted.
     pub(super) async fn remove_log(&self) {
+        // Only a registered node has the current tier.
+        self.shard.ready().await;
         let checked = race(
             Box::pin(self.keep_last_copies()),
             Box::pin(self.until_trusted()),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use controller::image;
 use runtime::{Queue, Semaphore};
+use storage::LogId;
 use tier::{Assignment, Tier};
 use types::Offset;
 
@@ -75,6 +76,18 @@ impl Tiering {
         }
         drop(epochs);
         partition.set_tiered(Some(tiered));
+    }
+
+    /// Checks and deletes a log that a move has dropped before this start, if this shard has it.
+    pub(crate) fn resume_removal(&self, id: LogId) {
+        let shard = &self.shard;
+        let log = shard.stores().and_then(|it| it.log(id.incarnation));
+        let config = shard.topic_config(id.partition.topic);
+        let tier = shard.image().tier(id.partition);
+        if let (Some(log), Some(config), Some(tier)) = (log, config, tier) {
+            let partition = Rc::new(Partition::new(log, config, shard.blocking_work.clone()));
+            self.start(&partition, tier).is_dropped.set(true);
+        }
     }
 
     fn start(&self, partition: &Rc<Partition>, tier: Tier) -> Rc<Tiered> {

@@ -312,6 +312,43 @@ fn a_move_waits_for_the_store_and_copies_only_the_records_of_a_lost_object() {
     }
 }
 
+#[test]
+fn a_moved_replica_is_checked_after_a_restart() {
+    for (is_down, is_lost) in [(true, true), (false, true), (false, false)] {
+        let mut run = tiered(3);
+        let node = run.pair()[1];
+        run.write(31);
+        run.eventually(|it| it.tier().end().get() == 30);
+        if is_lost {
+            let name = run.objects().remove(1);
+            run.bucket.objects.borrow_mut().remove(&name);
+        }
+        let name = run.replica(node).log().id().directory_name();
+        let directory = Path::new("/data/logs").join(name);
+        let has_log = |run: &Fixture| {
+            let files = run.cluster.host(node).files();
+            files.iter().any(|it| it.0.starts_with(&directory))
+        };
+        run.eventually(has_log);
+        run.bucket.outage.set(Some(Outage {
+            node: Some(node),
+            hangs: true,
+        }));
+        if is_down {
+            run.kill(node);
+            run.move_off(node);
+        } else {
+            run.move_off(node);
+            run.pass(2);
+            run.kill(node);
+        }
+        run.bucket.outage.take();
+        run.heal();
+        run.eventually(|it| !has_log(it));
+        assert_eq!(records_set_aside(&run, node), if is_lost { 3 } else { 0 });
+    }
+}
+
 fn records_set_aside(run: &Fixture, node: NodeId) -> u64 {
     let files = run.cluster.host(node).files().into_iter();
     let copies = files.filter(|it| it.0.starts_with("/data/removed"));
