@@ -514,6 +514,13 @@ fn a_description_shows_how_long_records_have_waited_for_their_upload() {
     });
     configure(1);
     eventually(|| uploads() == json!({ "wait_seconds": 0, "overdue": false }));
+
+    eventually(|| {
+        let output = nodes.run_ok(&format!("topic describe {TOPIC} -o json"), b"");
+        let topic: serde_json::Value = serde_json::from_str(&output).unwrap();
+        let tiered = topic["tiered_bytes"].as_u64();
+        tiered > Some(0) && topic["total_bytes"].as_u64() >= tiered
+    });
 }
 
 #[test]

@@ -368,7 +368,10 @@ fn a_cluster_is_unhealthy_while_no_copier_keeps_a_mirror_up_to_date() {
         let output = target.run("cluster health -o json");
         serde_json::from_slice::<Value>(&output.stdout).unwrap()["problems"].take()
     };
+    let lag =
+        || target.json(&format!("topic describe {TOPIC} -o json"))["mirror_lag_seconds"].as_u64();
     mirror.keep_fresh(1);
+    eventually(|| lag() >= Some(1));
     eventually(|| problems()[0]["kind"] == "mirror_stale");
     // A copier that lags sends zero.
     mirror.keep_fresh(0);

@@ -37,6 +37,7 @@ use crate::api::{
 use crate::controller::{
     ControllerClient, UNEXPECTED_REPLY, decide_code, default_deadline, mode, require_level,
 };
+use crate::metrics::TierReport;
 use crate::shard::Shard;
 
 /// The first version of ListConfigResources that lists more than client metrics (KIP-1142).
@@ -50,8 +51,17 @@ const VERSION_KEY: &str = "riverrun.version";
 /// array of objects with the members `node`, `cause` and `reason`.
 const FAULTS_KEY: &str = "riverrun.node.faults";
 
-/// Like [`VERSION_KEY`], but of a tiered topic: the longest time for which records of the partitions
-/// that this broker leads have waited for their upload.
+/// Like [`VERSION_KEY`], but of a tiered topic or a mirror. They cover the partitions that this
+/// broker leads.
+const LEADER_KEYS: [&str; 4] = [
+    TIERED_SIZE_KEY,
+    PENDING_SIZE_KEY,
+    UPLOAD_WAIT_KEY,
+    MIRROR_LAG_KEY,
+];
+const TIERED_SIZE_KEY: &str = "riverrun.tiered.bytes";
+const PENDING_SIZE_KEY: &str = "riverrun.upload.pending.bytes";
+const MIRROR_LAG_KEY: &str = "riverrun.mirror.lag.seconds";
 const UPLOAD_WAIT_KEY: &str = "riverrun.upload.wait.seconds";
 
 /// Like [`VERSION_KEY`], for the mirrors in which this broker leads a partition that no copier keeps
@@ -70,7 +80,7 @@ pub(crate) async fn describe_configs(
         .iter()
         .map(|resource| describe(context, &body, resource))
         .collect();
-    add_upload_waits(context.shard, &resources, &mut results).await;
+    add_leader_figures(context.shard, &resources, &mut results).await;
     add_stale_mirrors(context.shard, &resources, &mut results).await;
     let codes = outcome(results.iter().map(|result| result.error_code));
     let response = Response {
@@ -119,33 +129,50 @@ fn describe(context: &RequestContext<'_>, body: &Body, requested: &Resource) -> 
     result
 }
 
-/// Adds [`UPLOAD_WAIT_KEY`] to the topics that name it, unless they were refused.
-async fn add_upload_waits(shard: &Shard, resources: &[Resource], results: &mut [ResourceResult]) {
+/// Adds the [`LEADER_KEYS`] to the topics that name them, unless they were refused.
+async fn add_leader_figures(shard: &Shard, resources: &[Resource], results: &mut [ResourceResult]) {
+    let has_key = |resource: &Resource, key: &str| {
+        let mut keys = resource.configuration_keys.iter().flatten();
+        keys.any(|it| it == key)
+    };
     let mut asked = Vec::new();
     for (resource, result) in resources.iter().zip(results) {
-        let mut keys = resource.configuration_keys.iter().flatten();
         let is_topic = resource.resource_type == RESOURCE_TOPIC && result.error_code == 0;
-        if is_topic && keys.any(|key| key == UPLOAD_WAIT_KEY) {
-            asked.push(result);
+        if is_topic && LEADER_KEYS.iter().any(|&key| has_key(resource, key)) {
+            asked.push((resource, result));
         }
     }
-    if asked.is_empty() || !shard.image().has_tiers() {
+    if asked.is_empty()
+        || !(shard.image().has_tiers() || shard.image().topics().any(Topic::is_mirror))
+    {
         return;
     }
     // A hung shard must not hold up the other configs.
     let reports = runtime::timeout(Duration::from_secs(1), Box::pin(shard.reports())).await;
     let reports = reports.unwrap_or_default();
-    let mut waits = BTreeMap::<&str, u64>::new();
+    let mut tiers = BTreeMap::<&str, TierReport>::new();
     for tiering in reports.iter().filter_map(|it| it.tiering.as_ref()) {
         for (topic, report) in &tiering.topics {
-            let wait = waits.entry(topic).or_default();
-            *wait = report.pending_age.as_secs().max(*wait);
+            *tiers.entry(topic).or_default() += *report;
         }
     }
-    for result in asked {
-        if let Some(wait) = waits.get(result.resource_name.as_str()) {
-            let config = read_only(UPLOAD_WAIT_KEY, wait.to_string());
-            result.configs.push(config);
+    let mut lags = BTreeMap::<String, Option<Duration>>::new();
+    for &(topic, lag) in reports.iter().flat_map(|it| &it.mirror_lags) {
+        let longest = lags.entry(shard.topic_name(topic)).or_insert(lag);
+        *longest = longest.zip(lag).map(|(one, other)| one.max(other));
+    }
+    for (resource, result) in asked {
+        let tier = tiers.get(resource.resource_name.as_str());
+        let lag = lags.get(&resource.resource_name).copied().flatten();
+        for (key, value) in [
+            (TIERED_SIZE_KEY, tier.map(|it| it.tiered)),
+            (PENDING_SIZE_KEY, tier.map(|it| it.pending)),
+            (UPLOAD_WAIT_KEY, tier.map(|it| it.pending_age.as_secs())),
+            (MIRROR_LAG_KEY, lag.as_ref().map(Duration::as_secs)),
+        ] {
+            if let Some(value) = value.filter(|_| has_key(resource, key)) {
+                result.configs.push(read_only(key, value.to_string()));
+            }
         }
     }
 }

@@ -47,6 +47,8 @@ pub struct ShardReport {
     pub(crate) faults: Vec<PartitionFault>,
     /// The topic of each led partition that is a mirror and that no copier keeps up to date.
     pub(crate) stale_mirrors: Vec<TopicId>,
+    /// For each led partition of a mirror, its topic and the time since it was last up to date.
+    pub(crate) mirror_lags: Vec<(TopicId, Option<Duration>)>,
     /// The number of leader changes of replicated partitions that have a replica on this shard.
     pub(crate) leader_changes: u64,
 }

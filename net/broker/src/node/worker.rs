@@ -294,6 +294,7 @@ impl Worker {
         let mut partitions = Vec::with_capacity(all.len());
         let mut faults = Vec::new();
         let mut stale_mirrors = Vec::new();
+        let mut mirror_lags = Vec::new();
         // A shard that becomes ready meanwhile may have more partitions than these.
         let ready = self.shard.is_ready();
         for (row, listed) in all.into_iter().enumerate() {
@@ -310,6 +311,9 @@ impl Worker {
                 topic: self.shard.topic_name(id.topic),
                 partition: id.partition,
             }));
+            if partition.leads_mirror() {
+                mirror_lags.push((id.topic, partition.mirror_lag()));
+            }
             if partition.is_stale_mirror() {
                 stale_mirrors.push(id.topic);
             }
@@ -338,6 +342,7 @@ impl Worker {
             partitions,
             faults,
             stale_mirrors,
+            mirror_lags,
             mesh_requests: self.mesh_requests.get(),
             leader_changes: self.services.replicas.leader_changes(),
         }

@@ -71,6 +71,8 @@ pub struct Partition {
     pub(super) tier_link: TierLink,
     /// The time from which a mirror's leader reports that no copier keeps it up to date.
     pub(super) stale_at: Cell<Monotonic>,
+    /// The time at which a copier last said that it had caught up, unless the role has changed since.
+    pub(super) fresh_at: Cell<Option<Monotonic>>,
 }
 
 /// The record batch bytes that clients have produced and fetched since this node opened the
@@ -203,6 +205,7 @@ impl Partition {
             watchers: OnceCell::new(),
             tier_link: TierLink::default(),
             stale_at: Cell::default(),
+            fresh_at: Cell::default(),
         }
     }
 
@@ -272,6 +275,7 @@ impl Partition {
             self.role.set(role);
             if self.is_mirror() {
                 self.stale_at.set(runtime::now().after(COPIER_GRACE));
+                self.fresh_at.set(None);
             }
             self.interrupt_fetches();
             // The tasks that follow the log's progress also depend on the role.

@@ -54,13 +54,21 @@ impl Partition {
     /// Records that a copier has caught up with the source, and will say so again within `time`.
     pub(crate) fn keep_fresh(&self, time: Duration) {
         self.stale_at.set(runtime::now().after(time));
+        self.fresh_at.set(Some(runtime::now()));
+    }
+
+    /// Returns the time since a copier last told this leader that it had caught up.
+    pub(crate) fn mirror_lag(&self) -> Option<Duration> {
+        self.fresh_at.get().map(|it| runtime::now().since(it))
+    }
+
+    pub(crate) fn leads_mirror(&self) -> bool {
+        self.is_mirror() && matches!(self.role(), Role::Leader(_))
     }
 
     /// Returns whether this is the leader of a mirror whose copier has stopped or lags.
     pub(crate) fn is_stale_mirror(&self) -> bool {
-        self.is_mirror()
-            && matches!(self.role(), Role::Leader(_))
-            && runtime::now() >= self.stale_at.get()
+        self.leads_mirror() && runtime::now() >= self.stale_at.get()
     }
 
     /// Returns an empty batch that is acknowledged once the whole log is committed.
