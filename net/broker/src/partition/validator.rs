@@ -258,8 +258,8 @@ mod tests {
             let work = BlockingWork::new();
             let last = LastOversized::default();
             let mut garbled = batch(Compression::Zstd, &vec![7; 5 << 20]).to_vec();
-            let last = garbled.len() - 1;
-            garbled[last] ^= 1;
+            let end = garbled.len() - 1;
+            garbled[end] ^= 1;
             let result = validator(None)
                 .validate(&garbled.into(), &work, &last)
                 .await;
