@@ -16,6 +16,7 @@ mod cold;
 mod compare;
 mod connection;
 mod consumer_perf;
+mod deliveries;
 mod description;
 mod error;
 mod fetch;

@@ -1,7 +1,6 @@
 //! `queue` runs the workers of one share group, either on a backlog or on records that are produced
 //! at a fixed rate.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,15 +15,16 @@ use types::{ByteCount, CollectMap, Monotonic, Offset};
 
 use crate::args::{self, AcquireMode};
 use crate::connection::Connection;
+use crate::deliveries::Deliveries;
 use crate::description::Description;
 use crate::error::Error;
 use crate::latency::Percentiles;
-use crate::load::{Layout, Ranges, SentAs, Singles};
+use crate::load::{Layout, SentAs, Singles};
 use crate::report::{Header, Since};
 use crate::run::{sampled, with_topic};
 use crate::tally::{Counts, Window};
 use crate::topic::Topic;
-use crate::units::as_f64;
+use crate::units::{self, as_f64};
 use crate::usage::{Usage, Work};
 use crate::verification::Verification;
 use crate::{clock, interrupt, security};
@@ -34,6 +34,13 @@ const FETCH_WAIT: Duration = Duration::from_millis(100);
 
 /// The time allowed for all workers to get their partitions.
 const JOIN_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Records are lost if the group delivers none of them for this long. By default, no lock lasts
+/// longer than a minute.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(70);
+
+/// The number of records in a fetch after the measurement.
+const DRAIN_RECORDS: i32 = 10_000;
 
 /// The default of Kafka's Java producer.
 const BATCH_SIZE: ByteCount = ByteCount::kib(16);
@@ -73,16 +80,6 @@ struct Load<'a> {
     singles: &'a Singles<'a>,
 }
 
-/// The records that the share group has delivered to one or more workers.
-#[derive(Debug, Default)]
-struct Delivered {
-    /// The offsets that were accepted, by partition.
-    accepted: BTreeMap<i32, Ranges>,
-    /// The number of acceptances.
-    count: u64,
-    changed: u64,
-}
-
 pub(crate) fn run(options: &args::Queue) -> Result<(), Error> {
     let args::Run { target, topic, .. } = &options.run;
     if options.record_size.as_usize() < DUE_SIZE {
@@ -106,9 +103,10 @@ fn measure(options: &args::Queue, topic: &Topic, group: &str) -> Result<Report, 
         .rate
         .map_or_else(|| Layout::numbered(size), |_| Layout::timed(size));
     let singles = &Singles::new(&options.run.target, topic, 1, size, layout)?;
+    let mut deliveries = Deliveries::default();
     if options.rate.is_none() {
         let backlog = (0..options.backlog).map(|_| Monotonic::ZERO);
-        produce(options, topic, singles, backlog)?;
+        deliveries = produce(options, topic, singles, backlog)?;
     }
     let workers = join(options, topic, group)?.into_iter().map(Some);
     let roles: Vec<_> = workers.chain(options.rate.map(|_| None)).collect();
@@ -122,6 +120,9 @@ fn measure(options: &args::Queue, topic: &Topic, group: &str) -> Result<Report, 
     };
     let (per_thread, first, last) = sampled(probe, &load.window, roles, |it| load.play(it))?;
     let (per_thread, delivered): (Vec<_>, Vec<_>) = per_thread.into_iter().unzip();
+    for it in &delivered {
+        deliveries.add(it);
+    }
     let (counts, elapsed) = Counts::sum(&load.window, &per_thread);
     let records = counts.volume.records;
     if records == 0 {
@@ -146,23 +147,9 @@ fn measure(options: &args::Queue, topic: &Topic, group: &str) -> Result<Report, 
         bytes_per_record: as_f64(counts.volume.bytes) / as_f64(records),
         latency_since: options.rate.map_or(Since::Sent, |_| Since::Due),
         latency: counts.latencies.percentiles(),
-        verification: with_deliveries(singles.verify(SentAs::Acknowledged), &delivered),
+        verification: load.verify(group, deliveries)?,
         usage: Usage::between(&first, &last, work),
     })
-}
-
-/// Adds the faults of the deliveries to those of the log. A failed acknowledgement ends the run, so
-/// no record may be accepted twice.
-fn with_deliveries(mut log: Verification, workers: &[Delivered]) -> Verification {
-    let mut accepted: BTreeMap<i32, Ranges> = BTreeMap::new();
-    for (&partition, offsets) in workers.iter().flat_map(|it| &it.accepted) {
-        let all = accepted.entry(partition).or_default();
-        offsets.within(0..u64::MAX).for_each(|it| all.insert(it));
-    }
-    let distinct: u64 = accepted.values().map(Ranges::count).sum();
-    log.repeated += workers.iter().map(|it| it.count).sum::<u64>() - distinct;
-    log.changed = log.changed.max(workers.iter().map(|it| it.changed).sum());
-    log
 }
 
 fn connect(options: &args::Queue) -> Result<Cluster, Error> {
@@ -186,16 +173,20 @@ fn start_at_the_end(options: &args::Queue, topic: &Topic, group: &str) -> Result
     refusal.map_or(Ok(()), |it| Err(client::Error::refused(group, it).into()))
 }
 
-fn join(options: &args::Queue, topic: &Topic, group: &str) -> Result<Vec<ShareConsumer>, Error> {
+fn new_worker(options: &args::Queue, topic: &Topic, group: &str) -> Result<ShareConsumer, Error> {
     let share = ShareOptions {
         group: group.to_owned(),
         topics: vec![topic.name.clone()],
         is_batch_optimized: options.mode == AcquireMode::BatchOptimized,
         fetch_size: options.max_bytes.0,
     };
+    Ok(ShareConsumer::new(connect(options)?, share)?)
+}
+
+fn join(options: &args::Queue, topic: &Topic, group: &str) -> Result<Vec<ShareConsumer>, Error> {
     let mut workers = Vec::new();
     for _ in 0..options.consumers.get() {
-        workers.push(ShareConsumer::new(connect(options)?, share.clone())?);
+        workers.push(new_worker(options, topic, group)?);
     }
     let deadline = clock::now().after(JOIN_TIMEOUT);
     while clock::now() < deadline {
@@ -218,7 +209,7 @@ fn produce(
     topic: &Topic,
     singles: &Singles<'_>,
     times: impl Iterator<Item = Monotonic>,
-) -> Result<(), Error> {
+) -> Result<Deliveries, Error> {
     let mut batching = ProducerOptions {
         batch_size: BATCH_SIZE,
         ..ProducerOptions::default()
@@ -229,6 +220,7 @@ fn produce(
     let producer = &mut Producer::new(connect(options)?, batching);
     let mut value = singles.value();
     let mut pending = 0;
+    let mut deliveries = Deliveries::default();
     for (due, partition) in times.zip((0..topic.partitions).cycle()) {
         if interrupt::is_set() {
             break;
@@ -249,20 +241,28 @@ fn produce(
         if options.rate.is_some() {
             producer.poll(Duration::ZERO)?;
         }
-        pending = pending + 1 - take_outcomes(producer)?;
+        pending = pending + 1 - take_outcomes(producer, &mut deliveries)?;
     }
     while pending > 0 {
         producer.poll(FETCH_WAIT)?;
-        pending -= take_outcomes(producer)?;
+        pending -= take_outcomes(producer, &mut deliveries)?;
     }
-    Ok(())
+    Ok(deliveries)
 }
 
 /// Returns the number of records that were acknowledged since the last call.
-fn take_outcomes(producer: &mut Producer) -> Result<usize, Error> {
+fn take_outcomes(producer: &mut Producer, deliveries: &mut Deliveries) -> Result<usize, Error> {
     let outcomes = std::iter::from_fn(|| producer.next_outcome());
     let counts = outcomes.map(|outcome| match outcome {
-        Outcome::Delivered { records, .. } => Ok(records.len()),
+        Outcome::Delivered {
+            partition,
+            base_offset,
+            records,
+            ..
+        } => {
+            deliveries.produce(partition, base_offset, units::count(records.len()));
+            Ok(records.len())
+        }
         Outcome::Failed { topic, refusal, .. } => {
             Err(client::Error::refused(&*topic, refusal).into())
         }
@@ -272,7 +272,7 @@ fn take_outcomes(producer: &mut Producer) -> Result<usize, Error> {
 
 impl Load<'_> {
     /// With a rate, the thread that has no worker produces.
-    fn play(&self, worker: Option<ShareConsumer>) -> Result<(Counts, Delivered), Error> {
+    fn play(&self, worker: Option<ShareConsumer>) -> Result<(Counts, Deliveries), Error> {
         if let Some(worker) = worker {
             return self.work(worker);
         }
@@ -282,13 +282,13 @@ impl Load<'_> {
         let due =
             |it| (*start.get_or_insert_with(clock::now)).after(Duration::from_secs(it) / rate);
         let times = (0..).map(due).take_while(|it| *it < self.window.end);
-        produce(self.options, self.topic, self.singles, times)?;
-        Ok((Counts::new(), Delivered::default()))
+        let produced = produce(self.options, self.topic, self.singles, times)?;
+        Ok((Counts::new(), produced))
     }
 
-    fn work(&self, mut worker: ShareConsumer) -> Result<(Counts, Delivered), Error> {
+    fn work(&self, mut worker: ShareConsumer) -> Result<(Counts, Deliveries), Error> {
         let (options, mut counts) = (self.options, Counts::new());
-        let mut delivered = Delivered::default();
+        let mut delivered = Deliveries::default();
         let is_drained =
             || options.rate.is_none() && self.accepted.load(Ordering::Relaxed) >= options.backlog;
         while clock::now() < self.window.end && !is_drained() && !interrupt::is_set() {
@@ -318,20 +318,66 @@ impl Load<'_> {
                 }
                 let verdict = self.verdict(delivery);
                 worker.acknowledge(delivery, verdict);
-                let is_same = self
-                    .read(delivery)
-                    .map_or(!self.topic.is_temporary, |it| it.1);
-                delivered.changed += u64::from(!is_same);
-                if verdict == Verdict::Accept {
-                    let offset = delivery.record.offset.get().unsigned_abs();
-                    let offsets = delivered.accepted.entry(delivery.record.partition);
-                    offsets.or_default().insert(offset..offset + 1);
-                    delivered.count += 1;
-                }
+                self.note(delivery, verdict, &mut delivered);
             }
         }
         worker.close()?;
         Ok((counts, delivered))
+    }
+
+    fn note(&self, delivery: &Delivery, verdict: Verdict, deliveries: &mut Deliveries) {
+        let is_same = self
+            .read(delivery)
+            .map_or(!self.topic.is_temporary, |it| it.1);
+        deliveries.changed += u64::from(!is_same);
+        if verdict == Verdict::Accept {
+            let record = &delivery.record;
+            deliveries.accept(record.partition, record.offset.get().unsigned_abs());
+        }
+    }
+
+    /// Checks the log, and that the group delivers each of its records.
+    fn verify(&self, group: &str, mut deliveries: Deliveries) -> Result<Verification, Error> {
+        let outstanding = self.drain(group, &mut deliveries)?;
+        let mut it = self.singles.verify(SentAs::Acknowledged);
+        deliveries.judge(&mut it);
+        if self.options.run.target.no_read_back || interrupt::is_set() {
+            it.unchecked = it.unchecked.max(outstanding);
+        } else {
+            it.lost = it.lost.max(outstanding);
+        }
+        Ok(it)
+    }
+
+    /// Accepts what the workers have left, and returns the number of records that did not arrive.
+    fn drain(&self, group: &str, deliveries: &mut Deliveries) -> Result<u64, Error> {
+        let target = &self.options.run.target;
+        let mut connection = Connection::open(&target.broker)?;
+        let mut count = |it: &Deliveries| {
+            self.topic
+                .offset_ranges(&mut connection)
+                .map(|logs| it.outstanding(&logs))
+        };
+        let mut outstanding = count(deliveries)?;
+        if outstanding == 0 || target.no_read_back {
+            return Ok(outstanding);
+        }
+        let mut worker = new_worker(self.options, self.topic, group)?;
+        let mut deadline = clock::now().after(DELIVERY_TIMEOUT);
+        while outstanding > 0 && clock::now() < deadline && !interrupt::is_set() {
+            for delivery in &worker.poll(DRAIN_RECORDS, FETCH_WAIT)? {
+                worker.acknowledge(delivery, Verdict::Accept);
+                self.note(delivery, Verdict::Accept, deliveries);
+            }
+            worker.take_ack_failure().map_or(Ok(()), Err)?;
+            let left = count(deliveries)?;
+            if left < outstanding {
+                outstanding = left;
+                deadline = clock::now().after(DELIVERY_TIMEOUT);
+            }
+        }
+        worker.close()?;
+        Ok(outstanding)
     }
 
     /// Returns the due time of a record of this run, and whether its value is unchanged.
@@ -368,25 +414,5 @@ impl fmt::Display for Report {
         writeln!(f, "  topic      {}", self.topic)?;
         writeln!(f, "  checked    {}", self.verification)?;
         write!(f, "{}", self.usage)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_record_that_two_workers_accept_is_repeated() {
-        let worker = |partition, offsets: std::ops::Range<u64>| {
-            let mut it = Delivered {
-                count: offsets.end - offsets.start,
-                ..Delivered::default()
-            };
-            it.accepted.entry(partition).or_default().insert(offsets);
-            it
-        };
-        let workers = [worker(0, 0..10), worker(1, 0..10), worker(0, 7..20)];
-        let verification = with_deliveries(Verification::default(), &workers);
-        assert_eq!(verification.repeated, 3);
     }
 }

@@ -49,7 +49,7 @@ impl Ranges {
         self.insert(start..range.end);
     }
 
-    pub(super) fn without(&self, other: &Self) -> Self {
+    pub(crate) fn without(&self, other: &Self) -> Self {
         let mut rest = Self::default();
         for range in &self.0 {
             rest.insert_except(range.clone(), other);
