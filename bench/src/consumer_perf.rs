@@ -209,12 +209,13 @@ fn verify(
             .filter(|it| it.end < offsets.end())?;
         Some(OffsetRange {
             partition,
-            start: first.end.try_into().ok()?,
+            // The record before a gap shows whether compaction was due.
+            start: (first.end - 1).try_into().ok()?,
             end: offsets.end().try_into().ok()?,
         })
     });
-    let mut verification = fetch::check_log(cluster, topic, &gapped.collect::<Vec<_>>())?;
-    fetch::allow_compaction(&mut verification, configs);
+    let mut verification = fetch::check_log(cluster, topic, configs, &gapped.collect::<Vec<_>>())?;
+    fetch::warn_of_gaps(&verification);
     verification.checked = consumed.records;
     verification.unnumbered = consumed.records;
     Ok(verification)

@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use std::slice;
 use std::time::Duration;
 
-use record::Batch;
-use types::Monotonic;
+use types::{Monotonic, TimestampMs};
 use wire::messages::list_offsets;
 
 use crate::args::{self, Reads};
@@ -39,6 +38,7 @@ fn measure(options: &args::Fetch) -> Result<Report, Error> {
     if ranges.iter().all(|it| it.start >= it.end) {
         return Err(Error::Usage("the topic is empty"));
     }
+    let configs = TopicConfigs::fetch(&mut control, &topic.name);
     let count = options.connections.get();
     let mut readers = Vec::new();
     for index in 0..count {
@@ -63,17 +63,21 @@ fn measure(options: &args::Fetch) -> Result<Report, Error> {
     let repeat_until = repeat_for.map(|_| window.end);
     let (per_thread, ()) = threads::run(
         readers,
-        |reader| drain(reader, &window, repeat_until, options.verify),
+        |reader| drain(reader, &window, repeat_until, options.verify, &configs),
         || Ok(()),
     )?;
     let last = probe.sample()?;
     let (per_thread, checks): (Vec<_>, Vec<_>) = per_thread.into_iter().unzip();
     let mut verification = Verification::sum(&checks);
     if !options.verify && !options.target.no_read_back {
-        verification.keep_highest(&check_log(&Cluster::direct(broker), &topic, &ranges)?);
+        verification.keep_highest(&check_log(
+            &Cluster::direct(broker),
+            &topic,
+            &configs,
+            &ranges,
+        )?);
     }
-    let configs = TopicConfigs::fetch(&mut Connection::open(broker)?, &topic.name);
-    allow_compaction(&mut verification, &configs);
+    warn_of_gaps(&verification);
     verification.unnumbered = verification.checked;
     let (counts, elapsed) = Counts::sum(&window, &per_thread);
     if counts.requests == 0 {
@@ -102,6 +106,7 @@ fn measure(options: &args::Fetch) -> Result<Report, Error> {
 pub(crate) fn check_log(
     cluster: &Cluster,
     topic: &Topic,
+    configs: &TopicConfigs,
     ranges: &[OffsetRange],
 ) -> Result<Verification, Error> {
     let topology = cluster.topology(&mut cluster.connect()?, slice::from_ref(topic))?;
@@ -127,20 +132,18 @@ pub(crate) fn check_log(
             range.start = range.start.max(start);
         }
         let reader = Reader::new(connection, topic, Consumer::default(), ranges);
-        verification.add(&drain(reader, &window, None, true)?.1);
+        verification.add(&drain(reader, &window, None, true, configs)?.1);
     }
     Ok(verification)
 }
 
-/// Takes gaps in the offsets for the work of compaction, if the configs allow it.
-pub(crate) fn allow_compaction(verification: &mut Verification, configs: &TopicConfigs) {
-    match configs.gaps() {
-        Removal::Allowed => verification.removed = std::mem::take(&mut verification.lost),
-        Removal::Unproven if verification.lost > 0 => {
-            verification.unchecked = std::mem::take(&mut verification.lost);
-            verification.error = Some(UNPROVEN.to_owned());
-        }
-        Removal::Unproven | Removal::Forbidden => {}
+/// Only the producer of a missing record knows whether a later one has replaced it.
+pub(crate) fn warn_of_gaps(verification: &Verification) {
+    if verification.unchecked > 0 && verification.error.is_none() {
+        eprintln!(
+            "riverrun-bench: {} offsets have no record, and a reader cannot tell compaction from loss; `run` can",
+            verification.unchecked
+        );
     }
 }
 
@@ -168,34 +171,59 @@ fn drain(
     window: &Window,
     repeat_until: Option<Monotonic>,
     verify: bool,
+    configs: &TopicConfigs,
 ) -> Result<(Counts, Verification), Error> {
     let (mut counts, mut verification) = (Counts::new(), Verification::default());
+    // The timestamp of each partition's last batch.
+    let mut timestamps = BTreeMap::new();
     loop {
         let sent_at = clock::now();
         let out_of_time = repeat_until.is_some_and(|end| sent_at >= end);
         if reader.is_drained() && repeat_until.is_some() {
             reader.rewind();
+            timestamps.clear();
         }
         if out_of_time || reader.is_drained() {
             return Ok((counts, verification));
         }
         let volume = reader.fetch(|at, batch| {
-            check(at.start, batch, verify, &mut verification);
+            let header = batch.header();
+            let records = i64::from(header.record_count());
+            let timestamp = header.max_timestamp();
+            let previous = timestamps.insert(at.partition, timestamp);
+            let before = header.base_offset().get() - at.start;
+            let inside = i64::from(header.last_offset_delta()) + 1 - records;
+            judge_gap(before, previous, configs, &mut verification);
+            judge_gap(inside, Some(timestamp), configs, &mut verification);
+            verification.checked += records.unsigned_abs();
+            if verify && batch.check_crc().is_err() {
+                verification.changed += records.unsigned_abs();
+            }
             Ok(())
         })?;
         counts.count(window, volume, sent_at, clock::now());
     }
 }
 
-/// Checks the batch that was fetched for offset `from`. Every offset without a record counts as
-/// lost, until [`allow_compaction`] is called.
-fn check(from: i64, batch: &Batch<'_>, verify: bool, verification: &mut Verification) {
-    let header = batch.header();
-    let (base, records) = (header.base_offset().get(), header.record_count());
-    let inside = i64::from(header.last_offset_delta()) + 1 - i64::from(records);
-    verification.lost += (base - from).max(0).unsigned_abs() + inside.max(0).unsigned_abs();
-    verification.checked += u64::from(records.unsigned_abs());
-    if verify && batch.check_crc().is_err() {
-        verification.changed += u64::from(records.unsigned_abs());
+/// Judges `size` offsets without a record, in or after a batch with this `timestamp`.
+fn judge_gap(
+    size: i64,
+    timestamp: Option<TimestampMs>,
+    configs: &TopicConfigs,
+    verification: &mut Verification,
+) {
+    if size <= 0 {
+        return;
+    }
+    let age_ms = clock::wall()
+        .0
+        .saturating_sub(timestamp.map_or(0, |it| it.0));
+    match configs.gaps(Duration::from_millis(age_ms.max(0).unsigned_abs())) {
+        Removal::Forbidden => verification.lost += size.unsigned_abs(),
+        Removal::Allowed => verification.unchecked += size.unsigned_abs(),
+        Removal::Unproven => {
+            verification.unchecked += size.unsigned_abs();
+            verification.error = Some(UNPROVEN.to_owned());
+        }
     }
 }

@@ -59,12 +59,13 @@ impl TopicConfigs {
         self.0.is_empty()
     }
 
-    /// Judges gaps between records of unknown origin. A mirror has those of its source.
-    pub(crate) fn gaps(&self) -> Removal {
+    /// Judges gaps between records of unknown origin, after a record of this `age`. Compaction stops
+    /// at the first record that is too recent. A mirror has the gaps of its source.
+    pub(crate) fn gaps(&self, age: Duration) -> Removal {
         if self.get("mirror.source").is_some_and(|it| !it.is_empty()) {
             return Removal::Allowed;
         }
-        self.policy("compact")
+        self.compaction(age)
     }
 
     /// Judges the compaction of records that are at most `age` old.

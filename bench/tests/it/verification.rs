@@ -276,3 +276,26 @@ fn a_user_who_may_only_write_gets_a_warning_and_the_released_exit_code() {
         "{output:?}"
     );
 }
+
+#[test]
+fn fetch_accepts_no_gap_that_is_too_recent_for_compaction_and_vouches_for_none() {
+    let dir = TempDir::new("compacted");
+    for (lag_ms, field, code) in [(86_400_000, "lost", 1), (0, "unchecked", 0)] {
+        let cluster = Cluster::new(1);
+        cluster.fail_after(20, Fault::Skip);
+        let call = |it: &str| {
+            results(
+                &dir,
+                &format!("{it} --topic t --json -b {}", cluster.address(0)),
+            )
+        };
+        let produce = format!(
+            "produce --bytes 50KiB --batch-size 1KiB --topic-config cleanup.policy=compact \
+             --topic-config min.compaction.lag.ms={lag_ms}"
+        );
+        let [_, (output, printed)] = cluster.serve(|| [&produce, "fetch"].map(call));
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        assert_eq!(printed[0]["verification"][field], 1, "{output:?}");
+        assert!(!output.stderr.is_empty());
+    }
+}
