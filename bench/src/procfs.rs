@@ -30,6 +30,19 @@ pub(crate) fn process(stat: &str) -> Option<Process> {
     })
 }
 
+/// Like [`process`], with the nanoseconds in /proc/PID/task/*/schedstat. Those lack the threads that
+/// have exited, and ticks are rounded down, so the higher time is the closer one.
+pub(crate) fn process_with_threads(stat: &str, schedstats: &[String]) -> Option<Process> {
+    let mut it = process(stat)?;
+    let nanos = schedstats
+        .iter()
+        .filter_map(|it| it.split_whitespace().next()?.parse().ok());
+    let threads: Duration = nanos.map(Duration::from_nanos).sum();
+    let children = ticks(stat_field(stat, 16)? + stat_field(stat, 17)?)?;
+    it.cpu = it.cpu.max(threads + children);
+    Some(it)
+}
+
 /// Parses the ID of the parent process from /proc/PID/stat.
 pub(crate) fn parent(stat: &str) -> Option<u32> {
     stat_field(stat, 4)?.try_into().ok()
@@ -125,6 +138,19 @@ fn ticks(count: u64) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_times_of_threads_refine_the_ticks_unless_some_are_missing() {
+        let stat = "7 (a) S 1 0 0 0 0 0 0 0 0 0 2 1 10 0 20 0 2";
+        let threads = ["20000000 5 5", "17000000 5 5"].map(String::from);
+        let millis = |count: usize| {
+            process_with_threads(stat, &threads[..count])
+                .unwrap()
+                .cpu
+                .as_millis()
+        };
+        assert_eq!([0, 1, 2].map(millis), [130, 130, 137]);
+    }
 
     #[test]
     fn process_times_are_parsed_with_any_command_name() {

@@ -114,8 +114,17 @@ impl BrokerSample {
     }
 
     fn of(pid: u32) -> Result<Self, Error> {
+        let threads = fs::read_dir(format!("/proc/{pid}/task"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let times: Vec<_> = threads
+            .flat_map(|it| fs::read_to_string(it.path().join("schedstat")))
+            .collect();
         Ok(Self {
-            process: parsed(&format!("/proc/{pid}/stat"), procfs::process)?,
+            process: parsed(&format!("/proc/{pid}/stat"), |it| {
+                procfs::process_with_threads(it, &times)
+            })?,
             memory: parsed(&format!("/proc/{pid}/status"), procfs::memory)?,
             storage: parsed(&format!("/proc/{pid}/io"), procfs::storage).ok(),
         })
