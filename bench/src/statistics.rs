@@ -76,7 +76,7 @@ impl Ratio {
 impl fmt::Display for Ratio {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { median, pairs, .. } = self;
-        let digits = f.precision().unwrap_or(2);
+        let digits = f.precision().unwrap_or(2).max(decimals(*median));
         write!(f, "{median:.digits$} ")?;
         match self.low.zip(self.high) {
             Some((low, high)) => write!(f, "[{low:.digits$}, {high:.digits$}] over {pairs} pairs"),
@@ -87,6 +87,14 @@ impl fmt::Display for Ratio {
             ),
         }
     }
+}
+
+/// Returns the decimal places that show two digits of a ratio, so that a small one is not 0.00.
+pub(crate) fn decimals(ratio: f64) -> usize {
+    2 + [1e-1, 1e-2, 1e-3, 1e-4, 1e-5]
+        .iter()
+        .filter(|&&it| ratio < it)
+        .count()
 }
 
 /// Returns `part` as a percentage of `whole`, or 0 if `whole` is zero.
@@ -131,6 +139,16 @@ mod tests {
                 && near(ratio.high.unwrap(), 0.25)
         );
         assert_eq!(ratio.to_string(), "0.25 [0.25, 0.25] over 6 pairs");
+    }
+
+    #[test]
+    fn a_small_ratio_is_not_printed_as_zero() {
+        assert!(
+            Ratio::of(&[(1.0, 630.0)])
+                .unwrap()
+                .to_string()
+                .starts_with("0.0016 ")
+        );
     }
 
     #[test]

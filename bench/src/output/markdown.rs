@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::figures::{self, FIGURES, Figure, items};
 use super::verdict::verdicts;
-use crate::verification;
+use crate::{statistics, verification};
 
 pub(crate) fn markdown(results: &[Value]) -> String {
     let failure = verification::recorded_failures(results);
@@ -41,6 +41,8 @@ fn comparison(versus: &Value) -> String {
     let header = ["figure", a, b, ratio, "95 % interval"].map(str::to_owned);
     let row = |figure: &Figure| {
         let row = ratios.get(figure.key)?;
+        let median = row["ratio"]["median"].as_f64()?;
+        let digits = statistics::decimals(median);
         let interval = row["ratio"]["low"]
             .as_f64()
             .zip(row["ratio"]["high"].as_f64());
@@ -48,10 +50,10 @@ fn comparison(versus: &Value) -> String {
             figure.label.to_owned(),
             figure.format(row["a"]["median"].as_f64()?),
             figure.format(row["b"]["median"].as_f64()?),
-            format!("{:.2}", row["ratio"]["median"].as_f64()?),
+            format!("{median:.digits$}"),
             interval.map_or_else(
                 || "too few runs".to_owned(),
-                |it| format!("{:.2} to {:.2}", it.0, it.1),
+                |it| format!("{:.digits$} to {:.digits$}", it.0, it.1),
             ),
         ])
     };

@@ -44,6 +44,7 @@ fn verdict(group: &[Value]) -> Option<String> {
     let all = [
         missed,
         Some(sentence),
+        part(&group[0]),
         sides.and_then(durability),
         unchecked(group),
     ];
@@ -64,6 +65,13 @@ fn subject(result: &Value) -> &str {
     // The label of one of several runs ends with its workload.
     let workload = result["workload"]["name"].as_str().unwrap_or_default();
     name.strip_suffix(&format!(", {workload}")).unwrap_or(name)
+}
+
+fn part(result: &Value) -> Option<String> {
+    let number = result["part"]["number"].as_str()?;
+    Some(format!(
+        "This is only part {number}: `report` merges the parts and checks the thresholds."
+    ))
 }
 
 fn doubt(results: &[&Value]) -> &'static str {
@@ -199,12 +207,27 @@ fn two_runs(a: &Value, b: &Value) -> Option<String> {
     ))
 }
 
-/// Compares the highest rate that both sweeps have measured.
+/// Compares the highest rate at which both sides kept up, and says where each fell behind.
 fn sweeps(a: &Value, b: &Value) -> Option<String> {
     let rate = |it: &Value| it["workload"]["rate"].as_u64();
     let pairs = items(&a["points"]).iter().zip(items(&b["points"]));
-    let (a, b) = pairs.max_by_key(|it| rate(it.0))?;
-    two_runs(a, b)
+    let complete = pairs.filter(|it| !is_behind(it.0) && !is_behind(it.1));
+    let comparison = complete
+        .max_by_key(|it| rate(it.0))
+        .and_then(|it| two_runs(it.0, it.1));
+    let limit = |side: &Value| {
+        let behind = items(&side["points"]).iter().filter(|it| is_behind(it));
+        let lowest = behind.filter_map(rate).min()?;
+        Some(format!(
+            "{} fell behind at {lowest} records/s.",
+            subject(side)
+        ))
+    };
+    let sentences: Vec<_> = [comparison, limit(a), limit(b)]
+        .into_iter()
+        .flatten()
+        .collect();
+    (!sentences.is_empty()).then(|| sentences.join(" "))
 }
 
 fn max_rate(it: &Value) -> Option<String> {
@@ -356,6 +379,28 @@ mod tests {
         assert_eq!(verdicts(&pair), [wanted]);
         pair[1]["failure"] = json!("VIOLATION");
         assert!(verdicts(&pair)[0].starts_with("There is no verdict"));
+    }
+
+    #[test]
+    fn sweeps_are_compared_where_both_kept_up() {
+        let sweep = |name: &str, p99_us: u64, limit: u64| {
+            let point = |rate: u64| {
+                json!({
+                    "label": name,
+                    "workload": {"name": "w", "rate": rate},
+                    "latency": {"count": 100, "p99_us": p99_us},
+                    "unanswered_records": rate.saturating_sub(limit),
+                })
+            };
+            let points = [100, 200, 400].map(point);
+            json!({"work": "sweep", "label": name, "peer": name == "B", "points": points})
+        };
+        let wanted = "A was 3.0 times as fast as B: p99 acknowledgement latency 10 us against 30 us, in \
+            one run of w at 200 records/s. B fell behind at 400 records/s.";
+        assert_eq!(
+            verdicts(&[sweep("A", 10, 400), sweep("B", 30, 200)]),
+            [wanted]
+        );
     }
 
     #[test]
