@@ -139,6 +139,8 @@ pub(crate) enum Error {
     /// The generator fell behind its schedule.
     #[error("the result is invalid: {late_percent:.1} % of the requests were sent late; {REMEDY}")]
     Slipped { late_percent: f64 },
+    #[error("the result is invalid: a part was late; {REMEDY}")]
+    LatePart,
     /// A run did not meet a threshold.
     #[error("{0}")]
     Requirement(String),
@@ -193,7 +195,7 @@ impl Error {
     /// Returns the process exit code. 3 means that a result was written but is invalid.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
-            Self::Slipped { .. } | Self::GeneratorLimit => 3,
+            Self::Slipped { .. } | Self::LatePart | Self::GeneratorLimit => 3,
             Self::Requirement(_) => 4,
             Self::Interrupted => 130,
             _ => 1,

@@ -3,7 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use hdrhistogram::Histogram;
+use hdrhistogram::serialization::{Deserializer, Serializer, V2DeflateSerializer};
 use serde::{Deserialize, Serialize};
 
 use crate::units::as_f64;
@@ -45,6 +47,22 @@ impl Latencies {
     /// Returns the histogram, in nanoseconds.
     pub(crate) fn histogram(&self) -> &Histogram<u64> {
         &self.0
+    }
+
+    /// Returns the histogram in HdrHistogram's compressed encoding, as Base64.
+    pub(crate) fn encode(&self) -> String {
+        let mut bytes = Vec::new();
+        let written = V2DeflateSerializer::new().serialize(&self.0, &mut bytes);
+        written.expect("the counts of a run are below 2^63");
+        BASE64_STANDARD.encode(bytes)
+    }
+
+    pub(crate) fn decode(text: &str) -> Option<Self> {
+        let bytes = BASE64_STANDARD.decode(text).ok()?;
+        let read: Histogram<u64> = Deserializer::new().deserialize(&mut &bytes[..]).ok()?;
+        let mut it = Self::new();
+        it.0.add(read).ok()?;
+        Some(it)
     }
 
     pub(crate) fn merge(&mut self, other: &Self) {

@@ -132,6 +132,7 @@ impl Load {
         let job = Job {
             workload: &self.workload,
             records: None,
+            barrier: None,
             preset: Some(Preset {
                 warm_up,
                 duration,

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use types::Monotonic;
 
 use crate::latency::Latencies;
 
 /// An amount of data, in batches, records and bytes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct Volume {
     pub(crate) batches: u64,
     pub(crate) records: u64,
@@ -19,10 +20,10 @@ pub(crate) struct Volume {
 
 impl Volume {
     pub(crate) fn add(&mut self, other: Self) {
-        self.batches += other.batches;
-        self.records += other.records;
-        self.bytes += other.bytes;
-        self.payload_bytes += other.payload_bytes;
+        self.batches = self.batches.saturating_add(other.batches);
+        self.records = self.records.saturating_add(other.records);
+        self.bytes = self.bytes.saturating_add(other.bytes);
+        self.payload_bytes = self.payload_bytes.saturating_add(other.payload_bytes);
     }
 }
 
@@ -84,7 +85,7 @@ impl Counts {
 
     pub(crate) fn add(&mut self, other: &Self) {
         self.latencies.merge(&other.latencies);
-        self.requests += other.requests;
+        self.requests = self.requests.saturating_add(other.requests);
         self.volume.add(other.volume);
         self.last = self.last.max(other.last);
     }

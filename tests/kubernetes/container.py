@@ -111,8 +111,11 @@ class Container:
         """Returns the mount commands. They run in the container's namespace, so no other process has these mounts."""
         sources = {name: Path(name) for name in ("/usr", "/sys", "/etc/hosts", "/dev/null", "/dev/urandom")}
         sources["/opt/bin/riverrun"] = Path(os.environ["RIVERRUN"])
+        sources["/opt/bin/riverrun-bench"] = Path(os.environ["RIVERRUN_BENCH"])
         binds = [(source, target, True) for target, source in sources.items()]
-        binds += [(volumes[it["name"]], it["mountPath"], it.get("readOnly")) for it in self.spec["volumeMounts"]]
+        binds += [
+            (volumes[it["name"]], it["mountPath"], it.get("readOnly")) for it in self.spec.get("volumeMounts", [])
+        ]
         is_read_only = self.spec["securityContext"]["readOnlyRootFilesystem"]
         lines: list[list[object]] = [["mount", "-o", "bind,ro" if is_read_only else "bind", self.root, self.root]]
         for source, target, is_read_only in binds:

@@ -14,7 +14,14 @@ from typing import Any
 
 CHART = Path(__file__).resolve().parents[2] / "packaging/helm/riverrun"
 ETCD, ETCD_PEERS, SERVER = "http://127.0.0.1:2379", "http://127.0.0.1:2380", "https://127.0.0.1:6443"
-CONTROLLERS = ("statefulset", "serviceaccount", "disruption", "persistentvolumeclaim-protection", "garbage-collector")
+CONTROLLERS = (
+    "statefulset",
+    "job",
+    "serviceaccount",
+    "disruption",
+    "persistentvolumeclaim-protection",
+    "garbage-collector",
+)
 # The limit for any one step. It only ends a test that is stuck.
 STEP_SECONDS = 180
 
@@ -132,13 +139,15 @@ class ControlPlane:
             server.kill()
             server.wait()
 
-    def call(self, method: str, path: str, body: Json | None = None) -> Json:
+    def call(self, method: str, path: str, body: Json | str | None = None) -> Json:
         return json.loads(self._send(method, path, body))
 
-    def _send(self, method: str, path: str, body: Json | None = None) -> bytes:
+    def _send(self, method: str, path: str, body: Json | str | None = None) -> bytes:
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": kind}
         data = None if body is None else json.dumps(body).encode()
+        if isinstance(body, str):
+            kind, data = "application/yaml", body.encode()
+        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": kind}
         try:
             with self.opener.open(urllib.request.Request(SERVER + path, data, headers, method=method)) as response:
                 return response.read()

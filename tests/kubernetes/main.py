@@ -15,6 +15,7 @@ from pathlib import Path
 
 from container import SECCOMP_PROFILE, prepare_host
 from control_plane import ControlPlane, Json, Refused, until
+from job import job
 from pods import MACHINES, MISSING_TAG, PUBLIC_NAME, fetch, selects
 from release import Release, await_service, create_namespace
 
@@ -307,10 +308,11 @@ def prepare_cluster(plane: ControlPlane) -> None:
 
 
 def main() -> None:
-    scenarios = {scenario.__name__: scenario for scenario in (admission, plain, secured, single)}
+    scenarios = {scenario.__name__: scenario for scenario in (admission, plain, secured, single, job)}
     chosen = [scenarios[name] for name in sys.argv[1:] or scenarios]
     if not os.path.isabs(os.environ.get("RIVERRUN", "")):
         sys.exit("set RIVERRUN to the absolute path of the program")
+    os.environ.setdefault("RIVERRUN_BENCH", os.environ["RIVERRUN"] + "-bench")
     os.umask(0o022)
     scratch = Path(tempfile.mkdtemp(prefix="riverrun-kubernetes-"))
     print(f"logs are in {scratch} until the test has passed", flush=True)

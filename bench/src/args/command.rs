@@ -39,7 +39,7 @@ pub(crate) enum Command {
     ConsumerPerf(ConsumerPerf),
     /// Measure the network, checksum and disk limits of this machine, without a broker
     Floor(Floor),
-    /// Combine results of `run`, `sweep` and `versus` in one page or table
+    /// Combine results of `run`, `sweep` and `versus` in one page or table, and merge parts
     Report(Report),
     /// Produce batches as fast as they are acknowledged
     Produce(Produce),

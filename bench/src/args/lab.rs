@@ -7,6 +7,7 @@ use clap::Args;
 
 use super::overrides::Overrides;
 use crate::units::Time;
+use crate::workload::Part;
 
 /// The cluster to run a workload against, and overrides for the workload.
 #[derive(Clone, Debug, Default, Args)]
@@ -53,6 +54,9 @@ pub(crate) struct LoadOptions {
     /// Set for the cluster that the first one is compared with.
     #[arg(skip)]
     pub(crate) is_peer: bool,
+    /// Tells the temporary topics of parts apart.
+    #[arg(skip)]
+    pub(crate) topic_suffix: String,
     #[command(flatten)]
     pub(crate) overrides: Overrides,
 }
@@ -155,6 +159,18 @@ pub(crate) struct RunWorkload {
     /// Write per-second latencies as an HdrHistogram log
     #[arg(long, value_name = "FILE")]
     pub(crate) hlog: Option<PathBuf>,
+    /// Run one share of the workload, such as 2/8, together with the other parts; `report` merges
+    /// their JSON results and checks the thresholds
+    #[arg(
+        long,
+        value_name = "NUMBER/COUNT",
+        requires_all = ["run_id", "json"],
+        conflicts_with_all = ["peer", "pid", "topic", "hlog", "bencher", "otava"]
+    )]
+    pub(crate) part: Option<Part>,
+    /// A name that the parts of one run share, and that no other run has
+    #[arg(long, value_name = "NAME", requires = "part")]
+    pub(crate) run_id: Option<String>,
     #[command(flatten)]
     pub(crate) load: LoadOptions,
 }

@@ -80,7 +80,7 @@ impl<'a> Publisher<'a> {
 
     /// Publishes the results of earlier commands, whose text is only their verdicts.
     pub(super) fn republish(mut self, results: Vec<Value>) -> Result<(), Error> {
-        self.lines = results.iter().map(Value::to_string).collect();
+        self.lines = results.iter().map(line).collect::<Result<_, _>>()?;
         self.values = results;
         self.write_files()?;
         if is_stdout(self.outputs.json.as_ref()) {
@@ -154,6 +154,17 @@ impl<'a> Publisher<'a> {
         write(self.outputs.bencher.as_ref(), &|| output::bencher(values))?;
         write(self.outputs.html.as_ref(), &|| output::page(values))
     }
+}
+
+/// Formats a result as JSON that starts with its failure, although a [`Value`] sorts its fields.
+fn line(result: &Value) -> Result<String, Error> {
+    let mut rest = result.as_object().cloned().unwrap_or_default();
+    let mut take = |field| Some(rest.remove(field)?.as_str()?.to_owned());
+    Ok(serde_json::to_string(&Judged {
+        failure: take("failure"),
+        verdict: take("verdict"),
+        result: &rest,
+    })?)
 }
 
 fn history(path: &Path) -> Result<Vec<Value>, Error> {

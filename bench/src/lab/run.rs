@@ -3,7 +3,7 @@
 use super::publisher::Publisher;
 use super::testbed::{self, Plan, Testbed};
 use crate::error::Error;
-use crate::output::HistogramLog;
+use crate::output::{self, HistogramLog};
 use crate::workload::{self, Driver};
 use crate::{args, saved};
 
@@ -11,6 +11,12 @@ use crate::{args, saved};
 /// which this finally fails.
 pub(crate) fn run(options: &args::RunWorkload) -> Result<(), Error> {
     let plans = plans(options)?;
+    if let Some((part, run_id)) = options.part.zip(options.run_id.as_ref()) {
+        let [(plan, _)] = &plans[..] else {
+            return Err(Error::Usage("--part needs a single workload and driver"));
+        };
+        return super::part::run(plan, part, run_id, &options.outputs);
+    }
     if plans.len() > 1 && options.hlog.is_some() {
         return Err(Error::Usage(
             "--hlog needs a single workload, driver and cluster",
@@ -102,5 +108,8 @@ pub(crate) fn report(options: &args::Report) -> Result<(), Error> {
     if results.is_empty() {
         return Err(Error::Usage("the files contain no results"));
     }
-    Publisher::new(&options.outputs, results.len())?.republish(results)
+    let results = output::merge_parts(results)?;
+    let outcome = output::check_merged(&results);
+    Publisher::new(&options.outputs, results.len())?.republish(results)?;
+    outcome
 }

@@ -13,7 +13,7 @@ use crate::description::Description;
 use crate::error::Error;
 use crate::floor::{self, Floor};
 use crate::identity::Software;
-use crate::load::{Cluster, Job, Payload, Second};
+use crate::load::{Barrier, Cluster, Job, Payload, Second};
 use crate::output::{Heading, Probed, ProgressLine, Row, RunResult};
 use crate::pacer::SLIP_MAX;
 use crate::topic::{self, Topic};
@@ -77,7 +77,7 @@ impl Plan {
     }
 
     /// Switches to this cluster's security settings, and waits for its brokers.
-    fn connect(&self) -> Result<(Cluster, Software), Error> {
+    pub(super) fn connect(&self) -> Result<(Cluster, Software), Error> {
         security::set(&self.properties)?;
         let cluster = Cluster::new(self.broker());
         if let Some(count) = self.options.wait_for_brokers {
@@ -124,6 +124,15 @@ impl Plan {
         })
     }
 
+    fn topic_names(&self) -> Vec<String> {
+        let fresh = || format!("bench-run-{}{}", clock::wall().0, self.options.topic_suffix);
+        let base = self.options.topic.clone().unwrap_or_else(fresh);
+        match self.workload.topics.get() {
+            1 => vec![base],
+            count => (0..count).map(|index| format!("{base}-{index}")).collect(),
+        }
+    }
+
     pub(crate) fn broker(&self) -> &str {
         let configured = self.properties.get("bootstrap.servers");
         self.options
@@ -150,6 +159,8 @@ pub(crate) struct Testbed<'a> {
     floor: Option<Floor>,
     /// The sum over all runs, including those that no result shows.
     verification: RefCell<Verification>,
+    /// Set if runs must start together with other parts.
+    pub(super) barrier: Option<&'a RefCell<Barrier>>,
 }
 
 /// A callback that receives the counts of each second during a run.
@@ -197,20 +208,9 @@ impl<'a> Testbed<'a> {
             temporary: Vec::new(),
             floor,
             verification: RefCell::default(),
+            barrier: None,
         };
-        let base = options
-            .topic
-            .clone()
-            .unwrap_or_else(|| format!("bench-run-{}", clock::wall().0));
-        let count = workload.topics.get();
-        let name = |index| {
-            if count == 1 {
-                base.clone()
-            } else {
-                format!("{base}-{index}")
-            }
-        };
-        let names: Vec<String> = (0..count).map(name).collect();
+        let names = plan.topic_names();
         for name in &names {
             interrupt::check()?;
             let new = NewTopic {
@@ -363,6 +363,7 @@ impl<'a> Testbed<'a> {
             workload,
             records,
             preset: None,
+            barrier: self.barrier,
             cluster: &self.cluster,
             topics: &self.topics,
             topology: &topology,

@@ -6,6 +6,7 @@
 //! run.
 
 mod audit;
+mod barrier;
 mod batching;
 mod channel;
 mod checker;
@@ -33,6 +34,7 @@ mod tail;
 mod template;
 
 pub(crate) use audit::SentAs;
+pub(crate) use barrier::Barrier;
 pub(crate) use cluster::Cluster;
 pub(crate) use control::Drained;
 pub(crate) use meter::{INTERVAL, Second};

@@ -1,5 +1,6 @@
 //! One run of a workload. Sets up the threads, starts them together and merges their results.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -12,6 +13,7 @@ use wire::api::ApiKey;
 use wire::messages::init_producer_id;
 
 use super::audit::{Audit, SentAs};
+use super::barrier::Barrier;
 use super::batching::{Batching, FlowSchedule, Partitioning};
 use super::checker::{Checker, FlowLog};
 use super::cluster::{Cluster, PartitionKey, Topology};
@@ -60,6 +62,8 @@ pub(crate) struct Job<'a> {
     pub(crate) records: Option<u64>,
     /// If set, it replaces the workload's producer count, warm-up and duration.
     pub(crate) preset: Option<Preset>,
+    /// If set, the schedule starts once the other parts are ready too.
+    pub(crate) barrier: Option<&'a RefCell<Barrier>>,
     pub(crate) cluster: &'a Cluster,
     pub(crate) topics: &'a [Topic],
     pub(crate) topology: &'a Topology,
@@ -160,14 +164,14 @@ impl Job<'_> {
         control.producing.store(thread_count, Ordering::Release);
         let identities = self.identities()?;
         let (commits, groups) = self.groups()?.unzip();
-        let usual = self.timing(full, 0).mode.batch_records();
+        let usual = self.timing(full, clock::now()).mode.batch_records();
         let flows = self.flows(full, usual, &identities);
         let schedules: Vec<_> = flows.iter().map(|it| it.1).collect();
         let routes = self.initial_routes(&flows, thread_count)?;
         let sizes = (usual, if workload.adaptive { full } else { usual });
         let template = self.template(shape, sizes)?;
         let stamps = self.stamps(&flows, usual, template.value(0).len());
-        let timing = self.timing(full, flows.len());
+        let timing = self.timing(full, self.start(flows.len())?);
         let (mode, window) = (timing.mode, timing.window);
         let drain = self.preset.map_or(DRAIN_TIMEOUT, |_| FOREVER);
         let context = RunContext {
@@ -368,11 +372,19 @@ impl Job<'_> {
         }
     }
 
-    /// Computes the schedule. `full` is the number of records in a full batch.
-    fn timing(&self, full: u64, flows: usize) -> Timing {
-        let workload = self.workload;
+    /// Waits for any other parts, and returns the time at which the first record is due.
+    fn start(&self, flows: usize) -> Result<Monotonic, Error> {
+        let ready = match self.barrier {
+            Some(barrier) => barrier.borrow_mut().wait()?,
+            None => clock::now(),
+        };
         let flows = u32::try_from(flows).unwrap_or(u32::MAX);
-        let start = clock::now().after(START_DELAY + START_DELAY_PER_FLOW * flows);
+        Ok(ready.after(START_DELAY + START_DELAY_PER_FLOW * flows))
+    }
+
+    /// Computes the schedule. `full` is the number of records in a full batch.
+    fn timing(&self, full: u64, start: Monotonic) -> Timing {
+        let workload = self.workload;
         let mut window = match self.preset {
             Some(preset) => Window::new(start, preset.warm_up, preset.duration),
             None if workload.has_backlog() => Window::new(start, workload.warm_up(), FOREVER),

@@ -8,6 +8,7 @@ mod client_properties;
 mod file;
 mod model;
 mod open_messaging;
+mod part;
 mod requirement;
 mod yaml;
 
@@ -16,4 +17,5 @@ pub(crate) use client_properties::{apply_consumer, apply_producer};
 pub(crate) use file::load;
 pub(crate) use model::{Consumer, Rate, Workload};
 pub(crate) use open_messaging::Driver;
+pub(crate) use part::Part;
 pub(crate) use requirement::{Assessment, Requirement};

@@ -390,7 +390,11 @@ impl Cluster {
         let mut response = delete_topics::Response::default();
         for name in request.topic_names {
             let known = state.topics.remove(&name).is_some();
-            assert!(known, "topic {name} does not exist");
+            // Every part deletes the topic of their barrier.
+            assert!(
+                known || name.starts_with("bench-start-"),
+                "topic {name} does not exist"
+            );
             response.responses.push(delete_topics::TopicResult {
                 name: Some(name),
                 ..Default::default()

@@ -12,6 +12,7 @@
 mod broker;
 mod description;
 mod faults;
+mod parts;
 mod presets;
 mod reports;
 mod verification;
@@ -21,6 +22,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use broker::Cluster;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;
@@ -230,27 +232,12 @@ fn logged(log: &[u8]) -> [u64; 2] {
     for entry in IntervalLogIterator::new(log) {
         if let LogEntry::Interval(interval) = entry.unwrap() {
             let histogram = interval.encoded_histogram();
-            let bytes = base64(histogram);
+            let bytes = BASE64_STANDARD.decode(histogram).unwrap();
             let read: Histogram<u64> = Deserializer::new().deserialize(&mut &bytes[..]).unwrap();
             counts[usize::from(interval.tag().is_some())] += read.len();
         }
     }
     counts
-}
-
-fn base64(text: &str) -> Vec<u8> {
-    const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let (mut bits, mut count, mut bytes) = (0_u32, 0, Vec::new());
-    for digit in text.bytes().filter(|&it| it != b'=') {
-        let value = DIGITS.iter().position(|&it| it == digit).unwrap();
-        bits = bits << 6 | u32::try_from(value).unwrap();
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            bytes.push(u8::try_from(bits >> count & 0xff).unwrap());
-        }
-    }
-    bytes
 }
 
 #[test]

@@ -1,0 +1,339 @@
+//! What the result of a part holds for `report`, and how the parts of a run become one result.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use types::Monotonic;
+
+use super::figures::{self, items};
+use super::result::Row;
+use super::verdict::verdicts;
+use crate::error::Error;
+use crate::latency::Latencies;
+use crate::load::Second;
+use crate::report::Throughput;
+use crate::tally::{Counts, Volume};
+use crate::verification::{self, Verification};
+use crate::workload::{Part, Requirement};
+
+/// With a longer delay at the barrier, the parts have not loaded the cluster together.
+const START_DELAY_MS_MAX: f64 = 1000.0;
+
+/// The counts that are added up. One that any part lacks is unknown.
+const SUMS: [&str; 5] = [
+    "resent_batches",
+    "unanswered_records",
+    "unread_records",
+    "lost_records",
+    "duplicated_records",
+];
+
+/// The fields that are taken from the first part.
+const SHARED: [&str; 10] = [
+    "work",
+    "version",
+    "label",
+    "at_ms",
+    "date",
+    "command",
+    "cluster",
+    "topic",
+    "environment",
+    "latency_since",
+];
+
+/// The field `part` of a result.
+#[derive(Debug, Deserialize, Serialize)]
+pub(crate) struct PartData {
+    pub(crate) number: Part,
+    pub(crate) run_id: String,
+    /// Tells runs with the same ID apart.
+    pub(crate) checksum: u32,
+    pub(crate) start_delay_ms: f64,
+    /// That of all parts together.
+    pub(crate) workload: Value,
+    pub(crate) seconds: Vec<SavedSecond>,
+}
+
+/// A [`Second`] with compressed histograms.
+#[derive(Debug, Deserialize, Serialize)]
+pub(crate) struct SavedSecond {
+    second: u64,
+    acknowledged: SavedCounts,
+    consumed: SavedCounts,
+    backlog: Option<u64>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+struct SavedCounts {
+    requests: u64,
+    #[serde(flatten)]
+    volume: Volume,
+    histogram: String,
+}
+
+impl SavedSecond {
+    pub(crate) fn of(second: &Second) -> Self {
+        let saved = |it: &Counts| SavedCounts {
+            requests: it.requests,
+            volume: it.volume,
+            histogram: it.latencies.encode(),
+        };
+        Self {
+            second: second.index,
+            acknowledged: saved(&second.acked),
+            consumed: saved(&second.end_to_end),
+            backlog: second.backlog,
+        }
+    }
+}
+
+impl SavedCounts {
+    fn restore(&self) -> Result<Counts, Error> {
+        let latencies = Latencies::decode(&self.histogram);
+        Ok(Counts {
+            latencies: latencies.ok_or(Error::Usage("a part has a damaged histogram"))?,
+            requests: self.requests,
+            volume: self.volume,
+            last: Monotonic::ZERO,
+        })
+    }
+}
+
+/// Replaces the parts of each run with one result, in the place of the first. Fails unless each run
+/// has every part exactly once.
+pub(crate) fn merge_parts(results: Vec<Value>) -> Result<Vec<Value>, Error> {
+    let mut merged = BTreeMap::new();
+    let mut runs = BTreeMap::new();
+    for (place, mut result) in results.into_iter().enumerate() {
+        if let Some(data) = result.get_mut("part") {
+            let data: PartData = serde_json::from_value(data.take())?;
+            let run = runs.entry((data.run_id.clone(), data.checksum));
+            run.or_insert_with(|| (place, Vec::new()))
+                .1
+                .push((data, result));
+        } else {
+            merged.insert(place, result);
+        }
+    }
+    for (place, mut run) in runs.into_values() {
+        run.sort_by_key(|it| it.0.number);
+        let (data, results): (Vec<_>, Vec<_>) = run.into_iter().unzip();
+        if let Some(problem) = incompleteness(&data, &results) {
+            let problem = format!("the run {:?} {problem}", data[0].run_id);
+            let lines: Vec<_> = verification::recorded_failures(&results)
+                .into_iter()
+                .chain([problem])
+                .collect();
+            return Err(Error::Invalid(lines.join("; ")));
+        }
+        merged.insert(place, judge(merge(&data, &results)?)?);
+    }
+    Ok(merged.into_values().collect())
+}
+
+/// Fails as `run` would for a merged result that missed a threshold or is invalid.
+pub(crate) fn check_merged(results: &[Value]) -> Result<(), Error> {
+    let mut merged = results.iter().filter(|it| it["parts"].is_array());
+    let mut requirements = merged.clone().flat_map(|it| items(&it["requirements"]));
+    if let Some(it) = requirements.find(|it| it["met"] != true) {
+        return Err(Error::Requirement(format!("{} MISSED", it["requirement"])));
+    }
+    if merged.any(|it| it["valid"] != true) {
+        return Err(Error::LatePart);
+    }
+    Ok(())
+}
+
+fn incompleteness(data: &[PartData], results: &[Value]) -> Option<String> {
+    let first = data[0].number;
+    if let Some(missing) = first.missing(data.iter().map(|it| it.number)) {
+        Some(format!("lacks these parts: {missing}"))
+    } else if data.len() > first.count.into() {
+        Some("has a part twice".to_owned())
+    } else {
+        let at = results.iter().position(|it| it["interrupted"] != false)?;
+        Some(format!("was interrupted in part {}", data[at].number))
+    }
+}
+
+fn merge(data: &[PartData], results: &[Value]) -> Result<Value, Error> {
+    let number = |it: &Value, pointer: &str| {
+        it.pointer(pointer)
+            .and_then(Value::as_f64)
+            .unwrap_or_default()
+    };
+    let worst = |pointer| {
+        let worst = results
+            .iter()
+            .max_by(|a, b| number(a, pointer).total_cmp(&number(b, pointer)));
+        worst.expect("a run has a part")
+    };
+    let sum = |pointer: &str| {
+        results.iter().try_fold(0_u64, |sum, it| {
+            Some(sum.saturating_add(it.pointer(pointer)?.as_u64()?))
+        })
+    };
+    let elapsed = Duration::try_from_secs_f64(number(worst("/seconds"), "/seconds"));
+    let elapsed = elapsed
+        .ok()
+        .filter(|it| !it.is_zero())
+        .ok_or(Error::NothingMeasured)?;
+    let mut it = measurements(data, elapsed)?;
+    for field in SHARED {
+        it[field] = results[0][field].clone();
+    }
+    for field in SUMS {
+        it[field] = json!(sum(&format!("/{field}")));
+    }
+    it["slip"] = worst("/slip/late_percent")["slip"].clone();
+    if let Some(changes) = sum("/outage/leader_changes") {
+        it["outage"] = worst("/outage/longest_ms")["outage"].clone();
+        it["outage"]["leader_changes"] = json!(changes);
+    }
+    let checks = results
+        .iter()
+        .map(|it| Verification::deserialize(&it["verification"]));
+    it["verification"] = json!(Verification::sum(&checks.collect::<Result<Vec<_>, _>>()?));
+    it["generator_cpu_s"] = json!(
+        results
+            .iter()
+            .map(|it| number(it, "/generator_cpu_s"))
+            .sum::<f64>()
+    );
+    it["workload"] = data[0].workload.clone();
+    if let Some(topic) = it["topic"].as_object_mut() {
+        // The parts' topics stand for one topic of the workload.
+        topic.remove("name");
+        topic.insert(
+            "partitions".to_owned(),
+            data[0].workload["partitions"].clone(),
+        );
+    }
+    it["interrupted"] = json!(false);
+    let late = data
+        .iter()
+        .find(|it| it.start_delay_ms > START_DELAY_MS_MAX);
+    it["valid"] = json!(late.is_none() && results.iter().all(|it| it["valid"] == true));
+    it["notes"] = json!(notes(results, late));
+    it["parts"] = data
+        .iter()
+        .zip(results)
+        .map(|(data, result)| summary(data, result))
+        .collect();
+    Ok(it)
+}
+
+fn notes(results: &[Value], late: Option<&PartData>) -> Vec<Value> {
+    let mut notes = vec![json!(format!(
+        "the load came from {} parts, each with its share in topics of its own",
+        results.len()
+    ))];
+    notes.extend(late.map(|it| {
+        json!(format!(
+            "part {} started up to {:.0} ms after the others",
+            it.number, it.start_delay_ms
+        ))
+    }));
+    for note in results.iter().flat_map(|it| items(&it["notes"])) {
+        if !notes.contains(note) {
+            notes.push(note.clone());
+        }
+    }
+    notes
+}
+
+/// Computes the figures from the counts and histograms of each second, as one generator does.
+fn measurements(data: &[PartData], elapsed: Duration) -> Result<Value, Error> {
+    let mut saved: Vec<_> = data.iter().flat_map(|it| &it.seconds).collect();
+    saved.sort_by_key(|it| it.second);
+    let mut acked = Counts::new();
+    let mut end_to_end = Counts::new();
+    let mut series = Vec::new();
+    for shares in saved.chunk_by(|a, b| a.second == b.second) {
+        let mut second = Second {
+            index: shares[0].second,
+            acked: Counts::new(),
+            end_to_end: Counts::new(),
+            backlog: shares
+                .iter()
+                .filter_map(|it| it.backlog)
+                .reduce(u64::saturating_add),
+        };
+        for share in shares {
+            second.acked.add(&share.acknowledged.restore()?);
+            second.end_to_end.add(&share.consumed.restore()?);
+        }
+        acked.add(&second.acked);
+        end_to_end.add(&second.end_to_end);
+        series.push(Row::of(&second));
+    }
+    let mut it = json!(Throughput::produced(&acked, elapsed));
+    it["seconds"] = json!(elapsed.as_secs_f64());
+    it["latency"] = json!(acked.latencies.distribution());
+    it["end_to_end"] = json!(end_to_end.latencies.distribution());
+    it["series"] = json!(series);
+    Ok(it)
+}
+
+fn summary(data: &PartData, result: &Value) -> Value {
+    let mut it = json!({"number": data.number, "start_delay_ms": data.start_delay_ms});
+    for field in ["records", "valid", "topic", "environment", "machine"] {
+        it[field] = result[field].clone();
+    }
+    it
+}
+
+/// Adds the thresholds, the failure and the verdict, and removes the fields without a value.
+fn judge(mut it: Value) -> Result<Value, Error> {
+    let required = Vec::<Requirement>::deserialize(&it["workload"]["require"])?;
+    if !required.is_empty() {
+        it["requirements"] = required.iter().map(|one| json!(one.assess(&it))).collect();
+    }
+    let checks = Verification::deserialize(&it["verification"])?;
+    it["failure"] = json!(verification::named_failures([(
+        figures::name(&it),
+        &checks
+    )]));
+    let mut fields: Map<_, _> = serde_json::from_value(it)?;
+    fields.retain(|_, value| !value.is_null());
+    let mut it = Value::Object(fields);
+    it["verdict"] = json!(verdicts(std::slice::from_ref(&it)).pop());
+    Ok(it)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merged_percentiles_are_exactly_those_of_all_records() {
+        let mut all = Latencies::new();
+        let data = [(1, 1..1000), (2, 50_000..50_020)].map(|(number, micros)| {
+            let mut second = Second {
+                index: 0,
+                acked: Counts::new(),
+                end_to_end: Counts::new(),
+                backlog: Some(3),
+            };
+            for latency in micros.map(Duration::from_micros) {
+                all.record(latency);
+                second.acked.latencies.record(latency);
+            }
+            PartData {
+                number: Part { number, count: 2 },
+                run_id: String::new(),
+                checksum: 0,
+                start_delay_ms: 0.0,
+                workload: Value::Null,
+                seconds: vec![SavedSecond::of(&second)],
+            }
+        });
+        let merged = measurements(&data, Duration::from_secs(1)).unwrap();
+        assert_eq!(merged["latency"], json!(all.distribution()));
+        assert_eq!(merged["series"][0]["latency"], json!(all.percentiles()));
+        assert_eq!(merged["series"][0]["backlog_records"], 6);
+    }
+}
