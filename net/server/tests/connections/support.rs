@@ -111,11 +111,7 @@ impl Service for FakeService {
                 opened(body[1]).await;
                 DeferredReply::Response(Response::from(body.slice(2..)))
             }),
-            b'd' => Reply::later(async move {
-                let sync = Box::pin(runtime::sleep(Duration::from_secs(1)));
-                Phase::Disk.during(sync).await;
-                DeferredReply::Response(Response::from(body.slice(1..)))
-            }),
+            b'd' => Reply::later(after_a_slow_sync(body.slice(1..))),
             b'w' => {
                 opened(body[1]).await;
                 Reply::Now(Response::from(body.slice(2..)))
@@ -140,10 +136,7 @@ impl Service for FakeService {
                     DeferredReply::Response(Response::from(body.slice(2..)))
                 })
             }
-            b'r' => {
-                let requests = session.requests().to_string();
-                Reply::Now(Response::from(Bytes::from(requests)))
-            }
+            b'r' => Reply::Now(Bytes::from(session.requests().to_string()).into()),
             b'a' => Reply::Now(Response::from(Bytes::from(
                 request.is_only_in_flight.to_string(),
             ))),
@@ -171,6 +164,12 @@ impl Service for FakeService {
             other => panic!("unknown command {other}"),
         }
     }
+}
+
+async fn after_a_slow_sync(body: Bytes) -> DeferredReply {
+    let sync = Box::pin(runtime::sleep(Duration::from_secs(1)));
+    Phase::Disk.during(sync).await;
+    DeferredReply::Response(Response::from(body))
 }
 
 fn mute(session: &Session, body: &[u8]) {
