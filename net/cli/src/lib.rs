@@ -4,6 +4,7 @@
 //! exits with 0 if the reader of its standard output closes the pipe.
 
 mod acl;
+mod address;
 mod admin_port;
 mod args;
 mod certificates;

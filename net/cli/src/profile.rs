@@ -10,9 +10,11 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
+use client::properties::Properties;
 use config::read_properties;
 use serde_json::json;
 
+use crate::address::{host_and_port, names_tls};
 use crate::args::{Bootstrap, OutputFormat};
 use crate::failure::Failure;
 use crate::output::Report;
@@ -28,6 +30,31 @@ pub(crate) struct Target {
     pub(crate) addresses: Vec<String>,
     /// A file of Kafka client properties.
     pub(crate) command_config: Option<PathBuf>,
+}
+
+impl Target {
+    /// Brings the addresses into the form `HOST:PORT`. Fails if one names TLS and the settings do
+    /// not, because records and passwords would then be sent in the clear.
+    pub(crate) fn normalized(mut self) -> Result<Self, Failure> {
+        if let Some(address) = self.addresses.iter().find(|it| names_tls(it)) {
+            let properties = self
+                .command_config
+                .as_deref()
+                .map(Properties::read)
+                .transpose()?;
+            let protocol = properties
+                .as_ref()
+                .and_then(|it| it.get("security.protocol"));
+            if !protocol.is_some_and(|it| it.to_ascii_uppercase().ends_with("SSL")) {
+                let needed = "a file of client properties with security.protocol=SSL or SASL_SSL";
+                return Err(format!("{address} needs {needed}").into());
+            }
+        }
+        for address in &mut self.addresses {
+            *address = host_and_port(address);
+        }
+        Ok(self)
+    }
 }
 
 impl Bootstrap {
@@ -59,7 +86,7 @@ impl Bootstrap {
         if self.command_config.is_some() {
             target.command_config.clone_from(&self.command_config);
         }
-        Ok(target)
+        target.normalized()
     }
 }
 
@@ -305,10 +332,10 @@ fn parse(bytes: &[u8], directory: &Path) -> Result<Target, Failure> {
 fn addresses(list: &str) -> Result<Vec<String>, Failure> {
     let address = |item: &str| {
         let is_plain = |it: char| it.is_alphanumeric() || "-_.:[]%".contains(it);
-        match item.rsplit_once(':') {
+        match host_and_port(item).rsplit_once(':') {
             Some((host, port))
                 if !host.is_empty()
-                    && host.chars().all(is_plain)
+                    && item.replacen("://", "", 1).chars().all(is_plain)
                     && port.parse::<u16>().is_ok() =>
             {
                 Ok(item.to_owned())
@@ -356,7 +383,7 @@ mod tests {
     fn a_mistake_in_a_profile_is_named() {
         for (text, want) in [
             ("", "bootstrap.servers is not set"),
-            ("bootstrap.servers=a", "line 1: expected HOST:PORT"),
+            ("bootstrap.servers=a:b", "line 1: expected HOST:PORT"),
             (
                 "bootstrap.servers=a:1\nsecurity.protocol=SSL",
                 "line 2: unknown key security.protocol",

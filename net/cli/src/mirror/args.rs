@@ -34,11 +34,12 @@ pub(super) struct Clusters {
 
 impl Clusters {
     /// No profile applies to the source, so that it never gets the target's credentials.
-    fn source(&self) -> Target {
+    pub(super) fn source(&self) -> Result<Target, Failure> {
         Target {
             addresses: self.source.clone(),
             command_config: self.source_config.clone(),
         }
+        .normalized()
     }
 
     pub(super) fn require_source(&self) -> Result<(), Failure> {
@@ -49,7 +50,7 @@ impl Clusters {
     }
 
     pub(super) fn connect_source(&self) -> Result<Cluster, Failure> {
-        connect::connect_to(&self.source(), "--source-config")
+        connect::connect_to(&self.source()?, "--source-config")
     }
 
     pub(super) fn connect_target(&self) -> Result<Cluster, Failure> {
@@ -58,14 +59,15 @@ impl Clusters {
 
     pub(super) fn options(&self, selection: &Selection) -> Result<Options, Failure> {
         let target = self.common.bootstrap.target()?.addresses;
-        let mut addresses = self.source.iter().chain(&target);
+        let source = self.source()?.addresses;
+        let mut addresses = source.iter().chain(&target);
         if let Some(address) = addresses.find(|it| !is_address(it)) {
             return Err(format!("{address:?} is not host:port, such as localhost:9092").into());
         }
         Ok(Options {
             topics: selection.topics(),
             groups: filter(&selection.groups),
-            ..Options::new(self.source.clone(), target)
+            ..Options::new(source, target)
         })
     }
 
@@ -76,7 +78,7 @@ impl Clusters {
                 ..connect::options(target)?
             })
         };
-        let (source, target) = (self.source(), self.common.bootstrap.target()?);
+        let (source, target) = (self.source()?, self.common.bootstrap.target()?);
         Ok(Driver::new(machine, options(&source)?, options(&target)?))
     }
 

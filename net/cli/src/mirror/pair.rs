@@ -38,7 +38,7 @@ impl Pair {
             brokers.map(|it| host_and_port(&it.host, it.port)).collect()
         };
         let (mut sources, mut targets) = (listed(&source), listed(&target));
-        sources.extend_from_slice(&clusters.source);
+        sources.extend(clusters.source()?.addresses);
         targets.extend(clusters.common.bootstrap.target()?.addresses);
         if let Some(address) = sources.iter().find(|it| targets.contains(it)) {
             let reason = format!("both the source and the target have the address {address}");
