@@ -281,7 +281,7 @@ fn cli(broker: &Broker, arguments: &[&str]) -> (bool, String) {
 
 /// Asserts that the CLI reports the leaderless partitions and can still read the others.
 fn assert_cli_reports(broker: &Broker, lost: &[i32]) {
-    let (is_healthy, reported) = cli(broker, &["cluster", "health"]);
+    let (is_healthy, reported) = cli(broker, &["cluster", "health", "-o", "json"]);
     assert!(!is_healthy);
     let (is_described, described) = cli(broker, &["topic", "describe", "t"]);
     assert!(is_described, "{described}");

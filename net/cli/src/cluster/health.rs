@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use types::{CollectMap, NodeId};
 
 use super::problem::{Fault, PartitionProblem, Problem, directory_problem, partition_problems};
+use super::summary::format_problems;
 use super::voters::QuorumHealth;
 use crate::connect::{describe_error, partitions_of};
 use crate::failure::Failure;
@@ -25,7 +26,7 @@ const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
 const FAULTS: &str = "riverrun.node.faults";
 
 /// The read-only config in which a riverrun broker lists the mirrors that are not up to date.
-const STALE_MIRRORS: &str = "riverrun.stale.mirrors";
+pub(crate) const STALE_MIRRORS: &str = "riverrun.stale.mirrors";
 
 /// A config key that only riverrun has, used to distinguish it from Kafka.
 const DURABILITY: &str = "durability";
@@ -339,15 +340,11 @@ impl Health {
             counted(self.partitions, "partition"),
             counted(self.log_directories, "log directory"),
         );
-        let lines = self
-            .problems
-            .iter()
-            .map(|problem| line(&problem.to_string()));
         let text = match self.problems.len() {
             0 => format!("healthy: {totals}\n"),
             count => {
                 let count = counted(count, "problem");
-                format!("{}\n{count} in {totals}\n", lines.collect::<String>())
+                format!("{}\n{count} in {totals}\n", format_problems(&self.problems))
             }
         };
         let notes = self.behind.iter().map(|node| {

@@ -6,6 +6,7 @@ pub(crate) mod health;
 mod movement;
 mod problem;
 pub(crate) mod quorum;
+mod summary;
 mod voters;
 
 pub(crate) use command::{Cluster, run};
