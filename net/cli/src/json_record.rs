@@ -8,7 +8,7 @@
 //! Bytes that are not UTF-8 are written as `key_base64` or `value_base64`, in headers too. A null
 //! key or value is `null`. On input, every field is optional, and `topic`, `partition` and `offset`
 //! do not affect where the record is written. A timestamp is a number of milliseconds or an RFC
-//! 3339 string.
+//! 3339 string. The input can also have the field names and the flat headers of `kcat -J`.
 
 use std::ops::Range;
 
@@ -17,6 +17,7 @@ use client::consumer::ConsumedRecord;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
+use serde_json::Value;
 use types::TimestampMs;
 
 use crate::timestamp;
@@ -83,6 +84,9 @@ fn entry<S: Serializer>(
     }
 }
 
+/// The key and nullable value of each header, in order.
+type Headers = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
 /// A record parsed from a line of JSON.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct InputRecord {
@@ -90,8 +94,7 @@ pub(crate) struct InputRecord {
     pub(crate) key: Option<Vec<u8>>,
     /// `None` is a null value.
     pub(crate) value: Option<Vec<u8>>,
-    /// The key and nullable value of each header, in order.
-    pub(crate) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub(crate) headers: Headers,
     /// Milliseconds since the Unix epoch. `None` means the current time.
     pub(crate) timestamp: Option<i64>,
 }
@@ -112,6 +115,10 @@ pub(crate) enum ParseError {
     NotBase64(&'static str),
     #[error("a header has no key")]
     HeaderWithoutKey,
+    #[error("the header {0:?} has no value")]
+    HeaderWithoutValue(String),
+    #[error("a header is invalid: {0}")]
+    InvalidHeader(serde_json::Error),
     /// A numeric timestamp is outside [`TIMESTAMP_RANGE_MS`].
     #[error(
         "timestamp {0} is not a time in milliseconds since 1970{hint}; or use a string: \
@@ -197,11 +204,17 @@ impl Time {
 struct Object {
     key: Option<String>,
     key_base64: Option<String>,
+    #[serde(alias = "payload")]
     value: Option<String>,
     value_base64: Option<String>,
     #[serde(default)]
-    headers: Vec<HeaderObject>,
+    headers: Vec<Value>,
+    #[serde(alias = "ts")]
     timestamp: Option<Time>,
+    #[serde(rename = "tstype")]
+    _timestamp_type: Option<IgnoredAny>,
+    #[serde(rename = "broker")]
+    _broker: Option<IgnoredAny>,
     #[serde(rename = "topic")]
     _topic: Option<IgnoredAny>,
     #[serde(rename = "partition")]
@@ -231,23 +244,36 @@ pub(crate) fn parse(line: &[u8]) -> Result<Option<InputRecord>, ParseError> {
         return Err(ParseError::NotOneObject);
     }
     let object: Object = serde_json::from_slice(line)?;
-    let header = |header: HeaderObject| {
-        let key = bytes(KEY, header.key, header.key_base64)?;
-        let value = bytes(VALUE, header.value, header.value_base64)?;
-        Ok((key.ok_or(ParseError::HeaderWithoutKey)?, value))
-    };
     let is_printed = object.offset.is_some();
     let timestamp = object.timestamp.map(|time| time.read(is_printed));
     Ok(Some(InputRecord {
         key: bytes(KEY, object.key, object.key_base64)?,
         value: bytes(VALUE, object.value, object.value_base64)?,
-        headers: object
-            .headers
-            .into_iter()
-            .map(header)
-            .collect::<Result<_, ParseError>>()?,
+        headers: headers(object.headers)?,
         timestamp: timestamp.transpose()?,
     }))
+}
+
+/// Reads a list in which each header is an object, or a key that is followed by its value.
+fn headers(items: Vec<Value>) -> Result<Headers, ParseError> {
+    let mut items = items.into_iter();
+    let mut headers = Headers::new();
+    while let Some(item) = items.next() {
+        if let Value::String(key) = item {
+            let value = match items.next() {
+                Some(Value::String(value)) => Some(value.into_bytes()),
+                Some(Value::Null) => None,
+                _ => return Err(ParseError::HeaderWithoutValue(key)),
+            };
+            headers.push((key.into_bytes(), value));
+        } else {
+            let header = HeaderObject::deserialize(item).map_err(ParseError::InvalidHeader)?;
+            let key = bytes(KEY, header.key, header.key_base64)?;
+            let value = bytes(VALUE, header.value, header.value_base64)?;
+            headers.push((key.ok_or(ParseError::HeaderWithoutKey)?, value));
+        }
+    }
+    Ok(headers)
 }
 
 fn bytes(
@@ -308,6 +334,19 @@ mod tests {
             r#"{"topic":"t","partition":3,"offset":7,"timestamp":5,"key":"k","#.to_owned()
                 + r#""value_base64":"/w==","headers":[{"key":"h","value":null}]}"#
         );
+    }
+
+    #[test]
+    fn the_output_of_kcat_is_read() {
+        let line = br#"{"topic":"t","partition":0,"offset":1,"tstype":"create","ts":5,"broker":1,
+            "headers":["a","1","a",null],"key":null,"payload":"v"}"#;
+        let want = InputRecord {
+            key: None,
+            value: Some("v".into()),
+            headers: vec![("a".into(), Some("1".into())), ("a".into(), None)],
+            timestamp: Some(5),
+        };
+        assert_eq!(parse(line).unwrap(), Some(want));
     }
 
     #[test]
@@ -383,6 +422,8 @@ mod tests {
             ),
             (r#"{"key_base64":"?"}"#, "key_base64 is not base64"),
             (r#"{"headers":[{"value":"x"}]}"#, "a header has no key"),
+            (r#"{"headers":["a"]}"#, "has no value"),
+            (r#"{"value":"a","payload":"b"}"#, "duplicate field"),
         ] {
             let message = parse(line.as_bytes()).unwrap_err().to_string();
             assert!(message.contains(want), "{line}: {message}");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
 
-use crate::args::{Bootstrap, OutputFormat, RecordFormat, Setting};
+use crate::args::{Bootstrap, InvalidSetting, OutputFormat, RecordFormat, Setting};
 use crate::duration;
 use crate::escapes::Separator;
 
@@ -34,13 +34,14 @@ With --format json, each line is an object like those that `consume --format jso
 All fields are optional; without a value, the record is a tombstone. `key_base64` and
 `value_base64` hold bytes that are not UTF-8. `topic`, `partition` and `offset` are ignored.
 `timestamp` is a number of milliseconds or a string such as \"2026-01-31T12:00:00Z\". Blank lines
-are skipped.
+are skipped. The output of `kcat -J` is accepted too.
 
 A file is validated before anything is sent. Standard input is validated as it arrives.
 
 Examples:
   riverrun produce logs --from access.log -z zstd
   echo 'user7:signed in' | riverrun produce events -K :
+  echo | riverrun produce users -k user7 -Z
   riverrun consume events -f json --exit | riverrun produce copy -f json";
 
 /// Arguments of `riverrun produce`.
@@ -60,11 +61,21 @@ pub(crate) struct Produce {
     /// Split each line into key and value at the first TEXT, such as : or \t; a line without TEXT has no key
     #[arg(short = 'K', long, value_name = "TEXT", value_parser = Separator::within_line)]
     pub(crate) key_separator: Option<Separator>,
-    /// Write only to this partition [default: chosen by key, or round-robin without a key]
+    /// The key of every record that has none of its own
+    #[arg(short, long, value_name = "TEXT")]
+    pub(super) key: Option<String>,
+    /// Write an empty value as null, which deletes its key from a compacted topic
+    #[arg(short = 'Z', long)]
+    pub(super) tombstone: bool,
+    /// Send each record without a key to the next partition in turn
+    #[arg(long, conflicts_with_all = ["partition", "key"])]
+    pub(super) spread: bool,
+    /// Write only to this partition [default: chosen by key; records without a key stay in one
+    /// partition until a batch is full]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..), allow_negative_numbers = true)]
     pub(crate) partition: Option<i32>,
-    /// Add a header to every record; can be repeated
-    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE")]
+    /// Add a header to every record, also as KEY:VALUE if there is no =; can be repeated
+    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = header)]
     pub(crate) headers: Vec<Setting>,
     /// The compression codec
     #[arg(short = 'z', long, value_enum, default_value = "none")]
@@ -83,5 +94,14 @@ pub(crate) struct Produce {
 impl Produce {
     pub(super) fn is_compressed(&self) -> bool {
         self.compression != Codec::None
+    }
+}
+
+/// Parses a header in the form of kcat, or else in that of rpk.
+fn header(text: &str) -> Result<Setting, InvalidSetting> {
+    if text.contains('=') {
+        text.parse()
+    } else {
+        text.replacen(':', "=", 1).parse()
     }
 }

@@ -95,6 +95,7 @@ impl<'a> LineParser<'a> {
     /// Rejects a record that the broker would certainly reject as too large.
     fn check_size(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<(), RecordTooLarge> {
         let size = |bytes: Option<&[u8]>| bytes.map_or(0, |bytes| ByteCount::of(bytes).0);
+        let key = key.or_else(|| self.args.key.as_deref().map(str::as_bytes));
         let size = ByteCount(size(key) + size(value));
         match self.batch_size_max {
             // The compressed size is not known yet, so compressed records are not checked.

@@ -50,6 +50,8 @@ pub(super) struct Session<'a> {
     progress: Progress,
     written: Written,
     pushed: u64,
+    /// The partition that `--spread` uses next.
+    turn: usize,
     lines: LineNumbers,
     /// Counters for the message that is printed on a forced exit.
     tally: Arc<Tally>,
@@ -82,6 +84,7 @@ impl<'a> Session<'a> {
             progress,
             written: Written::default(),
             pushed: 0,
+            turn: 0,
             lines: LineNumbers::default(),
             tally,
             bytes: ByteCount::ZERO,
@@ -303,14 +306,34 @@ impl<'a> Session<'a> {
     /// Passes a record to the producer. Waits while its buffer is full, unless a signal arrives.
     fn send(&mut self, record: &NewRecord<'_>) -> Result<(), Failure> {
         let args = self.parser.args;
-        let destination = (args.topic.as_str(), args.partition);
-        while self.producer.offer_record(destination, record)?.is_none() {
+        let record = NewRecord {
+            key: record
+                .key
+                .or_else(|| args.key.as_deref().map(str::as_bytes)),
+            value: record.value.filter(|it| !(args.tombstone && it.is_empty())),
+            ..*record
+        };
+        let partition = if args.spread && record.key.is_none() {
+            self.next_partition()
+        } else {
+            args.partition
+        };
+        let destination = (args.topic.as_str(), partition);
+        while self.producer.offer_record(destination, &record)?.is_none() {
             self.check_interrupt()?;
             self.poll(BUSY_WAIT)?;
         }
         self.pushed += 1;
         self.tally.set_pushed(self.pushed);
         Ok(())
+    }
+
+    fn next_partition(&mut self) -> Option<i32> {
+        let topics = &self.producer.cluster().metadata().topics;
+        let partitions = &topics.get(&self.parser.args.topic)?.partitions;
+        let turn = self.turn.checked_rem(partitions.len())?;
+        self.turn = turn + 1;
+        Some(partitions[turn].index)
     }
 }
 
