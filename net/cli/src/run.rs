@@ -105,7 +105,7 @@ pub fn run(args: Args) -> ExitCode {
         Command::Acl(command) => acl::run(&command),
         Command::User(command) => user::run(&command),
         Command::Produce(command) => produce::run(&command),
-        Command::Consume(command) => consume::run(&command),
+        Command::Consume(command) => consume::run(command),
         Command::Group(command) => group::run(&command),
         Command::Txn(command) => txn::run(&command),
         Command::Cluster(command) => cluster::run(&command),

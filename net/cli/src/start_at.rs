@@ -18,7 +18,9 @@ pub(crate) fn parse(text: &str) -> Result<Start, InvalidStart> {
         _ => {}
     }
     let time = match text.strip_prefix('@') {
-        Some(milliseconds) => digits(milliseconds).map(TimestampMs),
+        Some(time) => digits(time)
+            .map(TimestampMs)
+            .or_else(|| timestamp::parse(time)),
         None => timestamp::parse(text),
     };
     let start = time.map(Start::Since);
@@ -59,7 +61,7 @@ mod tests {
             "1.5",
             "@",
             "@-1",
-            "2026-01-01",
+            "2026-01",
             "9223372036854775808",
         ] {
             assert_eq!(parse(text), Err(InvalidStart), "{text:?}");

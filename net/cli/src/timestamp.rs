@@ -7,8 +7,12 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use types::TimestampMs;
 
-/// Parses a time such as `2026-01-31T12:00:00Z` (RFC 3339), truncating it to milliseconds.
+/// Parses a time such as `2026-01-31T12:00:00Z` (RFC 3339), truncating it to milliseconds. A date
+/// alone is the start of that day in UTC.
 pub(crate) fn parse(text: &str) -> Option<TimestampMs> {
+    if text.len() == "2026-01-31".len() {
+        return parse(&format!("{text}T00:00:00Z"));
+    }
     let time = OffsetDateTime::parse(text, &Rfc3339).ok()?;
     // The parser also takes any separator, and leap seconds, which records cannot represent.
     if !matches!(text.get(10..11), Some("T" | "t")) || text.get(17..19) == Some("60") {
@@ -88,6 +92,7 @@ mod tests {
     fn known_times_match_the_date_command() {
         for (text, seconds) in [
             ("1970-01-01T00:00:00Z", 0),
+            ("1970-01-02", 86_400),
             ("2000-02-29T23:59:59z", 951_868_799),
             ("2026-01-31t12:00:00+02:00", 1_769_853_600),
             ("1969-12-31T23:59:59Z", -1),
@@ -109,7 +114,7 @@ mod tests {
     fn invalid_times_are_rejected() {
         for text in [
             "",
-            "2026-01-31",
+            "2026-02-30",
             "2026-01-31T12:00:00",
             "2026-01-31 12:00:00Z",
             "2026-01-31T12:00Z",

@@ -14,5 +14,6 @@ mod mirrors;
 mod quotas;
 mod reading;
 mod records;
+mod schemas;
 mod topics;
 mod transactions;

@@ -3,19 +3,24 @@
 use clap::builder::NonEmptyStringValueParser;
 use client::consumer::Isolation;
 
+use super::bounds::Bounds;
 use super::format::Format;
-use super::position::Position;
 use crate::args::Bootstrap;
 use crate::escapes::Separator;
 
 const CONSUME_HELP: &str = "\
-Start positions:
+Positions:
   beginning, end           the start or the end of the log
   1000                     this offset
   -10, +10                 10 offsets before the end, or after the start, of each partition
   2026-01-31T12:00:00Z     the first record at or after this time (RFC 3339)
+  2026-01-31               the same, from midnight UTC
   @1767225600000           the same, in milliseconds since 1970
   @-15m                    the same, 15 minutes ago
+
+START:END stops before END, or at the current end of a partition if that comes first. Either side
+can be left out. After a time, END can be a duration, as in 2026-01-31:1h. kcat's
+`-o s@MILLISECONDS -o e@MILLISECONDS` works too.
 
 With --format lines, each value is followed by a newline, and null prints as an empty line.
 With --format json, each line is an object:
@@ -45,7 +50,8 @@ group has no lag.
 Examples:
   riverrun consume logs --exit > access.log
   riverrun consume events -o end -f json | jq .value
-  riverrun consume events -p 0 -o 1000 -n 10
+  riverrun consume events -p 0,3 -o 1000:1010
+  riverrun consume '^orders-' -r http://localhost:8081
   riverrun consume orders payments -o -5 -e -f '%t %o %k %v\\n'
   riverrun consume events --group billing
   riverrun consume jobs --share-group workers -n 1";
@@ -70,30 +76,38 @@ impl From<IsolationLevel> for Isolation {
     }
 }
 
+/// The values of `--decode`. The aliases are kcat's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Decoded {
+    #[value(alias = "key=avro")]
+    Key,
+    #[value(alias = "value=avro")]
+    Value,
+    #[value(alias = "avro")]
+    Both,
+}
+
 /// Arguments of `riverrun consume`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = CONSUME_HELP)]
 pub(crate) struct Consume {
     /// The topics to read
-    #[arg(required = true, value_name = "TOPIC", value_delimiter = ',')]
+    #[arg(required = true, value_name = "TOPIC")]
     pub(crate) topics: Vec<String>,
     #[command(flatten)]
     pub(crate) bootstrap: Bootstrap,
-    /// The position to start reading at
-    #[arg(
-        short,
-        long,
-        default_value = "beginning",
-        value_name = "beginning|end|N|-N|TIME",
-        allow_negative_numbers = true
-    )]
-    pub(crate) offset: Position,
+    /// Take each TOPIC as a regular expression, as one that begins with ^ always is
+    #[arg(long)]
+    pub(super) regex: bool,
+    /// Where to start reading, and where to stop [default: beginning]
+    #[arg(short, long, value_name = "START[:END]", allow_hyphen_values = true)]
+    pub(super) offset: Vec<Bounds>,
     /// Start at the beginning, which is the default
     #[arg(long, conflicts_with = "offset", hide = true)]
     pub(super) from_beginning: bool,
-    /// Read only this partition
-    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..), allow_negative_numbers = true)]
-    pub(crate) partition: Option<i32>,
+    /// Read only these partitions
+    #[arg(short, long = "partition", id = "partition", alias = "partitions", value_name = "N,...", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..), allow_negative_numbers = true)]
+    pub(crate) partitions: Vec<i32>,
     /// Join this consumer group and commit the offsets of printed records
     #[arg(
         short,
@@ -131,4 +145,25 @@ pub(crate) struct Consume {
     /// Print each key, followed by TEXT such as : or \t, before its value
     #[arg(short = 'K', long, value_name = "TEXT")]
     pub(crate) key_separator: Option<Separator>,
+    /// Print Avro and JSON Schema records as JSON, with the schemas of this registry
+    #[arg(short = 'r', long, alias = "registry", value_name = "URL", value_parser = registry_url)]
+    pub(super) schema_registry: Option<String>,
+    /// The part of each record that the registry's schemas apply to
+    #[arg(
+        short = 's',
+        long,
+        value_enum,
+        value_name = "PART",
+        default_value = "both",
+        requires = "schema_registry"
+    )]
+    pub(super) decode: Vec<Decoded>,
+}
+
+fn registry_url(text: &str) -> Result<String, &'static str> {
+    // In rpk, -r is short for --regex.
+    let expected = "expected a URL such as http://localhost:8081; for a topic pattern, use --regex";
+    tls::is_http_url(text)
+        .then(|| text.to_owned())
+        .ok_or(expected)
 }

@@ -8,7 +8,7 @@ use std::io::{self, IsTerminal as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::admin::PartitionKey;
+use client::admin::{OffsetQuery, PartitionKey};
 use client::blocking::{Cluster, Consumer, GroupConsumer, Peer};
 use client::consumer::{ConsumedRecord, ConsumerOptions, OutOfRange, Start};
 use client::group::MemberOptions;
@@ -16,24 +16,33 @@ use types::{Offset, OffsetRange};
 use wire::api::ApiKey;
 
 use super::args::Consume;
+use super::bounds::Bounds;
 use super::plan::Plan;
 use super::position::Position;
 use super::printer::{IDLE_WAIT, Printer};
 use super::share;
+use super::topics::selected_topics;
 use crate::connect::{connect, partitions_of, reach_topic, with_fault_details};
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
-use crate::offsets::log_ends;
+use crate::offsets::{log_ends, offsets, offsets_error};
 use crate::output::Stdout;
 use crate::progress::{Progress, Unit};
 
 /// The offset range of each partition, by topic.
 type Logs<'a> = BTreeMap<&'a str, BTreeMap<i32, OffsetRange>>;
 
-pub(crate) fn run(args: &Consume) -> Result<(), Failure> {
+pub(crate) fn run(mut args: Consume) -> Result<(), Failure> {
+    let bounds = Bounds::combine(&args.offset)?;
+    if bounds.end.is_some() && args.group.is_some() {
+        return Err("with --group, --offset cannot have an end; use --exit or --count".into());
+    }
+    args.exit |= bounds.end.is_some();
     let interrupt = Interrupt::listen()?;
     let stdout = Stdout::open()?;
     let mut cluster = connect(&args.bootstrap)?;
+    args.topics = selected_topics(&args, &mut cluster)?;
+    let args = &args;
     let mut logs = Logs::new();
     for topic in &args.topics {
         reach_topic(&mut cluster, topic, false)?;
@@ -41,14 +50,16 @@ pub(crate) fn run(args: &Consume) -> Result<(), Failure> {
         logs.insert(topic, log_ends(&mut cluster, &partitions)?);
     }
     if let Some(group) = &args.group {
-        return GroupReader::join((args, group), cluster, logs, stdout)?.run(&interrupt);
+        return GroupReader::join((args, group), bounds.start(), cluster, logs, stdout)?
+            .run(&interrupt);
     }
     if let Some(group) = &args.share_group {
         return share::run((args, group), cluster, stdout, &interrupt);
     }
     let mut plans = BTreeMap::new();
     for (&topic, logs) in &logs {
-        plans.insert(topic, Plan::new(args, topic, logs)?);
+        let stops = stop_offsets(&mut cluster, topic, logs, bounds.end)?;
+        plans.insert(topic, Plan::new(args, topic, logs, bounds.start(), &stops)?);
     }
     let span: Option<u64> = plans.values().map(|plan| plan.span).sum();
     let span = span.into_iter().chain(args.count).min();
@@ -66,14 +77,41 @@ pub(crate) fn run(args: &Consume) -> Result<(), Failure> {
     PlanReader::new(args, consumer, stdout, progress).run(&plans, &interrupt)
 }
 
-/// Returns the requested partition if the topic has it, and all partitions otherwise.
+/// Returns the requested partitions if the topic has them, and all partitions otherwise.
 fn selected_partitions(args: &Consume, topic: &str, cluster: &Cluster) -> Vec<PartitionKey> {
-    let all = partitions_of(cluster, topic);
-    let one = all.iter().find(|(_, index)| args.partition == Some(*index));
-    match one {
-        Some(key) => vec![key.clone()],
-        None => all,
+    let mut keys = partitions_of(cluster, topic);
+    let exists = |&index: &i32| cluster.metadata().partition(topic, index).is_some();
+    if !args.partitions.is_empty() && args.partitions.iter().all(exists) {
+        keys.retain(|(_, index)| args.partitions.contains(index));
     }
+    keys
+}
+
+/// Returns the offset of `end` in each partition in which it is not the end of the log.
+fn stop_offsets(
+    cluster: &mut Cluster,
+    topic: &str,
+    logs: &BTreeMap<i32, OffsetRange>,
+    end: Option<Position>,
+) -> Result<BTreeMap<i32, Offset>, Failure> {
+    let mut stops = BTreeMap::new();
+    if let Some(Position::Absolute(Start::Since(time))) = end {
+        let keys: Vec<_> = logs.keys().map(|&it| (topic.to_owned(), it)).collect();
+        for (key, found) in offsets(cluster, &keys, OffsetQuery::Since(time))? {
+            let partition = key.1;
+            let found = found.map_err(|refusal| offsets_error(key, refusal))?;
+            stops.extend(found.map(|it| (partition, it)));
+        }
+    }
+    stops.extend(
+        logs.iter()
+            .filter_map(|(&partition, &log)| match end?.within(log) {
+                Start::Beginning => Some((partition, log.start)),
+                Start::At(offset) => Some((partition, offset)),
+                Start::End | Start::Since(_) => None,
+            }),
+    );
+    Ok(stops)
 }
 
 /// Adds the fault that a broker reports for any of the topics to a failure.
@@ -211,12 +249,12 @@ impl<'a> GroupReader<'a> {
     /// Starts joining the group. `logs` holds the current offset range of each partition.
     pub(super) fn join(
         (args, group): (&'a Consume, &str),
+        start: Position,
         mut cluster: Cluster,
         logs: Logs<'a>,
         stdout: Stdout,
     ) -> Result<Self, Failure> {
-        let Position::Absolute(start @ (Start::Beginning | Start::End | Start::Since(_))) =
-            args.offset
+        let Position::Absolute(start @ (Start::Beginning | Start::End | Start::Since(_))) = start
         else {
             let group = group.to_owned();
             return Err(OffsetWithGroup { group }.into());
@@ -297,10 +335,10 @@ impl<'a> GroupReader<'a> {
 
     fn handle_record(&mut self, record: &ConsumedRecord) -> Result<(), Failure> {
         let printed = self.printer.print(record);
-        if let Err(failed) = printed.and_then(|()| self.printer.flush()) {
+        if let Err(failed) = printed.and_then(|()| Ok(self.printer.flush()?)) {
             // The record was not printed, so leave it uncommitted for the next member.
             self.consumer.discard_last_record();
-            return Err(failed.into());
+            return Err(failed);
         }
         let now = self.consumer.cluster().now();
         self.printer.on_records(now, 0);

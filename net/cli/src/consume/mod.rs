@@ -1,12 +1,16 @@
 //! `riverrun consume`: prints the records of topics.
 
 mod args;
+mod avro;
+mod bounds;
 mod command;
 mod format;
 mod plan;
 mod position;
 mod printer;
+mod registry;
 mod share;
+mod topics;
 
 pub(crate) use args::Consume;
 pub(crate) use command::run;

@@ -49,13 +49,20 @@ pub(super) enum PlanError {
 }
 
 impl Plan {
-    /// Builds the plan from the current offset range of each partition.
+    /// Builds the plan from the current offset range of each partition. `stops` has the offsets
+    /// before which the reading ends early.
     pub(super) fn new(
         args: &Consume,
         topic: &str,
         logs: &BTreeMap<i32, OffsetRange>,
+        position: Position,
+        stops: &BTreeMap<i32, Offset>,
     ) -> Result<Self, PlanError> {
-        if let Some(partition) = args.partition.filter(|wanted| !logs.contains_key(wanted)) {
+        if let Some(&partition) = args
+            .partitions
+            .iter()
+            .find(|wanted| !logs.contains_key(wanted))
+        {
             return Err(PlanError::NoPartition {
                 topic: topic.to_owned(),
                 partition,
@@ -65,10 +72,10 @@ impl Plan {
         let mut ranges = BTreeMap::new();
         let mut span = Some(0);
         for (&partition, &range) in logs {
-            if args.partition.is_some_and(|wanted| wanted != partition) {
+            if !args.partitions.is_empty() && !args.partitions.contains(&partition) {
                 continue;
             }
-            let start = args.offset.within(range);
+            let start = position.within(range);
             let lowest = match start {
                 Start::Beginning | Start::Since(_) => range.start,
                 Start::End => range.end,
@@ -82,16 +89,19 @@ impl Plan {
                 }
                 Start::At(wanted) => wanted,
             };
-            let left = range.end.since(lowest).unwrap_or(0);
+            let end = stops
+                .get(&partition)
+                .map_or(range.end, |&it| it.min(range.end));
+            let left = end.since(lowest).unwrap_or(0);
             if args.exit && left == 0 {
                 continue;
             }
-            let end = args.exit.then_some(range.end);
+            let end = args.exit.then_some(end);
             ranges.insert(partition, ReadRange { start, end });
             span = span.map(|span| span + left);
         }
         // The total is unknown when starting at a timestamp or waiting for new records.
-        let known = args.exit && !matches!(args.offset, Position::Absolute(Start::Since(_)));
+        let known = args.exit && !matches!(position, Position::Absolute(Start::Since(_)));
         let span = span.filter(|_| known);
         let span = span.into_iter().chain(args.count).min();
         Ok(Self { ranges, span })
@@ -105,6 +115,7 @@ mod tests {
     use types::TimestampMs;
 
     use super::*;
+    use crate::consume::bounds::Bounds;
     use crate::run::{Args, Command};
 
     fn plan(line: &str) -> Result<Plan, PlanError> {
@@ -119,7 +130,8 @@ mod tests {
             end: at(end),
         };
         let logs = BTreeMap::from([(0, range(10, 20)), (1, range(0, 0)), (2, range(5, 15))]);
-        Plan::new(&args, "t", &logs)
+        let start = Bounds::combine(&args.offset).unwrap().start();
+        Plan::new(&args, "t", &logs, start, &BTreeMap::new())
     }
 
     fn at(offset: i64) -> Offset {

@@ -8,6 +8,7 @@ use types::Monotonic;
 
 use super::args::Consume;
 use super::format::Format;
+use super::registry::Registry;
 use crate::connect::{describe_error, topic_error};
 use crate::failure::{Failure, OutputError};
 use crate::json_record::JsonRecord;
@@ -22,6 +23,7 @@ pub(super) const IDLE_WAIT: Duration = Duration::from_millis(100);
 pub(super) struct Printer<'a> {
     args: &'a Consume,
     stdout: Stdout,
+    registry: Option<Registry<'a>>,
     /// The buffer in which a format string is rendered.
     rendered: Vec<u8>,
     count: u64,
@@ -39,6 +41,7 @@ impl<'a> Printer<'a> {
         Self {
             args,
             stdout,
+            registry: (args.schema_registry.as_deref()).map(|url| Registry::new(url, &args.decode)),
             rendered: Vec::new(),
             count: 0,
             progress,
@@ -56,7 +59,13 @@ impl<'a> Printer<'a> {
         self.args.count.is_some_and(|count| self.count >= count)
     }
 
-    pub(super) fn print(&mut self, record: &ConsumedRecord) -> Result<(), OutputError> {
+    pub(super) fn print(&mut self, record: &ConsumedRecord) -> Result<(), Failure> {
+        let decoded = self
+            .registry
+            .as_mut()
+            .map(|it| it.decode(record))
+            .transpose()?;
+        let record = decoded.as_ref().unwrap_or(record);
         match &self.args.format {
             Format::Lines => {
                 if let Some(separator) = &self.args.key_separator {
