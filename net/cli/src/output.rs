@@ -1,15 +1,17 @@
 //! Buffered standard output, and command results as text or JSON.
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
 
+use broker::causes::with_causes;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::Value;
 
 use crate::args::OutputFormat;
-use crate::failure::OutputError;
+use crate::failure::{Failure, OutputError, print_stderr};
 use crate::table::{controls_terminal, escape_control};
 
 /// Large enough that a stream of short records costs few system calls.
@@ -91,6 +93,30 @@ impl Report {
             OutputFormat::Json => print(format!("{}\n", self.json)),
         }
     }
+}
+
+/// Runs an action for each name and prints its report, so JSON output has a line per name. A
+/// failure does not stop the remaining names, and all failures are reported at the end.
+pub(crate) fn for_each(
+    names: &[String],
+    format: OutputFormat,
+    mut action: impl FnMut(&str) -> Result<Report, Failure>,
+) -> Result<(), Failure> {
+    let (mut seen, mut failures, mut printed) = (BTreeSet::new(), Vec::new(), Ok(()));
+    for name in names.iter().filter(|name| seen.insert(*name)) {
+        match action(name) {
+            // A closed pipe must not leave the work half done with exit code 0.
+            Ok(report) => printed = printed.and_then(|()| report.print(format)),
+            Err(failure) => failures.push(with_causes(failure.as_ref())),
+        }
+    }
+    let Some(last) = failures.pop() else {
+        return Ok(printed?);
+    };
+    for failure in &failures {
+        print_stderr(failure);
+    }
+    Err(last.into())
 }
 
 /// Writes [`harmless`] text to standard output, and flushes it.

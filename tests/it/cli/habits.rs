@@ -106,3 +106,90 @@ fn a_profile_replaces_the_bootstrap_option() {
     run_ok("profile delete local");
     assert!(run_ok("profile list").starts_with("no profiles"));
 }
+
+#[test]
+fn reading_stops_at_an_offset_or_a_time_in_the_chosen_partitions_and_topics() {
+    let fixture = Fixture::new("ranges");
+    fixture.run_ok("topic create aa ab b -p 3 -c retention.ms=-1");
+    let records = (1..=9).map(|it| format!(r#"{{"value":"{it}","timestamp":"2020-01-0{it}"}}"#));
+    let records = records.collect::<Vec<_>>().join("\n");
+    fixture.produce("aa --spread -f json", records.as_bytes());
+    fixture.produce("ab", b"x");
+    fixture.produce("b", b"y");
+    for (args, want) in [
+        ("aa -o 1:2", "456"),
+        ("aa -o 1:1", ""),
+        ("aa -p 0,2 -o :1", "13"),
+        ("aa -p 0 -p 1 -o -2:-1", "45"),
+        ("aa -p 0 -o 1:99", "47"),
+        ("aa -o 2020-01-03:2020-01-08", "34567"),
+        ("aa -o @2020-01-05:24h", "5"),
+        ("aa -o s@1577923200000 -o e@1578096000000", "23"),
+        ("^a{1,2} -o -1:end", "789x"),
+        ("--regex b$ -e", "xy"),
+        ("ab,b -e", "xy"),
+    ] {
+        let mut values = fixture
+            .run_ok(&format!("consume -f %v {args}"))
+            .into_bytes();
+        values.sort_unstable();
+        assert_eq!(values, want.as_bytes(), "{args}");
+    }
+    for (args, want) in [
+        ("aa -p 0,3", "no partition 3: it has 3"),
+        ("^c", "no topic matches"),
+        ("^(", "unclosed group"),
+        ("aa -g g -o :1", "cannot have an end"),
+    ] {
+        let message = fixture.run_failing(&format!("consume {args}"));
+        assert!(message.contains(want), "{message}");
+    }
+}
+
+#[test]
+fn lines_can_have_a_fixed_key_and_be_tombstones() {
+    let fixture = Fixture::new("tombstones");
+    fixture.produce("t -k k -K : -Z -H a:1 -H b:c=2", b"v\n\nown:\n");
+    assert_eq!(fixture.consumed("t -f %k/%V,"), b"k/1,k/-1,own/-1,");
+    assert_eq!(fixture.consumed("t -n 1 -f %h"), b"a=1,b:c=2");
+}
+
+#[test]
+fn lists_have_sizes_and_lags_and_group_commands_take_several_names() {
+    let fixture = Fixture::new("lists");
+    fixture.produce("t", ("x".repeat(1 << 19) + "\na\nb\n").as_bytes());
+    for command in ["topic list", "topic describe t"] {
+        let text = fixture.run_ok(command);
+        assert!(text.contains("  512."), "{text}");
+    }
+    fixture.run_ok("group reset g -t t --to-offset 1 --execute");
+    fixture.run_ok("group reset h -t t --to-latest --execute");
+    let listed = fixture.json("group list -o json");
+    assert_eq!([&listed[0]["lag"], &listed[1]["lag"]], [2, 0]);
+    let text = fixture.run_ok("group lag g h");
+    assert!(
+        text.contains("g: Empty, 2 records") && text.contains("h: Empty, 0 records"),
+        "{text}"
+    );
+    assert!(
+        fixture
+            .run_failing("group delete g x h")
+            .contains("there is no group x")
+    );
+    assert!(fixture.run_ok("group list").starts_with("no groups"));
+}
+
+#[test]
+fn an_address_may_name_its_listener_but_not_tls_that_is_off() {
+    let fixture = Fixture::new("listener-names");
+    let run = |listener: &str| {
+        let address = format!("{listener}://{}", fixture.broker.bootstrap());
+        let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
+        command
+            .args(["topic", "list", "-b", &address])
+            .output()
+            .unwrap()
+    };
+    assert!(run("PLAINTEXT").status.success());
+    assert!(error_line(&run("sasl_ssl")).contains("security.protocol=SSL"));
+}

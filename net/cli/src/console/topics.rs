@@ -6,46 +6,46 @@ use broker::http::Permission;
 use client::admin::PartitionKey;
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
-use types::mirror::SOURCE_KEY;
-use types::{ByteCount, CollectMap, NodeId};
+use types::NodeId;
 
+use crate::cluster::health::STALE_MIRRORS;
 use crate::connect::partitions_of;
 use crate::failure::Failure;
 use crate::offsets::reported_log_ends;
 use crate::permissions::{Permissions, note_missing};
-use crate::topic;
+use crate::topic::{self, Figures};
 
-/// The size on disk of each replica.
-type Sizes = BTreeMap<(NodeId, PartitionKey), ByteCount>;
+/// The mirrors that no copier keeps up to date, according to each leader that has responded.
+struct StaleMirrors(BTreeMap<NodeId, BTreeSet<String>>);
 
-fn sizes(cluster: &mut Cluster) -> Sizes {
-    let brokers: Vec<_> = cluster.metadata().brokers.keys().copied().collect();
-    let mut sizes = Sizes::new();
-    for node in brokers {
-        // If the request fails, the sizes on that broker stay unknown.
-        let directories = Admin::new(cluster).log_directories(node);
-        let logs = directories.into_iter().flatten().flat_map(|it| it.logs);
-        sizes.extend(logs.map(|(key, size)| ((node, key), size)));
+impl StaleMirrors {
+    fn of(cluster: &mut Cluster, mirrors: &[&str], permissions: Permissions<'_>) -> Self {
+        let mut stale = BTreeMap::new();
+        if !mirrors.is_empty() && permissions.has(&Permission::DescribeClusterConfigs) {
+            let nodes = mirrors.iter().flat_map(|it| leaders(cluster, it)).flatten();
+            for node in nodes.collect::<BTreeSet<_>>() {
+                if let Ok(Some(names)) = Admin::new(cluster).broker_config(node, STALE_MIRRORS) {
+                    stale.insert(node, names.split(',').map(str::to_owned).collect());
+                }
+            }
+        }
+        Self(stale)
     }
-    sizes
+
+    /// A mirror is up to date only if all of its leaders say so.
+    fn is_stale(&self, cluster: &Cluster, name: &str) -> Option<bool> {
+        let is_stale = self.0.values().any(|it| it.contains(name));
+        let has_responded = |it: Option<NodeId>| it.is_some_and(|it| self.0.contains_key(&it));
+        (is_stale || leaders(cluster, name).all(has_responded)).then_some(is_stale)
+    }
 }
 
-/// Returns the topics that are known to be mirrors. That needs the permission to see their configs.
-fn mirrors(
-    cluster: &mut Cluster,
-    names: &[String],
-    permissions: Permissions<'_>,
-) -> BTreeSet<String> {
-    let names = names.iter().map(String::as_str).collect();
-    let names = permissions.filter(names, Permission::DescribeTopicConfigs);
-    let sources = Admin::new(cluster).topics_config(&names, SOURCE_KEY);
-    let mut mirrors = BTreeSet::new();
-    for (name, source) in sources.into_iter().flatten() {
-        if matches!(source, Ok(Some(_))) {
-            mirrors.insert(name);
-        }
-    }
-    mirrors
+fn leaders(cluster: &Cluster, name: &str) -> impl Iterator<Item = Option<NodeId>> {
+    let topic = cluster.metadata().topics.get(name);
+    topic
+        .into_iter()
+        .flat_map(|it| &it.partitions)
+        .map(|it| it.leader)
 }
 
 /// Lists all topics with totals over their partitions.
@@ -58,10 +58,15 @@ pub(super) fn list(cluster: &mut Cluster, permissions: Permissions<'_>) -> Resul
         .filter(|(topic, index)| cluster.metadata().leader(topic, *index).is_some())
         .collect();
     let ends = reported_log_ends(cluster, &keys)?;
-    let sizes = (permissions.has(&Permission::DescribeCluster)).then(|| sizes(cluster));
-    let mirrors = mirrors(cluster, &names, permissions);
-    let row = |(name, topic): (&String, &client::metadata::Topic)| {
-        let (mut size, mut records, mut written) = (0, 0, 0);
+    let has_sizes = permissions.has(&Permission::DescribeCluster);
+    let mut names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let figures = Figures::of(cluster, &names, permissions);
+    names.retain(|&it| figures[it].is_mirror);
+    let stale = StaleMirrors::of(cluster, &names, permissions);
+    let row = |(name, figures): (&String, &Figures)| {
+        let topic = cluster.metadata().topics.get(name)?;
+        let mut records = 0;
+        let mut written = 0;
         let (mut leaderless, mut under_replicated) = (0, 0);
         for partition in &topic.partitions {
             let key = (name.clone(), partition.index);
@@ -69,38 +74,37 @@ pub(super) fn list(cluster: &mut Cluster, permissions: Permissions<'_>) -> Resul
                 records += range.end.since(range.start).unwrap_or(0);
                 written += range.end.get();
             }
-            match partition.leader {
-                Some(leader) => {
-                    let known = sizes.as_ref().and_then(|it| it.get(&(leader, key)));
-                    size += known.map_or(0, |size| size.0);
-                }
-                None => leaderless += 1,
-            }
+            leaderless += usize::from(partition.leader.is_none());
             under_replicated += usize::from(partition.in_sync.len() < partition.replicas.len());
         }
         let replicas = topic.partitions.first().map_or(0, |it| it.replicas.len());
         let mut row = json!({
             "name": name,
             "internal": topic.internal,
-            "mirror": mirrors.contains(name),
             "partitions": topic.partitions.len(),
             "replication": replicas,
             "without_leader": leaderless,
             "under_replicated": under_replicated,
-            "size_bytes": sizes.is_some().then_some(size),
             "records": records,
             "next_offsets": written,
         });
-        if sizes.is_none() {
+        figures.add_to(&mut row);
+        if figures.is_mirror {
+            row["mirror_stale"] = json!(stale.is_stale(cluster, name));
+        }
+        if has_sizes {
+            // Like the records, this counts the partitions that are online.
+            row["size_bytes"] = figures.sizes.values().sum::<u64>().into();
+        } else {
             note_missing(&mut row, "sizes", &Permission::DescribeCluster);
         }
-        row
+        Some(row)
     };
-    let rows: Vec<Value> = cluster.metadata().topics.iter().map(row).collect();
+    let rows: Vec<Value> = figures.iter().filter_map(row).collect();
     Ok(rows.into())
 }
 
-/// Returns the output of `riverrun topic describe`, plus the size of each partition.
+/// Returns the output of `riverrun topic describe`, plus the state of a mirror.
 pub(super) fn describe(
     cluster: &mut Cluster,
     name: &str,
@@ -114,24 +118,10 @@ pub(super) fn describe(
     ] {
         permissions.note(&mut document, part, &permission);
     }
-    let sizes = (permissions.has(&Permission::DescribeCluster)).then(|| sizes(cluster));
-    let sizes = sizes.unwrap_or_default();
-    let leaders: BTreeMap<i32, NodeId> = {
-        let topic = cluster.metadata().topics.get(name);
-        let partitions = topic.into_iter().flat_map(|it| &it.partitions);
-        partitions
-            .filter_map(|it| Some((it.index, it.leader?)))
-            .collect_map()
-    };
-    for partition in document["partitions"].as_array_mut().into_iter().flatten() {
-        let index = partition["partition"]
-            .as_i64()
-            .and_then(|it| i32::try_from(it).ok());
-        let size = index.and_then(|index| {
-            let leader = *leaders.get(&index)?;
-            sizes.get(&(leader, (name.to_owned(), index)))
-        });
-        partition["size_bytes"] = json!(size.map(|size| size.0));
+    if document["mirror"] == true {
+        let stale = StaleMirrors::of(cluster, &[name], permissions);
+        document["mirror_stale"] = json!(stale.is_stale(cluster, name));
+        permissions.note(&mut document, "copier", &Permission::DescribeClusterConfigs);
     }
     Ok(document)
 }

@@ -21,24 +21,28 @@ pub(crate) struct Group {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupAction {
-    /// List consumer groups and share groups
+    /// List consumer groups and share groups with their lag
+    #[command(alias = "ls")]
     List,
     /// Show a group's state, members and partition assignments
     Describe {
-        /// The group ID
-        name: String,
+        /// The group IDs
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
     },
     /// Show a group's committed offsets and its lag in records and time
     Lag {
-        /// The group ID
-        name: String,
+        /// The group IDs
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
     },
     /// Reset a group's committed offsets; a dry run unless --execute is given
     Reset(Reset),
-    /// Delete a group and its committed offsets
+    /// Delete groups and their committed offsets
     Delete {
-        /// The group ID
-        name: String,
+        /// The group IDs
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
     },
 }
 

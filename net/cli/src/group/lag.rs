@@ -27,12 +27,12 @@ use crate::timestamp::age;
 
 /// The state of one partition. Unknown values are `None`.
 #[derive(Debug, Default)]
-struct Row {
+pub(super) struct Row {
     /// In a share group, the start offset.
-    committed: Option<Offset>,
+    pub(super) committed: Option<Offset>,
     /// In a share group, the unfinished records as the broker counts them.
-    unfinished: Option<u64>,
-    log: Option<OffsetRange>,
+    pub(super) unfinished: Option<u64>,
+    pub(super) log: Option<OffsetRange>,
     member: Option<GroupMember>,
     age: Option<Duration>,
 }
@@ -45,7 +45,7 @@ impl Row {
 
     /// Returns the number of unread offsets. An empty log has no lag, even without a committed
     /// offset.
-    fn lag(&self) -> Option<u64> {
+    pub(super) fn lag(&self) -> Option<u64> {
         let log = self.log?;
         if log.start == log.end {
             return Some(0);
@@ -121,9 +121,9 @@ impl<'a> GroupOffsets<'a> {
         })
     }
 
-    /// Returns the members as `riverrun group describe` prints them.
-    pub(crate) fn members(&self) -> Result<Value, Failure> {
-        Ok(description::report(self.name, &self.status)?.json["members"].take())
+    /// Returns the document of `riverrun group describe`.
+    pub(crate) fn description(&self) -> Result<Value, Failure> {
+        Ok(description::report(self.name, &self.status)?.json)
     }
 
     pub(crate) fn is_share(&self) -> bool {

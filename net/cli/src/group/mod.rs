@@ -6,7 +6,9 @@ mod description;
 mod lag;
 mod reset;
 mod state;
+mod totals;
 
 pub(crate) use args::Group;
 pub(crate) use command::run;
 pub(crate) use lag::GroupOffsets;
+pub(crate) use totals::{GroupLag, group_lags};

@@ -3,25 +3,27 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use broker::causes::with_causes;
 use clap::Subcommand;
 use client::admin::{ConfigChange, ConfigResource, NewTopic};
 use client::blocking::{Admin, Cluster};
 use config::kafka_text;
-use serde_json::{Value, json};
+use serde_json::json;
 use types::{CollectMap, ErrorCode, NodeId};
 
-use super::description::{describe, format_size, known_id, size};
+use super::description::{describe, format_bytes, format_size, known_id, size};
+use super::figures::Figures;
 use super::recovery::recover;
 use super::trim::{Trim, trim};
 use super::verify::verify;
-use crate::args::{Common, OutputFormat, Setting};
+use crate::args::{Common, Setting};
 use crate::config::{changes, format_changes, to_json, unknown_key};
 use crate::connect::{connect, find_topic, topic_error};
-use crate::failure::{Failure, print_stderr};
+use crate::failure::Failure;
 use crate::moves::{self, brokers_up, execute, replicas_of, without_drained};
-use crate::output::Report;
+use crate::output::{Report, for_each};
+use crate::permissions::Permissions;
 use crate::placement::Placement;
+use crate::table::{Align, Table};
 
 pub(crate) fn run(command: &Topic) -> Result<(), Failure> {
     let mut cluster = connect(&command.common.bootstrap)?;
@@ -77,30 +79,6 @@ pub(crate) fn run(command: &Topic) -> Result<(), Failure> {
     Ok(report.print(command.common.output)?)
 }
 
-/// Runs an action for each topic and prints its report, so JSON output has a line per topic. A
-/// failure does not stop the remaining topics, and all failures are reported at the end.
-fn for_each(
-    names: &[String],
-    format: OutputFormat,
-    mut action: impl FnMut(&str) -> Result<Report, Failure>,
-) -> Result<(), Failure> {
-    let (mut seen, mut failures, mut printed) = (BTreeSet::new(), Vec::new(), Ok(()));
-    for name in names.iter().filter(|name| seen.insert(*name)) {
-        match action(name) {
-            // A closed pipe must not leave the work half done with exit code 0.
-            Ok(report) => printed = printed.and_then(|()| report.print(format)),
-            Err(failure) => failures.push(with_causes(failure.as_ref())),
-        }
-    }
-    let Some(last) = failures.pop() else {
-        return Ok(printed?);
-    };
-    for failure in &failures {
-        print_stderr(failure);
-    }
-    Err(last.into())
-}
-
 fn pair(setting: &Setting) -> (String, String) {
     let Setting { key, value } = setting;
     (key.clone(), kafka_text(key, value))
@@ -149,27 +127,46 @@ fn create(cluster: &mut Cluster, name: &str, args: &Create) -> Result<Report, Fa
 
 fn list(cluster: &mut Cluster) -> Result<Report, Failure> {
     cluster.refresh(None, false)?;
-    let topics = &cluster.metadata().topics;
-    let width = topics.keys().map(String::len).max().unwrap_or(0).max(5);
-    let mut text = if topics.is_empty() {
-        "no topics; create one: riverrun topic create NAME\n".to_owned()
-    } else {
-        format!("{:width$}  partitions  replicas\n", "topic")
-    };
+    let topics = cluster.metadata().topics.clone();
+    let names: Vec<&str> = topics.keys().map(String::as_str).collect();
+    let figures = Figures::of(cluster, &names, Permissions::ALL);
+    let mut table = Table::new([
+        ("topic", Align::Left),
+        ("partitions", Align::Right),
+        ("replicas", Align::Right),
+        ("size", Align::Right),
+        ("", Align::Left),
+    ]);
     let mut rows = Vec::new();
-    for (name, topic) in topics {
+    for (name, topic) in &topics {
         let (partitions, replication) = size(topic);
-        writeln!(text, "{name:width$}  {partitions:>10}  {replication:>8}")?;
-        rows.push(json!({
+        let figures = &figures[name];
+        let mut marks = Vec::from_iter(figures.is_mirror.then(|| "mirror".to_owned()));
+        if figures.is_tiered {
+            marks.push(format!(
+                "tiered, {} local",
+                format_bytes(figures.local_size())
+            ));
+        }
+        table.row([
+            name.clone(),
+            partitions.to_string(),
+            replication.to_string(),
+            format_bytes(figures.total_size()),
+            marks.join(", "),
+        ]);
+        let mut row = json!({
             "name": name,
             "id": known_id(topic.id),
             "internal": topic.internal,
             "partitions": partitions,
             "replication": replication,
-        }));
+        });
+        figures.add_to(&mut row);
+        rows.push(row);
     }
-    let json = Value::Array(rows);
-    Ok(Report { text, json })
+    let if_empty = "no topics; create one: riverrun topic create NAME";
+    Ok(Report::list(&table, rows, if_empty))
 }
 
 fn alter(
@@ -297,7 +294,7 @@ pub(crate) struct Create {
 pub(crate) enum TopicAction {
     /// Create topics
     Create(Create),
-    /// List topics
+    /// List topics with their sizes
     #[command(alias = "ls")]
     List,
     /// Show the partitions, offsets and configuration of topics

@@ -1,17 +1,19 @@
 //! `riverrun topic describe`: a topic's partitions, offsets and configuration.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use broker::http::Permission;
-use client::admin::{Config, ConfigResource, OffsetQuery, PartitionKey};
+use client::admin::{Config, OffsetQuery, PartitionKey};
 use client::blocking::{Admin, Cluster};
 use client::metadata;
+use indicatif::HumanBytes;
 use serde_json::{Map, Value, json};
 use types::mirror::{SOURCE_KEY, Source};
 use types::{LeaderEpoch, OffsetRange, TopicId};
 
+use super::figures::Figures;
 use crate::connect::{check_faults, find_topic, partitions_of, reach_leaders, topic_error};
 use crate::duration;
 use crate::failure::Failure;
@@ -20,12 +22,6 @@ use crate::offsets::{known_log_ends, offsets};
 use crate::output::{Report, counted, line};
 use crate::permissions::Permissions;
 use crate::table::or_dash;
-
-const TIERED_KEY: &str = "remote.storage.enable";
-
-/// The read-only config in which a riverrun leader states how long records have waited for their
-/// upload.
-const UPLOAD_WAIT_KEY: &str = "riverrun.upload.wait.seconds";
 
 /// Uploads are overdue after this wait, as in the alert. A quiet partition is uploaded after an hour.
 const UPLOAD_WAIT_MAX: Duration = Duration::from_hours(2);
@@ -63,8 +59,12 @@ pub(crate) fn describe_within(
     let keys = reachable_partitions(cluster, name)?;
     let ends = known_log_ends(cluster, &keys)?;
     let configs = visible_configs(cluster, name, permissions)?;
-    let tiers = tiers(cluster, &keys, &configs)?;
-    let wait = tiers.as_ref().and_then(|_| upload_wait(cluster, name));
+    let figures = &Figures::of(cluster, &[name], permissions)[name];
+    let tiers = figures
+        .is_tiered
+        .then(|| tiers(cluster, &keys))
+        .transpose()?;
+    let wait = figures.upload_wait();
     let topic = cluster.metadata().topics.get(name);
     let topic = topic.ok_or_else(|| format!("topic {name} no longer exists"))?;
 
@@ -75,7 +75,8 @@ pub(crate) fn describe_within(
     }
     let source = mirror_source(&configs);
     text.extend(source.as_ref().map(format_mirror));
-    let rows = write_partitions(&mut text, topic, &ends, tiers.as_ref())?;
+    text += &format_figures(figures);
+    let rows = write_partitions(&mut text, topic, &ends, tiers.as_ref(), figures)?;
     let is_overdue = wait.map(|it| it > UPLOAD_WAIT_MAX);
     if tiers.is_some() {
         let shown = or_dash(wait.map(duration::format));
@@ -112,6 +113,7 @@ pub(crate) fn describe_within(
         "partitions": rows,
         "configs": Value::Object(all),
     });
+    figures.add_to(&mut json);
     if tiers.is_some() {
         let seconds = wait.as_ref().map(Duration::as_secs);
         json["uploads"] = json!({ "wait_seconds": seconds, "overdue": is_overdue });
@@ -119,41 +121,39 @@ pub(crate) fn describe_within(
     Ok(Report { text, json })
 }
 
-/// Returns the longest time for which records have waited for their upload, or `None` unless every
-/// partition has a leader that reports it.
-fn upload_wait(cluster: &mut Cluster, name: &str) -> Option<Duration> {
-    let mut leaders = BTreeSet::new();
-    for (topic, index) in partitions_of(cluster, name) {
-        leaders.insert(cluster.metadata().leader(&topic, index)?);
+fn format_figures(figures: &Figures) -> String {
+    let total = format_bytes(figures.total_size());
+    let mut text = String::new();
+    if figures.is_mirror {
+        let lag = or_dash(figures.mirror_lag().map(duration::format));
+        text += &line(&format!("time since it was last up to date: {lag}"));
     }
-    let (resource, mut seconds) = (ConfigResource::Topic(name.to_owned()), 0_u64);
-    for node in leaders {
-        let reported = Admin::new(cluster).config_on(node, &resource, UPLOAD_WAIT_KEY);
-        seconds = seconds.max(reported.ok()??.parse::<u64>().ok()?);
+    if figures.is_tiered {
+        let local = format_bytes(figures.local_size());
+        let tiered = format_bytes(figures.tiered_size());
+        text + &line(&format!(
+            "size {total} ({local} local, {tiered} in the object store)"
+        ))
+    } else {
+        text + &line(&format!("size {total}"))
     }
-    Some(Duration::from_secs(seconds))
+}
+
+pub(super) fn format_bytes(size: Option<u64>) -> String {
+    or_dash(size.map(HumanBytes))
 }
 
 /// The local start offset and the tiered end of each partition, as far as they are known.
 type Tiers = [BTreeMap<i32, i64>; 2];
 
-/// Returns `None` unless the topic is known to be tiered.
-fn tiers(
-    cluster: &mut Cluster,
-    keys: &[PartitionKey],
-    configs: &[Config],
-) -> Result<Option<Tiers>, Failure> {
-    let is_tiered = |it: &Config| it.name == TIERED_KEY && it.value.as_deref() == Some("true");
-    if !configs.iter().any(is_tiered) {
-        return Ok(None);
-    }
+fn tiers(cluster: &mut Cluster, keys: &[PartitionKey]) -> Result<Tiers, Failure> {
     let mut tiers = Tiers::default();
     let queries = [OffsetQuery::LocalStart, OffsetQuery::TieredEnd];
     for (known, query) in tiers.iter_mut().zip(queries) {
         let found = offsets(cluster, keys, query)?.into_iter();
         known.extend(found.filter_map(|(key, offset)| Some((key.1, offset.ok()??.get()))));
     }
-    Ok(Some(tiers))
+    Ok(tiers)
 }
 
 /// Writes the table of partitions, and returns its rows as JSON.
@@ -162,6 +162,7 @@ fn write_partitions(
     topic: &metadata::Topic,
     ends: &BTreeMap<i32, OffsetRange>,
     tiers: Option<&Tiers>,
+    figures: &Figures,
 ) -> Result<Vec<Value>, Failure> {
     write!(
         text,
@@ -171,6 +172,7 @@ fn write_partitions(
     if tiers.is_some() {
         write!(text, "  {:>14}  {:>14}", "first local", "next to tier")?;
     }
+    write!(text, "  {:>11}", tiers.map_or("size", |_| "local size"))?;
     let mut rows = Vec::new();
     for partition in &topic.partitions {
         let range = ends.get(&partition.index);
@@ -200,6 +202,9 @@ fn write_partitions(
             write!(text, "  {:>14}", or_dash(offset))?;
             row[name] = json!(offset);
         }
+        let size = figures.sizes.get(&partition.index).copied();
+        write!(text, "  {:>11}", format_bytes(size))?;
+        row["size_bytes"] = json!(size);
         rows.push(row);
     }
     text.push('\n');

@@ -3,9 +3,11 @@
 mod command;
 mod comparison;
 mod description;
+mod figures;
 mod recovery;
 mod trim;
 mod verify;
 
 pub(crate) use command::{Topic, run};
 pub(crate) use description::describe_within;
+pub(crate) use figures::Figures;
