@@ -103,6 +103,8 @@ def add_groups(run):
     """Creates an idle group and one that a transaction holds back, and returns the consumer of the latter."""
     run("group reset billing --topic payments --to-offset 6 --execute")
     run("group reset spies --topic secret --to-earliest --execute")
+    run("group reset spies --topic payments --to-latest --execute")
+    run("group reset billing --topic secret --to-latest --execute")
     return run.start("consume payments --group billing --isolation read-committed")
 
 
@@ -124,7 +126,9 @@ def check_super_user(admin):
     card = incident(admin.page, f"held back by the transaction {HOSTILE}", "payments partition 0 from offset 7")
     abort = shlex.split(card.locator("code", has_text="txn abort").inner_text())
     assert abort[:4] == ["riverrun", "txn", "abort", HOSTILE] and "--command-config" in abort, abort
-    admin.sees("topic/payments", "pay-7", "retention.ms=", hidden="you need")
+    admin.sees(
+        "topic/payments", "pay-7", "retention.ms=", "Read by 2 groups", "spies", "Local size:", hidden="you need"
+    )
     assert admin.marks() == MARKS, admin.marks()
     admin.sees("group/billing", "Open transactions", HOSTILE, hidden="you need|probably")
     admin.sees("transactions", HOSTILE, "payments: 0", "15 min", hidden="other")
@@ -182,6 +186,11 @@ def check_reader(reader):
     reader.page.keyboard.press("Enter")
     expect(reader.main).to_contain_text("8 found in 8 records")
     assert reader.marks() == MARKS, reader.marks()
+    reader.sees("topic/payments", "Read by 1 group", "billing", "Only the groups", hidden="spies|Local size:")
+    for path in ["groups", "groups?partial=true"]:
+        [group] = reader.page.request.get(f"{reader.admin}/api/{path}").json()
+        assert list(group["lag_by_topic"]) == ["payments"], group
+    reader.sees("group/billing", "Members", "127.0.0.1", hidden="secret")
     reader.sees("groups", "billing", "Only the groups", hidden="spies")
     reader.sees("group/billing", "of producer", needs("Describe on its transactional ID"), hidden="<img")
     reader.sees("transactions", "Only the transactional IDs", "There are no open transactions that you may see")
@@ -193,6 +202,7 @@ def check_watcher(watcher):
     watcher.sees("", *CHARTED, needs("Read on the topic payments"), hidden="spies|secret")
     watcher.sees("topics", "payments", hidden="secret|you need")
     watcher.sees("topic/payments", needs("Read on the topic payments"), "Next offset", hidden="pay-|Reading")
+    watcher.sees("topic/payments", "Read by 1 group", hidden="spies|Download|retention")
     watcher.sees("groups", "spies", needs("Describe on the group spies"), hidden="secret")
     watcher.sees("group/billing", f"{HOSTILE} (probably)", needs("Read on the topic payments"))
     watcher.sees("nodes", "in use", needs("DescribeConfigs on the cluster"))

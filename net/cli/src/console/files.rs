@@ -16,12 +16,14 @@ pub(crate) const FILES: &[ConsoleFile] = &[
     page!("/", "index.html", "html"),
     page!("/console.css", "console.css", "css"),
     page!("/console.js", "console.js", "javascript"),
+    page!("/chart.js", "chart.js", "javascript"),
     page!("/common.js", "common.js", "javascript"),
     page!("/incidents.js", "incidents.js", "javascript"),
     page!("/overview.js", "overview.js", "javascript"),
     page!("/permissions.js", "permissions.js", "javascript"),
     page!("/security.js", "security.js", "javascript"),
     page!("/records.js", "records.js", "javascript"),
+    page!("/topics.js", "topics.js", "javascript"),
 ];
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ const NODES_AT_ONCE: usize = 16;
 /// The samples from which [`document`] is built.
 const SAMPLES: &[&str] = &[
     "process_cpu_seconds_total",
+    "process_start_time_seconds",
     "riverrun_disk_free_bytes",
     "riverrun_disk_full",
     "riverrun_io_backend_info",
@@ -87,6 +88,7 @@ fn document(counters: &Counters, time: TimestampMs) -> Value {
     let buckets = |histogram: &Histogram| histogram.values().copied().collect::<Vec<_>>();
     json!({
         "time_ms": time.0,
+        "started_at_ms": counters.started_at.map(|it| it * 1000.0),
         "io_backend": counters.io_backend,
         "received_bytes": counters.received(),
         "sent_bytes": counters.sent(),

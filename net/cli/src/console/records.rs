@@ -194,18 +194,23 @@ pub(super) struct Preview {
     record: ConsumedRecord,
     key_size: Option<usize>,
     value_size: Option<usize>,
+    is_truncated: bool,
 }
 
 impl Preview {
     pub(super) fn of(mut record: ConsumedRecord) -> Self {
         let key_size = record.key.as_ref().map(Bytes::len);
         let value_size = record.value.as_ref().map(Bytes::len);
+        // The consumer has dropped the headers above the limit.
+        let mut is_truncated =
+            key_size.max(value_size) > Some(SHOWN_MAX) || record.headers.len() >= HEADERS_MAX;
         for bytes in [&mut record.key, &mut record.value].into_iter().flatten() {
             *bytes = truncate(bytes, SHOWN_MAX);
         }
         let mut left = SHOWN_MAX;
         for (key, value) in &mut record.headers {
             for bytes in std::iter::once(key).chain(value) {
+                is_truncated |= bytes.len() > left;
                 *bytes = truncate(bytes, left);
                 left -= bytes.len();
             }
@@ -214,6 +219,7 @@ impl Preview {
             record,
             key_size,
             value_size,
+            is_truncated,
         }
     }
 
@@ -231,6 +237,7 @@ impl Preview {
         document["offset_text"] = self.record.offset.to_string().into();
         document["key_bytes"] = json!(self.key_size);
         document["value_bytes"] = json!(self.value_size);
+        document["truncated"] = self.is_truncated.into();
         document["transaction"] = json!(outcomes.state(&self.record));
         document["held_back"] = outcomes.is_held_back(&self.record).into();
         Ok(document)

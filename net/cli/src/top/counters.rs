@@ -12,6 +12,8 @@ pub(crate) type Histogram = BTreeMap<u64, (f64, f64)>;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) at: Monotonic,
+    /// In seconds since 1970.
+    pub(crate) started_at: Option<f64>,
     pub(crate) cpu_seconds: f64,
     pub(crate) memory_bytes: f64,
     pub(crate) requests: f64,
@@ -44,6 +46,7 @@ impl Counters {
             let topic = || sample.label("topic").unwrap_or_default().to_owned();
             match sample.name {
                 "process_cpu_seconds_total" => counters.cpu_seconds = value,
+                "process_start_time_seconds" => counters.started_at = Some(value),
                 "process_resident_memory_bytes" => counters.memory_bytes = value,
                 "riverrun_requests_total" => counters.requests += value,
                 "riverrun_shard_stalls_total" => counters.stalls += value,

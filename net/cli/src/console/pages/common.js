@@ -143,6 +143,22 @@ export function searchable(view, name, columns, rows, text, isFiltered = false) 
 
 export const topicLink = (name) => el("a", { href: `#/topic/${encodeURIComponent(name)}` }, name);
 
+export const groupLink = (name) => el("a", { href: `#/group/${encodeURIComponent(name)}` }, name);
+
+export const plural = (number, word) => `${count(number)} ${word}${number === 1 ? "" : "s"}`;
+
+/** Renders a section that the user can open and close. That choice survives redraws. */
+export function section(view, { id, title, isOpen }, content) {
+  view.opened ??= {};
+  const open = view.opened[id] ?? isOpen;
+  const onclick = (event) => {
+    event.preventDefault();
+    view.opened[id] = !open;
+    view.draw();
+  };
+  return el("details", { open }, el("summary", { id, onclick }, title), open ? [content()].flat(3) : null);
+}
+
 export const sleep = (time) => new Promise((resolve) => setTimeout(resolve, time));
 
 /** Formats a point in time, such as "03:12:45 (4 min ago)". */

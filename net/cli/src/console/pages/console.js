@@ -7,8 +7,8 @@ import {
   count,
   el,
   getJson,
+  groupLink,
   partial,
-  rate,
   searchable,
   seconds,
   sleep,
@@ -18,8 +18,8 @@ import {
 import { transactionName } from "/incidents.js";
 import { overview, watch } from "/overview.js";
 import { ifRestricted, loadSession, missing, needs, session } from "/permissions.js";
-import { records } from "/records.js";
 import { acls, users } from "/security.js";
+import { topic, topics } from "/topics.js";
 
 const content = document.getElementById("content");
 const status = document.getElementById("status");
@@ -70,129 +70,41 @@ function lostRecords(lost) {
   ];
 }
 
-/** Formats the partitions of a transaction, such as "orders: 0, 2". */
-function partitionsOf(transaction) {
+/** Formats the partitions of a transaction or a member, such as "orders: 0, 2". */
+function partitionsOf({ partitions }) {
   const topics = new Map();
-  for (const { topic, partition } of transaction.partitions) {
+  for (const { topic, partition } of partitions) {
     topics.set(topic, [...(topics.get(topic) ?? []), partition]);
   }
   return [...topics].map(([topic, indexes]) => el("div", {}, topicLink(topic), `: ${indexes.join(", ")}`));
+}
+
+function groupKind({ type, protocol_type: protocol }) {
+  const kind = type.toLowerCase();
+  if (kind === "share") return "Share group";
+  return protocol && protocol !== "consumer"
+    ? `Group of the type ${protocol}`
+    : `Consumer group with the ${kind} protocol`;
+}
+
+function membersOf({ members }) {
+  if (!members?.length) return null;
+  const columns = [
+    { name: "Client", kind: "name", value: (it) => it.client_id },
+    { name: "Host", kind: "mono", value: (it) => it.host },
+    { name: "Static name", kind: "name wide", value: (it) => it.instance_id },
+    { name: "Member ID", kind: "mono name wide", value: (it) => it.id },
+    { name: "Partitions", kind: "name", value: (it) => (it.partitions.length > 0 ? partitionsOf(it) : null) },
+  ];
+  return [el("h2", {}, "Members"), table(columns, members, { name: "Members" })];
 }
 
 const pages = {
   overview,
   acls,
   users,
-
-  topics: {
-    path: () => partial("topics"),
-    prepare(data, view, time) {
-      // Compute records per second from the change in end offsets since the previous refresh.
-      const ends = new Map(data.map((topic) => [topic.name, topic.next_offsets]));
-      if (view.ends) {
-        const passed = (time - view.time) / 1000;
-        for (const topic of data) {
-          const before = view.ends.get(topic.name);
-          if (before !== undefined) topic.rate = Math.max(0, (topic.next_offsets - before) / passed);
-        }
-      }
-      view.ends = ends;
-      view.time = time;
-      return data;
-    },
-    draw(view) {
-      const state = (topic) => {
-        if (topic.without_leader > 0) return el("span", { class: "bad" }, `${topic.without_leader} offline`);
-        if (topic.under_replicated > 0)
-          return el("span", { class: "warn" }, `${topic.under_replicated} under-replicated`);
-        return el("span", { class: "good" }, topic.mirror ? "read-only mirror" : "ok");
-      };
-      const columns = [
-        { name: "Topic", kind: "name", value: (it) => topicLink(it.name) },
-        { name: "State", value: state },
-        { name: "Partitions", kind: "number wide", value: (it) => count(it.partitions) },
-        { name: "Replicas", kind: "number wide", value: (it) => count(it.replication) },
-        { name: "Records", kind: "number wide", value: (it) => count(it.records) },
-        { name: "Records/s", kind: "number", value: (it) => (it.rate === undefined ? UNKNOWN : rate(it.rate)) },
-        { name: "Size", kind: "number", value: (it) => bytes(it.size_bytes) },
-      ];
-      const rows = [...view.data].sort((one, other) => one.internal - other.internal);
-      return [
-        el("h1", {}, "Topics"),
-        ifRestricted("Only the topics on which you have the permission Describe are listed."),
-        missing(rows, { sizes: "sizes" }),
-        searchable(view, "topics", columns, rows, (it) => it.name, session.restricted),
-      ];
-    },
-  },
-
-  topic: {
-    path: (view) => partial("topic", { name: view.name }),
-    draw(view) {
-      const own = Object.entries(view.data.configs).filter(([, config]) => config.own);
-      const isTiered = view.data.partitions.some((it) => "first_local_offset" in it);
-      const columns = [
-        { name: "Partition", kind: "number", value: (it) => count(it.partition) },
-        {
-          name: "Leader",
-          kind: "number",
-          value: (it) => (it.leader === null ? el("span", { class: "bad" }, "none") : String(it.leader)),
-        },
-        {
-          name: "In sync",
-          value: (it) =>
-            el("span", { class: it.in_sync.length < it.replicas.length ? "warn" : "" }, `${it.in_sync.join(", ")}`),
-        },
-        { name: "Replicas", kind: "wide", value: (it) => it.replicas.join(", ") },
-        { name: "First offset", kind: "number wide", value: (it) => count(it.first_offset) },
-        { name: "Next offset", kind: "number", value: (it) => count(it.next_offset) },
-        ...(isTiered
-          ? [
-              { name: "First local", kind: "number wide", value: (it) => count(it.first_local_offset) },
-              { name: "Next to tier", kind: "number wide", value: (it) => count(it.next_tiered_offset) },
-            ]
-          : []),
-        { name: isTiered ? "Local size" : "Size", kind: "number", value: (it) => bytes(it.size_bytes) },
-      ];
-      return [
-        el("h1", {}, view.name),
-        view.data.mirror_of
-          ? el(
-              "p",
-              { class: "note" },
-              el("b", {}, "Mirror"),
-              ` of a topic in cluster ${view.data.mirror_of.cluster_id}. It is read-only until it is promoted.`,
-            )
-          : null,
-        missing([view.data], { configs: "its settings", sizes: "sizes" }),
-        view.data.missing?.configs
-          ? null
-          : el(
-              "p",
-              { class: "quiet" },
-              own.length === 0
-                ? "All settings have their defaults."
-                : [
-                    "Set for this topic: ",
-                    el("span", { class: "mono" }, own.map(([key, it]) => `${key}=${it.value}`).join("  ")),
-                  ],
-            ),
-        view.data.uploads
-          ? el(
-              "p",
-              { class: view.data.uploads.overdue ? "warn" : "quiet" },
-              view.data.uploads.overdue ? "Uploads are overdue. " : "",
-              "Longest wait for an upload: ",
-              view.data.uploads.wait_seconds === 0 ? "0 s" : seconds(view.data.uploads.wait_seconds),
-            )
-          : null,
-        table(columns, view.data.partitions, { name: "Partitions" }),
-        view.data.missing?.records
-          ? [el("h2", {}, "Records"), needs("the records", view.data.missing.records)]
-          : records(view),
-      ];
-    },
-  },
+  topics,
+  topic,
 
   groups: {
     path: () => partial("groups"),
@@ -201,7 +113,7 @@ const pages = {
         {
           name: "Group",
           kind: "name",
-          value: (it) => el("a", { href: `#/group/${encodeURIComponent(it.group)}` }, it.group),
+          value: (it) => groupLink(it.group),
         },
         { name: "State", value: (it) => it.state },
         { name: "Type", kind: "wide", value: (it) => it.type || null },
@@ -242,13 +154,16 @@ const pages = {
       const members = data.members ? ` ${count(number)} ${number === 1 ? "member" : "members"}.` : "";
       return [
         el("h1", {}, view.name),
-        el("p", {}, `${data.state}; ${lag}.${members}`),
+        el("p", {}, `${groupKind(data)}. ${data.state}; ${lag}.${members}`),
         lostRecords(data.lost),
         ifRestricted(LAG_SCOPE),
         data.members_hidden ? needs("its members", "Describe on every topic that they read") : null,
         missing(data.partitions, { lag: "the whole lag", age: "the age of unread records" }),
-        data.partitions.length > 0 ? table(columns, data.partitions, { name: "Partitions" }) : null,
         heldBack(data),
+        membersOf(data),
+        data.partitions.length > 0
+          ? [el("h2", {}, "Partitions"), table(columns, data.partitions, { name: "Partitions" })]
+          : null,
       ];
     },
   },

@@ -1,7 +1,8 @@
 // Turns the documents of the API into incidents: what is broken, since when, what is at risk, and what helps.
 // It has no access to the page or the network.
 
-const plural = (number, word) => `${number.toLocaleString("en")} ${word}${number === 1 ? "" : "s"}`;
+import { plural } from "/common.js";
+
 const list = (names) => names.slice(0, 3).join(", ") + (names.length > 3 ? ` and ${names.length - 3} more` : "");
 
 /** Quotes a word for a POSIX shell, because the operator will paste the command. */
@@ -274,7 +275,7 @@ export function incidents({ live, problems, nodes, groups, broker, session }) {
       title: "Stored records cannot be read or written",
       risk: list([...new Set(damage)]),
       steps: [
-        [`List the affected ${isRemote ? "objects" : "files"}`, run("cluster health")],
+        [`List the affected ${isRemote ? "objects" : "files"}`, run("cluster health -o json")],
         ...(isRemote ? [] : [["Look for disk errors on that node", "dmesg --level err,warn"]]),
         ...(topic ? [["Check and compare all replicas", run(`topic verify ${topic}`)]] : []),
       ],

@@ -2,7 +2,8 @@
 //
 // Its sources are polled independently. `/api/live` needs no other node, so the page works while the others time out.
 
-import { UNKNOWN, ago, bytes, count, el, getJson, partial, rate, seconds, sleep, svg, table } from "/common.js";
+import { chart } from "/chart.js";
+import { UNKNOWN, ago, bytes, count, el, getJson, partial, rate, seconds, sleep, table } from "/common.js";
 import { incidents, liveOf, service } from "/incidents.js";
 import { ifRestricted, loadSession, missing, needs, session } from "/permissions.js";
 
@@ -108,10 +109,11 @@ export async function watch(report) {
 // --- The cluster ---
 
 const NODES_INTERVAL = 4000;
-const NODES_HISTORY_MAX = 75;
+const NODES_HISTORY_TIME_MAX = 300_000;
 const LAGGING_GROUPS_MAX = 5;
 /** The rates of all nodes, keyed by figure and node, oldest first. */
 const nodesHistory = [];
+let lastNodes = [];
 /** The latest `data` of each source, the time `at` which it arrived, and the `error` of the latest request. */
 const sources = { cluster: {}, nodes: {}, groups: {} };
 
@@ -121,19 +123,29 @@ function p99(now, before) {
   return counts.at(-1) > 0 ? now[counts.findIndex((it) => it >= counts.at(-1) * 0.99)][0] : null;
 }
 
+const COUNTERS = ["received_bytes", "sent_bytes", "requests", "cpu_seconds"];
+
+/** Returns the counters that a node had when it started, so that its first sample already gives a rate. */
+const atStart = ({ started_at_ms: time }) =>
+  time && { ...Object.fromEntries(COUNTERS.map((key) => [key, 0])), time_ms: time, produce: [], syncs: [] };
+
 async function loadNodes(signal) {
   const nodes = session.describes_cluster ? await getJson("nodes", signal) : [];
-  const point = {};
+  const previous = nodesHistory.at(-1);
+  const point = { from: previous?.to ?? 0, to: Date.now() };
+  point.isAverage = point.to - point.from > 3 * NODES_INTERVAL;
   for (const now of nodes) {
-    const before = sources.nodes.data?.find((it) => it.node === now.node);
-    if (now.error || !before || before.error || now.cpu_seconds < before.cpu_seconds) continue;
-    for (const key of ["received_bytes", "sent_bytes", "requests", "cpu_seconds"]) {
+    const before = previous ? lastNodes.find((it) => it.node === now.node) : atStart(now);
+    if (now.error || !before || before.error || now.cpu_seconds < before.cpu_seconds || now.time_ms <= before.time_ms)
+      continue;
+    for (const key of COUNTERS) {
       point[`${key} ${now.node}`] = Math.max(0, ((now[key] - before[key]) * 1000) / (now.time_ms - before.time_ms));
     }
     for (const key of ["produce", "syncs"]) point[`${key} ${now.node}`] = p99(now[key], before[key]);
   }
-  if (sources.nodes.data) nodesHistory.push(point);
-  if (nodesHistory.length > NODES_HISTORY_MAX) nodesHistory.shift();
+  lastNodes = nodes;
+  nodesHistory.push(point);
+  while (point.to - nodesHistory[0].to > NODES_HISTORY_TIME_MAX) nodesHistory.shift();
   return nodes;
 }
 
@@ -183,62 +195,6 @@ function tile(name, value, note) {
     { class: "tile" },
     el("dt", {}, name),
     el("dd", {}, value, note ? el("small", {}, ` ${note}`) : null),
-  );
-}
-
-/** Draws a chart with a line for each of `lines`, whose `key` selects a value in each point of `history`. */
-function chart(title, format, { history, interval }, lines) {
-  // The time axis starts short and grows with the history.
-  const points = Math.max(history.length, 12);
-  const all = lines.flatMap((line) => history.map((it) => it[line.key] ?? null)).filter((value) => value !== null);
-  const top = Math.max(...all, 0) * 1.08 || 1;
-  const path = (key) => {
-    let data = "";
-    let pen = "M";
-    history.forEach((it, index) => {
-      if ((it[key] ?? null) === null) {
-        pen = "M";
-        return;
-      }
-      const x = ((points - history.length + index) / (points - 1)) * 100;
-      data += `${pen}${x.toFixed(2)} ${(40 - (it[key] / top) * 40).toFixed(2)}`;
-      pen = "L";
-    });
-    // Draw an isolated point as a short line, or it would be invisible.
-    return data.replace(/M([\d.]+) ([\d.]+)(?=M|$)/g, "M$1 $2h0.4");
-  };
-  const now = history.at(-1);
-  return el(
-    "section",
-    { class: "chart" },
-    el("h2", {}, title),
-    el(
-      "div",
-      { class: "legend" },
-      lines.map((line) =>
-        el("span", {}, el("i", { class: line.color }), `${line.name} ${line.note ?? format(now?.[line.key])}`),
-      ),
-    ),
-    svg(
-      "svg",
-      {
-        viewBox: "0 0 100 40",
-        preserveAspectRatio: "none",
-        role: "img",
-        "aria-label": `${title} over the last minutes`,
-      },
-      svg("line", { x1: 0, x2: 100, y1: 0, y2: 0 }),
-      svg("line", { x1: 0, x2: 100, y1: 20, y2: 20 }),
-      svg("line", { x1: 0, x2: 100, y1: 40, y2: 40 }),
-      ...lines.map((line) => svg("path", { class: line.color, d: path(line.key) })),
-    ),
-    el(
-      "div",
-      { class: "scale" },
-      el("span", {}, `${seconds((points * interval) / 1000)} ago`),
-      el("span", {}, `top ${format(top)}`),
-      el("span", {}, "now"),
-    ),
   );
 }
 
@@ -344,21 +300,26 @@ function charts() {
       color: COLORS[index % COLORS.length],
       note: error && (down ? "no response" : "no metrics"),
     }));
-  const data = { history: nodesHistory, interval: NODES_INTERVAL };
-  const perSecond = (format) => (value) => `${format(value)}/s`;
-  const percent = (value) => (value === undefined ? UNKNOWN : `${Math.round(value * 100)} %`);
+  const traffic = { format: (value) => `${bytes(value)}/s`, base: 1024 };
+  const percent = (value) =>
+    value === undefined ? UNKNOWN : `${Number((value * 100).toFixed(value < 0.1 ? 2 : 0))} %`;
   const failed = nodes.filter((it) => it.error && !it.down);
   return [
     el("h2", {}, "All nodes"),
     el(
       "div",
       { class: silence || refusal || sources.nodes.error ? "charts old" : "charts" },
-      chart("Written", perSecond(bytes), data, lines("received_bytes")),
-      chart("Read", perSecond(bytes), data, lines("sent_bytes")),
-      chart("Produce requests, p99", seconds, data, lines("produce")),
-      chart("Journal syncs, p99", seconds, data, lines("syncs")),
-      chart("Requests", perSecond(rate), data, lines("requests")),
-      chart("CPU", percent, data, lines("cpu_seconds")),
+      chart("Written", traffic, nodesHistory, lines("received_bytes")),
+      chart("Read", traffic, nodesHistory, lines("sent_bytes")),
+      chart("Produce requests, p99", { format: seconds }, nodesHistory, lines("produce")),
+      chart("Journal syncs, p99", { format: seconds }, nodesHistory, lines("syncs")),
+      chart("Requests", { format: (value) => `${rate(value)}/s` }, nodesHistory, lines("requests")),
+      chart("CPU", { format: percent }, nodesHistory, lines("cpu_seconds")),
+    ),
+    el(
+      "p",
+      { class: "quiet" },
+      "A dashed line is one value for the whole time since the node started, or since this page was last open.",
     ),
     failed.map((it) => el("p", { class: "quiet" }, `There are no metrics of node ${it.node}: ${it.error}`)),
   ];

@@ -12,7 +12,7 @@ const FORMATS = {
       return text ?? hex(raw);
     }
   },
-  hex: (text, raw) => hex(raw ?? new TextEncoder().encode(text)),
+  hex: (_, raw) => hex(raw),
 };
 
 /**
@@ -51,14 +51,81 @@ function hex(raw) {
   return rows.join("\n");
 }
 
-function shown(record, field, format) {
+/** Returns the bytes of a key or a value, or null. */
+function bytesOf(record, field) {
   const base64 = record[`${field}_base64`];
-  if (base64 === undefined && (record[field] === null || record[field] === undefined)) return null;
-  const text = base64 === undefined ? record[field] : undefined;
-  const raw = base64 === undefined ? undefined : decoded(base64);
-  const size = raw?.length ?? new TextEncoder().encode(text).length;
-  const rest = record[`${field}_bytes`] - size;
+  if (base64 !== undefined) return decoded(base64);
+  return record[field] === null ? null : new TextEncoder().encode(record[field]);
+}
+
+/** Returns nothing if the bytes are not UTF-8, or have control characters other than white space and escape. */
+function textOf(raw) {
+  if (raw.some((byte) => byte < 32 && ![9, 10, 13, 27].includes(byte))) return undefined;
+  try {
+    return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(raw);
+  } catch {
+    return undefined;
+  }
+}
+
+/** The serializers of a schema registry begin with a zero byte and a schema ID of four bytes. */
+const FRAME_SIZE = 5;
+
+function schemaId(raw) {
+  const id = raw?.length >= FRAME_SIZE && raw[0] === 0 ? new DataView(raw.buffer).getInt32(1) : 0;
+  return id > 0 ? id : null;
+}
+
+function schemaMarks(record) {
+  return ["key", "value"].flatMap((field) => {
+    const id = schemaId(bytesOf(record, field));
+    const title = "To decode it, run: riverrun consume TOPIC --schema-registry URL";
+    return id === null ? [] : [el("span", { class: "mark", title }, `${field} schema ID ${id}`), " "];
+  });
+}
+
+function shown(record, field, format) {
+  const raw = bytesOf(record, field);
+  if (raw === null) return null;
+  // Other binary data can look framed, so only JSON is shown without its first bytes.
+  const data = schemaId(raw) === null ? undefined : textOf(raw.subarray(FRAME_SIZE));
+  const text = /^\s*[{[]/.test(data ?? "") ? data : textOf(raw);
+  const rest = record[`${field}_bytes`] - raw.length;
   return FORMATS[format](text, raw) + (rest > 0 ? `\n… and ${bytes(rest)} more` : "");
+}
+
+/** Saves records as `riverrun consume -f json` prints them. `produce` refuses one that is marked as truncated. */
+function download(topic, list) {
+  const lines = list.map((it) => {
+    const { partition, timestamp, key, key_base64, value, value_base64, headers } = it;
+    const fields = {
+      topic,
+      partition,
+      timestamp,
+      key,
+      key_base64,
+      value,
+      value_base64,
+      headers,
+      truncated: it.truncated || undefined,
+    };
+    return `{"offset":${it.offset_text},${JSON.stringify(fields).slice(1)}\n`;
+  });
+  const href = URL.createObjectURL(new Blob(lines, { type: "application/jsonl" }));
+  el("a", { href, download: `${topic}.jsonl` }).click();
+  URL.revokeObjectURL(href);
+}
+
+/** Says how the partitions have changed since the newest records were read, if they have. */
+function change({ data, wanted, records, read }) {
+  if (!records || !read) return null;
+  const ends = new Map(read.map((it) => [it.partition, it.next_offset]));
+  for (const it of records) ends.set(it.partition, Math.max(ends.get(it.partition) ?? 0, it.offset + 1));
+  const chosen = data.partitions.filter((it) => ["", String(it.partition)].includes(wanted.partition));
+  if (chosen.some((it) => it.next_offset > (ends.get(it.partition) ?? 0))) return "There are newer records.";
+  const isDeleted = (record) =>
+    chosen.some((it) => it.partition === record.partition && it.first_offset > record.offset);
+  return records.some(isDeleted) ? "Some of these records have been deleted." : null;
 }
 
 /** A search pauses after this many matches or scanned records, until the user asks for more. */
@@ -108,9 +175,9 @@ function progress(view, search) {
 
 /** Formats a header's name or value. Bytes that are not text are shown in hexadecimal. */
 function headerPart(header, field) {
-  const base64 = header[`${field}_base64`];
-  if (base64 === undefined) return header[field] ?? "null";
-  return `0x${[...decoded(base64)].map((byte) => byte.toString(16).padStart(2, "0")).join("")}`;
+  const raw = bytesOf(header, field);
+  if (raw === null) return "null";
+  return textOf(raw) ?? `0x${[...raw].map((byte) => byte.toString(16).padStart(2, "0")).join("")}`;
 }
 
 /** The class, the label and the explanation for each state of a record's transaction. */
@@ -140,7 +207,7 @@ export function records(view) {
     else load();
   };
   const load = async () => {
-    const { partition, from, count: most, key, value, header } = wanted;
+    const { partition, from, key, value, header } = wanted;
     view.found?.stop?.abort();
     view.found = null;
     if (from || key || value || header) {
@@ -148,17 +215,28 @@ export function records(view) {
       view.found = { terms, records: [], scanned: 0, cursor: "" };
       return scan(view, view.found);
     }
+    return loadNewest();
+  };
+  const loadNewest = async () => {
+    const { partition, count: most } = wanted;
+    const read = [...view.data.partitions];
+    view.read = read;
     try {
-      view.records = await getJson(`records?${query({ topic: view.name, partition, count: most })}`);
+      const found = await getJson(`records?${query({ topic: view.name, partition, count: most })}`);
+      // A later request has replaced this one.
+      if (view.read !== read) return;
+      view.records = found;
       view.recordsError = null;
     } catch (error) {
       view.recordsError = error.message;
     }
     view.draw();
   };
-  if (view.records === undefined) {
+  // A list with records stays as it is while the user reads it. Each read is also a line in the audit log.
+  const changed = view.found ? null : change(view);
+  if (view.records === undefined || (changed && view.records.length === 0)) {
     view.records = null;
-    load();
+    loadNewest();
   }
   const option = (value, name, chosen) => el("option", { value, selected: value === chosen }, name);
   const one = (record) => {
@@ -173,6 +251,7 @@ export function records(view) {
         "div",
         { class: "position" },
         marks(record),
+        schemaMarks(record),
         `partition ${record.partition}, offset ${record.offset_text}, ${time}`,
         headers.length > 0 ? `, ${headers.join(", ")}` : "",
       ),
@@ -226,7 +305,20 @@ export function records(view) {
         ),
       ),
       el("button", { class: "plain", id: "reload", onclick: load }, "Search"),
+      el(
+        "button",
+        {
+          class: "plain",
+          id: "download",
+          disabled: !list?.length,
+          onclick: () => download(view.name, view.found?.records ?? view.records),
+        },
+        "Download",
+      ),
     ),
+    changed && list
+      ? el("p", {}, `${changed} `, el("button", { class: "plain", id: "refresh", onclick: loadNewest }, "Refresh"))
+      : null,
     view.found ? progress(view, view.found) : null,
     list?.some((it) => it.held_back || (it.transaction && it.transaction !== "committed"))
       ? el(
