@@ -11,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 use client::blocking::Socket;
 use client::connection::{ClientResponse, Connection as Protocol, Negotiation, Outgoing};
 use client::login::{Login, LoginStep};
+use client::security::Security;
 use types::limits::FRAME_SIZE_MAX;
 use wire::Call;
 use wire::api::ApiKey;
@@ -47,8 +48,16 @@ impl Connection {
 
     /// Like [`Self::open`], with a custom read and write timeout.
     pub(crate) fn open_with_timeout(address: &str, timeout: Duration) -> Result<Self, Error> {
-        let security = security::current();
-        let socket = Socket::connect(address, &security, timeout).map_err(|error| match error {
+        Self::open_as(address, &security::current(), timeout)
+    }
+
+    /// Like [`Self::open_with_timeout`], with other security settings than those of the process.
+    pub(crate) fn open_as(
+        address: &str,
+        security: &Security,
+        timeout: Duration,
+    ) -> Result<Self, Error> {
+        let socket = Socket::connect(address, security, timeout).map_err(|error| match error {
             client::Error::Unreachable { address, source }
             | client::Error::Tls { address, source } => Error::Connect { address, source },
             other => other.into(),

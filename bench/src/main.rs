@@ -28,6 +28,7 @@ mod interrupt;
 mod lab;
 mod latency;
 mod load;
+mod neighbours;
 mod output;
 mod pacer;
 mod poller;
@@ -79,6 +80,7 @@ fn dispatch(arguments: &Arguments) -> Result<(), error::Error> {
         Command::Capacity(options) => capacity::run(options),
         Command::Idle(options) => idle::run(options),
         Command::Cold(options) => cold::run(options),
+        Command::Neighbours(options) => neighbours::run(options),
         Command::Groups(Groups::Join(options)) => groups::join::run(options),
         Command::Groups(Groups::Large(options)) => groups::large::run(options),
         Command::Groups(Groups::Commit(options)) => groups::commit::run(options),

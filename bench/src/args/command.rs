@@ -6,6 +6,7 @@ use clap::{Args, Parser, Subcommand};
 
 use super::groups::{Groups, Queue};
 use super::lab::{Floor, MaxRate, Report, RunWorkload, Sweep, Versus};
+use super::neighbours::Neighbours;
 use super::perf::{ConsumerPerf, ProducerPerf};
 use super::records::{Capacity, Cold, Fetch, Idle, OpenLoop, Produce, Transactions, Unbatched};
 
@@ -59,6 +60,8 @@ pub(crate) enum Command {
     Idle(Idle),
     /// Compare a tail consumer's latency with and without readers of uncached history
     Cold(Cold),
+    /// Compare a small producer's latency alone and beside other work on the broker
+    Neighbours(Neighbours),
     /// Benchmark consumer group rebalances and offset commits
     #[command(subcommand)]
     Groups(Groups),

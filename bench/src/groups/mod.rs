@@ -13,3 +13,5 @@ mod coordinator;
 mod group;
 mod phase;
 mod worker;
+
+pub(crate) use worker::Worker;

@@ -18,11 +18,12 @@ use wire::messages::{
 use wire::{Message, frame};
 
 /// The supported APIs, with their minimum and maximum versions.
-const SUPPORTED: [(ApiKey, i16, i16); 7] = [
+const SUPPORTED: [(ApiKey, i16, i16); 8] = [
     (ApiKey::Produce, 3, 9),
     (ApiKey::Fetch, 4, 11),
     (ApiKey::ListOffsets, 1, 5),
     (ApiKey::Metadata, 1, 9),
+    (ApiKey::ApiVersions, 0, 3),
     (ApiKey::CreateTopics, 2, 4),
     (ApiKey::DeleteTopics, 1, 4),
     (ApiKey::DescribeConfigs, 1, 3),

@@ -12,6 +12,7 @@
 mod broker;
 mod description;
 mod faults;
+mod neighbours;
 mod parts;
 mod presets;
 mod reports;
