@@ -144,8 +144,20 @@ pub(crate) fn create(cluster: &mut Cluster, rules: &[Rule]) -> Result<(), Failur
     Ok(())
 }
 
+/// Puts the ACLs with the permission `first` first, so that a change of several requests never
+/// allows more than its start or its end. The cluster's come last within each kind, because they
+/// decide who may send the next request.
+pub(crate) fn sort_for_change(acls: &mut [Rule], first: Permission) {
+    acls.sort_by_key(|it| {
+        (
+            it.permission != first,
+            it.resource_type == ResourceType::Cluster,
+        )
+    });
+}
+
 /// Rejects an ACL that could never match a request. A Deny of that kind would look like protection.
-fn check_effect(rule: &Rule) -> Result<(), Failure> {
+pub(crate) fn check_effect(rule: &Rule) -> Result<(), Failure> {
     let (kind, operation) = (rule.resource_type, rule.operation);
     if !rule.host.can_match() {
         return Err(format!(
@@ -449,7 +461,7 @@ struct Question {
     host: Option<IpAddr>,
 }
 
-fn principal(text: &str) -> Result<String, &'static str> {
+pub(crate) fn principal(text: &str) -> Result<String, &'static str> {
     match text {
         "" => Err("the principal is empty"),
         _ if text.contains(':') => Ok(text.to_owned()),
@@ -458,7 +470,7 @@ fn principal(text: &str) -> Result<String, &'static str> {
 }
 
 /// Accepts any spelling of an operation, such as `describe-configs` or `DESCRIBE_CONFIGS`.
-fn operation(text: &str) -> Result<Operation, String> {
+pub(crate) fn operation(text: &str) -> Result<Operation, String> {
     let (all, letters) = (Operation::ALL.iter().copied(), text.replace(['-', '_'], ""));
     let found = all
         .clone()

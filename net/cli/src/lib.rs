@@ -6,6 +6,7 @@
 mod acl;
 mod address;
 mod admin_port;
+mod apply;
 mod args;
 mod certificates;
 mod cluster;

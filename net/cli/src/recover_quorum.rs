@@ -11,13 +11,13 @@ use crate::config::load;
 use crate::failure::Failure;
 use crate::output::print;
 use crate::shard::on_shard;
-use crate::start::Serve;
+use crate::start::ConfigSources;
 
 /// Arguments of `riverrun recover-quorum`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RecoverQuorum {
     #[command(flatten)]
-    pub(crate) node: Serve,
+    pub(crate) node: ConfigSources,
     /// Confirm that the other voters are lost, along with any metadata that only they had
     #[arg(long, required = true)]
     pub(crate) accept_data_loss: bool,

@@ -6,6 +6,7 @@ use broker::causes::with_causes;
 use clap::{CommandFactory as _, Parser, Subcommand};
 
 use crate::acl::{self, Acl};
+use crate::apply::{self, Apply, Export};
 use crate::cluster::{self, Cluster};
 use crate::config::{self, Config};
 use crate::consume::{self, Consume};
@@ -62,6 +63,10 @@ pub(crate) enum Command {
     User(User),
     /// List, add, remove and test ACLs on any Kafka cluster
     Acl(Acl),
+    /// Make the topics, ACLs and quotas of any Kafka cluster match a file
+    Apply(Apply),
+    /// Print the topics, ACLs and quotas of any Kafka cluster as a file for `apply`
+    Export(Export),
     /// Write lines or JSON to a topic on any Kafka cluster
     Produce(Produce),
     /// Read topics on any Kafka cluster as lines or JSON
@@ -103,6 +108,8 @@ pub fn run(args: Args) -> ExitCode {
         Command::Topic(command) => topic::run(&command),
         Command::Quota(command) => quota::run(&command),
         Command::Acl(command) => acl::run(&command),
+        Command::Apply(command) => apply::run(&command),
+        Command::Export(command) => apply::export(&command),
         Command::User(command) => user::run(&command),
         Command::Produce(command) => produce::run(&command),
         Command::Consume(command) => consume::run(command),

@@ -2,6 +2,7 @@
 //! `quota`.
 
 mod acls;
+mod apply;
 mod clusters;
 mod configs;
 mod exit;
@@ -15,5 +16,6 @@ mod quotas;
 mod reading;
 mod records;
 mod schemas;
+mod startup;
 mod topics;
 mod transactions;

@@ -53,6 +53,11 @@ pub(crate) struct Loaded {
 }
 
 impl Loaded {
+    /// Drops the warnings about the variables with this prefix, which the caller reads itself.
+    pub(crate) fn accept_variables(&mut self, prefix: &str) {
+        self.ignored.retain(|it| !it.name.starts_with(prefix));
+    }
+
     /// Logs a warning for each ignored setting. Logging must have been started.
     pub(crate) fn warn(&self) {
         for ignored in &self.ignored {
@@ -89,8 +94,7 @@ pub(crate) fn load(path: Option<&Path>, set: &[String]) -> Result<Loaded, Failur
         path: path.to_path_buf(),
         source,
     })?;
-    let extension = path.extension().unwrap_or_default();
-    let text = if extension.eq_ignore_ascii_case("properties") {
+    let text = if is_properties(path) {
         ConfigText::Properties(&file)
     } else {
         ConfigText::Toml(&file)
@@ -101,6 +105,12 @@ pub(crate) fn load(path: Option<&Path>, set: &[String]) -> Result<Loaded, Failur
         source,
     })?;
     Ok(Loaded { config, ignored })
+}
+
+/// Returns whether a file is in Kafka's format, so that Kafka's variables apply too.
+pub(crate) fn is_properties(path: &Path) -> bool {
+    let extension = path.extension().unwrap_or_default();
+    extension.eq_ignore_ascii_case("properties")
 }
 
 /// Loads the configuration of `riverrun dev`, to which the `KAFKA_*` variables of a developer's

@@ -6,4 +6,4 @@ mod file;
 
 pub(crate) use changes::{changes, format_changes, to_json, unknown_key};
 pub(crate) use command::{Config, run, source};
-pub(crate) use file::{Loaded, load, load_for_dev};
+pub(crate) use file::{Loaded, is_properties, load, load_for_dev};

@@ -340,18 +340,11 @@ impl Plan {
     }
 }
 
-/// Returns the ACLs that `other` lacks. Those with the permission `first` come first, so that a
-/// change of several requests never allows more than its start or its end. The cluster's come last
-/// within each kind, because they decide who may send the next request.
+/// Returns the ACLs that `other` lacks, starting with those that have the permission `first`.
 fn acls_only_in(one: &Acls, other: &Acls, first: Permission) -> Vec<Acl> {
     let only = one.iter().filter(|acl| !other.contains(acl));
     let mut acls: Vec<Acl> = only.map(|acl| Acl::clone(acl)).collect();
-    acls.sort_by_key(|it| {
-        (
-            it.permission != first,
-            it.resource_type == ResourceType::Cluster,
-        )
-    });
+    acl::sort_for_change(&mut acls, first);
     acls
 }
 

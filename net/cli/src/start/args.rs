@@ -2,8 +2,10 @@
 
 use std::path::PathBuf;
 
+use crate::args::OutputFormat;
+
 /// Arguments of `riverrun dev`.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Dev {
     /// The data directory [default: ./riverrun-data]
     #[arg(long, value_name = "DIR")]
@@ -23,7 +25,6 @@ pub(crate) struct Dev {
     #[arg(
         long,
         value_name = "N",
-        conflicts_with = "ephemeral",
         value_parser = clap::value_parser!(u16).range(2..=9)
     )]
     pub(crate) nodes: Option<u16>,
@@ -34,6 +35,16 @@ pub(crate) struct Dev {
     /// created in the data directory
     #[arg(long)]
     pub(super) secure: bool,
+    /// Apply this file of topics, ACLs and quotas before reporting readiness, and stop if that
+    /// fails [default: $RIVERRUN_APPLY]
+    #[arg(long, value_name = "FILE")]
+    pub(super) apply: Option<PathBuf>,
+    /// Stop when the process that has started this one ends
+    #[arg(long)]
+    pub(super) exit_with_parent: bool,
+    /// The output format; json prints one line with the addresses when the broker is ready
+    #[arg(short, long, value_enum, default_value = "text")]
+    pub(super) output: OutputFormat,
     /// Set any other configuration key
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub(crate) set: Vec<String>,
@@ -42,6 +53,17 @@ pub(crate) struct Dev {
 /// Arguments of `riverrun serve`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Serve {
+    #[command(flatten)]
+    pub(super) node: ConfigSources,
+    /// Apply this file of topics, ACLs and quotas before reporting readiness, and stop if that
+    /// fails [default: $RIVERRUN_APPLY]
+    #[arg(long, value_name = "FILE")]
+    pub(super) apply: Option<PathBuf>,
+}
+
+/// The options that configure a node.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ConfigSources {
     /// The configuration file, in TOML or Kafka's server.properties format [default: none]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,

@@ -8,7 +8,7 @@ use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::net::UnixDatagram;
-use std::os::unix::process::CommandExt as _;
+use std::os::unix::process::{CommandExt as _, parent_id};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,20 +25,31 @@ use super::args::{Dev, Serve};
 use super::dev_security::random_secret;
 use super::dev_security::{DevSecurity, LISTENER};
 use super::logging::{LogWriter, Logging};
-use super::{addresses, dev_cluster, mounts};
-use crate::config::{Loaded, load, load_for_dev};
+use super::ready::{Addresses, Readiness, Setup};
+use super::{addresses, dev_cluster, dev_setup, mounts, parent};
+use crate::apply::TOPICS_VARIABLE;
+use crate::args::OutputFormat;
+use crate::config::{Loaded, is_properties, load, load_for_dev};
 use crate::failure::{Failure, print_stderr, stderr_message};
 use crate::output::counted;
 use crate::{console, port_owner, secret_files};
 
 /// Runs a node for development.
 pub(crate) fn dev(args: &Dev) -> Result<(), Failure> {
-    if let Some(count) = args.nodes {
-        return dev_cluster::run(args, count);
-    }
+    let parent = args.exit_with_parent.then(parent_id);
     let scratch = args.ephemeral.then(Scratch::new).transpose()?;
-    let data = scratch.as_ref().map(|scratch| &scratch.0);
-    let data = data.or(args.data.as_ref());
+    let mut args = args.clone();
+    args.data = scratch.as_ref().map(|it| it.0.clone()).or(args.data);
+    let Some(count) = args.nodes else {
+        return dev_node(&args, parent);
+    };
+    parent.map(parent::watch).transpose()?;
+    dev_cluster::run(&args, count)
+}
+
+/// Turns the options into settings, and creates the files of `--secure`.
+fn dev_settings(args: &Dev) -> Result<(Vec<String>, Option<DevSecurity>), Failure> {
+    let data = args.data.as_ref();
     let mut settings: Vec<_> = data
         .map(|data| format!("data.dir={}", data.display()))
         .into_iter()
@@ -57,7 +68,7 @@ pub(crate) fn dev(args: &Dev) -> Result<(), Failure> {
     let mut security = None;
     if args.secure {
         // A new data directory must be empty, so the node's data goes below the other files.
-        let base = data.map_or_else(|| dev_cluster::base(args), PathBuf::as_path);
+        let base = dev_cluster::base(args);
         let listen = args.listen.as_deref().unwrap_or("127.0.0.1:9092");
         settings.push(format!(
             "data.dir={}",
@@ -71,29 +82,51 @@ pub(crate) fn dev(args: &Dev) -> Result<(), Failure> {
         );
     }
     settings.extend(args.set.iter().cloned());
+    Ok((settings, security))
+}
+
+fn dev_node(args: &Dev, parent: Option<u32>) -> Result<(), Failure> {
+    let (settings, security) = dev_settings(args)?;
     let loaded = load_for_dev(&settings)?;
     let config = &loaded.config;
+    let mut setup = dev_setup::read(args, config, security.as_ref())?;
+    setup.parent = parent;
     let banner = Banner {
         shards: launch_options(config)?.cpus.len(),
         data: config.data_dirs.clone(),
         durability: config.given("durability").unwrap_or("group").to_owned(),
         security,
     };
-    let temporary_dir = scratch.as_ref().map(|scratch| scratch.0.clone());
+    let temporary_dir = args.data.clone().filter(|_| args.ephemeral);
     let banner = Arc::new(banner);
+    let is_json = args.output == OutputFormat::Json;
+    let greets_early = !is_json && setup.manifest.is_none();
+    let data = config.first_data_dir().0.to_path_buf();
+    let late = Arc::clone(&banner);
+    let report = move |Addresses { clients, admin }| {
+        if is_json {
+            return dev_setup::print_json(&[clients], admin, &data, late.security.as_ref());
+        }
+        if !greets_early {
+            let _closed = late.print(clients, admin);
+        }
+        Ok(())
+    };
+    let readiness = Readiness::new(setup, config, Box::new(report));
     run_node(
         loaded,
         DEV_OPTIONS,
         None,
+        &readiness,
         move |log, milestone| match milestone {
-            Milestone::Listening { address, admin } => {
+            Milestone::Listening { address, admin } if greets_early => {
                 let banner = Arc::clone(&banner);
                 let builder = thread::Builder::new().name("greeting".to_owned());
                 // Print on a separate thread, so that a closed or blocked standard output cannot
                 // stall the broker.
                 let _spawned = builder.spawn(move || banner.print(address, admin));
             }
-            Milestone::Ready | Milestone::Alive => {}
+            Milestone::Listening { .. } | Milestone::Ready | Milestone::Alive => {}
             Milestone::Stopping => log.push(stderr_message("stopping").into_bytes()),
             Milestone::ForcedStop | Milestone::Hung { .. } => {
                 // Best effort: any leftovers are in the system's temporary directory.
@@ -105,28 +138,39 @@ pub(crate) fn dev(args: &Dev) -> Result<(), Failure> {
 
 /// Runs a node from a configuration file.
 pub(crate) fn serve(args: &Serve) -> Result<(), Failure> {
-    let loaded = load(args.config.as_deref(), &args.set)?;
+    let mut loaded = load(args.node.config.as_deref(), &args.node.set)?;
+    let mut setup = Setup::read(args.apply.as_deref())?;
+    if !loaded.config.is_broker() {
+        // A dedicated controller often shares the brokers' environment, but has no listener.
+        setup = Setup::default();
+    } else if args.node.config.as_deref().is_none_or(is_properties) {
+        setup.reads_topics_variable = true;
+        loaded.accept_variables(TOPICS_VARIABLE);
+    }
+    let report = |_| {
+        tracing::info!("ready");
+        notify_systemd("READY=1");
+        Ok(())
+    };
+    let readiness = Readiness::new(setup, &loaded.config, Box::new(report));
     let heartbeat = watchdog_interval();
     run_node(
         loaded,
         SERVE_OPTIONS,
         heartbeat,
+        &readiness,
         |_, milestone| match milestone {
             Milestone::Listening { address, .. } if address.port() == 0 => {
                 tracing::info!("this controller serves no clients");
             }
             Milestone::Listening { address, .. } => tracing::info!(%address, "listening"),
-            Milestone::Ready => {
-                tracing::info!("ready");
-                notify_systemd("READY=1");
-            }
             Milestone::Alive => notify_systemd("WATCHDOG=1"),
             Milestone::Stopping => {
                 tracing::info!("stopping");
                 notify_systemd("STOPPING=1");
             }
             Milestone::ForcedStop => tracing::warn!("second signal: stopping at once"),
-            Milestone::Hung { .. } => {}
+            Milestone::Ready | Milestone::Hung { .. } => {}
         },
     )
 }
@@ -152,6 +196,7 @@ fn run_node(
     loaded: Loaded,
     options: ListenOptions,
     heartbeat: Option<Duration>,
+    readiness: &Arc<Readiness>,
     announce: impl Fn(&LogWriter, Milestone) + Send + Sync + 'static,
 ) -> Result<(), Failure> {
     runtime::register_memory_barrier();
@@ -177,12 +222,14 @@ fn run_node(
     config.fit_memory(shards, runtime::memory_limit());
     let config = Arc::new(config);
     let logged = Arc::clone(&config);
+    let observer = Arc::clone(readiness);
     let announce = move |milestone| {
         // Log this only once listening, so that a failed start prints nothing but its error.
         if matches!(milestone, Milestone::Listening { .. }) {
             secret_files::warn(&logged);
             logged.log_memory(shards);
         }
+        observer.observe(milestone);
         announce(&log, milestone);
         exit_if_due(&log, milestone);
     };
@@ -203,7 +250,7 @@ fn run_node(
         audit_backlog,
     });
     match run_shards(&launch, &plan)? {
-        None => Ok(()),
+        None => readiness.finish(),
         Some(StartError::QuorumRecovered) => Err(restart(&logging.0)),
         Some(StartError::Listen { address, source }) => {
             Err(cannot_listen(&plan, options, address, source))

@@ -10,7 +10,7 @@
 //! can be moved. A copy has the same cluster ID and knows the original's addresses, and only the new
 //! secret keeps the two apart.
 
-use std::io::{self, BufRead as _, BufReader, Read as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs as _};
 use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::os::unix::process::CommandExt as _;
@@ -26,9 +26,13 @@ use signal_hook::low_level;
 
 use super::args::Dev;
 use super::dev_security::{DevSecurity, LISTENER, random_secret};
+use super::dev_setup;
+use super::ready::{self, Setup};
+use crate::args::OutputFormat;
 use crate::failure::{Failure, print_stderr};
 use crate::output::Stdout;
-use crate::secret_files;
+use crate::profile::Target;
+use crate::{apply, secret_files};
 
 /// The names of the files that all nodes share.
 const CONFIG_FILE: &str = "cluster.toml";
@@ -75,11 +79,14 @@ pub(super) fn run(args: &Dev, count: u16) -> Result<(), Failure> {
         .into());
     }
     // Validate the settings here, or every node would print the same error.
-    NodeConfig::parse("", &args.set)?;
+    let given = NodeConfig::parse("", &args.set)?;
     let config = common_config(base, first.ip(), count)?;
     let security = args.secure.then(|| DevSecurity::prepare(base, listen));
     let security = security.transpose()?;
+    let setup = dev_setup::read(args, &given, security.as_ref())?;
+    ready::remove_ready_file();
     let (events, received) = channel();
+    forward_signals(events.clone())?;
     let mut nodes = Vec::new();
     for number in 1..=count {
         if let Some(pid) = running(base, number) {
@@ -104,8 +111,34 @@ pub(super) fn run(args: &Dev, count: u16) -> Result<(), Failure> {
     if nodes.is_empty() {
         return Err("all nodes are already running".into());
     }
-    forward_signals(events)?;
-    supervise(&nodes, &received, base, security.as_ref())
+    supervise(&nodes, &received, &|running| {
+        if args.output == OutputFormat::Json && running.len() < nodes.len() {
+            return Err("not all nodes have started".into());
+        }
+        report_ready(args, running, &setup, security.as_ref())
+    })
+}
+
+fn report_ready(
+    args: &Dev,
+    nodes: &[&Node],
+    setup: &Setup,
+    security: Option<&DevSecurity>,
+) -> Result<(), Failure> {
+    let brokers: Vec<_> = nodes.iter().map(|it| ready::reachable(it.listen)).collect();
+    if let Some(manifest) = &setup.manifest {
+        let target = Target {
+            addresses: brokers.iter().map(SocketAddr::to_string).collect(),
+            command_config: setup.command_config.clone(),
+        };
+        apply::at_startup(manifest, &target, ready::CLUSTER_WAIT)?;
+    }
+    let admin = nodes.first().map(|it| it.admin);
+    ready::write_ready_file(admin);
+    match args.output {
+        OutputFormat::Text => print_banner(nodes, base(args), security),
+        OutputFormat::Json => dev_setup::print_json(&brokers, admin, base(args), security),
+    }
 }
 
 /// Returns the parent of the nodes' data directories.
@@ -280,6 +313,9 @@ fn start(
         "RIVERRUN_FALLBACK_REMOTE_STORAGE_URL",
         remote_url(base(args))?,
     );
+    // This process does both for the whole cluster.
+    command.env_remove("RIVERRUN_APPLY");
+    command.env_remove("RIVERRUN_READY_FILE");
     for setting in &settings {
         command.args(["--set", setting]);
     }
@@ -338,7 +374,8 @@ fn watch(
     spawn("node").spawn(move || {
         if let Some(log) = log {
             for line in BufReader::new(log).lines().map_while(Result::ok) {
-                eprintln!("node {number}: {line}");
+                // Standard error may have been closed with the parent.
+                let _closed = writeln!(io::stderr(), "node {number}: {line}");
             }
         }
         let _status = child.wait();
@@ -360,16 +397,16 @@ fn forward_signals(events: Sender<Event>) -> io::Result<()> {
     Ok(())
 }
 
-/// Waits until all nodes have exited, and stops them when a signal arrives.
+/// Waits until all nodes have exited, and stops them when a signal arrives or `on_ready` fails.
 fn supervise(
     nodes: &[Node],
     received: &Receiver<Event>,
-    base: &Path,
-    security: Option<&DevSecurity>,
+    on_ready: &impl Fn(&[&Node]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut starting: Vec<u16> = nodes.iter().map(|it| it.number).collect();
     let mut running: Vec<&Node> = nodes.iter().collect();
     let mut signals = 0;
+    let mut result = Ok(());
     while !running.is_empty() {
         let was_starting = !starting.is_empty();
         match received.recv()? {
@@ -395,13 +432,17 @@ fn supervise(
             }
         }
         if was_starting && starting.is_empty() && !running.is_empty() && signals == 0 {
-            print_banner(&running, base, security)?;
+            result = on_ready(&running);
+            if result.is_err() {
+                signals += 1;
+                signal(running.iter().copied(), Signal::TERM);
+            }
         }
     }
     if signals == 0 {
         return Err("all nodes have exited".into());
     }
-    Ok(())
+    result
 }
 
 fn signal<'a>(nodes: impl IntoIterator<Item = &'a Node>, signal: Signal) {

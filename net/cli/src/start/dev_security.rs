@@ -72,12 +72,13 @@ impl DevSecurity {
         ]
     }
 
+    pub(super) fn client_properties(&self) -> String {
+        self.path("client.properties")
+    }
+
     /// Returns the lines that show how to connect.
     pub(super) fn usage(&self, bootstrap: &str) -> String {
-        let (own, other) = (
-            self.path("client.properties"),
-            self.path("librdkafka.properties"),
-        );
+        let (own, other) = (self.client_properties(), self.path("librdkafka.properties"));
         let users = self.path("users");
         format!(
             "secured by TLS, {MECHANISM} and ACLs; the super user and its password are in {users}\n\

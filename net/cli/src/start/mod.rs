@@ -5,8 +5,11 @@ mod args;
 mod command;
 mod dev_cluster;
 mod dev_security;
+mod dev_setup;
 mod logging;
 mod mounts;
+mod parent;
+mod ready;
 
-pub(crate) use args::{Dev, Serve};
+pub(crate) use args::{ConfigSources, Dev, Serve};
 pub(crate) use command::{dev, serve};

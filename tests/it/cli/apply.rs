@@ -1,0 +1,113 @@
+//! `riverrun apply` and `riverrun export`.
+
+use super::fixture::{Fixture, error_line, stderr};
+use crate::authorization::{AUTHORIZER, SUPER_USER};
+use crate::support::{Broker, Scratch};
+
+const EXAMPLE: &str = include_str!("../../fixtures/kafka.toml");
+
+fn secured(name: &str) -> Fixture {
+    let scratch = Scratch::new(name);
+    let broker = Broker::start_with(scratch.path(), &["--set", AUTHORIZER, "--set", SUPER_USER]);
+    Fixture { scratch, broker }
+}
+
+fn apply(fixture: &Fixture, options: &str, file: &str) -> String {
+    let output = fixture.run_with_input(&format!("apply - {options}"), file.as_bytes());
+    assert!(output.status.success(), "{}", stderr(&output));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Asserts that the command fails with this reason and changes nothing.
+fn assert_refused(fixture: &Fixture, options: &str, file: &str, want: &str) {
+    let before = fixture.run_ok("export");
+    let output = fixture.run_with_input(&format!("apply - {options}"), file.as_bytes());
+    assert!(error_line(&output).contains(want), "{}", stderr(&output));
+    assert_eq!(fixture.run_ok("export"), before);
+}
+
+#[test]
+fn a_file_is_applied_once_and_only_flags_remove_what_it_does_not_list() {
+    let fixture = secured("apply-once");
+    let empty = fixture.run_ok("export");
+    assert!(apply(&fixture, "--dry-run", EXAMPLE).ends_with("would make 6 changes\n"));
+    assert_refused(&fixture, "--check", EXAMPLE, "the cluster differs");
+    assert!(apply(&fixture, "", EXAMPLE).ends_with("made 6 changes\n"));
+    assert_eq!(apply(&fixture, "", EXAMPLE), "nothing to change\n");
+    let full = fixture.run_ok("export");
+    assert!(full.contains("\"retention.ms\" = \"2592000000\""), "{full}");
+
+    assert!(apply(&fixture, "", &empty).contains("not in the file: topic orders\n"));
+    assert_refused(&fixture, "--check --prune", &empty, "the cluster differs");
+    assert!(apply(&fixture, "--prune --delete-topics", "quotas = []").ends_with("made 1 change\n"));
+    assert!(apply(&fixture, "--prune", &empty).contains("made 3 changes;"));
+    apply(&fixture, "--delete-topics", &empty);
+    assert_eq!(fixture.run_ok("export"), empty);
+    apply(&fixture, "", &full);
+    assert_eq!(apply(&fixture, "--check", EXAMPLE), "nothing to change\n");
+}
+
+#[test]
+fn a_refused_line_stops_every_change() {
+    let fixture = Fixture::new("apply-refused");
+    let file = |name: &str, rest: &str| {
+        format!("[[topics]]\nname = 'a'\n[[topics]]\nname = '{name}'\n{rest}")
+    };
+    fixture.run_ok("topic create old -p 2");
+    for (name, rest, want) in [
+        ("new", "configs.retension.ms = 1", "line 5: INVALID_CONFIG"),
+        ("new", "replicas = 2", "line 5: INVALID_REPLICATION_FACTOR"),
+        (
+            "new",
+            "[[quotas]]\nip = '::1'\nproducer_byte_rate = 1",
+            "line 5: ",
+        ),
+        (
+            "old",
+            "configs.retention.ms = 'x'",
+            "line 5: INVALID_CONFIG",
+        ),
+        ("old", "configs.retention.ms = '1d'", "--reduce-retention"),
+        ("old", "partitions = 1", "line 5: old has 2 partitions"),
+        ("old", "replicas = 2", "line 5: the replication factor"),
+    ] {
+        assert_refused(&fixture, "", &file(name, rest), want);
+    }
+    assert_refused(&fixture, "", EXAMPLE, "ACLs are off");
+
+    // Removing a line restores the default of 7 days, which may be less or more.
+    apply(&fixture, "", &file("old", "configs.retention.ms = '8d'"));
+    assert_refused(&fixture, "", &file("old", ""), "--reduce-retention");
+    apply(
+        &fixture,
+        "--reduce-retention",
+        &file("old", "configs.retention.ms = '1d'"),
+    );
+    assert!(apply(&fixture, "", &file("old", "partitions = 3")).ends_with("made 2 changes\n"));
+}
+
+#[test]
+fn a_closed_pipe_is_not_success() {
+    let fixture = secured("apply-pipe");
+    for options in ["", "--check", "--check -o json"] {
+        let mut command = fixture.command(&format!("apply tests/fixtures/kafka.toml {options}"));
+        // Unlike a closed pipe, this cannot be kept open by a child of another test.
+        let (closed, _) = std::os::unix::net::UnixStream::pair().unwrap();
+        closed.shutdown(std::net::Shutdown::Write).unwrap();
+        let output = command.stdout(std::os::fd::OwnedFd::from(closed)).output();
+        error_line(&output.unwrap());
+    }
+}
+
+#[test]
+fn the_manual_shows_the_files_that_are_tested() {
+    let read = |path: &str| std::fs::read_to_string(path).unwrap();
+    assert!(read("docs/apply.md").contains(EXAMPLE));
+    for name in ["conftest.py", "Riverrun.java"] {
+        let fixture = read(&format!("tests/fixtures/{name}"));
+        assert!(
+            read("docs/integration-tests.md").contains(&fixture),
+            "{name}"
+        );
+    }
+}
