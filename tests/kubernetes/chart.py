@@ -1,9 +1,11 @@
 """Checks what the chart renders for other versions and values. It needs only Helm."""
 
+import json
 import re
 import shutil
 import subprocess
 import tempfile
+import tomllib
 from pathlib import Path
 
 CHART = Path(__file__).resolve().parents[2] / "packaging/helm/riverrun"
@@ -36,7 +38,21 @@ def notes_offer_console(*values: str) -> bool:
     return "port-forward" in notes.partition("NOTES:")[2]
 
 
+def applied_file(values: dict) -> dict | None:
+    """Returns the file of the chart's Job, if there is one."""
+    manifest = helm("template", str(CHART), "--kube-version=1.34.0", f"--set-json=apply={json.dumps(values)}")
+    found = re.search(r"^  kafka.toml: (.*)", manifest, re.MULTILINE)
+    return tomllib.loads(json.loads(found[1]), parse_float=str) if found else None
+
+
 def main() -> None:
+    entries = {
+        "topics": [{"name": "a.b", "partitions": 6, "configs": {"retention.ms": 2592000000}}],
+        "acls": [],
+        "quotas": [{"user": 'a"\n<b>', "default_client_id": True, "producer_byte_rate": "1MB"}],
+    }
+    assert applied_file(entries) == entries and applied_file({}) is None
+    assert applied_file({"file": "[[topics]]\nname = 'a'"}) == {"topics": [{"name": "a"}]}
     assert [pause_of_hook(it, 3) for it in ("1.28.0", "1.33.9-eks-1", "1.34.0-gke.1")] == [30, 30, 0]
     assert pause_of_hook("1.28.0", 1) == 0
     tls, sasl = "tls.secretName=certificate", "sasl.secretName=users"

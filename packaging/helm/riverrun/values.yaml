@@ -59,6 +59,21 @@ acls:
   # The principals that ACLs do not restrict, such as User:admin.
   superUsers: []
 
+# Topics, ACLs and quotas that a Job applies after each install and upgrade. See docs/apply.md for their keys.
+apply:
+  # Lists of entries, such as `topics: [{name: orders, partitions: 6, configs: {retention.ms: 30d}}]`. With prune, an
+  # empty list removes all ACLs or quotas, while null leaves them alone.
+  topics: null
+  acls: null
+  quotas: null
+  # The text of a file instead, as in `--set-file apply.file=kafka.toml`.
+  file: ""
+  # With TLS or SASL, a Secret that has the Job's client.properties. Its files are in /etc/riverrun/client.
+  secretName: ""
+  # The options --prune and --reduce-retention. The Job never deletes a topic.
+  prune: false
+  reduceRetention: false
+
 # The store for tiered topics. See docs/tiered-storage.md.
 tieredStorage:
   # s3://bucket/prefix, which turns tiered storage on.

@@ -57,3 +57,29 @@ restart, and the StatefulSet would not restart it before they are ready.
 {{- end }}
 {{- end }}
 {{- end -}}
+
+{{/* The file for `riverrun apply`. */}}
+{{- define "riverrun.applyFile" -}}
+{{- range $kind, $entries := . }}
+{{- if and (kindIs "slice" $entries) (not $entries) }}{{ printf "%s = []\n" $kind }}{{ end }}
+{{- end -}}
+{{ .file | default "" }}
+{{- range $kind := list "topics" "acls" "quotas" }}
+{{- range get $ $kind | default list }}
+[[{{ $kind }}]]
+{{- include "riverrun.tomlKeys" (list "" .) }}
+{{- end }}
+{{- end }}
+{{ end -}}
+
+{{/* Turns a prefix and a map into lines of TOML. `toToml` would write every number as a float. */}}
+{{- define "riverrun.tomlKeys" -}}
+{{- range $name, $value := last . }}
+{{- $key := print (first $) (toJson $name) }}
+{{- if kindIs "map" $value }}
+{{- include "riverrun.tomlKeys" (list (print $key ".") $value) }}
+{{- else }}
+{{ $key }} = {{ toJson $value }}
+{{- end }}
+{{- end }}
+{{- end -}}
