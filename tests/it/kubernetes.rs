@@ -13,7 +13,7 @@ const UNKNOWN_NAME: &str = "riverrun-0..invalid";
 const WAITING: &str = "waiting for this node's name to resolve";
 
 fn config_check(variables: &[(String, String)]) -> Output {
-    let scratch = Scratch::new("pod-variables");
+    let scratch = Scratch::new(&format!("pod-variables-{:?}", std::thread::current().id()));
     let file = scratch.path().join("server.properties");
     std::fs::write(&file, "node.id=7\n").unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
