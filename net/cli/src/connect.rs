@@ -1,6 +1,7 @@
 //! Connects to a cluster and to partition leaders, and turns failures into helpful messages.
 
 use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 use std::{io, thread};
@@ -61,6 +62,16 @@ pub(crate) fn connect_to(target: &Target, config_flag: &str) -> Result<Cluster, 
             format!("no Kafka broker responded at {listed}: {cause}; {hint}").into()
         }
     })
+}
+
+/// Replaces a wildcard listen address with the loopback address.
+pub(crate) fn reachable(address: SocketAddr) -> SocketAddr {
+    let ip = match address.ip() {
+        ip if !ip.to_canonical().is_unspecified() => ip,
+        IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+    };
+    SocketAddr::new(ip, address.port())
 }
 
 /// Returns the client's options for a target.

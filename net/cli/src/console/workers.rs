@@ -1,6 +1,5 @@
 //! The worker threads that execute console queries.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
@@ -18,7 +17,7 @@ use types::NodeId;
 use super::{groups, nodes, records, search, security, topics, transactions};
 use crate::cluster::{describe_within, health, quorum};
 use crate::config::source;
-use crate::connect::refusal_code;
+use crate::connect::{reachable, refusal_code};
 use crate::failure::Failure;
 use crate::permissions::Permissions;
 
@@ -156,16 +155,6 @@ fn describe_cluster(cluster: &mut Cluster, permissions: Permissions<'_>) -> Resu
         &Permission::DescribeClusterConfigs,
     );
     Ok(document)
-}
-
-/// Replaces a wildcard listen address with the loopback address.
-fn reachable(address: SocketAddr) -> SocketAddr {
-    let ip = match address.ip() {
-        ip if !ip.to_canonical().is_unspecified() => ip,
-        IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
-    };
-    SocketAddr::new(ip, address.port())
 }
 
 /// Lists each broker's configs that differ from their defaults.

@@ -29,6 +29,7 @@ use super::dev_security::{DevSecurity, LISTENER, random_secret};
 use super::dev_setup;
 use super::ready::{self, Setup};
 use crate::args::OutputFormat;
+use crate::connect::reachable;
 use crate::failure::{Failure, print_stderr};
 use crate::output::Stdout;
 use crate::profile::Target;
@@ -125,7 +126,7 @@ fn report_ready(
     setup: &Setup,
     security: Option<&DevSecurity>,
 ) -> Result<(), Failure> {
-    let brokers: Vec<_> = nodes.iter().map(|it| ready::reachable(it.listen)).collect();
+    let brokers: Vec<_> = nodes.iter().map(|it| reachable(it.listen)).collect();
     if let Some(manifest) = &setup.manifest {
         let target = Target {
             addresses: brokers.iter().map(SocketAddr::to_string).collect(),

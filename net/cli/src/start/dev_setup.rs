@@ -8,7 +8,8 @@ use serde_json::json;
 
 use super::args::Dev;
 use super::dev_security::DevSecurity;
-use super::ready::{Setup, reachable};
+use super::ready::Setup;
+use crate::connect::reachable;
 use crate::failure::{Failure, print_stderr};
 use crate::output::print;
 

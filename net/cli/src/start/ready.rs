@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use types::name::host_and_port;
 
 use super::parent::{self, stop_self};
 use crate::apply::{self, Manifest};
-use crate::connect;
+use crate::connect::{self, reachable};
 use crate::failure::Failure;
 use crate::profile::Target;
 
@@ -179,16 +179,6 @@ impl Setup {
             ..Self::default()
         })
     }
-}
-
-/// Replaces a wildcard listen address with the loopback address.
-pub(super) fn reachable(address: SocketAddr) -> SocketAddr {
-    let ip = match address.ip() {
-        ip if !ip.to_canonical().is_unspecified() => ip,
-        IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
-    };
-    SocketAddr::new(ip, address.port())
 }
 
 /// Writes a line with the host and port that serve `/readyz` without TLS, or an empty line.
