@@ -4,7 +4,9 @@
 //! exits with 0 if the reader of its standard output closes the pipe.
 
 mod acl;
+mod address;
 mod admin_port;
+mod apply;
 mod args;
 mod certificates;
 mod cluster;

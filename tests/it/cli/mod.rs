@@ -2,6 +2,7 @@
 //! `quota`.
 
 mod acls;
+mod apply;
 mod clusters;
 mod configs;
 mod exit;
@@ -14,5 +15,7 @@ mod mirrors;
 mod quotas;
 mod reading;
 mod records;
+mod schemas;
+mod startup;
 mod topics;
 mod transactions;
