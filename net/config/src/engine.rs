@@ -44,7 +44,7 @@ impl NodeConfig {
             read_buffers_max: share(self.read_buffers_max()),
             aborted_size_max: share(self.aborted_size_max()),
             reserve_size: self.disk_reserve,
-            bytes_per_second_max: self.disk_bytes_per_second.map(|it| it.0),
+            bytes_per_second_max: (self.disk_syncs_per_second == Some(0)).then_some(0),
             producer_expiry: self.producer_expiry,
             producers_max: self.producers_max / stores,
             write_path_window: default

@@ -240,9 +240,6 @@ node_keys! {
     /// The broker closes a client connection that has sent no request for this long.
     connection_idle_max: Duration = "connections.idle.ms",
         Kind::Integer { min: 1, max: i64::MAX }, Milliseconds, Some("600000");
-    /// Each shard logs the phases of a request that takes this long, at most once a minute.
-    slow_request_min: Duration = "request.slow.ms",
-        Kind::Integer { min: 1, max: i64::MAX }, Milliseconds, Some("100");
     /// The TCP congestion control algorithm for client connections, as the kernel names it. If not
     /// set, the system default is used.
     tcp_congestion: Option<String> = "tcp.congestion", Kind::Text, None, None;
@@ -273,19 +270,14 @@ node_keys! {
         Kind::Integer { min: MIB, max: BYTES_MAX }, Bytes, Some("8388608");
     /// The maximum rate of journal syncs in each data directory, for all shards together. A sync of
     /// 128 KiB or more does not wait for it. If not set, the broker finds the rate that the disk
-    /// sustains without stalls. With 0, there is no limit. `riverrun doctor` suggests a value.
+    /// sustains without stalls. With 0, it limits neither syncs nor bandwidth. `riverrun doctor`
+    /// suggests a value.
     disk_syncs_per_second: Option<u32> = "disk.max.syncs.per.second",
         Kind::Integer { min: 0, max: COUNT_MAX }, None, None;
     /// The disk space that each shard reserves in each data directory, so that it can still write
     /// the data that it has accepted when the disk fills up.
     disk_reserve: ByteCount = "disk.reserve.bytes",
         Kind::Integer { min: 0, max: BYTES_MAX }, Bytes, Some("16777216");
-    /// The bandwidth of each data directory, for all shards together. Segment writes, cold reads
-    /// and background work share what the journal leaves, but each waits at most 200 ms. If not
-    /// set, the broker finds a limit while bulk I/O stalls small appends. With 0, there is no
-    /// limit.
-    disk_bytes_per_second: Option<ByteCount> = "disk.max.bytes.per.second",
-        Kind::Integer { min: 0, max: BYTES_MAX }, Bytes, None;
     /// The maximum number of incremental fetch sessions. Additional clients fetch without a
     /// session.
     fetch_sessions_max: usize = "fetch.sessions.max",

@@ -53,7 +53,6 @@ fn server_options(config: &NodeConfig) -> ServerOptions {
         frame_max: config.frame_size_max,
         memory_max: config.request_memory_max,
         idle_timeout: config.connection_idle_max,
-        slow_request_min: config.slow_request_min,
         ..ServerOptions::default()
     }
 }
