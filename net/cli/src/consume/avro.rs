@@ -6,19 +6,20 @@ use serde_avro_fast::Schema;
 use serde_avro_fast::de::DeserializerState;
 use types::ByteCount;
 
+use super::avro_schema::union_of;
 use crate::failure::Failure;
 
 /// A few bytes can stand for an array of a billion nulls.
 const JSON_SIZE_MAX: ByteCount = ByteCount::mib(64);
 
-/// A union whose first branch is the writer's schema. The library parses a single document, so the
-/// other branches define the types to which that schema refers.
+/// A union whose first branch is the writer's schema. The other branches define the types to which
+/// that schema refers.
 pub(super) struct AvroSchema(Schema);
 
 impl AvroSchema {
     /// Parses a schema that is followed by its references.
     pub(super) fn parse(schemas: &[String]) -> Result<Self, Failure> {
-        Ok(Self(format!("[{}]", schemas.join(",")).parse()?))
+        Ok(Self(union_of(schemas)?.parse()?))
     }
 
     pub(super) fn to_json(&self, datum: &[u8]) -> Result<Vec<u8>, Failure> {
@@ -99,6 +100,14 @@ mod tests {
         assert!(decode(&deep).is_err());
         // A block of -2^63 items, whose count has no positive counterpart.
         assert!(decode(&[&[0; 2][..], &[0xff; 9], &[1, 0, 0, 0]].concat()).is_err());
+    }
+
+    #[test]
+    fn a_scale_is_optional_and_a_reference_can_be_an_object() {
+        let decimal =
+            r#"{"type":"fixed","name":"D","size":1,"logicalType":"decimal","precision":2}"#;
+        let schema = AvroSchema::parse(&[r#"{"type":"D"}"#.into(), decimal.into()]).unwrap();
+        assert_eq!(schema.to_json(&[7]).unwrap(), br#""7""#);
     }
 
     proptest! {

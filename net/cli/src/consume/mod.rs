@@ -2,6 +2,7 @@
 
 mod args;
 mod avro;
+mod avro_schema;
 mod bounds;
 mod command;
 mod format;
