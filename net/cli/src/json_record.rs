@@ -17,7 +17,6 @@ use client::consumer::ConsumedRecord;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
-use serde_json::Value;
 use types::TimestampMs;
 
 use crate::timestamp;
@@ -117,8 +116,6 @@ pub(crate) enum ParseError {
     HeaderWithoutKey,
     #[error("the header {0:?} has no value")]
     HeaderWithoutValue(String),
-    #[error("a header is invalid: {0}")]
-    InvalidHeader(serde_json::Error),
     /// A numeric timestamp is outside [`TIMESTAMP_RANGE_MS`].
     #[error(
         "timestamp {0} is not a time in milliseconds since 1970{hint}; or use a string: \
@@ -208,7 +205,7 @@ struct Object {
     value: Option<String>,
     value_base64: Option<String>,
     #[serde(default)]
-    headers: Vec<Value>,
+    headers: Vec<HeaderItem>,
     #[serde(alias = "ts")]
     timestamp: Option<Time>,
     #[serde(rename = "tstype")]
@@ -254,24 +251,35 @@ pub(crate) fn parse(line: &[u8]) -> Result<Option<InputRecord>, ParseError> {
     }))
 }
 
+#[derive(Deserialize)]
+#[serde(
+    untagged,
+    expecting = "a header must have only one key and one value, as strings"
+)]
+enum HeaderItem {
+    Text(Option<String>),
+    Object(HeaderObject),
+}
+
 /// Reads a list in which each header is an object, or a key that is followed by its value.
-fn headers(items: Vec<Value>) -> Result<Headers, ParseError> {
+fn headers(items: Vec<HeaderItem>) -> Result<Headers, ParseError> {
     let mut items = items.into_iter();
     let mut headers = Headers::new();
     while let Some(item) = items.next() {
-        if let Value::String(key) = item {
-            let value = match items.next() {
-                Some(Value::String(value)) => Some(value.into_bytes()),
-                Some(Value::Null) => None,
-                _ => return Err(ParseError::HeaderWithoutValue(key)),
-            };
-            headers.push((key.into_bytes(), value));
-        } else {
-            let header = HeaderObject::deserialize(item).map_err(ParseError::InvalidHeader)?;
-            let key = bytes(KEY, header.key, header.key_base64)?;
-            let value = bytes(VALUE, header.value, header.value_base64)?;
-            headers.push((key.ok_or(ParseError::HeaderWithoutKey)?, value));
-        }
+        headers.push(match item {
+            HeaderItem::Text(key) => {
+                let key = key.ok_or(ParseError::HeaderWithoutKey)?;
+                let Some(HeaderItem::Text(value)) = items.next() else {
+                    return Err(ParseError::HeaderWithoutValue(key));
+                };
+                (key.into_bytes(), value.map(String::into_bytes))
+            }
+            HeaderItem::Object(header) => {
+                let key = bytes(KEY, header.key, header.key_base64)?;
+                let value = bytes(VALUE, header.value, header.value_base64)?;
+                (key.ok_or(ParseError::HeaderWithoutKey)?, value)
+            }
+        });
     }
     Ok(headers)
 }
@@ -422,6 +430,7 @@ mod tests {
             ),
             (r#"{"key_base64":"?"}"#, "key_base64 is not base64"),
             (r#"{"headers":[{"value":"x"}]}"#, "a header has no key"),
+            (r#"{"headers":[{"key":"a","key":"b"}]}"#, "only one key"),
             (r#"{"headers":["a"]}"#, "has no value"),
             (r#"{"value":"a","payload":"b"}"#, "duplicate field"),
         ] {
