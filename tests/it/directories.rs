@@ -281,6 +281,8 @@ fn cli(broker: &Broker, arguments: &[&str]) -> (bool, String) {
 
 /// Asserts that the CLI reports the leaderless partitions and can still read the others.
 fn assert_cli_reports(broker: &Broker, lost: &[i32]) {
+    let (is_healthy, text) = cli(broker, &["cluster", "health"]);
+    assert!(!is_healthy && text.contains("no leader"), "{text}");
     let (is_healthy, reported) = cli(broker, &["cluster", "health", "-o", "json"]);
     assert!(!is_healthy);
     let (is_described, described) = cli(broker, &["topic", "describe", "t"]);
