@@ -4,15 +4,16 @@
 //! the binaries identical and lets the compiler build incrementally.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crate::cache::{Cache, TempDir, copy_tree};
 use crate::config::Recipe;
 use crate::error::Error;
-use crate::process::{Interrupt, run};
+use crate::process::{Interrupt, run, unix_time};
 use crate::repository::{Repository, Revision};
 use crate::template::fill;
 
@@ -74,6 +75,10 @@ impl<'a> Builds<'a> {
             binary: binary.unwrap_or_default(),
         };
         if dir.exists() {
+            // Otherwise an old base would be removed to make room for its head.
+            let touched = File::open(&dir)
+                .and_then(|it| it.set_modified(SystemTime::UNIX_EPOCH + unix_time()));
+            touched.map_err(Error::file(&dir))?;
             return Ok(Ok(build));
         }
         eprintln!("building {name} of {}", revision.short());

@@ -72,7 +72,7 @@ impl Cache {
         self.dir.join("runs")
     }
 
-    /// Removes the oldest builds until there is room for `count` more.
+    /// Removes the least recently used builds until there is room for `count` more.
     pub(crate) fn make_room(&self, count: usize) -> Result<(), Error> {
         let dir = self.builds();
         let mut builds = Vec::new();

@@ -60,6 +60,7 @@ pub(crate) struct Measurements {
 pub(crate) struct Checks {
     pub(crate) records: Verification,
     pub(crate) unchecked_runs: usize,
+    omission: Option<&'static str>,
 }
 
 impl Measurements {
@@ -120,6 +121,7 @@ impl Measurements {
             };
             let checks = self.checks.entry(side).or_default();
             checks.records.add(loaded.verification);
+            checks.omission = checks.omission.or_else(|| loaded.omission());
             checks.unchecked_runs += usize::from(loaded.verification.checked == 0);
             if loaded.verification.is_violated() || self.is_without_base() {
                 break;
@@ -154,9 +156,11 @@ impl Measurements {
         self.both_sides().any(|run| run.figure(pointer).is_some())
     }
 
-    /// Returns the reason why the figures of a valid run describe only a part of the load.
+    /// Returns the reason why the figures of a run describe only a part of the load. Discarded
+    /// runs of the head count too, because waiting for records can make a run look disturbed.
     pub(crate) fn omission(&self) -> Option<&'static str> {
-        self.both_sides().find_map(|run| run.load()?.omission())
+        let of_valid = self.both_sides().find_map(|run| run.load()?.omission());
+        of_valid.or_else(|| self.checks(Side::Head).omission)
     }
 
     pub(crate) fn is_open_loop(&self) -> bool {

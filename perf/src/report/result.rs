@@ -160,10 +160,14 @@ impl FigureComparison {
 
     /// Returns the fraction by which the head is worse.
     pub(crate) fn badness(&self) -> f64 {
+        self.badness_at(self.ratio)
+    }
+
+    pub(crate) fn badness_at(&self, ratio: f64) -> f64 {
         if is_rate(&self.figure) {
-            1.0 - self.ratio
+            1.0 - ratio
         } else {
-            self.ratio - 1.0
+            ratio - 1.0
         }
     }
 }

@@ -4,7 +4,10 @@ use serde::Serialize;
 
 use super::result::{Comparison, FigureComparison, Kind, Scenario};
 use super::words::{amount, counted, title};
-use crate::verdict::Verdict;
+use crate::verdict::{Rule, Verdict};
+
+/// A median ratio of this size is no mere noise, even in a high percentile.
+const SUSPICIOUS_RATIO: f64 = 4.0;
 
 /// What the gate does with a comparison. The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -38,7 +41,7 @@ impl<'a> Report<'a> {
     pub(crate) fn new(comparison: &'a Comparison, allowance: Allowance) -> Self {
         let all = &comparison.scenarios[..];
         let violations: Vec<_> = all.iter().filter_map(violation).collect();
-        let gap = gap(all);
+        let gap = gap(all).or_else(|| all.iter().find_map(|it| suspicion(it, allowance.worse)));
         let (outcome, finding) = if all.iter().any(|it| it.verdict == Verdict::Wrong) {
             (Outcome::Wrong, None)
         } else if let Some(regression) = regression(all, allowance.worse) {
@@ -115,6 +118,28 @@ fn gap(all: &[Scenario]) -> Option<String> {
     })
 }
 
+/// Describes a rise that only the noise keeps from being `worse`. A head that is slow by a different
+/// amount in each run makes that noise itself.
+fn suspicion(scenario: &Scenario, allowed: f64) -> Option<String> {
+    let margin = allowed.max(Rule::LOAD.same_within);
+    let unclear = scenario
+        .decided
+        .iter()
+        .filter(|it| it.verdict == Verdict::Inconclusive);
+    let figure = unclear.map(|it| &it.cost.compared).find(|it| {
+        let is_bad =
+            |end: Option<f64>| end.is_some_and(|end| it.badness_at(end) > Rule::LOAD.same_within);
+        let is_clear = scenario.kind == Kind::Count
+            || it.ratio >= SUSPICIOUS_RATIO
+            || (is_bad(it.low) && is_bad(it.high));
+        is_clear && it.badness() > margin
+    })?;
+    Some(format!(
+        "{}, but the runs vary too much for a verdict",
+        change(scenario, figure)
+    ))
+}
+
 /// Describes a comparison that passes, together with everything that it did not establish.
 fn passed(all: &[Scenario], gap: Option<String>) -> String {
     let count = |is_such: &dyn Fn(&Scenario) -> bool| all.iter().filter(|it| is_such(it)).count();
@@ -127,7 +152,11 @@ fn passed(all: &[Scenario], gap: Option<String>) -> String {
         (None, ..) => "no regression was found".to_owned(),
     }];
     clauses.extend(gap.map(|gap| format!("--allow-unmeasured accepts that {gap}")));
-    let inconclusive = count(&|it| it.verdict == Verdict::Inconclusive);
+    let inconclusive = count(&|it| {
+        it.decided
+            .iter()
+            .any(|it| it.verdict == Verdict::Inconclusive)
+    });
     if inconclusive > 0 {
         let scenarios = counted(inconclusive, "scenario");
         clauses.push(format!("noise could hide a change in {scenarios}"));

@@ -171,3 +171,86 @@ fn figures_that_leave_out_a_part_of_the_load_do_not_pass() {
         assert!(code == 3 && sentence.contains(reason), "{outcome:?}");
     }
 }
+
+/// Compares a steady base with a head whose runs have these results in turn.
+fn erratic(name: &str, base: &Value, head: &[Value]) -> Outcome {
+    let fixture = Fixture::new(name);
+    fixture.commit("head");
+    let lines: Vec<_> = head.iter().cycle().take(40).map(Value::to_string).collect();
+    fixture.write("results", &lines.join("\n"));
+    let script = format!(
+        "#!/bin/sh\nfor pid; do :; done\n\
+         file=$(tr '\\0' '\\n' < /proc/$pid/environ | sed -n 's/^COST_FILE=//p')\n\
+         grep -q head \"$file\" || {{ echo '{base}'; exit; }}\n\
+         head -n 1 results; sed -i 1d results\n"
+    );
+    fixture.program("generator", &script);
+    fixture.gate(&[])
+}
+
+#[test]
+fn a_head_does_not_hide_behind_its_own_noise() {
+    for (figure, values) in [
+        ("/latency/p50_us", &[115, 190][..]),
+        ("/latency/p99_us", &[5000, 5000, 99]),
+    ] {
+        let with =
+            |value: &u32| result(&[("/latency_since", json!("due")), (figure, json!(value))]);
+        let head: Vec<_> = values.iter().map(with).collect();
+        let outcome = erratic("erratic", &with(&100), &head);
+        let (code, sentence) = outcome.summary();
+        assert!(
+            code == 3 && sentence.ends_with("vary too much for a verdict."),
+            "{outcome:?}"
+        );
+    }
+}
+
+#[test]
+fn instructions_that_rise_with_only_some_seeds_do_not_pass() {
+    let fixture = Fixture::new("seeds");
+    let config =
+        Fixture::config().replace(r#""{build}/work.sh", "{binary}""#, r#""{binary}", "{run}""#);
+    fixture.write("perf.toml", &config);
+    fixture.commit("echo 100");
+    fixture.commit("echo $((100 + $1 % 2 * 80))");
+    for (allowed, code) in [("5", 3), ("90", 0)] {
+        let outcome = fixture.compare(
+            "HEAD~1",
+            "HEAD",
+            &["--kind", "count", "--pairs", "2", "--allow", allowed],
+        );
+        assert_eq!(outcome.code, Some(code), "{outcome:?}");
+    }
+}
+
+#[test]
+fn records_that_the_head_left_unread_count_even_in_a_discarded_run() {
+    let unread = result(&[("/valid", json!(false)), ("/unread_records", json!(7))]);
+    let outcome = erratic("discarded unread", &result(&[]), &[unread, result(&[])]);
+    assert_eq!(
+        outcome.summary(),
+        (3, "Not measured: in produce, a run left records unread.")
+    );
+}
+
+#[test]
+fn a_full_cache_keeps_the_base() {
+    let fixture = Fixture::new("full cache");
+    let compare = |base| {
+        fixture
+            .compare(base, "HEAD", &["--kind", "count", "--pairs", "1"])
+            .code
+    };
+    assert_eq!(compare("HEAD"), Some(0));
+    for other in 0..11 {
+        std::fs::create_dir(
+            fixture
+                .repository()
+                .join(format!("target/perf/builds/{other}")),
+        )
+        .unwrap();
+    }
+    fixture.commit("200");
+    assert_eq!(compare("HEAD~1"), Some(1));
+}
