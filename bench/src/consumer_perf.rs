@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 use std::time::Duration;
 
 use client::blocking::{ClusterOptions, GroupConsumer};
@@ -58,6 +59,9 @@ struct Consumed {
     payload_bytes: u64,
     #[serde(skip)]
     offsets: BTreeMap<i32, Ranges>,
+    /// Set if the consumer was alone in a new group and started at the beginning of each log.
+    #[serde(skip)]
+    is_owed_all: bool,
 }
 
 /// Fails after the output if the topic had fewer records than were asked for.
@@ -126,7 +130,7 @@ fn connect(options: &args::ConsumerPerf, properties: &Properties) -> Result<Grou
             .get(name)
             .is_some_and(|it| it.trim().eq_ignore_ascii_case(value))
     };
-    let (start, out_of_range) = if options.from_latest || is("auto.offset.reset", "latest") {
+    let (start, out_of_range) = if starts_at_end(options, properties) {
         (Start::End, OutOfRange::End)
     } else {
         (Start::Beginning, OutOfRange::Beginning)
@@ -156,10 +160,16 @@ fn connect(options: &args::ConsumerPerf, properties: &Properties) -> Result<Grou
     )?)
 }
 
+fn starts_at_end(options: &args::ConsumerPerf, properties: &Properties) -> bool {
+    let reset = properties.get("auto.offset.reset");
+    options.from_latest || reset.is_some_and(|it| it.trim().eq_ignore_ascii_case("latest"))
+}
+
 fn consume(options: &args::ConsumerPerf, properties: &Properties) -> Result<Consumed, Error> {
     let mut consumer = connect(options, properties)?;
     let mut it = Consumed {
         started_ms: clock::wall().0,
+        is_owed_all: options.group.is_none() && !starts_at_end(options, properties),
         ..Consumed::default()
     };
     let start = clock::now();
@@ -202,23 +212,58 @@ fn verify(
     configs: &TopicConfigs,
     consumed: &Consumed,
 ) -> Result<Verification, Error> {
-    let gapped = consumed.offsets.iter().filter_map(|(&partition, offsets)| {
-        let first = offsets
-            .within(0..u64::MAX)
-            .next()
-            .filter(|it| it.end < offsets.end())?;
-        Some(OffsetRange {
-            partition,
-            // The record before a gap shows whether compaction was due.
-            start: (first.end - 1).try_into().ok()?,
-            end: offsets.end().try_into().ok()?,
-        })
-    });
-    let mut verification = fetch::check_log(cluster, topic, configs, &gapped.collect::<Vec<_>>())?;
+    let mut skipped = 0;
+    let mut verification =
+        fetch::check_log(cluster, topic, configs, &consumed.gaps(), |at, batch| {
+            let header = batch.header();
+            if !header.attributes().is_transactional() && !header.attributes().is_control() {
+                let base = header.base_offset().get();
+                let end = base + i64::from(header.last_offset_delta()) + 1;
+                skipped +=
+                    consumed.skipped(at, base..end, header.record_count().unsigned_abs().into());
+            }
+        })?;
+    verification.lost += skipped;
     fetch::warn_of_gaps(&verification);
     verification.checked = consumed.records;
     verification.unnumbered = consumed.records;
     Ok(verification)
+}
+
+impl Consumed {
+    /// Returns the part of each partition that has the offsets which did not arrive.
+    fn gaps(&self) -> Vec<OffsetRange> {
+        let gaps = self.offsets.iter().filter_map(|(&partition, offsets)| {
+            let first = offsets.within(0..u64::MAX).next()?;
+            // The record before a gap shows whether compaction was due.
+            let start = if self.is_owed_all && first.start > 0 {
+                0
+            } else {
+                first.end - 1
+            };
+            let end = if first.end < offsets.end() {
+                offsets.end()
+            } else {
+                first.start
+            };
+            Some(OffsetRange {
+                partition,
+                start: start.try_into().ok()?,
+                end: end.try_into().ok()?,
+            })
+        });
+        gaps.filter(|it| it.start < it.end).collect()
+    }
+
+    /// Counts how many of the `records` of a batch in a gap the broker withheld from the consumer.
+    fn skipped(&self, gap: &OffsetRange, batch: Range<i64>, records: u64) -> u64 {
+        if !self.is_owed_all || batch.start < gap.start || batch.end > gap.end {
+            return 0;
+        }
+        let arrived = self.offsets[&gap.partition]
+            .within(batch.start.unsigned_abs()..batch.end.unsigned_abs());
+        records.saturating_sub(arrived.map(|it| it.end - it.start).sum())
+    }
 }
 
 impl fmt::Display for Report {
@@ -271,10 +316,30 @@ mod tests {
             rebalance_s: 3.5,
             records: 1000,
             payload_bytes: 2 << 20,
-            offsets: BTreeMap::new(),
+            ..Consumed::default()
         };
         let wanted = "2025-01-01 00:00:00:007, 2025-01-01 00:00:04:007, 2.0000, 0.5000, 1000, 250.0000, \
             3500, 500, 4.0000, 2000.0000";
         assert_eq!(consumed.to_string(), wanted);
+    }
+
+    #[test]
+    fn records_that_the_log_has_and_the_consumer_did_not_get_are_lost() {
+        for (is_owed_all, start, wanted) in [(true, 0, [3, 0, 2, 0]), (false, 4, [0; 4])] {
+            let mut it = Consumed {
+                is_owed_all,
+                ..Consumed::default()
+            };
+            for offsets in [3..5, 7..9] {
+                it.offsets.entry(0).or_default().insert(offsets);
+            }
+            let gap = it.gaps()[0];
+            assert_eq!(gap.start..gap.end, start..9);
+            let batches = [(0..3, 3), (3..5, 2), (5..7, 2), (7..12, 5)];
+            assert_eq!(
+                batches.map(|(batch, records)| it.skipped(&gap, batch, records)),
+                wanted
+            );
+        }
     }
 }

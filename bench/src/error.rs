@@ -131,8 +131,13 @@ pub(crate) enum Error {
     NoProgress { seconds: u64 },
     #[error("the consumer timed out with {records} acknowledged records unread")]
     Unread { records: u64 },
+    /// The run ended before the broker had recovered from an outage.
+    #[error("the broker {0}")]
+    Unrecovered(String),
     #[error("no request completed during the measurement")]
     NothingMeasured,
+    #[error("the broker accepted no offset commit of the consumer groups")]
+    NothingCommitted,
     /// A result of `floor` no longer describes this machine.
     #[error("{file} is from another machine or an earlier boot, or is more than a day old")]
     StaleFloor { file: String },

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::slice;
 use std::time::Duration;
 
+use record::{Batch, DECOMPRESSED_SIZE_MAX, Records};
 use types::{Monotonic, TimestampMs};
 use wire::messages::list_offsets;
 
@@ -33,7 +34,8 @@ pub(crate) fn run(options: &args::Fetch) -> Result<(), Error> {
 fn measure(options: &args::Fetch) -> Result<Report, Error> {
     let broker = &options.target.broker;
     let mut control = Connection::open(broker)?;
-    let topic = Cluster::direct(broker).find_topic(&mut control, &options.topic)?;
+    let cluster = Cluster::direct(broker);
+    let topic = cluster.find_topic(&mut control, &options.topic)?;
     let ranges = topic.offset_ranges(&mut control)?;
     if ranges.iter().all(|it| it.start >= it.end) {
         return Err(Error::Usage("the topic is empty"));
@@ -63,19 +65,18 @@ fn measure(options: &args::Fetch) -> Result<Report, Error> {
     let repeat_until = repeat_for.map(|_| window.end);
     let (per_thread, ()) = threads::run(
         readers,
-        |reader| drain(reader, &window, repeat_until, options.verify, &configs),
+        |reader| {
+            drain(reader, &window, repeat_until, &configs, |_, batch| {
+                !options.verify || batch.check_crc().is_ok()
+            })
+        },
         || Ok(()),
     )?;
     let last = probe.sample()?;
     let (per_thread, checks): (Vec<_>, Vec<_>) = per_thread.into_iter().unzip();
     let mut verification = Verification::sum(&checks);
     if !options.verify && !options.target.no_read_back {
-        verification.keep_highest(&check_log(
-            &Cluster::direct(broker),
-            &topic,
-            &configs,
-            &ranges,
-        )?);
+        verification.keep_highest(&check_log(&cluster, &topic, &configs, &ranges, |_, _| {})?);
     }
     warn_of_gaps(&verification);
     verification.unnumbered = verification.checked;
@@ -102,12 +103,14 @@ fn measure(options: &args::Fetch) -> Result<Report, Error> {
     })
 }
 
-/// Checks the offsets and checksums of what retention has left of the ranges.
+/// Checks the offsets, checksums and encoding of what retention has left of the ranges, and passes
+/// each batch to `on_batch`.
 pub(crate) fn check_log(
     cluster: &Cluster,
     topic: &Topic,
     configs: &TopicConfigs,
     ranges: &[OffsetRange],
+    mut on_batch: impl FnMut(&OffsetRange, &Batch<'_>),
 ) -> Result<Verification, Error> {
     let topology = cluster.topology(&mut cluster.connect()?, slice::from_ref(topic))?;
     let mut by_leader: BTreeMap<i32, Vec<OffsetRange>> = BTreeMap::new();
@@ -132,9 +135,23 @@ pub(crate) fn check_log(
             range.start = range.start.max(start);
         }
         let reader = Reader::new(connection, topic, Consumer::default(), ranges);
-        verification.add(&drain(reader, &window, None, true, configs)?.1);
+        let drained = drain(reader, &window, None, configs, |at, batch| {
+            on_batch(at, batch);
+            is_readable(batch)
+        });
+        verification.add(&drained?.1);
     }
     Ok(verification)
+}
+
+/// A broker that rewrites a batch gives it a valid checksum, even if it has damaged the records.
+fn is_readable(batch: &Batch<'_>) -> bool {
+    let has_records = match record::decompress(batch, DECOMPRESSED_SIZE_MAX) {
+        Ok(body) => Records::new(batch.header(), &body).all(|it| it.is_ok()),
+        Err(record::DecompressError::TooLarge { .. }) => true,
+        Err(_) => batch.header().record_count() == 0,
+    };
+    has_records && batch.check_crc().is_ok()
 }
 
 /// Only the producer of a missing record knows whether a later one has replaced it.
@@ -170,8 +187,8 @@ fn drain(
     mut reader: Reader,
     window: &Window,
     repeat_until: Option<Monotonic>,
-    verify: bool,
     configs: &TopicConfigs,
+    mut is_intact: impl FnMut(&OffsetRange, &Batch<'_>) -> bool,
 ) -> Result<(Counts, Verification), Error> {
     let (mut counts, mut verification) = (Counts::new(), Verification::default());
     // The timestamp of each partition's last batch.
@@ -196,7 +213,7 @@ fn drain(
             judge_gap(before, previous, configs, &mut verification);
             judge_gap(inside, Some(timestamp), configs, &mut verification);
             verification.checked += records.unsigned_abs();
-            if verify && batch.check_crc().is_err() {
+            if !is_intact(at, batch) {
                 verification.changed += records.unsigned_abs();
             }
             Ok(())

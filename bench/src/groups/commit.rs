@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
+use client::blocking::{Admin, Cluster, ClusterOptions};
 use client::connection::Outgoing;
 use serde::Serialize;
 use types::Monotonic;
@@ -15,16 +16,18 @@ use wire::messages::offset_commit;
 
 use crate::args;
 use crate::clock;
-use crate::connection::{Connection, RESPONSE_TIMEOUT};
+use crate::connection::{CLIENT_ID, Connection, RESPONSE_TIMEOUT};
 use crate::error::Error;
 use crate::latency::Percentiles;
 use crate::pacer::{Schedule, Slip, Slips};
 use crate::report::{Header, Since};
 use crate::run::{sampled, with_topic};
+use crate::security;
 use crate::tally::{Counts, Volume, Window};
 use crate::topic::Topic;
 use crate::units::as_f64;
 use crate::usage::{Usage, Work};
+use crate::verification::Verification;
 
 use super::coordinator::with_groups;
 use super::group::SESSION_TIMEOUT;
@@ -42,10 +45,15 @@ struct Report {
     latency_since: Since,
     latency: Percentiles,
     slip: Slip,
+    /// The last offset of each group and partition counts as one record.
+    verification: Verification,
     /// Resource usage, where each commit counts as one request.
     #[serde(flatten)]
     usage: Usage,
 }
+
+/// Each group with the last offset that it has committed for all partitions.
+type LastOffsets = Vec<(String, i64)>;
 
 pub(crate) fn run(options: &args::Commit) -> Result<(), Error> {
     let args::Run {
@@ -69,7 +77,7 @@ pub(crate) fn run(options: &args::Commit) -> Result<(), Error> {
             },
         )
     })?;
-    target.print(&report)
+    target.print_verified(&report, &report.verification)
 }
 
 fn measure(options: &args::Commit, topic: &Topic, workers: &mut [Worker]) -> Result<Report, Error> {
@@ -94,7 +102,9 @@ fn measure(options: &args::Commit, topic: &Topic, workers: &mut [Worker]) -> Res
     let probe = options.run.target.probe();
     let (outcomes, first, last) = sampled(probe, &window, workers.iter_mut().enumerate(), commit)?;
     let (mut per_thread, mut slips) = (Vec::new(), Slips::new());
-    for (counts, thread_slips) in outcomes {
+    let mut offsets = LastOffsets::new();
+    for (counts, thread_slips, thread_offsets) in outcomes {
+        offsets.extend(thread_offsets);
         per_thread.push(counts);
         slips.merge(&thread_slips);
     }
@@ -113,8 +123,36 @@ fn measure(options: &args::Commit, topic: &Topic, workers: &mut [Worker]) -> Res
         latency_since: Since::Due,
         latency: counts.latencies.percentiles(),
         slip: slips.slip(),
+        verification: read_back(&options.run.target, topic, &offsets)?,
         usage: Usage::between(&first, &last, work),
     })
+}
+
+fn read_back(
+    target: &args::Target,
+    topic: &Topic,
+    offsets: &LastOffsets,
+) -> Result<Verification, Error> {
+    let mut verification = Verification::default();
+    if target.no_read_back {
+        return Ok(verification);
+    }
+    let options = ClusterOptions {
+        client_id: CLIENT_ID.to_owned(),
+        security: security::current(),
+        ..ClusterOptions::default()
+    };
+    let mut cluster = Cluster::connect(&[&target.broker], options)?;
+    for (group, last) in offsets {
+        let mut stored = Admin::new(&mut cluster).committed_offsets(group)?;
+        for partition in 0..topic.partitions {
+            let found = stored.remove(&(topic.name.clone(), partition)).transpose();
+            let found = found.map_err(|it| client::Error::refused(group.as_str(), it))?;
+            verification.checked += 1;
+            verification.lost += u64::from(found.is_none_or(|it| it.offset.get() != *last));
+        }
+    }
+    Ok(verification)
 }
 
 /// Sends a commit at each of `due_times`, from the worker's groups in turn.
@@ -123,7 +161,7 @@ fn commit(
     topic: &Topic,
     due_times: impl Iterator<Item = Monotonic>,
     window: &Window,
-) -> Result<(Counts, Slips), Error> {
+) -> Result<(Counts, Slips, LastOffsets), Error> {
     let committers = worker.groups.iter_mut().map(|it| Committer::new(it, topic));
     let mut committers: Vec<_> = committers.collect();
     let mut turns = due_times.zip((0..committers.len()).cycle());
@@ -147,7 +185,10 @@ fn commit(
         }
         let in_flight = committers.iter().map(|it| it.in_flight.len()).sum();
         if next.is_none() && in_flight == 0 {
-            return Ok((counts, slips));
+            let requests = committers.into_iter().map(|it| it.request);
+            let offsets =
+                requests.map(|it| (it.group_id, it.topics[0].partitions[0].committed_offset));
+            return Ok((counts, slips, offsets.filter(|it| it.1 > 0).collect()));
         }
         let until = next
             .as_ref()

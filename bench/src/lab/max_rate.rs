@@ -5,6 +5,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use serde::Serialize;
+use serde_json::json;
 
 use super::publisher::Publisher;
 use super::testbed::{Plan, Testbed};
@@ -13,7 +14,7 @@ use crate::capacity;
 use crate::error::Error;
 use crate::interrupt;
 use crate::latency::Distribution;
-use crate::output::{Heading, RunResult};
+use crate::output::{self, Heading, RunResult};
 use crate::verification::{self, Verification};
 use crate::workload::{self, Acks, Rate, Workload};
 
@@ -57,6 +58,10 @@ pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
     publisher.finish()?;
     searched?;
     let own = &results[0];
+    let stall = own.points.iter().find_map(|it| output::stall(&json!(it)));
+    if let Some(stall) = stall.filter(|_| own.rate_per_second == 0) {
+        return Err(Error::Unrecovered(stall));
+    }
     let missed = own.points.iter().flat_map(RunResult::missed).next();
     if let Some(missed) = missed.filter(|_| own.rate_per_second == 0) {
         return Err(Error::Requirement(missed.to_string()));
@@ -128,7 +133,7 @@ fn latency(point: &RunResult) -> Option<&Distribution> {
 
 fn passes(point: &RunResult, bound: Duration) -> bool {
     let is_prompt = latency(point).is_some_and(|it| it.p99_us <= bound.as_secs_f64() * 1e6);
-    point.is_complete() && is_prompt && point.missed().next().is_none()
+    !output::is_overloaded(&json!(point)) && is_prompt && point.missed().next().is_none()
 }
 
 /// Returns whether the lowest failing rate still misses the target after subtracting the
@@ -147,8 +152,8 @@ fn is_broker_limited(points: &[RunResult], bound: Duration) -> bool {
         || lowest.any(|point| {
             let latency_us = latency(point).map_or(0.0, |it| it.p99_us);
             let slip_us = point.slip.map_or(0.0, |slip| slip.p99_us);
-            // A rate that failed within the bound missed a requirement, or had records that
-            // never arrived.
+            // A rate that failed within the bound missed a requirement, built a queue, or had
+            // records that never arrived.
             let bound_us = bound.as_secs_f64() * 1e6;
             latency_us <= bound_us || latency_us - slip_us > bound_us
         })

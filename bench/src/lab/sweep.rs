@@ -10,15 +10,12 @@ use super::testbed::{self, Plan, Testbed};
 use crate::args;
 use crate::error::Error;
 use crate::latency::Micros;
-use crate::output::{Heading, RunResult};
+use crate::output::{Heading, RunResult, THROUGHPUT_FRACTION_MIN};
 use crate::verification::{self, Verification};
 use crate::workload::{self, Rate, Workload};
 
 /// The maximum number of rates to try if `--rates` is not set.
 const STEPS_MAX: usize = 16;
-
-/// The broker is keeping up if it acknowledges at least this fraction of the requested rate.
-const THROUGHPUT_FRACTION_MIN: f64 = 0.95;
 
 /// The result of a sweep, with one run per rate.
 #[derive(Clone, Debug, Serialize)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use client::admin::NewTopic;
 use client::properties::Properties;
+use serde_json::json;
 use types::ErrorCode;
 
 use crate::args::LoadOptions;
@@ -14,7 +15,7 @@ use crate::error::Error;
 use crate::floor::{self, Floor};
 use crate::identity::Software;
 use crate::load::{Barrier, Cluster, Job, Payload, Second};
-use crate::output::{Heading, Probed, ProgressLine, Row, RunResult};
+use crate::output::{self, Heading, Probed, ProgressLine, Row, RunResult};
 use crate::pacer::SLIP_MAX;
 use crate::topic::{self, Topic};
 use crate::topic_configs::TopicConfigs;
@@ -448,13 +449,16 @@ fn is_sustained(result: &RunResult) -> bool {
     result.is_complete() && is_on_time && result.series.last().is_some_and(is_prompt)
 }
 
-/// Fails for the most serious problem of any run: records that were not intact, a signal, a missed
-/// requirement, or a generator that was late so often that the result does not describe the broker.
-/// The peer is only a reference, so it need not meet the requirements.
+/// Fails for the most serious problem of any run: records that were not intact, a signal, a stall,
+/// a missed requirement, or a generator that was late so often that the result does not describe
+/// the broker. The peer is only a reference, so it need not meet the requirements.
 pub(crate) fn check<'a>(runs: impl Iterator<Item = &'a RunResult> + Clone) -> Result<(), Error> {
     verification::check(runs.clone().find_map(|it| it.verification.failure()))?;
     interrupt::check()?;
     let own = runs.clone().filter(|it| !it.heading.peer);
+    if let Some(stall) = own.clone().find_map(|it| output::stall(&json!(it))) {
+        return Err(Error::Unrecovered(stall));
+    }
     if let Some(missed) = own.flat_map(RunResult::missed).next() {
         return Err(Error::Requirement(missed.to_string()));
     }

@@ -68,6 +68,8 @@ pub(crate) struct Groups<'a> {
     commit_interval: Duration,
     /// The offsets that each consumer has reached since its last commit.
     uncommitted: Vec<BTreeMap<i32, i64>>,
+    /// Whether any commit has succeeded. Absent until one is queued.
+    has_committed: Option<bool>,
     /// The last retriable error.
     failure: Option<Error>,
 }
@@ -108,6 +110,7 @@ impl<'a> Groups<'a> {
             poller: Poller::new()?,
             group_size,
             commit_interval: Duration::from_millis(workload.consumer.commit_interval_ms.into()),
+            has_committed: None,
             failure: None,
         };
         let deadline = clock::now().after(READY_TIMEOUT);
@@ -153,7 +156,11 @@ impl<'a> Groups<'a> {
             self.round(RESPONSE_TIMEOUT)?;
         }
         self.queue_commits();
-        self.round(RESPONSE_TIMEOUT).map(drop)
+        self.round(RESPONSE_TIMEOUT)?;
+        if self.has_committed == Some(false) && !interrupt::is_set() {
+            return Err(Error::NothingCommitted);
+        }
+        Ok(())
     }
 
     /// Hands each consumer's offsets to the member that is assigned its partitions.
@@ -178,6 +185,7 @@ impl<'a> Groups<'a> {
             let offsets: BTreeMap<_, _> = offsets.collect();
             if !offsets.is_empty() {
                 member.commit(offsets);
+                self.has_committed.get_or_insert(false);
             }
         }
     }
@@ -246,6 +254,10 @@ impl<'a> Groups<'a> {
         };
         let handled = it.member.take_refusal();
         while let Some(event) = it.member.next_event() {
+            if matches!(&event, GroupEvent::Committed(results) if results.values().any(Result::is_ok))
+            {
+                self.has_committed = Some(true);
+            }
             let fatal = match event {
                 GroupEvent::Failed(refusal) => Some(refusal),
                 GroupEvent::Committed(results) if handled.is_none() => {

@@ -113,8 +113,11 @@ impl Figure {
     pub(crate) fn of(&self, run: &Value) -> Option<f64> {
         let (parent, _) = self.pointer.rsplit_once('/')?;
         let samples = run.pointer(parent)?["count"].as_u64().unwrap_or_default();
-        // The slowest records are missing from the latency of consumers that fell behind.
-        let is_partial = parent == "/end_to_end" && run["unread_records"].as_u64() > Some(0);
+        // The slowest records are missing from the consumers' latency if they never arrived.
+        let is_partial = parent == "/end_to_end"
+            && ["unread_records", "unanswered_records"]
+                .iter()
+                .any(|it| run[it].as_u64() > Some(0));
         let value = run.pointer(self.pointer)?.as_f64();
         value.filter(|_| samples >= self.samples_min && !is_partial)
     }
@@ -131,6 +134,10 @@ impl Figure {
     pub(crate) fn decisive(result: &Value, is_known: impl Fn(&Self) -> bool) -> Option<Self> {
         if result["workload"]["rate"] == "max" {
             return Some(THROUGHPUT).filter(is_known);
+        }
+        // After a search, each side has its own rate, and the slower one may have the lower latency.
+        if result["workload"]["search"] == true && is_known(&THROUGHPUT) {
+            return Some(THROUGHPUT);
         }
         let mut all = DECISIVE
             .iter()

@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use types::Monotonic;
 
 use super::figures::{self, items};
+use super::overload::stall;
 use super::result::Row;
 use super::verdict::verdicts;
 use crate::error::Error;
@@ -134,10 +135,20 @@ pub(crate) fn merge_parts(results: Vec<Value>) -> Result<Vec<Value>, Error> {
     Ok(merged.into_values().collect())
 }
 
-/// Fails as `run` would for a merged result that missed a threshold or is invalid.
+/// Fails as `run` would for a stall, a missed threshold, or a merged result that is invalid.
 pub(crate) fn check_merged(results: &[Value]) -> Result<(), Error> {
     let mut merged = results.iter().filter(|it| it["parts"].is_array());
-    let mut requirements = merged.clone().flat_map(|it| items(&it["requirements"]));
+    // A search tries rates that fail, which matters only if none held.
+    let judged = results
+        .iter()
+        .filter(|it| it["rate_per_second"].as_u64().unwrap_or_default() == 0);
+    let own = judged
+        .flat_map(figures::runs)
+        .filter(|it| it["peer"] != true);
+    if let Some(stall) = own.clone().find_map(stall) {
+        return Err(Error::Unrecovered(stall));
+    }
+    let mut requirements = own.flat_map(|it| items(&it["requirements"]));
     if let Some(it) = requirements.find(|it| it["met"] != true) {
         return Err(Error::Requirement(format!("{} MISSED", it["requirement"])));
     }

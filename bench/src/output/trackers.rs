@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::figures::{self, FIGURES, Figure, THROUGHPUT, Unit};
+use super::overload::is_behind;
 use crate::statistics::Spread;
 use crate::verification;
 
@@ -15,7 +16,8 @@ struct Metric {
     spread: Spread,
 }
 
-/// Leaves out the runs in which the generator was late, because they would look like regressions.
+/// Leaves out the runs in which the generator was late, because they would look like regressions,
+/// and incomplete runs, which could look like improvements.
 fn metrics(results: &[Value]) -> Vec<Metric> {
     let mut values: BTreeMap<_, (Figure, Vec<f64>)> = BTreeMap::new();
     let mut add = |name: &str, figure: Figure, value: Option<f64>| {
@@ -26,16 +28,15 @@ fn metrics(results: &[Value]) -> Vec<Metric> {
             .1
             .extend(value);
     };
-    for result in results.iter().filter(|it| it["valid"] != false) {
+    let is_sound =
+        |it: &&Value| it["valid"] != false && it["interrupted"] != true && !is_behind(it);
+    for result in results.iter().filter(is_sound) {
         if result["work"] == "max-rate" {
             let name = format!("{}, highest rate", figures::name(result));
             add(&name, THROUGHPUT, result["rate_per_second"].as_f64());
             continue;
         }
-        for run in figures::runs(result)
-            .into_iter()
-            .filter(|it| it["valid"] != false)
-        {
+        for run in figures::runs(result).into_iter().filter(is_sound) {
             let mut name = figures::name(run).to_owned();
             if result["work"] == "sweep" {
                 name = format!("{name} at {}/s", run["workload"]["rate"]);
@@ -134,5 +135,17 @@ mod tests {
             "{\"VIOLATION\":{\"failures\":{\"value\":1}}}\n"
         );
         assert_eq!(otava_entry(&results), None);
+    }
+
+    #[test]
+    fn trackers_get_no_incomplete_run() {
+        for (field, value) in [
+            ("unanswered_records", json!(1)),
+            ("interrupted", json!(true)),
+        ] {
+            let mut result = run(1.0, true);
+            result[field] = value;
+            assert_eq!(bencher(&[result]), "{}\n");
+        }
     }
 }

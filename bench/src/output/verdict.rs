@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::figures::{self, Figure, THROUGHPUT, Unit, items};
+use super::overload::{is_behind, is_overloaded, stall};
 use crate::latency::Micros;
 
 const DOUBT: &str = "Doubtful, because the generator was late: ";
@@ -83,6 +84,9 @@ fn doubt(results: &[&Value]) -> &'static str {
 }
 
 fn run(it: &Value) -> Option<String> {
+    if let Some(stall) = stall(it) {
+        return Some(format!("{} {stall}.", subject(it)));
+    }
     let rate = THROUGHPUT.format(THROUGHPUT.of(it)?);
     let latency = Figure::decisive(it, |figure| {
         figure.unit == Unit::Micros && figure.of(it).is_some()
@@ -94,7 +98,7 @@ fn run(it: &Value) -> Option<String> {
             figure.format(figure.of(it)?)
         ))
     });
-    let verb = if is_behind(it) {
+    let verb = if is_overloaded(it) {
         "fell behind at"
     } else {
         "handled"
@@ -105,16 +109,6 @@ fn run(it: &Value) -> Option<String> {
         subject(it),
         latency.unwrap_or_default()
     ))
-}
-
-/// Returns whether a run has left records unacknowledged, unstored or unread.
-pub(crate) fn is_behind(run: &Value) -> bool {
-    let counts = [
-        &run["unanswered_records"],
-        &run["unread_records"],
-        &run["verification"]["dropped"],
-    ];
-    counts.iter().any(|it| it.as_u64() > Some(0))
 }
 
 /// The figures of a side that fell behind leave out its worst records, so they must not win.
@@ -196,7 +190,10 @@ fn two_runs(a: &Value, b: &Value) -> Option<String> {
     let figure = Figure::decisive(a, |it| it.of(a).is_some() && it.of(b).is_some())?;
     let values = [figure.of(a)?, figure.of(b)?];
     let contest = Contest::new(figure, [a, b].map(subject), values, values[0] / values[1])?;
-    let load = match a["workload"]["rate"].as_u64() {
+    let load = match a["workload"]["rate"]
+        .as_u64()
+        .filter(|_| a["workload"]["search"] != true)
+    {
         Some(rate) => format!("{} at {rate} records/s", a["workload"]["name"].as_str()?),
         None => a["workload"]["name"].as_str()?.to_owned(),
     };
@@ -211,12 +208,12 @@ fn two_runs(a: &Value, b: &Value) -> Option<String> {
 fn sweeps(a: &Value, b: &Value) -> Option<String> {
     let rate = |it: &Value| it["workload"]["rate"].as_u64();
     let pairs = items(&a["points"]).iter().zip(items(&b["points"]));
-    let complete = pairs.filter(|it| !is_behind(it.0) && !is_behind(it.1));
+    let complete = pairs.filter(|it| !is_overloaded(it.0) && !is_overloaded(it.1));
     let comparison = complete
         .max_by_key(|it| rate(it.0))
         .and_then(|it| two_runs(it.0, it.1));
     let limit = |side: &Value| {
-        let behind = items(&side["points"]).iter().filter(|it| is_behind(it));
+        let behind = items(&side["points"]).iter().filter(|it| is_overloaded(it));
         let lowest = behind.filter_map(rate).min()?;
         Some(format!(
             "{} fell behind at {lowest} records/s.",
@@ -416,6 +413,40 @@ mod tests {
             let wanted =
                 "B fell behind, so the figures cannot be compared. 5 records were not checked.";
             assert_eq!(verdicts(&[result]), [wanted]);
+        }
+    }
+
+    #[test]
+    fn a_search_is_won_by_the_higher_rate_despite_its_latency() {
+        let run = |name: &str, rate: u64| {
+            json!({
+                    "work": "run",
+                    "label": name,
+                    "peer": name == "B",
+                    "workload": {"name": "w", "rate": rate, "search": true},
+                    "records_per_second": rate,
+                    "latency": {"count": 100, "p99_us": rate},
+            })
+        };
+        let wanted = "A was 3.0 times as fast as B: throughput 300 records/s against 100 records/s, in one run of w.";
+        assert_eq!(verdicts(&[run("A", 300), run("B", 100)]), [wanted]);
+    }
+
+    #[test]
+    fn a_growing_queue_is_overload_and_a_steady_latency_is_not() {
+        for (first_us, wanted) in [
+            (3e5, "A fell behind at 60 records/s."),
+            (2e6, "A handled 60 records/s."),
+        ] {
+            let run = json!({
+                "work": "run",
+                "label": "A",
+                "workload": {"rate": 100, "duration": 3},
+                "seconds": 5,
+                "records_per_second": 60,
+                "series": [{"latency": {"max_us": first_us}}],
+            });
+            assert_eq!(verdicts(&[run]), [wanted]);
         }
     }
 }

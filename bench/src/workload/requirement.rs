@@ -158,9 +158,19 @@ impl Requirement {
 
     fn value(&self, result: &Value) -> Result<f64, String> {
         let value = self.field.split('.').fold(result, |it, name| &it[name]);
-        let value = value.as_f64().ok_or("not measured")?;
-        // A rate ends at the last acknowledgement, and these records have no final latency.
-        if self.samples_min.is_some() || self.field.ends_with("per_second") {
+        // A count is also zero if nothing could have raised it.
+        let is_blind = match self.field.as_str() {
+            "unread_records" => result["workload"]["subscriptions"] == 0,
+            "unanswered_records" => result["latency"].is_null(),
+            "duplicated_records" => result["verification"]["unchecked"].as_u64() > Some(0),
+            _ => false,
+        };
+        let value = value.as_f64().filter(|_| !is_blind).ok_or("not measured")?;
+        let needs_all = self.field == "records"
+            || self.field.ends_with("per_second")
+            || self.field.starts_with("broker.");
+        // A rate ends at the last acknowledgement, and these records have no final latency or cost.
+        if self.samples_min.is_some() || needs_all {
             for (count, fate) in [
                 (&result["unanswered_records"], "acknowledged"),
                 (&result["verification"]["dropped"], "stored"),
@@ -308,9 +318,30 @@ mod tests {
         ] {
             result["records_per_second"] = json!(1000);
             result["latency"] = json!({"count": 1000, "p99_us": 1.0});
-            for text in ["records_per_second > 1", "latency.p99 < 1s"] {
+            result["records"] = json!(1000);
+            result["broker"] = json!({"cores_busy": 0.1});
+            for text in [
+                "records > 1",
+                "broker.cores_busy < 1",
+                "records_per_second > 1",
+                "latency.p99 < 1s",
+            ] {
                 assert!(assess(text, &result).contains("MISSED (not measured: 9 records"));
             }
+        }
+    }
+
+    #[test]
+    fn a_count_that_could_not_have_risen_meets_no_requirement() {
+        for field in ["unread_records", "unanswered_records", "duplicated_records"] {
+            let text = format!("{field} == 0");
+            let blind = json!({field: 0, "workload": {"subscriptions": 0}, "verification": {"unchecked": 5}});
+            assert_eq!(
+                assess(&text, &blind),
+                format!("{text} MISSED (not measured)")
+            );
+            let counted = json!({field: 0, "latency": {}});
+            assert_eq!(assess(&text, &counted), format!("{text} met (0)"));
         }
     }
 }

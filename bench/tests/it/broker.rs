@@ -55,6 +55,8 @@ pub(crate) enum Fault {
     Change,
     /// That byte changes, but the checksum does not.
     Corrupt,
+    /// The length of the first record changes, and the checksum with it.
+    Garble,
     /// The batch is acknowledged and uses up its offsets, but is not stored.
     Skip,
     /// The log start offset first moves to the end of the log.
@@ -561,9 +563,14 @@ impl Log {
                 (self.end, batch) = (offset, previous.to_vec());
                 self.append(records);
             }
-            Some(Fault::Change | Fault::Corrupt) => {
-                batch[records.len() - 2] ^= 1;
-                if fault == Some(Fault::Change) {
+            Some(Fault::Change | Fault::Corrupt | Fault::Garble) => {
+                let position = if fault == Some(Fault::Garble) {
+                    61
+                } else {
+                    records.len() - 2
+                };
+                batch[position] ^= 1;
+                if fault != Some(Fault::Corrupt) {
                     let crc = crc32c::crc32c(&batch[21..]);
                     batch[17..21].copy_from_slice(&crc.to_be_bytes());
                 }

@@ -47,9 +47,13 @@ fn a_sweep_with_a_peer_has_a_result_for_each_cluster_and_one_verdict() {
     let dir = TempDir::new("sweeps");
     let cluster = Cluster::new(1);
     let command = format!("sweep {SHORT} {} --rates 100 --json", sides(&cluster));
-    let (output, both) = cluster.serve(|| results(&dir, &command));
+    let (output, mut both) = cluster.serve(|| results(&dir, &command));
     assert_has_result(&output);
     assert_eq!([&both[0]["label"], &both[1]["label"]], ["A", "B"]);
+    // On a busy machine, the mock may not keep up.
+    for side in &mut both {
+        side["points"][0]["seconds"] = 1.into();
+    }
     let pretty = dir.write("pretty.json", &serde_json::to_string_pretty(&both).unwrap());
     let verdict = String::from_utf8(bench(&dir, &["report", &pretty]).stdout).unwrap();
     assert_eq!(verdict.lines().count(), 1, "{verdict}");
@@ -131,4 +135,27 @@ fn producer_perf_sends_the_lines_of_a_payload_file() {
         values,
         BTreeSet::from([&b"short"[..], b"the first of two lines"])
     );
+}
+
+#[test]
+fn a_stall_or_a_missed_threshold_fails_a_report_and_overload_does_not() {
+    let dir = TempDir::new("stall");
+    for (longest_ms, met, code, start) in [
+        (11_000, true, 1, "A stalled for 11 s and left 7 records"),
+        (50, true, 0, "A fell behind at 10 records/s.\n"),
+        (50, false, 4, "The requirement"),
+    ] {
+        let run = serde_json::json!({
+            "work": "run",
+            "label": "A",
+            "records_per_second": 10,
+            "unanswered_records": 7,
+            "end_to_end": {"count": 10, "p50_us": 1},
+            "outage": {"longest_ms": longest_ms},
+            "requirements": [{"requirement": "r", "met": met, "measured": "m"}],
+        });
+        let output = bench(&dir, &["report", &dir.write("json", &run.to_string())]);
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        assert!(output.stdout.starts_with(start.as_bytes()), "{output:?}");
+    }
 }

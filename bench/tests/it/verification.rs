@@ -299,3 +299,20 @@ fn fetch_accepts_no_gap_that_is_too_recent_for_compaction_and_vouches_for_none()
         assert!(!output.stderr.is_empty());
     }
 }
+
+#[test]
+fn fetch_finds_unreadable_records_behind_a_valid_checksum() {
+    let dir = TempDir::new("garbled");
+    let cluster = Cluster::new(1);
+    cluster.fail_after(2, Fault::Garble);
+    let call = |it| {
+        results(
+            &dir,
+            &format!("{it} --topic t --json -b {}", cluster.address(0)),
+        )
+        .0
+    };
+    let [_, fetched] =
+        cluster.serve(|| ["produce --bytes 5KiB --batch-size 1KiB", "fetch"].map(call));
+    assert_violations(&fetched, [0, 0, 0, 1]);
+}
