@@ -126,7 +126,9 @@ impl Plan {
     }
 
     fn topic_names(&self) -> Vec<String> {
-        let fresh = || format!("bench-run-{}{}", clock::wall().0, self.options.topic_suffix);
+        // Runs that start in the same millisecond must not delete each other's topics.
+        let (process, suffix) = (std::process::id(), &self.options.topic_suffix);
+        let fresh = || format!("bench-run-{}-{process}{suffix}", clock::wall().0);
         let base = self.options.topic.clone().unwrap_or_else(fresh);
         match self.workload.topics.get() {
             1 => vec![base],
