@@ -70,6 +70,9 @@ pub(crate) fn run(command: &Apply) -> Result<(), Failure> {
     let mut last: Option<Plan> = None;
     let result = with_retries(&manifest, &target, command.allowed, wait, &mut |session| {
         let plan = session.plan()?;
+        if let Some(earlier) = &last {
+            plan.check_retry(earlier)?;
+        }
         if is_text && last.as_ref().map(to_text) != Some(to_text(&plan)) {
             // A closed pipe must not count as success while the work is still to be done.
             print(to_text(&plan)).map_err(|error| with_causes(&error))?;

@@ -69,20 +69,22 @@ impl Session<'_> {
     pub(super) fn execute(&mut self, plan: &Plan) -> Result<(), Failure> {
         self.validate(plan)?;
         *self.has_begun = true;
-        self.change_topics_and_quotas(plan)?;
-        // ACLs come last, because they may take the other rights from this user.
-        self.change_acls(plan)
+        self.change_topics_and_quotas(plan, false)?;
+        // ACLs come later, because they may take the other rights from this user.
+        self.change_acls(plan)?;
+        // A deletion cannot be undone, so everything else must have succeeded.
+        self.change_topics_and_quotas(plan, true)
     }
 
-    fn change_topics_and_quotas(&mut self, plan: &Plan) -> Result<(), Failure> {
-        if plan.steps.is_empty() {
+    fn change_topics_and_quotas(&mut self, plan: &Plan, deletes: bool) -> Result<(), Failure> {
+        if plan.phase(deletes).next().is_none() {
             return Ok(());
         }
-        for step in &plan.steps {
+        for step in plan.phase(deletes) {
             self.send(step, Mode::Execute)?;
         }
         self.await_result(&|session| match session.plan() {
-            Ok(left) => Ok(left.steps.into_iter().next().map(|it| it.text)),
+            Ok(left) => Ok(left.phase(deletes).next().map(|it| it.text.clone())),
             Err(error) => match error.downcast_ref().and_then(refusal_code) {
                 Some(code) if code.is_retriable() => Ok(Some(error.to_string())),
                 _ => Err(error),

@@ -94,10 +94,28 @@ impl Plan {
 
     /// Describes each change, in the order of execution.
     pub(super) fn changes(&self) -> Vec<String> {
-        let steps = self.steps.iter().map(|it| it.text.clone());
+        let texts = |deletes| self.phase(deletes).map(|it| it.text.clone());
         let added = self.acls_added.iter().map(|it| format!("add ACL {it}"));
         let removed = (self.acls_removed.iter()).map(|it| format!("remove ACL {it}"));
-        steps.chain(added).chain(removed).collect()
+        texts(false)
+            .chain(added)
+            .chain(removed)
+            .chain(texts(true))
+            .collect()
+    }
+
+    /// Returns either the steps that delete topics, or the others.
+    pub(super) fn phase(&self, deletes: bool) -> impl Iterator<Item = &Step> {
+        self.steps
+            .iter()
+            .filter(move |it| matches!(it.change, Change::Delete(_)) == deletes)
+    }
+
+    /// Fails if a retry would delete a topic that has appeared since the earlier attempt.
+    pub(super) fn check_retry(&self, earlier: &Self) -> Result<(), String> {
+        let known: BTreeSet<_> = earlier.phase(true).map(|it| &it.text).collect();
+        let new = self.phase(true).find(|it| !known.contains(&it.text));
+        new.map_or(Ok(()), |it| Err(format!("a retry would also {}", it.text)))
     }
 
     fn push(&mut self, text: String, line: Option<Line>, change: Change) {
@@ -215,7 +233,9 @@ impl Plan {
             for key in new.keys().chain(old.keys()).collect::<BTreeSet<_>>() {
                 let value = new.get(key).copied();
                 let was = old.get(key).copied();
-                if value != was {
+                if value.is_none() && !allowed.prune {
+                    self.unlisted.push(format!("{subject}, {key}"));
+                } else if value != was {
                     parts.push(format!("{key} = {} (was {})", show(value), show(was)));
                     let key = key.clone();
                     changes.push(QuotaChange { key, value });

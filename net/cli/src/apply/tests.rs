@@ -94,6 +94,8 @@ fn every_way_to_keep_fewer_records_is_a_reduction() {
         ("cleanup.policy", "compact", "compact,delete"),
         ("cleanup.policy", "delete", "compact,delete"),
         ("cleanup.policy", "", "delete"),
+        ("max.compaction.lag.ms", "10", "9"),
+        ("message.timestamp.type", "LogAppendTime", "CreateTime"),
         ("remote.storage.enable", "true", "false"),
     ] {
         assert!(retention::may_reduce(key, Some(more), Some(fewer)), "{key}");
@@ -157,6 +159,38 @@ fn the_variable_lists_topics_with_a_separator() {
     for text in ["a:1:1:compact,delete", "a:0:1", ":1:1", "a:1:1:compact:x"] {
         assert!(variable::parse(text, ",").is_err(), "{text}");
     }
+}
+
+#[test]
+fn an_omitted_limit_is_removed_only_by_pruning() {
+    let file = "quotas = [{ user = 'u', producer_byte_rate = 9 }]";
+    let entity = BTreeMap::from([("user".into(), Some("u".into()))]);
+    let limits = ["producer_byte_rate", "consumer_byte_rate"].map(|it| (it.to_owned(), 9.0));
+    let observed = Observed {
+        quotas: Some([(entity, BTreeMap::from(limits))].into()),
+        ..Observed::default()
+    };
+    let kept = Plan::new(
+        &parse(file.as_bytes()).unwrap(),
+        &observed,
+        Allowed::default(),
+    );
+    assert_eq!((kept.steps.len(), kept.unlisted.len()), (0, 1));
+    assert_eq!(plan(file, &observed).steps.len(), 1);
+}
+
+#[test]
+fn deletions_come_last_and_a_retry_adds_none() {
+    let observed = Observed {
+        topics: Some([("t".to_owned(), Topic::default())].into()),
+        acls: Some([].into()),
+        quotas: None,
+    };
+    let file = "topics = []\nacls = [{ principal = 'a', topic = 'x', operations = 'read' }]";
+    let deleting = plan(file, &observed);
+    assert_eq!(deleting.changes()[1], "delete topic t and its records");
+    deleting.check_retry(&deleting).unwrap();
+    deleting.check_retry(&Plan::default()).unwrap_err();
 }
 
 proptest! {
