@@ -53,7 +53,7 @@ fn a_report_merges_exactly_the_parts_of_one_run() {
     ] {
         assert_eq!(number(&merged[0], count), 300, "{count}");
     }
-assert_eq!(merged[0]["topic"]["partitions"], 3);
+    assert_eq!(merged[0]["topic"]["partitions"], 3);
     assert_eq!(merged[0]["requirements"][0]["met"], true);
 
     for parts in [&[&one][..], &[&one, &one], &[&one, &two, &two]] {
