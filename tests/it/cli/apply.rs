@@ -87,6 +87,29 @@ fn a_refused_line_stops_every_change() {
 }
 
 #[test]
+fn a_topic_is_deleted_under_its_acls_and_only_if_they_can_be_pruned() {
+    let scratch = Scratch::new("apply-restricted");
+    let open = "allow.everyone.if.no.acl.found=true";
+    let broker = Broker::start_with(scratch.path(), &["--set", AUTHORIZER, "--set", open]);
+    let fixture = Fixture { scratch, broker };
+    let flags = "--prune --delete-topics";
+    let others = "[[acls]]\nprincipal = 'b'\ntopic = '*'\noperations = 'read'\n";
+    let own = "[[acls]]\nprincipal = 'ANONYMOUS'\n";
+    let with = format!("[[topics]]\nname = 't'\n{others}{own}topic = 't'\noperations = 'all'\n");
+    let without = format!("topics = []\n{others}");
+    // Without an ACL, the cluster would allow deleting every topic.
+    let admin = format!("{own}cluster = true\noperations = 'alter'");
+    apply(&fixture, "", &format!("{with}{admin}"));
+    let output = apply(&fixture, flags, &format!("{without}{admin}"));
+    assert!(output.ends_with("made 2 changes\n"));
+    assert!(apply(&fixture, "--prune", "acls = []").contains("loses its last ACL"));
+
+    let reader = format!("{with}{own}cluster = true\noperations = ['Describe', 'DescribeConfigs']");
+    apply(&fixture, "", &reader);
+    assert_refused(&fixture, flags, &without, "CLUSTER_AUTHORIZATION_FAILED");
+}
+
+#[test]
 fn a_closed_pipe_is_not_success() {
     let fixture = secured("apply-pipe");
     for options in ["", "--check", "--check -o json"] {

@@ -99,7 +99,7 @@ pub(crate) fn run(command: &Apply) -> Result<(), Failure> {
         "applied": executes && result.is_ok(),
         "changes": plan.changes(),
         "refused": texts(&plan.obstacles),
-        "warnings": texts(&plan.warnings),
+        "warnings": plan.warning_texts(),
         "unlisted": plan.unlisted,
     });
     let printed = print(format!("{document}\n"));
@@ -190,7 +190,11 @@ fn to_text(plan: &Plan) -> String {
     let hidden = plan.unlisted.len() - lines.len();
     lines.extend((hidden > 0).then(|| format!("not in the file: {hidden} more")));
     lines.extend(plan.changes());
-    lines.extend(plan.warnings.iter().map(|it| format!("warning: {it}")));
+    lines.extend(
+        plan.warning_texts()
+            .iter()
+            .map(|it| format!("warning: {it}")),
+    );
     lines.extend(plan.obstacles.iter().map(|it| format!("refused: {it}")));
     lines.iter().map(|it| line(it)).collect()
 }

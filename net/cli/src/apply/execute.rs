@@ -8,8 +8,9 @@ use client::BrokerError;
 use client::admin::{self, ConfigResource, NewTopic, Results};
 use client::blocking::{Cluster, Peer};
 use controller::acl::REQUEST_ACLS_MAX;
-use types::ErrorCode;
+use types::{ErrorCode, TopicId};
 use wire::api::ApiKey;
+use wire::messages::delete_topics;
 
 use super::manifest::{Line, Manifest};
 use super::observed::{self, Observed};
@@ -52,7 +53,12 @@ impl Session<'_> {
         if manifest.quotas.is_some() {
             observed.quotas = Some(observed::quotas(&mut self.cluster)?);
         }
-        Ok(Plan::new(manifest, &observed, self.allowed))
+        let mut plan = Plan::new(manifest, &observed, self.allowed);
+        // A user who may not read the broker's configs keeps the warning.
+        if !plan.opened.is_empty() && matches!(acl::settings(&mut self.cluster), Ok((_, false))) {
+            plan.opened.clear();
+        }
+        Ok(plan)
     }
 
     /// Asks the broker first, so that an invalid retention is not reported as a lower one.
@@ -71,9 +77,19 @@ impl Session<'_> {
         *self.has_begun = true;
         self.change_topics_and_quotas(plan, false)?;
         // ACLs come later, because they may take the other rights from this user.
-        self.change_acls(plan)?;
-        // A deletion cannot be undone, so everything else must have succeeded.
-        self.change_topics_and_quotas(plan, true)
+        for acls in plan.acls_added.chunks(REQUEST_ACLS_MAX) {
+            acl::create(&mut self.cluster, acls)?;
+        }
+        // A deletion cannot be undone, so the rest must be permitted. Removing an ACL that does not
+        // exist shows that.
+        let deletes = plan.phase(true).next().is_some();
+        if deletes && let Some(mut absent) = plan.acls_removed.first().cloned() {
+            "riverrun:permission-check".clone_into(&mut absent.principal);
+            acl::delete(&mut self.cluster, &[absent])?;
+        }
+        // A topic keeps its ACLs to the end, because they protect it and allow its deletion.
+        self.change_topics_and_quotas(plan, true)?;
+        self.finish_acls(plan)
     }
 
     fn change_topics_and_quotas(&mut self, plan: &Plan, deletes: bool) -> Result<(), Failure> {
@@ -92,12 +108,10 @@ impl Session<'_> {
         })
     }
 
-    fn change_acls(&mut self, plan: &Plan) -> Result<(), Failure> {
+    /// Removes ACLs, and reads all changes of ACLs back.
+    fn finish_acls(&mut self, plan: &Plan) -> Result<(), Failure> {
         if plan.acls_added.is_empty() && plan.acls_removed.is_empty() {
             return Ok(());
-        }
-        for acls in plan.acls_added.chunks(REQUEST_ACLS_MAX) {
-            acl::create(&mut self.cluster, acls)?;
         }
         for acls in plan.acls_removed.chunks(REQUEST_ACLS_MAX) {
             acl::delete(&mut self.cluster, acls)?;
@@ -193,13 +207,23 @@ fn call(
             admin::quotas_altered(cluster.call(peer, &request)?).err()
         }
         // The protocol cannot validate a deletion.
-        Change::Delete(_) if validate_only => None,
-        Change::Delete(name) => {
+        Change::Delete(..) if validate_only => None,
+        Change::Delete(name, id) => {
             let version = cluster.version(peer, ApiKey::DeleteTopics)?;
-            let request = admin::delete_topics(&[name], TIMEOUT, version);
+            let request = deletion(name, *id, version);
             refusal(admin::topics_deleted(cluster.call(peer, &request)?))
         }
     })
+}
+
+/// Uses the ID if the version has one, so that a topic that was recreated since the plan stays.
+pub(super) fn deletion(name: &str, id: Option<TopicId>, version: i16) -> delete_topics::Request {
+    let mut request = admin::delete_topics(&[name], TIMEOUT, version);
+    if let (Some(topic), Some(id)) = (request.topics.first_mut(), id) {
+        topic.name = None;
+        topic.topic_id = id;
+    }
+    request
 }
 
 fn refusal<T>(results: Results<T>) -> Option<BrokerError> {

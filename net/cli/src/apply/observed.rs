@@ -7,8 +7,8 @@ use client::blocking::{Admin, Cluster, Peer};
 use client::{BrokerError, Error, metadata};
 use config::kafka_text;
 use controller::acl::Acl;
-use types::CollectMap;
 use types::mirror::SOURCE_KEY;
+use types::{CollectMap, TopicId};
 use wire::messages::describe_configs::{ConfigResult, SOURCE_TOPIC};
 
 use super::manifest::UNMANAGED_CONFIGS;
@@ -28,6 +28,8 @@ pub(super) struct Observed {
 
 #[derive(Debug, Default)]
 pub(super) struct Topic {
+    /// Kafka before 2.8 has no topic IDs.
+    pub(super) id: Option<TopicId>,
     pub(super) partitions: i32,
     /// The lowest count of any partition, because one that moves has more for a while.
     pub(super) replicas: i16,
@@ -53,6 +55,7 @@ pub(super) fn topics(
         check(&name, listed.error_code, None)?;
         let replicas = listed.partitions.iter().map(|it| it.replica_nodes.len());
         let topic = Topic {
+            id: (!listed.topic_id.is_zero()).then_some(listed.topic_id),
             partitions: listed.partitions.len().try_into()?,
             replicas: replicas.min().unwrap_or(0).try_into()?,
             ..Topic::default()

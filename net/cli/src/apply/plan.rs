@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::{ConfigChange, NewTopic, QuotaChange, QuotaEntity, Quotas};
 use controller::acl::{Acl, PatternType, Permission, ResourceType, WILDCARD};
-use types::{CollectMap, TopicName};
+use types::{CollectMap, TopicId, TopicName};
 
 use super::manifest::{Line, Located, Manifest, Mistake, Topic};
 use super::observed::{self, Observed};
@@ -34,6 +34,8 @@ pub(super) struct Plan {
     /// both its start and its end deny.
     pub(super) acls_added: Vec<Acl>,
     pub(super) acls_removed: Vec<Acl>,
+    /// The resources that lose their last ACL, which may open them to everyone.
+    pub(super) opened: BTreeSet<String>,
     /// What only the cluster has, and keeps.
     pub(super) unlisted: Vec<String>,
     pub(super) warnings: Vec<Mistake>,
@@ -55,7 +57,7 @@ pub(super) enum Change {
     Grow(String, i32),
     Configure(String, Vec<ConfigChange>),
     Quotas(QuotaEntity, Vec<QuotaChange>),
-    Delete(String),
+    Delete(String, Option<TopicId>),
 }
 
 impl Plan {
@@ -75,7 +77,7 @@ impl Plan {
             for (name, topic) in actual.iter().filter(|it| !wanted.contains_key(it.0)) {
                 if allowed.delete_topics && !topic.is_mirror {
                     let text = format!("delete topic {name} and its records");
-                    plan.push(text, None, Change::Delete(name.clone()));
+                    plan.push(text, None, Change::Delete(name.clone(), topic.id));
                 } else {
                     plan.unlisted.push(format!("topic {name}"));
                 }
@@ -99,8 +101,8 @@ impl Plan {
         let removed = (self.acls_removed.iter()).map(|it| format!("remove ACL {it}"));
         texts(false)
             .chain(added)
-            .chain(removed)
             .chain(texts(true))
+            .chain(removed)
             .collect()
     }
 
@@ -108,14 +110,33 @@ impl Plan {
     pub(super) fn phase(&self, deletes: bool) -> impl Iterator<Item = &Step> {
         self.steps
             .iter()
-            .filter(move |it| matches!(it.change, Change::Delete(_)) == deletes)
+            .filter(move |it| matches!(it.change, Change::Delete(..)) == deletes)
     }
 
     /// Fails if a retry would delete a topic that has appeared since the earlier attempt.
     pub(super) fn check_retry(&self, earlier: &Self) -> Result<(), String> {
-        let known: BTreeSet<_> = earlier.phase(true).map(|it| &it.text).collect();
-        let new = self.phase(true).find(|it| !known.contains(&it.text));
-        new.map_or(Ok(()), |it| Err(format!("a retry would also {}", it.text)))
+        let known: BTreeSet<_> = earlier.deletions().collect();
+        let new = self.deletions().find(|it| !known.contains(it));
+        new.map_or(Ok(()), |(name, _)| {
+            Err(format!("a retry would delete the new topic {name}"))
+        })
+    }
+
+    fn deletions(&self) -> impl Iterator<Item = (&str, Option<TopicId>)> {
+        self.steps.iter().filter_map(|it| match &it.change {
+            Change::Delete(name, id) => Some((name.as_str(), *id)),
+            _ => None,
+        })
+    }
+
+    pub(super) fn warning_texts(&self) -> Vec<String> {
+        let effect = "allow.everyone.if.no.acl.found=true opens it to everyone";
+        let opened = (self.opened.iter()).map(|it| format!("{it} loses its last ACL, so {effect}"));
+        self.warnings
+            .iter()
+            .map(Mistake::to_string)
+            .chain(opened)
+            .collect()
     }
 
     fn push(&mut self, text: String, line: Option<Line>, change: Change) {
@@ -268,12 +289,33 @@ impl Plan {
         let extra = actual.iter().filter(|it| !wanted.contains_key(it));
         if allowed.prune {
             self.acls_removed.extend(extra.cloned());
+            self.opened = uncovered(&self.acls_removed, wanted);
         } else {
             self.unlisted.extend(extra.map(|it| format!("ACL {it}")));
         }
         acl::sort_for_change(&mut self.acls_added, Permission::Deny);
         acl::sort_for_change(&mut self.acls_removed, Permission::Allow);
     }
+}
+
+/// Names the patterns of the removed ACLs that no remaining pattern includes.
+fn uncovered(removed: &[Acl], kept: &BTreeMap<Acl, Line>) -> BTreeSet<String> {
+    let patterns: BTreeSet<_> = kept
+        .keys()
+        .map(|it| (it.resource_type, it.pattern_type, it.name.as_str()))
+        .collect();
+    let mut names = BTreeSet::new();
+    for acl in removed {
+        let (kind, pattern, name) = (acl.resource_type, acl.pattern_type, acl.name.as_str());
+        let mut prefixes = (1..=name.len()).filter_map(|end| name.get(..end));
+        let is_covered = patterns.contains(&(kind, pattern, name))
+            || patterns.contains(&(kind, PatternType::Literal, WILDCARD))
+            || prefixes.any(|it| patterns.contains(&(kind, PatternType::Prefixed, it)));
+        if !is_covered {
+            names.insert(format!("{kind}:{pattern:?}:{name}"));
+        }
+    }
+    names
 }
 
 fn why_ineffective(acl: &Acl) -> Option<String> {

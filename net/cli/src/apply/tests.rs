@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use controller::acl::{Acl, Host, Operation, PatternType, Permission, ResourceType};
 use proptest::prelude::*;
+use types::TopicId;
 
+use super::execute::deletion;
 use super::export::to_toml;
 use super::file::parse;
 use super::observed::{Observed, Topic};
@@ -180,7 +182,7 @@ fn an_omitted_limit_is_removed_only_by_pruning() {
 }
 
 #[test]
-fn deletions_come_last_and_a_retry_adds_none() {
+fn deletions_follow_new_acls_and_a_retry_adds_none() {
     let observed = Observed {
         topics: Some([("t".to_owned(), Topic::default())].into()),
         acls: Some([].into()),
@@ -191,6 +193,45 @@ fn deletions_come_last_and_a_retry_adds_none() {
     assert_eq!(deleting.changes()[1], "delete topic t and its records");
     deleting.check_retry(&deleting).unwrap();
     deleting.check_retry(&Plan::default()).unwrap_err();
+}
+
+#[test]
+fn a_recreated_topic_is_not_deleted() {
+    let ids = [TopicId([1; 16]), TopicId([2; 16])];
+    let [first, second] = ids.map(|id| {
+        let topic = Topic {
+            id: Some(id),
+            ..Topic::default()
+        };
+        let observed = Observed {
+            topics: Some([("t".to_owned(), topic)].into()),
+            ..Observed::default()
+        };
+        plan("topics = []", &observed)
+    });
+    second.check_retry(&first).unwrap_err();
+    let sent = deletion("t", Some(ids[0]), 6).topics.remove(0);
+    assert_eq!((sent.name, sent.topic_id), (None, ids[0]));
+    assert_eq!(deletion("t", Some(ids[0]), 5).topic_names, ["t"]);
+}
+
+#[test]
+fn pruning_the_last_acl_of_a_resource_is_a_warning() {
+    let old = parse(b"acls = [{ principal = 'a', topic = 'xy', operations = 'read' }]").unwrap();
+    let observed = Observed {
+        acls: Some(old.acls.unwrap().into_keys().collect()),
+        ..Observed::default()
+    };
+    for (kept, want) in [
+        ("topic = 'xy'", 0),
+        ("topic = '*'", 0),
+        ("topic = 'x', prefixed = true", 0),
+        ("topic = 'x'", 1),
+        ("group = 'xy'", 1),
+    ] {
+        let file = format!("acls = [{{ principal = 'b', operations = 'read', {kept} }}]");
+        assert_eq!(plan(&file, &observed).warning_texts().len(), want, "{kept}");
+    }
 }
 
 proptest! {
