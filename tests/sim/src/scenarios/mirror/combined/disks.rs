@@ -110,7 +110,7 @@ impl Combined {
     }
 
     /// A store does without its reserve for as long as it refuses writes.
-    fn is_full(&self, side: Side, node: NodeId) -> bool {
+    pub(super) fn is_full(&self, side: Side, node: NodeId) -> bool {
         let broker = self.cluster(side).node(node);
         let whole = broker.config().disk_reserve.0;
         let files = broker.host.files();

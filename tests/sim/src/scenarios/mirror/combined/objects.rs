@@ -126,12 +126,23 @@ impl Combined {
         self.heal(side)?;
         loop {
             let has_objects = self.tiered_end(side) > 0;
+            let was_full = self.has_full_disk(side);
             self.probe(side, RECOVERY)?;
-            if let Some(object) = self.head(side).filter(|_| has_objects) {
+            if was_full {
+                // Until a store notices its free space, it deletes whatever has been uploaded.
+                let (starts, end) = (self.local_starts(side), self.tiered_end(side));
+                self.trace(&format!("full logs start at {starts:?}, tiered to {end}"));
+                self.require(RECOVERY, "a disk stays full", || !self.has_full_disk(side))?;
+            } else if let Some(object) = self.head(side).filter(|_| has_objects) {
                 self.trace(&format!("{object:?} becomes unreadable"));
                 return Ok(object);
             }
         }
+    }
+
+    fn has_full_disk(&self, side: Side) -> bool {
+        let mut nodes = self.cluster(side).ids().into_iter();
+        nodes.any(|it| self.is_full(side, it))
     }
 
     /// Lets local retention reach an unreadable object.
