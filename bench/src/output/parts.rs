@@ -1,4 +1,4 @@
-//! What the result of a part holds for `report`, and how the parts of a run become one result.
+//! Merges the results of the parts of a run for `report`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -53,7 +53,7 @@ pub(super) struct Located<T> {
     pub(super) value: T,
 }
 
-/// What is wrong with a line.
+/// An error in a line of the file.
 #[derive(Debug, thiserror::Error)]
 #[error("line {}: {reason}", line.0)]
 pub(super) struct Mistake {

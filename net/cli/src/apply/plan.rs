@@ -36,7 +36,7 @@ pub(super) struct Plan {
     pub(super) acls_removed: Vec<Acl>,
     /// The resources that lose their last ACL, which may open them to everyone.
     pub(super) opened: BTreeSet<String>,
-    /// What only the cluster has, and keeps.
+    /// The entries that are not in the file and stay in the cluster.
     pub(super) unlisted: Vec<String>,
     pub(super) warnings: Vec<Mistake>,
     /// The reasons why none of the plan may be executed.

@@ -1,4 +1,4 @@
-//! What `riverrun dev` applies and reports, with one node or with several.
+//! The startup file and the output of `riverrun dev`, with one node or with several.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! What happens between a node's start and the report that it is ready: topics are created, and the
+//! The steps between a node's start and the report that it is ready: topics are created, and the
 //! file that the container's health check reads is written.
 
 use std::fs::{self, File};
