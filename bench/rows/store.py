@@ -1,6 +1,8 @@
-"""An S3 endpoint on loopback that leaves the cores to the broker: it checks no signature and hashes nothing."""
+"""An S3 endpoint on loopback that leaves the cores to the broker: it checks no signature, and only a small object's CRC."""
 
+import base64
 import os
+import ssl
 import sys
 import tempfile
 import threading
@@ -13,19 +15,25 @@ from pathlib import Path
 from urllib.parse import parse_qs, unquote, urlsplit
 from xml.sax.saxutils import escape
 
+from .processes import tls_settings
+
 BUCKET = "records"
 CHUNK_SIZE = 1 << 20
+CRC_HEADER = "x-amz-checksum-crc32c"
+# A node tries a small object with a wrong CRC, to learn whether the store verifies them.
+CHECKED_SIZE_MAX = 64
 
 
 class Store(ThreadingHTTPServer):
     """One bucket. Each request waits for `delay` seconds, and is refused while `is_down` is set.
 
-    `counts` has the requests that were `refused`, the `puts` and `lists`, and the bytes `uploaded` and `downloaded`.
+    `counts` has the requests that were `refused`, the `puts` and `lists`, and the bytes `uploaded`, `with_crc` and
+    `downloaded`.
     """
 
     request_queue_size = 128
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, *, has_tls: bool) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
         self.directory, self.delay, self.is_down = directory, 0.0, False
         self.files: dict[str, str] = {}
@@ -37,11 +45,17 @@ class Store(ThreadingHTTPServer):
         self.settings = [
             "remote.log.storage.system.enable=true",
             f"remote.storage.url=s3://{BUCKET}/bench",
-            f"remote.storage.endpoint=http://127.0.0.1:{self.server_port}",
+            f"remote.storage.endpoint={'https' if has_tls else 'http'}://127.0.0.1:{self.server_port}",
             "remote.storage.region=us-east-1",
             "remote.storage.credentials.source=static",
             f"remote.storage.credentials.file={credentials}",
         ]
+        if has_tls:
+            tls_settings(directory)
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(directory / "store.pem")
+            self.socket = context.wrap_socket(self.socket, server_side=True)
+            self.settings.append(f"remote.storage.truststore.location={directory}/certificate.pem")
 
     def count(self, **amounts: int) -> None:
         with self.lock:
@@ -53,7 +67,7 @@ class Store(ThreadingHTTPServer):
 
     def handle_error(self, request: object, client_address: object) -> None:
         # Nodes are killed in the middle of their requests.
-        if not isinstance(error := sys.exc_info()[1], ConnectionError):
+        if not isinstance(error := sys.exc_info()[1], ConnectionError | ssl.SSLEOFError):
             print(f"store: {error!r}", file=sys.stderr)
 
 
@@ -87,9 +101,12 @@ class Handler(BaseHTTPRequestHandler):
                 if not (received := self.rfile.readinto(chunk[:left])):
                     raise ConnectionResetError
                 left -= file.write(chunk[:received])
+        crc = self.headers[CRC_HEADER]
+        if crc and size <= CHECKED_SIZE_MAX and crc != crc32c(Path(file.name).read_bytes()):
+            return self.respond(400, "<Error><Code>BadDigest</Code></Error>")
         self.server.files[key] = file.name
-        self.server.count(puts=1, uploaded=size)
-        self.respond(200, ETag='"0"')
+        self.server.count(puts=1, uploaded=size, with_crc=size if crc else 0)
+        self.respond(200, ETag='"0"', **({CRC_HEADER: crc} if crc else {}))
 
     def get(self, key: str) -> None:
         if not (path := self.server.files.get(key)):
@@ -136,10 +153,19 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
 
+def crc32c(content: bytes) -> str:
+    crc = 0xFFFF_FFFF
+    for byte in content:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (0x82F6_3B78 if crc & 1 else 0)
+    return base64.b64encode((crc ^ 0xFFFF_FFFF).to_bytes(4, "big")).decode()
+
+
 @contextmanager
-def new_store(parent: Path) -> Iterator[Store]:
+def new_store(parent: Path, *, has_tls: bool = False) -> Iterator[Store]:
     """Runs an empty store with its files under `parent`."""
-    with tempfile.TemporaryDirectory(dir=parent) as directory, Store(Path(directory)) as store:
+    with tempfile.TemporaryDirectory(dir=parent) as directory, Store(Path(directory), has_tls=has_tls) as store:
         threading.Thread(target=store.serve_forever, args=[0.1], daemon=True).start()
         try:
             yield store
