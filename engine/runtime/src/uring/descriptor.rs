@@ -37,7 +37,9 @@ impl Descriptor {
 
     /// Closes the descriptor on the calling thread, which may block.
     pub(super) fn close(mut self) {
-        self.file = None;
+        if let Some(file) = self.file.take() {
+            self.pool.reclaimer.close(file);
+        }
     }
 
     pub(super) fn pool(&self) -> &Arc<Pool> {
@@ -61,7 +63,8 @@ impl Drop for Descriptor {
             .take()
             .filter(|file| self.is_writable || is_deleted(file))
         {
-            self.pool.run_detached(move || drop(file));
+            let reclaimer = Arc::clone(&self.pool.reclaimer);
+            self.pool.run_detached(move || reclaimer.close(file));
         }
     }
 }

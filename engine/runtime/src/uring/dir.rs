@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use types::ByteCount;
 
+use super::reclaim::Reclaimer;
 use super::{context, sys};
 use crate::contract::{Denied, DirEntry, DiskSpace, EntryKind, LockError, is_disk_full};
 use crate::descriptors;
@@ -87,16 +88,39 @@ pub(crate) async fn exists(path: &Path) -> io::Result<bool> {
 }
 
 pub(crate) async fn remove_file(path: &Path) -> io::Result<()> {
-    on_path(path, |path| fs::remove_file(path)).await
+    let reclaimer = reclaimer_of(path);
+    on_path(path, move |path| {
+        reclaimer.unlink(path, || fs::remove_file(path))
+    })
+    .await
 }
 
 pub(crate) async fn remove_dir_all(path: &Path) -> io::Result<()> {
-    on_path(path, |path| fs::remove_dir_all(path)).await
+    let reclaimer = reclaimer_of(path);
+    on_path(path, move |path| {
+        // The removal of a symbolic link must leave the directory behind it as it is.
+        if fs::symlink_metadata(path)?.is_dir() {
+            for entry in fs::read_dir(path)? {
+                let path = entry?.path();
+                // What remains is removed below, or fails there.
+                let _failed = reclaimer.unlink(&path, || fs::remove_file(&path));
+            }
+        }
+        fs::remove_dir_all(path)
+    })
+    .await
 }
 
 pub(crate) async fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    let to = to.to_owned();
-    on_path(from, move |from| fs::rename(from, &to)).await
+    let (to, reclaimer) = (to.to_owned(), reclaimer_of(to));
+    on_path(from, move |from| {
+        reclaimer.unlink(&to, || fs::rename(from, &to))
+    })
+    .await
+}
+
+fn reclaimer_of(path: &Path) -> Arc<Reclaimer> {
+    context::with(|context| Arc::clone(&context.files.pool_of(path).reclaimer))
 }
 
 pub(crate) async fn disk_space(path: &Path) -> io::Result<DiskSpace> {

@@ -19,6 +19,7 @@ use std::time::Duration;
 use types::Monotonic;
 
 use super::priority::Priority;
+use super::reclaim::Reclaimer;
 use super::{clock, sys};
 use crate::job_hook;
 use crate::oneshot::{Sender, oneshot};
@@ -46,6 +47,7 @@ pub(super) struct Pool {
     has_long_job: AtomicBool,
     /// The start of each read in the directory, also of those that need no thread.
     reads: Pending<Monotonic>,
+    pub(super) reclaimer: Arc<Reclaimer>,
 }
 
 /// The right to occupy one thread of a pool for a long time, which leaves the other one free.
@@ -246,6 +248,7 @@ impl Pool {
             has_job: Condvar::new(),
             has_long_job: AtomicBool::new(false),
             reads: Pending::new(),
+            reclaimer: Arc::default(),
         })
     }
 

@@ -20,6 +20,7 @@
 //! | Alignment is always 4,096 bytes regardless of the device, buffers are zeroed, and sizes come from fstat. | `buffer`, `file` |
 //! | `DmaFile` panics on device 259:0 and allocates from byte 0, so it is not used. | `direct` |
 //! | One hung disk would block the whole blocking pool, so files have a pool for each directory. | `file_threads` |
+//! | Freeing a large file at once stalls the disk's syncs, so it is truncated in steps. | `reclaim` |
 //! | Listeners avoid `SO_REUSEPORT`, set close-on-exec, and back off when descriptors run out. | `tcp` |
 //! | Polling sockets through the ring interrupts the shard for every message, so epoll is used. | `poller` |
 //! | sendfile blocks on a page cache miss, so it is only used for resident ranges. | `send_file` |
@@ -64,6 +65,7 @@ mod pump;
 mod pump_waker;
 mod reactor;
 mod read_ahead;
+mod reclaim;
 mod residency;
 mod ring_probe;
 mod send_file;

@@ -243,6 +243,42 @@ pub(super) fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     })
 }
 
+/// Returns whether the file of a writable descriptor is certainly not open or mapped anywhere else,
+/// in any process. Only then does the kernel grant a write lease.
+pub(super) fn is_only_opener(fd: BorrowedFd<'_>) -> bool {
+    const F_SETSIG: libc::c_int = 10;
+    // SAFETY: these commands take an integer, and no pointers are passed.
+    let set =
+        |command, value: libc::c_int| unsafe { libc::fcntl(fd.as_raw_fd(), command, value) } == 0;
+    // An open during the lease raises a signal, and the default one would end the process.
+    has_exact_leases(fd)
+        && set(F_SETSIG, libc::SIGURG)
+        && set(libc::F_SETLEASE, libc::F_WRLCK)
+        && set(libc::F_SETLEASE, libc::F_UNLCK)
+}
+
+/// Returns whether a lease sees every user of a file. On overlayfs, for one, it misses mappings and
+/// those who open the upper layer.
+fn has_exact_leases(fd: BorrowedFd<'_>) -> bool {
+    let mut stat = MaybeUninit::<libc::statfs>::zeroed();
+    // SAFETY: `stat` is valid for writes.
+    let result = unsafe { libc::fstatfs(fd.as_raw_fd(), stat.as_mut_ptr()) };
+    // SAFETY: the struct was zeroed, and every bit pattern is valid.
+    let kind = unsafe { stat.assume_init() }.f_type;
+    let known = [
+        libc::EXT4_SUPER_MAGIC,
+        libc::XFS_SUPER_MAGIC,
+        libc::TMPFS_MAGIC,
+    ];
+    result == 0 && known.contains(&kind)
+}
+
+/// Returns the size of a huge page, which no folio of the page cache exceeds.
+pub(super) fn folio_size_max() -> u64 {
+    // One page of 8-byte entries maps it.
+    page_size() / 8 * page_size()
+}
+
 /// Sets the limits on bounded (file) and unbounded io_uring workers for this thread's rings, and
 /// returns the previous limits. Zero leaves a limit unchanged.
 pub(super) fn ring_workers_max(ring: RawFd, limits: [u32; 2]) -> io::Result<[u32; 2]> {
