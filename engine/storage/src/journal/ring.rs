@@ -16,6 +16,9 @@ use crate::format::{LogEnd, Run, Sequence};
 use crate::shared::Shared;
 use crate::state::LogCore;
 
+/// The number of logs that are listed for a head between two chances to yield.
+const ROWS_PER_STEP: usize = 512;
+
 #[derive(Debug)]
 pub(crate) struct JournalFile {
     /// The number in the file's name.
@@ -282,8 +285,14 @@ impl Journal {
     /// The caller must have synced every chunk, and must not allocate any meanwhile. Returns
     /// `false` if no file is free, in which case the ring has to grow.
     pub(crate) async fn begin_file(&self, shared: &Shared, chunk_size: u64) -> io::Result<bool> {
-        let logs = shared.logs.all();
-        let ends: Vec<_> = logs.iter().map(|core| core.state.borrow().row()).collect();
+        let mut ends = Vec::with_capacity(shared.logs.count());
+        for core in shared.logs.all() {
+            ends.push(core.state.borrow().row());
+            // Only a chunk moves the end of a log, so other tasks may run in between.
+            if ends.len() % ROWS_PER_STEP == 0 {
+                runtime::yield_briefly_if_due().await;
+            }
+        }
         let head_size = head_size(ends.len());
         let needed = head_size + chunk_size + BLOCK_SIZE;
         self.state.borrow_mut().needed_file_size = needed;
