@@ -28,6 +28,14 @@ pub struct Fetch {
     pub wants_records: bool,
 }
 
+impl Fetch {
+    /// Returns whether the follower has restarted its log, and reports no progress until a response
+    /// has confirmed that start. The leader must then respond even if it has nothing new.
+    pub fn withholds_progress(&self) -> bool {
+        self.persisted_end == Offset::ZERO && self.log_start > Offset::ZERO
+    }
+}
+
 /// The result of comparing a follower's log with the leader's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {

@@ -68,6 +68,21 @@ fn a_new_replica_skips_the_tiered_records_once() {
 }
 
 #[test]
+fn a_replica_that_has_skipped_the_tier_needs_one_response_to_report_its_end() {
+    let (mut follower, fetch) = start(&tiered(80, Some(4)), log(0, 0));
+    assert!(!fetch.withholds_progress());
+    follower.matched(&fetch, &leader_from(0), at(1));
+    follower.step_completed(empty_at(80), at(2));
+    let fetch = follower.poll(at(2)).unwrap();
+    assert!(fetch.withholds_progress());
+    follower.matched(&fetch, &leader_from(0), at(3));
+    follower.step_completed(empty_at(80), at(4));
+    let fetch = follower.poll(at(4)).unwrap();
+    assert_eq!(fetch.persisted_end, offset(80));
+    assert!(!fetch.withholds_progress());
+}
+
+#[test]
 fn an_empty_log_above_the_tiered_end_restarts_there() {
     let (mut follower, fetch) = start(&tiered(80, Some(4)), empty_at(100));
     let step = follower.matched(&fetch, &leader_from(0), at(1));

@@ -169,7 +169,10 @@ impl ReplicaDriver {
         let now = runtime::now();
         let relation = match &mut *self.machine.borrow_mut() {
             Machine::Leader(leader) => {
-                if leader.needs_fetch_from(from.node) || fetch.last_checksum.is_some() {
+                if leader.needs_fetch_from(from.node)
+                    || fetch.last_checksum.is_some()
+                    || fetch.withholds_progress()
+                {
                     // The follower may have restarted, and then no longer has the offsets that were
                     // sent to it.
                     self.sent_marks.borrow_mut().remove(&from.node);
