@@ -38,7 +38,7 @@ use crate::controller::{
     ControllerClient, UNEXPECTED_REPLY, decide_code, default_deadline, mode, require_level,
 };
 use crate::metrics::TierReport;
-use crate::shard::Shard;
+use crate::shard::{Cause, Shard};
 
 /// The first version of ListConfigResources that lists more than client metrics (KIP-1142).
 const LIST_ALL_TYPES_VERSION: i16 = 1;
@@ -210,7 +210,17 @@ fn read_only(name: &str, value: String) -> ConfigResult {
 }
 
 fn node_faults(shard: &Shard) -> String {
-    let faults = shard.node_faults().into_iter();
+    // Of a node's faults, the last one counts. Any other is more urgent than a kept log.
+    let health = shard.health();
+    let kept = shard.router.all().find_map(|it| {
+        let logs = health.kept_logs(it);
+        let reason = logs.values().next()?;
+        Some(Cause::KeptLog.of(
+            shard.node(),
+            format!("a tiered partition has a fault: {reason}"),
+        ))
+    });
+    let faults = kept.into_iter().chain(shard.node_faults());
     let faults =
         faults.map(|it| json!({ "node": it.node_id, "cause": it.cause, "reason": it.reason }));
     faults.collect::<Value>().to_string()

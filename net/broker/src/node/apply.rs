@@ -22,7 +22,6 @@ use super::services::Services;
 use crate::partition::Partition;
 use crate::replication::announce_offline;
 use crate::shard::{MetadataChange, OpenParams, Shard, Stores, TopicConfigs};
-use crate::tiering::defer_removal;
 use crate::transactions::start_sweeping;
 
 /// The partitions that are created or closed between two chances to yield. Clients can use up every
@@ -343,7 +342,7 @@ impl<'a> Applier<'a> {
     }
 
     fn dispose_of(&self, stores: &Stores, partition: &Rc<Partition>) {
-        let is_deferred = defer_removal(self.shard, partition);
+        let is_deferred = self.services.tiering.defer_removal(partition);
         if !is_deferred {
             partition.log().mark_removed();
             partition.set_tiered(None);

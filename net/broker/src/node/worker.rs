@@ -320,7 +320,7 @@ impl Worker {
                 partitions.push(report);
             }
         }
-        for (id, reason) in self.shard.remote.kept_logs.borrow().iter() {
+        for (id, reason) in self.shard.health().kept_logs(self.shard.id()).iter() {
             faults.push(PartitionFault {
                 reason: reason.clone(),
                 topic: self.shard.topic_name(id.topic),

@@ -52,8 +52,6 @@ pub(crate) struct Remote {
     store: OnceCell<Store>,
     cluster_id: OnceCell<String>,
     pub(crate) claim: Cell<ClaimStatus>,
-    /// The faults of the replicas that a move has dropped, which are no longer in the shard's table.
-    pub(crate) kept_logs: RefCell<BTreeMap<TopicPartition, String>>,
     /// Half of the pool.
     pub(crate) uploads: Semaphore,
     /// Limits the shard to one sweep at a time.
@@ -86,7 +84,6 @@ impl Remote {
             store: OnceCell::new(),
             cluster_id: OnceCell::new(),
             claim: Cell::new(ClaimStatus::Unknown),
-            kept_logs: RefCell::default(),
             uploads: Semaphore::new(half),
             sweeps: Semaphore::new(1),
             damaged_reads: Cell::new(0),

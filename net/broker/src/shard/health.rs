@@ -3,7 +3,7 @@
 //! Messages would not do, because the shard that has to send or forward one may be the one that
 //! hangs. Each value has one writer, and readers poll it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -34,6 +34,9 @@ pub(crate) enum Cause {
     NoHeartbeat,
     /// The object store lacks the cluster's claim. Only the node itself knows this.
     MissingClaim,
+    /// The node keeps the log of a replica that a move has dropped. Only `cluster health` gets this
+    /// as a fault of the node, because it cannot ask for one of the replica.
+    KeptLog,
 }
 
 impl Cause {
@@ -49,6 +52,7 @@ impl Cause {
             Self::NoController => "no_controller",
             Self::NoHeartbeat => "no_heartbeat",
             Self::MissingClaim => "missing_claim",
+            Self::KeptLog => "kept_log",
         }
     }
 
@@ -97,6 +101,8 @@ struct ShardHealth {
     /// The partitions that the metadata assigns to this node as the leader, but that it refuses.
     refused: Mutex<BTreeSet<TopicPartition>>,
     has_refused: AtomicBool,
+    /// The faults of the replicas that a move has dropped, which are no longer in the shard's table.
+    kept_logs: Mutex<BTreeMap<TopicPartition, String>>,
     /// The state of this shard's store in each data directory.
     stores: Vec<StoreHealth>,
 }
@@ -286,6 +292,13 @@ impl NodeHealth {
     pub(crate) fn refuses(&self, partition: TopicPartition) -> bool {
         let shard = &self.shards[self.router.owner(partition).index()];
         shard.has_refused.load(Relaxed) && lock(&shard.refused).contains(&partition)
+    }
+
+    pub(crate) fn kept_logs(
+        &self,
+        shard: ShardId,
+    ) -> MutexGuard<'_, BTreeMap<TopicPartition, String>> {
+        lock(&self.shards[shard.index()].kept_logs)
     }
 
     /// Returns whether clients must ask another node to find the leaders of some partitions.

@@ -30,5 +30,4 @@ pub(crate) use claims::start_claims;
 #[cfg(test)]
 pub(crate) use metrics::TIERING_METRICS;
 pub(crate) use metrics::{report_tiering, write_tiering_metrics};
-pub(crate) use removal::defer_removal;
 pub(crate) use service::Tiering;

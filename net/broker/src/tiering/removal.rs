@@ -1,30 +1,42 @@
 //! Deletes the log of a replica that a move has dropped. New replicas copy no tiered records, so
 //! this log may have the last copy of an object that the store has lost.
 
+use std::rc::Rc;
+
 use runtime::race;
 
 use super::driver::Driver;
+use super::service::Tiering;
 use crate::causes::with_causes;
 use crate::partition::{Partition, PartitionError, Role};
-use crate::shard::Shard;
 
-/// Stops a replica that has left its shard from serving, and leaves its log to
-/// [`Driver::remove_log`]. Returns `false`, and does nothing, if the log needs no check.
-pub(crate) fn defer_removal(shard: &Shard, partition: &Partition) -> bool {
-    let (Some(tiered), Some(tier)) = (partition.tiered(), shard.image().tier(partition.id()))
-    else {
-        return false;
-    };
-    let local = partition.log().positions();
-    let has_tiered = local.start.max(tier.start_or_zero()) < local.end.min(tier.end());
-    if !has_tiered || tier.id != tiered.tier().id || !partition.is_online() {
-        return false;
+impl Tiering {
+    /// Stops a replica that has left its shard from serving, and leaves its log to
+    /// [`Driver::remove_log`]. Returns `false`, and does nothing, if the log needs no check.
+    pub(crate) fn defer_removal(&self, partition: &Rc<Partition>) -> bool {
+        let tier = self.shard.image().tier(partition.id());
+        let (Some(mut tiered), Some(tier)) = (partition.tiered(), tier) else {
+            return false;
+        };
+        let (mut start, mut end) = (tier.start_or_zero(), tier.end());
+        // The offsets of an offline log may be unknown.
+        if partition.is_online() {
+            let local = partition.log().positions();
+            (start, end) = (start.max(local.start), end.min(local.end));
+        }
+        if start >= end || tier.id != tiered.tier().id {
+            return false;
+        }
+        if !partition.is_online() {
+            // Its task has ended, or is about to.
+            tiered = self.start(partition, tier);
+        }
+        partition.set_cut_off(true);
+        partition.set_role(Role::Follower);
+        tiered.is_dropped.set(true);
+        partition.wake_tiering();
+        true
     }
-    partition.set_cut_off(true);
-    partition.set_role(Role::Follower);
-    tiered.is_dropped.set(true);
-    partition.wake_tiering();
-    true
 }
 
 impl Driver {
@@ -34,11 +46,8 @@ impl Driver {
         self.shard.ready().await;
         // The tier is polled first, so that the check starts with the current one.
         race(self.follow_tier(), Box::pin(self.keep_last_copies())).await;
-        self.shard
-            .remote
-            .kept_logs
-            .borrow_mut()
-            .remove(&self.partition.id());
+        let (shard, id) = (&self.shard, self.partition.id());
+        shard.health().kept_logs(shard.id()).remove(&id);
         self.log().mark_removed();
         self.partition.set_tiered(None);
         if let Some(stores) = self.shard.stores() {
@@ -62,8 +71,7 @@ impl Driver {
     async fn keep_last_copies(&self) {
         loop {
             let reason = if !self.partition.is_online() {
-                // A restart resumes the check.
-                "it is offline".to_owned()
+                "it is offline, so restart the node once its disk works".to_owned()
             } else if self.shard.remote.is_claimed() {
                 // In the wrong store, every object would look lost.
                 match Box::pin(self.copy_unreadable()).await {
@@ -75,8 +83,8 @@ impl Driver {
             };
             let fault = format!("the log of its moved replica is kept: {reason}");
             self.set_obstacle(Some(fault.clone()));
-            let kept = &self.shard.remote.kept_logs;
-            kept.borrow_mut().insert(self.partition.id(), fault);
+            let (shard, id) = (&self.shard, self.partition.id());
+            shard.health().kept_logs(shard.id()).insert(id, fault);
             self.objects().retry_damage();
             runtime::sleep(self.interval()).await;
         }

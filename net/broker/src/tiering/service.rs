@@ -27,7 +27,7 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) struct Tiering {
-    shard: Rc<Shard>,
+    pub(super) shard: Rc<Shard>,
     controller: Rc<ControllerClient>,
     replicas: Rc<Replicas>,
     reassign: Reassign,
@@ -90,7 +90,7 @@ impl Tiering {
         }
     }
 
-    fn start(&self, partition: &Rc<Partition>, tier: Tier) -> Rc<Tiered> {
+    pub(super) fn start(&self, partition: &Rc<Partition>, tier: Tier) -> Rc<Tiered> {
         let (shard, weak) = (&self.shard, Rc::downgrade(partition));
         if !self.is_started.replace(true) {
             let sending = send_commits(Rc::clone(shard), Rc::clone(&self.controller));

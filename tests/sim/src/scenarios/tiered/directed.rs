@@ -350,6 +350,15 @@ fn a_moved_replica_frees_a_full_disk_for_the_copy_of_a_lost_object() {
 
 #[test]
 fn a_moved_replica_that_goes_offline_keeps_the_last_copy_of_a_lost_object() {
+    move_failing_replica(false);
+}
+
+#[test]
+fn a_replica_that_is_offline_at_its_move_keeps_the_last_copy_of_a_lost_object() {
+    move_failing_replica(true);
+}
+
+fn move_failing_replica(fails_first: bool) {
     use runtime::sim::{DiskError, DiskFault, DiskPlan, Operation};
 
     let mut run = tiered(3);
@@ -376,11 +385,16 @@ fn a_moved_replica_that_goes_offline_keeps_the_last_copy_of_a_lost_object() {
         faults: vec![failing("removed"), failing("journal")],
         ..DiskPlan::default()
     });
+    if fails_first {
+        run.send(0, 0, Some(b"fails the journal"));
+        run.eventually(|_| replica.log().check_online().is_err());
+    }
     run.move_off(node);
     run.eventually(|_| replica.log().check_online().is_err());
     drop(replica);
     run.pass(10);
     assert!(has_log(&run));
+    assert!(run.node_faults(node).contains("kept_log"));
 }
 
 #[test]

@@ -204,6 +204,14 @@ impl Fixture {
         self.simulation().block_on(async { replica.fault() })
     }
 
+    /// Returns what a node tells `cluster health` about itself.
+    pub(super) fn node_faults(&mut self, node: NodeId) -> String {
+        let key = "riverrun.node.faults";
+        let request = admin::describe_configs(&[ConfigResource::Broker(node)], Some(&[key]));
+        let response = self.retry(|it| it.call(Some(Route::Node(node)), &request));
+        response.results[0].configs[0].value.clone().unwrap()
+    }
+
     pub(super) fn objects(&self) -> Vec<String> {
         self.bucket.names(&self.bucket.name(TIERS).unwrap())
     }
