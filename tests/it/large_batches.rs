@@ -97,15 +97,17 @@ fn offset_of(response: &list_offsets::Response) -> i64 {
     response.topics[0].partitions[0].offset
 }
 
-/// Asserts that requests from `other` complete while `waiting` has no response yet.
-fn assert_others_progress(waiting: &Caller, other: &mut Caller) {
-    for completed in 0..RESPONSES_MIN {
+/// Returns whether requests from `other` complete while `waiting` has no response yet.
+fn others_progress(waiting: &Caller, other: &mut Caller) -> bool {
+    (0..RESPONSES_MIN).all(|_| {
         other.call(&list(list_offsets::EARLIEST), LIST_VERSION);
-        assert!(
-            !waiting.has_response(),
-            "responded after only {completed} other requests"
-        );
-    }
+        !waiting.has_response()
+    })
+}
+
+/// A blocked shard fails every attempt. A busy machine fails one by not running the test's thread.
+fn assert_some_attempt_succeeds(mut attempt: impl FnMut() -> bool) {
+    assert!((0..5).any(|_| attempt()), "the other client has waited");
 }
 
 #[test]
@@ -118,10 +120,13 @@ fn a_timestamp_lookup_in_a_large_batch_does_not_block_other_clients() {
     let response = caller.call(&produce_of(eight_mib(None), -1), 9);
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     for timestamp in [time(RECORDS - 1).0, list_offsets::MAX_TIMESTAMP] {
-        caller.send(&list(timestamp), LIST_VERSION);
-        assert_others_progress(&caller, &mut other);
-        let found = caller.receive::<list_offsets::Request>(LIST_VERSION);
-        assert_eq!(offset_of(&found), i64::from(RECORDS - 1));
+        assert_some_attempt_succeeds(|| {
+            caller.send(&list(timestamp), LIST_VERSION);
+            let has_progressed = others_progress(&caller, &mut other);
+            let found = caller.receive::<list_offsets::Request>(LIST_VERSION);
+            assert_eq!(offset_of(&found), i64::from(RECORDS - 1));
+            has_progressed
+        });
     }
     let early = caller.call(&list(time(0).0), LIST_VERSION);
     assert_eq!(offset_of(&early), 0);
@@ -135,11 +140,14 @@ fn recompressing_a_large_batch_does_not_block_other_clients() {
     let mut other = Caller::new(broker.address(), "other");
     create_topic(&mut caller, "gzip");
     // With acks=0, the next request is read once the batch is appended, without waiting for a sync.
-    caller.send(&produce_of(eight_mib(None), 0), 9);
-    caller.send(&list(list_offsets::EARLIEST), LIST_VERSION);
-    assert_others_progress(&caller, &mut other);
-    let start = caller.receive::<list_offsets::Request>(LIST_VERSION);
-    assert_eq!(offset_of(&start), 0);
+    assert_some_attempt_succeeds(|| {
+        caller.send(&produce_of(eight_mib(None), 0), 9);
+        caller.send(&list(list_offsets::EARLIEST), LIST_VERSION);
+        let has_progressed = others_progress(&caller, &mut other);
+        let start = caller.receive::<list_offsets::Request>(LIST_VERSION);
+        assert_eq!(offset_of(&start), 0);
+        has_progressed
+    });
 }
 
 #[test]

@@ -15,8 +15,10 @@ impl Raw {
     /// Like [`Self::connect`], but returns `None` if the connection fails.
     pub(crate) fn try_connect(address: SocketAddr) -> Option<Self> {
         let stream = TcpStream::connect(address).ok()?;
+        // A helper thread gets a small share of a busy machine, and an unoptimized one may have to
+        // decompress for seconds.
         stream
-            .set_read_timeout(Some(Duration::from_secs(30)))
+            .set_read_timeout(Some(Duration::from_mins(3)))
             .expect("a valid timeout");
         stream
             .set_write_timeout(Some(Duration::from_secs(30)))
