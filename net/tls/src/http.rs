@@ -123,6 +123,7 @@ pub fn explain_http(error: ureq::Error) -> io::Error {
     match error {
         ureq::Error::BadUri(_) => io::Error::other("the URL is not valid"),
         ureq::Error::Protocol(_) => io::Error::other("the response is not valid HTTP"),
+        ureq::Error::Timeout(_) => io::Error::other("the request timed out"),
         other => explain(other.into_io()),
     }
 }

@@ -117,7 +117,7 @@ pub(crate) enum ClusterAction {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Finalize an upgrade once all nodes run the new release; older releases can then no longer
-    /// read the metadata
+    /// Raise the metadata level to this release's; releases that support only a lower one can then
+    /// no longer run
     Upgrade,
 }
