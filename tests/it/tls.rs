@@ -228,6 +228,16 @@ fn a_rejected_client_gets_one_line_with_the_cause() {
 }
 
 #[test]
+fn an_abandoned_handshake_is_counted_and_logged_without_a_warning() {
+    let node = Node::start("tls-abandoned", &[]);
+    socket(node.port.address()).write_all(&[22, 3, 1]).unwrap();
+    let broken = "riverrun_connections_broken_total{reason=\"tls\"";
+    await_true("the connection ends", || node.metric(broken) > 0.0);
+    node.await_log("INFO the client left during the TLS handshake");
+    assert!(!node.log().contains("connection was closed"));
+}
+
+#[test]
 fn only_valid_certificates_replace_the_current_ones() {
     let node = Node::start("tls-reload", &["ssl.key.password=hunter2"]);
     let path = node.scratch.path().join("node.pem").display().to_string();

@@ -12,7 +12,6 @@ RESTARTS = {START, KILL, STOP, SWAP}
 EXPLAINED = {
     "cannot connect to a node of the controller quorum": {*RESTARTS, PAUSE},
     # The peer has given up on a connection that waited to be accepted.
-    "a client's connection was closed: .* closed the connection during the TLS handshake": {*RESTARTS, PAUSE},
     "refused another node: the connection failed": {*RESTARTS, PAUSE},
     "some records are not replicated yet: their producers will have to resend them": {STOP, SWAP},
     "a broker was silent": {KILL, PAUSE},

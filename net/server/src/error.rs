@@ -145,6 +145,12 @@ pub enum Error {
     /// The TLS handshake failed, or the client's certificate has no principal.
     #[error("the TLS handshake failed: {0}")]
     Tls(String),
+    /// Clients that try several bootstrap servers at once abandon the slower ones. Some also reject a
+    /// certificate in this way, without an alert.
+    #[error(
+        "the client left during the TLS handshake, which can mean that it rejects the certificate"
+    )]
+    TlsAbandoned,
     /// The connection reached a limit before the client had authenticated.
     #[error(transparent)]
     Unauthenticated(Ended),
@@ -186,7 +192,7 @@ impl Error {
                 ..
             } => "session_expired",
             Self::Refused { .. } => "refused",
-            Self::Tls(_) => "tls",
+            Self::Tls(_) | Self::TlsAbandoned => "tls",
             Self::Unauthenticated(Ended::TimedOut) => "authentication_timeout",
             Self::Unauthenticated(Ended::Evicted) => "evicted",
             Self::Login(LoginError::TooManyAttempts) => "authentication_throttled",
@@ -215,6 +221,7 @@ impl Error {
             | Self::FrameLength(_)
             | Self::Header { .. }
             | Self::Tls(_)
+            | Self::TlsAbandoned
             | Self::Unauthenticated(_)
             | Self::Refused { .. } => true,
             Self::Login(error) => !matches!(error, LoginError::Failed | LoginError::Closed),

@@ -1,5 +1,7 @@
 //! The server side of a TLS handshake, within the limits for unauthenticated connections.
 
+use std::io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+
 use bytes::Bytes;
 use runtime::{Chunk, ChunkWriter, FrameReader, Pacer, Pacing};
 use types::{ByteCount, Principal};
@@ -31,7 +33,7 @@ pub async fn handshake(
     // A silent connection gets no TLS state.
     let first = reader.peek_bytes().await?.first().copied();
     match first {
-        None => return Err(Error::Io(std::io::ErrorKind::UnexpectedEof.into())),
+        None => return Err(Error::Io(UnexpectedEof.into())),
         Some(HANDSHAKE_RECORD) => {}
         Some(_) => {
             writer.queue(Chunk::Memory(Bytes::from_static(ALERT)));
@@ -42,7 +44,10 @@ pub async fn handshake(
     let holds = |received: ByteCount| ticket.charge(ByteCount(STATE_SIZE.0 + received.0));
     let pacing = Pacing::InBackground(pacer);
     let done = runtime::paced_handshake(reader, writer, encryption.cipher()?, pacing, holds);
-    done.await.map_err(|error| Error::Tls(error.to_string()))?;
+    done.await.map_err(|error| match error.kind() {
+        UnexpectedEof | ConnectionReset | BrokenPipe => Error::TlsAbandoned,
+        _ => Error::Tls(error.to_string()),
+    })?;
     ticket.charge(STATE_SIZE);
     match reader.peer_credential() {
         Some(certificate) => encryption.principal(&certificate).map_err(Error::Tls),

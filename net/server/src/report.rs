@@ -83,6 +83,9 @@ impl Reports {
         let Some(suppressed) = admitted else {
             return;
         };
+        if matches!(error, Error::TlsAbandoned) {
+            return tracing::info!(%client, left_out = (suppressed > 0).then_some(suppressed), "{error}");
+        }
         let (client_id, software) = (session.client_id(), session.software());
         let endpoint = session.endpoint();
         tracing::warn!(

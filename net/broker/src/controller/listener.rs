@@ -1,6 +1,7 @@
 //! The listener for connections from other nodes, which is separate from the client listeners.
 
 use std::cell::RefCell;
+use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -93,7 +94,11 @@ impl<S: ReplicationSink + 'static> NodeListener<S> {
             self.connections.spawn(Queue::Latency, async move {
                 let address = accepted.peer_addr();
                 if let Err(error) = node.handle_connection(accepted, ticket).await {
-                    node.rejections.warn(&address, with_causes(&error));
+                    // A node that exits resets its connections, which is no refusal.
+                    let is_reset = matches!(&error, Error::Io(it) if matches!(it.kind(), ConnectionReset | BrokenPipe));
+                    if !is_reset {
+                        node.rejections.warn(&address, with_causes(&error));
+                    }
                     if let Error::ClusterMismatch {
                         node: other,
                         expects_member,

@@ -614,6 +614,9 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
                 Err(error @ MessageError::EntriesLost { .. }) => {
                     tracing::warn!(%error, "the metadata log is an older copy or damaged: fetching the rest from the other nodes");
                 }
+                // A vote that was still on its way when its sender registered looks the same. A real
+                // copy matters only to an election, and reports itself once it has caught up.
+                Err(MessageError::OlderCopy) if self.leader().is_some() => {}
                 Err(MessageError::OlderCopy) => {
                     let reason = "its data directory is an older copy, so the other voters must elect a controller without it";
                     self.refusals.warn(&other, reason.to_owned());

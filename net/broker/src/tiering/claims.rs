@@ -42,6 +42,8 @@ struct Ages {
     seen: Option<Monotonic>,
     /// The time since which the checks have been failing.
     failing: Option<Monotonic>,
+    /// The time since which the checks have not found the current claim.
+    missed: Option<Monotonic>,
     /// The time of this node's latest renewal.
     renewed: Option<Monotonic>,
     /// The number of this node's renewals since any other change of the metadata.
@@ -85,6 +87,7 @@ impl Claims {
             inherited: self.shard.image().claim(),
             seen: None,
             failing: None,
+            missed: None,
             renewed: None,
             idle_renewals: 0,
         };
@@ -138,13 +141,18 @@ impl Claims {
         let (now, interval) = (runtime::now(), self.shard.config.remote.task_interval);
         let is_inherited = claim == ages.inherited && !is_on(Mutant::InheritedClaimTrusted);
         ages.seen = is_final.then(|| ages.seen.unwrap_or(now));
-        let status = if claim.is_among(&listed) {
+        let is_listed = claim.is_among(&listed);
+        let is_missed = !is_listed && is_final && (claim.is_committed || next.is_none());
+        ages.missed = is_missed.then(|| ages.missed.unwrap_or(now));
+        // A node that was paused takes a moment to notice that its metadata is old.
+        let is_confirmed = |since| now.since(since) >= RETRY_AFTER;
+        let status = if is_listed {
             match (is_inherited, self.is_overdue(ages.seen)) {
                 (false, _) => ClaimStatus::Found,
                 (true, false) => ClaimStatus::Inherited,
                 (true, true) => ClaimStatus::Stale,
             }
-        } else if is_final && (claim.is_committed || next.is_none()) {
+        } else if ages.missed.is_some_and(is_confirmed) {
             ClaimStatus::Missing
         } else {
             ClaimStatus::Unknown
