@@ -167,6 +167,27 @@ fn a_fetch_of_offsets_sees_the_commit_ahead_of_it_on_its_connection() {
 }
 
 #[test]
+fn a_fetch_of_offsets_waits_for_a_dead_follower_to_leave_the_isr() {
+    let mut nodes = start("group-follower", 3);
+    let id = coordinator(&nodes);
+    let mut caller = connect(&nodes, id);
+    let fetch = offset_fetch::Request {
+        group_id: "g".to_owned(),
+        topics: None,
+        ..Default::default()
+    };
+    eventually("a fetch", || {
+        (caller.call(&fetch, 7).error_code == 0).then_some(())
+    });
+    nodes.await_health();
+    nodes.kill(id % 3 + 1);
+    let began = Instant::now();
+    let code = caller.call(&fetch, 7).error_code;
+    // On a busy machine, the change of the ISR can take longer than the coordinator waits.
+    assert!(code == 0 || began.elapsed().as_secs() >= 1, "{code}");
+}
+
+#[test]
 fn librdkafka_commits_offsets_in_transactions_after_their_coordinator_has_stopped() {
     let mut nodes = start("group-departure", 3);
     nodes.run_ok("topic create t", b"");

@@ -14,7 +14,7 @@ use super::coordinators::Coordinators;
 use super::lag::Committed;
 use super::metrics::GroupReport;
 use crate::api::{Access, Allowed, Op, on};
-use crate::replication::still_leads;
+use crate::replication::still_leads_eventually;
 use crate::shard::{Shard, ShardRequest, ShardResponse};
 
 /// The longest that a change of offsets waits for the log, as with Kafka's default for
@@ -128,7 +128,8 @@ pub(crate) fn serve_request(
 /// Confirms that this node still leads the `__consumer_offsets` partitions of `groups`. An isolated
 /// node may have been replaced, and would then return stale offsets.
 ///
-/// Call this after reading the offsets and before responding.
+/// Call this after reading the offsets and before responding. It waits out a follower's failure,
+/// because librdkafka does not repeat an OffsetFetch after `NOT_COORDINATOR`.
 pub(super) async fn still_coordinates(
     shard: &Shard,
     coordinators: &Coordinators,
@@ -147,7 +148,7 @@ pub(super) async fn still_coordinates(
     for partition in partitions {
         let owner = shard.router.owner(partition);
         let confirm = move |shard: Rc<Shard>, it: Rc<Coordinators>| async move {
-            still_leads(&shard, &it.shared.replicas, partition).await
+            still_leads_eventually(&shard, &it.shared.replicas, partition).await
         };
         replies.push(
             coordinators

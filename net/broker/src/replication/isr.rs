@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use runtime::Queue;
 use types::TopicPartition;
@@ -54,6 +55,33 @@ pub(crate) async fn still_leads(
         it.confirm_leadership(partition, &leadership_check).await
     });
     confirmed.await == Some(true)
+}
+
+/// Repeats [`still_leads`] until it succeeds, or for as long as a dead follower can take to leave the
+/// ISR. A later leader epoch confirms nothing, because another node may have led in between.
+pub(crate) async fn still_leads_eventually(
+    shard: &Shard,
+    replicas: &Replicas,
+    partition: TopicPartition,
+) -> bool {
+    const WAIT_MAX: Duration = Duration::from_secs(3);
+    const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+    let epoch = || {
+        replicas
+            .leadership_check(partition)
+            .map(|it| it.leader_epoch)
+    };
+    let (first, deadline) = (epoch(), runtime::now().after(WAIT_MAX));
+    while !still_leads(shard, replicas, partition).await {
+        if first.is_none() || runtime::now() >= deadline {
+            return false;
+        }
+        runtime::sleep(RETRY_INTERVAL).await;
+        if epoch() != first {
+            return false;
+        }
+    }
+    true
 }
 
 /// Marks the offline partitions of this shard as offline on every shard, and reports them to the

@@ -28,7 +28,7 @@ mod truncation;
 
 pub(crate) use conditions::Conditions;
 pub(crate) use health::{hand_over, hand_over_gap, watch_contact, watch_disk};
-pub(crate) use isr::{announce_offline, start_replication, still_leads};
+pub(crate) use isr::{announce_offline, start_replication, still_leads, still_leads_eventually};
 #[cfg(test)]
 pub(crate) use metrics::REPLICATION_METRICS;
 pub(crate) use metrics::write_replication_metrics;
