@@ -214,11 +214,11 @@ fn node_faults(shard: &Shard) -> String {
     let health = shard.health();
     let kept = shard.router.all().find_map(|it| {
         let logs = health.kept_logs(it);
-        let reason = logs.values().next()?;
-        Some(Cause::KeptLog.of(
-            shard.node(),
-            format!("a tiered partition has a fault: {reason}"),
-        ))
+        let reason = match logs.values().max()? {
+            Some(fault) => format!("a tiered partition has a fault: {fault}"),
+            None => "the log of a moved replica is kept until its objects are checked".to_owned(),
+        };
+        Some(Cause::KeptLog.of(shard.node(), reason))
     });
     let faults = kept.into_iter().chain(shard.node_faults());
     let faults =

@@ -429,8 +429,8 @@ async fn open_logs(
     let directories = directories::replay(shard, &mut data, &known).await?;
     let newest_log = newest_log.max(directories.newest_log());
     let conditions = Conditions::of(&image, (shard.node(), &shard.config), &directories);
-    // A log without an end was already being deleted.
-    let can_open = |log| directories.end_of(log).is_some() && !directories.is_duplicated(log);
+    // A log without an end was already being deleted. One in two directories opens as offline.
+    let can_open = |log| directories.end_of(log).is_some();
     let dropped = Arc::make_mut(&mut known).retain_dropped(can_open);
     let opening = OpenParams {
         dropped,

@@ -321,11 +321,11 @@ impl Worker {
             }
         }
         for (id, reason) in self.shard.health().kept_logs(self.shard.id()).iter() {
-            faults.push(PartitionFault {
-                reason: reason.clone(),
+            faults.extend(reason.clone().map(|reason| PartitionFault {
+                reason,
                 topic: self.shard.topic_name(id.topic),
                 partition: id.partition,
-            });
+            }));
         }
         let tiering = report_tiering(&self.shard).await;
         let (server, stores) = (

@@ -54,9 +54,11 @@ impl Objects {
         let mut next = Offset::ZERO;
         let mut attempts = 0;
         loop {
-            next = next
-                .max(log.positions().start)
-                .max(self.tier.get().start_or_zero());
+            next = next.max(self.tier.get().start_or_zero());
+            // The offsets of an offline log may be unknown.
+            if log.check_online().is_ok() {
+                next = next.max(log.positions().start);
+            }
             if next >= until {
                 return Ok(copies);
             }

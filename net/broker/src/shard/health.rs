@@ -95,14 +95,17 @@ impl ControllerContact {
     }
 }
 
+/// The replicas that a move has dropped, which are no longer in their shard's table but still have
+/// their logs. Each has a fault, unless its first check is still running.
+type KeptLogs = BTreeMap<TopicPartition, Option<String>>;
+
 #[derive(Debug, Default)]
 struct ShardHealth {
     ticks: AtomicU64,
     /// The partitions that the metadata assigns to this node as the leader, but that it refuses.
     refused: Mutex<BTreeSet<TopicPartition>>,
     has_refused: AtomicBool,
-    /// The faults of the replicas that a move has dropped, which are no longer in the shard's table.
-    kept_logs: Mutex<BTreeMap<TopicPartition, String>>,
+    kept_logs: Mutex<KeptLogs>,
     /// The state of this shard's store in each data directory.
     stores: Vec<StoreHealth>,
 }
@@ -294,10 +297,7 @@ impl NodeHealth {
         shard.has_refused.load(Relaxed) && lock(&shard.refused).contains(&partition)
     }
 
-    pub(crate) fn kept_logs(
-        &self,
-        shard: ShardId,
-    ) -> MutexGuard<'_, BTreeMap<TopicPartition, String>> {
+    pub(crate) fn kept_logs(&self, shard: ShardId) -> MutexGuard<'_, KeptLogs> {
         lock(&self.shards[shard.index()].kept_logs)
     }
 

@@ -10,6 +10,9 @@ use super::service::Tiering;
 use crate::causes::with_causes;
 use crate::partition::{Partition, PartitionError, Role};
 
+const OFFLINE: &str = "it is offline and an object cannot be read; restart the node as soon as its disk \
+    works, or the whole data directory can go offline";
+
 impl Tiering {
     /// Stops a replica that has left its shard from serving, and leaves its log to
     /// [`Driver::remove_log`]. Returns `false`, and does nothing, if the log needs no check.
@@ -44,9 +47,10 @@ impl Driver {
     pub(super) async fn remove_log(&self) {
         // Only a registered node has the current tier.
         self.shard.ready().await;
+        let (shard, id) = (&self.shard, self.partition.id());
+        shard.health().kept_logs(shard.id()).insert(id, None);
         // The tier is polled first, so that the check starts with the current one.
         race(self.follow_tier(), Box::pin(self.keep_last_copies())).await;
-        let (shard, id) = (&self.shard, self.partition.id());
         shard.health().kept_logs(shard.id()).remove(&id);
         self.log().mark_removed();
         self.partition.set_tiered(None);
@@ -70,21 +74,26 @@ impl Driver {
 
     async fn keep_last_copies(&self) {
         loop {
-            let reason = if !self.partition.is_online() {
-                "it is offline, so restart the node once its disk works".to_owned()
-            } else if self.shard.remote.is_claimed() {
+            let reason = if !self.shard.remote.is_claimed() {
                 // In the wrong store, every object would look lost.
+                "the claim has not been found".to_owned()
+            } else if self.partition.is_online() {
                 match Box::pin(self.copy_unreadable()).await {
                     Ok(()) => return,
                     Err(error) => with_causes(&error),
                 }
             } else {
-                "the claim has not been found".to_owned()
+                // Nothing can be copied from an offline log, so the store must have all objects.
+                match Box::pin(self.objects().last_copies(self.log(), self.tier().end())).await {
+                    Ok(copies) if copies.span().is_none() => return,
+                    Ok(_) => OFFLINE.to_owned(),
+                    Err(error) => with_causes(&error),
+                }
             };
             let fault = format!("the log of its moved replica is kept: {reason}");
             self.set_obstacle(Some(fault.clone()));
             let (shard, id) = (&self.shard, self.partition.id());
-            shard.health().kept_logs(shard.id()).insert(id, fault);
+            shard.health().kept_logs(shard.id()).insert(id, Some(fault));
             self.objects().retry_damage();
             runtime::sleep(self.interval()).await;
         }

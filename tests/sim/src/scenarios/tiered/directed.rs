@@ -358,6 +358,24 @@ fn a_replica_that_is_offline_at_its_move_keeps_the_last_copy_of_a_lost_object() 
     move_failing_replica(true);
 }
 
+#[test]
+fn a_moved_replica_is_reported_while_its_first_check_runs() {
+    let mut run = tiered(3);
+    let node = run.pair()[1];
+    run.write(31);
+    run.eventually(|it| it.tier().end().get() == 30);
+    run.bucket.get_delay.set(Some(Duration::from_secs(8)));
+    run.move_off(node);
+    run.pass(1);
+    assert!(
+        run.node_faults(node)
+            .contains("until its objects are checked")
+    );
+    run.bucket.get_delay.take();
+    run.pass(30);
+    assert_eq!(run.node_faults(node), "[]");
+}
+
 fn move_failing_replica(fails_first: bool) {
     use runtime::sim::{DiskError, DiskFault, DiskPlan, Operation};
 
@@ -366,7 +384,7 @@ fn move_failing_replica(fails_first: bool) {
     run.write(31);
     run.eventually(|it| it.tier().end().get() == 30);
     let name = run.objects().remove(1);
-    run.bucket.objects.borrow_mut().remove(&name);
+    let object = run.bucket.objects.borrow_mut().remove(&name).unwrap();
     let replica = run.replica(node);
     let directory = Path::new("/data/logs").join(replica.log().id().directory_name());
     let has_log = |run: &Fixture| {
@@ -395,6 +413,9 @@ fn move_failing_replica(fails_first: bool) {
     run.pass(10);
     assert!(has_log(&run));
     assert!(run.node_faults(node).contains("kept_log"));
+    run.bucket.objects.borrow_mut().insert(name, object);
+    run.pass(30);
+    assert!(!run.node_faults(node).contains("kept_log"));
 }
 
 #[test]
