@@ -23,13 +23,19 @@ from confluent_kafka import (
 )
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
+from clients import Load
 from harness.driver import expect
-from launcher import SECONDS, Commands, Process, until
+from harness.secured import Files
+from launcher import SECONDS, Commands, Failed, Process, until
 
 # The topic of the transactional producer, which the migration's rehearsal provides.
 ORDERS = "orders"
 SHARE_GROUP = "workers"
 UNSEEN = -1
+# Each topic of the churn costs three processes.
+CHURN_SECONDS = 4
+# The time before a failed load starts again.
+RESTART_SECONDS = 10
 
 
 class Bench:
@@ -41,6 +47,8 @@ class Bench:
         self.command += ["--topic", topic, "--idempotent", "--adaptive", "--warm-up", 0, "--json", self.result]
         # A late generator would only make the latencies invalid, which are not judged.
         self.command += ["--slip-max", "1h"]
+        # Syncs cost most of the CPU time, and a machine that is overloaded causes warnings.
+        self.command += ["--producers", 1, "--linger-ms", 100]
         self.checked = 0
         # The number of records that compaction had removed at the end of each round.
         self.removed: list[int] = []
@@ -49,10 +57,13 @@ class Bench:
         self.result.unlink(missing_ok=True)
         self.process = Process([*self.command, "--duration", seconds], self.log)
 
-    def finish(self, seconds: int, *, may_remove: bool) -> str | None:
-        """Waits for the end of the round, and returns what was wrong with it."""
-        if code := self.process.wait(seconds + SECONDS):
-            return str(self.process.failure(f"riverrun-bench has exited with code {code}"))
+    def finish(self, seconds: int, *, may_remove: bool) -> None:
+        """Waits for the end of the round, and checks its result."""
+        try:
+            if code := self.process.wait(seconds + SECONDS):
+                raise self.process.failure(f"{self.topic}: riverrun-bench has exited with code {code}")
+        finally:
+            self.process.end()
         result = json.loads(self.result.read_text())
         checks = result["verification"]
         self.checked += checks["checked"]
@@ -60,33 +71,48 @@ class Bench:
         # The command itself accepts all of these.
         missed = [result["unanswered_records"], result.get("unread_records"), checks["unchecked"], checks["unnumbered"]]
         if not checks["checked"] or any(missed) or (checks["removed"] and not may_remove):
-            return f"not every record was acknowledged and checked: {result['verdict']} {checks}"
-        return None
+            raise Failed(f"{self.topic}: not every record was acknowledged and checked: {result['verdict']} {checks}")
 
 
 class Worker(threading.Thread):
-    """A load that counts the requests that have succeeded."""
+    """A load that counts the requests that have succeeded. After a failure, it starts again."""
 
     def __init__(self, name: str) -> None:
         super().__init__(name=name, daemon=True)
-        self.count, self.error, self.is_over = 0, "", threading.Event()
+        self.count, self.is_over = 0, threading.Event()
+        # The failures that have not been reported yet.
+        self.errors: list[str] = []
 
     def run(self) -> None:
-        try:
-            self.work()
-        except Exception:
-            self.error = traceback.format_exc()
+        while not self.is_over.is_set():
+            try:
+                self.work()
+            except Exception:
+                self.errors.append(traceback.format_exc())
+                self.is_over.wait(RESTART_SECONDS)
 
     def work(self) -> None:
         raise NotImplementedError
-
-    def check(self) -> None:
-        expect(not self.error, f"{self.name}: {self.error}")
 
     def stop(self) -> None:
         self.is_over.set()
         self.join(SECONDS)
         expect(not self.is_alive(), f"{self.name}: the load does not stop")
+
+
+class Transactions(Load, Worker):
+    """The transactional producer of the migration's rehearsal. It counts the committed numbers."""
+
+    start, stop = Worker.start, Worker.stop
+
+    def __init__(self, files: Files, bootstrap: str) -> None:
+        Worker.__init__(self, "transactions")
+        Load.__init__(self, files)
+        self.bootstrap = bootstrap
+
+    def work(self) -> None:
+        self.error = None
+        self.write(self.bootstrap)
         self.check()
 
 
@@ -133,6 +159,13 @@ class Group(Reader):
 
     def work(self) -> None:
         members: list[Consumer] = []
+        try:
+            self.read(members)
+        finally:
+            for member in members:
+                member.close()
+
+    def read(self, members: list[Consumer]) -> None:
         while not self.is_over.is_set():
             members.append(Consumer(self.settings))
             members[-1].subscribe([ORDERS])
@@ -146,8 +179,6 @@ class Group(Reader):
                         # This fails if the partition has moved to the other member.
                         with suppress(KafkaException):
                             member.store_offsets(message)
-        for member in members:
-            member.close()
 
 
 class Queue(Reader):
@@ -168,20 +199,21 @@ class Queue(Reader):
 
 
 class Churn(Worker):
-    """Creates a topic every second, writes to it, changes its config, and deletes it. It counts the topics."""
+    """Creates a topic, writes to it, changes its config, and deletes it. It counts the topics."""
 
     def __init__(self, cluster: Commands, settings: dict[str, Any], changes_per_second: int) -> None:
         super().__init__("topic churn")
         self.cluster, self.admin, self.changes_per_second = cluster, AdminClient(settings), changes_per_second
 
     def work(self) -> None:
-        began, values = time.monotonic(), itertools.count(1 << 30)
-        while not self.is_over.wait(max(0, began + self.count - time.monotonic())):
+        due, values = time.monotonic(), itertools.count(1 << 30)
+        while not self.is_over.wait(max(0, due - time.monotonic())):
+            due += CHURN_SECONDS
             topic = f"churn-{self.count}"
             self.repeat("topic", "create", topic, "--partitions", 2, "--if-not-exists")
             self.repeat("produce", topic, given="record\n")
             changes = []
-            for value in itertools.islice(values, self.changes_per_second):
+            for value in itertools.islice(values, self.changes_per_second * CHURN_SECONDS):
                 entry = ConfigEntry("retention.ms", str(value), incremental_operation=AlterConfigOpType.SET)
                 resource = ConfigResource("topic", topic, incremental_configs=[entry])
                 changes += self.admin.incremental_alter_configs([resource], request_timeout=3).values()
@@ -198,4 +230,4 @@ class Churn(Worker):
                 return self.cluster.run(*words, given=given).returncode == 0
             return False
 
-        until(succeeds, f"`riverrun {' '.join(map(str, words))}` succeeds")
+        until(succeeds, f"`riverrun {' '.join(map(str, words))}` succeeds", pause=1)

@@ -3,49 +3,71 @@
 import json
 import re
 from collections import Counter
+from dataclasses import dataclass
 from pathlib import Path
 
-START, KILL, STOP, PAUSE, SWAP = "start", "kill", "stop", "pause", "swap"
-RESTARTS = {START, KILL, STOP, SWAP}
+KILL, STOP, PAUSE, SWAP = "kill", "stop", "pause", "swap"
 # The warnings that a fault explains, from its beginning until the cluster has recovered. No fault explains an error.
-# Each pattern matches the start of "message: reason".
+# Each pattern matches the start of "node WRITER: message: reason (about NODE)". VICTIM stands for the fault's node.
 EXPLAINED = {
-    "cannot connect to a node of the controller quorum": {*RESTARTS, PAUSE},
-    # The peer has given up on a connection that waited to be accepted.
-    "a client's connection was closed: .* closed the connection during the TLS handshake": {*RESTARTS, PAUSE},
-    "refused another node: the connection failed": {*RESTARTS, PAUSE},
-    "some records are not replicated yet: their producers will have to resend them": {STOP, SWAP},
-    "a broker was silent": {KILL, PAUSE},
-    "this broker was fenced because it was silent": {PAUSE},
-    "a share group cannot load or store its state: its coordinator .* is unavailable": {*RESTARTS, PAUSE},
-    "a coordinator is not available to its clients: the other replicas .* do not confirm": {KILL, PAUSE},
+    # The victim has exited during the handshake, or does not respond.
+    r"node .: cannot connect to a node of the controller quorum.*\(about VICTIM\)": {KILL, STOP, SWAP, PAUSE},
+    # A deadline has passed during the pause.
+    "node VICTIM: cannot connect to a node of the controller quorum": {PAUSE},
+    # One side has exited during the handshake, or has given up on it.
+    "node .: refused another node: the connection failed": {KILL, STOP, SWAP, PAUSE},
+    r"node .: a broker was silent.*\(about VICTIM\)": {KILL, PAUSE},
+    "node VICTIM: this broker was fenced because it was silent": {PAUSE},
+    # Writes wait for the victim until its session has expired.
+    "node .: a share group cannot load or store its state: its coordinator .* is unavailable": {KILL, PAUSE},
+    "node .: a coordinator is not available to its clients: the other replicas .* do not confirm": {KILL, PAUSE},
 }
+# The warnings that release 0.5.0 logs without a reason. They are failures in any other release.
+FALSE_IN_0_5 = (
+    "node .: the data directory is an older copy: its replicas catch up",
+    "node .: the object store lacks this cluster's claim",
+    "node .: a client's connection was closed: the TLS handshake failed: (the peer closed|Connection reset|Broken)",
+)
+
+
+@dataclass(frozen=True)
+class Fault:
+    kind: str
+    node: int
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.node}"
 
 
 class Log:
-    """A log in JSON format, which may go on across restarts."""
+    """A node's log in JSON format, which may go on across restarts."""
 
-    def __init__(self, path: Path) -> None:
-        self.path, self.position = path, 0
-        self.explained: Counter[str] = Counter()
+    def __init__(self, path: Path, node: int) -> None:
+        self.path, self.node, self.position = path, node, 0
+        # The accepted warnings, each with the reason for accepting it.
+        self.accepted: Counter[str] = Counter()
 
-    def unexplained(self, fault: str | None) -> list[str]:
-        """Reads the lines since the last call, which were written during `fault`."""
+    def unexplained(self, fault: Fault | None, *, is_0_5: bool = False) -> list[str]:
+        """Reads the lines since the last call, which one release has written during `fault`."""
         with self.path.open("rb") as file:
             file.seek(self.position)
             complete, end, _ = file.read().rpartition(b"\n")
         self.position += len(complete + end)
-        return [line for line in complete.decode(errors="replace").splitlines() if not self._accept(line, fault)]
+        excuses = dict.fromkeys(FALSE_IN_0_5 if is_0_5 else (), "false warning of 0.5.0")
+        for pattern, kinds in EXPLAINED.items():
+            if fault and fault.kind in kinds:
+                excuses[pattern.replace("VICTIM", str(fault.node))] = f"explained by {fault.kind}"
+        return [line for line in complete.decode(errors="replace").splitlines() if not self._accept(line, excuses)]
 
-    def _accept(self, line: str, fault: str | None) -> bool:
+    def _accept(self, line: str, excuses: dict[str, str]) -> bool:
         try:
             entry = json.loads(line)
-            level, message = entry["level"], entry["fields"]["message"]
+            level, fields, message = entry["level"], entry["fields"], entry["fields"]["message"]
         except (ValueError, KeyError, TypeError):
             return False
-        text = f"{message}: {entry['fields'].get('reason')}"
-        for pattern, faults in EXPLAINED.items():
-            if level == "WARN" and fault in faults and re.match(pattern, text):
-                self.explained[pattern] += 1
+        text = f"node {self.node}: {message}: {fields.get('reason')} (about {fields.get('node')})"
+        for pattern, excuse in excuses.items():
+            if level == "WARN" and re.match(pattern, text):
+                self.accepted[f"{excuse}: {message}"] += 1
                 return True
         return bool(level == "INFO")

@@ -6,41 +6,44 @@ import math
 import os
 import random
 import shutil
+import signal
+import subprocess
 import sys
 import tempfile
 import time
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import usage
-from clients import Load
 from cluster import Cluster
 from faults import KINDS
 from harness.driver import expect
 from harness.secured import Files, properties
 from launcher import REPLICATED, SECONDS, Commands, Dev, Failed, Process, holds_within, program, until
-from loads import ORDERS, SHARE_GROUP, Bench, Churn, Group, Queue
-from logs import KILL, PAUSE, START, STOP, SWAP, Log
+from loads import ORDERS, SHARE_GROUP, Bench, Churn, Group, Queue, Reader, Transactions, Worker
+from logs import KILL, PAUSE, STOP, SWAP, Fault, Log
 from machine import NODES, Loopback
 
 ROUND_SECONDS_MAX = 180
 MINUTES_MIN = 3
+# The time between two evaluations of a condition, most of which start a process.
+PAUSE_SECONDS = 0.5
 # No fault restarts this node, because a restart would hide what it leaks.
 WITNESS = NODES[-1]
 # The number of config changes in a run. They fill the metadata log three times.
 METADATA_CHANGES = 30_000
 # The fractions of a run at which the figures are printed: after 10, 60 and 120 minutes of two hours.
 PRINTED = (1 / 12, 1 / 2, 1)
-UPGRADE = [(SWAP, node) for _ in ("upgrade", "downgrade", "upgrade") for node in NODES]
+UPGRADE = [Fault(SWAP, node) for _ in ("upgrade", "downgrade", "upgrade") for node in NODES]
 
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/soak/run", description="Three nodes under every load, with faults.")
-    parser.add_argument("--minutes", type=float, default=120, help=f"time under load, at least {MINUTES_MIN} (120)")
+    parser.add_argument("--minutes", type=float, default=120, help=f"length of the run, at least {MINUTES_MIN} (120)")
     parser.add_argument("--rate", type=int, default=500, help="records of 1 KiB per second, in each of 4 topics (500)")
     parser.add_argument("--cores", type=int, default=2, help="shards of each node (2)")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="seed of the faults (random)")
@@ -52,12 +55,12 @@ def arguments() -> argparse.Namespace:
     return options
 
 
-def schedule(rounds: int, rng: random.Random, *, upgrades: bool) -> list[tuple[str, int]]:
-    """Returns the fault of each round, and its node. An upgrade ends in the first half."""
+def schedule(rounds: int, rng: random.Random, *, upgrades: bool) -> list[Fault]:
+    """Returns the fault of each round. An upgrade ends in the first half."""
     faults = list(UPGRADE) if upgrades else []
     while len(faults) < rounds:
         for kind in rng.sample([KILL, STOP, PAUSE], 3):
-            faults.append((kind, rng.choice([node for node in NODES if node != WITNESS or kind == PAUSE])))
+            faults.append(Fault(kind, rng.choice([node for node in NODES if node != WITNESS or kind == PAUSE])))
     return faults[:rounds]
 
 
@@ -82,6 +85,8 @@ class Soak(Commands):
         self.riverrun = Path(shutil.copy(program(), scratch / "riverrun"))
         bench = shutil.copy(os.environ.get("RIVERRUN_BENCH", program().with_name("riverrun-bench")), scratch)
         earlier = [Path(shutil.copy(options.upgrade_from, scratch / "riverrun-before"))] if options.upgrade_from else []
+        # Release 0.5.0 prints the version 0.3.0.
+        self.releases_0_5 = [it for it in earlier if b" 0.3.0" in subprocess.check_output([it, "--version"])]
         (scratch / "certificates").mkdir()
         self.files = Certificates(scratch / "certificates")
         self.cluster = Cluster([*earlier, self.riverrun], Loopback(scratch), scratch, options.cores)
@@ -89,7 +94,7 @@ class Soak(Commands):
         self.configure()
         flags = [f"--set={key}={value}" for key, value in (self.shared_settings() | {"cores": 1}).items()]
         self.source = stack.enter_context(Dev(self.riverrun, scratch / "source", scratch / "source.log", *flags))
-        self.logs = [Log(self.source.log), *(Log(self.cluster.file(node, "log")) for node in NODES)]
+        self.logs = [Log(self.source.log, 0), *(Log(self.cluster.file(node, "log"), node) for node in NODES)]
         self.create_loads(Path(bench))
 
     def shared_settings(self) -> dict[str, object]:
@@ -141,20 +146,19 @@ class Soak(Commands):
             topic: Bench(bench, cluster, topic, ["--rate", rate, *words], self.scratch)
             for topic, (cluster, words) in options.items()
         }
-        # Given several addresses, librdkafka abandons handshakes with the slower nodes, which they warn of.
-        self.one_address = self.cluster.machine.address(WITNESS, "clients")
-        client = self.files.librdkafka() | {"bootstrap.servers": self.one_address, "log_level": 2}
+        client = self.files.librdkafka() | {"bootstrap.servers": self.bootstrap, "log_level": 2}
         client |= {"reconnect.backoff.max.ms": 500, "topic.metadata.refresh.interval.ms": 2000}
-        self.transactions = Load(self.files)
+        self.transactions = Transactions(self.files, self.bootstrap)
         self.readers = [Group(client, self.round_seconds), Queue(client)]
         changes_per_second = math.ceil(METADATA_CHANGES / (self.rounds * self.round_seconds))
-        self.workers = [*self.readers, Churn(self, client, changes_per_second)]
+        self.workers: list[Worker] = [self.transactions, *self.readers, Churn(self, client, changes_per_second)]
 
     def begin(self) -> None:
         self.stack.callback(lambda: [process.end() for process in self.cluster.processes.values()])
         for node in NODES:
             self.cluster.start(node)
         self.servers: list[Process] = [self.source]
+        self.began = time.monotonic()
         self.await_health()
         configs = {
             ORDERS: [],
@@ -169,78 +173,116 @@ class Soak(Commands):
         self.run_ok("config", "set", "--group", SHARE_GROUP, *(f"share.{it}" for it in share))
         copier = Process(self.command("mirror", "run", "--source", self.source.bootstrap), self.scratch / "copier.log")
         self.servers.append(self.stack.enter_context(copier))
-        self.transactions.start(self.one_address)
         for worker in self.workers:
             worker.start()
         self.until(lambda: "mirrored" in self.topics(), "the copier creates the mirror")
         self.await_progress()
-        self.read_logs(START)
-        self.first_features, self.began = self.features(), time.monotonic()
+        self.first_features = self.features()
 
     def play(self) -> None:
         faults = schedule(self.rounds, self.rng, upgrades=bool(self.options.upgrade_from))
-        for number, (kind, node) in enumerate(faults, 1):
-            with self.round():
-                self.inject(kind, node)
-            what = f"{kind} {node}" + (f" to {self.cluster.binaries[node][0].name}" if kind == SWAP else "")
-            print(f"{self.minutes[-1]:6.1f} min  round {number} of {self.rounds}: {what}", flush=True)
-            if kind == SWAP and number == len(UPGRADE):
-                expect(self.features() == self.first_features, "the metadata level has risen by itself")
-                print(f"    from {self.first_features}: {self.run_ok('cluster', 'upgrade')}", end="", flush=True)
+        check_seconds = 0.0
+        for number, fault in enumerate(faults, 1):
+            now, end = time.monotonic(), self.began + number * self.round_seconds
+            if now > self.began + self.rounds * self.round_seconds and number > usage.SAMPLES_MIN:
+                break
+            # The checks are part of the round, and a late round shortens the next ones.
+            seconds = max(round(end - now - check_seconds), self.round_seconds // 2)
+            self.round(fault, seconds)
+            check_seconds = min(time.monotonic() - now - seconds, self.round_seconds / 4)
+            what = f"{fault} to {self.cluster.binaries[fault.node][0].name}" if fault.kind == SWAP else fault
+            print(f"{self.minute():6.1f} min  round {number} of {self.rounds}: {what}", flush=True)
+            if fault.kind == SWAP and number == len(UPGRADE):
+                self.attempt(self.finish_upgrade)
+            time.sleep(max(0, end - time.monotonic()) if number == self.rounds else 0)
 
-    @contextmanager
-    def round(self) -> Iterator[None]:
-        evicted, ends = self.evicted(), self.ends()
+    def round(self, fault: Fault, seconds: int) -> None:
+        evicted, ends = self.attempt(self.evicted) or 0, self.attempt(self.ends) or {}
         for bench in self.benches.values():
-            bench.start(self.round_seconds)
-        time.sleep(self.round_seconds / 4)
+            bench.start(seconds)
+        time.sleep(seconds / 4)
         # `riverrun-bench` continues through a fault, but does not start during one.
-        self.until(lambda: all(end > ends[topic] for topic, end in self.ends().items()), "every topic gets records")
-        yield
+        self.attempt(self.until, lambda: all(it > ends.get(key, 0) for key, it in self.ends().items()), "topics grow")
+        self.read_logs(None)
+        self.attempt(self.inject, fault)
+        self.attempt(self.await_health)
+        self.await_progress()
+        self.read_logs(fault)
         for topic, bench in self.benches.items():
-            if problem := bench.finish(self.round_seconds, may_remove=topic == "compacted"):
-                self.fail(f"{topic}: {problem}")
-        self.until(lambda: self.evicted() > evicted, "more records are only in the store")
-        verdict = json.loads(self.run_ok("mirror", "verify", "--source", self.source.bootstrap, "-o", "json"))
-        expect(verdict["equal"] and verdict["records"], f"the mirror is not verified: {verdict}")
+            self.attempt(bench.finish, seconds, may_remove=topic == "compacted")
+        self.attempt(self.until, lambda: self.evicted() > evicted, "more records are only in the store")
+        self.attempt(self.verify_mirror)
         self.await_progress()
         self.read_logs(None)
-        self.sample()
+        self.attempt(self.sample)
 
-    def inject(self, kind: str, node: int) -> None:
-        self.check_alive()
-        self.read_logs(None)
-        with KINDS[kind].begin(self.cluster, node, self.rng):
+    def attempt(self, step: Callable[..., Any], *words: object, **options: object) -> Any:
+        """Records a step's failure instead of raising it, so that one failure does not cost the rest of the run."""
+        try:
+            return step(*words, **options)
+        except Failed as error:
+            self.fail(str(error))
+        except Exception:
+            self.fail(traceback.format_exc())
+        return None
+
+    def inject(self, fault: Fault) -> None:
+        self.supervise()
+        if fault.kind == SWAP:
+            self.cluster.terminate(fault.node)
+            # Each line is judged by the release that wrote it.
+            self.read_logs(fault)
+            self.cluster.swap(fault.node)
+            self.cluster.start(fault.node)
+            return
+        with KINDS[fault.kind].begin(self.cluster, fault.node, self.rng):
             # Every fault outlasts the node's session.
-            time.sleep(0 if kind == SWAP else self.rng.uniform(3, 3 + self.round_seconds / 20))
-        self.await_health()
-        self.await_progress()
-        self.read_logs(kind)
+            time.sleep(self.rng.uniform(3, 3 + self.round_seconds / 20))
+
+    def finish_upgrade(self) -> None:
+        expect(self.features() == self.first_features, "the metadata level has risen by itself")
+        print(f"    from {self.first_features}: {self.run_ok('cluster', 'upgrade')}", end="", flush=True)
+
+    def verify_mirror(self) -> None:
+        verdict = self.json("mirror", "verify", "--source", self.source.bootstrap)
+        expect(verdict["equal"] and verdict["records"], f"the mirror is not verified: {verdict}")
 
     def await_health(self) -> None:
         self.until(lambda: self.run("cluster", "health").returncode == 0, "the cluster is healthy")
 
     def await_progress(self) -> None:
         """Waits until every thread has succeeded again, and both groups have read all that was committed by then."""
-        before = {it: it.count for it in (self.transactions, *self.workers)}
-        for load, count in before.items():
-            self.until(lambda: load.count > count, f"{getattr(load, 'name', 'transactions')}: a request succeeds")
+        for worker, count in {it: it.count for it in self.workers}.items():
+            self.attempt(self.until, lambda: worker.count > count, f"{worker.name}: a request succeeds")
         self.await_readers()
 
     def await_readers(self) -> None:
         committed = self.transactions.count
-        if not holds_within(lambda: self.check_alive() or all(it.missing >= committed for it in self.readers), SECONDS):
-            missing = ", ".join(f"the {it.name} lacks {it.missing}" for it in self.readers if it.missing < committed)
-            raise Failed(f"the numbers below {committed} are committed, but after {SECONDS} s {missing}")
+        for reader in self.readers:
+            self.attempt(self.await_reader, reader, committed)
+
+    def await_reader(self, reader: Reader, committed: int) -> None:
+        if not holds_within(lambda: self.supervise() or reader.missing >= committed, SECONDS, 0.1):
+            # The same gap must not fail every later round.
+            missing, reader.missing = reader.missing, committed
+            raise Failed(f"{reader.name}: number {missing} of {committed} has not arrived within {SECONDS} s")
 
     def until(self, condition: Callable[[], object], what: str) -> None:
-        until(lambda: self.check_alive() or condition(), what, SECONDS)
+        until(lambda: self.supervise() or condition(), what, SECONDS, PAUSE_SECONDS)
 
-    def check_alive(self) -> None:
-        for process in (*self.cluster.processes.values(), *self.servers):
-            process.check_alive()
-        for load in (self.transactions, *self.workers):
-            load.check()
+    def supervise(self) -> None:
+        """Records the failures of the threads and the processes, and restarts a node that has exited."""
+        for node in NODES:
+            if self.cluster.check_exited(node):
+                self.cluster.start(node)
+        for server in [it for it in self.servers if it.poll() is not None]:
+            self.servers.remove(server)
+            self.attempt(server.check_alive)
+        for worker in self.workers:
+            while worker.errors:
+                self.fail(f"{worker.name}: {worker.errors.pop(0)}")
+        while self.cluster.violations:
+            self.fail(self.cluster.violations.pop(0))
 
     def ends(self) -> dict[str, int]:
         lines = self.run_ok("topic", "describe", *self.benches, "-o", "json").splitlines()
@@ -258,39 +300,45 @@ class Soak(Commands):
     def json(self, *words: object) -> Any:
         return json.loads(self.run_ok(*words, "-o", "json"))
 
-    def read_logs(self, fault: str | None) -> None:
+    def read_logs(self, fault: Fault | None) -> None:
         for log in self.logs:
-            for line in log.unexplained(fault):
-                self.fail(f"{log.path.name}, {f'during {fault}' if fault else 'without a fault'}: {line}")
-        while self.cluster.violations:
-            self.fail(self.cluster.violations.pop(0))
+            is_0_5 = log.node in NODES and self.cluster.binaries[log.node][0] in self.releases_0_5
+            writer = f"{log.path.name}{' (0.5.0)' if is_0_5 else ''}"
+            for line in log.unexplained(fault, is_0_5=is_0_5):
+                self.fail(f"{writer}, {f'during {fault}' if fault else 'without a fault'}: {line}")
+
+    def minute(self) -> float:
+        return (time.monotonic() - self.began) / 60
 
     def sample(self) -> None:
         sample = usage.of_store(self.scratch / "store")
         for node, process in self.cluster.processes.items():
             sample |= usage.of_node(node, process.pid, self.cluster.data(node))
         self.samples.append(sample)
-        self.minutes.append((time.monotonic() - self.began) / 60)
+        self.minutes.append(self.minute())
         (self.scratch / "samples.txt").write_text("\n".join(self.table(list(range(len(self.samples))))) + "\n")
 
     def table(self, indexes: list[int]) -> Iterator[str]:
         return usage.table({f"{self.minutes[it]:.1f} min": self.samples[it] for it in indexes})
 
     def end(self) -> None:
-        self.transactions.stop()
+        self.attempt(self.transactions.stop)
         self.await_readers()
         for worker in self.workers:
-            worker.stop()
+            self.attempt(worker.stop)
         for reader in self.readers:
-            expect(len(reader.offsets) == self.transactions.count, f"{reader.name}: an aborted number has arrived")
+            if len(reader.offsets) > self.transactions.count:
+                self.fail(f"{reader.name}: an aborted number has arrived")
         kept = {ORDERS, *self.benches}
-        self.until(lambda: self.topics() == kept, "the cluster has exactly the topics that were not deleted")
-        self.run_ok("topic", "verify", ORDERS)
+        self.attempt(self.until, lambda: self.topics() == kept, "exactly the topics that were not deleted are left")
+        self.attempt(self.run_ok, "topic", "verify", ORDERS)
         self.read_logs(None)
         for log in self.logs:
-            expect(log.position, f"{log.path.name} is empty, so the node's warnings may be missing too")
+            if not log.position:
+                self.fail(f"{log.path.name} is empty, so the node's warnings may be missing too")
         # The cleaner may be later than the check of a single round.
-        if not any(self.benches["compacted"].removed[self.rounds * 3 // 4 :]):
+        removed = self.benches["compacted"].removed
+        if not any(removed[len(removed) * 3 // 4 :]):
             self.fail("compacted: compaction has removed no record in the last quarter")
         for what in usage.growth(self.samples):
             self.fail(what)
@@ -299,20 +347,21 @@ class Soak(Commands):
         return {it["name"] for it in self.json("topic", "list") if not it["name"].startswith("__")}
 
     def fail(self, what: str) -> None:
-        print(f"    FAILED: {what}", flush=True)
+        print(f"{self.minute():6.1f} min  FAILED: {what}", flush=True)
         self.failures.append(what)
 
     def summary(self) -> None:
         if self.samples:
-            indexes = [min(round(self.rounds * it), len(self.samples)) - 1 for it in PRINTED]
+            targets = [it * self.options.minutes for it in PRINTED]
+            indexes = [self.minutes.index(min(self.minutes, key=lambda it: abs(it - target))) for target in targets]
             print("", *self.table(indexes), "", sep="\n")
         for topic, bench in self.benches.items():
             print(f"{topic}: {bench.checked} records checked")
-        print(f"transactions: {self.transactions.count} records committed")
-        for worker, unit in zip(self.workers, ("commits", "acknowledgements", "topics"), strict=True):
+        units = ("records committed", "commits", "acknowledgements", "topics")
+        for worker, unit in zip(self.workers, units, strict=True):
             print(f"{worker.name}: {worker.count} {unit}")
-        for message, count in sum((log.explained for log in self.logs), Counter[str]()).most_common():
-            print(f"explained by a fault: {count} times: {message}")
+        for warning, count in sorted(sum((log.accepted for log in self.logs), Counter[str]()).items()):
+            print(f"{count} times {warning}")
         print(f"soak: {len(self.failures)} failed, {len(self.samples)} rounds, seed {self.options.seed}")
 
 
@@ -334,6 +383,8 @@ def run(options: argparse.Namespace, scratch: Path) -> bool:
 
 def main() -> None:
     options = arguments()
+    # An interrupted run prints its summary.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     # A node warns of secrets that other users can read.
     os.umask(0o077)
     if options.keep:

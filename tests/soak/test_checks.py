@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 from launcher import Failed
 from loads import Reader
-from logs import KILL, STOP, Log
+from logs import KILL, STOP, Fault, Log
 from usage import growth
 
 SILENT = "a broker was silent: others have taken over its partitions"
@@ -20,7 +20,7 @@ def is_flat(name: str, values: Iterable[float]) -> bool:
 
 
 def line(level: str, message: str) -> str:
-    return json.dumps({"level": level, "fields": {"message": message}}) + "\n"
+    return json.dumps({"level": level, "fields": {"message": message, "node": "2"}}) + "\n"
 
 
 def record(number: int, offset: int) -> Mock:
@@ -47,20 +47,24 @@ class Growth(unittest.TestCase):
 
 class Logs(unittest.TestCase):
     def setUp(self) -> None:
-        self.log = Log(Path(self.enterContext(tempfile.NamedTemporaryFile()).name))
+        self.log = Log(Path(self.enterContext(tempfile.NamedTemporaryFile()).name), 1)
 
-    def count_unexplained(self, text: str, fault: str | None) -> int:
+    def count_unexplained(self, text: str, fault: Fault | None, *, is_0_5: bool = False) -> int:
         with self.log.path.open("a") as file:
             file.write(text)
-        return len(self.log.unexplained(fault))
+        return len(self.log.unexplained(fault, is_0_5=is_0_5))
 
     def test_a_warning_needs_a_fault_that_causes_it(self) -> None:
-        for fault, count in ((None, 1), (KILL, 0), (STOP, 1)):
+        for fault, count in ((None, 1), (Fault(KILL, 2), 0), (Fault(KILL, 3), 1), (Fault(STOP, 2), 1)):
             self.assertEqual(self.count_unexplained(line("WARN", SILENT), fault), count)
 
     def test_no_fault_explains_errors_panics_or_unknown_warnings(self) -> None:
         text = line("ERROR", SILENT) + "thread 'shard-0' panicked\n" + line("WARN", "other") + line("INFO", "ready")
-        self.assertEqual(self.count_unexplained(text, KILL), 3)
+        self.assertEqual(self.count_unexplained(text, Fault(KILL, 2)), 3)
+
+    def test_only_the_known_false_warnings_of_0_5_are_accepted_and_only_from_it(self) -> None:
+        text = line("WARN", "the object store lacks this cluster's claim") + line("WARN", "other")
+        self.assertEqual([self.count_unexplained(text, None, is_0_5=it) for it in (True, False)], [1, 2])
 
     def test_an_incomplete_line_is_judged_once_it_is_complete(self) -> None:
         text = line("WARN", "other")
