@@ -13,8 +13,9 @@ EXPLAINED = {
     # The victim has exited during the handshake, or does not respond.
     r"node .: cannot connect to a node of the controller quorum.*\(about VICTIM\)": {KILL, STOP, SWAP, PAUSE},
     # A deadline has passed during the pause.
+    "node VICTIM: a coordinator is not available to its clients: .* a request has timed out": {PAUSE},
     "node VICTIM: cannot connect to a node of the controller quorum": {PAUSE},
-    # One side has exited during the handshake, or has given up on it.
+    # A peer has exited during the handshake, or has abandoned it while the victim started or was paused.
     "node .: refused another node: the connection failed": {KILL, STOP, SWAP, PAUSE},
     r"node .: a broker was silent.*\(about VICTIM\)": {KILL, PAUSE},
     "node VICTIM: this broker was fenced because it was silent": {PAUSE},
