@@ -16,6 +16,8 @@ FRANZ_GO_TESTS = ("TestShareGroup", "TestShareGroupAckOnClose", "TestShareGroupE
 LIBRDKAFKA_SOURCES = "@confluentinc/kafka-javascript@1.10.1"
 # Tests 0182, 0183 and 0186 use only librdkafka's mock cluster.
 LIBRDKAFKA_TESTS = [f"{number:04}" for number in (*range(170, 182), 184, 185)]
+# The settings of librdkafka's own test cluster.
+LIBRDKAFKA_SETTINGS = {"group.share.min.record.lock.duration.ms": 1000, "num.partitions": 4}
 # The last assertion of test 0172 expects both consumers to get some of 400 records. A member gets its partitions within
 # moments, so one consumer can take them all before the other has joined.
 UNEVEN_SPLIT = '"explicit_cnt > 0": Explicit consumer received no records'
@@ -70,11 +72,6 @@ def franz_go(kafka, nodes, _):
 def librdkafka(kafka, nodes, tools):
     """librdkafka's own tests of share consumers. No node is killed, because a refused connection fails them."""
     runner = build_librdkafka_tests(kafka.scratch, tools)
-    # These are the settings of librdkafka's own test cluster.
-    nodes.settings += ["group.share.min.record.lock.duration.ms=1000", "num.partitions=4"]
-    for node in nodes.addresses:
-        nodes.restart(node)
-        nodes.await_health()
     config = kafka.file([("bootstrap.servers", nodes.bootstrap)])
     environment = os.environ | {"RDKAFKA_TEST_CONF": str(config), "TEST_KAFKA_VERSION": "4.3.0", "CI": "true"}
 

@@ -41,6 +41,8 @@ def arguments():
 def run(name, options):
     """Returns whether the check passes."""
     settings = {"offsets.topic.num.partitions": 4, **(REPLICATED if options.nodes > 1 else {})}
+    if name == "queue-librdkafka":
+        settings |= queues.LIBRDKAFKA_SETTINGS
     began = time.monotonic()
     with (
         tempfile.TemporaryDirectory(prefix="exactly-once-") as folder,
