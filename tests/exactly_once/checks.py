@@ -208,6 +208,8 @@ def group_protocols(kafka, nodes, tools):
             expect(listed["type"].lower() == kind, f"the group is not of the type {kind}: {listed}")
             if kind == "consumer":
                 print(f"  a moving partition was idle for at most {handover_seconds(group):.3f} s", flush=True)
+                # librdkafka reports a new partition before its OffsetFetch, which fails if the coordinator changes.
+                group.wave()
             nodes.crash()
             await_balance(group)
             group.wave()

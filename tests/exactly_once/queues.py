@@ -92,8 +92,11 @@ def librdkafka(kafka, nodes, tools):
 
     # Test 0179 expects a response with only one of two partitions, which is certain only if their leaders differ.
     tests = [test for test in LIBRDKAFKA_TESTS if test != "0179" or nodes.count > 1]
+    # Test 0174 stops its consumers after 48 s even if its producers have not finished, so it must not share the CPU.
+    tests.remove("0174")
     with ThreadPoolExecutor(len(tests)) as pool:
         failures = "".join(pool.map(failure, tests))
+    failures += failure("0174")
     expect(not failures, failures)
 
 

@@ -275,13 +275,20 @@ func (m *member) read(ctx context.Context) {
 	for ctx.Err() == nil {
 		fetches := m.consumer.PollFetches(ctx)
 		fetches.EachError(func(_ string, _ int32, err error) {
-			if ctx.Err() == nil {
+			if ctx.Err() == nil && !isInterruptedJoin(err) {
 				contract.Failed(err)
 			}
 		})
 		fetches.EachRecord(func(record *kgo.Record) { m.assignment.Deliver(record.Partition, record.Offset, record.Value) })
 		m.consumer.AllowRebalance()
 	}
+}
+
+// As in Kafka, a JoinGroup that is pending while its group changes the protocol gets REBALANCE_IN_PROGRESS. franz-go
+// joins again like the other clients, but it also reports the error.
+func isInterruptedJoin(err error) bool {
+	var session *kgo.ErrGroupSession
+	return errors.As(err, &session) && errors.Is(err, kerr.RebalanceInProgress)
 }
 
 func (m *member) Commit(offsets [][2]int64) error {
