@@ -26,6 +26,7 @@ from confluent_kafka import ElectionType, KafkaException, Producer, TopicPartiti
 from confluent_kafka.admin import AdminClient, NewTopic
 from launcher import Process, holds_within
 from machine import NODES, Hosts
+from rows.results import save
 from stopped_thread import stopped_thread
 
 TOPIC = "outage"
@@ -397,6 +398,7 @@ def main():
         help="default: all, or without root all but the partial faults",
         metavar="CASE",
     )
+    parser.add_argument("--json", type=Path, metavar="FILE", help="append the outages of each case, for bench/figures")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     parser.add_argument("--kafka", action="store_true", help="measure Apache Kafka too, after riverrun; needs Java 17")
     parser.add_argument(
@@ -417,6 +419,8 @@ def main():
         outages = {kind: measure_all(kind, options.cases, options.trials, Path(scratch).resolve()) for kind in kinds}
     print("| fault | broker | p50 | p99 | longest |\n|---|---|---|---|---|")
     for case in options.cases:
+        if options.json:
+            save(options.json, case, [outages[kind][case] for kind in kinds if case in outages[kind]])
         for kind in (kind for kind in kinds if case in outages[kind]):
             values = outages[kind][case]
             figures = (percentile(values, 50), percentile(values, 99), max(values))

@@ -20,6 +20,7 @@ def batched(session):
     [results] = session.alternate(session.on_new_node(lambda cluster: session.load(cluster, "produce")))
     floor = session.floor(lambda it: it["produce_s_per_gib"])
     session.show("CPU-s per GiB produced in 64 KiB batches", per_gib(results), floor)
+    session.save("batched", per_gib(results))
 
 
 def compressed(session):
@@ -34,6 +35,7 @@ def unbatched(session):
     [results] = session.alternate(session.on_new_node(lambda cluster: session.load(cluster, "unbatched")))
     floor = session.floor(lambda it: it["unbatched_us_per_request"])
     session.show("CPU-us per single record on 64 connections", results["broker"]["cpu_us_per_request"], floor)
+    session.save("unbatched", results["broker"]["cpu_us_per_request"])
 
 
 def fetch(session):
@@ -44,12 +46,18 @@ def fetch(session):
 
 def tls(session):
     flags, _, login = tls_settings(session.scratch)
-    [results] = session.alternate(session.on_new_node(lambda cluster: session.load(cluster, "produce", *login), *flags))
+    results, plain = session.alternate(
+        session.on_new_node(lambda cluster: session.load(cluster, "produce", *login), *flags),
+        session.on_new_node(lambda cluster: session.load(cluster, "produce")),
+    )
     floor = session.floor(lambda it: it["produce_s_per_gib"] + cipher_s_per_gib())
     session.show("CPU-s per GiB produced over TLS", per_gib(results), floor)
+    session.show("the same against plaintext", per_gib(results) / per_gib(plain))
+    session.save("batched", per_gib(results), per_gib(plain))
     results = cached_fetches(session, flags, login)
     floor = session.floor(lambda it: it["tcp_send_s_per_gib"] + cipher_s_per_gib())
     show_fetches(session, "fetched over TLS", results, floor)
+    session.save("fetch", per_gib(results))
 
 
 def fallback(session):
@@ -63,16 +71,17 @@ def fallback(session):
         cache_history(session, cluster, ())
         return per_gib(read_history(session, cluster, ()))
 
-    for title, load in [
-        ("CPU-s per GiB produced in 64 KiB batches", produced),
-        ("CPU-us per single record on 64 connections", single),
-        ("CPU-s per GiB fetched from the page cache", fetched),
+    for name, title, load in [
+        ("batched", "CPU-s per GiB produced in 64 KiB batches", produced),
+        ("unbatched", "CPU-us per single record on 64 connections", single),
+        ("fetch", "CPU-s per GiB fetched from the page cache", fetched),
     ]:
         sides = (session.on_new_node(load, "--set", f"io.backend={it}") for it in ("threads", "uring"))
         threads, uring = session.alternate(*sides)
         session.show(f"{title}: without io_uring", threads)
         session.show("the same with io_uring", uring)
         session.show("without against with", threads / uring)
+        session.save(name, threads, uring)
 
 
 def kafka(session):
@@ -113,6 +122,7 @@ def replicated(session):
     floor = session.floor(lambda it: 3 * it["produce_s_per_gib"] + 2 * it["sendfile_s_per_gib"])
     session.show("CPU-s per GiB on three nodes, 64 KiB batches on 16 partitions", three, floor)
     session.show("the same against one node", three / one)
+    session.save("batched", three, one)
 
 
 def singles(session):
@@ -130,6 +140,7 @@ def partitions(session):
     many, one = session.alternate(rate(1000), rate(1))
     session.show("requests per second on 1,000 partitions: 1 KiB batches, 8 connections, 64 in flight", many)
     session.show("the same against one partition", many / one)
+    session.save("rate", many, one)
 
 
 def cached_fetches(session, flags=(), login=()):

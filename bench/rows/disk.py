@@ -25,7 +25,9 @@ def capped(session):
 
         [results] = session.alternate(produce)
         title = f"{partitions} partition(s), {connections} connection(s), 5 requests of {batches} batch(es)"
-        session.show(f"share of the disk's cap: {title}", results["wire_mib_per_second"] / (CAP_BYTES / MIB))
+        share = results["wire_mib_per_second"] / (CAP_BYTES / MIB)
+        session.show(f"share of the disk's cap: {title}", share)
+        session.save(f"{partitions}x{connections}x{batches}", share)
         session.show("bytes written per byte produced", results["broker"]["storage_write_bytes"] / results["bytes"])
 
 
@@ -33,12 +35,16 @@ def neighbour(session):
     def paced(binary):
         with node_on_capped_disk(session, binary, "--cores", 1) as cluster:
             words = [session.options.bench, "produce", "--broker", cluster.address, "--seconds", 3600]
-            with process(*words, stdout=subprocess.DEVNULL):
-                return session.load(cluster, "open-loop", "--rate", 100)
+            with process(*words, stdout=subprocess.DEVNULL) as producer:
+                result = session.load(cluster, "open-loop", "--rate", 100)
+                if producer.poll() is not None:
+                    sys.exit("hardware: the saturating producer has failed")
+                return result
 
     [results] = session.alternate(paced)
     title = "p99 in ms at 100 single records a second beside a saturating producer"
     session.show(title, results["latency"]["p99_us"] / 1000)
+    session.save("p99", results["latency"]["p99_us"])
 
 
 def stability(session):

@@ -23,6 +23,8 @@ def idle(session):
     session.show("ms until a new node listens", results["start_ms"])
     session.show("MiB resident then", results["resident"])
     session.show("KiB for each of 10,000 idle connections", results["resident_bytes_per_connection"] / 1024)
+    for name in ("start_ms", "resident", "resident_bytes_per_connection"):
+        session.save(name, results[name])
 
 
 def cold(session):

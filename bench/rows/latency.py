@@ -37,6 +37,8 @@ def by_rate(session: Session, start: Callable[[Path], AbstractContextManager[Clu
     for rate, results in zip(RATES, runs):
         show(session, f"end-to-end p50 in us at {rate:,} records a second", results, "end_to_end")
         session.show("p99 in us", results["end_to_end"]["p99_us"])
+        for name in ("p50", "p99"):
+            session.save(f"{rate}/{name}", results["end_to_end"][f"{name}_us"])
         for name in ("p50", "p99") if rate != RATES[0] else ():
             ratio = results["end_to_end"][f"{name}_us"] / runs[0]["end_to_end"][f"{name}_us"]
             session.show(f"{name} against that at {RATES[0]:,}", ratio)
@@ -63,5 +65,3 @@ def capacity(session):
 def show(session, title, results, field):
     floor = session.floor(lambda it: it["round_trip"]["p50_us"] + it["synced_write"]["p50_us"])
     session.show(title, results[field]["p50_us"], floor)
-    if late := sum(each.count(False) for each in results["slip"]["valid"].lists):
-        print(f"  {late} of these runs are invalid: the generator was late")
