@@ -3,7 +3,7 @@
 Shell scripts run this file:
 
   results.py check RESULT                 prints the result that counts, or exits with 3 if the run is invalid
-  results.py save FILE NAME POINTER A B   saves a field of the results in the files A and B, where null is an invalid run
+  results.py save FILE NAME POINTER A B   saves a field of the results in the files A and B; null is an invalid run
 """
 
 import json
