@@ -102,7 +102,7 @@ pub(crate) async fn remove_dir_all(path: &Path) -> io::Result<()> {
         if fs::symlink_metadata(path)?.is_dir() {
             for entry in fs::read_dir(path)? {
                 let path = entry?.path();
-                // What remains is removed below, or fails there.
+                // `remove_dir_all` removes subdirectories, and reports any error that persists.
                 let _failed = reclaimer.unlink(&path, || fs::remove_file(&path));
             }
         }
