@@ -2,7 +2,8 @@
 
 use std::process::{Command, Output};
 
-use crate::support::{Broker, Scratch};
+use crate::support::raw::{Raw, api_versions};
+use crate::support::{Broker, Port, Scratch};
 
 fn riverrun(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_riverrun"))
@@ -52,6 +53,21 @@ fn sigterm_ends_with_zero_and_a_clean_marker() {
     // The next start also succeeds and exits cleanly.
     let (status, _) = Broker::start(scratch.path()).terminate();
     assert_eq!(status.code(), Some(0));
+}
+
+#[test]
+fn a_stopping_node_refuses_a_client_that_reconnects() {
+    let (scratch, port) = (Scratch::new("reconnect"), Port::reserve());
+    let broker = Broker::start_at(&port, scratch.path(), &[]);
+    let mut client = Raw::connect(port.address());
+    client.send_frame(&api_versions(1));
+    assert!(client.frame().is_some());
+    std::thread::scope(|scope| {
+        // The node lingers, because the client keeps its half of the connection open.
+        scope.spawn(|| assert_eq!(broker.terminate().0.code(), Some(0)));
+        assert!(client.is_closed());
+        assert!(Raw::try_connect(port.address()).is_none());
+    });
 }
 
 #[test]

@@ -24,8 +24,10 @@ pub struct AcceptorMetrics {
 }
 
 /// Accepts all client connections of a node. It runs on the first shard.
+///
+/// It does not own the listeners, because it lives as long as the last connection.
 pub struct Acceptor {
-    listeners: Vec<Listener>,
+    addresses: Vec<SocketAddr>,
     admission: RefCell<Admission>,
     /// Counts the connections that have closed.
     releases: Watch<u64>,
@@ -54,9 +56,9 @@ impl Acceptor {
     /// listeners together.
     ///
     /// Panics if `shards` is zero.
-    pub fn new(listeners: Vec<Listener>, bounds: ConnectionBounds, shards: u16) -> Self {
+    pub fn new(listeners: &[Listener], bounds: ConnectionBounds, shards: u16) -> Self {
         Self {
-            listeners,
+            addresses: listeners.iter().map(Listener::local_addr).collect(),
             admission: RefCell::new(Admission::new(bounds, shards)),
             releases: Watch::new(0),
             refused_total: Refusals::default(),
@@ -65,17 +67,16 @@ impl Acceptor {
     }
 
     /// Returns the bound addresses, in the order of the listeners.
-    pub fn local_addrs(&self) -> Vec<SocketAddr> {
-        self.listeners.iter().map(Listener::local_addr).collect()
+    pub fn local_addrs(&self) -> &[SocketAddr] {
+        &self.addresses
     }
 
     /// Waits for the next connection on one listener. Connections over a limit are closed and
     /// counted.
     ///
     /// The permit names the connection's shard, and must be returned to [`Self::closed`] when the
-    /// connection ends. After an error, the listener is unusable. Panics if `listener` is out of
-    /// range.
-    pub async fn accept(&self, listener: usize) -> io::Result<(Accepted, ConnectionPermit)> {
+    /// connection ends. After an error, the listener is unusable.
+    pub async fn accept(&self, listener: &Listener) -> io::Result<(Accepted, ConnectionPermit)> {
         self.accept_evicting(listener, async || false).await
     }
 
@@ -83,15 +84,15 @@ impl Acceptor {
     /// has told a connection to close.
     pub async fn accept_evicting(
         &self,
-        listener: usize,
+        listener: &Listener,
         evict: impl AsyncFn() -> bool,
     ) -> io::Result<(Accepted, ConnectionPermit)> {
         loop {
-            let accepted = self.listeners[listener].accept().await?;
+            let accepted = listener.accept().await?;
             let admit = || self.admission.borrow_mut().admit(accepted.peer_addr().ip());
             let mut admitted = admit();
             // Other listeners may take the free place first.
-            for _ in &self.listeners {
+            for _ in &self.addresses {
                 let before = self.releases.get();
                 if !matches!(admitted, Err(Refused::TotalLimit)) || !evict().await {
                     break;

@@ -27,7 +27,7 @@ use config::{ListenerAddress, NodeConfig};
 use controller::Image;
 use controller::image::{Endpoint, Partition, ReplicaState, Run, Topic};
 use controller::request::Registration;
-use runtime::{Either, Queue, Signal, Task, TaskGroup, Watch, race};
+use runtime::{Either, Listener, Queue, Signal, Task, TaskGroup, Watch, race};
 use server::{Acceptor, ConnectionBounds, IncomingConnection};
 use storage::{DataDir, DataDirs, KnownLogs, LogId, MetadataLog};
 use types::{BrokerEpoch, Incarnation, NodeId, PartitionIndex, ShardId, TopicPartition, VoterId};
@@ -107,18 +107,19 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     let (path, others) = plan.config.first_data_dir();
     let first = DataDirs::open_first(path, others, shard.node()).await?;
     let endpoints = endpoints::open(shard, &node.services).await?;
-    let acceptor = Rc::new(listen(shard, plan).await?);
+    let (listeners, acceptor) = listen(shard, plan).await?;
+    let acceptor = Rc::new(acceptor);
     let stop_requested = Rc::new(Watch::new(false));
     let admin = listen_admin(node, plan, &acceptor, &stop_requested).await?;
     let mut listening = Listening {
         cluster: None,
-        clients: acceptor.local_addrs(),
+        clients: acceptor.local_addrs().to_vec(),
         admin: admin.as_ref().map(Admin::local_addr),
         admin_tls: node.services.certificates().admin(),
     };
     announce_listening(plan, &listening);
     let connections = Rc::new(TaskGroup::new());
-    let accepting = accept_all(node, &acceptor, &endpoints, &connections);
+    let accepting = accept_all(node, &acceptor, listeners, &endpoints, &connections);
 
     let signals = handle_signals(Arc::clone(plan), Rc::clone(&stop_requested));
     let signals = runtime::spawn(Queue::Latency, signals);
@@ -133,6 +134,7 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     let (data, removed) = match Box::pin(race(open, aborted)).await {
         Either::Left(opened) => opened?,
         Either::Right(()) => {
+            drop(accepting);
             stop_shards(node).await;
             return Ok(());
         }
@@ -156,7 +158,7 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
         }
         // Skip the controlled shutdown: the node restarts immediately, and the other nodes cannot
         // take over.
-        drop((accepting, acceptor));
+        drop(accepting);
         data.close_clean(&stop_shards(node).await).await?;
         if !stop_requested.get() {
             *plan.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
@@ -169,8 +171,8 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
         // Responses during this time redirect producers to the new leaders.
         runtime::sleep(REDIRECT_TIME).await;
     }
+    // A client that reconnects must be refused, or it would wait in the backlog until the exit.
     drop(accepting);
-    drop(acceptor);
     if let Some(driver) = node.services.local_controller.driver.get() {
         driver.quorum().check_log_briefly().await;
     }
@@ -243,7 +245,7 @@ async fn next_stop_signal() {
     }
 }
 
-async fn listen(shard: &Shard, plan: &Plan) -> Result<Acceptor, StartError> {
+async fn listen(shard: &Shard, plan: &Plan) -> Result<(Vec<Listener>, Acceptor), StartError> {
     let mut listeners = Vec::with_capacity(plan.listen.len());
     for &address in &plan.listen {
         let listener = runtime::bind_retrying(address).await;
@@ -256,7 +258,8 @@ async fn listen(shard: &Shard, plan: &Plan) -> Result<Acceptor, StartError> {
             .connections_per_address_max
             .unwrap_or(usize::MAX),
     };
-    Ok(Acceptor::new(listeners, bounds, shard.router.shards()))
+    let acceptor = Acceptor::new(&listeners, bounds, shard.router.shards());
+    Ok((listeners, acceptor))
 }
 
 /// Starts the admin port, if one is configured.
@@ -300,20 +303,24 @@ async fn listen_admin(
     }
 }
 
-/// Accepts connections on all listeners until the returned tasks are dropped.
+/// Accepts connections on all listeners. Dropping the returned tasks closes the listeners.
 fn accept_all(
     node: &Rc<Worker>,
     acceptor: &Rc<Acceptor>,
+    listeners: Vec<Listener>,
     endpoints: &[Arc<server::Endpoint>],
     connections: &Rc<TaskGroup>,
 ) -> Vec<Task<()>> {
     let can_evict = endpoints.iter().any(|it| it.is_secured());
-    let accepting = endpoints.iter().map(|endpoint| {
-        let (node, acceptor) = (Rc::clone(node), Rc::clone(acceptor));
-        let (endpoint, connections) = (Arc::clone(endpoint), Rc::clone(connections));
-        let accepting = accept(node, acceptor, endpoint, can_evict, connections);
-        runtime::spawn(Queue::Latency, accepting)
-    });
+    let accepting = listeners
+        .into_iter()
+        .zip(endpoints)
+        .map(|(listener, endpoint)| {
+            let (node, acceptor) = (Rc::clone(node), Rc::clone(acceptor));
+            let (endpoint, connections) = (Arc::clone(endpoint), Rc::clone(connections));
+            let accepting = accept(node, acceptor, listener, endpoint, can_evict, connections);
+            runtime::spawn(Queue::Latency, accepting)
+        });
     accepting.collect()
 }
 
@@ -321,13 +328,14 @@ fn accept_all(
 async fn accept(
     node: Rc<Worker>,
     acceptor: Rc<Acceptor>,
+    listener: Listener,
     endpoint: Arc<server::Endpoint>,
     can_evict: bool,
     connections: Rc<TaskGroup>,
 ) {
     loop {
         let evict = async || can_evict && endpoints::evict_oldest(&node.services.sharded).await;
-        let (accepted, permit) = match acceptor.accept_evicting(endpoint.index, evict).await {
+        let (accepted, permit) = match acceptor.accept_evicting(&listener, evict).await {
             Ok(admitted) => admitted,
             Err(error) => {
                 tracing::error!(%error, "the listener failed: no new connections are accepted");

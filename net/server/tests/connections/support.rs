@@ -235,7 +235,7 @@ impl Host {
         let server = Rc::new(Server::new(Rc::clone(&service), options.clone()));
         let other = Rc::new(Server::new(Rc::clone(&service), options));
         let listener = Listener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
-        let acceptor = Rc::new(Acceptor::new(vec![listener], bounds, 1));
+        let acceptor = Rc::new(Acceptor::new(std::slice::from_ref(&listener), bounds, 1));
         let ends = Rc::new(Watch::new(Vec::new()));
         let tasks = Rc::new(TaskGroup::new());
         let host = Self {
@@ -255,7 +255,7 @@ impl Host {
         let group = Rc::downgrade(&tasks);
         tasks.spawn(Queue::Latency, async move {
             loop {
-                let (accepted, permit) = acceptor.accept(0).await.unwrap();
+                let (accepted, permit) = acceptor.accept(&listener).await.unwrap();
                 let (servers, acceptor) = (servers.clone(), Rc::clone(&acceptor));
                 let ends = Rc::clone(&ends);
                 let incoming = match endpoint.get() {
