@@ -168,7 +168,17 @@ fn a_fetch_of_offsets_sees_the_commit_ahead_of_it_on_its_connection() {
 
 #[test]
 fn a_fetch_of_offsets_waits_for_a_dead_follower_to_leave_the_isr() {
-    let mut nodes = start("group-follower", 3);
+    fetch_offsets_after("group-follower", Nodes::kill, 3);
+}
+
+#[test]
+fn a_fetch_of_offsets_checks_again_after_waiting_for_a_hung_follower() {
+    // Two checks time out after 2 s each, and a third one must follow.
+    fetch_offsets_after("group-hung", |nodes, id| nodes.signal(id, "-STOP"), 6);
+}
+
+fn fetch_offsets_after(name: &str, fail: fn(&mut Nodes, usize), patience_seconds: u64) {
+    let mut nodes = start(name, 3);
     let id = coordinator(&nodes);
     let mut caller = connect(&nodes, id);
     let fetch = offset_fetch::Request {
@@ -180,11 +190,12 @@ fn a_fetch_of_offsets_waits_for_a_dead_follower_to_leave_the_isr() {
         (caller.call(&fetch, 7).error_code == 0).then_some(())
     });
     nodes.await_health();
-    nodes.kill(id % 3 + 1);
+    fail(&mut nodes, if id == 1 { 2 } else { 1 });
     let began = Instant::now();
     let code = caller.call(&fetch, 7).error_code;
     // On a busy machine, the change of the ISR can take longer than the coordinator waits.
-    assert!(code == 0 || began.elapsed().as_secs() >= 1, "{code}");
+    let has_waited = began.elapsed().as_secs() >= patience_seconds;
+    assert!(code == 0 || has_waited, "{code}");
 }
 
 #[test]

@@ -27,7 +27,10 @@ impl Lease {
     pub const TERM: Duration = Duration::from_millis(100);
 
     /// The time after which a held response fails. It lets a dead follower leave the ISR first.
-    const WAIT_MAX: Duration = Duration::from_secs(3);
+    pub const WAIT_MAX: Duration = Duration::from_secs(3);
+
+    /// The delay before a failed leadership check is repeated.
+    pub const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
     /// Returns the response if it may be sent now, and holds it otherwise.
     pub fn admit(&mut self, now: Monotonic, id: RequestId, response: Response) -> Option<Response> {

@@ -46,9 +46,6 @@ use crate::replication::{Replicas, still_leads};
 /// A leadership check is repeated after this time, since a silent replica may have left the ISR.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// The delay before a failed leadership check is repeated.
-const CHECK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
-
 type Coordinator = coordinator::Coordinator<ImageCatalog>;
 
 /// A group's committed offsets for one topic.
@@ -241,7 +238,7 @@ impl Driver<Groups> {
                 shared.logger.unavailable(OFFSETS_TOPIC, &reason);
             }
             self.send(failed);
-            runtime::sleep(CHECK_RETRY_INTERVAL).await;
+            runtime::sleep(Lease::RETRY_INTERVAL).await;
         }
     }
 

@@ -13,7 +13,7 @@ use coordinator::{
     Response as GroupResponse, Stability, Wanted, WantedTopic,
 };
 use server::{Reply, Request};
-use types::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
+use types::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 use wire::messages::offset_fetch::{
     Group, GroupPartitionResult, GroupResult, GroupTopic, GroupTopicResult, OFFSET_NONE,
     PartitionResult, Request as Body, Response, TopicResult,
@@ -21,7 +21,9 @@ use wire::messages::offset_fetch::{
 
 use super::coordinators::Coordinators;
 use super::error::{code, parse};
-use super::routing::{PendingResponse, allowed_group, still_coordinates, submit};
+use super::routing::{
+    PendingResponse, allowed_group, coordinator_epoch, still_coordinates, submit,
+};
 use crate::api::{
     Access, Allowed, Budget, HandlerResult, RequestContext, decode, limit_repeated_partitions,
     limit_repeats, on, op, outcome, respond_later,
@@ -90,10 +92,14 @@ pub(crate) async fn offset_fetch(
     let coordinators = Rc::clone(coordinators);
     Ok(Reply::later(async move {
         let mut fetched = Vec::with_capacity(submitted.len());
+        let mut epochs = BTreeSet::new();
         for (group, submission) in submitted {
             let offsets = match submission {
-                Ok(submission) => match submission.response(&shard, &coordinators).await {
-                    Ok(GroupResponse::OffsetFetch(result)) => result.map_err(code),
+                Ok((submission, epoch)) => match submission.response(&shard, &coordinators).await {
+                    Ok(GroupResponse::OffsetFetch(result)) => {
+                        epochs.extend(result.is_ok().then_some(epoch));
+                        result.map_err(code)
+                    }
                     Ok(_) => Err(code(GroupError::NotAvailable)),
                     Err(error) => Err(code(error)),
                 },
@@ -101,9 +107,7 @@ pub(crate) async fn offset_fetch(
             };
             fetched.push((group, offsets));
         }
-        let found = fetched.iter().filter(|(_, offsets)| offsets.is_ok());
-        let found = found.filter_map(|(group, _)| parse(&group.group_id).ok());
-        if !still_coordinates(&shard, &coordinators, found).await {
+        if !still_coordinates(&shard, &coordinators, epochs).await {
             let forbidden = ErrorCode::GroupAuthorizationFailed.code();
             for (_, offsets) in fetched
                 .iter_mut()
@@ -148,7 +152,7 @@ async fn submit_group(
     group: &Group,
     stability: Stability,
     version: i16,
-) -> Result<Submission, ErrorCode> {
+) -> Result<(Submission, (TopicPartition, LeaderEpoch)), ErrorCode> {
     let shard = context.shard;
     let id = allowed_group(context, op::Describe, &group.group_id)?;
     let wanted = match &group.topics {
@@ -162,12 +166,14 @@ async fn submit_group(
         claim: claim(group)?,
     };
     let request = GroupRequest::OffsetFetch(fetch);
-    Ok(match stability {
+    let epoch = coordinator_epoch(shard, &id).ok_or(ErrorCode::NotCoordinator)?;
+    let submission = match stability {
         Stability::Required => {
             Submission::Submitted(submit(shard, coordinators, &id, request).await)
         }
         Stability::Optional => Submission::Deferred(id, Box::new(request)),
-    })
+    };
+    Ok((submission, epoch))
 }
 
 /// Returns the member that sends the request, unless it comes from a tool or an older client.

@@ -8,7 +8,7 @@ use config::OFFSETS_TOPIC;
 use controller::Image;
 use coordinator::{GroupError, GroupId, List, Listed, Request, Response};
 use runtime::{Queue, Receiver, Responder};
-use types::{ErrorCode, PartitionIndex, ShardId, TopicPartition};
+use types::{ErrorCode, LeaderEpoch, PartitionIndex, ShardId, TopicPartition};
 
 use super::coordinators::Coordinators;
 use super::lag::Committed;
@@ -125,15 +125,25 @@ pub(crate) fn serve_request(
     }
 }
 
-/// Confirms that this node still leads the `__consumer_offsets` partitions of `groups`. An isolated
-/// node may have been replaced, and would then return stale offsets.
+/// Returns the `__consumer_offsets` partition of a group, with its current leader epoch.
+pub(super) fn coordinator_epoch(
+    shard: &Shard,
+    group: &GroupId,
+) -> Option<(TopicPartition, LeaderEpoch)> {
+    let image = shard.image();
+    let id = partition_of(&image, group)?;
+    Some((id, image.partition(id)?.leader_epoch))
+}
+
+/// Confirms that this node still leads in the `epochs` from before it read the offsets. An isolated
+/// node may have been replaced, and would then return stale offsets, even if it leads again by now.
 ///
 /// Call this after reading the offsets and before responding. It waits out a follower's failure,
 /// because librdkafka does not repeat an OffsetFetch after `NOT_COORDINATOR`.
 pub(super) async fn still_coordinates(
     shard: &Shard,
     coordinators: &Coordinators,
-    groups: impl Iterator<Item = GroupId>,
+    epochs: BTreeSet<(TopicPartition, LeaderEpoch)>,
 ) -> bool {
     let partitions: BTreeSet<TopicPartition> = {
         let image = shard.image();
@@ -141,8 +151,7 @@ pub(super) async fn still_coordinates(
             let partition = image.partition(*id);
             partition.is_none_or(|it| it.replicas.len() > 1)
         };
-        let partitions = groups.filter_map(|group| partition_of(&image, &group));
-        partitions.filter(is_replicated).collect()
+        epochs.iter().map(|it| it.0).filter(is_replicated).collect()
     };
     let mut replies = Vec::with_capacity(partitions.len());
     for partition in partitions {
@@ -162,7 +171,9 @@ pub(super) async fn still_coordinates(
             return false;
         }
     }
-    true
+    let image = shard.image();
+    let current = |id| image.partition(id).map(|it| it.leader_epoch);
+    epochs.iter().all(|&(id, epoch)| current(id) == Some(epoch))
 }
 
 /// Lists the groups of all shards.

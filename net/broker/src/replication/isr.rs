@@ -3,8 +3,8 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
+use coordinator::Lease;
 use runtime::Queue;
 use types::TopicPartition;
 
@@ -64,24 +64,24 @@ pub(crate) async fn still_leads_eventually(
     replicas: &Replicas,
     partition: TopicPartition,
 ) -> bool {
-    const WAIT_MAX: Duration = Duration::from_secs(3);
-    const RETRY_INTERVAL: Duration = Duration::from_millis(50);
     let epoch = || {
         replicas
             .leadership_check(partition)
             .map(|it| it.leader_epoch)
     };
-    let (first, deadline) = (epoch(), runtime::now().after(WAIT_MAX));
-    while !still_leads(shard, replicas, partition).await {
-        if first.is_none() || runtime::now() >= deadline {
-            return false;
+    let (first, deadline) = (epoch(), runtime::now().after(Lease::WAIT_MAX));
+    loop {
+        // A check that waits for a hung follower can outlast the deadline, and the ISR's change.
+        let is_last = first.is_none() || runtime::now() >= deadline;
+        let is_confirmed = still_leads(shard, replicas, partition).await;
+        if is_confirmed || is_last {
+            return is_confirmed;
         }
-        runtime::sleep(RETRY_INTERVAL).await;
+        runtime::sleep(Lease::RETRY_INTERVAL).await;
         if epoch() != first {
             return false;
         }
     }
-    true
 }
 
 /// Marks the offline partitions of this shard as offline on every shard, and reports them to the
