@@ -13,7 +13,7 @@ use crate::format::Entry;
 use crate::index::IndexTail;
 use crate::journal::checkpoint_log;
 use crate::mutants::{self, Mutant};
-use crate::segment::load_roll_base;
+use crate::segment::{is_on_disk, load_roll_base};
 use crate::state::{Appends, LogState, RollBase, SegmentPosition};
 
 impl Log {
@@ -74,7 +74,25 @@ impl Log {
             let segment = state.written_at.segment;
             segment < state.active.at.segment && segment < first
         };
-        if is_open && !self.shared.space.is_full() {
+        if is_open {
+            self.checkpoint().await?;
+        }
+        Ok(())
+    }
+
+    /// Writes out a log that is only in the journal, unless the disk is full. The journal names no
+    /// topic, so a start recognizes a log that has left the metadata only by its directory.
+    pub async fn ensure_directory(&self) -> Result<(), Error> {
+        let is_written = is_on_disk(&self.core.state.borrow(), self.positions().start);
+        let directory = self.shared.layout.log(&self.core.id);
+        if is_written || runtime::exists(&directory).await.unwrap_or(false) {
+            return Ok(());
+        }
+        self.checkpoint().await
+    }
+
+    async fn checkpoint(&self) -> Result<(), Error> {
+        if !self.shared.space.is_full() {
             // Use a separate task. If this future were dropped, its write would continue and race
             // with the next write to the same block.
             let (shared, core) = (Rc::clone(&self.shared), Rc::clone(&self.core));

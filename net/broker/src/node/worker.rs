@@ -320,7 +320,8 @@ impl Worker {
                 partitions.push(report);
             }
         }
-        for (id, reason) in self.shard.health().kept_logs(self.shard.id()).iter() {
+        for (log, reason) in self.shard.health().kept_logs(self.shard.id()).iter() {
+            let id = log.partition;
             faults.extend(reason.clone().map(|reason| PartitionFault {
                 reason,
                 topic: self.shard.topic_name(id.topic),

@@ -10,6 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use replica::DiskCondition;
+use storage::LogId;
 use types::{ByteCount, NodeId, ShardId, TopicPartition};
 use wire::cluster::calls::NodeFault;
 
@@ -97,7 +98,7 @@ impl ControllerContact {
 
 /// The replicas that a move has dropped, which are no longer in their shard's table but still have
 /// their logs. Each has a fault, unless its first check is still running.
-type KeptLogs = BTreeMap<TopicPartition, Option<String>>;
+type KeptLogs = BTreeMap<LogId, Option<String>>;
 
 #[derive(Debug, Default)]
 struct ShardHealth {

@@ -183,7 +183,12 @@ impl Driver {
         let log = self.log();
         let deleted = tier.deleted_below(self.partition.high_watermark());
         self.delete_below(deleted).await?;
-        if log.positions().start >= tier.end() || !self.shard.remote.is_claimed() {
+        if log.positions().start >= tier.end() {
+            return Ok(());
+        }
+        // If a move drops the replica while the node is down, its next start must check the log.
+        log.ensure_directory().await?;
+        if !self.shard.remote.is_claimed() {
             return Ok(());
         }
         let high_watermark = self.partition.high_watermark();

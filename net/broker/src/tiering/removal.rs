@@ -17,8 +17,7 @@ impl Tiering {
     /// Stops a replica that has left its shard from serving, and leaves its log to
     /// [`Driver::remove_log`]. Returns `false`, and does nothing, if the log needs no check.
     pub(crate) fn defer_removal(&self, partition: &Rc<Partition>) -> bool {
-        let tier = self.shard.image().tier(partition.id());
-        let (Some(mut tiered), Some(tier)) = (partition.tiered(), tier) else {
+        let Some(tier) = self.shard.image().tier(partition.id()) else {
             return false;
         };
         let (mut start, mut end) = (tier.start_or_zero(), tier.end());
@@ -27,16 +26,23 @@ impl Tiering {
             let local = partition.log().positions();
             (start, end) = (start.max(local.start), end.min(local.end));
         }
-        if start >= end || tier.id != tiered.tier().id {
+        if start >= end {
             return false;
         }
-        if !partition.is_online() {
-            // Its task has ended, or is about to.
-            tiered = self.start(partition, tier);
-        }
+        // The task of an offline replica has ended, and the tier may have arrived with the move.
+        let running = partition
+            .tiered()
+            .filter(|it| it.tier().id == tier.id && partition.is_online());
+        let tiered = running.unwrap_or_else(|| {
+            partition.set_tiered(None);
+            self.start(partition, tier)
+        });
         partition.set_cut_off(true);
         partition.set_role(Role::Follower);
         tiered.is_dropped.set(true);
+        // The task may first have to finish a step on a slow disk.
+        let (shard, id) = (&self.shard, partition.log().id());
+        shard.health().kept_logs(shard.id()).insert(id, None);
         partition.wake_tiering();
         true
     }
@@ -47,7 +53,7 @@ impl Driver {
     pub(super) async fn remove_log(&self) {
         // Only a registered node has the current tier.
         self.shard.ready().await;
-        let (shard, id) = (&self.shard, self.partition.id());
+        let (shard, id) = (&self.shard, self.log().id());
         shard.health().kept_logs(shard.id()).insert(id, None);
         // The tier is polled first, so that the check starts with the current one.
         race(self.follow_tier(), Box::pin(self.keep_last_copies())).await;
@@ -55,7 +61,7 @@ impl Driver {
         self.log().mark_removed();
         self.partition.set_tiered(None);
         if let Some(stores) = self.shard.stores() {
-            self.shard.delete_log(stores, self.log().id());
+            shard.delete_log(stores, id);
         }
     }
 
@@ -92,7 +98,7 @@ impl Driver {
             };
             let fault = format!("the log of its moved replica is kept: {reason}");
             self.set_obstacle(Some(fault.clone()));
-            let (shard, id) = (&self.shard, self.partition.id());
+            let (shard, id) = (&self.shard, self.log().id());
             shard.health().kept_logs(shard.id()).insert(id, Some(fault));
             self.objects().retry_damage();
             runtime::sleep(self.interval()).await;

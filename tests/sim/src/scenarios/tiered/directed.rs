@@ -359,6 +359,38 @@ fn a_replica_that_is_offline_at_its_move_keeps_the_last_copy_of_a_lost_object() 
 }
 
 #[test]
+fn a_replica_that_learns_of_its_tier_with_its_move_keeps_the_last_copy_of_a_lost_object() {
+    let mut run = Fixture::start(3);
+    run.create(1, &TIERED[1..]);
+    let node = run.pair()[1];
+    run.write(31);
+    run.simulation().pause(run.cluster.host(node));
+    run.pass(10);
+    run.set(ENABLE, "true");
+    run.eventually(|it| it.tier().end().get() == 30);
+    let name = run.objects().remove(1);
+    run.bucket.objects.borrow_mut().remove(&name);
+    run.move_off(node);
+    run.simulation().resume(run.cluster.host(node));
+    run.eventually(|it| records_set_aside(it, node) >= 3);
+}
+
+#[test]
+fn a_small_replica_that_is_moved_after_a_crash_keeps_the_last_copy_of_a_lost_object() {
+    let mut run = tiered(3);
+    let node = run.pair()[1];
+    run.write(4);
+    run.eventually(|it| it.tier().end().get() == 3);
+    run.pass(3);
+    run.kill(node);
+    let name = run.objects().remove(0);
+    run.bucket.objects.borrow_mut().remove(&name);
+    run.move_off(node);
+    run.cluster.start(node);
+    run.eventually(|it| records_set_aside(it, node) >= 3);
+}
+
+#[test]
 fn a_moved_replica_is_reported_while_its_first_check_runs() {
     let mut run = tiered(3);
     let node = run.pair()[1];
