@@ -23,6 +23,10 @@ EXPLAINED = {
     "node .: a share group cannot load or store its state: its coordinator .* is unavailable": {KILL, PAUSE},
     "node .: a coordinator is not available to its clients: the other replicas .* do not confirm": {KILL, PAUSE},
 }
+# Each deleted topic raises the epoch of later elections. After a gap of 512, a deposed leader cannot rule out a loss of
+# metadata, and backs up the records that it has not committed. Elections add a few epochs to those of the deletions.
+AFTER_CHURN = {"node VICTIM: backed up records before truncating them": {KILL, PAUSE}}
+CHURN_TOPICS_MIN = 450
 # The warnings that release 0.5.0 logs without a reason. They are failures in any other release.
 FALSE_IN_0_5 = (
     "node .: the data directory is an older copy: its replicas catch up",
@@ -48,14 +52,14 @@ class Log:
         # The accepted warnings, each with the reason for accepting it.
         self.accepted: Counter[str] = Counter()
 
-    def unexplained(self, fault: Fault | None, *, is_0_5: bool = False) -> list[str]:
+    def unexplained(self, fault: Fault | None, *, is_0_5: bool = False, deleted_topics: int = 0) -> list[str]:
         """Reads the lines since the last call, which one release has written during `fault`."""
         with self.path.open("rb") as file:
             file.seek(self.position)
             complete, end, _ = file.read().rpartition(b"\n")
         self.position += len(complete + end)
         excuses = dict.fromkeys(FALSE_IN_0_5 if is_0_5 else (), "false warning of 0.5.0")
-        for pattern, kinds in EXPLAINED.items():
+        for pattern, kinds in (EXPLAINED | (AFTER_CHURN if deleted_topics >= CHURN_TOPICS_MIN else {})).items():
             if fault and fault.kind in kinds:
                 excuses[pattern.replace("VICTIM", str(fault.node))] = f"explained by {fault.kind}"
         return [line for line in complete.decode(errors="replace").splitlines() if not self._accept(line, excuses)]

@@ -151,7 +151,8 @@ class Soak(Commands):
         self.transactions = Transactions(self.files, self.bootstrap)
         self.readers = [Group(client, self.round_seconds), Queue(client)]
         changes_per_second = math.ceil(METADATA_CHANGES / (self.rounds * self.round_seconds))
-        self.workers: list[Worker] = [self.transactions, *self.readers, Churn(self, client, changes_per_second)]
+        self.churn = Churn(self, client, changes_per_second)
+        self.workers: list[Worker] = [self.transactions, *self.readers, self.churn]
 
     def begin(self) -> None:
         self.stack.callback(lambda: [process.end() for process in self.cluster.processes.values()])
@@ -304,7 +305,7 @@ class Soak(Commands):
         for log in self.logs:
             is_0_5 = log.node in NODES and self.cluster.binaries[log.node][0] in self.releases_0_5
             writer = f"{log.path.name}{' (0.5.0)' if is_0_5 else ''}"
-            for line in log.unexplained(fault, is_0_5=is_0_5):
+            for line in log.unexplained(fault, is_0_5=is_0_5, deleted_topics=self.churn.count):
                 self.fail(f"{writer}, {f'during {fault}' if fault else 'without a fault'}: {line}")
 
     def minute(self) -> float:

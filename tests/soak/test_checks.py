@@ -49,10 +49,10 @@ class Logs(unittest.TestCase):
     def setUp(self) -> None:
         self.log = Log(Path(self.enterContext(tempfile.NamedTemporaryFile()).name), 1)
 
-    def count_unexplained(self, text: str, fault: Fault | None, *, is_0_5: bool = False) -> int:
+    def count_unexplained(self, text: str, fault: Fault | None, **options) -> int:
         with self.log.path.open("a") as file:
             file.write(text)
-        return len(self.log.unexplained(fault, is_0_5=is_0_5))
+        return len(self.log.unexplained(fault, **options))
 
     def test_a_warning_needs_a_fault_that_causes_it(self) -> None:
         for fault, count in ((None, 1), (Fault(KILL, 2), 0), (Fault(KILL, 3), 1), (Fault(STOP, 2), 1)):
@@ -65,6 +65,11 @@ class Logs(unittest.TestCase):
     def test_only_the_known_false_warnings_of_0_5_are_accepted_and_only_from_it(self) -> None:
         text = line("WARN", "the object store lacks this cluster's claim") + line("WARN", "other")
         self.assertEqual([self.count_unexplained(text, None, is_0_5=it) for it in (True, False)], [1, 2])
+
+    def test_a_backup_needs_many_deleted_topics_and_a_failure_of_its_node(self) -> None:
+        text = line("WARN", "backed up records before truncating them: the leader lacks them")
+        for fault, deleted, count in ((Fault(KILL, 1), 600, 0), (Fault(KILL, 1), 100, 1), (Fault(KILL, 2), 600, 1)):
+            self.assertEqual(self.count_unexplained(text, fault, deleted_topics=deleted), count)
 
     def test_an_incomplete_line_is_judged_once_it_is_complete(self) -> None:
         text = line("WARN", "other")

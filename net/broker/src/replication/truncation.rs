@@ -56,7 +56,7 @@ pub(super) async fn execute(log: &Log, step: Step, plan: &RestartPlan) -> Result
 async fn set_aside(log: &Log, from: Offset) -> Result<(), Error> {
     let directory = log.set_aside(from).await?;
     let (partition, directory) = (log.id().partition, directory.display());
-    tracing::warn!(%partition, %from, %directory, "backed up records before truncating them: the leader lacks them, and an unclean election or a loss of metadata may be the cause");
+    tracing::warn!(%partition, %from, %directory, "backed up records before truncating them: the leader lacks them, so they were never committed, unless an unclean election or a loss of metadata has occurred");
     Ok(())
 }
 
