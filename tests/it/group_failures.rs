@@ -168,17 +168,17 @@ fn a_fetch_of_offsets_sees_the_commit_ahead_of_it_on_its_connection() {
 
 #[test]
 fn a_fetch_of_offsets_waits_for_a_dead_follower_to_leave_the_isr() {
-    fetch_offsets_after("group-follower", Nodes::kill, 3);
+    fetch_offsets_after(start("group-follower", 3), Nodes::kill, 3);
 }
 
 #[test]
 fn a_fetch_of_offsets_checks_again_after_waiting_for_a_hung_follower() {
-    // Two checks time out after 2 s each, and a third one must follow.
-    fetch_offsets_after("group-hung", |nodes, id| nodes.signal(id, "-STOP"), 6);
+    // Two checks time out after 2 s each. The ISR shrinks during the second, so a third must follow.
+    let nodes = start_with("group-hung", 3, &["broker.session.timeout.ms=3500"]);
+    fetch_offsets_after(nodes, |nodes, id| nodes.signal(id, "-STOP"), 6);
 }
 
-fn fetch_offsets_after(name: &str, fail: fn(&mut Nodes, usize), patience_seconds: u64) {
-    let mut nodes = start(name, 3);
+fn fetch_offsets_after(mut nodes: Nodes, fail: fn(&mut Nodes, usize), patience_seconds: u64) {
     let id = coordinator(&nodes);
     let mut caller = connect(&nodes, id);
     let fetch = offset_fetch::Request {
