@@ -10,6 +10,7 @@
 use std::path::Path;
 
 use runtime::is_disk_full;
+use types::ShardId;
 
 use super::files::{find_spare_files, list_journals};
 use crate::disk::{Layout, RESERVE_NAME, fs, release_file};
@@ -17,9 +18,10 @@ use crate::error::Error;
 
 /// The kinds of space that can be reclaimed, in order.
 #[derive(Clone, Copy, Debug)]
-enum Reclaimable {
+enum Reclaimable<'a> {
     Reserves,
-    SpareJournals,
+    /// Those of the given shards, or of all.
+    SpareJournals(Option<&'a [ShardId]>),
 }
 
 /// Runs one step of startup, and on a full disk reclaims space and retries. Only the first shard
@@ -28,7 +30,7 @@ pub(crate) async fn with_reclaim<T>(
     root: &Path,
     step: impl AsyncFn() -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let kinds = [Reclaimable::Reserves, Reclaimable::SpareJournals];
+    let kinds = [Reclaimable::Reserves, Reclaimable::SpareJournals(None)];
     run_with_reclaim(root, &kinds, step).await
 }
 
@@ -41,9 +43,22 @@ pub(crate) async fn with_reserves<T>(
     run_with_reclaim(root, &[Reclaimable::Reserves], step).await
 }
 
+/// Like [`with_reclaim`], for any shard that alone reads these journals.
+pub(super) async fn with_reclaim_of<T>(
+    root: &Path,
+    journals: &[ShardId],
+    step: impl AsyncFn() -> Result<T, Error>,
+) -> Result<T, Error> {
+    let kinds = [
+        Reclaimable::Reserves,
+        Reclaimable::SpareJournals(Some(journals)),
+    ];
+    run_with_reclaim(root, &kinds, step).await
+}
+
 async fn run_with_reclaim<T>(
     root: &Path,
-    kinds: &[Reclaimable],
+    kinds: &[Reclaimable<'_>],
     step: impl AsyncFn() -> Result<T, Error>,
 ) -> Result<T, Error> {
     for kind in kinds {
@@ -52,7 +67,7 @@ async fn run_with_reclaim<T>(
                 tracing::warn!(directory = %root.display(), %error, room = ?kind, "the disk is full: releasing reserved space");
                 match kind {
                     Reclaimable::Reserves => release_reserves(root).await?,
-                    Reclaimable::SpareJournals => remove_spare_journals(root).await?,
+                    Reclaimable::SpareJournals(of) => remove_spare_journals(root, *of).await?,
                 }
             }
             done => return done,
@@ -76,9 +91,12 @@ async fn release_reserves(root: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-async fn remove_spare_journals(root: &Path) -> Result<(), Error> {
+async fn remove_spare_journals(root: &Path, of: Option<&[ShardId]>) -> Result<(), Error> {
     let layout = Layout::new(root.to_path_buf(), 0);
     for shard in list_journals(&layout).await? {
+        if of.is_some_and(|it| !it.contains(&shard)) {
+            continue;
+        }
         let mut spare = find_spare_files(&layout, shard).await?;
         spare.sort_by_key(|file| file.size);
         spare.pop();

@@ -12,7 +12,7 @@ use super::chain::{self, Chain, ReadFrame};
 use super::ends;
 use super::files::find_files;
 use super::known_logs::KnownLogs;
-use super::reclaim::with_reserves;
+use super::reclaim::with_reclaim_of;
 use super::redo::{Check, Redo};
 use crate::disk::Layout;
 use crate::error::Error;
@@ -120,7 +120,7 @@ pub async fn replay_journals(
     last: Shutdown,
 ) -> Result<Replayed, Error> {
     let replay = async || replay(layout, journals, known, last).await;
-    with_reserves(layout.path(), replay).await
+    with_reclaim_of(layout.path(), journals, replay).await
 }
 
 async fn replay(

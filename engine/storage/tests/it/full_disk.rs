@@ -156,6 +156,35 @@ fn a_start_on_a_full_disk_serves_reads_and_deletions_and_later_accepts_appends()
 }
 
 #[test]
+fn a_replay_without_a_reserve_takes_the_space_of_spare_journal_files() {
+    // With a few free blocks, the steps before the replay succeed and reclaim nothing.
+    for blocks in 0..16 {
+        on_node(move |handle| async move {
+            let dir = PathBuf::from("/disk");
+            let node = open(&dir).await.unwrap();
+            // The journal grows after a start. This time is simulated.
+            runtime::sleep(Duration::from_secs(1)).await;
+            for seed in 0..6 {
+                append_durably(&node.log(0), &batch(1, 8_000, seed)).await;
+            }
+            node.kill();
+            let mut files = handle.files().into_iter();
+            let reserve = files.find(|it| it.0.ends_with("shard-0/reserve"));
+            runtime::remove_file(&reserve.unwrap().0).await.unwrap();
+            let space = runtime::disk_space(Path::new("/")).await.unwrap();
+            handle.set_disk(DiskPlan {
+                capacity: ByteCount(space.total.0 - space.free.0 + blocks * 4096),
+                ..DiskPlan::default()
+            });
+            let node = open(&dir).await;
+            let node = node.unwrap_or_else(|error| panic!("{blocks} blocks: {error:?}"));
+            assert_eq!(read_all(&node.log(0)).await.len(), 6);
+            node.kill();
+        });
+    }
+}
+
+#[test]
 fn a_batch_too_large_for_the_reserve_waits_for_space() {
     on_node(|handle| async move {
         let dir = PathBuf::from("/disk");
