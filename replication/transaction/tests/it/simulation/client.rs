@@ -13,6 +13,7 @@ use types::{Monotonic, TransactionResult};
 use super::coordinators::NODES;
 use super::invariants::{History, Outline, Violation};
 use super::network::{Attempt, Batch, Caller, Event, Network, Outcome, Refusal};
+use super::partition::Partition;
 use crate::support::partition;
 
 pub(super) const PARTITIONS: usize = 3;
@@ -49,8 +50,8 @@ pub(super) struct Client {
     pipeline_end: u32,
     /// The batches of the current attempt that were acknowledged ahead of an earlier one.
     acknowledged: BTreeSet<u32>,
-    /// Whether the last batch for each partition was abandoned, which may have left a gap in the
-    /// sequences.
+    /// Whether the last batch for each partition was abandoned or may have been overtaken, which may
+    /// have left a gap in the sequences.
     may_have_gap: [bool; PARTITIONS],
     /// A partition that new transactions do not use.
     pub(super) avoids: Option<usize>,
@@ -112,6 +113,19 @@ impl Client {
             && batch.transaction == self.transaction
             && batch.sequence >= self.sequences[batch.partition];
         !is_awaited && self.producer == Some(batch.identity().0)
+    }
+
+    /// Allows for a new leader that knows neither the producer nor the batches that the previous one
+    /// has dropped. The rest of the current write can then overtake those (decision 0055).
+    pub(super) fn leader_changed(&mut self, history: &History, partition: &Partition) {
+        let index = partition.leader.partition;
+        if let (Doing::Write(at), Some(producer)) = (self.doing, self.producer)
+            && history.transactions[self.transaction].partitions[at] == index
+            && self.pipeline_end > self.sequences[index] + 1
+            && partition.has_forgotten(producer.id)
+        {
+            self.may_have_gap[index] = true;
+        }
     }
 
     pub(super) fn vanish(&mut self) {

@@ -275,6 +275,9 @@ impl World {
         partition.is_online = true;
         partition.fail_over(&mut self.net);
         self.coordinators.leader_changed(partition.leader);
+        for client in &mut self.clients {
+            client.leader_changed(&self.history, partition);
+        }
     }
 
     fn elect_coordinator(&mut self) {
