@@ -68,6 +68,10 @@ pub(super) fn route(rng: &mut Rng, api: VersionedApi, request: &Tree, stable: &s
         ApiKey::JoinGroup if request.int_at("session_timeout_ms") != Some(TIMEOUT_MS.into()) => {
             Route::First
         }
+        // Any Kafka node reads the partitions that are named. Clients send this to the coordinator.
+        ApiKey::DescribeShareGroupOffsets if request.at("groups.0.topics") != Some(&Tree::Null) => {
+            Route::First
+        }
         // A copy of a share session's request would start a session on the other node.
         ApiKey::ConsumerGroupHeartbeat
         | ApiKey::ShareGroupHeartbeat
