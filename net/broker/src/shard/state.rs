@@ -206,7 +206,7 @@ impl Shard {
     }
 
     /// Returns every partition that this shard has created. A task that repeats this uses
-    /// [`Self::walk`] instead.
+    /// `walk` instead.
     pub fn partitions(&self) -> Vec<Rc<Partition>> {
         self.table.all()
     }
