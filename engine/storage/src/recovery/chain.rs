@@ -139,9 +139,15 @@ pub(crate) async fn find_spare(
 ) -> Result<Vec<JournalFile>, Error> {
     let sorted = sort(files, run).await?;
     let mut spare = sorted.unused;
-    let newest = sorted.begun.last().map(|(head, _)| head);
-    let missing = newest.map_or(Sequence { run, counter: 1 }, |head| head.sequence);
-    let live_from = newest.map_or(0, |head| head.live_from);
+    let mut live_from = 0;
+    if let Some((head, newest)) = sorted.begun.last() {
+        // If a power failure undid this head, the previous one would need the older files.
+        let synced = newest.file.sync_data().await;
+        synced.map_err(Error::io("sync", &newest.path))?;
+        live_from = head.live_from;
+    }
+    let counter = live_from.max(1);
+    let missing = Sequence { run, counter };
     for file in sorted.headless {
         match check_headless(shard, std::slice::from_ref(&file), missing).await {
             Ok(()) => spare.push(file),

@@ -116,12 +116,18 @@ impl Client {
     }
 
     /// Allows for a new leader that knows neither the producer nor the batches that the previous one
-    /// has dropped. The rest of the current write can then overtake those (decision 0055).
-    pub(super) fn leader_changed(&mut self, history: &History, partition: &Partition) {
+    /// has `received`. The rest of the current write can then overtake those (decision 0055).
+    pub(super) fn leader_changed(
+        &mut self,
+        history: &History,
+        partition: &Partition,
+        received: &BTreeSet<usize>,
+    ) {
         let index = partition.leader.partition;
         if let (Doing::Write(at), Some(producer)) = (self.doing, self.producer)
             && history.transactions[self.transaction].partitions[at] == index
             && self.pipeline_end > self.sequences[index] + 1
+            && received.contains(&self.transaction)
             && partition.has_forgotten(producer.id)
         {
             self.may_have_gap[index] = true;

@@ -44,6 +44,8 @@ pub(super) struct Partition {
     /// The batches that wait for a confirmation, by the number of its request.
     unconfirmed: BTreeMap<u64, Batch>,
     requests: u64,
+    /// The transactions of which this leader has received a batch.
+    pub(super) received: BTreeSet<usize>,
     /// The responses that are sent once the log is committed up to their index.
     waiting: Vec<(usize, Event)>,
 }
@@ -64,6 +66,7 @@ impl Partition {
             refused: RefusedSequences::default(),
             unconfirmed: BTreeMap::new(),
             requests: 0,
+            received: BTreeSet::new(),
             waiting: Vec::new(),
         }
     }
@@ -139,6 +142,7 @@ impl Partition {
     /// Appends a batch or refuses it. If it needs a confirmation, returns the request's number.
     pub(super) fn produce(&mut self, net: &mut Network, batch: Batch) -> Option<u64> {
         let (producer, _) = batch.identity();
+        self.received.insert(batch.transaction);
         if self
             .confirmations
             .admits_batch(producer, batch.claim.protocol)

@@ -273,10 +273,11 @@ impl World {
     fn elect_leader(&mut self, index: usize) {
         let partition = &mut self.partitions[index];
         partition.is_online = true;
+        let received = std::mem::take(&mut partition.received);
         partition.fail_over(&mut self.net);
         self.coordinators.leader_changed(partition.leader);
         for client in &mut self.clients {
-            client.leader_changed(&self.history, partition);
+            client.leader_changed(&self.history, partition, &received);
         }
     }
 
