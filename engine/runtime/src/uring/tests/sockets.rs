@@ -52,6 +52,8 @@ fn an_accepted_socket_has_cloexec_and_nodelay() {
         let own: Vec<_> = socket_descriptors()
             .into_iter()
             .filter(|(_, socket)| socket.peer_addr().ok() == Some(accepted.peer_addr()))
+            // Another test's client can have the same port.
+            .filter(|(_, socket)| socket.local_addr().ok() == Some(accepted.local_addr()))
             .collect();
         assert_eq!(own.len(), 1);
         for (flags, socket) in own {
@@ -65,6 +67,7 @@ fn an_accepted_socket_has_cloexec_and_nodelay() {
 fn socket_descriptors() -> Vec<(i32, TcpStream)> {
     use std::os::fd::{FromRawFd, OwnedFd};
     let entries = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+    let mut copies = Vec::new();
     entries
         .filter_map(|entry| {
             let target = std::fs::read_link(entry.path()).ok()?;
@@ -72,6 +75,10 @@ fn socket_descriptors() -> Vec<(i32, TcpStream)> {
             target.to_str()?.starts_with("socket:").then_some(number)
         })
         .filter_map(|number| {
+            // A copy can get a listed number that another test has closed.
+            if copies.contains(&number) {
+                return None;
+            }
             let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{number}")).ok()?;
             let flags = info.lines().find_map(|line| line.strip_prefix("flags:"))?;
             let flags = i32::from_str_radix(flags.trim(), 8).ok()?;
@@ -81,6 +88,7 @@ fn socket_descriptors() -> Vec<(i32, TcpStream)> {
             if copy < 0 {
                 return None;
             }
+            copies.push(copy);
             // SAFETY: the kernel has just returned the descriptor, so it has no other owner.
             #[expect(unsafe_code, reason = "owning the duplicate")]
             let copy = unsafe { OwnedFd::from_raw_fd(copy) };
