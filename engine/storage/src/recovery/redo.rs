@@ -252,16 +252,17 @@ impl Redo {
     /// Applies the frames, so that the files contain exactly the log up to `end`. A segment that
     /// was deleted externally becomes a placeholder with the batches that the journal still has.
     ///
-    /// Returns where it has overwritten unreadable records. It can be retried after an error.
+    /// Adds the unreadable blocks that it overwrites to `overwritten`, even if it then fails. It
+    /// can be retried after an error.
     pub(crate) async fn apply(
         self,
         directory: &Path,
         end: &LogEnd,
-    ) -> Result<Vec<SegmentPosition>, Error> {
+        overwritten: &mut Vec<SegmentPosition>,
+    ) -> Result<(), Error> {
         if self.is_reset {
             let removed = remove_segments(directory).await;
-            removed.map_err(Error::io("removal", directory))?;
-            return Ok(Vec::new());
+            return removed.map_err(Error::io("removal", directory));
         }
         if let Some(file) = self.compacted {
             let renamed = swap_in(directory, file.segment, file.next, file.number).await;
@@ -276,13 +277,13 @@ impl Redo {
                 remove(directory.join(aborted_name(end.segment))).await?;
             }
         }
-        let overwritten = self.write(directory, end, &mut names).await?;
+        self.write(directory, end, &mut names, overwritten).await?;
         if names == Names::Changed && !mutants::is_on(Mutant::DirectoryNotSynced) {
             fs::sync_if_there(directory)
                 .await
                 .map_err(Error::io("sync", directory))?;
         }
-        Ok(overwritten)
+        Ok(())
     }
 
     async fn write(
@@ -290,8 +291,8 @@ impl Redo {
         directory: &Path,
         end: &LogEnd,
         names: &mut Names,
-    ) -> Result<Vec<SegmentPosition>, Error> {
-        let mut overwritten = Vec::new();
+        overwritten: &mut Vec<SegmentPosition>,
+    ) -> Result<(), Error> {
         for (&segment, &(length, next)) in &self.lengths {
             let is_empty = segment == end.segment && length == 0;
             if segment < end.first_segment || is_empty {
@@ -350,13 +351,13 @@ impl Redo {
                 overwritten: Cell::new(None),
             };
             let redone = redo_segment(&target, runs).await;
-            redone.map_err(Error::io("redo", &path))?;
             let block = target.overwritten.get();
             overwritten.extend(block.map(|it| SegmentPosition::new(segment, it)));
+            redone.map_err(Error::io("redo", &path))?;
             set_end(&target, segment, end).await?;
             file.close().await.map_err(Error::io("closing", &path))?;
         }
-        Ok(overwritten)
+        Ok(())
     }
 }
 

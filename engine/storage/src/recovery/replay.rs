@@ -119,8 +119,13 @@ pub async fn replay_journals(
     known: &KnownLogs,
     last: Shutdown,
 ) -> Result<Replayed, Error> {
-    let replay = async || replay(layout, journals, known, last).await;
-    with_reclaim_of(layout.path(), journals, replay).await
+    // An attempt that fails may have created a lost directory or overwritten an unreadable block,
+    // so the next one would not find that damage again.
+    let damage = Rc::default();
+    let replay = async || replay(layout, journals, known, last, &damage).await;
+    let mut replayed = with_reclaim_of(layout.path(), journals, replay).await?;
+    replayed.merge(damage.take());
+    Ok(replayed)
 }
 
 async fn replay(
@@ -128,6 +133,7 @@ async fn replay(
     journals: &[ShardId],
     known: &KnownLogs,
     last: Shutdown,
+    damage: &Rc<RefCell<Replayed>>,
 ) -> Result<Replayed, Error> {
     let mut replayed = Replayed::default();
     let Some(written) = ends::read(layout).await? else {
@@ -150,9 +156,7 @@ async fn replay(
                 position: 0,
             });
         };
-        for found in redo_all(layout, known, &ends, redos).await? {
-            replayed.merge(found);
-        }
+        redo_all(layout, known, &ends, redos, damage).await?;
         for (incarnation, end) in ends {
             replayed.record(incarnation, (EndSource::Journal, end));
         }
@@ -240,13 +244,14 @@ fn by_incarnation(ends: &[LogEnd], is_wanted: impl Fn(&Incarnation) -> bool) -> 
     wanted.map(|end| (end.incarnation, *end)).collect_map()
 }
 
-/// Redoes several logs concurrently, and returns the damage found in each.
+/// Redoes several logs concurrently, and adds the damage that it finds to `damage`.
 async fn redo_all(
     layout: &Layout,
     known: &KnownLogs,
     ends: &Ends,
     redos: Redos,
-) -> Result<Vec<Replayed>, Error> {
+    damage: &Rc<RefCell<Replayed>>,
+) -> Result<(), Error> {
     let slots = Semaphore::new(CONCURRENCY);
     let tasks = TaskGroup::new();
     let results = Rc::new(RefCell::new(Vec::with_capacity(redos.len())));
@@ -258,19 +263,18 @@ async fn redo_all(
         redo.is_replicated = end.replicated_watermark.is_some() && known.is_replicated(incarnation);
         let permit = slots.acquire(1).await;
         let directory = layout.log(&id);
-        let results = Rc::clone(&results);
+        let (results, damage) = (Rc::clone(&results), Rc::clone(damage));
         tasks.spawn(Queue::Throughput, async move {
+            let mut blocks = Vec::new();
             let redone = async {
-                let is_lost = redo.is_lost(&directory, &end).await?;
-                let blocks = redo.apply(&directory, &end).await?;
-                let mut found = Replayed::default();
-                found.lost.extend(is_lost.then_some(incarnation));
-                found
-                    .overwritten
-                    .extend(blocks.into_iter().map(|at| (incarnation, at)));
-                Ok(found)
+                if redo.is_lost(&directory, &end).await? {
+                    damage.borrow_mut().lost.insert(incarnation);
+                }
+                redo.apply(&directory, &end, &mut blocks).await
             };
             let result = redone.await;
+            let blocks = blocks.into_iter().map(|at| (incarnation, at));
+            damage.borrow_mut().overwritten.extend(blocks);
             results.borrow_mut().push(result);
             drop(permit);
         });

@@ -196,6 +196,26 @@ fn an_unreadable_block_does_not_stop_the_redo_of_a_replicated_log() {
     });
 }
 
+#[test]
+fn a_redo_that_is_retried_on_a_full_disk_reports_the_block_that_it_has_overwritten() {
+    for after in 0..2 {
+        on_sim("redo_retried", move |dir| async move {
+            crash_with_unreadable_end(&dir, Watermark::Replicated).await;
+            let fault = DiskFault {
+                path_contains: only_segment(&dir, 0).display().to_string(),
+                ..DiskFault::once(Operation::Resize, after, DiskError::Full)
+            };
+            this_node().set_disk(DiskPlan {
+                faults: vec![fault],
+                ..DiskPlan::default()
+            });
+            let node = Node::open(&dir, 2).await;
+            assert_eq!(node.log(0).damaged_segment(), Some(offset(0)));
+            node.kill();
+        });
+    }
+}
+
 fn fail_opens(path: &Path, times: u64) {
     let fault = DiskFault {
         path_contains: path.display().to_string(),
