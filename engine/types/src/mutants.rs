@@ -4,11 +4,10 @@
 /// Whether this build has mutants. Only tests and the simulator enable them, for all crates at once.
 pub const HAS_MUTANTS: bool = cfg!(feature = "mutants");
 
-/// Defines a crate's mutant enum, a function `choose` that enables one mutant on the current
-/// thread, and a function `is_on`.
+/// Defines a crate's mutant enum, the functions `choose` and `switch` that enable mutants on the
+/// current thread, and a function `is_on`.
 ///
-/// Without this crate's `mutants` feature, `choose` has no effect and `is_on` is the constant
-/// `false`.
+/// Without this crate's `mutants` feature, `is_on` is the constant `false`.
 #[macro_export]
 macro_rules! mutants {
     (
@@ -25,21 +24,32 @@ macro_rules! mutants {
 
         impl $name {
             pub const ALL: &[Self] = &[$(Self::$mutant),+];
+
+            const fn bit(self) -> u128 {
+                const { assert!(Self::ALL.len() <= 128) };
+                1 << self as u32
+            }
         }
 
         ::std::thread_local! {
-            static CHOSEN: ::std::cell::Cell<Option<$name>> = const { ::std::cell::Cell::new(None) };
+            static CHOSEN: ::std::cell::Cell<u128> = const { ::std::cell::Cell::new(0) };
         }
 
-        /// Enables `mutant` on this thread, or disables all mutants if it is `None`.
+        /// Enables only `mutant` on this thread, or disables all mutants if it is `None`.
         pub fn choose(mutant: Option<$name>) {
-            CHOSEN.set(mutant);
+            CHOSEN.set(mutant.map_or(0, $name::bit));
+        }
+
+        /// Enables or disables `mutant` on this thread, and leaves the others as they are.
+        pub fn switch(mutant: $name, is_enabled: bool) {
+            let others = CHOSEN.get() & !mutant.bit();
+            CHOSEN.set(if is_enabled { others | mutant.bit() } else { others });
         }
 
         /// Returns whether `mutant` is enabled on this thread.
         #[inline]
         pub fn is_on(mutant: $name) -> bool {
-            $crate::mutants::HAS_MUTANTS && CHOSEN.get() == Some(mutant)
+            $crate::mutants::HAS_MUTANTS && CHOSEN.get() & mutant.bit() != 0
         }
     };
 }

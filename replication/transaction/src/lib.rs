@@ -37,7 +37,7 @@ pub use identity::{
 };
 pub use leader::{Admission, Confirmations, ProducerView};
 pub use mutants::Mutant;
-pub use mutants::choose;
+pub use mutants::{choose, switch};
 pub use record::{DecodeError, Record};
 pub use request::{
     Confirmation, Description, Listed, Now, Request, RequestId, Resolution, Response, Settings,

@@ -37,6 +37,8 @@ pub(crate) enum Task {
         /// The number of worker processes.
         jobs: usize,
     },
+    /// Searches for runs that catch these mutants, with all of them enabled at once.
+    Together { mutants: Vec<Mutant>, set: RunSet },
     /// Runs a fixed workload on a node.
     Work { scenario: Scenario, seed: u64 },
     /// Acts as the worker process that runs with one mutant until it is caught.
@@ -78,8 +80,11 @@ struct Arguments {
     #[arg(long, value_name = "A..B", value_parser = range)]
     seeds: Option<Range<u64>>,
     /// Enable a deliberate bug, and run until a checker catches it
-    #[arg(long, value_name = "NAME|all", value_parser = mutants)]
+    #[arg(long, value_name = "NAME,...|all", value_parser = mutants)]
     mutant: Option<Mutants>,
+    /// Enable the mutants at once, to find their lines for mutants.txt in fewer runs
+    #[arg(long, requires = "mutant")]
+    together: bool,
     /// Run a fixed workload on a node, to count its instructions
     #[arg(long, value_name = "NAME", value_parser = scenario)]
     work: Option<Scenario>,
@@ -178,6 +183,8 @@ impl Arguments {
             return Ok(if self.hunt {
                 let mutant = mutants[0];
                 Task::Hunt { mutant, set }
+            } else if self.together {
+                Task::Together { mutants, set }
             } else {
                 Task::Mutants { mutants, set, jobs }
             });

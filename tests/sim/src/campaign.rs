@@ -17,8 +17,9 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::arguments::RunSet;
+use crate::checkers::Violation;
 use crate::mutant::{self, Mutant};
-use crate::outcome::{Tally, Verbosity};
+use crate::outcome::Tally;
 use crate::run::SimRun;
 
 /// The combined result of many runs.
@@ -81,11 +82,6 @@ pub(crate) fn run_share(set: &RunSet, share: (u64, u64)) -> io::Result<()> {
 
 /// Runs with a mutant enabled until a checker catches it, and reports to the parent.
 pub(crate) fn hunt(mutant: Mutant, set: &RunSet) -> io::Result<()> {
-    let execute = |run: SimRun, is_enabled| {
-        let has_mutants = mutant::choose(mutant, is_enabled);
-        assert!(has_mutants, "the parent was built with mutants");
-        run.execute(Verbosity::Outcome).violations
-    };
     let set = RunSet {
         kinds: mutant::kinds(mutant).unwrap_or_else(|| set.kinds.clone()),
         ..set.clone()
@@ -96,11 +92,11 @@ pub(crate) fn hunt(mutant: Mutant, set: &RunSet) -> io::Result<()> {
         .chain(set.runs().filter(|&it| Some(it) != known))
     {
         report(&format!("begin {run}"))?;
-        let violations = execute(run, true);
+        let violations = mutant::execute(run, &[mutant]);
         report("done 0 0 0 0")?;
         // A seed that also fails without the mutant does not count as catching it.
         if let Some(violation) = violations.first()
-            && execute(run, false).is_empty()
+            && mutant::execute(run, &[]).is_empty()
         {
             report("failed")?;
             report(&format!("| {}", violation.to_string().replace('\n', " ")))?;
@@ -108,6 +104,29 @@ pub(crate) fn hunt(mutant: Mutant, set: &RunSet) -> io::Result<()> {
         }
     }
     report("end")
+}
+
+/// Searches the runs with all of these mutants enabled, which takes no more runs than the rarest of
+/// them needs. Calls `found` for each mutant that a run also catches alone, and returns the others.
+pub(crate) fn hunt_together(
+    mut mutants: Vec<Mutant>,
+    set: &RunSet,
+    mut found: impl FnMut(Mutant, SimRun, &Violation),
+) -> Vec<Mutant> {
+    for run in set.runs() {
+        if mutants.is_empty() {
+            break;
+        }
+        if mutant::execute(run, &mutants).is_empty() || !mutant::execute(run, &[]).is_empty() {
+            continue;
+        }
+        mutants.retain(|&mutant| {
+            let violations = mutant::execute(run, &[mutant]);
+            let first = violations.first();
+            first.inspect(|it| found(mutant, run, it)).is_none()
+        });
+    }
+    mutants
 }
 
 fn report(line: &str) -> io::Result<()> {
@@ -270,6 +289,20 @@ mod tests {
         };
         assert_eq!(fresh(Some(6)), [1, 3, 5]);
         assert_eq!(fresh(None), [1, 3, 5, 7, 9]);
+    }
+
+    #[test]
+    fn a_shared_search_credits_only_the_mutant_that_is_caught_alone() {
+        // Storage runs have no share groups.
+        let mutants = mutant::named("wake-up-lost,acknowledge-before-sync").unwrap();
+        let set = RunSet {
+            seeds: 0..8,
+            kinds: vec![Kind::Storage],
+            cpu_seconds: None,
+        };
+        let mut caught = Vec::new();
+        let left = hunt_together(mutants.clone(), &set, |mutant, _, _| caught.push(mutant));
+        assert_eq!([left, caught], [[mutants[0]], [mutants[1]]]);
     }
 
     #[test]

@@ -33,6 +33,11 @@ fn execute(task: Task) -> io::Result<u8> {
         Task::One { runs, history, log } => Ok(run_one_seed(&runs, history, log)),
         Task::Campaign { set, jobs } => run_campaign(&set, jobs),
         Task::Work { scenario, seed } => Ok(run_scenario(scenario, seed)),
+        Task::Mutants { .. } | Task::Together { .. } if !types::mutants::HAS_MUTANTS => {
+            eprintln!("this build has no mutants\n\n{MUTANTS_HELP}");
+            Ok(USAGE_ERROR)
+        }
+        Task::Together { mutants, set } => Ok(find_catches(mutants, &set)),
         Task::Mutants { mutants, set, jobs } => check_mutants(&mutants, &set, jobs),
         Task::Share { set, share } => {
             capture_panics();
@@ -113,10 +118,6 @@ fn run_campaign(set: &RunSet, jobs: usize) -> io::Result<u8> {
 }
 
 fn check_mutants(mutants: &[Mutant], set: &RunSet, jobs: usize) -> io::Result<u8> {
-    if mutants.iter().any(|&mutant| !mutant::choose(mutant, true)) {
-        eprintln!("this build has no mutants\n\n{MUTANTS_HELP}");
-        return Ok(USAGE_ERROR);
-    }
     let (summaries, elapsed) = timed(|| campaign::hunt_all(mutants, set, jobs))?;
     let mut caught = 0;
     for (mutant, summary) in &summaries {
@@ -143,6 +144,19 @@ fn check_mutants(mutants: &[Mutant], set: &RunSet, jobs: usize) -> io::Result<u8
     } else {
         FAILURE
     })
+}
+
+/// Prints lines for `mutants.txt`, and on standard error the violation of each.
+fn find_catches(mutants: Vec<Mutant>, set: &RunSet) -> u8 {
+    capture_panics();
+    let left = campaign::hunt_together(mutants, set, |mutant, run, violation| {
+        println!("{} {run}", mutant::name(mutant));
+        eprintln!("  {violation}");
+    });
+    for &mutant in &left {
+        eprintln!("{}: not caught", mutant::name(mutant));
+    }
+    if left.is_empty() { SUCCESS } else { FAILURE }
 }
 
 /// Measures wall-clock time, which is used only in the report.

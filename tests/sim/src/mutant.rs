@@ -15,6 +15,8 @@ use storage::mutants::Mutant as Storage;
 use tier::mutants::Mutant as Tier;
 use transaction::Mutant as Transaction;
 
+use crate::checkers::Violation;
+use crate::outcome::Verbosity;
 use crate::run::{Kind, SimRun};
 
 /// A mutant of any crate.
@@ -243,11 +245,13 @@ pub(crate) fn name(mutant: Mutant) -> String {
     name
 }
 
-/// Looks up a mutant by name. `all` selects every mutant.
+/// Looks up mutants by their names, which commas separate. `all` selects every mutant.
 pub(crate) fn named(text: &str) -> Option<Vec<Mutant>> {
-    let found = all().filter(|&it| text == "all" || text == name(it));
-    let found: Vec<Mutant> = found.collect();
-    (!found.is_empty()).then_some(found)
+    if text == "all" {
+        return Some(all().collect());
+    }
+    let find = |wanted| all().find(|&it| wanted == name(it));
+    text.split(',').map(find).collect()
 }
 
 /// Returns the run that `mutants.txt` gives for a mutant. It is only a hint, because any change to
@@ -273,32 +277,39 @@ pub(crate) fn kinds(mutant: Mutant) -> Option<Vec<Kind>> {
     tables.into_iter().find(has_it).map(|(_, kind)| vec![kind])
 }
 
-/// Enables or disables a mutant. Returns whether this build supports mutants.
-pub(crate) fn choose(mutant: Mutant, is_enabled: bool) -> bool {
+/// Executes a run with these mutants enabled, and returns its violations.
+pub(crate) fn execute(run: SimRun, mutants: &[Mutant]) -> Vec<Violation> {
+    let switch_all = |is_enabled| mutants.iter().for_each(|&it| switch(it, is_enabled));
+    switch_all(true);
+    let outcome = run.execute(Verbosity::Outcome);
+    switch_all(false);
+    outcome.violations
+}
+
+fn switch(mutant: Mutant, is_enabled: bool) {
     // The check for restored disks distrusts every log after a crash, which would hide this mutant.
     if mutant == Mutant::Replica(Replica::PowerFailureIgnored) {
-        broker::mutants::choose(is_enabled.then_some(Broker::RestoredDiskTrusted));
+        broker::mutants::switch(Broker::RestoredDiskTrusted, is_enabled);
     }
     // A leader also remembers the batches that it has refused, which would mostly hide this mutant.
     if mutant == Mutant::Broker(Broker::OnlySequenceZeroComesFirst) {
-        transaction::choose(is_enabled.then_some(Transaction::RefusedBatchOvertaken));
+        transaction::switch(Transaction::RefusedBatchOvertaken, is_enabled);
     }
     match mutant {
-        Mutant::Transaction(mutant) => transaction::choose(is_enabled.then_some(mutant)),
-        Mutant::Storage(mutant) => storage::mutants::choose(is_enabled.then_some(mutant)),
-        Mutant::Group(mutant) => coordinator::mutants::choose(is_enabled.then_some(mutant)),
-        Mutant::Replica(mutant) => replica::mutants::choose(is_enabled.then_some(mutant)),
-        Mutant::Controller(mutant) => controller::mutants::choose(is_enabled.then_some(mutant)),
-        Mutant::Quorum(mutant) => quorum::mutants::choose(is_enabled.then_some(mutant)),
-        Mutant::Share(mutant) => share::mutants::choose(is_enabled.then_some(mutant)),
-        Mutant::Serving(mutant) => broker::mutants::shares::choose(is_enabled.then_some(mutant)),
-        Mutant::Broker(mutant) => broker::mutants::choose(is_enabled.then_some(mutant)),
-        Mutant::Tier(mutant) => tier::mutants::choose(is_enabled.then_some(mutant)),
-        Mutant::Store(mutant) => object_store::mutants::choose(is_enabled.then_some(mutant)),
-        Mutant::Config(mutant) => config::mutants::choose(is_enabled.then_some(mutant)),
-        Mutant::Mirror(mutant) => mirror::mutants::choose(is_enabled.then_some(mutant)),
+        Mutant::Transaction(mutant) => transaction::switch(mutant, is_enabled),
+        Mutant::Storage(mutant) => storage::mutants::switch(mutant, is_enabled),
+        Mutant::Group(mutant) => coordinator::mutants::switch(mutant, is_enabled),
+        Mutant::Replica(mutant) => replica::mutants::switch(mutant, is_enabled),
+        Mutant::Controller(mutant) => controller::mutants::switch(mutant, is_enabled),
+        Mutant::Quorum(mutant) => quorum::mutants::switch(mutant, is_enabled),
+        Mutant::Share(mutant) => share::mutants::switch(mutant, is_enabled),
+        Mutant::Serving(mutant) => broker::mutants::shares::switch(mutant, is_enabled),
+        Mutant::Broker(mutant) => broker::mutants::switch(mutant, is_enabled),
+        Mutant::Tier(mutant) => tier::mutants::switch(mutant, is_enabled),
+        Mutant::Store(mutant) => object_store::mutants::switch(mutant, is_enabled),
+        Mutant::Config(mutant) => config::mutants::switch(mutant, is_enabled),
+        Mutant::Mirror(mutant) => mirror::mutants::switch(mutant, is_enabled),
     }
-    types::mutants::HAS_MUTANTS
 }
 
 #[cfg(test)]
@@ -312,6 +323,11 @@ mod tests {
             assert_eq!(named(&name(mutant)), Some(vec![mutant]));
         }
         assert_eq!(named("all").map(|all| all.len()), Some(all().count()));
+        assert_eq!(
+            named("padded-redo,wake-up-lost").map(|it| it.len()),
+            Some(2)
+        );
+        assert_eq!(named("padded-redo,bogus"), None);
     }
 
     #[test]
