@@ -222,11 +222,13 @@ class Traffic:
                     admin.delete_topics([name], request_timeout=3)[name].result()
                     topics[name] = False
                 self.last_changed = began
-            except KafkaException:
+            except KafkaException as error:
+                self.logger.info(f"change of {name}, {time.monotonic() - began:.1f} s: {error}")
                 # The change may still have been applied. Unlike Java's admin client, librdkafka looks for another
                 # controller only every ten seconds, unless the application asks for metadata.
                 with suppress(KafkaException):
-                    admin.list_topics(timeout=1)
+                    found = admin.list_topics(timeout=1)
+                    self.logger.info(f"node {found.orig_broker_id} names the controller {found.controller_id}")
             time.sleep(TOPIC_SECONDS)
         self.history.final_topics = set(admin.list_topics(timeout=10).topics)
 
