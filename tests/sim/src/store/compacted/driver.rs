@@ -37,6 +37,8 @@ struct Process {
     phase: Phase,
     config: LogConfig,
     options: StoreOptions,
+    /// If not, a repair from the leader can bring back what a follower has compacted away.
+    leader_compacts: bool,
     ledger: Rc<Ledger>,
     rng: Rng,
     /// Set once the work has begun or the audit has ended.
@@ -63,6 +65,7 @@ pub(in crate::store) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
             phase,
             config,
             options,
+            leader_compacts: seed % 5 != 3,
             ledger: Rc::clone(&ledger),
             rng: rng.fork(),
             is_ready: Rc::clone(&is_ready),
@@ -193,7 +196,9 @@ impl Process {
             .pick(&[FEW_KEYS, ByteCount::kib(16), ByteCount::kib(16)]);
         for (number, compactor) in (0..).zip(stores.compactors(keys)) {
             tasks.spawn(Queue::Latency, self.replica(stores, number).keep_reading());
-            if let Some(every_ms) = self.rng.pick(&[None, Some(2), Some(2), Some(100)]) {
+            if let Some(every_ms) = self.rng.pick(&[None, Some(2), Some(2), Some(100)])
+                && (number > 0 || self.leader_compacts)
+            {
                 let compacting = compact(self.replica(stores, number), compactor, every_ms);
                 tasks.spawn(Queue::Background, compacting);
             }
