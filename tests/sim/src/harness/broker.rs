@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use broker::controller::{ControllerDriver, LocalController};
 use broker::node::{Milestone, Plan, run};
+use broker::partition::Partition;
 use broker::rpc::ClusterSettings;
 use broker::shard::{Shard, ShardMesh};
 use config::NodeConfig;
 use runtime::Signal;
 use runtime::sim::{Crash, NodeHandle, Simulation};
+use types::TopicPartition;
 
 use super::bucket::Access;
 use super::parked;
@@ -286,4 +288,10 @@ impl Process {
         let shards = Rc::clone(&self.shards);
         node.on_idle(move || parked::check(&shards.borrow()));
     }
+}
+
+/// Finds a partition from outside its node. `Shard::partition` would create one that the shard has
+/// not reached yet, which needs the node's runtime.
+pub(crate) fn created_partition(shard: &Shard, id: TopicPartition) -> Option<Rc<Partition>> {
+    shard.partitions().into_iter().find(|it| it.id() == id)
 }

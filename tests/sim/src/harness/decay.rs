@@ -8,6 +8,7 @@ use runtime::sim::Crash;
 use storage::{LogId, Positions};
 use types::{ByteCount, NodeId};
 
+use super::broker::created_partition;
 use super::cluster::Cluster;
 use super::damage::{self, Segment, StoredBatch};
 use super::fault::Fault;
@@ -85,7 +86,9 @@ impl Cluster {
 
     fn positions(&self, node: NodeId, log: LogId) -> Option<Positions> {
         let shards = self.node(node).shards()?;
-        let partition = shards.iter().find_map(|it| it.partition(log.partition))?;
+        let partition = shards
+            .iter()
+            .find_map(|it| created_partition(it, log.partition))?;
         (partition.log().id() == log).then(|| partition.log().positions())
     }
 

@@ -17,6 +17,7 @@ use super::fleet::{Controllers, Shards};
 use super::ledger::Ledger;
 use super::operator::{ASSIGNED_PREFIX, VALIDATED_CONFIG, VALIDATED_PARTITIONS, VALIDATED_TOPIC};
 use super::state::{Partition, State, Topic};
+use crate::harness::broker::created_partition;
 
 /// The longest time between the end of a fault and the commit of a fencing decision that the fault
 /// caused.
@@ -336,9 +337,8 @@ fn log_end(
     if image.revision() > known.revision() && image.partition(id) != known.partition(id) {
         return None;
     }
-    let partition = owner
-        .partition(id)
-        .filter(|it| it.log().id().incarnation == replica.incarnation);
+    let partition =
+        created_partition(owner, id).filter(|it| it.log().id().incarnation == replica.incarnation);
     Some(partition.map_or(0, |it| it.log().positions().end.get()))
 }
 

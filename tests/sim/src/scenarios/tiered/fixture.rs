@@ -20,6 +20,7 @@ use wire::messages::{delete_records, end_txn, fetch, init_producer_id, produce};
 use super::ledger::decode;
 use super::operator::TIMEOUT;
 use super::state::TOPIC;
+use crate::harness::broker::created_partition;
 use crate::harness::bucket::{Bucket, Conditions, Outage};
 use crate::harness::caller::{Caller, Client, NAMES_VERSION_MAX, Route};
 use crate::harness::cluster::Cluster;
@@ -183,7 +184,7 @@ impl Fixture {
         let shards = self.cluster.node(node).shards().unwrap();
         shards
             .iter()
-            .find_map(|it| it.partition(self.id()))
+            .find_map(|it| created_partition(it, self.id()))
             .unwrap()
     }
 

@@ -15,6 +15,7 @@ use super::caller::Caller;
 use super::ledger::{DELETIONS, RECORDS};
 use super::state::{PARTITIONS, Plan, State};
 use crate::checkers::{Checked, fail};
+use crate::harness::broker::created_partition;
 use crate::harness::bucket::Bucket;
 use crate::harness::cluster::Cluster;
 use crate::harness::driver::{Driver, PROGRESS};
@@ -146,7 +147,10 @@ impl Run {
 
     pub(super) fn replicas(&self, index: i32) -> Vec<Rc<Partition>> {
         let (shards, id) = (self.cluster.shards(), self.state.id(index));
-        shards.iter().filter_map(|it| it.partition(id?)).collect()
+        shards
+            .iter()
+            .filter_map(|it| created_partition(it, id?))
+            .collect()
     }
 
     /// Returns the local start offsets of a partition on those of `nodes` that are ready.
@@ -155,7 +159,9 @@ impl Run {
             .iter()
             .filter_map(|&it| self.cluster.node(it).shards());
         let id = self.state.id(index);
-        let replicas = shards.flatten().filter_map(|it| it.partition(id?));
+        let replicas = shards
+            .flatten()
+            .filter_map(|it| created_partition(&it, id?));
         replicas.map(|it| it.log().positions().start).collect()
     }
 

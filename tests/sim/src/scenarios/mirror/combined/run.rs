@@ -13,6 +13,7 @@ use types::{ByteCount, NodeId};
 
 use super::features::{Feature, Features};
 use crate::checkers::{Checked, Violation, fail};
+use crate::harness::broker::created_partition;
 use crate::harness::bucket::Bucket;
 use crate::harness::driver::Driver;
 use crate::rng::Rng;
@@ -147,7 +148,7 @@ impl Combined {
     ) -> Option<Rc<Partition>> {
         let id = self.state.site(side).id(key)?;
         let shards = self.cluster(side).node(node).shards()?;
-        shards.iter().find_map(|it| it.partition(id))
+        shards.iter().find_map(|it| created_partition(it, id))
     }
 
     pub(super) fn local_starts(&self, side: Side) -> Vec<i64> {
