@@ -148,7 +148,8 @@ pub(crate) async fn find_spare(
     }
     let counter = live_from.max(1);
     let missing = Sequence { run, counter };
-    for file in sorted.headless {
+    // Without a secret, the check recognizes only the chunks that closely follow `missing`.
+    for file in sorted.headless.into_iter().filter(|_| run.secret.is_some()) {
         match check_headless(shard, std::slice::from_ref(&file), missing).await {
             Ok(()) => spare.push(file),
             Err(Error::JournalDamaged { .. }) => {}

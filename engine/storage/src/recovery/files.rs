@@ -58,6 +58,8 @@ pub(crate) async fn find_spare_files(
     let Some(written) = ends::read(layout).await? else {
         return Ok(Vec::new());
     };
+    // If a power failure undid that file, the previous run would need its journal again.
+    fs::sync_dir(layout.path()).await?;
     let files = find_files(layout, shard).await?;
     chain::find_spare(shard, files, written.sequence.run).await
 }

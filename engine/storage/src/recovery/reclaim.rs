@@ -102,6 +102,9 @@ async fn remove_spare_journals(root: &Path, of: Option<&[ShardId]>) -> Result<()
         spare.pop();
         for file in spare {
             fs::remove_file(&file.path).await?;
+            // The last close frees the blocks in the background, which is too late for the retry.
+            let emptied = file.file.set_len(0).await;
+            emptied.map_err(Error::io("truncation", &file.path))?;
         }
     }
     Ok(())

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use runtime::sim::{DiskError, DiskFault, DiskPlan, NodeHandle, Operation, SpaceLimit, this_node};
+use runtime::{File, OpenMode};
 use storage::{AppendError, DataDir, Error, Log, LogConfig, MetadataLog, StoreOptions};
 use types::quorum::LogContent;
 use types::{ByteCount, NodeId};
@@ -168,6 +169,13 @@ fn a_replay_without_a_reserve_takes_the_space_of_spare_journal_files() {
                 append_durably(&node.log(0), &batch(1, 8_000, seed)).await;
             }
             node.kill();
+            // A real node closes files in the background, so their blocks stay in use for a while.
+            let mut still_open = Vec::new();
+            for (path, _) in handle.files() {
+                if path.to_string_lossy().contains("/journal-") {
+                    still_open.push(File::open(&path, OpenMode::Existing).await.unwrap());
+                }
+            }
             let mut files = handle.files().into_iter();
             let reserve = files.find(|it| it.0.ends_with("shard-0/reserve"));
             runtime::remove_file(&reserve.unwrap().0).await.unwrap();
