@@ -150,7 +150,7 @@ impl Exchange {
         self.call_encoded(key, encode)?.decode::<C>()
     }
 
-    /// Like [`Self::call`], for a request of any type.
+    /// Like `call`, for a request of any type.
     pub fn call_encoded(
         &mut self,
         key: LinkKey,
