@@ -247,7 +247,9 @@ mod tests {
             assert!(content == vec![7; SIZE]);
             drop(other);
             assert!(!is_taken());
-            assert!(*own.read_at(0, SIZE).await.unwrap() == content);
+            // A read through the ring can keep the file open for a moment after its completion, and
+            // would then count as the last reader.
+            assert!(fs::read(path_of(&watched)).unwrap() == content);
             drop(own);
             until_empty(&watched).await;
         });
