@@ -8,7 +8,6 @@ use broker::shard::Shard;
 use tier::TierId;
 use types::{NodeId, PartitionIndex, TopicPartition};
 
-use super::broker::created_partition;
 use crate::outcome::{TierCounts, TierEvent};
 
 /// A topic's name and the index of one of its partitions.
@@ -49,7 +48,7 @@ impl Census {
         let is_remote = own.find_map(|shard| {
             let id = id_of(&shard, partition)?;
             let (start, tier) = (
-                created_partition(&shard, id)?.log().positions().start,
+                shard.partition(id)?.log().positions().start,
                 shard.image().tier(id)?,
             );
             Some((tier.start_or_zero().get()..start.get()).contains(&offset))
