@@ -3,14 +3,15 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::channel;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, Producer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use types::ErrorCode;
 use wire::messages::{
-    consumer_group_heartbeat, find_coordinator, heartbeat, metadata, offset_commit, offset_fetch,
+    api_versions, consumer_group_heartbeat, find_coordinator, heartbeat, metadata, offset_commit,
+    offset_fetch,
 };
 
 use crate::support::Caller;
@@ -252,4 +253,27 @@ fn the_log_and_the_commands_say_that_groups_lack_brokers() {
     child.wait().unwrap();
     assert!(printed.unwrap().unwrap().unwrap().contains(CREATION));
     nodes.await_log(1, CREATION);
+}
+
+#[test]
+fn a_node_that_is_cut_off_sends_librdkafka_elsewhere_even_on_a_new_connection() {
+    let mut nodes = start("cut-off-controller", 3);
+    nodes.kill(2);
+    nodes.kill(3);
+    let controller_for = |software: &str| {
+        let mut caller = connect(&nodes, 1);
+        let request = api_versions::Request {
+            client_software_name: software.to_owned(),
+            client_software_version: "2".to_owned(),
+        };
+        caller.try_call(&request, 3)?;
+        let response = caller.try_call(&metadata::Request::default(), 4)?;
+        Some(response.controller_id)
+    };
+    eventually("only librdkafka is sent to another node", || {
+        // Each attempt uses up two ports.
+        std::thread::sleep(Duration::from_millis(20));
+        let named = [controller_for("other")?, controller_for("librdkafka")?];
+        (named == [-1, 2]).then_some(())
+    });
 }

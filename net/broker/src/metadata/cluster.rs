@@ -8,8 +8,8 @@ use wire::messages::describe_cluster::{self, ENDPOINT_BROKERS, ENDPOINT_CONTROLL
 use wire::messages::{api_versions, describe_quorum};
 
 use crate::api::{
-    Access, Address, HandlerResult, RequestContext, address, decode, on, op, outcome, refusal_text,
-    respond,
+    Access, Address, HandlerResult, RequestContext, address, decode, is_librdkafka, on, op,
+    outcome, refusal_text, respond,
 };
 use crate::controller::{ControllerClient, features, members};
 use crate::shard::Shard;
@@ -88,8 +88,9 @@ fn controller_id(shard: &Shard) -> i32 {
 
 /// Returns the node to which a client should send admin requests. Any broker forwards them.
 ///
-/// librdkafka ignores -1 and stays with the last node that was named, so a node that may be cut off
-/// names another one. A new client has no such node yet, and is told what this node knows.
+/// A node that may be cut off names another one, so that its clients leave it. A new client is told
+/// what this node knows. librdkafka is not, because it reconnects to the same node, and a -1 then
+/// replaces the node that it was about to use.
 pub(super) fn admin_target(shard: &Shard, session: &Session) -> i32 {
     let (known, own, timeout) = (
         controller_id(shard),
@@ -98,7 +99,7 @@ pub(super) fn admin_target(shard: &Shard, session: &Session) -> i32 {
     );
     let is_dead_end = (known == NO_NODE || known == own.0)
         && shard.health().contact().is_doubtful(timeout)
-        && runtime::now().since(session.opened()) >= timeout;
+        && (is_librdkafka(session) || runtime::now().since(session.opened()) >= timeout);
     if !is_dead_end {
         return known;
     }
