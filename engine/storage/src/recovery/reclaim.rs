@@ -103,8 +103,11 @@ async fn remove_spare_journals(root: &Path, of: Option<&[ShardId]>) -> Result<()
         for file in spare {
             fs::remove_file(&file.path).await?;
             // The last close frees the blocks in the background, which is too late for the retry.
-            let emptied = file.file.set_len(0).await;
-            emptied.map_err(Error::io("truncation", &file.path))?;
+            if let Err(error) = file.file.set_len(0).await
+                && !is_disk_full(&error)
+            {
+                return Err(Error::io("truncation", &file.path)(error));
+            }
         }
     }
     Ok(())
