@@ -258,6 +258,8 @@ fn the_log_and_the_commands_say_that_groups_lack_brokers() {
 #[test]
 fn a_node_that_is_cut_off_sends_librdkafka_elsewhere_even_on_a_new_connection() {
     let mut nodes = start("cut-off-controller", 3);
+    nodes.run_ok("topic create t --partitions 3 --replication-factor 3", b"");
+    nodes.await_health();
     nodes.kill(2);
     nodes.kill(3);
     let controller_for = |software: &str| {

@@ -89,17 +89,19 @@ fn controller_id(shard: &Shard) -> i32 {
 /// Returns the node to which a client should send admin requests. Any broker forwards them.
 ///
 /// A node that may be cut off names another one, so that its clients leave it. A new client is told
-/// what this node knows. librdkafka is not, because it reconnects to the same node, and a -1 then
-/// replaces the node that it was about to use.
+/// what this node knows, because during an election the other node may be the one that has failed.
 pub(super) fn admin_target(shard: &Shard, session: &Session) -> i32 {
     let (known, own, timeout) = (
         controller_id(shard),
         shard.node(),
         shard.config.session_timeout,
     );
+    // If this node closes its connection, librdkafka reconnects to it, and a -1 would then replace
+    // the node that it was about to use.
+    let is_returning = is_librdkafka(session) && shard.health().turns_clients_away();
     let is_dead_end = (known == NO_NODE || known == own.0)
         && shard.health().contact().is_doubtful(timeout)
-        && (is_librdkafka(session) || runtime::now().since(session.opened()) >= timeout);
+        && (is_returning || runtime::now().since(session.opened()) >= timeout);
     if !is_dead_end {
         return known;
     }
