@@ -106,8 +106,8 @@ pub(crate) fn hunt(mutant: Mutant, set: &RunSet) -> io::Result<()> {
     report("end")
 }
 
-/// Searches the runs with all of these mutants enabled, which takes no more runs than the rarest of
-/// them needs. Calls `found` for each mutant that a run also catches alone, and returns the others.
+/// Searches the runs with all of these mutants enabled, so that they share one pass over the seeds.
+/// Calls `found` for each mutant that a run also catches alone, and returns the others.
 pub(crate) fn hunt_together(
     mut mutants: Vec<Mutant>,
     set: &RunSet,

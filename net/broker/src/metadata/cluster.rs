@@ -88,8 +88,8 @@ fn controller_id(shard: &Shard) -> i32 {
 
 /// Returns the node to which a client should send admin requests. Any broker forwards them.
 ///
-/// A node that may be cut off names another one, so that its clients leave it. A new client is told
-/// what this node knows, because during an election the other node may be the one that has failed.
+/// A node that may be cut off names another one, so that clients leave it. A new connection gets
+/// the real controller ID or -1, because during an election the other node may have failed.
 pub(super) fn admin_target(shard: &Shard, session: &Session) -> i32 {
     let (known, own, timeout) = (
         controller_id(shard),
