@@ -133,7 +133,7 @@ impl Simulation {
 
     /// Ends the connections between two nodes, as their dead peer timeout does during a cut.
     pub fn expire_link(&self, one: &NodeHandle, other: &NodeHandle) {
-        self.world.network.reset_between(one.id(), other.id());
+        self.world.network.expire_between(one.id(), other.id());
     }
 
     /// Undoes [`Simulation::cut_link`].

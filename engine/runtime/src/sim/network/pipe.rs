@@ -229,6 +229,13 @@ impl Pipe {
         }
     }
 
+    /// Ends this direction after a timeout. Each end has its own timer, so unlike a reset, this is
+    /// noticed while the link is cut.
+    pub(crate) fn expire(&self) {
+        self.lock().cut_at = None;
+        self.reset();
+    }
+
     /// Stops delivery until the link is restored.
     pub(crate) fn cut(&self, now: Duration) {
         self.lock().cut_at.get_or_insert(now);

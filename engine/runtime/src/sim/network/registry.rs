@@ -136,11 +136,11 @@ impl Network {
         count
     }
 
-    /// Resets every connection between two hosts.
-    pub(crate) fn reset_between(&self, one: HostId, other: HostId) {
+    /// Times out every connection between two hosts.
+    pub(crate) fn expire_between(&self, one: HostId, other: HostId) {
         let links = self.links.borrow();
         for link in links.iter().filter(|it| it.pipe(one, other).is_some()) {
-            link.pipes.iter().for_each(Pipe::reset);
+            link.pipes.iter().for_each(Pipe::expire);
         }
     }
 
