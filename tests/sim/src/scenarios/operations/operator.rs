@@ -124,7 +124,9 @@ impl Operator {
         }
         let response = self.caller.call_within(node, request, RESPONSE_MAX).await;
         let healthy_since = self.state.healthy_since.borrow().get(&node).copied();
-        if response.is_none() && healthy_since.is_some_and(|since| since < sent) {
+        let refuses_until = self.state.refuses_until.borrow().get(&node).copied();
+        let is_refused = refuses_until.is_some_and(|until| runtime::now() <= until);
+        if response.is_none() && !is_refused && healthy_since.is_some_and(|since| since < sent) {
             let what = format!("node {node} is healthy, but did not respond in time: {what}");
             self.state.violate("operations", what);
         }

@@ -34,6 +34,10 @@ pub(super) const HEALING_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for a node to exit after SIGTERM, regardless of what it was waiting for.
 const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 
+/// The time in which a node notices that a hung shard runs again: one interval until the shard's
+/// next tick, and one until the supervisor's next check.
+const RESUMPTION_DELAY_MAX: Duration = Duration::from_millis(500);
+
 /// The run has ended with a violation, which is stored in [`State`].
 #[derive(Debug)]
 pub(super) struct Violated;
@@ -205,6 +209,10 @@ impl Run {
         match repair {
             Repair::Start => self.start(node),
             Repair::Heal(injected) => {
+                if injected.injection.fault == Fault::HungShard {
+                    let until = self.cluster.simulation.now().after(RESUMPTION_DELAY_MAX);
+                    self.state.refuses_until.borrow_mut().insert(node, until);
+                }
                 for node in self.cluster.lift(injected) {
                     self.start(node);
                 }

@@ -52,6 +52,8 @@ pub(super) struct State {
     pub(super) pending_deletions: RefCell<Vec<(String, i64)>>,
     /// The time since which each node has run without a fault.
     pub(super) healthy_since: RefCell<BTreeMap<NodeId, Monotonic>>,
+    /// The time until which each node may still refuse connections because a shard has hung.
+    pub(super) refuses_until: RefCell<BTreeMap<NodeId, Monotonic>>,
     pub(super) rules: RefCell<Rules>,
     pub(super) operators_paused: Cell<bool>,
     pub(super) operators_busy: Cell<u32>,
@@ -72,6 +74,7 @@ impl State {
             unserved: RefCell::default(),
             pending_deletions: RefCell::default(),
             healthy_since: RefCell::default(),
+            refuses_until: RefCell::default(),
             rules: RefCell::default(),
             operators_paused: Cell::new(true),
             operators_busy: Cell::new(0),
