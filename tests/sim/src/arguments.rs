@@ -16,6 +16,8 @@ pub(crate) enum Task {
     One {
         /// One run for each selected kind.
         runs: Vec<SimRun>,
+        /// The mutants that are enabled in these runs.
+        mutants: Vec<Mutant>,
         /// Whether to print the history of each run.
         history: bool,
         /// Whether to print the broker's log.
@@ -79,11 +81,11 @@ struct Arguments {
     /// Run the seeds of seeds.txt and then this range; one in eight is run twice
     #[arg(long, value_name = "A..B", value_parser = range)]
     seeds: Option<Range<u64>>,
-    /// Enable a deliberate bug, and run until a checker catches it
+    /// Enable a deliberate bug, and run SEED or else run until a checker catches it
     #[arg(long, value_name = "NAME,...|all", value_parser = mutants)]
     mutant: Option<Mutants>,
     /// Enable the mutants at once, to find their lines for mutants.txt in fewer runs
-    #[arg(long, requires = "mutant")]
+    #[arg(long, requires = "mutant", conflicts_with = "seed")]
     together: bool,
     /// Run a fixed workload on a node, to count its instructions
     #[arg(long, value_name = "NAME", value_parser = scenario)]
@@ -174,7 +176,8 @@ impl Arguments {
             let seed = self.seed.unwrap_or(0);
             return Ok(Task::Work { scenario, seed });
         }
-        if let Some(Mutants(mutants)) = self.mutant {
+        let mutants = self.mutant.map_or_else(Vec::new, |it| it.0);
+        if !mutants.is_empty() && self.seed.is_none() {
             let set = RunSet {
                 seeds: self.seeds.unwrap_or(MUTANT_SEEDS),
                 kinds,
@@ -206,6 +209,7 @@ impl Arguments {
                     .into_iter()
                     .map(|kind| SimRun { kind, seed })
                     .collect(),
+                mutants,
                 history: self.history,
                 log: self.log,
             }),
@@ -264,6 +268,17 @@ mod tests {
         };
         assert_eq!(names("7"), ["node 7", "storage 7"]);
         assert_eq!(names("7 --storage"), ["storage 7"]);
+    }
+
+    #[test]
+    fn a_seed_with_a_mutant_selects_that_run_instead_of_a_search() {
+        let task = Task::One {
+            runs: vec!["cluster 7".parse().unwrap()],
+            mutants: mutant::named("padded-redo").unwrap(),
+            history: true,
+            log: false,
+        };
+        assert_eq!(parsed("7 --cluster --mutant padded-redo --history"), task);
     }
 
     #[test]

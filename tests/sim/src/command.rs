@@ -30,13 +30,22 @@ pub fn run() -> ExitCode {
 
 fn execute(task: Task) -> io::Result<u8> {
     match task {
-        Task::One { runs, history, log } => Ok(run_one_seed(&runs, history, log)),
-        Task::Campaign { set, jobs } => run_campaign(&set, jobs),
-        Task::Work { scenario, seed } => Ok(run_scenario(scenario, seed)),
-        Task::Mutants { .. } | Task::Together { .. } if !types::mutants::HAS_MUTANTS => {
+        Task::One { mutants, .. }
+        | Task::Mutants { mutants, .. }
+        | Task::Together { mutants, .. }
+            if !mutants.is_empty() && !types::mutants::HAS_MUTANTS =>
+        {
             eprintln!("this build has no mutants\n\n{MUTANTS_HELP}");
             Ok(USAGE_ERROR)
         }
+        Task::One {
+            runs,
+            mutants,
+            history,
+            log,
+        } => Ok(mutant::with(&mutants, || run_one_seed(&runs, history, log))),
+        Task::Campaign { set, jobs } => run_campaign(&set, jobs),
+        Task::Work { scenario, seed } => Ok(run_scenario(scenario, seed)),
         Task::Together { mutants, set } => Ok(find_catches(mutants, &set)),
         Task::Mutants { mutants, set, jobs } => check_mutants(&mutants, &set, jobs),
         Task::Share { set, share } => {

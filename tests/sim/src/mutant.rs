@@ -83,6 +83,7 @@ const NODE_MUTANTS: &[Mutant] = &[
 
 /// The mutants that only cluster runs catch.
 const CLUSTER_MUTANTS: &[Mutant] = &[
+    Mutant::Storage(Storage::ScrubberSkipsClosedSegments),
     Mutant::Replica(Replica::PowerFailureIgnored),
     Mutant::Replica(Replica::NewerLeaderIgnored),
     Mutant::Replica(Replica::LastBatchNotCompared),
@@ -112,7 +113,6 @@ const OPERATIONS_MUTANTS: &[Mutant] = &[
     Mutant::Storage(Storage::EmptiedSegmentKept),
     Mutant::Storage(Storage::WrittenDataTrusted),
     Mutant::Storage(Storage::ReadErrorNotRepaired),
-    Mutant::Storage(Storage::ScrubberSkipsClosedSegments),
     Mutant::Controller(Controller::RecreatedEpochsRestart),
     Mutant::Quorum(Quorum::LostEntriesNotReported),
     Mutant::Quorum(Quorum::RestoredVoterVotesFreely),
@@ -279,11 +279,16 @@ pub(crate) fn kinds(mutant: Mutant) -> Option<Vec<Kind>> {
 
 /// Executes a run with these mutants enabled, and returns its violations.
 pub(crate) fn execute(run: SimRun, mutants: &[Mutant]) -> Vec<Violation> {
+    with(mutants, || run.execute(Verbosity::Outcome)).violations
+}
+
+/// Calls a function with these mutants enabled.
+pub(crate) fn with<T>(mutants: &[Mutant], function: impl FnOnce() -> T) -> T {
     let switch_all = |is_enabled| mutants.iter().for_each(|&it| switch(it, is_enabled));
     switch_all(true);
-    let outcome = run.execute(Verbosity::Outcome);
+    let result = function();
     switch_all(false);
-    outcome.violations
+    result
 }
 
 fn switch(mutant: Mutant, is_enabled: bool) {

@@ -112,6 +112,10 @@ impl Plan {
         matches!(self.scope, Scope::AllNodes | Scope::Controller)
     }
 
+    pub(super) fn damages_batches(&self) -> bool {
+        matches!(self.fault, Fault::FlippedBits | Fault::BadSectors)
+    }
+
     /// Returns whether the fault strikes only once enough was written or opened, at any time.
     pub(super) fn may_strike_late(&self) -> bool {
         self.fault.fails_disk() || self.fault == Fault::FewDescriptors

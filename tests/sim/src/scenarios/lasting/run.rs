@@ -17,6 +17,7 @@ use crate::checkers::{Checked, Violation, fail};
 use crate::harness::clients::admin::Admin;
 use crate::harness::cluster::Cluster;
 use crate::harness::context::ClientContext;
+use crate::harness::damage;
 use crate::harness::driver::{Driver, PROGRESS};
 use crate::harness::fault::Fault;
 use crate::harness::injection::{Injected, Injection, WHOLE_DISK};
@@ -86,6 +87,10 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
         let mut config = draw_config(plan.directories, &settings, &mut rng);
         // The clients read from memory, so only the scrubber meets the faults of reads.
         config.scrubber_period = SCRUBBER_PERIOD;
+        if plan.damages_batches() {
+            // A small journal makes the node write its segments soon.
+            config.journal_size_max = ByteCount::kib(1024);
+        }
         broker.configure(config);
     }
     cluster.trace(&format!("{plan:?}"));
@@ -133,6 +138,10 @@ impl Run {
         self.heal()?;
         self.start_clients(topic);
         self.wait(1_000, 2_000)?;
+        if self.plan.damages_batches() {
+            // The first records are only in the journal, where this fault has nothing to damage.
+            self.expect("no segment is closed", Self::has_closed_segment)?;
+        }
 
         let (epochs, start) = (self.leader_epochs(), self.simulation().now());
         let injected = self.inject();
@@ -182,6 +191,11 @@ impl Run {
         self.cluster.node(witness).shards()?.into_iter().next()
     }
 
+    fn has_closed_segment(&self) -> bool {
+        let segments = damage::segments(self.cluster.host(self.plan.victim), "logs");
+        (segments.windows(2)).any(|it| it[0].log == it[1].log && it[0].size > 0)
+    }
+
     fn leader_epochs(&self) -> Vec<LeaderEpoch> {
         let witness = self.witness().expect("the witness has no fault");
         let image = witness.image();
@@ -202,6 +216,11 @@ impl Run {
             partition_index,
             broker_ids: nodes.iter().map(|it| it.0).collect(),
         };
+        let segment_ms = if self.plan.damages_batches() {
+            "1000"
+        } else {
+            self.rng.pick(&["5000", "3600000"])
+        };
         let request = create_topics::Request {
             topics: vec![create_topics::Topic {
                 name: TOPIC.to_owned(),
@@ -210,7 +229,7 @@ impl Run {
                 assignments: self.plan.partitions.iter().zip(0..).map(assign).collect(),
                 configs: vec![create_topics::Config {
                     name: "segment.ms".to_owned(),
-                    value: Some(self.rng.pick(&["5000", "3600000"]).to_owned()),
+                    value: Some(segment_ms.to_owned()),
                 }],
             }],
             timeout_ms: 5_000,
@@ -227,11 +246,15 @@ impl Run {
 
     fn start_clients(&mut self, topic: TopicId) {
         let is_outage = self.plan.scope == Scope::Controller;
-        let is_capped = self.plan.fault == Fault::CappedDisk;
+        let record_size = match self.plan.fault {
+            Fault::CappedDisk => 60_000,
+            _ if self.plan.damages_batches() => 2_000,
+            _ => 100,
+        };
         for (_, partition) in self.plan.partitions.clone().iter().zip(0..) {
             let load = Load {
                 acks: self.rng.pick(&[-1, -1, 1]),
-                record_size: if is_capped { 60_000 } else { 100 },
+                record_size,
             };
             let clients = Clients {
                 load: (!is_outage || partition % 2 == 0).then_some(load),
