@@ -161,11 +161,13 @@ impl Arguments {
         ];
         let selected = flags.into_iter().filter(|(is_set, _)| *is_set);
         let kinds: Vec<Kind> = selected.map(|(_, kind)| kind).collect();
-        if kinds.is_empty() {
-            Kind::DEFAULT.to_vec()
-        } else {
-            kinds
+        if !kinds.is_empty() {
+            return kinds;
         }
+        // A search chooses the kinds for each mutant by itself.
+        let mutant = self.seed.and(self.mutant.as_ref());
+        let of_mutant = mutant.and_then(|it| mutant::kinds(it.0[0]));
+        of_mutant.unwrap_or_else(|| Kind::DEFAULT.to_vec())
     }
 
     fn into_task(self) -> Result<Task, clap::Error> {
@@ -215,7 +217,7 @@ impl Arguments {
             }),
             _ => Err(Self::command().error(
                 ErrorKind::MissingRequiredArgument,
-                "specify exactly one of SEED, --seeds, --mutant and --work",
+                "specify exactly one of SEED and --seeds, or else --mutant or --work",
             )),
         }
     }
@@ -274,11 +276,12 @@ mod tests {
     fn a_seed_with_a_mutant_selects_that_run_instead_of_a_search() {
         let task = Task::One {
             runs: vec!["cluster 7".parse().unwrap()],
-            mutants: mutant::named("padded-redo").unwrap(),
+            mutants: mutant::named("scrubber-skips-closed-segments").unwrap(),
             history: true,
             log: false,
         };
-        assert_eq!(parsed("7 --cluster --mutant padded-redo --history"), task);
+        let line = "7 --mutant scrubber-skips-closed-segments --history";
+        assert_eq!(parsed(line), task);
     }
 
     #[test]

@@ -34,9 +34,8 @@ pub(super) const HEALING_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for a node to exit after SIGTERM, regardless of what it was waiting for.
 const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// The time in which a node notices that a hung shard runs again: one interval until the shard's
-/// next tick, and one until the supervisor's next check.
-const RESUMPTION_DELAY_MAX: Duration = Duration::from_millis(500);
+/// The time in which a node notices that a hung shard runs again. Its supervisor checks every 250 ms.
+const RESUMPTION_DELAY_MAX: Duration = Duration::from_millis(260);
 
 /// The run has ended with a violation, which is stored in [`State`].
 #[derive(Debug)]
