@@ -330,6 +330,26 @@ fn a_cut_link_delays_data_without_losing_it() {
 }
 
 #[test]
+fn a_dead_peer_timeout_is_noticed_while_the_link_is_cut() {
+    let simulation = Simulation::new(3);
+    let echo = simulation.spawn_node("echo", 1, echo);
+    simulation.run_for(Duration::from_millis(1));
+    let address = echo.address(PORT);
+    let client = simulation.spawn_node("client", 1, move |_: Mesh<(), ()>| async move {
+        let connection = connect(address).await;
+        let (mut reader, _writer) = connection.expect("the server is listening").split();
+        assert!(reader.frame(ByteCount(2)).await.is_err());
+    });
+    simulation.run_for(Duration::from_secs(1));
+    simulation.cut_link(&echo, &client);
+    simulation.run_for(Duration::from_secs(1));
+    assert!(client.is_running());
+    simulation.expire_link(&echo, &client);
+    simulation.run_for(Duration::from_secs(1));
+    assert!(!client.is_running());
+}
+
+#[test]
 fn a_paused_node_does_nothing_until_it_is_resumed() {
     let pair = EchoPair::begin();
     pair.simulation.pause(&pair.echo);
