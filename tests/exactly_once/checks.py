@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import threading
 from pathlib import Path
@@ -17,6 +18,14 @@ from launcher import reserve_port, until
 from programs import SMOKE_PARTITIONS, SMOKE_TOPICS
 
 HERE = Path(__file__).resolve().parent
+
+# What franz-go's tests log without failing.
+FRANZ_GO_NOTE = re.compile(r"deleting |unable to delete |FAILED TESTING -- |pre-KIP-1251 |\S+ completed in ")
+# franz-go reports this if it joins a group just as the broker dies. It would join again, but its test gives up.
+FRANZ_GO_LOST_BROKER = re.compile(
+    r"poll got unexpected errs: \[\{ 0 unable to join group session: (unable to dial|broker closed the connection)"
+)
+FRANZ_GO_ATTEMPTS = 3
 
 
 def numbers(count, first=0):
@@ -166,13 +175,22 @@ def flink(kafka, nodes, tools):
 
 def franz_go(kafka, nodes, _):
     """franz-go's own tests of chains of transactional and plain consumer groups."""
-    tests = franz_go_tests(kafka, nodes, "TestTxnEtl|TestGroupETL", records=5_000)
-    try:
-        tests.until(lambda: json.loads(nodes.run_ok("txn", "list", "--open", "-o", "json")), "a transaction is open")
-        nodes.crash()
-        expect(tests.process.wait() == 0 and "--- PASS: TestTxnEtl" in tests.text(), tests.text()[-3000:])
-    finally:
-        kill(tests)
+    for attempt in range(1, FRANZ_GO_ATTEMPTS + 1):
+        tests = franz_go_tests(kafka, nodes, "TestTxnEtl|TestGroupETL", records=5_000)
+        try:
+            tests.until(
+                lambda: json.loads(nodes.run_ok("txn", "list", "--open", "-o", "json")), "a transaction is open"
+            )
+            nodes.crash()
+            if tests.process.wait() == 0 and "--- PASS: TestTxnEtl" in tests.text():
+                return
+        finally:
+            kill(tests)
+        logged = re.findall(r"^ +\w+_test\.go:\d+: (.*)|^(panic: .*)", tests.text(), re.MULTILINE)
+        errors = [line for line in map("".join, logged) if not FRANZ_GO_NOTE.match(line)]
+        has_lost_broker = errors and all(map(FRANZ_GO_LOST_BROKER.match, errors))
+        expect(has_lost_broker and attempt < FRANZ_GO_ATTEMPTS, "\n".join([*errors[:20], tests.text()[-1000:]]))
+        print(f"  the tests run again, after: {errors[0]}", flush=True)
 
 
 def franz_go_tests(kafka, nodes, pattern, records):
