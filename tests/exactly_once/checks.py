@@ -198,6 +198,9 @@ def franz_go_tests(kafka, nodes, pattern, records):
     binary = kafka.scratch / "kgo.test"
     package = "github.com/twmb/franz-go/pkg/kgo"
     subprocess.run(["go", "test", "-c", "-vet=off", "-o", binary, package], cwd=HERE.parent / "clients", check=True)
+    # The first lookup of a group starts the coordinators, and some tests do not retry while those are loading.
+    nodes.run("group", "describe", "none")
+    until(lambda: nodes.run("group", "list").returncode == 0, "the group coordinators have loaded")
     settings = {"KGO_SEEDS": nodes.bootstrap, "KGO_TEST_RF": str(nodes.count), "KGO_TEST_RECORDS": str(records)}
     log = kafka.scratch / "kgo.log"
     with open(log, "wb") as file:
