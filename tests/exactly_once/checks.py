@@ -19,6 +19,8 @@ from programs import SMOKE_PARTITIONS, SMOKE_TOPICS
 
 HERE = Path(__file__).resolve().parent
 
+# A test of franz-go fails with the first error of its consumers, and prints the later ones in another format.
+FRANZ_GO_MESSAGE = re.compile(r"(?:_test\.go:\d+|testConsumer sendErr group=\w+): (.*)|^(panic: .*)", re.MULTILINE)
 # What franz-go's tests log without failing.
 FRANZ_GO_NOTE = re.compile(r"deleting |unable to delete |FAILED TESTING -- |pre-KIP-1251 |\S+ completed in ")
 # franz-go reports this if it joins a group just as the broker dies. It would join again, but its test gives up.
@@ -186,10 +188,11 @@ def franz_go(kafka, nodes, _):
                 return
         finally:
             kill(tests)
-        logged = re.findall(r"^ +\w+_test\.go:\d+: (.*)|^(panic: .*)", tests.text(), re.MULTILINE)
-        errors = [line for line in map("".join, logged) if not FRANZ_GO_NOTE.match(line)]
+        logged = map("".join, FRANZ_GO_MESSAGE.findall(tests.text()))
+        errors = [line for line in logged if not FRANZ_GO_NOTE.match(line)]
         has_lost_broker = errors and all(map(FRANZ_GO_LOST_BROKER.match, errors))
-        expect(has_lost_broker and attempt < FRANZ_GO_ATTEMPTS, "\n".join([*errors[:20], tests.text()[-1000:]]))
+        may_repeat = has_lost_broker and "--- PASS: TestTxnEtl (" in tests.text() and attempt < FRANZ_GO_ATTEMPTS
+        expect(may_repeat, "\n".join([*errors[:20], tests.text()[-1000:]]))
         print(f"  the tests run again, after: {errors[0]}", flush=True)
 
 
@@ -199,8 +202,10 @@ def franz_go_tests(kafka, nodes, pattern, records):
     package = "github.com/twmb/franz-go/pkg/kgo"
     subprocess.run(["go", "test", "-c", "-vet=off", "-o", binary, package], cwd=HERE.parent / "clients", check=True)
     # The first lookup of a group starts the coordinators, and some tests do not retry while those are loading.
-    nodes.run("group", "describe", "none")
-    until(lambda: nodes.run("group", "list").returncode == 0, "the group coordinators have loaded")
+    # These groups belong to the four partitions of the offsets topic.
+    for group in "abcd":
+        described = nodes.run("group", "describe", group)
+        expect("there is no group" in described.stderr, f"no coordinator for {group}: {described.stderr}")
     settings = {"KGO_SEEDS": nodes.bootstrap, "KGO_TEST_RF": str(nodes.count), "KGO_TEST_RECORDS": str(records)}
     log = kafka.scratch / "kgo.log"
     with open(log, "wb") as file:
