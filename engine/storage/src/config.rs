@@ -23,6 +23,20 @@ pub enum Durability {
     OsForKeys([u8; 2]),
 }
 
+impl Durability {
+    /// Returns whether the setting promises that a committed batch survives any power failure.
+    pub fn promises_sync(self, batch: &Batch<'_>) -> bool {
+        match self {
+            Self::Group => true,
+            Self::Os => false,
+            Self::OsForKeys(prefix) => {
+                batch.header().attributes().is_transactional()
+                    || !sets_only_keys_with(prefix, batch.bytes())
+            }
+        }
+    }
+}
+
 /// Returns whether [`Durability::OsForKeys`] lets a batch be acknowledged before its sync.
 pub(crate) fn sets_only_keys_with(prefix: [u8; 2], batch: &[u8]) -> bool {
     let Ok(batch) = Batch::parse(batch) else {

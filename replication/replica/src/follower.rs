@@ -113,6 +113,7 @@ pub struct Follower {
     reported: (Offset, Offset),
     /// The backoff for the next failed fetch.
     backoff: Duration,
+    presumed_loss: Option<Halted>,
     state: State,
     timeouts: FetchTimeouts,
 }
@@ -143,6 +144,7 @@ impl Follower {
             fetch_count: 0,
             reported: (Offset::ZERO, Offset::ZERO),
             backoff: timeouts.initial_backoff,
+            presumed_loss: None,
             state: State::Idle(now),
             timeouts,
         }
@@ -437,13 +439,23 @@ impl Follower {
         // Nothing below the tiered end can be lost, and replicas may disagree about deleted records.
         let lost_from = self.tier.map_or(to, |tier| to.max(tier.end));
         let truncates_committed = lost_from < self.high_watermark;
-        if truncates_committed && !self.is_new_loss() && self.durability == Durability::Synced {
-            self.state = State::Halted;
+        if truncates_committed && !self.is_new_loss() {
             let high_watermark = self.high_watermark;
-            return Err(Halted { to, high_watermark });
+            let loss = Halted { to, high_watermark };
+            if self.durability == Durability::Synced {
+                self.state = State::Halted;
+                return Err(loss);
+            }
+            self.presumed_loss = Some(loss);
         }
         self.state = State::Writing;
         Ok(())
+    }
+
+    /// Returns the committed records that the current step removes on the assumption that a power
+    /// failure has taken them from the leader. The caller must skip the step if any was synced.
+    pub fn presumed_loss(&self) -> Option<Halted> {
+        self.presumed_loss
     }
 
     /// Returns whether an unclean election has happened since the log's last epoch.
@@ -500,6 +512,7 @@ impl Follower {
     /// Reports that a step has finished, possibly only in part. The follower continues from the
     /// state in `log`.
     pub fn step_completed(&mut self, log: LogMarks, now: Monotonic) {
+        self.presumed_loss = None;
         self.high_watermark = self.high_watermark.min(log.end).max(log.start);
         self.update_log(log);
         if self.state == State::Writing {

@@ -718,11 +718,22 @@ impl ReplicaDriver {
     /// Truncates or restarts the log to match the leader of `epoch`.
     fn truncate(self: &Rc<Self>, step: Step, epoch: LeaderEpoch) {
         self.is_busy.set(true);
+        let loss = match &*self.machine.borrow() {
+            Machine::Follower(follower) => follower.presumed_loss(),
+            Machine::Waiting | Machine::Leader(_) => None,
+        };
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
-            let done = match Box::pin(driver.plan_restart(step)).await {
-                Some(plan) => truncation::execute(driver.log(), step, &plan).await,
-                None => Ok(()),
+            let done = match Box::pin(truncation::synced_loss(driver.log(), loss)).await {
+                Ok(None) => match Box::pin(driver.plan_restart(step)).await {
+                    Some(plan) => truncation::execute(driver.log(), step, &plan).await,
+                    None => Ok(()),
+                },
+                Ok(Some(halted)) => {
+                    driver.is_busy.set(false);
+                    return driver.retry_truncation(&halted, TRUNCATE_RETRY_AFTER).await;
+                }
+                Err(error) => Err(storage::Error::Read(error)),
             };
             driver.is_busy.set(false);
             match done {

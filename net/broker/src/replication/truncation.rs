@@ -1,9 +1,10 @@
 //! Truncation of a follower's log. Records that may have been acknowledged are backed up first.
 
 use bytes::Bytes;
-use replica::Step;
-use storage::{Error, Log};
-use types::Offset;
+use record::Batches;
+use replica::{Halted, Step};
+use storage::{Durability, Error, FirstBatch, Log, ReadError, ReadLimits};
+use types::{ByteCount, Offset};
 
 use crate::remote::LastCopies;
 
@@ -24,6 +25,36 @@ impl RestartPlan {
             last_copies: LastCopies::default(),
         }
     }
+}
+
+/// Returns `loss` if a power failure cannot explain it, because one of its batches was committed only
+/// after a sync. The leader is then an older copy, and this replica must keep its records.
+pub(super) async fn synced_loss(
+    log: &Log,
+    loss: Option<Halted>,
+) -> Result<Option<Halted>, ReadError> {
+    let durability = log.config().durability;
+    let Some(loss) = loss.filter(|_| durability != Durability::Os) else {
+        return Ok(None);
+    };
+    let limits = ReadLimits {
+        size_max: ByteCount::kib(256),
+        until: loss.high_watermark,
+        first_batch: FirstBatch::Whole,
+    };
+    let mut next = Some(loss.to.max(log.positions().start));
+    while let Some(from) = next {
+        let read = log.read(from, limits).await?;
+        for chunk in read.chunks {
+            let bytes = chunk.read().await.map_err(ReadError::Io)?;
+            if !Batches::new(&bytes).all(|it| it.is_ok_and(|it| !durability.promises_sync(&it))) {
+                return Ok(Some(loss));
+            }
+        }
+        next = read.end.filter(|&end| end < limits.until);
+        runtime::yield_if_due().await;
+    }
+    Ok(None)
 }
 
 /// Truncates or restarts a log as the follower state machine has decided.
@@ -80,5 +111,58 @@ pub(super) async fn remove_damaged_end(log: &Log, from: Offset) -> Result<(), Er
         log.truncate_fully_and_start_at(start).await
     } else {
         log.truncate(from).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use record::{BatchBuilder, Compression, NewRecord};
+    use storage::{FirstSequence, LogConfig};
+    use types::{LeaderEpoch, TimestampMs};
+
+    use super::*;
+    use crate::partition::Role;
+    use crate::partition::tests::open;
+
+    #[test]
+    fn a_power_failure_explains_only_the_loss_of_unsynced_batches() {
+        runtime::testing::on_sim("synced-loss", |path| async {
+            let (_directory, _store, partition) = open(path).await;
+            partition.set_role(Role::Leader(LeaderEpoch::ZERO));
+            // Each batch needs a read of its own.
+            let (timestamp, value) = (TimestampMs(1), vec![0; 150_000]);
+            for key in ["ab", "ab", "other", "ab"] {
+                let mut batch = BatchBuilder::new(Compression::None);
+                let record = NewRecord {
+                    timestamp,
+                    key: Some(key.as_bytes()),
+                    value: Some(&value),
+                    headers: &[],
+                };
+                batch.push(&record).unwrap();
+                let batch = batch.build().unwrap();
+                let appended = partition.append(&batch, timestamp, FirstSequence::Any);
+                appended.await.unwrap();
+            }
+            let (log, some) = (partition.log(), Durability::OsForKeys(*b"ab"));
+            for (durability, lost, is_refused) in [
+                (some, 0..2, false),
+                (some, 0..3, true),
+                (some, 2..4, true),
+                (some, 3..4, false),
+                (Durability::Os, 0..4, false),
+            ] {
+                log.set_config(LogConfig {
+                    durability,
+                    ..log.config()
+                });
+                let loss = Halted {
+                    to: Offset::new(lost.start).unwrap(),
+                    high_watermark: Offset::new(lost.end).unwrap(),
+                };
+                let found = synced_loss(log, Some(loss)).await.unwrap();
+                assert_eq!(found, is_refused.then_some(loss));
+            }
+        });
     }
 }

@@ -310,6 +310,8 @@ fn recovered(
     let reported: Vec<&Replica> = complete.iter().copied().filter(has_reported).collect();
     let by_default = || context.schema.survives_power_loss(image, topic);
     let syncs = |it: &&Replica| ends.is_synced(id, it).unwrap_or_else(by_default);
+    // An internal topic always syncs some of its records.
+    let syncs_any = |it: &&Replica| syncs(it) || context.schema.is_internal(topic.name.as_str());
     let is_synced = reported.iter().all(syncs);
     let all_complete_reported = !complete.is_empty() && reported.len() == complete.len();
     if current.unclean_epoch == Some(current.leader_epoch) {
@@ -326,7 +328,7 @@ fn recovered(
         ends.get(image, id, it)
             .is_some_and(|(_, end)| end < committed_end)
     };
-    let has_older_copy = reported.iter().any(|it| syncs(it) && is_short(it))
+    let has_older_copy = reported.iter().any(|it| syncs_any(it) && is_short(it))
         && !mutants::is_on(Mutant::OlderCopyCounts);
     // At most one disk is assumed to be an older copy, so two synced logs are enough. A power
     // failure may have truncated any number of unsynced logs.
@@ -341,8 +343,8 @@ fn recovered(
     let leader = longest_of(image, id, candidates, ends).ok()?;
     if complete.is_empty() {
         // Committed records may be lost. If the topic syncs its records, an operator must request
-        // this election. An internal topic always syncs some of its records.
-        return (!all.iter().any(syncs) && !context.schema.is_internal(topic.name.as_str()))
+        // this election.
+        return (!all.iter().any(syncs_any))
             .then(|| with_unclean_leader(image, topic, current, leader))?;
     }
     let mut change = Change::of(current);

@@ -459,6 +459,22 @@ fn an_election_that_finds_an_older_copy_waits_for_all_replicas() {
 }
 
 #[test]
+fn unsynced_commits_do_not_hide_an_older_copy() {
+    for (topic, leader) in [("__consumer_offsets", None), ("t0", Some(NodeId(2)))] {
+        let mut harness = cluster(3, &[]);
+        let mut new = crate::support::topic(1, topic);
+        new.assignments = vec![(0, [1, 2, 3].map(NodeId).into())];
+        harness.create(new).unwrap();
+        let value = ConfigOperation::Set("os".to_owned());
+        let resource = ConfigResource::Topic(name(topic));
+        harness.edit(resource, "durability", value).unwrap();
+        harness.set_isr(0, &[1, 2]);
+        let ends = crash_and_report(&mut harness, 0, 200);
+        assert_eq!(recovered_leader(&mut harness, &ends), leader, "{topic}");
+    }
+}
+
+#[test]
 fn a_high_watermark_from_before_an_unclean_election_proves_nothing() {
     let mut harness = cluster(4, &[&[1, 2, 3, 4]]);
     harness.fence(&[1, 2, 3, 4]);

@@ -276,6 +276,20 @@ fn committed_records_are_truncated_after_an_unclean_election_or_with_durability_
 }
 
 #[test]
+fn a_loss_is_blamed_on_a_power_failure_only_if_nothing_else_explains_it() {
+    for (unclean, to, is_presumed) in [(4, 80, true), (5, 80, false), (4, 90, false)] {
+        let mut committed = Committed::new(2, 2, 1);
+        committed.durability = Durability::Written;
+        committed.unclean_epoch = Some(epoch(unclean));
+        let (mut follower, first) = follower_of(&committed);
+        let step = follower.diverged(&first, &leader_marks(to), theirs(to), offset(to), at(1));
+        assert!(matches!(step, Ok(Some(_))));
+        let presumed = follower.presumed_loss().map(|it| it.to);
+        assert_eq!(presumed, is_presumed.then(|| offset(to)));
+    }
+}
+
+#[test]
 fn records_above_the_high_watermark_are_kept_after_a_skip_of_epochs() {
     for (leader_epoch, keeps_copy) in [(20, false), (1_000, true)] {
         let mut committed = Committed::new(2, 2, 1);
