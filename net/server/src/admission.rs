@@ -11,6 +11,9 @@ use std::net::IpAddr;
 
 use types::ShardId;
 
+/// Shard 0 works for all shards, so it counts as having one more connection for this many of them.
+const SHARDS_PER_EXTRA_CONNECTION: usize = 8;
+
 /// Limits on the number of connections to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionBounds {
@@ -79,9 +82,10 @@ impl Admission {
             return Err(Refused::TotalLimit);
         }
         let shards = self.per_shard.len();
+        let extra = |shard: usize| usize::from(shard == 0) * shards / SHARDS_PER_EXTRA_CONNECTION;
         let least_loaded = (0..shards)
             .map(|step| (self.next_shard + step) % shards)
-            .min_by_key(|&shard| self.per_shard[shard])
+            .min_by_key(|&shard| self.per_shard[shard] + extra(shard))
             .expect("a node has at least one shard");
         self.next_shard = (least_loaded + 1) % shards;
         self.per_shard[least_loaded] += 1;
@@ -143,6 +147,15 @@ mod tests {
         admission.release(&permits[4]);
         assert_eq!(admission.admit(address(1)).unwrap().shard(), ShardId(1));
         assert_eq!(admission.admit(address(1)).unwrap().shard(), ShardId(1));
+    }
+
+    #[test]
+    fn shard_0_of_a_large_node_gets_fewer_connections() {
+        let mut admission = admission(100, 100, 16);
+        for _ in 0..46 {
+            let _open = admission.admit(address(1)).unwrap();
+        }
+        assert_eq!(admission.per_shard[..3], [1, 3, 3]);
     }
 
     #[test]
