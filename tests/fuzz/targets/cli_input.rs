@@ -1,4 +1,5 @@
-//! Fuzzes addresses, the ranges of `consume` and the JSON lines of `produce`. No input may crash.
+//! Fuzzes addresses, the ranges of `consume`, the JSON lines of `produce` and the table of interrupts
+//! that `doctor` reads. No input may crash.
 
 #![no_main]
 #![expect(dead_code, reason = "only the parsers are used")]
@@ -10,6 +11,8 @@ mod address;
 mod bounds;
 #[path = "../../../net/cli/src/duration.rs"]
 mod duration;
+#[path = "../../../net/cli/src/machine/interrupts.rs"]
+mod interrupts;
 #[path = "../../../net/cli/src/json_record.rs"]
 mod json_record;
 #[path = "../../../net/cli/src/consume/position.rs"]
@@ -26,5 +29,6 @@ fuzz_target!(|input: &[u8]| {
     drop(address::host_and_port(&text));
     drop(text.parse::<bounds::Bounds>());
     drop(types::quantity::ambiguity(&text));
+    drop(interrupts::Counts::parse(&text));
     drop(json_record::parse(input));
 });

@@ -3,7 +3,8 @@
 use config::{NodeConfig, Schema};
 use controller::image::Run;
 use controller::request::{
-    BrokerStep, Mode, NewPartitions, NewTopic, Registration, TopicReference,
+    BrokerStep, Mode, NewPartitions, NewTopic, PartitionName, Registration, ReplicaAssignment,
+    TopicReference,
 };
 use controller::{Controller, Request, Settings};
 use types::TimestampMs;
@@ -166,6 +167,33 @@ fn added_partitions_are_balanced_and_move_no_others() {
             assert!(cluster.nodes[0].topics[&id].starts_with(&before));
         }
     });
+}
+
+#[test]
+fn replicas_that_are_reassigned_one_by_one_are_balanced() {
+    for shards in [2, 7, 8, 16] {
+        let mut cluster = Cluster::new(3, shards, 1);
+        let count = 12 * i32::from(shards);
+        cluster.create(count);
+        cluster.nodes = vec![Placement::new(NodeId(4), shards)];
+        let added = Registration::new(NodeId(4), Run::default());
+        cluster.execute(&Request::RegisterBroker(added));
+        for index in 0..count {
+            let mut replicas = [4, 1, 2].map(NodeId);
+            replicas.rotate_left(usize::try_from(index % 3).unwrap());
+            let topic = "t1".parse().unwrap();
+            cluster.execute(&Request::AlterPartitionReassignments {
+                assignments: vec![ReplicaAssignment {
+                    partition: PartitionName { topic, index },
+                    replicas: Some(replicas.into()),
+                }],
+                allow_replication_factor_change: false,
+            });
+        }
+        let leaders = cluster.busiest(|it, node| succession(it).next() == Some(node));
+        let replicas = cluster.busiest(|_, _| true);
+        assert!(leaders <= 150 && replicas <= 130, "{leaders}, {replicas}");
+    }
 }
 
 #[test]
