@@ -47,6 +47,7 @@ mod config;
 mod damage;
 mod disk;
 mod error;
+mod faults;
 mod format;
 #[cfg(test)]
 mod golden;
@@ -69,11 +70,12 @@ mod store;
 mod transactions;
 
 pub use catalog::{DataDir, DataDirs, UNKNOWN_LOGS_HINT};
-pub use compaction::{CompactionLimits, Compactor, FoundBatches, RepairError};
+pub use compaction::{CompactionLimits, Compactor};
 pub use config::{Compaction, Durability, LogConfig, StoreOptions};
-pub use damage::{FaultKind, LogFault};
-pub use disk::{Layout, UNKNOWN_LOGS};
+pub use damage::{FoundBatches, RepairError};
+pub use disk::{Layout, SpaceLevel, UNKNOWN_LOGS, active_segment_share};
 pub use error::{AppendError, CopyError, Error, Offline, ReadError};
+pub use faults::{FaultKind, LogFault};
 pub use format::LogEnd;
 pub use log::{
     AppendContext, Appended, CompactionPause, Duplicate, Log, ObjectLimits, ProducerTransactions,

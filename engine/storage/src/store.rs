@@ -25,7 +25,7 @@ use crate::recovery;
 use crate::recovery::{Replayed, with_reserves};
 use crate::segment;
 use crate::shared::{Shared, health};
-use crate::state::{EXCLUSIVE_PERMITS, LoadState, LogCore, SegmentPosition};
+use crate::state::{LoadState, LogCore, SegmentPosition};
 
 /// The number of logs that are written out concurrently, in addition to those of a checkpoint.
 const WRITE_OUT_TASKS: usize = 4;
@@ -186,10 +186,10 @@ impl ShardStore {
         };
         core.take_offline(Offline::Removed);
         // Wait for operations in progress, so that none of them recreates a file.
-        let segments_lock = core.segments_lock.acquire(EXCLUSIVE_PERMITS).await;
-        let loading = core.loading.acquire(1).await;
-        let io = core.io.acquire(1).await;
-        let syncing = core.syncing.acquire(1).await;
+        let segments_lock = core.locks.replace_segments().await;
+        let loading = core.locks.loading().await;
+        let io = core.locks.io().await;
+        let syncing = core.locks.syncing().await;
         let released = core.state.borrow_mut().tail.truncate(types::Offset::ZERO);
         shared.release_tail(released);
         shared.files.evict(incarnation, None);
@@ -237,7 +237,7 @@ impl ShardStore {
         }
         for core in &cores {
             // The log's last write-out may still be writing index entries.
-            let permit = core.io.acquire(1).await;
+            let permit = core.locks.io().await;
             if core.check_online().is_err() {
                 continue;
             }

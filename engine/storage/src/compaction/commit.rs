@@ -20,31 +20,31 @@ use crate::index::{Entry as IndexEntry, IndexKey};
 use crate::mutants::{self, Mutant};
 use crate::segment::{flush_summaries, forget_transactions, swap_in, write_index};
 use crate::shared::Shared;
-use crate::state::{Appends, EXCLUSIVE_PERMITS, LogCore, LogState};
+use crate::state::{Appends, LogCore, LogState};
 use crate::transactions::Summary;
 
 /// The result of compacting a group of consecutive segments.
-pub(super) struct Compacted {
-    pub(super) group: Vec<Segment>,
+pub(crate) struct Compacted {
+    pub(crate) group: Vec<Segment>,
     /// The number in the new file's temporary name.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// The new file's length in bytes.
-    pub(super) length: u64,
-    pub(super) index: Vec<IndexEntry>,
+    pub(crate) length: u64,
+    pub(crate) index: Vec<IndexEntry>,
     /// The new file's aborted transactions, if they are known.
-    pub(super) summary: Option<Rc<Summary>>,
+    pub(crate) summary: Option<Rc<Summary>>,
     /// Tombstones below this offset may have been removed.
-    pub(super) tombstones: Offset,
+    pub(crate) tombstones: Offset,
     /// Whether the new file may have offset gaps.
-    pub(super) has_gaps: bool,
+    pub(crate) has_gaps: bool,
     /// The log's truncation count when the segments were read.
-    pub(super) truncations: u32,
-    pub(super) cause: Cause,
+    pub(crate) truncations: u32,
+    pub(crate) cause: Cause,
 }
 
 /// The reason for replacing segments, with the state of the log that the new file depends on.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Cause {
+pub(crate) enum Cause {
     /// Valid only if no segment was repaired meanwhile, because the pass has not seen the restored
     /// records.
     Compaction { repairs: u64 },
@@ -73,7 +73,7 @@ impl Drop for CommitGuard<'_> {
 }
 
 impl Compacted {
-    pub(super) fn first(&self) -> Offset {
+    pub(crate) fn first(&self) -> Offset {
         self.group.first().map_or(Offset::ZERO, |first| first.base)
     }
 
@@ -104,10 +104,11 @@ impl Compacted {
     /// Returns whether the segments are unchanged since they were read.
     fn is_current(&self, core: &LogCore) -> bool {
         let state = core.state.borrow();
-        let exists = |segment: &Segment| state.closed.get(&segment.base) == Some(&segment.length);
+        let exists =
+            |segment: &Segment| state.segments.closed().get(&segment.base) == Some(&segment.length);
         let is_unchanged = match self.cause {
             Cause::Compaction { repairs } => state.repairs == repairs,
-            Cause::Repair { revision, .. } => state.revision == revision,
+            Cause::Repair { revision, .. } => state.segments.revision() == revision,
         };
         state.truncations == self.truncations
             && is_unchanged
@@ -118,13 +119,13 @@ impl Compacted {
 
     /// Replaces the segments with the new file. Returns `false` if they have changed meanwhile, and
     /// fails if the log is offline.
-    pub(super) async fn commit(
+    pub(crate) async fn commit(
         &self,
         shared: &Rc<Shared>,
         core: &Rc<LogCore>,
     ) -> Result<bool, Offline> {
         // Exclude deletion and truncation until the commit has finished.
-        let segments_lock = core.segments_lock.acquire(EXCLUSIVE_PERMITS).await;
+        let segments_lock = core.locks.replace_segments().await;
         core.check_online()?;
         if !self.is_current(core) || shared.is_closing() {
             return Ok(false);
@@ -171,7 +172,7 @@ impl Compacted {
         shared.queues.enqueue_entry(core, entry).await?;
         self.replace(shared, core, &file);
         // Wait for any write of the old file's index to finish. No new one can start.
-        drop(core.indexing.acquire(1).await);
+        core.locks.finish_index_writes().await;
         let rename = async || swap_in(&directory, self.first(), self.next(), self.number).await;
         shared.retry_while_full(core, "compaction", rename).await?;
         self.write_new_index(shared, core).await?;
@@ -196,12 +197,9 @@ impl Compacted {
         );
         assert!(next <= state.written_at.segment);
         for segment in &self.group {
-            state.closed.remove(&segment.base);
-            state.missing.remove(&segment.base);
-            state.loss_accepted.remove(&segment.base);
             shared.evict_segment(core, segment.base);
         }
-        state.closed.insert(first, self.length);
+        state.segments.replace(first..next, self.length);
         state.summaries.retain(|base| base < first || next <= base);
         if matches!(self.cause, Cause::Repair { .. }) {
             self.record_repair(state);
@@ -211,12 +209,7 @@ impl Compacted {
         }
         let mut damage = core.damage.borrow_mut();
         damage.retain(|it| it.segment < first || next <= it.segment);
-        state
-            .cursors
-            .retain(|cursor| cursor.at.segment < first || next <= cursor.at.segment);
-        state.revision += 1;
         state.tombstones_before_commit = None;
-        state.stale_index = Some(first);
         shared.files.put(incarnation, first, file);
         shared
             .indexes
@@ -256,7 +249,7 @@ impl Compacted {
         let write = async || write_index(&path, key, 0, &self.index).await;
         let written = shared.write_optional(write).await;
         written.map_err(|error| shared.fail("index write", &error))?;
-        core.state.borrow_mut().stale_index = None;
+        core.state.borrow_mut().segments.finish_replacement();
         Ok(())
     }
 }

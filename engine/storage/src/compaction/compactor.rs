@@ -341,8 +341,8 @@ impl Compactor {
     /// again.
     async fn store_mark(&self, log: &Log) {
         let (shared, core) = (&log.shared, &log.core);
-        // A repair removes the file while it holds all permits.
-        let _segments_lock = core.segments_lock.acquire(1).await;
+        // A repair removes the file while it replaces segments.
+        let _segments_lock = core.locks.keep_segments().await;
         let (mark, repairs) =
             self.with_progress(log, |progress| (progress.stored_mark(), progress.repairs));
         let Some(mark) = mark.filter(|_| core.state.borrow().repairs == repairs) else {
@@ -366,11 +366,11 @@ pub(super) fn closed_segments(core: &LogCore) -> Vec<Segment> {
 }
 
 /// Lists the closed segments up to `end` whose roll is recorded in the journal.
-pub(super) fn closed_below(core: &LogCore, end: Offset) -> Vec<Segment> {
+pub(crate) fn closed_below(core: &LogCore, end: Offset) -> Vec<Segment> {
     let state = core.state.borrow();
-    let bases = state.closed.keys().copied().skip(1);
+    let bases = state.segments.closed().keys().copied().skip(1);
     let after = bases.chain([state.written_at.segment]);
-    let segments = state.closed.iter().zip(after);
+    let segments = state.segments.closed().iter().zip(after);
     let segments = segments.map(|((&base, &length), next)| Segment { base, next, length });
     let end = state.staged_end.segment.min(end);
     segments.take_while(|segment| segment.next <= end).collect()

@@ -6,7 +6,7 @@
 //!                                      └──► output: a new file ──► commit: journal, rename
 //! ```
 //!
-//! `repair` uses the same output and commit steps to rewrite a damaged segment with batches from
+//! `damage` uses the same output and commit steps to rewrite a damaged segment with batches from
 //! another replica.
 
 mod commit;
@@ -18,13 +18,13 @@ mod model;
 mod output;
 mod pass;
 mod plan;
-mod repair;
-mod rewriter;
 mod rules;
 mod throttle;
 mod transactions;
 mod work;
 
+pub(crate) use commit::{Cause, Compacted};
+pub(crate) use compactor::closed_below;
 pub use compactor::{CompactionLimits, Compactor};
-pub use repair::RepairError;
-pub use rewriter::FoundBatches;
+pub(crate) use output::Output;
+pub(crate) use plan::Segment;

@@ -20,11 +20,8 @@ const UNCHECKED_SIZE_MAX: u64 = 4 * 1024 * 1024;
 
 /// A file that is written sequentially.
 ///
-/// Its size is not known in advance, so it grows as long as the disk has space. It leaves as much
-/// free as the store's reserve, so that it does not cause appends to be rejected. If they are being
-/// rejected anyway, it may use all remaining space, because compaction may be the only way to free
-/// some.
-pub(super) struct Output {
+/// Its size is not known in advance, so it grows as long as the disk has room for it.
+pub(crate) struct Output {
     shared: Rc<Shared>,
     /// The file may grow to this size before the free space is checked again.
     allowed: u64,
@@ -36,7 +33,7 @@ pub(super) struct Output {
 }
 
 impl Output {
-    pub(super) async fn create(shared: &Rc<Shared>, path: PathBuf) -> io::Result<Self> {
+    pub(crate) async fn create(shared: &Rc<Shared>, path: PathBuf) -> io::Result<Self> {
         let file = File::open(&path, OpenMode::Create).await?;
         Ok(Self {
             shared: Rc::clone(shared),
@@ -49,7 +46,7 @@ impl Output {
     }
 
     /// Appends `bytes` to the file.
-    pub(super) async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let mut rest = bytes;
         while !rest.is_empty() {
             let available = PIECE_SIZE - self.partial.len();
@@ -81,13 +78,9 @@ impl Output {
             return Ok(());
         }
         let Shared { layout, space, .. } = &*self.shared;
-        let free = runtime::disk_space(layout.path()).await?.free.0;
-        let for_others = if space.is_full() {
-            0
-        } else {
-            self.shared.options.reserve_size.0
-        };
-        let available = free.saturating_sub(for_others);
+        let available = space
+            .room_for_rewrite(runtime::disk_space(layout.path()).await?)
+            .0;
         if available < size {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -97,7 +90,7 @@ impl Output {
 
     /// Writes the remaining bytes, sets the exact length and syncs the file. On an error, such as a
     /// full disk, the file is removed.
-    pub(super) async fn finish(mut self) -> io::Result<()> {
+    pub(crate) async fn finish(mut self) -> io::Result<()> {
         match self.write_end().await {
             Ok(()) => self.file.close().await,
             Err(error) => {
@@ -121,7 +114,7 @@ impl Output {
     }
 
     /// Removes the file, unless a reset of the log has already done so.
-    pub(super) async fn discard(self) -> io::Result<()> {
+    pub(crate) async fn discard(self) -> io::Result<()> {
         self.file.close().await?;
         fs::remove_if_there(&self.path).await
     }

@@ -4,6 +4,7 @@
 use types::{Offset, TimestampMs};
 
 use crate::config::Compaction;
+use crate::index::Boundary;
 
 /// A closed segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,6 +13,12 @@ pub(crate) struct Segment {
     pub(crate) next: Offset,
     /// The size in bytes.
     pub(crate) length: u64,
+}
+
+impl Segment {
+    pub(crate) fn end(self) -> Boundary {
+        Boundary::new(self.next, self.length)
+    }
 }
 
 /// The state of a log before a pass.

@@ -96,7 +96,10 @@ impl Walk {
         let checked = check_stored(batch).ok()?;
         let epoch = checked.header().leader_epoch()?;
         let (first, next) = (checked.base_offset(), checked.end_offset());
-        let follows = self.continuity.allows(self.next, first, next) && epoch >= self.epoch;
+        let follows = self
+            .continuity
+            .after(self.next, self.epoch)
+            .allows(first..next, epoch);
         (follows && checked.size().0 <= self.left).then_some((checked, epoch))
     }
 

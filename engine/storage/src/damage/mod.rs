@@ -1,8 +1,9 @@
-//! Descriptions of damaged and missing data. `shared/health.rs` tracks them for each log.
+//! Repairs damaged and missing segments with batches from another replica.
+//!
+//! The types that describe damage are in `faults`, because a log's state contains them.
 
-mod fault;
-mod holes;
+mod repair;
+mod rewriter;
 
-pub(crate) use fault::{Damage, Fault, FaultLifetime, Missing};
-pub use fault::{FaultKind, LogFault};
-pub(crate) use holes::{Hole, Holes};
+pub use repair::RepairError;
+pub use rewriter::FoundBatches;

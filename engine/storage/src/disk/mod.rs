@@ -16,6 +16,7 @@ pub(crate) use layout::{
 };
 pub(crate) use read_buffers::{ReadBuffers, ReadKind};
 pub(crate) use space::{Reserve, Space, release_file};
+pub use space::{SpaceLevel, active_segment_share};
 pub(crate) use unreadable::{
     read_block, read_dispensable, read_prefix, readable_len, unless_unreadable, unreadable_records,
 };

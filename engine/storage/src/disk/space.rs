@@ -14,12 +14,40 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use runtime::{File, OpenMode, Synced, Watch, WriteBuffer, is_disk_full};
+use runtime::{DiskSpace, File, OpenMode, Synced, Watch, WriteBuffer, is_disk_full};
 use types::ByteCount;
 use types::size::block_ceil;
 
 /// The interval between retries on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How much free space a data directory has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpaceLevel {
+    Ample,
+    /// Less than 5% of the disk is free.
+    Low,
+    /// A shard that has released its reserve could not allocate it again.
+    Full,
+}
+
+impl SpaceLevel {
+    /// Classifies a file system on which each shard reserves `reserve` bytes.
+    pub fn of(space: DiskSpace, reserve: ByteCount) -> Self {
+        if space.free < reserve {
+            Self::Full
+        } else if space.free.0 < space.total.0 / 20 {
+            Self::Low
+        } else {
+            Self::Ample
+        }
+    }
+}
+
+/// Returns the segment size at which the active segments of `logs` logs take half of the free space.
+pub fn active_segment_share(space: DiskSpace, logs: usize) -> ByteCount {
+    ByteCount(space.free.0 / (2 * ByteCount::from(logs).0))
+}
 
 /// A file that exists only to reserve disk space.
 #[derive(Debug)]
@@ -134,6 +162,15 @@ impl Space {
     /// Returns whether appends are being rejected for lack of space.
     pub(crate) fn is_full(&self) -> bool {
         self.is_full.get()
+    }
+
+    /// Returns how much of the free space a compaction or repair may take for its new file.
+    ///
+    /// It leaves as much as the reserve, so that it does not cause appends to be rejected. If they are
+    /// rejected anyway, it may take everything, because compaction may be the only way to free space.
+    pub(crate) fn room_for_rewrite(&self, space: DiskSpace) -> ByteCount {
+        let for_others = if self.is_full() { 0 } else { self.reserve.size };
+        ByteCount(space.free.0.saturating_sub(for_others))
     }
 
     /// Allocates the reserve at startup. If it does not fit, the disk counts as full and no error

@@ -49,6 +49,20 @@ pub(crate) struct IndexKey {
     pub(crate) truncations: u32,
 }
 
+/// A place in a segment between two batches, or at either end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Boundary {
+    /// The batches before the boundary end at or below this offset, and no later one starts below it.
+    pub(crate) offset: Offset,
+    pub(crate) position: u64,
+}
+
+impl Boundary {
+    pub(crate) fn new(offset: Offset, position: u64) -> Self {
+        Self { offset, position }
+    }
+}
+
 /// The position of one batch, and the largest timestamp before it.
 ///
 /// The last entry of a closed segment points at the segment's end instead of a batch, and has the
@@ -65,6 +79,12 @@ pub(crate) struct Entry {
     pub(crate) epoch: LeaderEpoch,
     /// The batches since the previous entry. It is empty unless there is a gap since that entry.
     pub(crate) span: Span,
+}
+
+impl Entry {
+    pub(crate) fn boundary(self) -> Boundary {
+        Boundary::new(self.offset, self.position)
+    }
 }
 
 impl IndexKey {

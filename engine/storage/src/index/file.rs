@@ -9,7 +9,7 @@ use runtime::{File, OpenMode};
 use types::{BLOCK_SIZE, ByteCount, Incarnation, Offset};
 
 use super::cache::{Entries, IndexCache, PAGE_ENTRIES, Part, Summary, page_length};
-use super::entry::{ENTRY_SIZE, Entry, IndexKey};
+use super::entry::{Boundary, ENTRY_SIZE, Entry, IndexKey};
 
 /// The maximum number of pages to read at once for a sequential reader.
 const READ_AHEAD_MAX: u64 = 32;
@@ -67,13 +67,13 @@ pub(crate) struct IndexFile<'a> {
 impl IndexFile<'_> {
     /// Returns the key, the number of entries and the last entry of a closed segment that ends at
     /// `end`.
-    pub(crate) async fn summary(&self, end: (Offset, u64)) -> Result<(IndexKey, u64, Entry), Miss> {
+    pub(crate) async fn summary(&self, end: Boundary) -> Result<(IndexKey, u64, Entry), Miss> {
         let cached = self.cache.summary(self.incarnation, self.segment);
         let summary = match cached {
             Some(summary) => summary,
             None => Box::pin(self.read_summary()).await?,
         };
-        if (summary.last.offset, summary.last.position) != end {
+        if summary.last.boundary() != end {
             return Err(Miss::Unusable);
         }
         if cached.is_none() {

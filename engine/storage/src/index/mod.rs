@@ -20,7 +20,7 @@ mod span;
 mod tail;
 
 pub(crate) use cache::{Entries, IndexCache};
-pub(crate) use entry::{ENTRY_SIZE, Entry, IndexKey};
+pub(crate) use entry::{Boundary, ENTRY_SIZE, Entry, IndexKey};
 pub(crate) use file::{Around, IndexFile, Miss};
 pub(crate) use span::Span;
 pub(crate) use tail::{IndexTail, Indexed};

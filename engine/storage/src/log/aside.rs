@@ -43,8 +43,8 @@ impl Log {
                         .core
                         .state
                         .borrow()
-                        .missing
-                        .get(&segment)
+                        .segments
+                        .missing(segment)
                         .map(|it| it.next);
                     next = match missing.filter(|&after| after > next) {
                         Some(after) => after,
@@ -88,7 +88,7 @@ impl Log {
     ) -> Result<Offset, Error> {
         self.load().await?;
         let open = open_at(&self.shared, &self.core, segment).await?;
-        let (next, length) = open.index.end;
+        let length = open.index.end.position;
         let mut position = from;
         while position < length {
             let size = FILE_SIZE_MAX.min(ByteCount(length - position));
@@ -104,6 +104,6 @@ impl Log {
                 position = block_floor(position) + BLOCK_SIZE;
             }
         }
-        Ok(next)
+        Ok(open.index.end.offset)
     }
 }

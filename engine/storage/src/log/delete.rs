@@ -122,7 +122,10 @@ impl Log {
     async fn max_timestamp_of(&self, segment: Offset) -> Result<TimestampMs, ReadError> {
         let open = {
             let state = self.core.state.borrow();
-            state.indexes.get(&segment).map(|index| index.max_timestamp)
+            state
+                .segments
+                .index(segment)
+                .map(|index| index.max_timestamp)
         };
         if let Some(timestamp) = open {
             return Ok(timestamp);
@@ -137,7 +140,7 @@ impl Log {
             return Ok(TimestampMs::NONE);
         }
         let index = index.map_err(|error| self.record_error(error))?;
-        let unknown = if self.core.state.borrow().missing.contains_key(&segment) {
+        let unknown = if self.core.state.borrow().segments.is_missing(segment) {
             TimestampMs::NONE
         } else {
             // Without a complete index the timestamp is unknown, so keep the segment.
@@ -174,7 +177,7 @@ impl Log {
     /// unless the journal is stuck on a full disk.
     pub async fn delete_prefix(&self, to: Offset) -> Result<Offset, Error> {
         load(&self.shared, &self.core).await?;
-        let segments_lock = self.core.segments_lock.acquire(1).await;
+        let segments_lock = self.core.locks.keep_segments().await;
         if is_emptied(&self.core.state.borrow(), to) {
             self.roll_if_emptied(to).await?;
         }
@@ -220,7 +223,7 @@ impl Log {
     /// in the journal or in a file yet, so they can move to the new one.
     async fn roll_if_emptied(&self, to: Offset) -> Result<(), Error> {
         // Exclude concurrent writes to the segment.
-        let _io = self.core.io.acquire(1).await;
+        let _io = self.core.locks.io().await;
         self.core.check_online()?;
         complete_direct_write(&self.shared, &self.core);
         let state = &mut *self.core.state.borrow_mut();
@@ -299,7 +302,7 @@ impl Log {
         // waiting for their space.
         self.remove_closed_below(segment).await?;
         if is_unwritten {
-            let io = self.core.io.acquire(1).await;
+            let io = self.core.locks.io().await;
             self.core.check_online()?;
             complete_direct_write(&self.shared, &self.core);
             self.skip_unwritten_below(segment);
@@ -317,11 +320,9 @@ impl Log {
             if old.segment >= segment {
                 return;
             }
-            state.closed.insert(old.segment, old.position);
+            state.segments.abandon_below(segment, old);
             state.written_at = SegmentPosition::new(segment, 0);
             state.partial = None;
-            state.indexes = state.indexes.split_off(&segment);
-            state.unsynced = state.unsynced.split_off(&segment);
             let released = state.release_written(segment);
             state.offsets.advance_synced(segment);
             released
@@ -336,13 +337,8 @@ impl Log {
         let gone = {
             let state = &mut *self.core.state.borrow_mut();
             assert!(segment <= state.offsets.first_segment());
-            let kept = state.closed.split_off(&segment);
-            let gone = std::mem::replace(&mut state.closed, kept);
-            state.missing = state.missing.split_off(&segment);
-            state.loss_accepted = state.loss_accepted.split_off(&segment);
-            state.cursors.retain(|cursor| cursor.at.segment >= segment);
             state.summaries.retain(|base| base >= segment);
-            gone
+            state.segments.delete_below(segment)
         };
         let (shared, core) = (&self.shared, &self.core);
         let directory = shared.layout.log(&self.core.id);
@@ -382,7 +378,7 @@ struct Segment {
 
 /// Lists all segments, oldest first.
 fn segments(state: &LogState) -> Vec<Segment> {
-    let mut lengths: BTreeMap<Offset, u64> = state.closed.clone();
+    let mut lengths: BTreeMap<Offset, u64> = state.segments.closed().clone();
     for at in [state.written_at, state.active.at] {
         lengths.insert(at.segment, at.position);
     }
@@ -426,8 +422,8 @@ fn roll_at_staged(state: &mut LogState) {
     for batch in moved.take_while(|batch| batch.segment == segment) {
         index.record(&batch.indexed(), state.config.index_interval.0);
     }
-    state.indexes.insert(segment, index);
-    if let Some(index) = state.indexes.get_mut(&old.segment) {
+    state.segments.open(segment, index);
+    if let Some(index) = state.segments.index_mut(old.segment) {
         index.forget_from(old.position);
     }
     if state.active.at.segment == old.segment {
@@ -441,9 +437,7 @@ fn roll_at_staged(state: &mut LogState) {
 
 /// Returns the first segment that may have a record at or after `first`.
 fn first_kept(state: &LogState, first: Offset) -> Offset {
-    let closed = state.closed.range(..=first).next_back().map(|it| *it.0);
-    let open = state.indexes.range(..=first).next_back().map(|it| *it.0);
-    let containing = closed.max(open);
+    let containing = state.segments.containing(first);
     containing
         .unwrap_or(Offset::ZERO)
         .max(state.offsets.first_segment())
@@ -458,7 +452,6 @@ mod tests {
     use types::{Incarnation, PartitionIndex, ShardId, TimestampMs, TopicId, TopicPartition};
 
     use super::*;
-    use crate::state::EXCLUSIVE_PERMITS;
     use crate::{AppendContext, Layout, LogConfig, LogId, ShardStore, StoreOptions};
 
     async fn open(layout: &Layout) -> ShardStore {
@@ -506,7 +499,7 @@ mod tests {
         |dir| async move {
             let store = open(&Layout::new(dir, 1)).await;
             let log = filled(&store, 20).await;
-            let compaction = log.core.segments_lock.acquire(EXCLUSIVE_PERMITS).await;
+            let compaction = log.core.locks.replace_segments().await;
             let mut truncating = std::pin::pin!(log.truncate(Offset::new(5).unwrap()));
             let mut deleting = std::pin::pin!(log.delete_prefix(Offset::new(15).unwrap()));
             let mut context = std::task::Context::from_waker(std::task::Waker::noop());

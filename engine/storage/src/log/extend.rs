@@ -109,8 +109,9 @@ impl Log {
             is_direct: self.is_direct(size),
         };
         let interval = state.config.index_interval.0.max(1);
-        let index = state.indexes.entry(stored.segment).or_default();
-        index.record(&stored.indexed(), interval);
+        state
+            .segments
+            .append(stored.segment, &stored.indexed(), interval);
         state.snapshots.distance += size;
         state
             .epochs

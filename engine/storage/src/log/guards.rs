@@ -5,7 +5,7 @@ use types::Offset;
 
 use super::handle::Log;
 use crate::error::Offline;
-use crate::state::{Appends, EXCLUSIVE_PERMITS};
+use crate::state::Appends;
 
 /// Blocks appends until it is dropped, which also happens if the owning future is cancelled.
 pub(super) struct AppendsBlocked<'a> {
@@ -85,7 +85,7 @@ impl Log {
     /// after such a reader has seen the value that it deletes.
     pub async fn pause_compaction(&self) -> CompactionPause {
         CompactionPause {
-            _segments_lock: self.core.segments_lock.acquire(1).await,
+            _segments_lock: self.core.locks.keep_segments().await,
         }
     }
 
@@ -97,6 +97,6 @@ impl Log {
 
     /// Returns whether another operation holds the segments lock.
     pub(crate) fn is_compaction_paused(&self) -> bool {
-        self.core.segments_lock.available() < EXCLUSIVE_PERMITS
+        self.core.locks.are_segments_locked()
     }
 }

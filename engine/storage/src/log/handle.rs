@@ -12,9 +12,9 @@ use types::{ByteCount, CollectMap, LeaderEpoch, Offset};
 
 use super::load::load;
 use crate::config::LogConfig;
-use crate::damage::{FaultKind, LogFault};
 use crate::disk::fs;
 use crate::error::{Error, Offline, ReadError};
+use crate::faults::{FaultKind, LogFault};
 use crate::log_id::LogId;
 use crate::producers::ActiveProducer;
 use crate::segment::load_roll_base;
@@ -107,7 +107,7 @@ impl Log {
     pub fn has_lost_all_records(&self) -> bool {
         let state = self.core.state.borrow();
         let mut lost_until = state.offsets.start();
-        for (base, missing) in state.missing_from(state.offsets.start()) {
+        for (base, missing) in state.segments.missing_from(state.offsets.start()) {
             if base <= lost_until {
                 lost_until = missing.next;
             }
@@ -307,7 +307,7 @@ impl Log {
     pub async fn size(&self) -> Result<ByteCount, ReadError> {
         self.load().await?;
         let state = self.core.state.borrow();
-        let closed: u64 = state.closed.values().sum();
+        let closed: u64 = state.segments.closed().values().sum();
         Ok(ByteCount(
             closed + state.written_at.position + state.tail.size(),
         ))

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use types::Offset;
 
 use super::handle::Log;
-use crate::damage::FaultLifetime;
 use crate::disk::{fs, segment_of};
 use crate::error::ReadError;
+use crate::faults::FaultLifetime;
 use crate::segment::{restore_closed, restore_written};
 use crate::shared::health;
-use crate::state::EXCLUSIVE_PERMITS;
+use crate::state::SegmentPosition;
 
 impl Log {
     /// Finds segment files that were deleted or truncated externally. Their records count as
@@ -35,11 +35,14 @@ impl Log {
 
     async fn inspect(&self) -> Result<usize, ReadError> {
         let (shared, core) = (&self.shared, &self.core);
-        let known: Vec<(Offset, u64)> = {
+        let known: Vec<SegmentPosition> = {
             let state = core.state.borrow();
             let written = Some(state.written_at).filter(|at| at.position > 0);
-            let closed = state.closed.iter().map(|(&base, &length)| (base, length));
-            let written = written.map(|at| (at.segment, at.position));
+            let closed = state
+                .segments
+                .closed()
+                .iter()
+                .map(|(&base, &length)| SegmentPosition::new(base, length));
             closed.chain(written).collect()
         };
         if known.is_empty() {
@@ -48,20 +51,27 @@ impl Log {
         let listed = fs::list_if_there(&shared.layout.log(&core.id)).await?;
         let listed = listed.iter().filter_map(|entry| segment_of(&entry.name));
         let listed: BTreeSet<Offset> = listed.collect();
-        let is_suspect = |&&(base, length): &&(Offset, u64)| {
-            !listed.contains(&base) || shared.files.is_shortened(core.id.incarnation, base, length)
+        let is_suspect = |end: &&SegmentPosition| {
+            !listed.contains(&end.segment)
+                || shared
+                    .files
+                    .is_shortened(core.id.incarnation, end.segment, end.position)
         };
-        let suspects: Vec<Offset> = known.iter().filter(is_suspect).map(|it| it.0).collect();
+        let suspects: Vec<Offset> = known
+            .iter()
+            .filter(is_suspect)
+            .map(|it| it.segment)
+            .collect();
         if suspects.is_empty() {
             return Ok(known.len());
         }
         // The log itself may have deleted or replaced them meanwhile, so each is checked again.
-        let segments_lock = core.segments_lock.acquire(EXCLUSIVE_PERMITS).await;
+        let segments_lock = core.locks.replace_segments().await;
         core.check_online()?;
         let restored = restore_closed(shared, core, &suspects).await;
         drop(segments_lock);
         if suspects.contains(&core.state.borrow().written_at.segment) {
-            let _io = core.io.acquire(1).await;
+            let _io = core.locks.io().await;
             core.check_online()?;
             restore_written(shared, core).await?;
         }

@@ -3,16 +3,17 @@
 //! Opening a log does no I/O, and the state is loaded when it is first needed. The amount read
 //! depends on the distance to the last snapshot and index entry, not on the size of the log.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use types::limits::PRODUCER_BATCHES_MAX;
 use types::{ByteCount, LeaderEpoch, Offset};
 
-use crate::damage::Hole;
 use crate::disk::{START_SNAPSHOT_NAME, fs, read_dispensable, snapshot_name};
 use crate::error::ReadError;
+use crate::faults::Hole;
 use crate::format::LogEnd;
-use crate::index::{Entry, IndexKey, IndexTail};
+use crate::index::{Boundary, Entry, IndexKey, IndexTail};
 use crate::producers::{LOG_PRODUCERS_MAX, ProducerBatch, Producers};
 use crate::segment::{
     Continuity, Found, Marker, ScanError, Scanner, list_closed, open_or_report, open_written,
@@ -30,7 +31,8 @@ const _: () =
 
 /// The state read from disk, before it is installed in the log.
 struct LoadResult {
-    closed: Vec<(Offset, u64)>,
+    /// The length of each closed segment.
+    closed: BTreeMap<Offset, u64>,
     epochs: Epochs,
     producers: Producers,
     /// `None` if the log has never had a transaction.
@@ -60,7 +62,7 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
         return Ok(());
     }
     health::check_access(shared, core).await?;
-    let permit = core.loading.acquire(1).await;
+    let permit = core.locks.loading().await;
     let (load_state, end) = {
         let state = core.state.borrow();
         (state.load_state, state.opened)
@@ -76,10 +78,10 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
             // Boxed, because loads are rare and every append that may wait holds this future.
             Box::pin(check_last(shared, core, &end)).await?;
             let _buffers = shared.reads.reserve_for_load(end.position).await;
-            let revision = core.state.borrow().revision;
+            let revision = core.state.borrow().segments.revision();
             let result = Box::pin(read_state(shared, core, &end)).await;
             // Retry if a placeholder has replaced one of the files meanwhile.
-            if core.state.borrow().revision == revision {
+            if core.state.borrow().segments.revision() == revision {
                 break result?;
             }
         };
@@ -107,9 +109,9 @@ async fn check_last(shared: &Shared, core: &LogCore, end: &LogEnd) -> Result<(),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
         opened => opened?.file.linked_size()?,
     };
-    let is_missing = core.state.borrow().missing.contains_key(&end.segment);
+    let is_missing = core.state.borrow().segments.is_missing(end.segment);
     if size.is_none_or(|size| size < end.position && !is_missing) {
-        let _io = core.io.acquire(1).await;
+        let _io = core.locks.io().await;
         core.check_online()?;
         open_written(shared, core).await?;
         restore_closed(shared, core, &[end.segment]).await?;
@@ -156,7 +158,7 @@ async fn read_state(
     if let Some(mut snapshot) = snapshot {
         // The journal, not the snapshot, determines whether there is an empty epoch.
         snapshot.epochs.drop_empty(snapshot.next);
-        let is_missing = core.state.borrow().missing.contains_key(&snapshot.segment);
+        let is_missing = core.state.borrow().segments.is_missing(snapshot.segment);
         from = resume_point(&snapshot, &result.closed, end, is_missing);
         (result.known, result.next) = (snapshot.next, snapshot.next);
         result.prefix.resume_at(snapshot.next);
@@ -185,7 +187,7 @@ async fn read_state(
 /// expect there.
 fn resume_point(
     snapshot: &Snapshot,
-    closed: &[(Offset, u64)],
+    closed: &BTreeMap<Offset, u64>,
     end: &LogEnd,
     is_missing: bool,
 ) -> (SegmentPosition, Offset, LeaderEpoch) {
@@ -195,11 +197,8 @@ fn resume_point(
     }
     if snapshot.segment != end.segment {
         // The segment may have been replaced since, so only the snapshot's offset is still valid.
-        let containing = closed.partition_point(|&(segment, _)| segment <= snapshot.next);
-        let containing = containing
-            .checked_sub(1)
-            .and_then(|index| closed.get(index));
-        let segment = containing.map_or(end.first_segment, |&(segment, _)| segment);
+        let containing = closed.range(..=snapshot.next).next_back();
+        let segment = containing.map_or(end.first_segment, |(&segment, _)| segment);
         let at = SegmentPosition::new(segment, 0);
         return (at, segment, LeaderEpoch::ZERO);
     }
@@ -269,7 +268,7 @@ async fn scan_closed(
 ) -> Result<(), ReadError> {
     let (mut next, mut epoch) = (next, epoch);
     let closed = result.closed.clone();
-    let end_offset = closed.iter().skip(1).map(|&(segment, _)| segment);
+    let end_offset = closed.keys().skip(1).copied();
     let end_offset: Vec<Offset> = end_offset.chain([end.segment]).collect();
     for ((segment, length), end_offset) in closed.into_iter().zip(end_offset) {
         if segment < from.segment {
@@ -284,7 +283,7 @@ async fn scan_closed(
             next = segment;
         }
         let file = shared.open_segment(core, segment).await?;
-        let entries = closed_index(shared, core, segment, (end_offset, length)).await;
+        let entries = closed_index(shared, core, segment, Boundary::new(end_offset, length)).await;
         let entries = entries.as_slice();
         let scanner = Scanner::new(&file.file, start, length, next, epoch);
         let continuity = Continuity::below(end_offset, end.has_gaps);
@@ -294,7 +293,9 @@ async fn scan_closed(
             .with_known_epochs(&entries)
             .with_known_offsets(&entries)
             .with_scheduler(shared);
-        let known = async |position| first_after(entries, position).unwrap_or((end_offset, length));
+        let known = async |position| {
+            first_after(entries, position).unwrap_or(Boundary::new(end_offset, length))
+        };
         while let Some(found) = result.next_valid(&mut scanner, segment, &known).await? {
             result.record(&found, end.has_producers);
             epoch = found.epoch;
@@ -341,7 +342,9 @@ async fn scan_last(
         .with_known_epochs(&entries)
         .with_known_offsets(&entries)
         .with_scheduler(shared);
-    let known = async |position| first_after(entries, position).unwrap_or((end.next, end.position));
+    let known = async |position| {
+        first_after(entries, position).unwrap_or(Boundary::new(end.next, end.position))
+    };
     while let Some(found) = result.next_valid(&mut scanner, end.segment, &known).await? {
         if found.position >= by_snapshot.0 {
             result.record(&found, end.has_producers);
@@ -364,21 +367,17 @@ async fn closed_index(
     shared: &Shared,
     core: &LogCore,
     segment: Offset,
-    end: (Offset, u64),
+    end: Boundary,
 ) -> Vec<Entry> {
     let bytes = read_index(shared, core, segment).await.ok();
     let entries = bytes.and_then(|bytes| IndexKey::of_file(segment, &bytes)?.read(&bytes));
-    let is_whole = |entries: &Vec<Entry>| {
-        entries
-            .last()
-            .is_some_and(|it| (it.offset, it.position) == end)
-    };
+    let is_whole = |entries: &Vec<Entry>| entries.last().is_some_and(|it| it.boundary() == end);
     entries.filter(is_whole).unwrap_or_default()
 }
 
-fn first_after(entries: &[Entry], position: u64) -> Option<(Offset, u64)> {
+fn first_after(entries: &[Entry], position: u64) -> Option<Boundary> {
     let entry = entries.get(entries.partition_point(|entry| entry.position <= position))?;
-    Some((entry.offset, entry.position))
+    Some(entry.boundary())
 }
 
 impl LoadResult {
@@ -390,7 +389,7 @@ impl LoadResult {
         &mut self,
         scanner: &mut Scanner<'_>,
         segment: Offset,
-        known: &impl AsyncFn(u64) -> (Offset, u64),
+        known: &impl AsyncFn(u64) -> Boundary,
     ) -> Result<Option<Found>, ReadError> {
         loop {
             let position = match scanner.next().await {
@@ -445,7 +444,7 @@ fn install(shared: &Shared, core: &LogCore, end: &LogEnd, result: LoadResult) {
     let state = &mut *core.state.borrow_mut();
     for (segment, length) in result.closed {
         if segment >= state.offsets.first_segment() {
-            state.closed.insert(segment, length);
+            state.segments.add_loaded(segment, length);
         }
     }
     let mut epochs = result.epochs;
@@ -475,7 +474,7 @@ fn install(shared: &Shared, core: &LogCore, end: &LogEnd, result: LoadResult) {
     if let Some(transactions) = result.transactions {
         state.set_transactions(transactions);
     }
-    if let Some(index) = state.indexes.get_mut(&end.segment) {
+    if let Some(index) = state.segments.index_mut(end.segment) {
         index.prepend(ByteCount::from(result.flushed.len()).0, result.index);
         index.truncations = end.truncations;
         // The operation that triggered the load usually reads the segment next.

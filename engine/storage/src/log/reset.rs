@@ -19,7 +19,7 @@ use crate::mutants::{self, Mutant};
 use crate::producers::Producers;
 use crate::segment::remove_segments;
 use crate::shared::health;
-use crate::state::{Appends, EXCLUSIVE_PERMITS, LoadState, LogState, Offsets, Snapshot};
+use crate::state::{Appends, LoadState, LogState, Offsets, Snapshot};
 
 impl Log {
     /// Durably removes all records and restarts the log at `first`, which may be any offset.
@@ -68,7 +68,7 @@ impl Log {
     async fn reset(&self, first: Offset, mut snapshot: Option<Box<Snapshot>>) -> Result<(), Error> {
         Box::pin(self.free_space_below(first)).await;
         // Wait for deletion, truncation and compaction, which must not touch the new log's files.
-        let segments_lock = self.core.segments_lock.acquire(EXCLUSIVE_PERMITS).await;
+        let segments_lock = self.core.locks.replace_segments().await;
         let mut guard = self.block_appends().await?;
         let (end, truncations) = {
             let state = self.core.state.borrow();
@@ -143,8 +143,8 @@ impl Log {
     async fn apply_reset(&self, snapshot: Option<Box<Snapshot>>) -> Result<(), Offline> {
         let (shared, core) = (&self.shared, &self.core);
         // A concurrent load would install the old log's state.
-        let loading = core.loading.acquire(1).await;
-        let io = core.io.acquire(1).await;
+        let loading = core.locks.loading().await;
+        let io = core.locks.io().await;
         core.check_online()?;
         let released = {
             let state = &mut *core.state.borrow_mut();
@@ -158,7 +158,7 @@ impl Log {
         shared.release_tail(released);
         shared.logs.recount_producers(core);
         // Wait for any write of an old index to finish. No new one can start.
-        drop(core.indexing.acquire(1).await);
+        core.locks.finish_index_writes().await;
         let directory = shared.layout.log(&core.id);
         let remove = async || remove_segments(&directory).await;
         shared
@@ -186,7 +186,7 @@ fn reset_state(state: &mut LogState) {
     *state = LogState {
         controls: std::mem::take(&mut state.controls),
         journal_files,
-        revision: state.revision + 1,
+        segments: state.segments.after_reset(end.segment),
         queued: state.queued,
         offsets: Offsets::new(&LogEnd {
             replicated_watermark: state.offsets.replicated_watermark().map(|_| end.next),

@@ -173,5 +173,5 @@ fn roll(state: &mut LogState) {
         state.summaries.add_unwritten(Rc::new(summary));
     }
     state.active.at = SegmentPosition::new(segment, 0);
-    state.indexes.insert(segment, IndexTail::default());
+    state.segments.open(segment, IndexTail::default());
 }

@@ -6,8 +6,8 @@ use types::{ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp
 
 use super::handle::Log;
 use super::read::{ReadLimits, ReadResult};
-use crate::damage::Hole;
 use crate::error::ReadError;
+use crate::faults::Hole;
 use crate::mutants::{self, Mutant};
 use crate::object::{LastBatch, NewBlock, NewObject};
 use crate::segment::{
@@ -164,7 +164,7 @@ impl Log {
                         state.tail.from(offset).map(TailBatch::size).sum(),
                     ));
                 }
-                (offset, state.cursor(offset))
+                (offset, state.segments.cursor(offset))
             };
             let found = match cursor {
                 Some(at) => Ok((at, offset)),
@@ -176,9 +176,14 @@ impl Log {
             let (at, first) = found.map_err(|error| self.record_error(error))?;
             let state = &mut *self.core.state.borrow_mut();
             if first == offset && is_on_disk(state, offset) {
-                state.save_cursor(offset, at);
+                state.segments.save_cursor(offset, at);
             }
-            let closed: u64 = state.closed.range(at.segment..).map(|(_, size)| size).sum();
+            let closed: u64 = state
+                .segments
+                .closed()
+                .range(at.segment..)
+                .map(|(_, size)| size)
+                .sum();
             let size = closed + state.written_at.position + state.tail.size();
             return Ok(ByteCount(size.saturating_sub(at.position)));
         }
@@ -308,17 +313,13 @@ fn check_block(
         (batch, rest) = Batch::split_first(rest).ok()?;
         let (first, after) = (batch.header().base_offset(), end_of(&batch)?);
         let own = identity(&batch)?;
-        // An object may begin at a log start offset that is inside a batch.
-        let expected = if previous.is_some() {
-            next
-        } else {
-            next.min(first)
+        let rule = match previous {
+            Some(previous) => continuity.after(next, previous.epoch),
+            None => continuity.containing(next),
         };
         let is_valid =
             (is_checked || check_stored(batch).is_ok() || mutants::is_on(Mutant::UploadUnchecked))
-                && continuity.allows(expected, first, after)
-                && next < after
-                && previous.is_none_or(|it| it.epoch <= own.epoch);
+                && rule.allows(first..after, own.epoch);
         if !is_valid {
             return None;
         }

@@ -123,11 +123,7 @@ impl Log {
         if found.is_none_or(|it| it.offset >= from) {
             return Ok(found);
         }
-        let next_segment = {
-            let state = self.core.state.borrow();
-            let bases = state.closed.keys().chain(state.indexes.keys());
-            bases.copied().filter(|&base| base > from).min()
-        };
+        let next_segment = self.core.state.borrow().segments.after(from);
         let limits = ReadLimits {
             size_max: SCAN_SIZE,
             until: next_segment.unwrap_or_else(|| self.positions().end),
@@ -178,7 +174,7 @@ impl Log {
                 None => self.open_max_timestamp(index.segment),
             };
             largest = largest.max(of_segment);
-            from = index.end.0;
+            from = index.end.offset;
         }
         {
             let state = self.core.state.borrow();
@@ -204,7 +200,11 @@ impl Log {
             let missing = {
                 let state = self.core.state.borrow();
                 let from = from.max(state.offsets.start());
-                let first = state.missing_from(from).next().map(|(segment, _)| segment);
+                let first = state
+                    .segments
+                    .missing_from(from)
+                    .next()
+                    .map(|(segment, _)| segment);
                 first.filter(|&segment| segment <= from)
             };
             if let Some(segment) = missing {
@@ -259,11 +259,11 @@ impl Log {
             .max_timestamp()
             .is_some_and(|largest| largest < query.timestamp)
         {
-            return Ok((Vec::new(), index.end.0));
+            return Ok((Vec::new(), index.end.offset));
         }
         let open = open_at(&self.shared, &self.core, from).await?;
         let found = self.find_in_segment(&open, from, query).await?;
-        Ok((found, open.index.end.0))
+        Ok((found, open.index.end.offset))
     }
 
     /// Returns the first batch in the tail at or after `from` that has a record no older than
@@ -291,7 +291,7 @@ impl Log {
 
     fn open_max_timestamp(&self, segment: Offset) -> TimestampMs {
         let state = self.core.state.borrow();
-        let index = state.indexes.get(&segment);
+        let index = state.segments.index(segment);
         index.map_or(TimestampMs::NONE, |index| index.max_timestamp)
     }
 
@@ -305,7 +305,7 @@ impl Log {
         let by_time = index.floor_by_time(query.timestamp).await?;
         let by_offset = index.floor(from).await?;
         let entry = std::cmp::max_by_key(by_time, by_offset, |entry| entry.offset);
-        let scanner = open.walk((entry.offset, entry.position), entry.epoch);
+        let scanner = open.walk(entry.boundary(), entry.epoch);
         let mut scanner = scanner.with_piece_size(WALK_PIECE_SIZE);
         loop {
             let search = |batch: &CheckedBatch<'_>| {

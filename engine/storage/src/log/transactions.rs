@@ -248,9 +248,9 @@ impl Log {
         while self.is_unscanned_from(Offset::ZERO) {
             // The first permit waits for a repair that is replacing its segment, and the second
             // lets concurrent readers share one scan.
-            let _segments_lock = core.segments_lock.acquire(1).await;
+            let _segments_lock = core.locks.keep_segments().await;
             self.wait_until_open().await?;
-            let _loading = core.loading.acquire(1).await;
+            let _loading = core.locks.loading().await;
             let Some(unscanned) = core.state.borrow().summaries.unscanned.clone() else {
                 break;
             };

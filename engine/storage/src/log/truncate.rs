@@ -17,7 +17,7 @@ use super::load::load;
 use crate::disk::{aborted_name, any_segment_of, fs, index_name, segment_name};
 use crate::error::{Error, Offline, ReadError};
 use crate::format::Entry;
-use crate::index::IndexTail;
+use crate::index::{Boundary, IndexTail};
 use crate::producers::ProducerState;
 use crate::segment::{self, ScanError, open_at, truncation_point};
 use crate::shared::health;
@@ -50,7 +50,7 @@ impl Log {
     /// the next restart.
     pub async fn truncate(&self, to: Offset) -> Result<(), Error> {
         load(&self.shared, &self.core).await?;
-        let segments_lock = self.core.segments_lock.acquire(1).await;
+        let segments_lock = self.core.locks.keep_segments().await;
         let mut guard = self.block_appends().await?;
         let (start, end) = {
             let state = self.core.state.borrow();
@@ -96,7 +96,7 @@ impl Log {
         }
         let open = open_at(&self.shared, &self.core, segment).await?;
         let entry = open.index.floor_by_position(position).await?;
-        let mut scanner = open.walk((entry.offset, entry.position), entry.epoch);
+        let mut scanner = open.walk(entry.boundary(), entry.epoch);
         while open.index.segment == segment && scanner.position() <= position {
             match scanner.next().await {
                 Ok(Some(_)) => {}
@@ -112,7 +112,7 @@ impl Log {
     /// in a gap.
     async fn plan_truncation(&self, to: Offset) -> Result<Truncation, ReadError> {
         // Keep batches from moving from the tail to the segments meanwhile.
-        let permit = self.core.io.acquire(1).await;
+        let permit = self.core.locks.io().await;
         self.core.check_online()?;
         // Directly written batches exist only in their segment, and must not be removed along with
         // the bytes after `written`.
@@ -159,14 +159,16 @@ impl Log {
         if is_on_disk {
             let open = open_at(&self.shared, &self.core, at.segment).await?;
             let known = &open.index;
-            entries = known.entries_below(at.position.min(known.end.1)).await?;
+            entries = known
+                .entries_below(at.position.min(known.end.position))
+                .await?;
             if let Some(last) = entries.last() {
                 index = IndexTail::after(last);
                 (position, next, epoch) = (last.position, last.offset, last.epoch);
             }
-            let end = at.position.min(known.end.1);
+            let end = at.position.min(known.end.position);
             let mut scanner = open
-                .walk((next, position), epoch)
+                .walk(Boundary::new(next, position), epoch)
                 .with_scheduler(open.index.shared);
             while scanner.position() < end {
                 match scanner.next().await {
@@ -203,7 +205,7 @@ impl Log {
 
     /// Applies a committed truncation to memory and files.
     async fn apply_truncation(&self, truncation: Truncation) -> Result<(), Offline> {
-        let permit = self.core.io.acquire(1).await;
+        let permit = self.core.locks.io().await;
         self.core.check_online()?;
         let (at, end) = (truncation.at, truncation.end);
         let segment = at.segment;
@@ -223,7 +225,7 @@ impl Log {
         let truncate_files = async || fs::unless_missing(self.truncate_files(at).await);
         let (shared, core) = (&self.shared, &self.core);
         // Wait for any write of a removed segment's index to finish. No new one can start.
-        drop(core.indexing.acquire(1).await);
+        core.locks.finish_index_writes().await;
         shared
             .retry_while_full(core, "truncation", truncate_files)
             .await?;
@@ -294,11 +296,7 @@ fn truncate_state(state: &mut LogState, truncation: Truncation) {
     }
     state.offsets.truncate(end);
     state.must_sync_to = state.must_sync_to.min(end);
-    state.closed.retain(|&segment, _| segment < at.segment);
-    state.unsynced.retain(|&segment| segment < at.segment);
-    state.indexes.retain(|&segment, _| segment < at.segment);
-    state.indexes.insert(at.segment, truncation.index);
-    state.cursors.clear();
+    state.segments.truncate(at, truncation.index);
     state.durable_epoch = truncation.epochs.latest().0;
     state.epochs = truncation.epochs;
     state.producers.truncate(end);
@@ -309,10 +307,7 @@ fn truncate_state(state: &mut LogState, truncation: Truncation) {
     state.set_transactions(truncation.transactions);
     state.summaries.retain(|segment| segment < at.segment);
     state.holes.truncate(end);
-    let remains = |base: Offset| (base, 0) < (at.segment, at.position);
-    state.missing.retain(|&base, _| remains(base));
-    state.loss_accepted.retain(|&base| remains(base));
-    state.active.is_damaged |= state.missing.contains_key(&at.segment);
+    state.active.is_damaged |= state.segments.is_missing(at.segment);
     state.snapshots.expire();
     for (_, file_end) in &mut state.journal_files {
         *file_end = (*file_end).min(end);

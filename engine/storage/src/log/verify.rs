@@ -40,7 +40,7 @@ impl Log {
             }
             let piece = piece.unwrap_or_else(|error| {
                 let state = core.state.borrow();
-                let (next, _) = end_on_disk(&state, segment_of(&state, from));
+                let next = end_on_disk(&state, segment_of(&state, from)).offset;
                 VerifiedPiece {
                     damage: Some((from, error)),
                     ..VerifiedPiece::empty(from, next)
@@ -79,7 +79,7 @@ impl Log {
     pub(crate) async fn size_on_disk_from(&self, from: Offset) -> Result<u64, ReadError> {
         self.load().await?;
         let state = self.core.state.borrow();
-        let closed = state.closed.range(segment_of(&state, from)..);
+        let closed = state.segments.closed().range(segment_of(&state, from)..);
         Ok(closed.map(|(_, length)| length).sum::<u64>() + state.written_at.position)
     }
 }

@@ -1,7 +1,7 @@
 //! Finds the aborted transactions of a segment: in memory, in its `.aborted` file, or by a scan.
 
 use std::io;
-use std::ops::{Bound, Range};
+use std::ops::Range;
 use std::rc::Rc;
 
 use record::Batch;
@@ -53,15 +53,11 @@ pub(crate) fn segments_version(core: &LogCore) -> ((u64, u32), Offset) {
 /// Returns the base and end offsets of the segment that contains `offset`, unless it is active.
 fn segment_at(state: &LogState, offset: Offset) -> Option<(Offset, Offset)> {
     let offset = offset.max(state.offsets.first_segment());
-    let closed = state.closed.range(..=offset).next_back().map(|it| *it.0);
-    let open = state.indexes.range(..=offset).next_back().map(|it| *it.0);
-    let base = closed
-        .max(open)
+    let base = state
+        .segments
+        .containing(offset)
         .unwrap_or_else(|| state.offsets.first_segment());
-    let after = (Bound::Excluded(offset), Bound::Unbounded);
-    let closed = state.closed.range(after).next().map(|it| *it.0);
-    let next = closed.or_else(|| state.indexes.range(after).next().map(|it| *it.0))?;
-    Some((base, next))
+    Some((base, state.segments.after(offset)?))
 }
 
 /// Returns a segment's summary if that takes no scan.
@@ -77,7 +73,7 @@ async fn known_summary(
             return Ok(Some(Rc::new(Summary::empty(segment, next))));
         }
         let known = state.summaries.get(segment, next);
-        let has_file = state.closed.contains_key(&segment) && state.stale_index != Some(segment);
+        let has_file = state.segments.is_settled(segment);
         if known.is_some() || !has_file {
             return Ok(known);
         }
@@ -109,7 +105,7 @@ async fn rebuild(
 ) -> Result<Option<Rc<Summary>>, ReadError> {
     let before = segments_version(core);
     // Concurrent readers wait for one scan instead of repeating it.
-    let _loading = core.loading.acquire(1).await;
+    let _loading = core.locks.loading().await;
     let (mut unknown, mut segment, mut last) = (Vec::new(), Some(wanted), None);
     while let Some((base, next)) = segment {
         last = known_summary(shared, core, (base, next)).await?;
@@ -157,8 +153,8 @@ pub(crate) async fn forget_transactions(
         state.snapshots.expire();
     }
     // Wait for the writes that have begun.
-    drop(core.io.acquire(1).await);
-    drop(core.indexing.acquire(1).await);
+    drop(core.locks.io().await);
+    core.locks.finish_index_writes().await;
     let base = write_base_snapshot(shared, core).await?;
     let directory = shared.layout.log(&core.id);
     let is_outdated = |name: &str| match any_segment_of(name) {
@@ -208,7 +204,7 @@ pub(crate) async fn scan_transactions(
         }
         let open = open_at(shared, core, next).await?;
         scan.segment(&open, next).await?;
-        next = next.max(open.index.end.0);
+        next = next.max(open.index.end.offset);
     }
     Ok((scan.transactions, scan.prefix))
 }
@@ -244,7 +240,7 @@ impl Scan {
         let (segment, end) = (open.index.segment, open.index.end);
         let entry = open.index.floor(from).await?;
         let mut scanner = open
-            .walk((entry.offset, entry.position), entry.epoch)
+            .walk(entry.boundary(), entry.epoch)
             .with_scheduler(open.index.shared);
         while self.wants(scanner.next_offset()) {
             let position = match scanner.next().await {
@@ -253,7 +249,14 @@ impl Scan {
                     self.record(found.event, found.first..found.next, found.max_timestamp);
                     continue;
                 }
-                Ok(None) if open.index.continuity.reaches(scanner.next_offset(), end.0) => break,
+                Ok(None)
+                    if open
+                        .index
+                        .continuity
+                        .reaches(scanner.next_offset(), end.offset) =>
+                {
+                    break;
+                }
                 // The file was truncated at a batch boundary.
                 Ok(None) => scanner.position(),
                 Err(ScanError::Damaged { position }) => position,

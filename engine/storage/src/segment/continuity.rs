@@ -1,5 +1,16 @@
-//! Rules for the offsets of consecutive batches. A log has no gaps until compaction removes
-//! batches.
+//! The rule for a valid next batch. A log has no gaps until compaction removes batches, and its
+//! leader epochs never decrease.
+//!
+//! Every reader of stored batches applies [`NextBatch`], with these intended differences:
+//!
+//! | reader | difference | reason |
+//! |---|---|---|
+//! | fetch, scan | [`NextBatch::with_epoch_max`], [`Jump`] | The checksum covers neither the epoch nor the base offset. |
+//! | upload | [`Continuity::containing`] | An object may begin at a log start offset inside a batch. |
+//! | repair | [`NextBatch::ending_by`] | A replacement must not overlap the intact batches after it. |
+//! | compaction | none | Its helper thread has no access to the log's epochs or index. |
+
+use std::ops::Range;
 
 use record::BatchHeader;
 use types::{LeaderEpoch, Offset};
@@ -26,12 +37,23 @@ impl Continuity {
         }
     }
 
-    /// Returns whether a batch with the offsets from `first` to `next` may follow one that ends at
-    /// `after`.
-    pub(crate) fn allows(self, after: Offset, first: Offset, next: Offset) -> bool {
-        match self {
-            Self::Gapless => first == after,
-            Self::Gaps { end } => after <= first && next <= end,
+    /// Returns the rule for the batch after one that has `epoch` and ends at `offset`.
+    pub(crate) fn after(self, offset: Offset, epoch: LeaderEpoch) -> NextBatch {
+        NextBatch {
+            continuity: self,
+            offset,
+            may_start_earlier: false,
+            end_max: None,
+            epoch_min: epoch,
+            epoch_max: None,
+        }
+    }
+
+    /// Returns the rule for the first batch of a read from `offset`, which may be inside that batch.
+    pub(crate) fn containing(self, offset: Offset) -> NextBatch {
+        NextBatch {
+            may_start_earlier: true,
+            ..self.after(offset, LeaderEpoch::ZERO)
         }
     }
 
@@ -42,6 +64,53 @@ impl Continuity {
             Self::Gapless => after == end,
             Self::Gaps { .. } => after <= end,
         }
+    }
+}
+
+/// The offsets and epochs that the next batch may have.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NextBatch {
+    continuity: Continuity,
+    offset: Offset,
+    may_start_earlier: bool,
+    end_max: Option<Offset>,
+    epoch_min: LeaderEpoch,
+    epoch_max: Option<LeaderEpoch>,
+}
+
+impl NextBatch {
+    /// Also rejects a later epoch than the log's latest, if that is known.
+    pub(crate) fn with_epoch_max(self, epoch_max: Option<LeaderEpoch>) -> Self {
+        Self { epoch_max, ..self }
+    }
+
+    /// Also rejects a batch that extends beyond `end`, even in a log without gaps.
+    pub(crate) fn ending_by(self, end: Offset) -> Self {
+        Self {
+            end_max: Some(end),
+            ..self
+        }
+    }
+
+    pub(crate) fn allows(self, offsets: Range<Offset>, epoch: LeaderEpoch) -> bool {
+        self.allows_offsets(offsets) && self.allows_epoch(epoch)
+    }
+
+    pub(crate) fn allows_offsets(self, offsets: Range<Offset>) -> bool {
+        let first = if self.may_start_earlier {
+            offsets.start.max(self.offset)
+        } else {
+            offsets.start
+        };
+        let continues = match self.continuity {
+            Continuity::Gapless => first == self.offset,
+            Continuity::Gaps { end } => self.offset <= first && offsets.end <= end,
+        };
+        continues && self.offset < offsets.end && self.end_max.is_none_or(|end| offsets.end <= end)
+    }
+
+    pub(crate) fn allows_epoch(self, epoch: LeaderEpoch) -> bool {
+        epoch >= self.epoch_min && self.epoch_max.is_none_or(|latest| epoch <= latest)
     }
 }
 

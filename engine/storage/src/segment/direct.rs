@@ -62,7 +62,7 @@ async fn write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Stop>
         linger(shared, core).await;
         begin_segment(shared, core, batch.segment).await?;
         // Only one write per log may be in flight, on any path.
-        let permit = core.io.acquire(1).await;
+        let permit = core.locks.io().await;
         core.check_online()?;
         if core.next_to_stage().0.segment != batch.segment {
             // A deletion has moved the batch to a new segment.
@@ -121,7 +121,7 @@ async fn begin_segment(
     if is_begun {
         return Ok(());
     }
-    let permit = core.io.acquire(1).await;
+    let permit = core.locks.io().await;
     core.check_online()?;
     if core.next_to_stage().0.segment != segment {
         return Ok(());

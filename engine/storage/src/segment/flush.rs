@@ -60,7 +60,7 @@ pub(super) async fn close_segment(
         let next = state.tail.from(state.offsets.written()).next();
         assert!(next.is_none_or(|batch| batch.segment >= next_segment));
         let is_known = is_known(&state, at.segment);
-        if let Some(index) = state.indexes.get_mut(&at.segment) {
+        if let Some(index) = state.segments.index_mut(at.segment) {
             index.close(next_segment, at.position);
         }
         (at.segment, at.position, is_known)
@@ -78,13 +78,11 @@ pub(super) async fn close_segment(
         flush_index(shared, core, segment).await?;
     }
     let mut state = core.state.borrow_mut();
-    let left = state.indexes.remove(&segment);
+    let left = state.segments.close(segment, length);
     if left.is_some_and(|index| !index.pending.is_empty()) {
         // The file and the cached index lack the last entries. The index is rebuilt on demand.
         shared.indexes.remove(core.id.incarnation, segment);
     }
-    state.unsynced.remove(&segment);
-    state.closed.insert(segment, length);
     state.offsets.advance_written(next_segment);
     state.written_at = SegmentPosition::new(next_segment, 0);
     state.partial = None;
@@ -99,7 +97,7 @@ pub(super) async fn flush_due(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result
         let state = &mut *core.state.borrow_mut();
         let segment = state.written_at.segment;
         if state.staged_end.has_gaps
-            && let Some(index) = state.indexes.get_mut(&segment)
+            && let Some(index) = state.segments.index_mut(segment)
         {
             index.cover_gaps();
         }
@@ -128,7 +126,7 @@ pub(crate) fn needs_load_to_flush(core: &LogCore) -> bool {
 /// that nothing on disk would protect after a crash.
 fn is_flush_due(state: &LogState) -> bool {
     let SegmentPosition { segment, position } = state.written_at;
-    let Some(index) = state.indexes.get(&segment) else {
+    let Some(index) = state.segments.index(segment) else {
         return false;
     };
     let oldest = index
@@ -155,7 +153,7 @@ pub(crate) async fn flush_last_index(shared: &Shared, core: &LogCore) -> Result<
     let segment = {
         let state = &mut *core.state.borrow_mut();
         let segment = state.written_at.segment;
-        if let Some(index) = state.indexes.get_mut(&segment) {
+        if let Some(index) = state.segments.index_mut(segment) {
             index.end_epoch_before(state.epochs.latest().0);
         }
         segment
@@ -170,7 +168,7 @@ pub(crate) async fn flush_last_index(shared: &Shared, core: &LogCore) -> Result<
 async fn flush_index(shared: &Shared, core: &LogCore, segment: Offset) -> Result<(), Offline> {
     let (key, truncations, flushed, entries) = {
         let state = core.state.borrow();
-        let Some(index) = state.indexes.get(&segment) else {
+        let Some(index) = state.segments.index(segment) else {
             return Ok(());
         };
         let written = if segment == state.written_at.segment {
@@ -208,7 +206,7 @@ async fn flush_index(shared: &Shared, core: &LogCore, segment: Offset) -> Result
     }
     let mut state = core.state.borrow_mut();
     let is_current = state.truncations == truncations;
-    if let Some(index) = state.indexes.get_mut(&segment).filter(|_| is_current) {
+    if let Some(index) = state.segments.index_mut(segment).filter(|_| is_current) {
         let saved = entries.last().map(|entry| entry.position);
         index.unsaved_gap.take_if(|gap| Some(*gap) <= saved);
         index.pending.drain(..entries.len());
@@ -267,15 +265,13 @@ pub(crate) async fn write_index(
 /// Errors that only affect these files are ignored. Nothing is written while a summary may depend
 /// on damaged batches, because it would be wrong after their repair.
 pub(crate) async fn flush_summaries(shared: &Shared, core: &LogCore) -> Result<(), Offline> {
-    let _indexing = core.indexing.acquire(1).await;
+    let _indexing = core.locks.indexing().await;
     loop {
         core.check_online()?;
         shared.logs.recount_aborted(core);
         let (summary, has_doubts, content) = {
             let state = core.state.borrow();
-            let is_ready = |segment: Offset| {
-                state.closed.contains_key(&segment) && state.stale_index != Some(segment)
-            };
+            let is_ready = |segment: Offset| state.segments.is_settled(segment);
             let ready = state.summaries.unwritten().find(|it| is_ready(it.segment));
             let Some(summary) = ready.cloned() else {
                 return Ok(());
@@ -384,7 +380,7 @@ pub(crate) async fn close_snapshot(shared: &Shared, core: &LogCore) -> Result<()
     let snapshot = {
         let state = &mut *core.state.borrow_mut();
         let is_new = state.snapshots.distance > 0;
-        let has_files = state.written_at.position > 0 || !state.closed.is_empty();
+        let has_files = state.written_at.position > 0 || !state.segments.closed().is_empty();
         if !is_fully_loaded(state) || !is_new || !has_files {
             return Ok(());
         }

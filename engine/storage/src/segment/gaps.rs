@@ -3,6 +3,7 @@
 //! The journal records only the first and last segment of a log. However, each segment must start
 //! where the previous one ends, and that end is known from its last index entry or its last batch.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
@@ -28,9 +29,9 @@ pub(crate) async fn list_closed(
     shared: &Shared,
     core: &LogCore,
     end: &LogEnd,
-) -> io::Result<Vec<(Offset, u64)>> {
+) -> io::Result<BTreeMap<Offset, u64>> {
     if end.segment == Offset::ZERO && !end.has_gaps {
-        return Ok(Vec::new());
+        return Ok(BTreeMap::new());
     }
     let directory = shared.layout.log(&core.id);
     let (mut bases, mut indexed) = (Vec::new(), Vec::new());
@@ -47,15 +48,14 @@ pub(crate) async fn list_closed(
         }
     }
     bases.push(end.segment);
-    let mut closed = Vec::with_capacity(bases.len());
-    let fill = async |closed: &mut Vec<(Offset, u64)>, first: Offset, next: Offset| {
+    let mut closed = BTreeMap::new();
+    let fill = async |closed: &mut BTreeMap<Offset, u64>, first: Offset, next: Offset| {
         if first < next {
             let marker = Marker::alone(next);
             put_placeholder(shared, core, first, marker).await?;
             health::record_missing(shared, core, first, next);
             health::count_missing(shared, core, first, next);
-            closed.retain(|&(base, _)| base != first);
-            closed.push((first, marker.length));
+            closed.insert(first, marker.length);
             for &orphan in indexed.iter().filter(|base| (first..next).contains(base)) {
                 fs::remove_if_there(&directory.join(index_name(orphan))).await?;
             }
@@ -67,7 +67,7 @@ pub(crate) async fn list_closed(
     for (&base, &next) in bases.iter().zip(bases.iter().skip(1)) {
         let file = open_or_report(shared, core, base).await?;
         let length = file.file.size().await?;
-        closed.push((base, length));
+        closed.insert(base, length);
         if let Some(marker) = Marker::read(&file.file).await? {
             health::record_missing(shared, core, base, marker.next.min(next));
         }
@@ -115,7 +115,7 @@ async fn end_of_batches(
     let mut scanner = Scanner::new(file, 0, length, base, LeaderEpoch::ZERO)
         .with_continuity(Continuity::below(next, end.has_gaps));
     if let Some(marker) = Marker::read(file).await? {
-        scanner.skip_to((marker.next, marker.length));
+        scanner.skip_to(marker.end());
     }
     loop {
         match scanner.next().await {

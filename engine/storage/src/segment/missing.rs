@@ -96,14 +96,14 @@ pub(crate) async fn restore_written(shared: &Shared, core: &LogCore) -> io::Resu
 /// Replaces a segment's index with one that covers only the batches still in memory.
 fn restart_index(state: &mut LogState, segment: Offset) {
     let mut index = IndexTail::default();
-    if let Some(old) = state.indexes.get(&segment) {
+    if let Some(old) = state.segments.index(segment) {
         index.max_timestamp = old.max_timestamp;
     }
     let unwritten = state.tail.from(state.offsets.written());
     for batch in unwritten.take_while(|batch| batch.segment == segment) {
         index.record(&batch.indexed(), state.config.index_interval.0);
     }
-    state.indexes.insert(segment, index);
+    state.segments.open(segment, index);
 }
 
 /// Restores the files of the given closed segments, which must be sorted, unless they turn out to
@@ -125,7 +125,7 @@ pub(crate) async fn restore_closed(
         }
     }
     for &segment in segments {
-        let Some(length) = core.state.borrow().closed.get(&segment).copied() else {
+        let Some(length) = core.state.borrow().segments.closed().get(&segment).copied() else {
             continue;
         };
         if open_intact(shared, core, segment, length).await?.is_some() {
@@ -134,7 +134,14 @@ pub(crate) async fn restore_closed(
         let is_absent = |segment: &Offset| absent.binary_search(segment).is_ok();
         let (merged, next) = {
             let state = core.state.borrow();
-            let later = || state.closed.range(segment..).skip(1).map(|it| *it.0);
+            let later = || {
+                state
+                    .segments
+                    .closed()
+                    .range(segment..)
+                    .skip(1)
+                    .map(|it| *it.0)
+            };
             let merged = later().take_while(|it| is_absent(&segment) && is_absent(it));
             let merged: Vec<Offset> = merged.collect();
             let next = later().nth(merged.len());
@@ -146,8 +153,7 @@ pub(crate) async fn restore_closed(
         }
         for &segment in &merged {
             let state = &mut *core.state.borrow_mut();
-            state.closed.remove(&segment);
-            state.missing.remove(&segment);
+            state.segments.merge_into_placeholder(segment);
             state.holes.fill(segment);
         }
         health::clear_rewritten(shared, core, segment..next);
@@ -188,9 +194,10 @@ async fn restore(
         return Ok(());
     }
     put_placeholder(shared, core, segment, marker).await?;
-    if let Some(length) = core.state.borrow_mut().closed.get_mut(&segment) {
-        *length = marker.length;
-    }
+    core.state
+        .borrow_mut()
+        .segments
+        .shrink_to_placeholder(segment, marker.length);
     invalidate(shared, core, segment);
     health::record_missing(shared, core, segment, marker.next);
     health::count_missing(shared, core, segment, marker.next);
@@ -220,7 +227,6 @@ pub(crate) async fn put_placeholder(
 /// Drops all cached state of a segment's file, because the path may now refer to a different file.
 fn invalidate(shared: &Shared, core: &LogCore, segment: Offset) {
     let state = &mut *core.state.borrow_mut();
-    state.cursors.clear();
-    state.revision += 1;
+    state.segments.invalidate_files();
     shared.evict_segment(core, segment);
 }

@@ -20,7 +20,7 @@ use super::scan::{KnownEpochs, ScanError, Scanner};
 use crate::disk::{SegmentFile, fs, index_name, read_dispensable, segment_name, unless_unreadable};
 use crate::error::ReadError;
 use crate::index::{
-    Around, ENTRY_SIZE, Entries, Entry, IndexFile, IndexKey, IndexTail, Miss, Span,
+    Around, Boundary, ENTRY_SIZE, Entries, Entry, IndexFile, IndexKey, IndexTail, Miss, Span,
 };
 use crate::shared::{Shared, health};
 use crate::state::{LogCore, LogState};
@@ -36,9 +36,9 @@ pub(crate) struct OpenSegment<'a> {
 
 impl OpenSegment<'_> {
     /// Starts a scan at a batch boundary.
-    pub(crate) fn walk(&self, (next, position): (Offset, u64), epoch: LeaderEpoch) -> Scanner<'_> {
-        let end = self.index.end.1;
-        let scanner = Scanner::new(&self.file.file, position, end, next, epoch);
+    pub(crate) fn walk(&self, from: Boundary, epoch: LeaderEpoch) -> Scanner<'_> {
+        let end = self.index.end.position;
+        let scanner = Scanner::new(&self.file.file, from.position, end, from.offset, epoch);
         scanner
             .with_continuity(self.index.continuity)
             .with_epoch_max(self.index.epoch_max)
@@ -68,7 +68,7 @@ impl OpenSegment<'_> {
     /// Returns the position of the first damage around the ends of the segment and of its epochs.
     /// Only there can a batch have a wrong epoch that the other batches do not contradict.
     pub(crate) async fn damage_at_boundaries(&self) -> Result<Option<u64>, ReadError> {
-        let offsets = self.index.segment..self.index.end.0;
+        let offsets = self.index.segment..self.index.end.offset;
         let mut boundaries = vec![offsets.start];
         {
             let state = self.index.core.state.borrow();
@@ -79,7 +79,7 @@ impl OpenSegment<'_> {
         boundaries.dedup();
         for boundary in boundaries {
             let entry = self.index.last_until(|it| it.offset < boundary).await?;
-            let scanner = self.walk((entry.offset, entry.position), entry.epoch);
+            let scanner = self.walk(entry.boundary(), entry.epoch);
             let mut scanner = scanner.with_piece_size(2 * BLOCK_SIZE);
             while scanner.next_offset() <= boundary {
                 match scanner.next().await {
@@ -174,7 +174,7 @@ pub(crate) async fn index_at<'a>(
 /// Returns a value that changes with every compaction and truncation of the log.
 pub(crate) fn version(core: &LogCore) -> (u64, u32) {
     let state = core.state.borrow();
-    (state.revision, state.truncations)
+    (state.segments.revision(), state.truncations)
 }
 
 /// Returns the segment on disk that contains `offset`, which must be below `written`.
@@ -182,7 +182,7 @@ pub(crate) fn segment_of(state: &LogState, offset: Offset) -> Offset {
     if offset >= state.written_at.segment {
         return state.written_at.segment;
     }
-    let containing = state.closed.range(..=offset).next_back();
+    let containing = state.segments.closed().range(..=offset).next_back();
     containing.map_or_else(|| state.offsets.first_segment(), |(&segment, _)| segment)
 }
 
@@ -192,7 +192,7 @@ pub(crate) struct IndexedSegment<'a> {
     pub(crate) segment: Offset,
     /// The offset and position after the last batch on disk. For a closed segment, the offset is
     /// the next segment's base.
-    pub(crate) end: (Offset, u64),
+    pub(crate) end: Boundary,
     pub(crate) continuity: Continuity,
     /// No valid batch in the segment has a later epoch.
     pub(crate) epoch_max: LeaderEpoch,
@@ -227,11 +227,11 @@ impl IndexedSegment<'_> {
 
     /// Returns the first known batch boundary after `position`: the next entry, or the end of the
     /// segment.
-    pub(crate) async fn first_after(&self, position: u64) -> Result<(Offset, u64), ReadError> {
+    pub(crate) async fn first_after(&self, position: u64) -> Result<Boundary, ReadError> {
         let next = self.around(|entry| entry.position <= position).await?.next;
         // Batches have their entries before they are written.
-        let next = next.filter(|entry| entry.position < self.end.1);
-        Ok(next.map_or(self.end, |entry| (entry.offset, entry.position)))
+        let next = next.filter(|entry| entry.position < self.end.position);
+        Ok(next.map_or(self.end, Entry::boundary))
     }
 
     /// Returns the last entry of the prefix that satisfies `condition`, or else the start of the
@@ -315,7 +315,7 @@ impl IndexedSegment<'_> {
         let whole = Rc::new(Box::pin(read_or_rebuild(shared, self.core, self.wanted)).await?);
         // Do not cache the entries if the segment was closed or replaced meanwhile, since they may
         // be incomplete or stale.
-        let is_closed = self.core.state.borrow().closed.contains_key(&self.segment);
+        let is_closed = self.core.state.borrow().segments.is_closed(self.segment);
         if self.is_current() && is_closed == self.wanted.is_closed {
             shared
                 .indexes
@@ -344,7 +344,7 @@ impl IndexedSegment<'_> {
     /// Returns the largest timestamp, if the segment is closed and its index is complete.
     pub(crate) fn max_timestamp(&self) -> Option<TimestampMs> {
         let last = self.last.or_else(|| self.whole.get()?.last().copied())?;
-        (last.position == self.end.1).then_some(last.max_timestamp)
+        (last.position == self.end.position).then_some(last.max_timestamp)
     }
 }
 
@@ -401,7 +401,7 @@ fn replaced() -> ReadError {
 
 /// Returns the length on disk of the segment that contains `offset`.
 pub(crate) fn length_at(state: &LogState, offset: Offset) -> u64 {
-    end_on_disk(state, segment_of(state, offset)).1
+    end_on_disk(state, segment_of(state, offset)).position
 }
 
 /// Returns a segment's index. An incomplete index of a closed segment is rebuilt first.
@@ -412,7 +412,7 @@ async fn index_of<'a>(
 ) -> Result<IndexedSegment<'a>, ReadError> {
     let (wanted, pending, flushed) = {
         let state = core.state.borrow();
-        let tail = state.indexes.get(&segment);
+        let tail = state.segments.index(segment);
         let flushed = tail.map_or(0, |tail| tail.flushed);
         // A truncation that did not touch the segment has not touched its index either.
         let begun = tail.filter(|_| flushed > 0).map(|tail| tail.truncations);
@@ -423,8 +423,8 @@ async fn index_of<'a>(
                 truncations: begun.unwrap_or(state.truncations),
             },
             end,
-            is_closed: state.closed.contains_key(&segment),
-            continuity: Continuity::below(end.0, state.staged_end.has_gaps),
+            is_closed: state.segments.is_closed(segment),
+            continuity: Continuity::below(end.offset, state.staged_end.has_gaps),
             epoch_max: state.epochs.latest().0,
             version: version(core),
         };
@@ -449,7 +449,7 @@ async fn index_of<'a>(
         pending,
     };
     if wanted.is_closed && index.whole.get().is_none() {
-        let summary = if core.state.borrow().stale_index == Some(segment) {
+        let summary = if core.state.borrow().segments.has_stale_index(segment) {
             None
         } else {
             index
@@ -466,13 +466,18 @@ async fn index_of<'a>(
 }
 
 /// Returns the offset and position at which a segment ends on disk.
-pub(crate) fn end_on_disk(state: &LogState, segment: Offset) -> (Offset, u64) {
-    match state.closed.get(&segment) {
+pub(crate) fn end_on_disk(state: &LogState, segment: Offset) -> Boundary {
+    match state.segments.closed().get(&segment) {
         Some(&length) => {
-            let next = state.closed.range(segment..).nth(1).map(|(&next, _)| next);
-            (next.unwrap_or(state.written_at.segment), length)
+            let next = state
+                .segments
+                .closed()
+                .range(segment..)
+                .nth(1)
+                .map(|(&next, _)| next);
+            Boundary::new(next.unwrap_or(state.written_at.segment), length)
         }
-        None => (state.offsets.written(), state.written_at.position),
+        None => Boundary::new(state.offsets.written(), state.written_at.position),
     }
 }
 
@@ -480,7 +485,7 @@ pub(crate) fn end_on_disk(state: &LogState, segment: Offset) -> (Offset, u64) {
 #[derive(Clone, Copy, Debug)]
 struct Segment {
     key: IndexKey,
-    end: (Offset, u64),
+    end: Boundary,
     is_closed: bool,
     continuity: Continuity,
     epoch_max: LeaderEpoch,
@@ -494,7 +499,7 @@ async fn read_or_rebuild(
     segment: Segment,
 ) -> Result<Vec<Entry>, ReadError> {
     let (key, end, is_closed) = (segment.key, segment.end, segment.is_closed);
-    let is_stale = core.state.borrow().stale_index == Some(key.segment);
+    let is_stale = core.state.borrow().segments.has_stale_index(key.segment);
     let mut entries = Vec::new();
     if !is_stale {
         let bytes = read_index(shared, core, key.segment).await?;
@@ -509,16 +514,13 @@ async fn read_or_rebuild(
         let flushed = core
             .state
             .borrow()
-            .indexes
-            .get(&key.segment)
+            .segments
+            .index(key.segment)
             .map_or(0, |tail| tail.flushed);
         entries.truncate(ByteCount(flushed).as_usize());
         return Ok(entries);
     }
-    if entries
-        .last()
-        .is_some_and(|last| (last.offset, last.position) == end)
-    {
+    if entries.last().is_some_and(|last| last.boundary() == end) {
         return Ok(entries);
     }
     tracing::info!(log = %core.id, segment = %key.segment, "rebuilding an index");
@@ -538,7 +540,7 @@ async fn write_rebuilt_index(
     segment: Segment,
     entries: &[Entry],
 ) -> Result<(), ReadError> {
-    let permit = core.indexing.acquire(1).await;
+    let permit = core.locks.indexing().await;
     if version(core) != segment.version {
         return Ok(());
     }
@@ -579,7 +581,7 @@ async fn rebuild(
     let (key, end, continuity) = (segment.key, segment.end, segment.continuity);
     let interval = core.state.borrow().config.index_interval.0;
     let mut tail = IndexTail::default();
-    let scanner = Scanner::new(&file.file, 0, end.1, key.segment, LeaderEpoch::ZERO);
+    let scanner = Scanner::new(&file.file, 0, end.position, key.segment, LeaderEpoch::ZERO);
     let mut scanner = scanner
         .with_continuity(continuity)
         .with_epoch_max(segment.epoch_max)
@@ -600,8 +602,8 @@ async fn rebuild(
             }
         }
     }
-    if continuity.reaches(scanner.next_offset(), end.0) {
-        tail.close(end.0, end.1);
+    if continuity.reaches(scanner.next_offset(), end.offset) {
+        tail.close(end.offset, end.position);
     }
     Ok(tail.pending)
 }

@@ -22,6 +22,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::disk::{fs, index_name, read_block, read_prefix, segment_name, unreadable_records};
 use crate::format::checksum;
+use crate::index::Boundary;
 
 const MAGIC: [u8; 8] = *b"rrlost\n\0";
 const VERSION: u32 = 1;
@@ -57,6 +58,11 @@ impl Marker {
     pub(crate) fn alone(next: Offset) -> Self {
         let length = MARKER_SIZE.into();
         Self { next, length }
+    }
+
+    /// Returns the boundary after the missing records.
+    pub(crate) fn end(self) -> Boundary {
+        Boundary::new(self.next, self.length)
     }
 
     /// Parses the start of a segment. Returns `None` if it is not a placeholder.

@@ -19,6 +19,7 @@ use super::scan::{ScanError, Scanner, is_epoch_refuted, read_to_send};
 use super::write::load_partial;
 use crate::disk::ReadKind;
 use crate::error::ReadError;
+use crate::index::Boundary;
 use crate::mutants::{self, Mutant};
 use crate::shared::{Shared, health};
 use crate::state::{LogCore, LogState, RollBase, SegmentPosition};
@@ -142,7 +143,7 @@ pub(crate) async fn read_range(
 
 /// Returns whether a recent read ended at `from` and the following batches are probably cached.
 fn continues_trusted(shared: &Shared, core: &LogCore, from: Offset) -> bool {
-    let cursor = core.state.borrow().cursor(from);
+    let cursor = core.state.borrow().segments.cursor(from);
     cursor.is_some_and(|SegmentPosition { segment, position }| {
         let open = shared.files.peek(core.id.incarnation, segment);
         open.is_some_and(|it| it.file.trusted_end(position) > position)
@@ -158,14 +159,14 @@ async fn read_segment(
     let open = open_at(shared, core, from).await?;
     let (segment, file_end) = (open.index.segment, open.index.end);
     let start = match cursor(core, &open, from) {
-        Some(position) => (from, position),
+        Some(position) => Boundary::new(from, position),
         None => find(&open, from).await?.valid(segment)?,
     };
-    let stop = find_stop(&open, start.1, limits.until).await?;
-    if stop.1 <= start.1 {
-        let is_past_last = start.1 == file_end.1 && file_end.0 > from;
+    let stop = find_stop(&open, start.position, limits.until).await?;
+    if stop.position <= start.position {
+        let is_past_last = start.position == file_end.position && file_end.offset > from;
         return Ok(if is_past_last {
-            RangeRead::Continue(file_end.0)
+            RangeRead::Continue(file_end.offset)
         } else {
             RangeRead::Nothing
         });
@@ -189,15 +190,17 @@ async fn read_segment(
     if let RangeRead::Batches(chunk, end) | RangeRead::Checked(chunk, end) = &read {
         if *end <= from {
             // The index and the batches disagree, which requires damage in several headers.
-            let position = start.1;
+            let position = start.position;
             return Err(ReadError::Corrupt { segment, position });
         }
-        let position = start.1 + chunk.size().0;
+        let position = start.position + chunk.size().0;
         if is_damaged && limits.memory_max.is_some() {
-            health::clear_intact(core, segment, &(start.1..position));
+            health::clear_intact(core, segment, &(start.position..position));
         }
         update_if_current(core, &open, |state| {
-            state.save_cursor(*end, SegmentPosition { segment, position });
+            state
+                .segments
+                .save_cursor(*end, SegmentPosition { segment, position });
         });
     }
     Ok(read)
@@ -206,23 +209,30 @@ async fn read_segment(
 /// Returns a file range if the batches were validated in the page cache and are still there.
 async fn read_cached(
     open: &OpenSegment<'_>,
-    start: (Offset, u64),
-    stop: (Offset, u64),
+    start: Boundary,
+    stop: Boundary,
     mut limits: RangeLimits,
 ) -> Result<Option<RangeRead>, ReadError> {
     let file = &open.file.file;
-    let trusted = file.trusted_end(start.1);
-    if trusted == start.1 || !limits.may_use_files || limits.caching == Caching::Never {
+    let trusted = file.trusted_end(start.position);
+    if trusted == start.position || !limits.may_use_files || limits.caching == Caching::Never {
         return Ok(None);
     }
-    if trusted < stop.1.min(start.1.saturating_add(limits.size_max)) {
+    if trusted
+        < stop
+            .position
+            .min(start.position.saturating_add(limits.size_max))
+    {
         limits = limits.for_check(true);
     }
     let Some((end, _)) = choose_end(open, start, stop, limits).await? else {
         return Ok(Some(RangeRead::Nothing));
     };
-    let reader = file.cached_reader(start.1, end.1 - start.1);
-    Ok(reader.map(|reader| RangeRead::Batches(file_chunk(reader, start.1, end), end.0)))
+    let reader = file.cached_reader(start.position, end.position - start.position);
+    Ok(
+        reader
+            .map(|reader| RangeRead::Batches(file_chunk(reader, start.position, end), end.offset)),
+    )
 }
 
 /// Reads and validates batches.
@@ -230,8 +240,8 @@ async fn read_uncached(
     shared: &Shared,
     core: &LogCore,
     open: &OpenSegment<'_>,
-    start: (Offset, u64),
-    stop: (Offset, u64),
+    start: Boundary,
+    stop: Boundary,
     limits: RangeLimits,
 ) -> Result<RangeRead, ReadError> {
     allow_read_ahead(core, open);
@@ -239,13 +249,16 @@ async fn read_uncached(
     let Some((end, digests)) = choose_end(open, start, stop, bounded).await? else {
         return Ok(RangeRead::Nothing);
     };
-    let length = end.1 - start.1;
+    let length = end.position - start.position;
     let prefers_memory = limits.memory_max.is_none() && length <= OWN_BATCH_SIZE_MAX;
     if limits.may_use_files && !digests.is_empty() && !prefers_memory {
         // This is a single batch that is too large to hold in memory. It was validated in pieces
         // during the search for its end.
         let reader = shared.files.trust(&open.file, &digests);
-        return Ok(RangeRead::Checked(file_chunk(reader, start.1, end), end.0));
+        return Ok(RangeRead::Checked(
+            file_chunk(reader, start.position, end),
+            end.offset,
+        ));
     }
     let fits = limits.memory_max.is_none_or(|max| length <= max);
     if !fits && !limits.may_use_files {
@@ -253,24 +266,28 @@ async fn read_uncached(
     }
     // Also read the next header, which may contradict a [`Jump`] in the last batch.
     let with_header = length + ByteCount::from(BATCH_HEADER_SIZE).0;
-    let wanted = ByteCount(with_header.min(open.index.end.1 - start.1)).as_usize();
-    let epoch = open.index.floor(start.0).await?.epoch;
+    let wanted = ByteCount(with_header.min(open.index.end.position - start.position)).as_usize();
+    let epoch = open.index.floor(start.offset).await?.epoch;
     shared.admit(length).await;
-    let mut read = read_to_send(&open.file.file, start.1, wanted, limits.caching).await?;
-    let end = if skips_check(core, start.0) && read.bytes.len() == wanted {
+    let mut read = read_to_send(&open.file.file, start.position, wanted, limits.caching).await?;
+    let end = if skips_check(core, start.offset) && read.bytes.len() == wanted {
         end
     } else {
         end_of_valid(open, &read, start, length, epoch).await?
     };
-    read.bytes.truncate(ByteCount(end.1 - start.1).as_usize());
+    read.bytes
+        .truncate(ByteCount(end.position - start.position).as_usize());
     if read.is_cached() || !fits {
         let digests = [read.digest(crc32c::crc32c)];
         let reader = shared.files.trust(&open.file, &digests);
         if !fits {
-            return Ok(RangeRead::Checked(file_chunk(reader, start.1, end), end.0));
+            return Ok(RangeRead::Checked(
+                file_chunk(reader, start.position, end),
+                end.offset,
+            ));
         }
     }
-    Ok(RangeRead::Checked(Chunk::Memory(read.bytes), end.0))
+    Ok(RangeRead::Checked(Chunk::Memory(read.bytes), end.offset))
 }
 
 fn skips_check(core: &LogCore, from: Offset) -> bool {
@@ -282,15 +299,15 @@ fn allow_read_ahead(core: &LogCore, open: &OpenSegment<'_>) {
     let reader = open.file.file.reader();
     // Only a truncation lets whole blocks be written again, and it sets the file's length first.
     let state = core.state.borrow();
-    if state.closed.contains_key(&open.index.segment) {
+    if state.segments.is_closed(open.index.segment) {
         reader.allow_read_ahead(u64::MAX);
     } else if state.written_at.segment == open.index.segment {
         reader.allow_read_ahead(block_floor(state.written_at.position));
     }
 }
 
-fn file_chunk(reader: FileReader, position: u64, (_, end): (Offset, u64)) -> Chunk {
-    let length = end - position;
+fn file_chunk(reader: FileReader, position: u64, end: Boundary) -> Chunk {
+    let length = end.position - position;
     Chunk::File {
         reader,
         position,
@@ -304,13 +321,13 @@ async fn find_stop(
     open: &OpenSegment<'_>,
     position: u64,
     until: Offset,
-) -> Result<(Offset, u64), ReadError> {
-    if until >= open.index.end.0 {
+) -> Result<Boundary, ReadError> {
+    if until >= open.index.end.offset {
         return Ok(open.index.end);
     }
     match find(open, until).await? {
         // Return the batches before the damage.
-        Reached::Damage(at) if at.1 > position => Ok(at),
+        Reached::Damage(at) if at.position > position => Ok(at),
         reached => reached.valid(open.index.segment),
     }
 }
@@ -318,7 +335,10 @@ async fn find_stop(
 /// Returns the position of `from` in this segment, if a recent read ended there.
 fn cursor(core: &LogCore, open: &OpenSegment<'_>, from: Offset) -> Option<u64> {
     let state = core.state.borrow();
-    let at = state.cursor(from).filter(|_| open.index.is_current())?;
+    let at = state
+        .segments
+        .cursor(from)
+        .filter(|_| open.index.is_current())?;
     (at.segment == open.index.segment).then_some(at.position)
 }
 
@@ -345,25 +365,27 @@ pub(crate) async fn truncation_point(
     }
     let open = open_at(shared, core, offset).await?;
     let segment = open.index.segment;
-    let (end, position) = match find(&open, offset).await? {
-        Reached::Damage(at) if at.0 == offset => at,
+    let end = match find(&open, offset).await? {
+        Reached::Damage(at) if at.offset == offset => at,
         reached => reached.valid(segment)?,
     };
-    Ok((SegmentPosition { segment, position }, end))
+    Ok((SegmentPosition::new(segment, end.position), end.offset))
 }
 
 /// The offset and position at which a scan for an offset ended.
 enum Reached {
-    Target((Offset, u64)),
+    Target(Boundary),
     /// The start of damage that contains the offset or cannot be skipped.
-    Damage((Offset, u64)),
+    Damage(Boundary),
 }
 
 impl Reached {
-    fn valid(self, segment: Offset) -> Result<(Offset, u64), ReadError> {
+    fn valid(self, segment: Offset) -> Result<Boundary, ReadError> {
         match self {
             Self::Target(at) => Ok(at),
-            Self::Damage((_, position)) => Err(ReadError::Corrupt { segment, position }),
+            Self::Damage(Boundary { position, .. }) => {
+                Err(ReadError::Corrupt { segment, position })
+            }
         }
     }
 }
@@ -377,23 +399,28 @@ async fn find(open: &OpenSegment<'_>, offset: Offset) -> Result<Reached, ReadErr
     let index = &open.index;
     let entry = index.floor(offset).await?;
     if entry.offset == offset {
-        return Ok(Reached::Target((offset, entry.position)));
+        return Ok(Reached::Target(Boundary::new(offset, entry.position)));
     }
-    let scanner = open.walk((entry.offset, entry.position), entry.epoch);
+    let scanner = open.walk(entry.boundary(), entry.epoch);
     let mut scanner = scanner.with_piece_size(WALK_PIECE_SIZE);
     loop {
         let position = scanner.position();
         match scanner.next().await {
             Ok(Some(found)) if found.next <= offset => {}
-            Ok(Some(found)) => return Ok(Reached::Target((found.first.min(offset), position))),
-            Ok(None) => return Ok(Reached::Target((offset, position))),
+            Ok(Some(found)) => {
+                return Ok(Reached::Target(Boundary::new(
+                    found.first.min(offset),
+                    position,
+                )));
+            }
+            Ok(None) => return Ok(Reached::Target(Boundary::new(offset, position))),
             Err(ScanError::Damaged { .. }) => {
                 let first = scanner.next_offset();
                 let known = index.first_after(scanner.position()).await?;
                 let passed = scanner.skip_damage(known).await;
                 let passed = passed.map_err(|error| error.in_segment(index.segment))?;
                 if passed.is_none() || scanner.next_offset() > offset {
-                    return Ok(Reached::Damage((first, position)));
+                    return Ok(Reached::Damage(Boundary::new(first, position)));
                 }
             }
             Err(error) => return Err(error.in_segment(index.segment)),
@@ -405,17 +432,17 @@ async fn find(open: &OpenSegment<'_>, offset: Offset) -> Result<Reached, ReadErr
 /// digests of the last batch, if it had to be validated in pieces.
 async fn choose_end(
     open: &OpenSegment<'_>,
-    start: (Offset, u64),
-    stop: (Offset, u64),
+    start: Boundary,
+    stop: Boundary,
     limits: RangeLimits,
-) -> Result<Option<((Offset, u64), Vec<Digest>)>, ReadError> {
-    let position_max = start.1.saturating_add(limits.size_max);
-    if stop.1 <= position_max {
+) -> Result<Option<(Boundary, Vec<Digest>)>, ReadError> {
+    let position_max = start.position.saturating_add(limits.size_max);
+    if stop.position <= position_max {
         return Ok(Some((stop, Vec::new())));
     }
     let entry = open.index.floor_by_position(position_max).await?;
-    if entry.position > start.1 {
-        return Ok(Some(((entry.offset, entry.position), Vec::new())));
+    if entry.position > start.position {
+        return Ok(Some((entry.boundary(), Vec::new())));
     }
     // There is no index entry in the range, because the batches are larger than the interval or the
     // limit is small. A read that already has data stops here, since going on would read the disk
@@ -423,13 +450,13 @@ async fn choose_end(
     let Some(first_batch) = limits.first_batch else {
         return Ok(None);
     };
-    let scanner = open.walk(start, open.index.floor(start.0).await?.epoch);
+    let scanner = open.walk(start, open.index.floor(start.offset).await?.epoch);
     let mut scanner = scanner
         .with_piece_size(WALK_PIECE_SIZE)
         .with_digests(limits.caching)
         .with_scheduler(open.index.shared);
     let mut end = None;
-    while scanner.position() < stop.1 {
+    while scanner.position() < stop.position {
         let found = match scanner.next().await {
             Ok(Some(found)) => found,
             Ok(None) => break,
@@ -439,7 +466,10 @@ async fn choose_end(
         };
         let fits = scanner.position() <= position_max;
         if fits || (first_batch == FirstBatch::Whole && end.is_none()) {
-            end = Some(((found.next, scanner.position()), scanner.take_digests()));
+            end = Some((
+                Boundary::new(found.next, scanner.position()),
+                scanner.take_digests(),
+            ));
         }
         if !fits {
             break;
@@ -453,25 +483,27 @@ async fn choose_end(
 async fn end_of_valid(
     open: &OpenSegment<'_>,
     read: &Unchecked,
-    start: (Offset, u64),
+    start: Boundary,
     length: u64,
     mut epoch: LeaderEpoch,
-) -> Result<(Offset, u64), ReadError> {
+) -> Result<Boundary, ReadError> {
     let bytes = &read.bytes[..];
-    let mut next = start.0;
-    let mut position = start.1;
+    let mut next = start.offset;
+    let mut position = start.position;
     let range = bytes.get(..ByteCount(length).as_usize()).unwrap_or(bytes);
-    let unrefuted = open.unrefuted_len(start.1, range).await?;
+    let unrefuted = open.unrefuted_len(start.position, range).await?;
     let mut batches = Batches::new(range.split_at(unrefuted).0);
     while let Some(Ok(batch)) = batches.next() {
         let Ok(checked) = record::check_stored(batch) else {
             break;
         };
         let (first, end) = (checked.base_offset(), checked.end_offset());
-        let of_batch = checked.header().leader_epoch().filter(|of_batch| {
-            (epoch..=open.index.epoch_max).contains(of_batch)
-                && open.index.continuity.allows(next, first, end)
-        });
+        let rule = open.index.continuity.after(next, epoch);
+        let rule = rule.with_epoch_max(Some(open.index.epoch_max));
+        let of_batch = checked
+            .header()
+            .leader_epoch()
+            .filter(|&it| rule.allows(first..end, it));
         let Some(of_batch) = of_batch else {
             break;
         };
@@ -483,15 +515,15 @@ async fn end_of_valid(
             break;
         }
         (next, epoch) = (end, of_batch);
-        position = start.1 + ByteCount::from(batches.position()).0;
+        position = start.position + ByteCount::from(batches.position()).0;
     }
-    if position == start.1 {
+    if position == start.position {
         return Err(ReadError::Corrupt {
             segment: open.index.segment,
-            position: start.1,
+            position: start.position,
         });
     }
-    Ok((next, position))
+    Ok(Boundary::new(next, position))
 }
 
 /// Reads the roll base of an active segment from its first batch, and also its last block. Appends

@@ -14,13 +14,13 @@ use thiserror::Error;
 use types::limits::FRAME_SIZE_MAX;
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
-use super::continuity::{Continuity, Jump};
+use super::continuity::{Continuity, Jump, NextBatch};
 use super::offsets::{KnownOffsets, OffsetCheck};
 use super::placeholder::Marker;
-use crate::damage::Hole;
 use crate::disk::{read_prefix, readable_len};
 use crate::error::ReadError;
-use crate::index::{Around, Entry, Indexed};
+use crate::faults::Hole;
+use crate::index::{Around, Boundary, Entry, Indexed};
 use crate::shared::Shared;
 use crate::transactions::Event;
 
@@ -358,7 +358,7 @@ impl<'a> Scanner<'a> {
     fn accept(&self, header: &BatchHeader, offset_count: u32) -> Option<Found> {
         let (first, epoch) = (header.base_offset(), header.leader_epoch()?);
         let next = first.advance(offset_count);
-        let continues = self.continuity.allows(self.next, first, next) && self.allows_epoch(epoch);
+        let continues = self.rule().allows(first..next, epoch);
         continues.then(|| Found {
             position: self.position,
             first,
@@ -372,8 +372,10 @@ impl<'a> Scanner<'a> {
         })
     }
 
-    fn allows_epoch(&self, epoch: LeaderEpoch) -> bool {
-        epoch >= self.epoch && self.epoch_max.is_none_or(|latest| epoch <= latest)
+    fn rule(&self) -> NextBatch {
+        self.continuity
+            .after(self.next, self.epoch)
+            .with_epoch_max(self.epoch_max)
     }
 
     /// Checks the batch of `size` bytes at the current position against the known offsets and
@@ -425,15 +427,16 @@ impl<'a> Scanner<'a> {
     }
 
     /// Continues at a known batch boundary, or at the end.
-    pub(crate) fn skip_to(&mut self, known: (Offset, u64)) {
-        (self.next, self.position) = known;
+    pub(crate) fn skip_to(&mut self, known: Boundary) {
+        self.next = known.offset;
+        self.position = known.position;
     }
 
     /// Skips the damage at the current position, at most up to the batch boundary `known`.
     pub(crate) async fn skip_hole(
         &mut self,
         segment: Offset,
-        known: (Offset, u64),
+        known: Boundary,
     ) -> Result<Hole, ReadError> {
         let (first, position) = (self.next, self.position);
         let is_skipped = position < self.end && {
@@ -459,10 +462,7 @@ impl<'a> Scanner<'a> {
     /// `known` is a later batch boundary or the end of the segment, and the scan must arrive
     /// exactly there. Otherwise a corrupt size could lead into a record in which a client has
     /// embedded batches.
-    pub(crate) async fn skip_damage(
-        &mut self,
-        known: (Offset, u64),
-    ) -> Result<Option<u64>, ScanError> {
+    pub(crate) async fn skip_damage(&mut self, known: Boundary) -> Result<Option<u64>, ScanError> {
         let start = self.position;
         let Some(end) = self.announced_end().await? else {
             return Ok(None);
@@ -471,9 +471,9 @@ impl<'a> Scanner<'a> {
         // could be wrong.
         let claimed = BatchHeader::read(self.bytes()).ok();
         let claimed = claimed.and_then(BatchHeader::leader_epoch);
-        let claimed = claimed.filter(|&epoch| self.allows_epoch(epoch));
+        let claimed = claimed.filter(|&epoch| self.rule().allows_epoch(epoch));
         let epoch = claimed.unwrap_or(self.epoch);
-        let ahead = Scanner::new(self.file, end.1, known.1, end.0, epoch);
+        let ahead = Scanner::new(self.file, end.position, known.position, end.offset, epoch);
         let mut ahead = ahead.with_continuity(self.continuity);
         ahead.epoch_max = self.epoch_max;
         ahead.known_epochs = self.known_epochs;
@@ -481,16 +481,18 @@ impl<'a> Scanner<'a> {
         let mut valid = None;
         loop {
             match ahead.next().await {
-                Ok(Some(found)) => valid = valid.or(Some((found.first, found.position))),
+                Ok(Some(found)) => {
+                    valid = valid.or(Some(Boundary::new(found.first, found.position)))
+                }
                 Ok(None) => break,
                 Err(ScanError::Damaged { .. }) => match ahead.announced_end().await? {
-                    Some(end) => (ahead.next, ahead.position) = end,
+                    Some(end) => ahead.skip_to(end),
                     None => return Ok(None),
                 },
                 Err(error) => return Err(error),
             }
         }
-        if ahead.position != known.1 || !self.continuity.reaches(ahead.next, known.0) {
+        if ahead.position != known.position || !self.continuity.reaches(ahead.next, known.offset) {
             return Ok(None);
         }
         self.skip_to(valid.unwrap_or(known));
@@ -499,10 +501,10 @@ impl<'a> Scanner<'a> {
 
     /// Returns the end of the batch at the current position according to its header, or `None` if
     /// the header is implausible.
-    async fn announced_end(&mut self) -> Result<Option<(Offset, u64)>, ScanError> {
+    async fn announced_end(&mut self) -> Result<Option<Boundary>, ScanError> {
         let size = self.batch_size().await?;
         if let Some(marker) = Marker::parse(self.bytes()).filter(|_| self.position == 0) {
-            return Ok(Some((marker.next, marker.length)));
+            return Ok(Some(marker.end()));
         }
         let Some(size) = size else {
             return Ok(None);
@@ -515,10 +517,10 @@ impl<'a> Scanner<'a> {
         let end_from = |first: Offset| Offset::new(first.get().checked_add(count?.into())?);
         // After a gap, only the header gives the batch's base offset.
         let announced = Some(header.base_offset()).filter(|&first| {
-            end_from(first).is_some_and(|next| self.continuity.allows(self.next, first, next))
+            end_from(first).is_some_and(|next| self.rule().allows_offsets(first..next))
         });
         let next = end_from(announced.unwrap_or(self.next));
-        Ok(next.map(|next| (next, self.position + size)))
+        Ok(next.map(|next| Boundary::new(next, self.position + size)))
     }
 
     /// Returns the size of the batch at the current position according to its header, or `None` if

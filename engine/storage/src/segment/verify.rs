@@ -5,6 +5,7 @@ use types::{LeaderEpoch, Offset};
 use super::open::{open_at, version};
 use super::scan::ScanError;
 use crate::error::ReadError;
+use crate::index::Boundary;
 use crate::shared::{Shared, health};
 use crate::state::{LogCore, SegmentPosition};
 
@@ -66,12 +67,12 @@ pub(crate) async fn verify_piece(
     let open = open_at(shared, core, from).await?;
     let index = &open.index;
     let entry = index.floor(from).await?;
-    let cursor = core.state.borrow().cursor(from);
+    let cursor = core.state.borrow().segments.cursor(from);
     let cursor = cursor.filter(|at| at.segment == index.segment && version(core) == before);
-    let start = cursor.map_or((entry.offset, entry.position), |at| (from, at.position));
+    let start = cursor.map_or(entry.boundary(), |at| Boundary::new(from, at.position));
     let mut scanner = open.walk(start, entry.epoch);
     let mut piece = VerifiedPiece::empty(from, from);
-    let mut intact = start.1..start.1;
+    let mut intact = start.position..start.position;
     while intact.end - intact.start < PIECE_SIZE_MAX && piece.batches.len() < PIECE_BATCHES_MAX {
         match scanner.next().await {
             Ok(Some(found)) if found.next <= from => {
@@ -90,7 +91,7 @@ pub(crate) async fn verify_piece(
                     }));
             }
             Ok(None) => {
-                piece.next = index.end.0;
+                piece.next = index.end.offset;
                 break;
             }
             Err(ScanError::Damaged { position }) => {
@@ -107,7 +108,7 @@ pub(crate) async fn verify_piece(
             Err(error) => return Err(error.in_segment(index.segment)),
         }
     }
-    piece.size = scanner.position().saturating_sub(start.1);
+    piece.size = scanner.position().saturating_sub(start.position);
     // The size is known only now, so the wait delays the next piece.
     shared.admit(piece.size).await;
     if version(core) != before {
@@ -121,9 +122,9 @@ pub(crate) async fn verify_piece(
     // With a sparse index, each piece would scan the earlier ones again. Otherwise the few cursors
     // are left to consumers.
     let is_sparse = core.state.borrow().config.index_interval.0 > PIECE_SIZE_MAX / 8;
-    if is_sparse && piece.damage.is_none() && piece.next < index.end.0 {
+    if is_sparse && piece.damage.is_none() && piece.next < index.end.offset {
         let at = SegmentPosition::new(index.segment, scanner.position());
-        core.state.borrow_mut().save_cursor(piece.next, at);
+        core.state.borrow_mut().segments.save_cursor(piece.next, at);
     }
     Ok(piece)
 }

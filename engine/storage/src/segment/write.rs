@@ -3,7 +3,6 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::ops::Bound;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -85,7 +84,7 @@ pub(super) async fn while_full(
 
 async fn write_below(shared: &Rc<Shared>, core: &Rc<LogCore>, until: Offset) -> Result<(), Stop> {
     // Only one write per log may be in flight, on any path.
-    let permit = core.io.acquire(1).await;
+    let permit = core.locks.io().await;
     let _writer = shared.layout.scheduler().add_writer();
     loop {
         core.check_online()?;
@@ -186,8 +185,7 @@ fn take_run(core: &LogCore, until: Offset, size_max: u64) -> Option<Run> {
 /// Returns the next segment, if all batches of the current one have been written.
 fn following_segment(core: &LogCore) -> Option<Offset> {
     let state = core.state.borrow();
-    let after = (Bound::Excluded(state.written_at.segment), Bound::Unbounded);
-    let (&next, _) = state.indexes.range(after).next()?;
+    let next = state.segments.after(state.written_at.segment)?;
     (state.offsets.written() >= next && state.written_at.position > 0).then_some(next)
 }
 
@@ -226,7 +224,7 @@ async fn write_run(shared: &Rc<Shared>, core: &Rc<LogCore>, run: Run) -> Result<
         let mut state = core.state.borrow_mut();
         state.written_at.position = end;
         state.partial = Some(rest);
-        state.unsynced.insert(segment);
+        state.segments.mark_written(segment);
         state.release_written(run.next)
     };
     shared.release_tail(released);
@@ -281,7 +279,7 @@ pub(super) async fn load_partial(shared: &Shared, core: &LogCore) {
     if wanted().is_none() {
         return;
     }
-    let _io = core.io.acquire(1).await;
+    let _io = core.locks.io().await;
     let Some(at) = wanted() else {
         return;
     };
@@ -380,11 +378,11 @@ pub(crate) fn complete_direct_write(shared: &Shared, core: &LogCore) {
 /// that `written` had at the start. Fails if the log is offline.
 pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
     // Serialize syncs, so that a second one cannot return before the first has finished.
-    let permit = core.syncing.acquire(1).await;
+    let permit = core.locks.syncing().await;
     core.check_online()?;
     let (segments, written, truncations) = {
         let mut state = core.state.borrow_mut();
-        let segments = std::mem::take(&mut state.unsynced);
+        let segments = state.segments.take_unsynced();
         (segments, state.offsets.written(), state.truncations)
     };
     for segment in segments {

@@ -11,9 +11,9 @@ use std::ops::{Range, RangeBounds};
 use types::Offset;
 
 use super::parts::Shared;
-use crate::damage::{Damage, Fault, FaultKind, FaultLifetime, LogFault, Missing};
 use crate::disk::segment_name;
 use crate::error::{Offline, ReadError};
+use crate::faults::{Damage, Fault, FaultKind, FaultLifetime, LogFault, Missing};
 use crate::state::LogCore;
 
 /// Checks, once per run, that this process may use the log's files. Takes the log offline if not.
@@ -45,7 +45,7 @@ pub(crate) fn record_read_error(shared: &Shared, core: &LogCore, error: &ReadErr
     let directory = shared.layout.log(&core.id);
     match error {
         ReadError::OutOfRange { .. } | ReadError::Offline(_) => {}
-        ReadError::Corrupt { segment, .. } if core.state.borrow().missing.contains_key(segment) => {
+        ReadError::Corrupt { segment, .. } if core.state.borrow().segments.is_missing(*segment) => {
         }
         ReadError::Corrupt { segment, position } => {
             record_damage(shared, core, *segment, *position);
@@ -131,7 +131,9 @@ pub(crate) fn record_missing(shared: &Shared, core: &LogCore, segment: Offset, n
     };
     {
         let state = &mut *core.state.borrow_mut();
-        state.missing.insert(segment, Missing { next, report });
+        state
+            .segments
+            .mark_missing(segment, Missing { next, report });
         state.active.is_damaged |= state.active.at.segment == segment;
     }
     clear_read_fault(core);
@@ -148,7 +150,7 @@ pub(crate) fn count_missing(shared: &Shared, core: &LogCore, first: Offset, next
 pub(crate) fn current_fault(core: &LogCore) -> Option<LogFault> {
     let state = core.state.borrow();
     let fault = core.fault.borrow().clone();
-    let missing = state.missing_from(state.offsets.start()).next();
+    let missing = state.segments.missing_from(state.offsets.start()).next();
     match (fault, missing) {
         (Some(fault), Some(_)) if fault.lifetime == FaultLifetime::Permanent => Some(fault.report),
         (_, Some((_, missing))) => Some(missing.report.clone()),
@@ -163,6 +165,7 @@ pub(crate) fn damaged_segments(core: &LogCore) -> Vec<Offset> {
     let state = core.state.borrow();
     let damaged = current_damage(core).into_iter().map(|it| it.segment);
     let missing = state
+        .segments
         .missing_from(state.offsets.start())
         .map(|(base, _)| base);
     let holes = state.open_holes().map(|hole| hole.segment);

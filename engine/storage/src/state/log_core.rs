@@ -3,21 +3,22 @@
 //! This module does no I/O. `offsets.rs` describes what advances each offset.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 
-use runtime::{Permit, Semaphore, Sender, Synced, Watch};
+use runtime::{Permit, Sender, Synced, Watch};
 use types::{LeaderEpoch, Monotonic, Offset, TimestampMs};
 
 use super::epochs::Epochs;
+use super::locks::Locks;
 use super::offsets::{Observer, Offsets, Positions, Progress};
+use super::segments::Segments;
 use super::snapshot::Snapshot;
 use super::tail::{Content, SegmentPosition, Tail, TailBatch, TailSize};
 use crate::config::{Durability, LogConfig};
-use crate::damage::{Damage, Fault, Hole, Holes, Missing};
 use crate::error::{AppendError, Offline};
+use crate::faults::{Damage, Fault, Hole, Holes};
 use crate::format::{Entry, LogEnd};
-use crate::index::IndexTail;
 use crate::log_id::LogId;
 use crate::mutants::{self, Mutant};
 use crate::producers::{Displaced, Producers};
@@ -30,20 +31,7 @@ pub(crate) struct LogCore {
     pub(crate) id: LogId,
     pub(crate) progress: Watch<Progress>,
     pub(crate) observer: RefCell<Option<Rc<dyn Observer>>>,
-    /// A mutex for writing to the log's files.
-    ///
-    /// Lazy writes, checkpoints and truncation share the last block of a segment, so two of them in
-    /// flight could lose an acknowledged batch.
-    pub(crate) io: Semaphore,
-    /// A mutex for syncing the log's segments.
-    pub(crate) syncing: Semaphore,
-    /// A mutex for loading the log.
-    pub(crate) loading: Semaphore,
-    /// A mutex for writing the rebuilt index of a closed segment.
-    pub(crate) indexing: Semaphore,
-    /// A read-write lock on the set of segments. Deletion and truncation take one permit and
-    /// compaction takes all, so that each finds the files consistent with the journal.
-    pub(crate) segments_lock: Semaphore,
+    pub(crate) locks: Locks,
     pub(crate) state: RefCell<LogState>,
     pub(crate) fault: RefCell<Option<Fault>>,
     /// The latest finding in each damaged segment, oldest first.
@@ -202,20 +190,6 @@ impl Snapshots {
     }
 }
 
-/// The position at which a read ended, which saves a sequential reader the index lookup.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Cursor {
-    pub(crate) offset: Offset,
-    pub(crate) at: SegmentPosition,
-}
-
-/// The maximum number of cursors per log.
-const CURSORS_MAX: usize = 16;
-
-/// The number of permits that locks a log's segments exclusively. It exceeds any possible number of
-/// concurrent deletions and truncations.
-pub(crate) const EXCLUSIVE_PERMITS: u64 = 1 << 32;
-
 /// The mutable in-memory state of one log.
 #[derive(Debug)]
 pub(crate) struct LogState {
@@ -231,8 +205,7 @@ pub(crate) struct LogState {
     /// disk.
     pub(crate) partial: Option<Vec<u8>>,
     pub(crate) direct: Direct,
-    /// Segments written to since their last sync.
-    pub(crate) unsynced: BTreeSet<Offset>,
+    pub(crate) segments: Segments,
 
     /// The log's end as of the last frame that was staged, that is, put into a journal chunk. This
     /// is its row in the next head.
@@ -259,20 +232,10 @@ pub(crate) struct LogState {
     pub(crate) load_state: LoadState,
     /// The damaged ranges found while loading.
     pub(crate) holes: Holes,
-    /// The segments whose files are placeholders.
-    pub(crate) missing: BTreeMap<Offset, Missing>,
-    /// Damaged segments whose loss an operator has accepted ([`crate::Log::accept_loss`]).
-    pub(crate) loss_accepted: BTreeSet<Offset>,
-    /// Closed segments and their lengths in bytes.
-    pub(crate) closed: BTreeMap<Offset, u64>,
-    /// Incremented whenever a segment's file is replaced in this run.
-    pub(crate) revision: u64,
     /// The number of segments repaired in this run.
     pub(crate) repairs: u64,
     /// See [`crate::Log::keep_tombstones_from`].
     pub(crate) tombstones_kept_from: Option<Offset>,
-    /// A replaced segment whose `.index` and `.aborted` files still describe the old file.
-    pub(crate) stale_index: Option<Offset>,
     pub(crate) producers: Producers,
     pub(crate) displaced: Displaced,
     pub(crate) transactions: Transactions,
@@ -280,9 +243,6 @@ pub(crate) struct LogState {
     /// The end of the last batch of this run that needs a sync whatever the durability is, such as
     /// a transactional batch or a marker.
     pub(crate) must_sync_to: Offset,
-    /// Index entries not yet in their files, by segment.
-    pub(crate) indexes: BTreeMap<Offset, IndexTail>,
-    pub(crate) cursors: VecDeque<Cursor>,
     pub(crate) snapshots: Snapshots,
 
     pub(crate) appends: Appends,
@@ -304,11 +264,7 @@ impl LogCore {
             id,
             progress: Watch::new(state.progress()),
             observer: RefCell::new(None),
-            io: Semaphore::new(1),
-            syncing: Semaphore::new(1),
-            loading: Semaphore::new(1),
-            indexing: Semaphore::new(1),
-            segments_lock: Semaphore::new(EXCLUSIVE_PERMITS),
+            locks: Locks::new(),
             state: RefCell::new(state),
             fault: RefCell::new(None),
             damage: RefCell::default(),
@@ -416,7 +372,7 @@ impl LogState {
             written_at: at,
             partial: None,
             direct: Direct::default(),
-            unsynced: BTreeSet::new(),
+            segments: Segments::new(end.segment),
             staged_end: end,
             controls: VecDeque::new(),
             journal_files: VecDeque::new(),
@@ -429,20 +385,13 @@ impl LogState {
             opened: end,
             load_state,
             holes: Holes::default(),
-            missing: BTreeMap::new(),
-            loss_accepted: BTreeSet::new(),
-            closed: BTreeMap::new(),
-            revision: 0,
             repairs: 0,
             tombstones_kept_from: None,
-            stale_index: None,
             producers: Producers::default(),
             displaced: Displaced::default(),
             transactions: Transactions::default(),
             summaries: Summaries::default(),
             must_sync_to: Offset::ZERO,
-            indexes: BTreeMap::from([(end.segment, IndexTail::default())]),
-            cursors: VecDeque::new(),
             snapshots: Snapshots::none(end.segment),
             appends: Appends::Open,
             is_accessible: load_state == LoadState::Loaded,
@@ -574,12 +523,6 @@ impl LogState {
         self.holes.iter().filter(is_open)
     }
 
-    /// Iterates over the segments that have missing records at or after `offset`, oldest first.
-    pub(crate) fn missing_from(&self, offset: Offset) -> impl Iterator<Item = (Offset, &Missing)> {
-        let all = self.missing.iter().map(|(&base, missing)| (base, missing));
-        all.filter(move |(_, missing)| missing.next > offset)
-    }
-
     /// Returns the hole, if any, in which an epoch that appears to end at `end` may really end.
     pub(crate) fn hole_before(&self, end: Offset) -> Option<&Hole> {
         // The last epoch and its start are known from the journal.
@@ -615,7 +558,7 @@ impl LogState {
         Content {
             incarnation: self.staged_end.incarnation,
             truncations: self.truncations,
-            revision: self.revision,
+            revision: self.segments.revision(),
         }
     }
 
@@ -671,20 +614,5 @@ impl LogState {
         let written = if is_all { self.offsets.end() } else { next };
         self.offsets.advance_written(written);
         released
-    }
-
-    /// Returns the position of `offset`, if a recent read ended there.
-    pub(crate) fn cursor(&self, offset: Offset) -> Option<SegmentPosition> {
-        let known = self.cursors.iter().find(|cursor| cursor.offset == offset);
-        known.map(|cursor| cursor.at)
-    }
-
-    /// Records the position at which a read ended.
-    pub(crate) fn save_cursor(&mut self, offset: Offset, at: SegmentPosition) {
-        self.cursors.retain(|cursor| cursor.offset != offset);
-        if self.cursors.len() == CURSORS_MAX {
-            self.cursors.pop_front();
-        }
-        self.cursors.push_back(Cursor { offset, at });
     }
 }

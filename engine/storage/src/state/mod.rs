@@ -1,16 +1,17 @@
 //! The in-memory state of one log. This module does no I/O.
 
 mod epochs;
+mod locks;
 mod log_core;
 mod offsets;
+mod segments;
 mod snapshot;
 mod tail;
 
 pub use epochs::EpochEnd;
 pub(crate) use epochs::Epochs;
 pub(crate) use log_core::{
-    Appends, Control, DirectRun, EXCLUSIVE_PERMITS, LoadState, LogCore, LogState, RollBase,
-    WaitingSnapshot,
+    Appends, Control, DirectRun, LoadState, LogCore, LogState, RollBase, WaitingSnapshot,
 };
 pub(crate) use offsets::Offsets;
 pub use offsets::{Observer, Positions, Progress, Watermark};

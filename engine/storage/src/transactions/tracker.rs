@@ -7,7 +7,7 @@ use types::{Marker, Offset, ProducerEpoch, ProducerId, TimestampMs, TransactionR
 
 use super::markers::{LastMarker, Markers};
 use super::summary::{Aborted, Doubt, Summary};
-use crate::damage::Hole;
+use crate::faults::Hole;
 use crate::mutants::{self, Mutant};
 use crate::producers::LOG_PRODUCERS_MAX;
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use controller::image::ReplicaState;
 use runtime::Queue;
 use serde_json::{Value, json};
+use storage::SpaceLevel;
 use types::{CollectMap, Monotonic, NodeId};
 
 use crate::controller::LocalController;
@@ -54,7 +55,7 @@ impl Incidents {
             // The console's script warns at the same share.
             let space = runtime::disk_space(path).await;
             if space
-                .is_ok_and(|it| it.free.0 < it.total.0 / 20 || it.free < shard.config.disk_reserve)
+                .is_ok_and(|it| SpaceLevel::of(it, shard.config.disk_reserve) != SpaceLevel::Ample)
             {
                 current.push(Incident::LowDisk(path.clone()));
             }

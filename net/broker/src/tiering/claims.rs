@@ -8,6 +8,7 @@ use std::time::Duration;
 use controller::{Reply, Request};
 use object_store::Listing;
 use runtime::{Queue, race};
+use storage::SpaceLevel;
 use tier::{CLAIMS, Claim, ClaimName, Fate, Key, TIERS, TierName};
 use types::{Monotonic, ShardId};
 
@@ -192,7 +193,7 @@ impl Claims {
         // Only a write shows a store that its disk is full, and this node may have no partition.
         let space = runtime::disk_space(&config.data_dirs[0]).await;
         let health = self.shard.health();
-        space.is_ok_and(|it| it.free < config.disk_reserve)
+        space.is_ok_and(|it| SpaceLevel::of(it, config.disk_reserve) == SpaceLevel::Full)
             || health.is_full(0)
             || !health.full_nodes().is_empty()
     }

@@ -126,7 +126,7 @@ impl Driver {
             return;
         };
         let logs = self.shard.table.count().max(1) * usize::from(self.shard.mesh.shards());
-        let share = space.free.0 / (2 * ByteCount::from(logs).0);
+        let share = storage::active_segment_share(space, logs).0;
         let least = self.shard.config.remote.object_size_max.0 / SEGMENTS_PER_OBJECT_MAX;
         let mut config = self.partition.config().log();
         config.segment_size_max = config.segment_size_max.min(ByteCount(share.max(least)));

@@ -8,11 +8,8 @@ use std::io;
 use thiserror::Error;
 use types::Offset;
 
-use super::commit::{Cause, Compacted};
-use super::compactor::closed_below;
-use super::output::Output;
-use super::plan::Segment;
 use super::rewriter::{FoundBatches, Rewriter, Scope, Stop};
+use crate::compaction::{Cause, Compacted, Output, Segment, closed_below};
 use crate::disk::{compacted_name, fs, segment_name, segment_of};
 use crate::error::{Error, Offline, ReadError};
 use crate::index::Entry;
@@ -20,7 +17,6 @@ use crate::log::Log;
 use crate::producers::Producers;
 use crate::segment::{Marker, open_at, put_placeholder, try_open, version};
 use crate::shared::health;
-use crate::state::EXCLUSIVE_PERMITS;
 
 /// The reason why a segment was not repaired.
 #[derive(Debug, Error)]
@@ -71,14 +67,14 @@ impl Log {
     /// number of affected segments. The decision does not survive a restart.
     pub fn accept_loss(&self) -> usize {
         let damaged = self.damaged_segments();
-        self.core.state.borrow_mut().loss_accepted.extend(&damaged);
+        self.core.state.borrow_mut().segments.accept_loss(&damaged);
         self.shared.notify_fault();
         damaged.len()
     }
 
     /// Returns whether [`Log::accept_loss`] applies to a segment.
     pub fn is_loss_accepted(&self, segment: Offset) -> bool {
-        self.core.state.borrow().loss_accepted.contains(&segment)
+        self.core.state.borrow().segments.is_loss_accepted(segment)
     }
 
     /// Rewrites a damaged segment. `find(from, until)` returns another replica's batches in that
@@ -130,7 +126,7 @@ impl Log {
             let found = find(from, until).await.filter(|it| it.next > from);
             from = found.ok_or(RepairError::NotFound { from })?.next;
         }
-        let segments_lock = core.segments_lock.acquire(EXCLUSIVE_PERMITS).await;
+        let segments_lock = core.locks.replace_segments().await;
         core.check_online()?;
         if version(core) != before || !is_unopenable().await {
             return Err(RepairError::Changed);
@@ -238,7 +234,7 @@ impl Log {
     fn committed_segment(&self, base: Offset) -> Option<Segment> {
         let state = self.core.state.borrow();
         // The high watermark may be stuck before records that no follower can fetch.
-        let until = if state.loss_accepted.contains(&base) {
+        let until = if state.segments.is_loss_accepted(base) {
             state.offsets.durable()
         } else {
             state.offsets.high_watermark()
@@ -261,7 +257,7 @@ impl Log {
         let (shared, core, base) = (&self.shared, &self.core, segment.base);
         let opened = shared.open_segment(core, base).await;
         let file = opened.map_err(|error| self.record_error(error.into()))?;
-        let is_missing = core.state.borrow().missing.contains_key(&base);
+        let is_missing = core.state.borrow().segments.is_missing(base);
         if is_missing
             && Marker::read(&file.file)
                 .await
@@ -273,7 +269,7 @@ impl Log {
         }
         drop(file);
         let open = Box::pin(open_at(shared, core, base)).await?;
-        if (open.index.segment, open.index.end) != (base, (segment.next, segment.length)) {
+        if (open.index.segment, open.index.end) != (base, segment.end()) {
             return Err(RepairError::Changed);
         }
         let path = shared
@@ -320,10 +316,10 @@ impl Log {
         (truncations, revision): (u32, u64),
     ) -> io::Result<u64> {
         let (shared, core) = (&self.shared, &self.core);
-        let _segments_lock = core.segments_lock.acquire(EXCLUSIVE_PERMITS).await;
+        let _segments_lock = core.locks.replace_segments().await;
         {
             let state = core.state.borrow();
-            let is_same = (state.truncations, state.revision) == (truncations, revision);
+            let is_same = (state.truncations, state.segments.revision()) == (truncations, revision);
             if !is_same || segment.base < state.offsets.first_segment() {
                 return Ok(revision);
             }
@@ -334,12 +330,8 @@ impl Log {
         health::record_missing(shared, core, segment.base, at);
         health::record_missing(shared, core, at, segment.next);
         let state = &mut *core.state.borrow_mut();
-        state.closed.insert(at, marker.length);
+        state.segments.split(segment.base, at, marker.length);
         state.holes.split(segment.base, at);
-        if state.loss_accepted.contains(&segment.base) {
-            state.loss_accepted.insert(at);
-        }
-        state.revision += 1;
         // Add exactly one, so that any concurrent change is still detected.
         Ok(revision + 1)
     }

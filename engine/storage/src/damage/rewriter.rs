@@ -10,8 +10,7 @@ use record::{
 use runtime::File;
 use types::{ByteCount, LeaderEpoch, Offset};
 
-use super::output::Output;
-use super::plan::Segment;
+use crate::compaction::{Output, Segment};
 use crate::disk::read_prefix;
 use crate::index::{IndexTail, Indexed};
 use crate::producers::{ProducerBatch, Producers};
@@ -107,7 +106,7 @@ impl Rewriter {
             Some(_) => COMPACTED_SIZE_MAX,
             None => state.config.segment_size_max,
         };
-        let missing = state.missing.get(&segment.base);
+        let missing = state.segments.missing(segment.base);
         let origin = Origin {
             start: state.offsets.start(),
             has_gaps,
@@ -118,7 +117,7 @@ impl Rewriter {
             size_max: missing
                 .filter(|it| it.next >= segment.next)
                 .map(|_| size_max.0),
-            is_loss_accepted: state.loss_accepted.contains(&segment.base),
+            is_loss_accepted: state.segments.is_loss_accepted(segment.base),
         };
         Self {
             segment,
@@ -173,7 +172,7 @@ impl Rewriter {
                     self.first_damage.get_or_insert(position);
                     let from = scanner.next_offset();
                     let header = header_at(file, position).await?;
-                    while scanner.skip_damage((next, length)).await?.is_none() {
+                    while scanner.skip_damage(self.segment.end()).await?.is_none() {
                         // Only the index knows where a later batch starts.
                         let known = open.index.first_after(scanner.position()).await;
                         scanner.skip_to(known.map_err(|it| Stop::Read(io::Error::other(it)))?);
@@ -274,9 +273,11 @@ impl Rewriter {
             if std::mem::take(&mut is_after_gap) && first <= until {
                 self.fill(first).await?;
             }
-            let epoch = header.leader_epoch().filter(|&epoch| epoch >= self.epoch);
-            let follows = continuity.allows(self.next, first, next) && next <= until;
-            let epoch = epoch.filter(|_| follows).ok_or(Stop::NotFound(wanted))?;
+            let rule = continuity.after(self.next, self.epoch).ending_by(until);
+            let epoch = header
+                .leader_epoch()
+                .filter(|&epoch| rule.allows(first..next, epoch));
+            let epoch = epoch.ok_or(Stop::NotFound(wanted))?;
             is_same = former == Some(header.crc());
             if !is_usable && !is_same {
                 return Err(Stop::Compacted(from));
