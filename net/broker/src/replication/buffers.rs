@@ -69,12 +69,11 @@ impl Buffers {
         })
     }
 
-    /// Waits for the memory for one disk read. `own` is the connection's private reserve for one
-    /// read, so a stalled follower cannot block the others.
-    pub(super) async fn reserve_read(&self, own: &Semaphore) -> Permit {
-        let size = own.capacity();
-        let shared = self.read.acquire(size.min(self.read.capacity()));
-        let (Either::Left(permit) | Either::Right(permit)) = race(own.acquire(size), shared).await;
+    /// Waits for the memory for one disk read of up to `size`. `own` is the connection's private
+    /// reserve, which may be smaller, so a stalled connection cannot block the others.
+    pub(super) async fn reserve_read(&self, own: &Semaphore, size: ByteCount) -> Permit {
+        let [shared, own] = [&self.read, own].map(|it| it.acquire(size.0.min(it.capacity())));
+        let (Either::Left(permit) | Either::Right(permit)) = race(shared, own).await;
         permit
     }
 }
@@ -132,9 +131,9 @@ mod tests {
     fn a_stalled_follower_blocks_only_its_own_reads() {
         let buffers = Buffers::new(ByteCount(4));
         let (stalled, other) = (Semaphore::new(1), Semaphore::new(1));
-        let held = [(); 3].map(|()| poll(pin!(buffers.reserve_read(&stalled))));
+        let held = [(); 3].map(|()| poll(pin!(buffers.reserve_read(&stalled, ByteCount(1)))));
         assert!(held.iter().all(Poll::is_ready));
-        assert!(poll(pin!(buffers.reserve_read(&stalled))).is_pending());
-        assert!(poll(pin!(buffers.reserve_read(&other))).is_ready());
+        assert!(poll(pin!(buffers.reserve_read(&stalled, ByteCount(1)))).is_pending());
+        assert!(poll(pin!(buffers.reserve_read(&other, ByteCount(1)))).is_ready());
     }
 }

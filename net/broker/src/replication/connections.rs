@@ -20,7 +20,7 @@ use wire::cluster::{decode, encode};
 
 use super::messages::{FetchRequest, Frame, Mailbox, Ready, read_fetch};
 use super::replicas::Replicas;
-use super::responder::{DiskReads, Follower, Responder};
+use super::responder::{DiskReads, Follower, RESPONSE_SIZE_MAX, Responder};
 use crate::shard::{Shard, Sharded};
 
 /// A response frame is sent once it holds this many bytes of records.
@@ -32,6 +32,10 @@ const FETCHES_SIZE_MAX: ByteCount = ByteCount::mib(1);
 /// All relays from one shard to one node share the memory of a single [`FRAME_SIZE`].
 const RELAYED_FRAME_SIZE: ByteCount = ByteCount::mib(1);
 const RELAYED_FRAMES_MAX: u64 = FRAME_SIZE.0 / RELAYED_FRAME_SIZE.0;
+
+/// The size of a relay's frames and disk reads while others hold all of the shared memory. It must
+/// not wait for them, because their connections may have stalled.
+const RELAY_RESERVE: ByteCount = ByteCount::kib(64);
 
 /// A relay waits for its frames to be sent only after this much, because the confirmation costs
 /// another wake-up. Each message counts as [`MESSAGE_SIZE`] in addition to its records.
@@ -54,7 +58,7 @@ struct Relay {
 #[derive(Clone)]
 struct RelayLimits {
     frames: Semaphore,
-    reads: DiskReads,
+    reads: Semaphore,
 }
 
 pub(crate) struct FollowerConnections {
@@ -90,7 +94,8 @@ impl FollowerConnections {
             shard: self.shard.id(),
             number: self.accepted.replace(self.accepted.get() + 1),
         };
-        let responder = Responder::open(&self.replicas, follower, DiskReads::new());
+        let reads = DiskReads::new(DiskReads::slots(), RESPONSE_SIZE_MAX);
+        let responder = Responder::open(&self.replicas, follower, reads);
         let mailbox = Rc::clone(&responder.mailbox);
         self.mailboxes.borrow_mut().insert(id, mailbox);
         let mut owners = BTreeSet::new();
@@ -157,9 +162,10 @@ impl FollowerConnections {
             let mut limits = self.limits.borrow_mut();
             let limits = limits.entry(follower.node).or_insert_with(|| RelayLimits {
                 frames: Semaphore::new(RELAYED_FRAMES_MAX),
-                reads: DiskReads::new(),
+                reads: DiskReads::slots(),
             });
             let RelayLimits { frames, reads } = limits.clone();
+            let reads = DiskReads::new(reads, RELAY_RESERVE);
             let responder = Rc::new(Responder::open(&self.replicas, follower, reads));
             let sending = Rc::clone(self).relay_frames(id, Rc::clone(&responder), frames);
             Relay {
@@ -186,8 +192,9 @@ impl FollowerConnections {
         let mut unconfirmed = 0;
         loop {
             responder.mailbox.wait().await;
-            let _slot = frames.acquire(1).await;
-            let (frame, held) = responder.take_frame(RELAYED_FRAME_SIZE).await;
+            let slot = frames.try_acquire(1);
+            let size = slot.as_ref().map_or(RELAY_RESERVE, |_| RELAYED_FRAME_SIZE);
+            let (frame, held) = responder.take_frame(size).await;
             if frame.message_count() == 0 {
                 continue;
             }

@@ -12,23 +12,31 @@ use super::replicas::Replicas;
 use super::throttle::Throttle;
 
 /// The size limit of one partition's response. At least one batch is returned.
-const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(1);
+pub(super) const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(1);
 
 const DISK_READS_MAX: u64 = 2;
 
-/// The limits on a follower's reads from the disk. Clones share them.
+/// The limits on one responder's reads from the disk. Clones share them.
 #[derive(Clone)]
 pub(super) struct DiskReads {
+    /// Held from the wait for memory on, which may depend on the connection.
+    turns: Semaphore,
+    /// Held only during the read, so responders can share them.
     slots: Semaphore,
-    /// The memory that no other follower can take.
+    /// The memory that no other connection can take.
     memory: Semaphore,
 }
 
 impl DiskReads {
-    pub(super) fn new() -> Self {
+    pub(super) fn slots() -> Semaphore {
+        Semaphore::new(DISK_READS_MAX)
+    }
+
+    pub(super) fn new(slots: Semaphore, reserve: ByteCount) -> Self {
         Self {
-            slots: Semaphore::new(DISK_READS_MAX),
-            memory: Semaphore::new(RESPONSE_SIZE_MAX.0),
+            turns: Self::slots(),
+            slots,
+            memory: Semaphore::new(reserve.0),
         }
     }
 }
@@ -101,7 +109,7 @@ impl Responder {
                     frame.push(message, chunks);
                 }
                 Ready::Parked(id) => {
-                    if let Some((message, chunks)) = self.complete_fetch(id).await {
+                    if let Some((message, chunks)) = self.complete_fetch(id, size).await {
                         frame.push(message, chunks);
                     }
                 }
@@ -119,29 +127,34 @@ impl Responder {
     async fn complete_fetch(
         &self,
         id: TopicPartition,
+        frame_size: ByteCount,
     ) -> Option<(PartitionFetchResponse, Vec<Chunk>)> {
         let driver = self.replicas.driver(id)?;
         let node = self.follower.node;
         if driver.is_in_memory(node) {
-            return driver.complete_fetch(node, RESPONSE_SIZE_MAX).await;
+            return driver
+                .complete_fetch(node, RESPONSE_SIZE_MAX.min(frame_size))
+                .await;
         }
         let replicas = Rc::clone(&self.replicas);
         let mailbox = Rc::clone(&self.mailbox);
         let rate = replicas.rate(node, id);
-        let slot = self.reads.slots.acquire(1);
-        let own = self.reads.memory.clone();
+        let reads = self.reads.clone();
         self.reading.spawn(Queue::Throughput, async move {
             let permit = match rate {
                 Some(_) => Some(replicas.throttle.acquire().await),
                 None => None,
             };
-            let slot = slot.await;
-            let mut memory = replicas.buffers.reserve_read(&own).await;
-            let size_max = rate.map_or(RESPONSE_SIZE_MAX, Throttle::size_max);
+            let size_max = rate
+                .map_or(RESPONSE_SIZE_MAX, Throttle::size_max)
+                .min(RESPONSE_SIZE_MAX);
+            let turn = reads.turns.acquire(1).await;
+            let mut memory = replicas.buffers.reserve_read(&reads.memory, size_max).await;
+            let slot = reads.slots.acquire(1).await;
             let response = driver
-                .complete_fetch(node, size_max.min(RESPONSE_SIZE_MAX))
+                .complete_fetch(node, ByteCount(memory.permits()))
                 .await;
-            drop(slot);
+            drop((slot, turn));
             if let Some((message, chunks)) = response {
                 let size: u64 = chunks.iter().map(|chunk| chunk.size().0).sum();
                 memory.shrink_to(memory.permits().min(size));
