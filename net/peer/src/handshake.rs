@@ -65,14 +65,26 @@ pub const ENCRYPTED_VERSION: i16 = 1;
 /// The flag with which a greeting asks for records to be encrypted.
 const ENCRYPT_RECORDS: u8 = 1;
 
-/// A node's encryption requirements for its connections.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// A node's requirements for its connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
     /// Whether versions before [`ENCRYPTED_VERSION`] are refused.
     pub requires_encryption: bool,
     /// Whether connections for [`Purpose::Replication`] are encrypted even if the peer does not ask
     /// for it. The others always are.
     pub encrypts_records: bool,
+    /// The newest protocol version to offer.
+    pub version_max: i16,
+}
+
+impl Default for Policy {
+    fn default() -> Self {
+        Self {
+            requires_encryption: false,
+            encrypts_records: false,
+            version_max: VERSION_MAX,
+        }
+    }
 }
 
 impl Policy {
@@ -83,7 +95,7 @@ impl Policy {
             } else {
                 VERSION_MIN
             },
-            max: VERSION_MAX,
+            max: self.version_max,
         }
     }
 

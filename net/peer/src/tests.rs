@@ -238,10 +238,12 @@ async fn send(to: &mut Halves, frame: Bytes) {
 const PLAIN: Policy = Policy {
     requires_encryption: false,
     encrypts_records: false,
+    version_max: wire::cluster::VERSION_MAX,
 };
 const STRICT: Policy = Policy {
     requires_encryption: true,
     encrypts_records: true,
+    ..PLAIN
 };
 
 runtime::both_backends!(only_records_can_go_unencrypted, |_| async {

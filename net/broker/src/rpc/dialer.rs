@@ -91,6 +91,7 @@ impl Dialer {
         Policy {
             requires_encryption: self.settings.is_secured || level >= LEVEL_SECURITY,
             encrypts_records: self.settings.encrypts_records,
+            version_max: self.settings.version_max,
         }
     }
 

@@ -21,6 +21,8 @@ pub struct ClusterSettings {
     pub(crate) advertised: Address,
     pub voters: Vec<Voter>,
     pub secret: Secret,
+    /// The newest protocol version that this node speaks. Only the simulator lowers it.
+    pub version_max: i16,
     /// Whether this node asks for replicated records to be encrypted.
     pub(crate) encrypts_records: bool,
     /// Whether this node has TLS, SASL or ACLs, which no release without encryption supports.
@@ -108,6 +110,7 @@ impl ClusterSettings {
             advertised,
             voters,
             secret: Secret::new(secret),
+            version_max: wire::cluster::VERSION_MAX,
             safeguards: config.safeguards(),
             encrypts_records: (config.cluster_encrypts_records)
                 .unwrap_or_else(|| config.security.has_tls_listener()),

@@ -16,10 +16,12 @@ use config::NodeConfig;
 use runtime::Signal;
 use runtime::sim::{Crash, NodeHandle, Simulation};
 use types::TopicPartition;
+use wire::cluster::{RELAY_VERSION, VERSION_MAX};
 
 use super::bucket::Access;
 use super::parked;
 use crate::checkers::Violation;
+use crate::rng::Rng;
 
 /// The port for clients.
 pub(crate) const PORT: u16 = 9092;
@@ -72,6 +74,8 @@ pub(crate) struct Broker {
     pub(crate) store: RefCell<Option<Access>>,
     /// The number of active faults that may make the process exit with an error.
     pub(super) excuses: Cell<u32>,
+    /// If set, each process draws whether it speaks only the protocol of release 0.6.0.
+    pub(super) versions: RefCell<Option<Rng>>,
     config: RefCell<Option<Arc<NodeConfig>>>,
     /// The latest process, which may have ended.
     process: RefCell<Option<Process>>,
@@ -87,6 +91,7 @@ impl Broker {
             cluster_port: Cell::new(CLUSTER_PORT),
             store: RefCell::default(),
             excuses: Cell::new(0),
+            versions: RefCell::default(),
             config: RefCell::default(),
             process: RefCell::default(),
             is_started: Cell::new(false),
@@ -108,7 +113,16 @@ impl Broker {
         let config = self.config();
         let cluster = (!config.quorum_voters.is_empty()).then(|| {
             let settings = ClusterSettings::with_secret(&config, "of these nodes");
-            Arc::new(settings.expect("a node of a cluster has an address"))
+            let mut settings = settings.expect("a node of a cluster has an address");
+            if let Some(rng) = &mut *self.versions.borrow_mut() {
+                settings.version_max = rng.pick(&[RELAY_VERSION - 1, VERSION_MAX]);
+                tracing::info!(
+                    "node {} speaks version {}",
+                    config.node_id,
+                    settings.version_max
+                );
+            }
+            Arc::new(settings)
         });
         let process = Process::new(&config, cluster);
         self.host.set_shards(shards);

@@ -56,7 +56,7 @@ impl Cluster {
         for host in &hosts {
             simulation.join(host);
         }
-        Self {
+        let cluster = Self {
             simulation: Rc::clone(simulation),
             context: context(hosts.iter().map(|it| it.address(PORT)).collect()),
             node_name: "node",
@@ -68,6 +68,20 @@ impl Cluster {
             clients: RefCell::default(),
             power_failures: Cell::new(0),
             rng: RefCell::new(rng.clone().fork().fork()),
+        };
+        let mut versions = rng.clone().fork().fork().fork().fork().fork();
+        if versions.percent(25) {
+            for node in &cluster.nodes {
+                node.versions.replace(Some(versions.fork()));
+            }
+        }
+        cluster
+    }
+
+    /// Makes all nodes speak the latest protocol version. Otherwise, one run in four mixes versions.
+    pub(crate) fn use_latest_version(&self) {
+        for node in &self.nodes {
+            node.versions.take();
         }
     }
 

@@ -59,6 +59,7 @@ impl Run {
         let rng = Rng::new(seed);
         let mut cluster = Cluster::with_seed(seed, count, &rng);
         cluster.has_many_shards = false;
+        cluster.use_latest_version();
         let run = Self { cluster, rng };
         for node in 1..=count {
             run.start(node, voters);

@@ -20,6 +20,7 @@ const NETWORK_LATENCY: Duration = Duration::from_micros(20);
 pub(crate) fn start(seed: u64, shards: &[u16], settings: &[String]) -> Result<Cluster, Failed> {
     let count = i32::try_from(shards.len()).expect("there are few nodes");
     let cluster = Cluster::with_seed(seed, count, &Rng::new(seed));
+    cluster.use_latest_version();
     cluster.simulation.set_network(NetworkPlan {
         latency: (NETWORK_LATENCY, NETWORK_LATENCY),
         ..NetworkPlan::default()
