@@ -136,6 +136,13 @@ impl Simulation {
         self.world.network.set_delay(far, near, latency);
     }
 
+    /// Limits the bytes per second in each direction between two nodes.
+    pub fn set_bandwidth(&self, ends: [&NodeHandle; 2], per_second: types::ByteCount) {
+        let [near, far] = ends.map(NodeHandle::id);
+        self.world.network.set_bandwidth(near, far, per_second);
+        self.world.network.set_bandwidth(far, near, per_second);
+    }
+
     /// Resets every connection to or from the node, and returns how many there were.
     pub fn reset_connections(&self, node: &NodeHandle) -> usize {
         self.world.network.reset_all(node.id())

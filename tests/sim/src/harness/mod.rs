@@ -20,6 +20,7 @@ pub(crate) mod cluster;
 pub(crate) mod context;
 pub(crate) mod damage;
 pub(crate) mod decay;
+mod distance;
 pub(crate) mod driver;
 pub(crate) mod fault;
 pub(crate) mod injection;

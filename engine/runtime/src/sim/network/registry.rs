@@ -7,11 +7,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use types::{ByteCount, Monotonic};
+
 use super::pipe::Pipe;
 use super::socket::Socket;
 use crate::queue::LocalQueue;
 use crate::sim::executor::HostId;
 use crate::sim::faults::NetworkPlan;
+use crate::sim::throttle::Throttle;
 
 /// The capacity of a listener's accept queue.
 const BACKLOG_MAX: usize = 1024;
@@ -47,6 +50,14 @@ impl Link {
     }
 }
 
+/// The path from one host to another, which all their connections share.
+#[derive(Default)]
+struct Route {
+    /// The fixed latency, in addition to the plan's random latency.
+    delay: Duration,
+    bandwidth: Option<Throttle>,
+}
+
 /// The network of one simulation.
 #[derive(Default)]
 pub(crate) struct Network {
@@ -56,8 +67,7 @@ pub(crate) struct Network {
     cuts: RefCell<BTreeSet<(HostId, HostId)>>,
     /// The ports whose connections are cut in both directions.
     blocked: RefCell<BTreeSet<(HostId, u16)>>,
-    /// The fixed latency of each link, in addition to the plan's random latency.
-    delays: RefCell<BTreeMap<(HostId, HostId), Duration>>,
+    routes: RefCell<BTreeMap<(HostId, HostId), Route>>,
     plan: RefCell<NetworkPlan>,
     created: Cell<u64>,
 }
@@ -72,16 +82,32 @@ impl Network {
     }
 
     pub(crate) fn set_delay(&self, from: HostId, to: HostId, delay: Duration) {
-        self.delays.borrow_mut().insert((from, to), delay);
+        let mut routes = self.routes.borrow_mut();
+        routes.entry((from, to)).or_default().delay = delay;
     }
 
-    /// Returns the fixed latency to a host. `to` is only called if some link has one, which saves a
-    /// lookup.
-    pub(crate) fn delay(&self, from: HostId, to: impl FnOnce() -> Option<HostId>) -> Duration {
-        let delays = self.delays.borrow();
-        let to = if delays.is_empty() { None } else { to() };
-        let delay = to.and_then(|to| delays.get(&(from, to)));
-        delay.copied().unwrap_or_default()
+    pub(crate) fn set_bandwidth(&self, from: HostId, to: HostId, per_second: ByteCount) {
+        let throttle = Throttle::bucket(per_second.0, Duration::ZERO);
+        let mut routes = self.routes.borrow_mut();
+        routes.entry((from, to)).or_default().bandwidth = Some(throttle);
+    }
+
+    /// Returns the time that the route to a host adds for `size` bytes. `to` is only called if some
+    /// route has a limit, which saves a lookup.
+    pub(crate) fn delay(
+        &self,
+        from: HostId,
+        to: impl FnOnce() -> Option<HostId>,
+        size: u64,
+        now: Duration,
+    ) -> Duration {
+        let mut routes = self.routes.borrow_mut();
+        let to = if routes.is_empty() { None } else { to() };
+        let Some(route) = to.and_then(|to| routes.get_mut(&(from, to))) else {
+            return Duration::ZERO;
+        };
+        let queue = |it: &mut Throttle| it.admit(Monotonic::from_start(now), size);
+        route.delay + route.bandwidth.as_mut().map_or(Duration::ZERO, queue)
     }
 
     /// Starts listening on a port, and returns its accept queue.

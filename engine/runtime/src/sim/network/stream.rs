@@ -307,5 +307,6 @@ fn latency(world: &World, peer: SocketAddr, size: u64) -> Duration {
     let (min, max) = world.network.with_plan(|plan| plan.latency);
     let from = Context::with(|context| context.host.id);
     let to = || world.host_at(peer.ip(), from).map(|host| host.id);
-    world.network.delay(from, to) + world.executor.draw(|rng| rng.duration(min, max))
+    let delay = world.network.delay(from, to, size, world.executor.now());
+    delay + world.executor.draw(|rng| rng.duration(min, max))
 }

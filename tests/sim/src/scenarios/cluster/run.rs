@@ -26,7 +26,7 @@ use crate::harness::settings::{Directories, draw_config};
 use crate::history::{Durability, Event};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
-use crate::scenarios::transactions::Workload;
+use crate::scenarios::transactions::{Workload, group_timeout_ms};
 
 pub(crate) const FAULTS: Faults<Plan> = Faults {
     weights: &[
@@ -84,13 +84,19 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let mut rng = Rng::new(seed);
     let count = rng.pick(&[3, 3, 3, 3, 3, 3, 3, 3, 3, 5, 5, 6]);
     let cluster = Rc::new(Cluster::with_seed(seed, count, &rng));
+    let latency = cluster.draw_distances();
+    let session_timeout = Duration::from_millis(500) + 30 * latency;
     for (node, broker) in cluster.nodes() {
         let mut settings = cluster.membership(node, &cluster.ids());
         settings.extend([
             format!("default.replication.factor={count}"),
             format!("offsets.topic.replication.factor={count}"),
             format!("min.insync.replicas={}", count / 2 + 1),
-            "broker.session.timeout.ms=500".to_owned(),
+            format!("broker.session.timeout.ms={}", session_timeout.as_millis()),
+            format!(
+                "group.consumer.session.timeout.ms={}",
+                group_timeout_ms(latency)
+            ),
         ]);
         broker.configure(draw_config(Directories::One, &settings, &mut rng));
     }
@@ -103,7 +109,7 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
         rng,
         reassigner: None,
         topic: TopicId::ZERO,
-        transactions: Workload::draw(&cluster.context, seed, 2),
+        transactions: Workload::draw(&cluster.context, seed, 2).map(|it| it.with_latency(latency)),
         cluster,
     };
     let checked = run.execute();

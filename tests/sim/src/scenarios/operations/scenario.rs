@@ -149,6 +149,8 @@ impl Run {
                     self.trace(&format!("nodes {near} and {far} are {latency:?} apart"));
                     let ends = [self.cluster.host(near), self.cluster.host(far)];
                     self.cluster.simulation.set_latency(ends, latency);
+                    let bandwidth = types::ByteCount::mib(8);
+                    self.cluster.simulation.set_bandwidth(ends, bandwidth);
                 }
             }
         }
