@@ -246,7 +246,9 @@ impl Fetch {
         let owners = by_owner.groups().iter().map(|it| it.owner);
         affinity::record_request(shard, &self.connection, owners);
         for group in by_owner.into_groups() {
-            if round.is_full() && !self.session.has_added {
+            // The other shards had nothing before the wake-up, so visiting them only delays records.
+            let is_enough = first.is_some() && !round.want.is_empty && self.size_min <= 1;
+            if (round.is_full() || is_enough) && !self.session.has_added {
                 break;
             }
             let partitions = group.parts;
