@@ -4,7 +4,6 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
-use std::time::Duration;
 
 use peer::{Connected, Purpose, queue_frame};
 use replica::{Fetch, FetchResponse};
@@ -15,13 +14,11 @@ use wire::cluster::{RELAY_VERSION, decode, encode};
 
 use super::buffers::{Buffers, Records};
 use super::messages::{FetchRequest, fetch_message, read_response};
+use super::reconnect::Backoff;
 use super::send_timer::SendTimer;
 use crate::api::partition_id;
 use crate::rpc::Dialer;
 use crate::shard::legacy_owner;
-
-/// The delay before reconnecting to an unreachable leader.
-const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The limit on fetches per frame.
 const FETCHES_MAX: usize = 1_000;
@@ -135,11 +132,7 @@ impl ReplicaFetcher {
     async fn serve(&self, link: &Link) {
         loop {
             link.timer.wait().await;
-            let purpose = Purpose::Replication;
-            let Ok(connected) = self.dialer.dial(self.node, purpose, link.shard).await else {
-                runtime::sleep(RECONNECT_BACKOFF).await;
-                continue;
-            };
+            let connected = self.dial(link.shard).await;
             let legacy = (connected.version < RELAY_VERSION).then_some(connected.peer.shards);
             let is_needed =
                 legacy.map_or(link.shard == self.target, |shards| link.shard.0 < shards);
@@ -172,6 +165,22 @@ impl ReplicaFetcher {
             for request in sent.chain(waiting.into_values()) {
                 followers.on_failure(&request);
             }
+        }
+    }
+
+    async fn dial(&self, shard: ShardId) -> Connected {
+        let mut backoff = Backoff::default();
+        loop {
+            let error = match self
+                .dialer
+                .dial(self.node, Purpose::Replication, shard)
+                .await
+            {
+                Ok(connected) => return connected,
+                Err(error) => error,
+            };
+            let [random] = runtime::random_bytes();
+            runtime::sleep(backoff.after(&error, random)).await;
         }
     }
 
@@ -403,7 +412,7 @@ mod tests {
     #[test]
     fn a_fetch_that_can_wait_leaves_with_the_next_frame() {
         let link = Link::new(ShardId(0));
-        let later = Monotonic::ZERO.after(Duration::from_secs(1));
+        let later = Monotonic::ZERO.after(std::time::Duration::from_secs(1));
         link.add(of_partition(1), later);
         assert_eq!(link.timer.deadline(), Some(later));
         link.add(fetch_request(1, 9, false), Monotonic::ZERO);

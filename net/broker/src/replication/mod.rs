@@ -20,6 +20,7 @@ mod isr;
 mod messages;
 mod metrics;
 mod pace;
+mod reconnect;
 mod repair;
 mod replica;
 mod replicas;
