@@ -52,6 +52,11 @@ impl Buffers {
         ByteCount(self.received.get() + self.read.capacity() - self.read.available())
     }
 
+    /// Returns whether received records take more than their share.
+    pub(super) fn is_overdrawn(&self) -> bool {
+        self.received.get() > self.read.capacity()
+    }
+
     /// Waits until there is memory for another frame. Meanwhile, TCP applies backpressure to the
     /// leader.
     pub(super) async fn wait_to_receive(&self) {
@@ -122,7 +127,9 @@ mod tests {
         let [first, _second] = [(), ()].map(waiting);
         let mut ready = pin!(buffers.wait_to_receive());
         assert!(poll(ready.as_mut()).is_pending());
+        assert!(buffers.is_overdrawn());
         drop(first);
+        assert!(!buffers.is_overdrawn());
         assert!(poll(ready.as_mut()).is_ready());
         assert_eq!(buffers.size(), ByteCount::mib(4));
     }

@@ -36,6 +36,12 @@ fn arrive(replicas: &Replicas, request: FetchRequest, detour: Detour) {
             None => replicas.detour(request, Detour::Failure),
         },
         (_, None) => {}
+        // The carrier does not wait for this shard's memory, so the records are fetched again.
+        (Detour::Response(_, bytes), Some(driver))
+            if !bytes.is_empty() && replicas.buffers.is_overdrawn() =>
+        {
+            driver.on_failure(&request.fetch)
+        }
         (Detour::Response(response, bytes), Some(driver)) => {
             let held = replicas.buffers.receive(ByteCount::of(&bytes));
             driver.on_response(&request.fetch, &response, Records::of(&held, bytes));
