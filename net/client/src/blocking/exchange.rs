@@ -20,6 +20,14 @@ use crate::security::Security;
 /// The capacity of the inbox shared by all links. A reader thread blocks while it is full.
 const INBOX_FRAMES_MAX: usize = 256;
 
+/// Sees the events that the client's retries hide from its caller.
+pub trait Observer: std::fmt::Debug + Sync {
+    fn on_response(&self, response: &ClientResponse);
+
+    /// Reports a connection that was closed, broke or timed out, except an idle bootstrap one.
+    fn on_disconnect(&self);
+}
+
 /// Connection settings and timeouts.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
@@ -27,6 +35,7 @@ pub struct ClusterOptions {
     pub security: Security,
     /// If this is set, the client opens no connections of its own.
     pub relay: Option<Arc<dyn Relay>>,
+    pub observer: Option<&'static dyn Observer>,
     /// The time allowed for connecting, including version negotiation and authentication.
     pub connect_timeout: Duration,
     /// The time to wait for a response.
@@ -47,6 +56,7 @@ impl Default for ClusterOptions {
             client_id: "riverrun".to_owned(),
             security: Security::default(),
             relay: None,
+            observer: None,
             connect_timeout: Duration::from_secs(10),
             request_timeout: Duration::from_mins(1),
             topic_timeout: Duration::from_secs(30),
@@ -253,6 +263,9 @@ impl Exchange {
         };
         match response {
             Ok(response) => {
+                if let Some(observer) = self.options.observer {
+                    observer.on_response(&response);
+                }
                 let correlation_id = response.correlation_id;
                 let call = CallId {
                     link: id,
@@ -273,6 +286,11 @@ impl Exchange {
         let is_on_link = |id: &CallId| id.link == link.id;
         let lost = self.in_flight.keys().copied().filter(is_on_link);
         let lost: Vec<_> = lost.collect();
+        if let Some(observer) = self.options.observer
+            && (key.is_some() || !lost.is_empty())
+        {
+            observer.on_disconnect();
+        }
         self.in_flight.retain(|id, _| !is_on_link(id));
         // The first request gets the original error, and the rest get a generic connection error.
         let gone = || link.broken(io::ErrorKind::ConnectionAborted.into());

@@ -29,7 +29,7 @@ mod users;
 pub use admin::Admin;
 pub use cluster::{Cluster, Peer};
 pub use consumer::Consumer;
-pub use exchange::{CallId, Clock, ClusterOptions, Event, Exchange, wall_clock};
+pub use exchange::{CallId, Clock, ClusterOptions, Event, Exchange, Observer, wall_clock};
 pub use group_consumer::GroupConsumer;
 pub use link::Relay;
 pub use producer::Producer;
