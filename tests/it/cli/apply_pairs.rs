@@ -42,7 +42,7 @@ fn no_file_deletes_a_record_without_a_flag() {
     let mut rng = Rng::new(seed);
     let nodes = start();
     let pairs: Vec<_> = (0..PAIRS)
-        .map(|it| (format!("t{it}"), pair(&mut rng)))
+        .map(|it| (format!("t{it}"), pair(&mut rng, it % 4 == 0)))
         .collect();
     let first: String = pairs.iter().map(|(name, it)| entry(name, &it[0])).collect();
     nodes.run_ok("apply -", first.as_bytes());
@@ -89,7 +89,7 @@ fn start() -> Nodes {
 }
 
 /// Returns configs that keep every record, often by one value alone, and a variation of them.
-fn pair(rng: &mut Rng) -> [Configs; 2] {
+fn pair(rng: &mut Rng, exceeds_size: bool) -> [Configs; 2] {
     let mut first = Configs::new();
     for (key, values) in CHOICES {
         if rng.percent(50) {
@@ -105,7 +105,19 @@ fn pair(rng: &mut Rng) -> [Configs; 2] {
     if policy.contains("compact") {
         first.insert(rng.choose(&["min.compaction.lag.ms", "segment.ms"]), "30d");
     }
+    if exceeds_size {
+        // The records stay only because the active segment is never deleted for its size.
+        first.insert("cleanup.policy", rng.choose(&["delete", "compact,delete"]));
+        first.extend([
+            ("retention.ms", "-1"),
+            ("retention.bytes", "1"),
+            ("segment.ms", "30d"),
+        ]);
+    }
     let mut second = first.clone();
+    if exceeds_size && rng.percent(60) {
+        second.insert("segment.ms", "1h");
+    }
     // The first five configs decide the most.
     for count in [5, CHOICES.len()] {
         let (key, values) = CHOICES[rng.below(count)];
@@ -139,11 +151,16 @@ fn produce(nodes: &Nodes, topic: &str, age_days: u128) {
 
 /// Waits until retention and compaction have removed records like those of the other topics.
 fn await_cleaning(nodes: &Nodes, pass: usize) {
-    for (policy, left) in [("delete", 0), ("compact", RECORDS - KEYS)] {
-        let name = format!("witness-{policy}-{pass}");
+    for (policy, age, size, left) in [
+        ("delete", "1h", "-1", 0),
+        ("delete", "-1", "1", RECORDS / 2),
+        ("compact", "1h", "-1", RECORDS - KEYS),
+    ] {
+        let name = format!("witness-{policy}-{age}-{pass}");
         let configs = Configs::from([
             ("cleanup.policy", policy),
-            ("retention.ms", "1h"),
+            ("retention.ms", age),
+            ("retention.bytes", size),
             ("segment.ms", "1h"),
             ("min.compaction.lag.ms", "0"),
         ]);

@@ -34,12 +34,11 @@ impl Session<'_> {
             && !self.manifest.only_creates
         {
             observed.lacks_defaults =
-                !observed::ask_replicas(&mut self.cluster, actual, &|name, topic| {
+                !observed::ask_brokers(&mut self.cluster, actual, &|name, topic| {
                     wanted.get(name).is_some_and(|it| {
-                        it.configs
-                            .iter()
-                            .map(|(key, it)| (key, &it.value))
-                            .ne(&topic.own)
+                        let configs = it.configs.iter().map(|(key, it)| (key, &it.value));
+                        configs.ne(&topic.own)
+                            || it.partitions.is_some_and(|it| it.value > topic.partitions)
                     })
                 });
             let has_other_replicas = actual.iter().any(|(name, topic)| {

@@ -7,6 +7,7 @@ mod fields;
 mod file;
 mod files;
 mod internal;
+mod judge;
 mod manifest;
 mod observed;
 mod plan;

@@ -60,6 +60,10 @@ pub(super) struct Topic {
     pub(super) inherited: Configs,
     /// The same for each broker with a replica, or `None` if that broker has not told.
     pub(super) inherited_on: BTreeMap<NodeId, Option<Configs>>,
+    /// The same for the other brokers, on which new partitions may be placed.
+    pub(super) inherited_elsewhere: BTreeMap<NodeId, Option<Configs>>,
+    /// The versions of `own` that other brokers report instead. Nothing tells which is the latest.
+    pub(super) disputed: BTreeSet<Configs>,
 }
 
 /// Lists the topics that are not internal. Reading configs needs a permission for each topic, so
@@ -89,6 +93,11 @@ pub(super) fn topics(
                 .inherited_on
                 .extend(nodes.iter().map(|&it| (NodeId(it), None)));
         }
+        if needs_configs(&name) {
+            let brokers = response.brokers.iter().map(|it| NodeId(it.node_id));
+            let others = brokers.filter(|it| !topic.inherited_on.contains_key(it));
+            topic.inherited_elsewhere = others.map(|it| (it, None)).collect_map();
+        }
         topics.insert(name, topic);
     }
     let mut selected: Vec<_> = topics.iter_mut().filter(|it| needs_configs(it.0)).collect();
@@ -96,16 +105,20 @@ pub(super) fn topics(
     Ok(topics)
 }
 
-/// Asks each broker with a replica of a selected topic for its defaults, because each applies its
-/// own. Returns whether all of them responded.
-pub(super) fn ask_replicas(
+/// Asks every broker for the configs of the selected topics, because each applies its own defaults
+/// and any may have outdated metadata. Returns whether all of them responded.
+pub(super) fn ask_brokers(
     cluster: &mut Cluster,
     topics: &mut BTreeMap<String, Topic>,
     is_selected: &dyn Fn(&str, &Topic) -> bool,
 ) -> bool {
     let mut views: BTreeMap<NodeId, BTreeMap<String, Topic>> = BTreeMap::new();
     for (name, topic) in topics.iter().filter(|it| is_selected(it.0, it.1)) {
-        for &node in topic.inherited_on.keys() {
+        for &node in topic
+            .inherited_on
+            .keys()
+            .chain(topic.inherited_elsewhere.keys())
+        {
             views
                 .entry(node)
                 .or_default()
@@ -127,7 +140,7 @@ pub(super) fn ask_replicas(
         }
         for (name, seen) in view {
             if let Some(topic) = topics.get_mut(&name) {
-                topic.inherited_on.insert(node, Some(seen.inherited));
+                topic.add_view(node, seen);
             }
         }
     }
@@ -195,6 +208,19 @@ impl Topic {
     pub(super) fn replica_range(&self) -> (i16, i16) {
         let counts = || self.replicas.values().copied();
         (counts().min().unwrap_or(0), counts().max().unwrap_or(0))
+    }
+
+    /// Records how one broker describes the topic.
+    pub(super) fn add_view(&mut self, node: NodeId, seen: Self) {
+        if seen.own != self.own {
+            self.disputed.insert(seen.own);
+        }
+        let defaults = if self.inherited_on.contains_key(&node) {
+            &mut self.inherited_on
+        } else {
+            &mut self.inherited_elsewhere
+        };
+        defaults.insert(node, Some(seen.inherited));
     }
 
     fn add(&mut self, config: &ConfigResult) -> Result<(), String> {

@@ -7,10 +7,10 @@ use config::readable;
 use controller::acl::{Acl, PatternType, Permission, ResourceType, WILDCARD};
 use types::{CollectMap, TopicId, TopicName};
 
-use super::internal;
 use super::manifest::{Kind, Line, Located, Manifest, Mistake, Topic};
-use super::observed::{self, Configs, Observed};
+use super::observed::{self, Observed};
 use super::scope::{acl_name, quota_name};
+use super::{internal, judge};
 use crate::acl::{self, NoAuthorizer};
 use crate::harm::{self, Harm};
 use crate::quota::entity_name;
@@ -114,6 +114,9 @@ impl Plan {
                             plan.postpone_if_uncertain(name, topic, actual);
                         }
                         plan.compare_topic(name, topic, actual, allowed);
+                        // A node must keep starting with its file.
+                        let may_reduce = allowed.reduce_retention || manifest.is_for_startup;
+                        plan.check_new_partitions(name, topic, actual, may_reduce);
                         let may_be_uneven = observed.may_be_moving || manifest.is_for_startup;
                         plan.compare_replicas(name, topic, actual, may_be_uneven);
                     }
@@ -295,6 +298,33 @@ impl Plan {
         }
     }
 
+    fn check_new_partitions(
+        &mut self,
+        name: &str,
+        wanted: &Topic,
+        actual: &observed::Topic,
+        may_reduce: bool,
+    ) {
+        let Some(count) = wanted.partitions.filter(|it| it.value > actual.partitions) else {
+            return;
+        };
+        let Some((text, harm)) = judge::placement(wanted, actual) else {
+            return;
+        };
+        let effect = match harm {
+            Harm::Deletion => "may delete their records sooner",
+            Harm::Durability => "weakens their durability",
+            Harm::Unknown => "has an unknown effect",
+        };
+        let reason = format!("new partitions of {name} can get {text}, which {effect}");
+        if may_reduce || harm == Harm::Durability {
+            self.warnings.push(count.line.mistake(reason));
+        } else {
+            self.obstacles
+                .push(count.line.mistake(format!("{reason}, {NEEDS_FLAG}")));
+        }
+    }
+
     fn compare_replicas(
         &mut self,
         name: &str,
@@ -339,7 +369,7 @@ impl Plan {
             if new == old {
                 continue;
             }
-            let (text, harm) = judge(key, wanted, actual);
+            let (text, harm) = judge::config(key, wanted, actual);
             let line = given.map_or(wanted.line, |it| it.line);
             match harm {
                 Some(Harm::Durability) => self.warnings.push(line.mistake(format!(
@@ -442,38 +472,6 @@ impl Plan {
         acl::sort_for_change(&mut self.acls_added, Permission::Deny);
         acl::sort_for_change(&mut self.acls_removed, Permission::Allow);
     }
-}
-
-/// Describes the change of a config as the first broker sees it on which it does harm.
-fn judge(key: &str, wanted: &Topic, actual: &observed::Topic) -> (String, Option<Harm>) {
-    let unknown = Configs::new();
-    let judge_on = |inherited: &Configs, place: &str| {
-        let own = |key: &str| wanted.configs.get(key).map(|it| &it.value);
-        let after = |key: &str| own(key).or_else(|| inherited.get(key)).map(String::as_str);
-        let old = actual.own.get(key);
-        let default = inherited.get(key);
-        let show = |value: Option<&String>| match (value, default) {
-            (Some(value), _) => readable(key, value),
-            (None, Some(value)) => format!("the default of {}{place}", readable(key, value)),
-            (None, None) => format!("the default{place}"),
-        };
-        let text = format!("{key} = {} (was {})", show(own(key)), show(old));
-        (
-            text,
-            harm::of_change(key, old.or(default).map(String::as_str), &after),
-        )
-    };
-    let views = actual
-        .inherited_on
-        .iter()
-        .map(|(node, inherited)| match inherited {
-            Some(it) if it.get(key) == actual.inherited.get(key) => judge_on(it, ""),
-            Some(it) => judge_on(it, &format!(" on broker {node}")),
-            None => judge_on(&unknown, &format!(" on the unavailable broker {node}")),
-        });
-    views
-        .min_by_key(|it| it.1.is_none())
-        .unwrap_or_else(|| judge_on(&unknown, ""))
 }
 
 fn moved_keys(name: &str, wanted: &Topic, actual: &observed::Topic) -> String {

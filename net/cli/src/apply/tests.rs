@@ -114,7 +114,6 @@ fn files_from_windows_are_read() {
 
 #[test]
 fn a_reset_is_judged_on_every_broker_with_a_replica() {
-    let retention = |it: &str| BTreeMap::from([("retention.ms".to_owned(), it.to_owned())]);
     for (second, want) in [
         (Some("-1"), None),
         (
@@ -137,6 +136,67 @@ fn a_reset_is_judged_on_every_broker_with_a_replica() {
         let plan = Plan::new(&file, &with_topics([("t", topic)]), &Allowed::default());
         assert_eq!(plan.needs_retention_flag(), want.is_some());
         assert!(want.is_none_or(|it| plan.obstacles[0].reason.contains(it)));
+    }
+}
+
+fn retention(value: &str) -> BTreeMap<String, String> {
+    [("retention.ms".to_owned(), value.to_owned())].into()
+}
+
+#[test]
+fn new_partitions_are_judged_on_the_brokers_without_a_replica() {
+    for (entry, own, second, is_refused) in [
+        ("partitions = 2", None, Some("5"), true),
+        ("partitions = 2", None, None, true),
+        ("partitions = 2", None, Some("9"), false),
+        ("partitions = 2", None, Some("-1"), false),
+        ("partitions = 2", Some("7"), Some("5"), true),
+        ("partitions = 2", Some("7"), Some("8"), false),
+        ("partitions = 1", Some("7"), Some("5"), false),
+        (
+            "partitions = 2, configs.retention.ms = 9",
+            None,
+            Some("5"),
+            false,
+        ),
+    ] {
+        let topic = Topic {
+            partitions: 1,
+            own: own.map(retention).unwrap_or_default(),
+            inherited_on: [(NodeId(1), Some(retention("9")))].into(),
+            inherited_elsewhere: [(NodeId(2), second.map(retention))].into(),
+            ..Topic::default()
+        };
+        let observed = with_topics([("t", topic)]);
+        let mut file = parse(format!("topics = [{{ name = 't', {entry} }}]").as_bytes()).unwrap();
+        let plan = Plan::new(&file, &observed, &Allowed::default());
+        assert_eq!(plan.needs_retention_flag(), is_refused, "{plan:?}");
+        assert!(Plan::new(&file, &observed, EVERYTHING).obstacles.is_empty());
+        file.is_for_startup = true;
+        assert!(
+            Plan::new(&file, &observed, &Allowed::default())
+                .obstacles
+                .is_empty()
+        );
+    }
+}
+
+#[test]
+fn an_outdated_bootstrap_broker_does_not_hide_a_reduction() {
+    let file = parse(b"topics = [{ name = 't', configs.retention.ms = 7 }]").unwrap();
+    for (latest, is_refused) in [(Some("9"), true), (None, true), (Some("7"), false)] {
+        let mut topic = Topic {
+            own: retention("5"),
+            inherited_on: [(NodeId(1), Some(retention("-1")))].into(),
+            ..Topic::default()
+        };
+        let seen = Topic {
+            own: latest.map(retention).unwrap_or_default(),
+            ..Topic::default()
+        };
+        topic.add_view(NodeId(2), seen);
+        let plan = Plan::new(&file, &with_topics([("t", topic)]), &Allowed::default());
+        assert_eq!(plan.needs_retention_flag(), is_refused, "{plan:?}");
     }
 }
 
