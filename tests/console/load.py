@@ -72,6 +72,7 @@ def check_known_figures(page: Page, admin: str) -> None:
 
     page.get_by_role("link", name="Shards").click()
     expect(page.locator("td:nth-child(3)")).to_have_text(["80 %", "20 %"])
+    expect(page.locator("p.warn")).to_have_text(["There are no metrics of node 3: timed out"])
     screenshot(page, "shards")
 
     page.get_by_role("link", name="Overview").click()

@@ -50,7 +50,9 @@ function drawTable(view, name, columns, rows, text) {
   );
   const [tools, ...rest] = searchable(view, name, columns, rows, text);
   tools.append(el("label", {}, "Period", period));
-  const caveats = view.data.at(-1).nodes.map(caveat).filter(Boolean);
+  const hasPercentiles = columns.some((it) => it.name === "p99");
+  const nodes = view.data.at(-1).nodes.filter((it) => hasPercentiles || it.error);
+  const caveats = nodes.map(caveat).filter(Boolean);
   return [tools, caveats.map((it) => el("p", { class: "warn" }, it)), rest];
 }
 
