@@ -321,6 +321,13 @@ pub struct DiskSpace {
     pub free: ByteCount,
 }
 
+impl DiskSpace {
+    /// Returns whether less than 5% is free.
+    pub fn is_low(self) -> bool {
+        self.free.0 < self.total.0 / 20
+    }
+}
+
 /// An error from [`crate::lock_file`].
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {

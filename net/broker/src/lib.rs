@@ -27,3 +27,5 @@ pub mod shard;
 mod share;
 mod tiering;
 mod transactions;
+
+pub use storage::SpaceLevel;

@@ -28,7 +28,7 @@ const SIZE_MIN: ByteCount = ByteCount::mib(4);
 /// The least pause between two steps. A file system with a journal discards after a step has ended.
 const PAUSE_MIN: Duration = Duration::from_millis(4);
 
-/// With less free space than this, or than a twentieth of the disk, space matters more than latency.
+/// Space matters more than latency on a disk that is low, or that has no room for two segments.
 const FREE_MIN: ByteCount = ByteCount::mib(2048);
 
 /// The deleted files that one shard has in one directory. All methods block.
@@ -120,7 +120,7 @@ fn shrink(file: &File, mut pause: impl FnMut(Duration)) {
 }
 
 fn is_ample(space: DiskSpace) -> bool {
-    space.free.0 >= FREE_MIN.0.max(space.total.0 / 20)
+    !space.is_low() && space.free >= FREE_MIN
 }
 
 fn is_large(metadata: &fs::Metadata) -> bool {

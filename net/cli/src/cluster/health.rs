@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use broker::http::Permission;
 use client::admin::{Config, ConfigResource, PartitionKey};
 use client::blocking::{Admin, Cluster};
-use config::OFFSETS_TOPIC;
+use config::{NodeConfig, OFFSETS_TOPIC};
 use controller::image::{LEVEL_FEATURE, LEVEL_TERM_IDS};
 use serde_json::{Value, json};
-use types::{CollectMap, NodeId};
+use types::{ByteCount, CollectMap, NodeId};
 
 use super::problem::{Fault, PartitionProblem, Problem, directory_problem, partition_problems};
 use super::summary::format_problems;
@@ -19,6 +19,8 @@ use crate::output::{Report, counted, line};
 use crate::permissions::{Permissions, note_missing};
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
+
+const DISK_RESERVE: &str = "disk.reserve.bytes";
 
 const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
 
@@ -188,10 +190,20 @@ impl Health {
             }
         };
         self.log_directories += directories.len();
+        let reserve = self.reserve_of(cluster, node);
         let directories = directories.into_iter();
-        let found = directories.filter_map(|directory| directory_problem(node, directory));
+        let found = directories.filter_map(|directory| directory_problem(node, directory, reserve));
         self.problems.extend(found);
         true
+    }
+
+    /// Returns a broker's reserve, or the default if the broker is Kafka or the user may not see it.
+    fn reserve_of(&self, cluster: &mut Cluster, node: NodeId) -> ByteCount {
+        let ask = || Admin::new(cluster).broker_config(node, DISK_RESERVE).ok()?;
+        let stated = self.has_configs.then(ask).flatten();
+        stated
+            .and_then(|it| it.parse().ok())
+            .map_or_else(|| NodeConfig::default().disk_reserve, ByteCount)
     }
 
     fn find_behind(&mut self, cluster: &mut Cluster) {

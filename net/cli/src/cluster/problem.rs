@@ -2,8 +2,10 @@
 
 use std::fmt;
 
+use broker::SpaceLevel;
 use client::admin::LogDirectory;
 use client::metadata;
+use runtime::DiskSpace;
 use serde_json::{Value, json};
 use types::{ByteCount, NodeId};
 
@@ -75,18 +77,21 @@ pub(crate) enum PartitionProblem {
     UnderReplicated { in_sync: usize, replicas: usize },
 }
 
-/// A directory with less free space counts as full. This is the default of `disk.reserve.bytes`: a
-/// node rejects appends until it can reserve that much.
-const FREE_SIZE_MIN: ByteCount = ByteCount::mib(16);
-
-pub(super) fn directory_problem(node: NodeId, directory: LogDirectory) -> Option<Problem> {
+/// Checks a directory of a broker whose `disk.reserve.bytes` is `reserve`.
+pub(super) fn directory_problem(
+    node: NodeId,
+    directory: LogDirectory,
+    reserve: ByteCount,
+) -> Option<Problem> {
     let path = directory.path;
     if let Some(fault) = directory.fault {
         let reason = fault.to_string();
         return Some(Problem::LogDirectory { node, path, reason });
     }
-    let free = directory.free_size.filter(|free| *free < FREE_SIZE_MIN)?;
-    Some(Problem::DiskFull { node, path, free })
+    let free = directory.free_size?;
+    let total = directory.volume_size.unwrap_or(free);
+    let level = SpaceLevel::of(DiskSpace { total, free }, reserve);
+    (level == SpaceLevel::Full).then_some(Problem::DiskFull { node, path, free })
 }
 
 pub(super) fn partition_problems(
@@ -305,11 +310,14 @@ mod tests {
             volume_size: Some(ByteCount::mib(100)),
             free_size: free,
         };
-        let kind = |directory| directory_problem(NodeId(1), directory).map(|it| it.kind());
+        let reserve = ByteCount::mib(48);
+        let kind = |directory| directory_problem(NodeId(1), directory, reserve).map(|it| it.kind());
         assert_eq!(kind(directory(None, None)), None, "an older broker");
-        assert_eq!(kind(directory(Some(FREE_SIZE_MIN), None)), None);
+        assert_eq!(kind(directory(Some(reserve), None)), None);
+        let below = directory(Some(ByteCount::mib(47)), None);
+        assert_eq!(kind(below), Some("log_directory_full"));
         let full = directory(Some(ByteCount(0)), None);
-        let problem = directory_problem(NodeId(1), full).unwrap();
+        let problem = directory_problem(NodeId(1), full, reserve).unwrap();
         assert_eq!(
             problem.to_json(),
             json!({ "kind": "log_directory_full", "broker": 1, "path": "/data", "free_bytes": 0 })
