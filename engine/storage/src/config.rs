@@ -119,8 +119,7 @@ pub struct StoreOptions {
     pub read_buffers_max: ByteCount,
     /// The memory for lists of aborted transactions.
     pub aborted_size_max: ByteCount,
-    /// Disk space that is reserved so that accepted batches can be written out when the disk is
-    /// full.
+    /// The least disk space that is reserved for a full disk. The reserve grows with the tails.
     pub reserve_size: ByteCount,
     /// The bandwidth of the data directory for all shards, or zero for no limit. With `None`, it is
     /// found from the disk's stalls.

@@ -88,7 +88,15 @@ types::mutants! {
         WrittenDataTrusted,
         /// An unreadable block is an I/O error instead of damage, so it is never repaired.
         ReadErrorNotRepaired,
+        /// A verification and a recovery do not read a block again that has recently failed.
+        PassedErrorBelieved,
+        /// An unreadable block in a journal fails the start, even if no replay needs it.
+        BadSectorStopsStart,
         /// A base offset that fits between its neighbors is not compared with the index.
         MovedOffsetAccepted,
+        /// The reserve does not grow with the batches that are only in the journal.
+        TailExceedsReserve,
+        /// A full disk releases the part of the reserve that the next replay needs.
+        FullDiskReleasesDebt,
     }
 }

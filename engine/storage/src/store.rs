@@ -8,15 +8,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::{BlockingWork, Queue, Task, Walk};
-use types::{BLOCK_SIZE, ByteCount, CollectMap, Incarnation, ShardId};
+use types::{ByteCount, CollectMap, Incarnation, ShardId};
 
 use crate::config::{LogConfig, StoreOptions};
-use crate::disk::{Layout, fs, journal_name};
+use crate::disk::{Layout, fs};
 use crate::error::{Error, Offline, ReadError};
 use crate::format::LogEnd;
 use crate::journal::{
-    Journal, JournalFile, checkpoint_logs, chunk_size_max, fail_journal,
-    has_failed_before_checkpoint, head_size, make_file, run_checkpoints, run_growth, run_rounds,
+    Journal, checkpoint_logs, fail_journal, has_failed_before_checkpoint, head_size,
+    run_checkpoints, run_growth, run_rounds,
 };
 use crate::log::{Log, limit_aborted, load};
 use crate::log_id::LogId;
@@ -29,9 +29,6 @@ use crate::state::{LoadState, LogCore, SegmentPosition};
 
 /// The number of logs that are written out concurrently, in addition to those of a checkpoint.
 const WRITE_OUT_TASKS: usize = 4;
-
-/// The number of files in a new ring, each of the initial size.
-const FIRST_FILES: u64 = 4;
 
 #[derive(Clone, Copy, Debug)]
 pub struct OpenLog {
@@ -86,14 +83,18 @@ impl ShardStore {
         fs::sync_dir(&directory).await?;
         let shared = Rc::new(Shared::new(layout.clone(), id, options, blocking_work));
         let handles = add_logs(&shared, logs);
-        let open_ring = async || open_ring(&shared).await;
-        let journal = Rc::new(with_reserves(layout.path(), open_ring).await?);
-        // The ring takes priority over the reserve.
-        let kept = shared.space.acquire_reserve().await;
-        kept.map_err(Error::io("reservation", layout.reserve(id)))?;
+        let is_space_short = recovery::is_space_short(&shared).await;
+        let journal = Rc::new(Box::pin(recovery::open_ring(&shared, is_space_short)).await?);
         let store = Self::new(shared, Some(Rc::clone(&journal)), handles);
-        store.start_tasks(&journal);
+        store.start_tasks(&journal, is_space_short);
         Ok(store)
+    }
+
+    /// Takes over the reserve of disk space, which the start of the node may use until then. Call this
+    /// once the start has written its last file. Otherwise the first append does it.
+    pub async fn claim_reserve(&self) {
+        let shared = &self.0.shared;
+        runtime::race(shared.space.claim(), shared.until_offline()).await;
     }
 
     /// Creates the store for an unusable data directory, with all its logs offline. Nothing is read
@@ -129,7 +130,7 @@ impl ShardStore {
 
     /// Records the damage that replay has left in this store's logs, which starts their repair.
     pub fn report_damage(&self, replayed: &Replayed) {
-        for &(incarnation, SegmentPosition { segment, position }) in &replayed.overwritten {
+        for &(incarnation, SegmentPosition { segment, position }) in &replayed.unreadable {
             if let Some(log) = self.log(incarnation) {
                 log.record_error(ReadError::Corrupt { segment, position });
             }
@@ -185,6 +186,7 @@ impl ShardStore {
             return Ok(());
         };
         core.take_offline(Offline::Removed);
+        shared.space.set_table_size(head_size(shared.logs.count()));
         // Wait for operations in progress, so that none of them recreates a file.
         let segments_lock = core.locks.replace_segments().await;
         let loading = core.locks.loading().await;
@@ -280,13 +282,24 @@ impl ShardStore {
     /// Returns how long acknowledgements have been waiting for the current disk write, or zero if
     /// there is none.
     pub fn pending_write_age(&self) -> Duration {
-        let since = self.0.shared.writes.waiting_since();
+        let since = self.0.shared.waiting_since();
         since.map_or(Duration::ZERO, |since| runtime::now().since(since))
     }
 
     /// Waits until a log has a new fault ([`Log::fault`]) or the store goes offline.
     pub fn faults_changed(&self) -> impl Future<Output = u64> {
         self.0.shared.faults_changed()
+    }
+
+    /// Returns whether the disk fails even the read of a file that belongs to no log.
+    pub async fn fails_reads(&self) -> bool {
+        let path = self.0.shared.layout.path().join(crate::disk::META_NAME);
+        let read = async {
+            let file = runtime::File::open(&path, runtime::OpenMode::ReadOnly).await?;
+            file.read_at(0, 1).await
+        };
+        read.await
+            .is_err_and(|error| runtime::is_unreadable(&error))
     }
 
     /// Returns a snapshot of the store's metrics.
@@ -318,7 +331,7 @@ impl ShardStore {
         metrics
     }
 
-    fn start_tasks(&self, journal: &Rc<Journal>) {
+    fn start_tasks(&self, journal: &Rc<Journal>, is_space_short: bool) {
         let shared = &self.0.shared;
         let rounds = run_rounds(Rc::clone(shared), Rc::clone(journal));
         *self.0.rounds.borrow_mut() = Some(runtime::spawn(Queue::Latency, rounds));
@@ -336,6 +349,11 @@ impl ShardStore {
         tasks.push(runtime::spawn(Queue::Throughput, direct));
         let (growing, ring) = (Rc::clone(shared), Rc::clone(journal));
         tasks.push(runtime::spawn(Queue::Background, async move {
+            if is_space_short {
+                // The rest of the start and the reserve need the space more.
+                growing.space.until_claimed().await;
+                growing.space.until_not_full().await;
+            }
             let Err(error) = run_growth(&growing, &ring).await;
             growing.fail("journal growth", &error);
         }));
@@ -346,11 +364,10 @@ impl ShardStore {
             let files = runtime::race(files, limited.tails.trim_pool());
             let _never = runtime::race(files, limit_aborted(Rc::clone(&limited))).await;
         }));
-        let watched = Rc::clone(shared);
-        tasks.push(runtime::spawn(Queue::Background, async move {
-            let Err(error) = watched.space.watch().await;
-            watched.fail("reserve", &error);
-        }));
+        tasks.push(runtime::spawn(
+            Queue::Latency,
+            run_reserve(Rc::clone(shared)),
+        ));
     }
 }
 
@@ -366,6 +383,7 @@ fn add_logs(shared: &Rc<Shared>, logs: Vec<OpenLog>) -> BTreeMap<Incarnation, Rc
 fn add_log(shared: &Rc<Shared>, id: LogId, config: LogConfig, end: LogEnd) -> Rc<Log> {
     let core = Rc::new(LogCore::new(id, config, end));
     shared.logs.add(&core);
+    shared.space.set_table_size(head_size(shared.logs.count()));
     if let Err(why) = shared.check_online() {
         core.take_offline(why);
     }
@@ -401,31 +419,16 @@ async fn run_write_outs(shared: Rc<Shared>) {
     }
 }
 
-/// Builds this run's ring from the existing files, and writes its first head.
-///
-/// The files' content is obsolete, because the run has already persisted the end of every log.
-async fn open_ring(shared: &Rc<Shared>) -> Result<Journal, Error> {
-    let directory = shared.layout.journal(shared.shard);
-    let mut found = recovery::find_files(&shared.layout, shared.shard).await?;
-    let next_index = found.iter().map(|file| file.index + 1).max().unwrap_or(0);
-    let smallest = shared.options.journal_file_size.0;
-    let chunk_size = chunk_size_max(shared.options.journal_file_size);
-    let least = head_size(shared.logs.count()) + chunk_size + BLOCK_SIZE;
-    let run = shared.layout.run();
-    let fits = |file: &JournalFile| file.size >= least;
-    let (first, next_index) = if let Some(index) = found.iter().position(fits) {
-        (found.remove(index), next_index)
-    } else {
-        let path = directory.join(journal_name(next_index));
-        let size = types::size::block_ceil(smallest.max(least));
-        let made = make_file(shared, &path, next_index, size).await;
-        (made.map_err(Error::io("creation", path))?, next_index + 1)
-    };
-
-    let journal = Journal::new(run, first, found, next_index);
-    let begun = journal.begin_file(shared, chunk_size).await;
-    let begun = begun.map_err(Error::io("write of the head", directory))?;
-    assert!(begun, "the first file was chosen to fit");
-    journal.want(smallest * FIRST_FILES);
-    Ok(journal)
+/// Keeps the reserve at its size. On a full disk, it also has the tails written out, so that they
+/// hold neither the reserve nor the journal.
+async fn run_reserve(shared: Rc<Shared>) {
+    while shared.check_online().is_ok() {
+        if let Err(error) = shared.space.adjust().await {
+            shared.fail("reserve", &error);
+        }
+        if shared.space.is_full() {
+            shared.tails.write_out_oldest(&shared.queues, u64::MAX);
+        }
+        shared.notify_unblocked();
+    }
 }

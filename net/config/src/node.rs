@@ -88,6 +88,8 @@ macro_rules! node_keys {
             /// The values of the `group.share.*` keys.
             pub share: ShareDefaults,
             pub remote: RemoteConfig,
+            /// Lowers the window of replication below the size of its pool, for the simulator.
+            pub replication_window: Option<ByteCount>,
             /// The size of the memory pools after fitting them to the budget, in thousandths of
             /// their defaults.
             pub(super) pool_scale: u64,
@@ -105,6 +107,7 @@ macro_rules! node_keys {
                     security: Security::default(),
                     share: ShareDefaults::new(|name| self::value(&given, name)),
                     remote: RemoteConfig::new(|name| self::value(&given, name)),
+                    replication_window: None,
                     pool_scale: FULL_SCALE,
                     adjusted: BTreeMap::new(),
                     given,
@@ -258,7 +261,8 @@ node_keys! {
     journal_size_max: ByteCount = "journal.max.bytes",
         Kind::Integer { min: 4 * MIB, max: BYTES_MAX }, Bytes, Some("67108864");
     /// Whether a shard whose disk is saturated tries to bypass the journal from 32 KiB instead of
-    /// 512 KiB. A trial that gains nothing can lower throughput for a second.
+    /// 512 KiB. A trial that gains nothing can lower throughput for a second. With `false`, a
+    /// nearly idle disk does not raise that threshold either.
     has_direct_write_trials: bool = "direct.write.trials.enable", Kind::Boolean, None, Some("true");
     /// The memory per shard for record batches that have not yet been written to their segments. An
     /// additional quarter of this size caches the latest large writes for consumers.
@@ -277,8 +281,9 @@ node_keys! {
     /// suggests a value.
     disk_syncs_per_second: Option<u32> = "disk.max.syncs.per.second",
         Kind::Integer { min: 0, max: COUNT_MAX }, None, None;
-    /// The disk space that each shard reserves in each data directory, so that it can still write
-    /// the data that it has accepted when the disk fills up.
+    /// The least disk space that each shard reserves in each data directory, so that it can restart,
+    /// delete records and end transactions on a full disk. The reserve grows as needed to cover the
+    /// records that are only in the journal.
     disk_reserve: ByteCount = "disk.reserve.bytes",
         Kind::Integer { min: 0, max: BYTES_MAX }, Bytes, Some("16777216");
     /// The maximum number of incremental fetch sessions. Additional clients fetch without a

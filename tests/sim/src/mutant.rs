@@ -55,10 +55,13 @@ const NODE_MUTANTS: &[Mutant] = &[
     Mutant::Broker(Broker::MarkerWaitsWithoutLimit),
     Mutant::Broker(Broker::RefusedPlainBatchOvertaken),
     Mutant::Storage(Storage::PaddedRedo),
+    Mutant::Storage(Storage::TailExceedsReserve),
+    Mutant::Storage(Storage::FullDiskReleasesDebt),
     Mutant::Storage(Storage::StaleSyncMovesDurable),
     Mutant::Storage(Storage::DirectoryNotSynced),
     Mutant::Storage(Storage::ChecksumsWithoutSecret),
     Mutant::Storage(Storage::DamagedHeadPassedOver),
+    Mutant::Storage(Storage::BadSectorStopsStart),
     Mutant::Storage(Storage::DirectFrameBeforeSync),
     Mutant::Storage(Storage::FreedBeforeWritten),
     Mutant::Storage(Storage::DeletionToldEarly),
@@ -100,6 +103,7 @@ const CLUSTER_MUTANTS: &[Mutant] = &[
     Mutant::Broker(Broker::SlowLeaderStays),
     Mutant::Broker(Broker::FollowerDisksIgnored),
     Mutant::Broker(Broker::HungReadsIgnored),
+    Mutant::Broker(Broker::RebuildTrustsMetadata),
 ];
 
 /// The mutants that only operations runs catch.
@@ -149,6 +153,8 @@ const TRANSACTIONS_MUTANTS: &[Mutant] = &[
     Mutant::Broker(Broker::OnlySequenceZeroComesFirst),
     Mutant::Broker(Broker::HighWatermarkNotSent),
     Mutant::Storage(Storage::OtherKeysNotSynced),
+    Mutant::Controller(Controller::UnsyncedLogsSuffice),
+    Mutant::Controller(Controller::NewDurabilityTrusted),
 ];
 
 /// The mutants that queues runs catch. The simulation of the coordinator catches all those of the
@@ -219,6 +225,16 @@ const COMBINED_MUTANTS: &[Mutant] = &[
     Mutant::Mirror(Mirror::NextMarkerTrusted),
 ];
 
+/// The mutants that repair runs catch.
+const REPAIRS_MUTANTS: &[Mutant] = &[
+    Mutant::Broker(Broker::DamageShownToClients),
+    Mutant::Broker(Broker::DamagedLeaderStays),
+    Mutant::Broker(Broker::FailedReadsIgnored),
+    Mutant::Broker(Broker::OtherHistoryCopied),
+    Mutant::Broker(Broker::PartialCopyIgnored),
+    Mutant::Storage(Storage::PassedErrorBelieved),
+];
+
 fn all() -> impl Iterator<Item = Mutant> {
     NODE_MUTANTS
         .iter()
@@ -229,6 +245,7 @@ fn all() -> impl Iterator<Item = Mutant> {
         .chain(MIRROR_MUTANTS)
         .chain(TIERED_MUTANTS)
         .chain(COMBINED_MUTANTS)
+        .chain(REPAIRS_MUTANTS)
         .copied()
 }
 
@@ -273,6 +290,7 @@ pub(crate) fn kinds(mutant: Mutant) -> Option<Vec<Kind>> {
         (MIRROR_MUTANTS, Kind::Mirror),
         (TIERED_MUTANTS, Kind::Tiered),
         (COMBINED_MUTANTS, Kind::Combined),
+        (REPAIRS_MUTANTS, Kind::Repairs),
     ];
     let has_it = |(table, _): &(&[Mutant], Kind)| table.contains(&mutant);
     tables.into_iter().find(has_it).map(|(_, kind)| vec![kind])

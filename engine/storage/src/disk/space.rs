@@ -1,25 +1,36 @@
-//! Handles a full disk.
+//! The owner of a store's disk space: whatever the store has accepted, it can replay on a full disk.
 //!
-//! Accepted batches are in the journal, whose space is preallocated, so only segments can run out
-//! of space. When that happens, appends are rejected and the reserve is released so that the
-//! accepted batches can be written out. Appends resume once the reserve can be acquired again.
-//! Reads and deletions continue throughout.
+//! Accepted batches are in the journal, whose space is preallocated, but they still need space in
+//! their segments. That is the store's *debt*. Its reserve file always covers the debt and the files
+//! that a start writes: [`Space::admit`] accepts no batch beyond that, and nothing shrinks the file
+//! below it. `coverage` has the arithmetic.
+//!
+//! The disk counts as full once the reserve cannot grow or another allocation fails. The spare part
+//! of the reserve is then released, and the tails are written out into that space, which lowers the
+//! debt and makes more of the reserve spare. If another program takes the space instead, the
+//! write-outs wait, and the debt stays covered. Appends resume once the whole reserve fits again.
 //!
 //! Use [`Space::retry_while_full`] for required work that can wait, [`Space::try_with_reserve`] for
-//! deletions and snapshots, and the `reclaim` module before any store is open. An exhausted quota
-//! counts as a full disk.
+//! deletions and snapshots, and the `reclaim` module during a start. An exhausted quota counts as a
+//! full disk.
 
 use std::cell::Cell;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use runtime::{DiskSpace, File, OpenMode, Synced, Watch, WriteBuffer, is_disk_full};
-use types::ByteCount;
-use types::size::block_ceil;
+use runtime::{DiskSpace, File, Semaphore, Synced, Watch, WriteBuffer, is_disk_full};
+use types::{ByteCount, Monotonic};
+
+use super::coverage::{Coverage, Priority};
+use super::reserve::Reserve;
+use crate::mutants::{self, Mutant};
 
 /// The interval between retries on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The reserve shrinks to what the highest debt within this time has needed.
+const SHRINK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How much free space a data directory has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +47,7 @@ impl SpaceLevel {
     pub fn of(space: DiskSpace, reserve: ByteCount) -> Self {
         if space.free < reserve {
             Self::Full
-        } else if space.free.0 < space.total.0 / 20 {
+        } else if space.is_low() {
             Self::Low
         } else {
             Self::Ample
@@ -49,86 +60,37 @@ pub fn active_segment_share(space: DiskSpace, logs: usize) -> ByteCount {
     ByteCount(space.free.0 / (2 * ByteCount::from(logs).0))
 }
 
-/// A file that exists only to reserve disk space.
-#[derive(Debug)]
-pub(crate) struct Reserve {
-    path: PathBuf,
+/// The reason why a batch is not accepted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Uncovered {
+    /// The reserve must grow first.
+    Growing,
+    Full,
+}
+
+/// A refused batch that the reserve should make room for.
+#[derive(Clone, Copy, Debug)]
+struct Wanted {
     size: u64,
-    is_held: Cell<bool>,
+    since: Monotonic,
 }
 
-impl Reserve {
-    /// Describes a reserve of `size` bytes, without allocating it.
-    pub(crate) fn new(path: PathBuf, size: ByteCount) -> Self {
-        Self {
-            path,
-            size: block_ceil(size.0),
-            is_held: Cell::new(false),
-        }
-    }
-
-    /// Allocates the space, unless it is already held.
-    pub(crate) async fn acquire(&self) -> io::Result<()> {
-        if self.size > 0 && !self.is_held.get() {
-            let file = File::open(&self.path, OpenMode::Create).await?;
-            match file.allocate(0, self.size).await {
-                // The file is left from an earlier run, and XFS needs free space even for a range
-                // that is already allocated.
-                Err(error) if is_disk_full(&error) && file.size().await? > 0 => {
-                    file.set_len(0).await?;
-                    if let Err(error) = file.allocate(0, self.size).await {
-                        // A failed allocation keeps all the space that it has found.
-                        file.set_len(0).await?;
-                        return Err(error);
-                    }
-                }
-                allocated => allocated?,
-            }
-            file.close().await?;
-            self.is_held.set(true);
-        }
-        Ok(())
-    }
-
-    /// Allocates the space if possible. Returns `false` if the disk is full.
-    pub(crate) async fn try_acquire(&self) -> io::Result<bool> {
-        match self.acquire().await {
-            Err(error) if is_disk_full(&error) => Ok(false),
-            acquired => acquired.map(|()| true),
-        }
-    }
-
-    /// Releases the space, and returns whether any was released.
-    pub(crate) async fn release(&self) -> io::Result<bool> {
-        if !self.is_held.get() {
-            return Ok(false);
-        }
-        match release_file(&self.path).await {
-            // Some file systems need free space in order to free space. A later call tries again.
-            Err(error) if is_disk_full(&error) => Ok(false),
-            released => {
-                released?;
-                self.is_held.set(false);
-                Ok(true)
-            }
-        }
-    }
-}
-
-/// Truncates a reserve file, which may belong to any shard or run.
-pub(crate) async fn release_file(reserve: &Path) -> io::Result<()> {
-    let file = match File::open(reserve, OpenMode::Existing).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        other => other?,
-    };
-    file.set_len(0).await?;
-    file.close().await
-}
-
-/// One shard's reserve and disk-full state.
+/// One store's reserve, debt and disk-full state.
 #[derive(Debug)]
 pub(crate) struct Space {
     reserve: Reserve,
+    /// A mutex for resizing the reserve.
+    resizing: Semaphore,
+    coverage: Cell<Coverage>,
+    wanted: Cell<Option<Wanted>>,
+    /// The highest debt since the reserve could last shrink.
+    debt_max: Cell<u64>,
+    shrink_at: Cell<Monotonic>,
+    resume_at: Cell<Monotonic>,
+    /// Whether [`Space::adjust`] has work to do.
+    is_due: Watch<bool>,
+    /// Until this is set, the reserve file belongs to the start of the node, and covers no batch.
+    is_claimed: Watch<bool>,
     is_full: Watch<bool>,
     /// The number of tasks waiting in [`Space::retry_while_full`].
     waiting: Cell<usize>,
@@ -154,14 +116,108 @@ impl Space {
     pub(crate) fn new(reserve: PathBuf, size: ByteCount) -> Self {
         Self {
             reserve: Reserve::new(reserve, size),
+            resizing: Semaphore::new(1),
+            coverage: Cell::new(Coverage::new(size)),
+            wanted: Cell::new(None),
+            debt_max: Cell::new(0),
+            shrink_at: Cell::new(Monotonic::ZERO),
+            resume_at: Cell::new(Monotonic::ZERO),
+            is_due: Watch::new(false),
+            is_claimed: Watch::new(false),
             is_full: Watch::new(false),
             waiting: Cell::new(0),
         }
     }
 
-    /// Returns whether appends are being rejected for lack of space.
+    /// Returns whether ordinary appends are being rejected for lack of space.
     pub(crate) fn is_full(&self) -> bool {
         self.is_full.get()
+    }
+
+    /// Checks that the reserve covers `size` more bytes of debt. If not, it is asked to grow.
+    pub(crate) fn admit(&self, size: u64, priority: Priority) -> Result<(), Uncovered> {
+        let is_covered = self.coverage.get().to_admit(size, priority) <= self.reserve.held();
+        if self.is_full() {
+            if !self.is_claimed.get() {
+                self.wake();
+            }
+            let is_accepted = is_covered && priority != Priority::Ordinary;
+            return is_accepted.then_some(()).ok_or(Uncovered::Full);
+        }
+        if is_covered {
+            return Ok(());
+        }
+        let known = self.wanted.get();
+        self.wanted.set(Some(Wanted {
+            size: size.max(self.wanted_size()),
+            since: known.map_or_else(runtime::now, |it| it.since),
+        }));
+        self.wake();
+        Err(Uncovered::Growing)
+    }
+
+    /// Adds the debt of a batch that [`Self::admit`] has accepted.
+    pub(crate) fn charge(&self, size: u64) {
+        if size > 0 {
+            self.set_coverage(|it| it.debt += size);
+            self.debt_max
+                .update(|max| max.max(self.coverage.get().debt));
+        }
+    }
+
+    /// Removes the debt of batches that are in their segments, or that no replay needs.
+    pub(crate) fn settle(&self, size: u64) {
+        self.set_coverage(|it| it.debt -= size);
+    }
+
+    /// Records the size of the table with the ends of the store's logs.
+    pub(crate) fn set_table_size(&self, size: u64) {
+        self.set_coverage(|it| it.table = size);
+    }
+
+    fn set_coverage(&self, change: impl FnOnce(&mut Coverage)) {
+        let mut coverage = self.coverage.get();
+        change(&mut coverage);
+        self.coverage.set(coverage);
+        if self.reserve.held() < coverage.growth_threshold()
+            && self.is_claimed.get()
+            && !self.is_full()
+        {
+            self.wake();
+        }
+    }
+
+    fn wake(&self) {
+        if !self.is_due.get() {
+            self.is_due.set(true);
+        }
+    }
+
+    fn wanted_size(&self) -> u64 {
+        self.wanted.get().map_or(0, |it| it.size)
+    }
+
+    /// Returns the time since which an append has been waiting for the reserve to grow.
+    pub(crate) fn growing_since(&self) -> Option<Monotonic> {
+        self.wanted
+            .get()
+            .filter(|_| !self.is_full())
+            .map(|it| it.since)
+    }
+
+    /// Returns the limit on one write to a segment. On a full disk, it must fit into the released space.
+    pub(crate) fn write_size_max(&self) -> u64 {
+        if self.is_full() {
+            self.coverage.get().headroom()
+        } else {
+            u64::MAX
+        }
+    }
+
+    /// Returns the free space that a start must leave when it creates a journal.
+    pub(crate) fn needed_by_start(&self) -> u64 {
+        let coverage = self.coverage.get();
+        coverage.replay() + coverage.headroom()
     }
 
     /// Returns how much of the free space a compaction or repair may take for its new file.
@@ -169,15 +225,124 @@ impl Space {
     /// It leaves as much as the reserve, so that it does not cause appends to be rejected. If they are
     /// rejected anyway, it may take everything, because compaction may be the only way to free space.
     pub(crate) fn room_for_rewrite(&self, space: DiskSpace) -> ByteCount {
-        let for_others = if self.is_full() { 0 } else { self.reserve.size };
+        let for_others = if self.is_full() {
+            0
+        } else {
+            self.reserve.size()
+        };
         ByteCount(space.free.0.saturating_sub(for_others))
     }
 
-    /// Allocates the reserve at startup. If it does not fit, the disk counts as full and no error
-    /// is returned.
-    pub(crate) async fn acquire_reserve(&self) -> io::Result<()> {
-        if !self.reserve.try_acquire().await? {
-            self.mark_full();
+    /// Takes over the reserve file, and waits until it has its size or the disk counts as full.
+    pub(crate) async fn claim(&self) {
+        self.wake();
+        self.until_claimed().await;
+    }
+
+    pub(crate) async fn until_claimed(&self) {
+        self.is_claimed.wait_until(|it| *it).await;
+    }
+
+    /// Waits until the reserve needs another size, and gives it that size as far as the disk allows.
+    /// One task must call this in a loop.
+    pub(crate) async fn adjust(&self) -> io::Result<()> {
+        self.until_due().await;
+        let _resizing = self.resizing.acquire(1).await;
+        self.is_due.set(false);
+        let is_first = !self.is_claimed.get();
+        if is_first {
+            self.reserve.adopt().await?;
+        }
+        if !self.is_full() {
+            if self.grow(is_first).await? {
+                self.shrink_if_unused().await?;
+            } else {
+                self.mark_full();
+            }
+        } else if self.waiting.get() == 0
+            && runtime::now() >= self.resume_at.get()
+            && self.grow(true).await?
+        {
+            tracing::info!("the disk has free space again: accepting writes");
+            self.is_full.set(false);
+        }
+        if self.is_full() {
+            self.release_spare().await?;
+            self.refill().await?;
+            if is_first {
+                // The next start needs whatever this one has left.
+                self.reserve
+                    .grow_towards(self.coverage.get().replay())
+                    .await?;
+            }
+        } else if self
+            .coverage
+            .get()
+            .to_admit(self.wanted_size(), Priority::Ordinary)
+            <= self.reserve.held()
+        {
+            self.wanted.set(None);
+        } else {
+            self.wake();
+        }
+        if is_first {
+            self.is_claimed.set(true);
+        }
+        Ok(())
+    }
+
+    async fn until_due(&self) {
+        let due = self.is_due.wait_until(|it| *it);
+        if self.is_full() && self.is_claimed.get() {
+            runtime::race(due, runtime::sleep(RETRY_INTERVAL)).await;
+        } else if self.reserve.held() > self.reserve.size() {
+            runtime::race(due, runtime::sleep_until(self.shrink_at.get())).await;
+        } else {
+            due.await;
+        }
+    }
+
+    /// Makes room for ordinary appends. Returns `false` if the disk lacks the space.
+    async fn grow(&self, leaves_headroom: bool) -> io::Result<bool> {
+        let mut coverage = self.coverage.get();
+        coverage.debt += self.wanted_size();
+        if self.reserve.held() >= coverage.growth_threshold() {
+            return Ok(true);
+        }
+        let headroom = if leaves_headroom {
+            coverage.headroom()
+        } else {
+            0
+        };
+        self.reserve.grow(coverage.target(), headroom).await
+    }
+
+    async fn shrink_if_unused(&self) -> io::Result<()> {
+        let now = runtime::now();
+        if now < self.shrink_at.get() {
+            return Ok(());
+        }
+        self.shrink_at.set(now.after(SHRINK_INTERVAL));
+        let mut coverage = self.coverage.get();
+        coverage.debt = self.debt_max.replace(coverage.debt) + self.wanted_size();
+        self.reserve.shrink(coverage.target()).await
+    }
+
+    async fn release_spare(&self) -> io::Result<()> {
+        let mut coverage = self.coverage.get();
+        if mutants::is_on(Mutant::FullDiskReleasesDebt) {
+            coverage.debt = 0;
+        }
+        self.reserve.shrink(coverage.kept_when_full()).await
+    }
+
+    /// Restores what a start or the ends of transactions have used. It takes small steps, because the
+    /// other shards need their share of the free space too.
+    async fn refill(&self) -> io::Result<()> {
+        let coverage = self.coverage.get();
+        let next = coverage.refilled(self.reserve.held());
+        if !self.reserve.grow(next, coverage.headroom()).await? {
+            self.reserve.grow(coverage.replay(), 0).await?;
         }
         Ok(())
     }
@@ -185,18 +350,28 @@ impl Space {
     fn mark_full(&self) {
         if !self.is_full.get() {
             tracing::warn!("the disk is full: refusing writes until space is free");
+            tracing::debug!(coverage = ?self.coverage.get(), reserve = ?self.reserve, "the reserve of the full disk");
+            self.resume_at.set(runtime::now().after(RETRY_INTERVAL));
             self.is_full.set(true);
+            if self.is_claimed.get() {
+                self.wake();
+            }
         }
     }
 
-    /// Marks the disk as full and releases the reserve. Returns whether there was a reserve to
-    /// release.
+    /// Marks the disk as full and releases the spare part of the reserve. Returns whether that has freed
+    /// any space.
     pub(crate) async fn report_full(&self) -> io::Result<bool> {
+        let before = self.reserve.releases();
         self.mark_full();
-        self.reserve.release().await
+        let _resizing = self.resizing.acquire(1).await;
+        // Appends may have resumed during the wait.
+        self.mark_full();
+        self.release_spare().await?;
+        Ok(self.reserve.releases() > before)
     }
 
-    /// Runs `work`, and retries while the disk is full, releasing the reserve first.
+    /// Runs `work`, and retries while the disk is full, releasing spare space first.
     ///
     /// Returns any other error immediately, and the disk-full error once `should_abort` returns
     /// true.
@@ -207,11 +382,14 @@ impl Space {
     ) -> io::Result<T> {
         let mut waiting = None;
         loop {
+            let releases = self.reserve.releases();
             let error = match work().await {
                 Err(error) if is_disk_full(&error) => error,
                 other => return other,
             };
-            let is_released = self.report_full().await?;
+            Box::pin(self.report_full()).await?;
+            // Another task may have released the space.
+            let is_released = self.reserve.releases() > releases;
             // The first retry is immediate even without a reserve, because the work may allocate
             // less once the disk is marked as full.
             if is_released || waiting.is_none() {
@@ -248,13 +426,16 @@ impl Space {
         self.retry_while_full(should_abort, write).await
     }
 
-    /// Runs optional work. If the disk is full and the reserve can be released, retries once.
+    /// Runs optional work. If the disk is full, releases spare space and retries once.
     pub(crate) async fn try_with_reserve<T>(
         &self,
         work: impl AsyncFn() -> io::Result<T>,
     ) -> io::Result<T> {
         match work().await {
-            Err(error) if is_disk_full(&error) && self.report_full().await? => work().await,
+            Err(error) if is_disk_full(&error) => {
+                Box::pin(self.report_full()).await?;
+                work().await
+            }
             other => other,
         }
     }
@@ -272,42 +453,5 @@ impl Space {
     /// Waits until the disk is full.
     pub(crate) async fn until_full(&self) {
         self.is_full.wait_until(|is_full| *is_full).await;
-    }
-
-    /// Reacquires the reserve and resumes appends whenever a full disk has space again. Returns
-    /// only on an error.
-    pub(crate) async fn watch(&self) -> io::Result<std::convert::Infallible> {
-        loop {
-            self.until_full().await;
-            runtime::sleep(RETRY_INTERVAL).await;
-            if self.waiting.get() == 0 && self.reserve.try_acquire().await? {
-                tracing::info!("the disk has free space again: accepting writes");
-                self.is_full.set(false);
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use runtime::Mesh;
-    use runtime::sim::{DiskPlan, Simulation};
-
-    use super::*;
-
-    #[test]
-    fn a_reserve_that_does_not_fit_leaves_the_free_space_to_others() {
-        let simulation = Simulation::new(0);
-        let node = simulation.spawn_node("node", 1, |_: Mesh<(), ()>| async {
-            let large = Reserve::new("/large".into(), ByteCount::kib(256));
-            assert!(!large.try_acquire().await.unwrap());
-            let small = Reserve::new("/small".into(), ByteCount::kib(64));
-            assert!(small.try_acquire().await.unwrap());
-        });
-        node.set_disk(DiskPlan {
-            capacity: ByteCount::kib(128),
-            ..DiskPlan::default()
-        });
-        simulation.join(&node);
     }
 }

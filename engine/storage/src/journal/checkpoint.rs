@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use runtime::{Queue, TaskGroup};
 
+use super::kept::keep_oldest;
 use super::ring::Journal;
 use crate::error::Offline;
 use crate::mutants::{self, Mutant};
@@ -19,8 +20,8 @@ const CONCURRENCY: u64 = 8;
 /// Checkpoints the oldest file whenever half of the ring is in use. Returns only when the store
 /// goes offline.
 ///
-/// A file that has records of a log that cannot be written out is kept, and the other logs use the
-/// rest of the ring.
+/// A file that has records of a log that cannot be written out leaves the ring instead, and is kept
+/// for the next start.
 pub(crate) async fn run_checkpoints(
     shared: Rc<Shared>,
     journal: Rc<Journal>,
@@ -38,12 +39,13 @@ pub(crate) async fn run_checkpoints(
         let needs = |core: &Rc<LogCore>| needs_checkpoint(core, ordinal);
         let logs: Vec<_> = logs.into_iter().filter(needs).collect();
         checkpoint_logs(&shared, logs.clone()).await?;
-        if logs.iter().any(has_failed_before_checkpoint) {
-            let is_grown = journal.sizes().0 >= shared.options.journal_size_max.0;
-            if is_grown && !journal.has_free() {
-                return Err(fail_journal(&shared));
-            }
-            changed.await;
+        let failed: Vec<_> = logs
+            .into_iter()
+            .filter(has_failed_before_checkpoint)
+            .collect();
+        if !failed.is_empty() {
+            let kept = Box::pin(keep_oldest(&shared, &journal, &failed)).await;
+            kept.map_err(|error| shared.fail("keeping a journal file", &error))?;
             continue;
         }
         journal.retire_oldest(ordinal);
@@ -104,11 +106,13 @@ pub(crate) async fn checkpoint_log(shared: &Rc<Shared>, core: &Rc<LogCore>) -> R
 pub(crate) fn has_failed_before_checkpoint(core: &Rc<LogCore>) -> bool {
     let state = core.state.borrow();
     core.check_online() == Err(Offline::Failed)
-        && (state.has_unapplied_change || state.offsets.synced() < state.offsets.durable())
+        && (core.has_kept_frames.get()
+            || state.has_unapplied_change
+            || state.offsets.synced() < state.offsets.durable())
 }
 
-/// Takes the whole store offline, because the journal would otherwise have to overwrite the records
-/// of a failed log.
+/// Takes a closing store offline, because its last head would make the records of a failed log
+/// obsolete.
 pub(crate) fn fail_journal(shared: &Shared) -> Offline {
     let reason = "the journal holds records of a log whose files cannot be used";
     shared.take_offline(Offline::Failed, reason.to_owned())
@@ -118,7 +122,7 @@ pub(crate) fn fail_journal(shared: &Shared) -> Offline {
 /// drops the log's entries for files that it no longer needs.
 fn needs_checkpoint(core: &Rc<LogCore>, ordinal: u64) -> bool {
     let mut state = core.state.borrow_mut();
-    if state.has_unapplied_change {
+    if state.has_unapplied_change || core.has_kept_frames.get() {
         return true;
     }
     let synced = state.offsets.synced();

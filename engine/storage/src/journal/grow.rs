@@ -60,9 +60,10 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
                     retry_at = Some(runtime::now().after(RETRY_AFTER));
                     continue;
                 }
-                shared.space.report_full().await?;
-                // A ring that has no usable file stalls until space is freed.
-                shared.space.until_not_full().await;
+                if !shared.space.report_full().await? {
+                    // A ring that has no usable file stalls until space is freed.
+                    shared.space.until_not_full().await;
+                }
             }
             Err(error) => return Err(error),
         }

@@ -25,6 +25,7 @@ mod chunk;
 mod draft;
 mod grow;
 mod head;
+mod kept;
 mod read;
 mod ring;
 mod round;
@@ -36,6 +37,7 @@ pub(crate) use checkpoint::{
 pub(crate) use chunk::{CHUNK_HEADER_SIZE, ChunkHeader};
 pub(crate) use grow::{make_file, run_growth};
 pub(crate) use head::{HEADERS_SIZE, Head, head_size};
+pub(crate) use kept::kept_index;
 pub(crate) use read::{
     announced_head_size, chunk_alignment, first_chunk, next_positions, read_chunk_header,
     read_frames, read_head,

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -175,16 +176,21 @@ pub(crate) struct Journal {
 impl Journal {
     /// Creates the ring for a new run. The caller must call [`Journal::begin_file`] next.
     ///
-    /// `first` receives the first head, after which `others` may be overwritten.
+    /// `first` receives the first head, after which `others` may be overwritten. Without it, the first
+    /// round waits until the ring has grown.
     pub(crate) fn new(
         run: Run,
-        first: JournalFile,
+        first: Option<JournalFile>,
         others: Vec<JournalFile>,
         next_index: u64,
     ) -> Self {
-        let size = first.size + others.iter().map(|file| file.size).sum::<u64>();
+        let size = first
+            .iter()
+            .chain(&others)
+            .map(|file| file.size)
+            .sum::<u64>();
         let state = State {
-            free: vec![Rc::new(first)],
+            free: first.into_iter().map(Rc::new).collect(),
             undersized: Vec::new(),
             retired: others.into_iter().map(|file| (Rc::new(file), 0)).collect(),
             live: VecDeque::new(),
@@ -438,6 +444,30 @@ impl Journal {
         self.notify_changed();
     }
 
+    /// Returns the index of the oldest live file, and the counters of its head and its last chunk.
+    ///
+    /// Panics if it is the current file.
+    pub(super) fn oldest(&self) -> (u64, RangeInclusive<u64>) {
+        let state = self.state.borrow();
+        let files = state.live.front().zip(state.live.get(1));
+        let (oldest, next) = files.expect("at least two files are live");
+        (
+            oldest.file.index,
+            RangeInclusive::new(oldest.first_counter, next.first_counter - 1),
+        )
+    }
+
+    /// Takes the oldest live file out of the ring, which then grows by another one.
+    pub(super) fn remove_oldest(&self) {
+        {
+            let state = &mut *self.state.borrow_mut();
+            assert!(state.live.len() >= 2);
+            let oldest = state.live.pop_front().expect("at least two files are live");
+            state.size -= oldest.file.size;
+        }
+        self.notify_changed();
+    }
+
     /// Retires every file, so that the next head starts an empty journal.
     ///
     /// All data must be in synced segments, and the caller must write nothing but that head.
@@ -475,7 +505,7 @@ mod tests {
                 }
             };
             let run = crate::disk::Layout::new(dir.clone(), 1).run();
-            let journal = Journal::new(run, open(0, 2).await, Vec::new(), 2);
+            let journal = Journal::new(run, Some(open(0, 2).await), Vec::new(), 2);
             journal.add_file(open(1, 18).await);
             let files = std::mem::take(&mut journal.state.borrow_mut().free);
             let live = files.into_iter().map(|file| LiveFile {

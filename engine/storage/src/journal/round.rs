@@ -209,7 +209,6 @@ impl Rounds {
         let mut budget = Budget {
             size: remaining.min(CHUNK_SIZE_MAX - CHUNK_HEADER_SIZE),
             first_size: remaining,
-            direct_size_min: self.shared.writes.direct_size_min(&self.shared.options),
         };
         let ordinal = self.journal.ordinal();
         let mut chunk = Chunk {
@@ -219,7 +218,14 @@ impl Rounds {
         while let Some(core) = self.shared.queues.pending.take() {
             let is_new =
                 core.state.borrow().journal_files.back().map(|file| file.0) != Some(ordinal);
-            let (staged, left) = draft::take(&core, ordinal, &mut budget, &mut chunk.drafts);
+            let direct_size_min = crate::segment::direct_size_min(&self.shared, &core);
+            let (staged, left) = draft::take(
+                &core,
+                ordinal,
+                direct_size_min,
+                &mut budget,
+                &mut chunk.drafts,
+            );
             if staged.is_some() && is_new {
                 self.journal.record_log(&core);
             }
@@ -410,8 +416,18 @@ impl Rounds {
                 let (size, _, _) = self.journal.sizes();
                 self.want_up_to(size * 2);
             }
-            runtime::race(changed, self.shared.until_offline()).await;
+            let stopped = runtime::race(self.shared.until_offline(), self.until_stuck_in_close());
+            runtime::race(changed, stopped).await;
         }
+    }
+
+    /// Takes a closing store offline if its last rounds wait for a file that the disk has no space for.
+    async fn until_stuck_in_close(&self) {
+        let shared = &self.shared;
+        while !(shared.is_closing() && shared.space.is_full()) || self.journal.has_other() {
+            shared.unblocked().await;
+        }
+        shared.fail("journal growth", &io::ErrorKind::StorageFull.into());
     }
 
     /// Requests a ring that is large enough for each active log to accumulate a worthwhile write

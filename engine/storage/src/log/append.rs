@@ -10,6 +10,7 @@ use types::{LeaderEpoch, Marker, Offset, TimestampMs};
 
 use super::extend::NewBatch;
 use super::handle::Log;
+use crate::disk::{Priority, Uncovered};
 use crate::error::AppendError;
 use crate::producers::{FirstSequence, SequenceCheck};
 use crate::state::LogState;
@@ -70,9 +71,15 @@ impl Log {
     /// Performs the checks that do not depend on the producer.
     fn admit(&self, batch: &CheckedBatch<'_>, context: AppendContext) -> Result<(), AppendError> {
         self.check_open()?;
-        // A marker is accepted, because retention cannot pass an open transaction to free space.
-        if self.shared.space.is_full() && !batch.header().attributes().is_control() {
-            return Err(AppendError::Full);
+        let priority = if batch.header().attributes().is_control() {
+            Priority::EndsTransaction
+        } else {
+            Priority::Ordinary
+        };
+        match self.check_space([batch.size().0], 1, priority) {
+            Ok(()) => {}
+            Err(Uncovered::Growing) => return Err(AppendError::Busy),
+            Err(Uncovered::Full) => return Err(AppendError::Full),
         }
         let (size, size_max) = (batch.size().0, FRAME_SIZE_MAX.0);
         if size > size_max {

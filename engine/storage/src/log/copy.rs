@@ -13,6 +13,8 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::extend::NewBatch;
 use super::handle::Log;
+use super::roll::segments_max;
+use crate::disk::{Priority, Uncovered};
 use crate::error::CopyError;
 use crate::format::Entry;
 use crate::mutants::{self, Mutant};
@@ -34,10 +36,8 @@ impl Log {
     /// segment.
     pub fn copy(&self, bytes: &Bytes, now: TimestampMs) -> Result<Offset, CopyError> {
         self.check_open()?;
-        if self.shared.space.is_full() {
-            return Err(CopyError::Full);
-        }
         let batches = split(bytes)?;
+        self.check_space_for_copy(&batches)?;
         let has_producers = batches
             .iter()
             .any(|batch| batch.header().producer_id().is_some());
@@ -65,6 +65,26 @@ impl Log {
             .queues
             .enqueue_pending(&self.core, ByteCount::of(bytes).0);
         Ok(self.core.state.borrow().offsets.end())
+    }
+
+    /// Checks that the reserve covers the batches. A marker is committed only once the followers have
+    /// it, so a full disk also accepts what lies between an open transaction and its marker.
+    fn check_space_for_copy(&self, batches: &[Batch<'_>]) -> Result<(), CopyError> {
+        let state = self.core.state.borrow();
+        let is_marker = |batch: &Batch<'_>| batch.header().attributes().is_control();
+        let priority = if batches.iter().all(is_marker) {
+            Priority::EndsTransaction
+        } else if state.transactions.open_count() > 0 || batches.iter().any(is_marker) {
+            Priority::BeforeMarker
+        } else {
+            Priority::Ordinary
+        };
+        let sizes = batches.iter().map(|batch| ByteCount::of(batch.bytes()).0);
+        match self.check_space(sizes, segments_max(&state, batches), priority) {
+            Ok(()) => Ok(()),
+            Err(Uncovered::Growing) => Err(CopyError::Busy),
+            Err(Uncovered::Full) => Err(CopyError::Full),
+        }
     }
 
     /// Checks that the log can accept the batches now.

@@ -31,7 +31,7 @@ use crate::error::{Error, ReadError};
 use crate::format::Entry;
 use crate::index::IndexTail;
 use crate::mutants::{self, Mutant};
-use crate::segment::{complete_direct_write, index_at};
+use crate::segment::{complete_direct_write, index_at, write_cut_snapshot};
 use crate::shared::health;
 use crate::state::{Appends, LogState, SegmentPosition, TailBatch};
 
@@ -140,13 +140,8 @@ impl Log {
             return Ok(TimestampMs::NONE);
         }
         let index = index.map_err(|error| self.record_error(error))?;
-        let unknown = if self.core.state.borrow().segments.is_missing(segment) {
-            TimestampMs::NONE
-        } else {
-            // Without a complete index the timestamp is unknown, so keep the segment.
-            TimestampMs(i64::MAX)
-        };
-        Ok(index.max_timestamp().unwrap_or(unknown))
+        // Damage hides the timestamps of a segment's end, so it expires together with a later one.
+        Ok(index.max_timestamp().unwrap_or(TimestampMs::NONE))
     }
 
     /// Returns the base offset of the first segment whose deletion would make the log smaller than
@@ -251,6 +246,14 @@ impl Log {
         };
         // This also writes a snapshot.
         self.close_segments_below(segment).await?;
+        let truncations = self.core.state.borrow().truncations;
+        Box::pin(write_cut_snapshot(
+            &self.shared,
+            &self.core,
+            segment,
+            truncations,
+        ))
+        .await?;
         let directory = self.shared.layout.log(&self.core.id);
         for slot in 0..2 {
             let path = directory.join(snapshot_name(slot));
@@ -457,7 +460,9 @@ mod tests {
     async fn open(layout: &Layout) -> ShardStore {
         let (shard, options) = (ShardId(0), StoreOptions::default());
         let store = ShardStore::open(layout, shard, options, Vec::new(), BlockingWork::new());
-        store.await.unwrap()
+        let store = store.await.unwrap();
+        store.claim_reserve().await;
+        store
     }
 
     /// Creates a log with `count` durable batches of one record each.

@@ -12,6 +12,7 @@ use super::roll::roll_if_due;
 use crate::config::{
     Durability, before, journalled_size_max, pooled_size_min, sets_only_keys_with,
 };
+use crate::disk::{Priority, Uncovered, debt_max, debt_of};
 use crate::mutants::{self, Mutant};
 use crate::producers::ProducerBatch;
 use crate::state::{Appends, LogState, TailBatch, copy_to_heap};
@@ -51,10 +52,44 @@ impl Log {
         if has_direct {
             state.direct.needs_memory = !self.shared.tails.has_direct_memory();
         }
+        // On a full disk, no write-out may free memory, and the reserve limits what is accepted.
         let lacks_memory = (has_direct && state.direct.needs_memory)
-            || (has_journalled && !self.shared.tails.has_memory());
+            || (has_journalled && !self.shared.tails.has_memory() && !self.shared.space.is_full());
         let may_write = state.is_accessible && state.appends == Appends::Open;
         may_write && !state.needs_roll_base() && !lacks_memory
+    }
+
+    /// Checks that the reserve covers batches of these sizes, which go into at most `segments` segments.
+    pub(super) fn check_space(
+        &self,
+        sizes: impl IntoIterator<Item = u64>,
+        segments: u64,
+        mut priority: Priority,
+    ) -> Result<(), Uncovered> {
+        if self.ends_transactions.get() {
+            priority = Priority::EndsTransaction;
+        }
+        let mut journalled = 0;
+        for size in sizes {
+            if self.is_direct(size) {
+                priority = Priority::Ordinary;
+            } else {
+                journalled += size;
+            }
+        }
+        self.shared
+            .space
+            .admit(debt_max(journalled, segments), priority)
+    }
+
+    /// Returns the disk space that a replay of the log's next batch needs. A batch that is too large for
+    /// the journal is in its segment before it is acknowledged.
+    fn debt_of_next(&self, state: &LogState, size: u64) -> u32 {
+        if self.is_direct(size) || mutants::is_on(Mutant::TailExceedsReserve) {
+            return 0;
+        }
+        let debt = debt_of(state.active.at.position, size, state.tail.debt());
+        u32::try_from(debt).expect("no batch is that large")
     }
 
     /// Returns whether a batch of this size must be written directly to its segment.
@@ -107,6 +142,7 @@ impl Log {
             },
             has_producer: new.producer.is_some(),
             is_direct: self.is_direct(size),
+            debt: self.debt_of_next(state, size),
         };
         let interval = state.config.index_interval.0.max(1);
         state
@@ -147,6 +183,7 @@ impl Log {
             self.shared.writes.notify_appended();
         }
         self.shared.tails.charge(&self.core, state, footprint);
+        self.shared.space.charge(footprint.debt);
     }
 
     /// Records a transactional batch or a marker. The last stable offset does not move, because the

@@ -33,6 +33,10 @@ pub struct Log {
     pub(crate) shared: Rc<Shared>,
     /// The offset at which [`Log::verify`] last had an I/O error, until it has read that offset.
     pub(super) unverified: Cell<Option<Offset>>,
+    /// See [`Log::mark_as_transaction_log`].
+    pub(super) ends_transactions: Cell<bool>,
+    /// The segment and position of the last damage that a repair has not found again.
+    pub(crate) dismissed: Cell<Option<(Offset, u64)>>,
 }
 
 impl fmt::Debug for Log {
@@ -50,6 +54,8 @@ impl Log {
             core,
             shared,
             unverified: Cell::new(None),
+            ends_transactions: Cell::new(false),
+            dismissed: Cell::new(None),
         }
     }
 
@@ -70,8 +76,19 @@ impl Log {
 
     /// Returns how long the writes in the log's data directory have made no progress.
     pub fn write_stall(&self) -> Duration {
-        let since = self.shared.writes.waiting_since();
+        let since = self.shared.waiting_since();
         since.map_or(Duration::ZERO, |since| runtime::coarse_now().since(since))
+    }
+
+    /// Returns whether the log's store refuses ordinary appends for lack of space.
+    pub fn is_disk_full(&self) -> bool {
+        self.shared.space.is_full()
+    }
+
+    /// Lets the log of a transaction coordinator accept batches on a full disk, from the part of the
+    /// reserve that is kept for markers.
+    pub fn mark_as_transaction_log(&self) {
+        self.ends_transactions.set(true);
     }
 
     /// Checks that this process may use the log's files, and takes the log offline if not.
@@ -103,16 +120,21 @@ impl Log {
         })
     }
 
-    /// Returns whether the log had records, and the files of all of them are known to be missing.
-    pub fn has_lost_all_records(&self) -> bool {
+    /// If the last records are known to be missing or damaged, returns the offset from which they
+    /// are, and the epoch of the record before it. Without such a record, the offset is zero.
+    pub fn lost_suffix(&self) -> Option<(Offset, Option<LeaderEpoch>)> {
         let state = self.core.state.borrow();
-        let mut lost_until = state.offsets.start();
-        for (base, missing) in state.segments.missing_from(state.offsets.start()) {
-            if base <= lost_until {
-                lost_until = missing.next;
-            }
+        let (start, end) = (state.offsets.start(), state.offsets.end());
+        let missing = state.segments.missing_from(start);
+        let mut lost: Vec<_> = missing.map(|(base, it)| base..it.next).collect();
+        lost.extend(state.open_holes().map(|it| it.first..it.next));
+        lost.sort_by_key(|it| it.end);
+        let mut from = end;
+        while let Some(range) = lost.pop_if(|it| it.end >= from) {
+            from = from.min(range.start);
         }
-        state.offsets.start() < state.offsets.end() && lost_until >= state.offsets.end()
+        let held = if from > start { from } else { Offset::ZERO };
+        (from < end).then(|| (held, state.epochs.of_last_record(held)))
     }
 
     /// Records a read error as the log's fault, and returns it.
@@ -214,7 +236,12 @@ impl Log {
 
     fn is_writable(&self) -> bool {
         let state = &mut *self.core.state.borrow_mut();
-        let can_append = self.shared.tails.has_memory()
+        if self.shared.space.is_full() {
+            // The retry is accepted or refused without regard to memory.
+            return state.appends == Appends::Open;
+        }
+        let can_append = self.shared.space.growing_since().is_none()
+            && self.shared.tails.has_memory()
             && (!state.direct.needs_memory || self.shared.tails.has_direct_memory())
             && state.appends == Appends::Open;
         if can_append {

@@ -3,8 +3,9 @@
 
 use std::rc::Rc;
 
+use record::Batch;
 use runtime::{Either, Queue, race};
-use types::{Offset, TimestampMs};
+use types::{ByteCount, Offset, TimestampMs};
 
 use super::handle::Log;
 use super::load::load;
@@ -137,6 +138,24 @@ pub(super) fn roll_if_due(state: &mut LogState, size: u64, newest: TimestampMs, 
         state.active.is_damaged = false;
         state.active.is_full = false;
     }
+}
+
+/// Returns an upper bound on the segments over which [`roll_if_due`] spreads these batches.
+pub(super) fn segments_max(state: &LogState, batches: &[Batch<'_>]) -> u64 {
+    let count = ByteCount::from(batches.len()).0;
+    if count <= 2 {
+        return count;
+    }
+    let config = &state.config;
+    let size: u64 = batches.iter().map(|it| ByteCount::of(it.bytes()).0).sum();
+    let by_size = 2 * size / config.segment_size_max.0.max(1);
+    let timestamps = || batches.iter().map(|it| it.header().max_timestamp().0);
+    let span = timestamps().min().zip(timestamps().max());
+    let span_ms = span.map_or(0, |(oldest, newest)| oldest.abs_diff(newest));
+    let age_min_ms = age_max_ms(state).saturating_sub(config.segment_jitter_max.as_millis());
+    let by_age = span_ms / u64::try_from(age_min_ms).unwrap_or(u64::MAX).max(1);
+    // The active segment may be due at any batch, for any reason.
+    count.min(1 + (1 + by_size) * (1 + by_age.min(count)))
 }
 
 /// Returns whether the active segment of a compacted log is old by the wall clock. Its records

@@ -1,12 +1,16 @@
 //! Reads a journal: finds the chain of valid heads and chunks, and distinguishes a torn tail from
 //! damage.
+//!
+//! An unreadable block reads as zeros. It is damage only if it may hide a part of the chain.
 
 use std::io;
+use std::ops::Range;
 
 use bytes::{Buf, Bytes, BytesMut};
 use types::{BLOCK_SIZE, ByteCount, ShardId};
 
 use super::Shutdown;
+use crate::disk::{Salvaged, root_of};
 use crate::error::{DecodeError, Error};
 use crate::format::{Frame, LogEnd, Run, Sequence};
 use crate::journal::{
@@ -30,6 +34,8 @@ pub(crate) struct ReadFrame {
 pub(crate) struct Chain {
     /// The newest head.
     pub(crate) head: Head,
+    /// The counter of the oldest head that is part of the chain.
+    pub(crate) live_from: u64,
     /// The ends of the logs before the first frame in `older`.
     pub(crate) oldest_ends: Vec<LogEnd>,
     /// The frames after the newest head, in order.
@@ -46,6 +52,8 @@ struct FileChunks {
     live_from: u64,
     /// The position after the last valid chunk.
     end: u64,
+    /// Whether an unreadable block is where another chunk would be.
+    may_continue: bool,
 }
 
 /// The files of one run's journal.
@@ -54,8 +62,6 @@ struct Files {
     begun: Vec<(Head, JournalFile)>,
     /// The files whose head is torn or damaged.
     headless: Vec<JournalFile>,
-    /// The files that this run has not used.
-    unused: Vec<JournalFile>,
 }
 
 /// Reads the journal that `run` wrote to these files. Returns `None` if the run never started it.
@@ -70,7 +76,6 @@ pub(crate) async fn read_chain(
     let Files {
         mut begun,
         headless,
-        unused: _,
     } = sort(files, run).await?;
     let Some((head, newest_file)) = begun.pop() else {
         check_headless(shard, &headless, Sequence { run, counter: 1 }).await?;
@@ -87,10 +92,15 @@ pub(crate) async fn read_chain(
     // A cleanly closed journal ends with a head, so the search for damage can be skipped. This is
     // wrong only after two faults: that head vanished without a trace, and so did the first chunk
     // after the previous head.
-    let is_closed = last == Shutdown::Clean && headless.is_empty() && newest.last == head.sequence;
+    let ends_with_head = last == Shutdown::Clean && newest.last == head.sequence;
+    // Only the first and the closing head of a run need no earlier file.
+    let is_closing_head = head.live_from == head.sequence.counter && head.live_from > 1;
+    let is_closed =
+        ends_with_head && (is_closing_head || (headless.is_empty() && !newest.may_continue));
     if !is_closed {
-        let is_hole = has_later_synced_chunk(&newest_file, newest.end, missing).await;
-        if is_hole.map_err(Error::io("read", &newest_file.path))? {
+        let is_hole =
+            has_later_synced_chunk(&mut Window::new(&newest_file), newest.end, missing).await;
+        if is_hole.map_err(Error::io("read", &newest_file.path))? || newest.may_continue {
             return Err(damaged(shard, &newest_file, newest.end));
         }
         check_headless(shard, &headless, missing).await?;
@@ -124,42 +134,29 @@ pub(crate) async fn read_chain(
     let oldest = needed.first().map_or(&head, |(head, _)| head);
     Ok(Some(Chain {
         oldest_ends: oldest.ends.clone(),
+        live_from,
         head,
         newest: newest.frames,
         older,
     }))
 }
 
-/// Returns the files of a journal that no replay of `run` needs. A file that may be damaged counts
-/// as needed.
-pub(crate) async fn find_spare(
+/// Reads a file that has left the ring, which must have everything that its `note` announces.
+pub(super) async fn read_kept(
     shard: ShardId,
-    files: Vec<JournalFile>,
-    run: Run,
-) -> Result<Vec<JournalFile>, Error> {
-    let sorted = sort(files, run).await?;
-    let mut spare = sorted.unused;
-    let mut live_from = 0;
-    if let Some((head, newest)) = sorted.begun.last() {
-        // If a power failure undid this head, the previous one would need the older files.
-        let synced = newest.file.sync_data().await;
-        synced.map_err(Error::io("sync", &newest.path))?;
-        live_from = head.live_from;
+    file: &JournalFile,
+    note: &Head,
+) -> Result<(Head, Vec<ReadFrame>), Error> {
+    let head = head_of(file).await.map_err(Error::io("read", &file.path))?;
+    let head = head.ok().filter(|it| it.sequence.counter == note.live_from);
+    let head = head.ok_or_else(|| damaged(shard, file, 0))?;
+    let chunks = read_chunks(&head, file)
+        .await
+        .map_err(Error::io("read", &file.path))?;
+    if chunks.last != note.sequence {
+        return Err(damaged(shard, file, chunks.end));
     }
-    let counter = live_from.max(1);
-    let missing = Sequence { run, counter };
-    // Without a secret, the check recognizes only the chunks that closely follow `missing`.
-    for file in sorted.headless.into_iter().filter(|_| run.secret.is_some()) {
-        match check_headless(shard, std::slice::from_ref(&file), missing).await {
-            Ok(()) => spare.push(file),
-            Err(Error::JournalDamaged { .. }) => {}
-            Err(error) => return Err(error),
-        }
-    }
-    let is_obsolete = |(head, _): &(Head, JournalFile)| head.sequence.counter < live_from;
-    let obsolete = sorted.begun.into_iter().filter(is_obsolete);
-    spare.extend(obsolete.map(|(_, file)| file));
-    Ok(spare)
+    Ok((head, chunks.frames))
 }
 
 /// Classifies the files by their heads.
@@ -167,7 +164,6 @@ async fn sort(files: Vec<JournalFile>, run: Run) -> Result<Files, Error> {
     let mut sorted = Files {
         begun: Vec::new(),
         headless: Vec::new(),
-        unused: Vec::new(),
     };
     let heads = runtime::join_all(files.iter().map(head_of).collect()).await;
     for (file, head) in files.into_iter().zip(heads) {
@@ -176,7 +172,7 @@ async fn sort(files: Vec<JournalFile>, run: Run) -> Result<Files, Error> {
                 sorted.begun.push((head, file));
             }
             // The file is from an earlier run, or has never been used.
-            Ok(_) => sorted.unused.push(file),
+            Ok(_) => {}
             Err(DecodeError::Damaged { .. }) => sorted.headless.push(file),
             Err(newer) => return Err(newer.in_file(file.path)),
         }
@@ -186,16 +182,19 @@ async fn sort(files: Vec<JournalFile>, run: Run) -> Result<Files, Error> {
 }
 
 async fn head_of(found: &JournalFile) -> io::Result<Result<Head, DecodeError>> {
-    let file = &found.file;
-    let start = file.read_at(0, ByteCount(HEADERS_SIZE).as_usize()).await?;
+    let start = read_range(found, 0..HEADERS_SIZE).await?.bytes;
     let announced = announced_head_size(&start).filter(|&size| size <= found.size);
     match announced {
         Some(size) if size > HEADERS_SIZE => {
-            let bytes = file.read_at(0, ByteCount(size).as_usize()).await?;
+            let bytes = read_range(found, 0..size).await?.bytes;
             Ok(read_head(&bytes))
         }
         _ => Ok(read_head(&start)),
     }
+}
+
+async fn read_range(found: &JournalFile, range: Range<u64>) -> io::Result<Salvaged> {
+    Salvaged::read(root_of(&found.path), &found.file, range).await
 }
 
 fn damaged(shard: ShardId, file: &JournalFile, position: u64) -> Error {
@@ -217,8 +216,10 @@ async fn check_headless(
         return Ok(());
     }
     for file in files {
-        let is_damaged = has_later_synced_chunk(file, 0, missing).await;
-        if is_damaged.map_err(Error::io("read", &file.path))? {
+        let mut window = Window::new(file);
+        let is_damaged = has_later_synced_chunk(&mut window, 0, missing).await;
+        let may_hide_chunk = window.is_unreadable(HEADERS_SIZE..file.size);
+        if is_damaged.map_err(Error::io("read", &file.path))? || may_hide_chunk {
             return Err(damaged(shard, file, 0));
         }
     }
@@ -234,6 +235,7 @@ async fn read_chunks(head: &Head, file: &JournalFile) -> io::Result<FileChunks> 
         last: head.sequence,
         live_from: head.live_from,
         end: first_chunk(head),
+        may_continue: false,
     };
     while let Some((position, header)) = next_chunk(&chunks, &mut window).await? {
         let Some(chunk) = window.at(position, header.length.into()).await? else {
@@ -253,6 +255,7 @@ async fn read_chunks(head: &Head, file: &JournalFile) -> io::Result<FileChunks> 
         chunks.end = position + u64::from(header.length);
         runtime::yield_if_due().await;
     }
+    chunks.may_continue = window.is_unreadable(chunks.end..window.examined);
     Ok(chunks)
 }
 
@@ -283,11 +286,11 @@ async fn next_chunk(
 /// Each chunk records the last counter that was synced when it was built. If that is at least
 /// `missing`, the missing data may have been acknowledged.
 async fn has_later_synced_chunk(
-    file: &JournalFile,
+    window: &mut Window<'_>,
     from: u64,
     missing: Sequence,
 ) -> io::Result<bool> {
-    let mut window = Window::new(file);
+    let file = window.found;
     let run = missing.run;
     let alignment = chunk_alignment(run);
     let mut position = from.next_multiple_of(alignment);
@@ -339,6 +342,10 @@ struct Window<'a> {
     bytes: BytesMut,
     /// The number of concurrent reads for the next refill.
     reads: u64,
+    /// The end of the last range that was returned.
+    examined: u64,
+    /// The positions of the unreadable blocks so far, including those of the read-ahead.
+    unreadable: Vec<u64>,
 }
 
 impl<'a> Window<'a> {
@@ -348,6 +355,8 @@ impl<'a> Window<'a> {
             start: 0,
             bytes: BytesMut::new(),
             reads: 1,
+            examined: 0,
+            unreadable: Vec::new(),
         }
     }
 
@@ -368,10 +377,16 @@ impl<'a> Window<'a> {
             self.bytes.clear();
         }
         self.start = position;
+        self.examined = end;
         while self.end() < end {
             self.refill().await?;
         }
         Ok(self.bytes.get(..ByteCount(length).as_usize()))
+    }
+
+    fn is_unreadable(&self, range: Range<u64>) -> bool {
+        let overlaps = |&block: &u64| block.max(range.start) < range.end.min(block + BLOCK_SIZE);
+        self.unreadable.iter().any(overlaps)
     }
 
     fn end(&self) -> u64 {
@@ -383,10 +398,10 @@ impl<'a> Window<'a> {
         let (found, from) = (self.found, self.end());
         let piece = |index: u64| {
             let position = from + index * READ_SIZE;
-            let length = ByteCount(READ_SIZE.min(found.size - position)).as_usize();
+            let length = READ_SIZE.min(found.size - position);
             async move {
-                let read = found.file.read_at(position, length).await?;
-                if read.len() == length {
+                let read = read_range(found, position..position + length).await?;
+                if ByteCount::of(&read.bytes).0 == length {
                     Ok(read)
                 } else {
                     // The file has shrunk since it was opened.
@@ -397,7 +412,9 @@ impl<'a> Window<'a> {
         let pieces = (found.size - from).div_ceil(READ_SIZE).min(self.reads);
         self.reads = (self.reads * 2).min(READS_MAX);
         for read in runtime::join_all((0..pieces).map(piece).collect()).await {
-            self.bytes.extend_from_slice(&read?);
+            let read = read?;
+            self.bytes.extend_from_slice(&read.bytes);
+            self.unreadable.extend(read.unreadable);
         }
         Ok(())
     }

@@ -5,8 +5,6 @@ use std::path::PathBuf;
 use runtime::{File, OpenMode};
 use types::ShardId;
 
-use super::chain;
-use super::ends;
 use crate::disk::{Layout, fs, journal_index};
 use crate::error::Error;
 use crate::journal::JournalFile;
@@ -34,7 +32,7 @@ pub(crate) async fn find_files(layout: &Layout, shard: ShardId) -> Result<Vec<Jo
     opened.into_iter().collect()
 }
 
-async fn open(index: u64, path: PathBuf) -> Result<JournalFile, Error> {
+pub(super) async fn open(index: u64, path: PathBuf) -> Result<JournalFile, Error> {
     let opened = async {
         let file = File::open(&path, OpenMode::Existing).await?;
         let size = file.size().await?;
@@ -47,19 +45,4 @@ async fn open(index: u64, path: PathBuf) -> Result<JournalFile, Error> {
         path,
         size,
     })
-}
-
-/// Returns the files of a shard's journal that no replay needs, which can be deleted when the disk
-/// is full.
-pub(crate) async fn find_spare_files(
-    layout: &Layout,
-    shard: ShardId,
-) -> Result<Vec<JournalFile>, Error> {
-    let Some(written) = ends::read(layout).await? else {
-        return Ok(Vec::new());
-    };
-    // If a power failure undid that file, the previous run would need its journal again.
-    fs::sync_dir(layout.path()).await?;
-    let files = find_files(layout, shard).await?;
-    chain::find_spare(shard, files, written.sequence.run).await
 }

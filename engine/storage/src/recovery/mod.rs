@@ -16,14 +16,17 @@
 mod chain;
 mod ends;
 mod files;
+mod kept;
 mod known_logs;
+mod new_ring;
 mod reclaim;
 mod redo;
 mod replay;
 
 pub(crate) use ends::write as write_ends;
-pub(crate) use files::{find_files, list_journals};
+pub(crate) use files::list_journals;
 pub(crate) use known_logs::Disposition;
+pub(crate) use new_ring::{is_space_short, open_ring};
 pub(crate) use reclaim::{with_reclaim, with_reserves};
 
 pub use known_logs::KnownLogs;

@@ -1,74 +1,81 @@
-//! Reclaims space for startup, and for the last step of shutdown, on a full disk.
+//! Releases reserved space for a start, and for the last step of a shutdown, on a full disk.
 //!
-//! A node that cannot start cannot delete anything either. Each write at startup is therefore
-//! retried after releasing, in turn:
-//!
-//! 1. the reserves, which no store holds yet;
-//! 2. the journal files that no replay needs, except for one per shard to start its new ring. The
-//!    ring grows again when there is space.
+//! The last run has left reserves that cover everything a start must write (`disk::space`). They
+//! belong to the start until the stores claim them ([`crate::ShardStore::claim_reserve`]). No other
+//! file is ever given up for space.
 
 use std::path::Path;
 
-use runtime::is_disk_full;
-use types::ShardId;
-
-use super::files::{find_spare_files, list_journals};
-use crate::disk::{Layout, RESERVE_NAME, fs, release_file};
+use super::files::list_journals;
+use crate::disk::{Layout, RESERVE_NAME, shrink_file};
 use crate::error::Error;
 
-/// The kinds of space that can be reclaimed, in order.
+/// What is released before the next attempt.
 #[derive(Clone, Copy, Debug)]
-enum Reclaimable<'a> {
-    Reserves,
-    /// Those of the given shards, or of all.
-    SpareJournals(Option<&'a [ShardId]>),
+enum Release {
+    /// Up to this many bytes of each shard's reserve.
+    Shards(u64),
+    /// The reserve of the metadata log. It comes last, because deleting a topic needs it.
+    Metadata,
 }
 
-/// Runs one step of startup, and on a full disk reclaims space and retries. Only the first shard
-/// may call this, and only while no journal is open.
+const ALL_OF_SHARDS: Release = Release::Shards(u64::MAX);
+
+/// Runs one step of a start, and retries it on a full disk. It releases little at first, because the
+/// node may still wait for its cluster before the replay, while other programs take any free space.
+///
+/// No other shard may release reserves meanwhile.
 pub(crate) async fn with_reclaim<T>(
     root: &Path,
     step: impl AsyncFn() -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let kinds = [Reclaimable::Reserves, Reclaimable::SpareJournals(None)];
-    run_with_reclaim(root, &kinds, step).await
+    let releases = [
+        Release::Shards(16 * 1024),
+        Release::Shards(256 * 1024),
+        Release::Shards(2048 * 1024),
+        ALL_OF_SHARDS,
+        Release::Metadata,
+    ];
+    run(root, &releases, step).await
 }
 
-/// Like [`with_reclaim`], but releases only the reserves, so any shard may call it at any point
-/// during startup.
+/// Like [`with_reclaim`], but releases whole reserves, which several shards can do at once.
+pub(super) async fn with_all_reserves<T>(
+    root: &Path,
+    step: impl AsyncFn() -> Result<T, Error>,
+) -> Result<T, Error> {
+    // The failing allocation of another shard can hold the released space for a moment.
+    run(
+        root,
+        &[ALL_OF_SHARDS, ALL_OF_SHARDS, Release::Metadata],
+        step,
+    )
+    .await
+}
+
+/// Like [`with_all_reserves`], but leaves the metadata log its reserve.
 pub(crate) async fn with_reserves<T>(
     root: &Path,
     step: impl AsyncFn() -> Result<T, Error>,
 ) -> Result<T, Error> {
-    run_with_reclaim(root, &[Reclaimable::Reserves], step).await
+    run(root, &[ALL_OF_SHARDS, ALL_OF_SHARDS], step).await
 }
 
-/// Like [`with_reclaim`], for any shard that alone reads these journals.
-pub(super) async fn with_reclaim_of<T>(
-    root: &Path,
-    journals: &[ShardId],
-    step: impl AsyncFn() -> Result<T, Error>,
-) -> Result<T, Error> {
-    let kinds = [
-        Reclaimable::Reserves,
-        Reclaimable::SpareJournals(Some(journals)),
-    ];
-    run_with_reclaim(root, &kinds, step).await
+/// Releases the reserves of all shards.
+pub(super) async fn release_reserves(root: &Path) -> Result<(), Error> {
+    release(root, ALL_OF_SHARDS).await
 }
 
-async fn run_with_reclaim<T>(
+async fn run<T>(
     root: &Path,
-    kinds: &[Reclaimable<'_>],
+    releases: &[Release],
     step: impl AsyncFn() -> Result<T, Error>,
 ) -> Result<T, Error> {
-    for kind in kinds {
+    for &next in releases {
         match step().await {
             Err(error) if error.is_disk_full() => {
-                tracing::warn!(directory = %root.display(), %error, room = ?kind, "the disk is full: releasing reserved space");
-                match kind {
-                    Reclaimable::Reserves => release_reserves(root).await?,
-                    Reclaimable::SpareJournals(of) => remove_spare_journals(root, *of).await?,
-                }
+                tracing::warn!(directory = %root.display(), %error, "the disk is full: releasing reserved space");
+                release(root, next).await?;
             }
             done => return done,
         }
@@ -76,39 +83,18 @@ async fn run_with_reclaim<T>(
     step().await
 }
 
-async fn release_reserves(root: &Path) -> Result<(), Error> {
-    for entry in fs::list_dir(root).await? {
-        if entry.is_dir() {
-            let reserve = root.join(entry.name).join(RESERVE_NAME);
-            match release_file(&reserve).await {
-                Err(error) if !is_disk_full(&error) => {
-                    return Err(Error::io("release", reserve)(error));
-                }
-                Ok(()) | Err(_) => {}
-            }
-        }
-    }
-    Ok(())
-}
-
-async fn remove_spare_journals(root: &Path, of: Option<&[ShardId]>) -> Result<(), Error> {
+async fn release(root: &Path, what: Release) -> Result<(), Error> {
     let layout = Layout::new(root.to_path_buf(), 0);
-    for shard in list_journals(&layout).await? {
-        if of.is_some_and(|it| !it.contains(&shard)) {
-            continue;
+    let (paths, released) = match what {
+        Release::Shards(size) => {
+            let shards = list_journals(&layout).await?.into_iter();
+            (shards.map(|it| layout.reserve(it)).collect(), size)
         }
-        let mut spare = find_spare_files(&layout, shard).await?;
-        spare.sort_by_key(|file| file.size);
-        spare.pop();
-        for file in spare {
-            fs::remove_file(&file.path).await?;
-            // The last close frees the blocks in the background, which is too late for the retry.
-            if let Err(error) = file.file.set_len(0).await
-                && !is_disk_full(&error)
-            {
-                return Err(Error::io("truncation", &file.path)(error));
-            }
-        }
+        Release::Metadata => (vec![layout.metadata().join(RESERVE_NAME)], u64::MAX),
+    };
+    for path in paths {
+        let shrunk = shrink_file(&path, |size| size.saturating_sub(released)).await;
+        shrunk.map_err(Error::io("release", path))?;
     }
     Ok(())
 }

@@ -11,8 +11,9 @@ use super::Shutdown;
 use super::chain::{self, Chain, ReadFrame};
 use super::ends;
 use super::files::find_files;
+use super::kept;
 use super::known_logs::KnownLogs;
-use super::reclaim::with_reclaim_of;
+use super::reclaim::with_all_reserves;
 use super::redo::{Check, Redo};
 use crate::disk::Layout;
 use crate::error::Error;
@@ -43,15 +44,15 @@ pub struct Replayed {
     ends: BTreeMap<Incarnation, (EndSource, LogEnd)>,
     /// The logs whose files are missing.
     lost: BTreeSet<Incarnation>,
-    /// The unreadable blocks whose records were replaced with zeros.
-    pub(crate) overwritten: Vec<(Incarnation, SegmentPosition)>,
+    /// The unreadable blocks in segments.
+    pub(crate) unreadable: Vec<(Incarnation, SegmentPosition)>,
 }
 
 impl Replayed {
     /// Merges in another shard's result.
     pub fn merge(&mut self, other: Self) {
         self.lost.extend(other.lost);
-        self.overwritten.extend(other.overwritten);
+        self.unreadable.extend(other.unreadable);
         for (incarnation, found) in other.ends {
             self.record(incarnation, found);
         }
@@ -123,7 +124,7 @@ pub async fn replay_journals(
     // so the next one would not find that damage again.
     let damage = Rc::default();
     let replay = async || replay(layout, journals, known, last, &damage).await;
-    let mut replayed = with_reclaim_of(layout.path(), journals, replay).await?;
+    let mut replayed = with_all_reserves(layout.path(), replay).await?;
     replayed.merge(damage.take());
     Ok(replayed)
 }
@@ -143,12 +144,14 @@ async fn replay(
     replayed.record_ends_file(&written, known);
     for &shard in journals {
         let files = find_files(layout, shard).await?;
-        let Some(chain) = chain::read_chain(shard, files, written.sequence.run, last).await? else {
+        let Some(mut chain) = chain::read_chain(shard, files, written.sequence.run, last).await?
+        else {
             // The journal is from an earlier run and may be partly removed. All its data is in the
             // segments.
             continue;
         };
-        let Some((ends, redos)) = collect(&chain, known) else {
+        kept::prepend(layout, shard, &mut chain).await?;
+        let Some((mut ends, redos)) = collect(&chain, known) else {
             // The frames contradict the end table.
             return Err(Error::JournalDamaged {
                 shard,
@@ -156,7 +159,7 @@ async fn replay(
                 position: 0,
             });
         };
-        redo_all(layout, known, &ends, redos, damage).await?;
+        redo_all(layout, known, &mut ends, redos, damage).await?;
         for (incarnation, end) in ends {
             replayed.record(incarnation, (EndSource::Journal, end));
         }
@@ -248,7 +251,7 @@ fn by_incarnation(ends: &[LogEnd], is_wanted: impl Fn(&Incarnation) -> bool) -> 
 async fn redo_all(
     layout: &Layout,
     known: &KnownLogs,
-    ends: &Ends,
+    ends: &mut Ends,
     redos: Redos,
     damage: &Rc<RefCell<Replayed>>,
 ) -> Result<(), Error> {
@@ -256,7 +259,8 @@ async fn redo_all(
     let tasks = TaskGroup::new();
     let results = Rc::new(RefCell::new(Vec::with_capacity(redos.len())));
     for (incarnation, mut redo) in redos {
-        let (Some(id), Some(&end)) = (known.find(incarnation), ends.get(&incarnation)) else {
+        let (Some(id), Some(mut end)) = (known.find(incarnation), ends.get(&incarnation).copied())
+        else {
             continue;
         };
         // Either may be outdated after a change of the replication factor.
@@ -270,15 +274,19 @@ async fn redo_all(
                 if redo.is_lost(&directory, &end).await? {
                     damage.borrow_mut().lost.insert(incarnation);
                 }
-                redo.apply(&directory, &end, &mut blocks).await
+                redo.apply(&directory, &mut end, &mut blocks).await
             };
             let result = redone.await;
             let blocks = blocks.into_iter().map(|at| (incarnation, at));
-            damage.borrow_mut().overwritten.extend(blocks);
-            results.borrow_mut().push(result);
+            damage.borrow_mut().unreadable.extend(blocks);
+            results.borrow_mut().push(result.map(|()| end));
             drop(permit);
         });
     }
     tasks.join_all().await;
-    results.take().into_iter().collect()
+    for result in results.take() {
+        let end = result?;
+        ends.insert(end.incarnation, end);
+    }
+    Ok(())
 }

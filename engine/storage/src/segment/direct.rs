@@ -29,6 +29,29 @@ use crate::state::{DirectRun, LogCore, TailBatch, take_front};
 /// The number of logs that are written to concurrently.
 const CONCURRENCY: usize = 8;
 
+/// The threshold on a lightly used disk. It exceeds the default limit on the size of a batch.
+const LIGHT_DISK_SIZE_MIN: u64 = 1280 * 1024;
+
+/// Returns the size from which a log's pending batches are written directly.
+///
+/// A direct write waits for three disk operations and the journal for one, so the threshold is
+/// higher while the disk has bandwidth to spare.
+pub(crate) fn direct_size_min(shared: &Shared, core: &LogCore) -> u64 {
+    let options = &shared.options;
+    let usual = shared.writes.direct_size_min(options);
+    // The first condition keeps small appends away from the lock that all shards share.
+    let is_raised = core.state.borrow().tail.size() >= usual
+        && options.write_path_window.is_some()
+        && (usual..=journalled_size_max(options.journal_file_size)).contains(&LIGHT_DISK_SIZE_MIN)
+        && !shared.writes.is_lowered()
+        && (shared.layout.scheduler()).is_light(runtime::now(), options.bytes_per_second_max);
+    if is_raised {
+        LIGHT_DISK_SIZE_MIN
+    } else {
+        usual
+    }
+}
+
 /// Performs the direct writes that rounds request, until the store goes offline.
 pub(crate) async fn run_direct_writes(shared: Rc<Shared>) {
     let slots = Semaphore::new(ByteCount::from(CONCURRENCY).0);
@@ -138,6 +161,7 @@ async fn begin_segment(
 /// Returns the next batch, and those that have accumulated after it.
 fn next_run(shared: &Shared, core: &LogCore) -> Vec<TailBatch> {
     let size_max = journalled_size_max(shared.options.journal_file_size);
+    let size_max = size_max.min(shared.space.write_size_max());
     let (state, mut size) = (core.state.borrow(), 0);
     let fits = |batch: &&TailBatch| {
         size += batch.size();

@@ -89,7 +89,8 @@ async fn write_below(shared: &Rc<Shared>, core: &Rc<LogCore>, until: Offset) -> 
     loop {
         core.check_online()?;
         complete_direct_write(shared, core);
-        let Some(run) = take_run(core, until, piece_size(shared)) else {
+        let size_max = piece_size(shared).min(shared.space.write_size_max());
+        let Some(run) = take_run(core, until, size_max) else {
             break;
         };
         let written_in = core.state.borrow().written_at.segment;

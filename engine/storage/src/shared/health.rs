@@ -16,6 +16,10 @@ use crate::error::{Offline, ReadError};
 use crate::faults::{Damage, Fault, FaultKind, FaultLifetime, LogFault, Missing};
 use crate::state::LogCore;
 
+/// The number of damaged places that are remembered in one segment. Further ones are found again
+/// by a later read or by the scrubber.
+const FINDINGS_MAX: usize = 256;
+
 /// Checks, once per run, that this process may use the log's files. Takes the log offline if not.
 pub(crate) async fn check_access(shared: &Shared, core: &LogCore) -> Result<(), Offline> {
     core.check_online()?;
@@ -51,6 +55,7 @@ pub(crate) fn record_read_error(shared: &Shared, core: &LogCore, error: &ReadErr
             record_damage(shared, core, *segment, *position);
         }
         ReadError::Io(error) => {
+            shared.count(|counters| counters.failed_reads += 1);
             let text = match error.get_ref() {
                 // The error already includes the path.
                 Some(_) => format!("cannot read {error}"),
@@ -64,12 +69,12 @@ pub(crate) fn record_read_error(shared: &Shared, core: &LogCore, error: &ReadErr
 
 fn record_damage(shared: &Shared, core: &LogCore, segment: Offset, position: u64) {
     clear_read_fault(core);
-    let mut all = core.damage.borrow_mut();
-    let known = all.iter().find(|it| it.segment == segment);
-    match known {
-        Some(known) if known.position == position => return,
-        Some(_) => {}
-        None => shared.count(|counters| counters.damaged_segments += 1),
+    let known = damaged_positions(core, segment);
+    if known.contains(&position) || known.len() >= FINDINGS_MAX {
+        return;
+    }
+    if known.is_empty() {
+        shared.count(|counters| counters.damaged_segments += 1);
     }
     // Without direct I/O, the read that found the damage has put it into the page cache.
     if let Some(open) = shared.files.peek(core.id.incarnation, segment) {
@@ -80,13 +85,27 @@ fn record_damage(shared: &Shared, core: &LogCore, segment: Offset, position: u64
         kind: FaultKind::Damaged,
         text: format!("{} is damaged at byte {position}", file.display()).into(),
     };
-    all.retain(|it| it.segment != segment);
-    all.push(Damage {
+    core.damage.borrow_mut().push(Damage {
         segment,
         position,
         report,
     });
     shared.notify_fault();
+}
+
+/// Lists the positions at which a segment was found to be damaged, in order.
+pub(crate) fn damaged_positions(core: &LogCore, segment: Offset) -> Vec<u64> {
+    let all = core.damage.borrow();
+    let own = all.iter().filter(|it| it.segment == segment);
+    let mut positions: Vec<u64> = own.map(|it| it.position).collect();
+    positions.sort_unstable();
+    positions
+}
+
+/// Clears some of the damage in a segment.
+pub(crate) fn clear_positions(core: &LogCore, segment: Offset, is_intact: impl Fn(u64) -> bool) {
+    let mut all = core.damage.borrow_mut();
+    all.retain(|it| it.segment != segment || !is_intact(it.position));
 }
 
 /// Clears the damage in a range that the disk has returned intact after all. This is only for a log
@@ -95,8 +114,7 @@ pub(crate) fn clear_intact(core: &LogCore, segment: Offset, positions: &Range<u6
     let state = core.state.borrow();
     let is_sole = state.offsets.replicated_watermark().is_none();
     if is_sole && !state.has_doubts() {
-        let mut all = core.damage.borrow_mut();
-        all.retain(|it| it.segment != segment || !positions.contains(&it.position));
+        clear_positions(core, segment, |it| positions.contains(&it));
     }
 }
 
@@ -285,8 +303,9 @@ impl Shared {
         let lifetime = FaultLifetime::Permanent;
         set(self, core, FaultKind::Failed, reason, lifetime);
         core.take_offline(Offline::Failed);
-        // The journal still has the tail's acknowledged batches.
-        let released = core.state.borrow_mut().tail.truncate(Offset::ZERO);
+        // The journal still has the tail's acknowledged batches, so their debt remains.
+        let mut released = core.state.borrow_mut().tail.truncate(Offset::ZERO);
+        released.debt = 0;
         self.release_tail(released);
         Offline::Failed
     }

@@ -209,7 +209,14 @@ impl Shared {
     /// Accounts for batches removed from a log's tail.
     pub(crate) fn release_tail(&self, size: TailSize) {
         self.tails.release(size);
+        self.space.settle(size.debt);
         self.notify_unblocked();
+    }
+
+    /// Returns the time since which appends or their acknowledgements have been waiting for the disk.
+    pub(crate) fn waiting_since(&self) -> Option<Monotonic> {
+        let since = self.writes.waiting_since().into_iter();
+        since.chain(self.space.growing_since()).min()
     }
 
     /// Wakes the tasks that are waiting to retry an append.

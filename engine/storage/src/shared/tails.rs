@@ -129,6 +129,11 @@ impl Tails {
         {
             return;
         }
+        self.write_out_oldest(queues, self.size_max / 4);
+    }
+
+    /// Queues the logs with the oldest durable tails for write-out, until they have `memory` bytes.
+    pub(crate) fn write_out_oldest(&self, queues: &Queues, memory: u64) {
         let count = self.oldest.borrow().len();
         let mut queued_bytes = 0;
         for _ in 0..count {
@@ -152,7 +157,7 @@ impl Tails {
             } else {
                 oldest.state.borrow_mut().queued.oldest = false;
             }
-            if queued_bytes >= self.size_max / 4 {
+            if queued_bytes >= memory {
                 return;
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! This module does no I/O. `offsets.rs` describes what advances each offset.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -33,8 +33,11 @@ pub(crate) struct LogCore {
     pub(crate) observer: RefCell<Option<Rc<dyn Observer>>>,
     pub(crate) locks: Locks,
     pub(crate) state: RefCell<LogState>,
+    /// Whether a journal file has left the ring for this log's sake (`journal::kept`). The next replay
+    /// then needs all its later frames too.
+    pub(crate) has_kept_frames: Cell<bool>,
     pub(crate) fault: RefCell<Option<Fault>>,
-    /// The latest finding in each damaged segment, oldest first.
+    /// The places that were found to be damaged, oldest finding first.
     pub(crate) damage: RefCell<Vec<Damage>>,
 }
 
@@ -266,6 +269,7 @@ impl LogCore {
             observer: RefCell::new(None),
             locks: Locks::new(),
             state: RefCell::new(state),
+            has_kept_frames: Cell::new(false),
             fault: RefCell::new(None),
             damage: RefCell::default(),
         }

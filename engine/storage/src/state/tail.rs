@@ -63,6 +63,8 @@ pub(crate) struct TailBatch {
     pub(crate) has_producer: bool,
     /// Whether the batch is too large for the journal, and must be written directly to its segment.
     pub(crate) is_direct: bool,
+    /// The disk space that a replay of the batch needs, in bytes.
+    pub(crate) debt: u32,
 }
 
 /// The size of batches in memory. Journalled and direct batches are counted separately, so that
@@ -72,6 +74,8 @@ pub(crate) struct TailSize {
     pub(crate) journalled: u64,
     pub(crate) direct: u64,
     pub(crate) batches: u64,
+    /// The disk space that a replay of the batches needs.
+    pub(crate) debt: u64,
 }
 
 impl TailSize {
@@ -95,6 +99,7 @@ impl TailSize {
             journalled: self.journalled + other.journalled,
             direct: self.direct + other.direct,
             batches: self.batches + other.batches,
+            debt: self.debt + other.debt,
         }
     }
 
@@ -104,6 +109,7 @@ impl TailSize {
             journalled: self.journalled.checked_sub(other.journalled)?,
             direct: self.direct.checked_sub(other.direct)?,
             batches: self.batches.checked_sub(other.batches)?,
+            debt: self.debt.checked_sub(other.debt)?,
         })
     }
 }
@@ -133,6 +139,7 @@ impl TailBatch {
             journalled,
             direct,
             batches: 1,
+            debt: self.debt.into(),
         }
     }
 
@@ -165,6 +172,11 @@ impl Tail {
     /// Returns the memory of all batches.
     pub(crate) fn memory(&self) -> u64 {
         self.size.memory()
+    }
+
+    /// Returns the disk space that a replay of the batches needs.
+    pub(crate) fn debt(&self) -> u64 {
+        self.size.debt
     }
 
     /// Returns the first offset, or `None` if the tail is empty.
@@ -320,6 +332,7 @@ mod tests {
             max_timestamp: TimestampMs(0),
             has_producer: false,
             is_direct: first == 3,
+            debt: 7,
         }
     }
 
@@ -335,6 +348,7 @@ mod tests {
             journalled: 10,
             direct: 0,
             batches: 1,
+            debt: 7,
         };
         assert_eq!(tail.truncate(Offset::new(5).unwrap()), journalled);
         assert_eq!(tail.release_below(Offset::new(3).unwrap()), journalled);
@@ -343,6 +357,7 @@ mod tests {
             journalled: 0,
             direct: 10,
             batches: 1,
+            debt: 7,
         };
         assert_eq!(tail.truncate(Offset::ZERO), direct);
     }

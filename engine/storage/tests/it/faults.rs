@@ -322,7 +322,7 @@ fn a_full_disk_rejects_appends_serves_reads_and_recovers_after_a_deletion() {
     on_node(|set_disk| async move {
         let dir = PathBuf::from("/disk");
         let config = small_segments(ByteCount::kib(128));
-        let node = Node::open_with(&dir, tiny_options(), 1, config)
+        let node = Node::open_with(&dir, tiny_reserve(), 1, config)
             .await
             .unwrap();
         let log = node.log(0);
@@ -355,7 +355,7 @@ fn a_full_disk_rejects_appends_serves_reads_and_recovers_after_a_deletion() {
             .unwrap();
         let all = read_all(&log).await;
         node.kill();
-        let node = Node::open_with(&dir, tiny_options(), 1, config)
+        let node = Node::open_with(&dir, tiny_reserve(), 1, config)
             .await
             .unwrap();
         let found = read_all(&node.log(0)).await;
@@ -398,11 +398,6 @@ both_backends!(
         const LOGS: u64 = 30;
         let options = StoreOptions {
             open_files_max: 1,
-            // The failed log's acknowledged batches pin the oldest journal file. Make the files
-            // large enough that the others do not fill up before the failure is detected.
-            journal_file_size: ByteCount::mib(1),
-            journal_file_size_max: ByteCount::mib(1),
-            journal_size_max: ByteCount::mib(4),
             ..tiny_options()
         };
         let node = Node::open_with(&dir, options, LOGS, config())
@@ -438,6 +433,10 @@ both_backends!(
             }
         };
         assert_eq!(rejected, Offline::Failed);
+        // The ring wraps around twice, past the files with the failed log's records.
+        for _ in 0..20 {
+            write_to_others().await;
+        }
         assert_eq!(node.store.offline(), None);
         assert_eq!(read_all(&node.log(2)).await.len() as u64, rounds);
         // The next start needs the failed log's acknowledged batches, so closing must keep the

@@ -68,13 +68,11 @@ enum Remedy {
 
 /// Fills the disk with batches of `size` bytes, applies `remedy`, and checks that appends resume.
 ///
-/// The reserve is much smaller than the tails, so accepted batches have to wait for space.
-/// Depending on `size`, they wait either in the journal or before it. If the tails are larger than
-/// the journal, the journal fills up too.
+/// Depending on `size`, the last batches go through the journal, or wait for space before it.
 async fn recover(dir: &Path, remedy: Remedy, size: usize, tail_size_max: ByteCount) {
     let options = StoreOptions {
         tail_size_max,
-        ..tiny_options()
+        ..tiny_reserve()
     };
     let config = match remedy {
         Remedy::Size => small_segments(ByteCount::mib(1)),
@@ -166,7 +164,13 @@ fn a_deletion_frees_a_disk_that_has_stopped_the_journal() {
         for seed in 0..20 {
             append_durably(&old, &batch(1, 200_000, seed)).await;
         }
-        leave_free(ByteCount::ZERO).await;
+        append_durably(&busy, &batch(1, 30_000, 0)).await;
+        // Another program takes whatever the reserve releases.
+        let space = runtime::disk_space(Path::new("/")).await.unwrap();
+        this_node().set_disk(DiskPlan {
+            capacity: ByteCount(space.total.0 - space.free.0 - ByteCount::mib(1).0),
+            ..DiskPlan::default()
+        });
         // None of this can be written to segments, and one round per batch quickly fills the
         // journal.
         let stalls = node.store.metrics().journal_stalls;
@@ -188,12 +192,12 @@ fn a_deletion_frees_a_disk_that_has_stopped_the_journal() {
 fn compaction_needs_space_only_for_its_output() {
     on_sim("output", |dir| async move {
         let config = compacted(ByteCount::kib(512));
-        let node = Node::open_with(&dir, tiny_options(), 1, config)
+        let node = Node::open_with(&dir, tiny_reserve(), 1, config)
             .await
             .unwrap();
         fill(&node.log(0), 0, 900, 10).await;
         node.close().await;
-        let node = Node::open_with(&dir, tiny_options(), 1, config)
+        let node = Node::open_with(&dir, tiny_reserve(), 1, config)
             .await
             .unwrap();
         leave_free(ByteCount::kib(128)).await;

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use runtime::sim::{DiskError, DiskFault, DiskPlan, NodeHandle, Operation, SpaceLimit, this_node};
-use runtime::{File, OpenMode};
 use storage::{AppendError, DataDir, Error, Log, LogConfig, MetadataLog, StoreOptions};
 use types::quorum::LogContent;
 use types::{ByteCount, NodeId};
@@ -14,7 +13,9 @@ use crate::metadata::{append as append_entry, open_log};
 use crate::support::*;
 
 /// Runs `body` on a simulated node.
-fn on_node<F: Future<Output = ()> + 'static>(body: impl Fn(NodeHandle) -> F + Clone + 'static) {
+pub(crate) fn on_node<F: Future<Output = ()> + 'static>(
+    body: impl Fn(NodeHandle) -> F + Clone + 'static,
+) {
     let simulation = runtime::sim::Simulation::new(1);
     let main = move |_mesh: runtime::Mesh<(), ()>| body(this_node());
     let node = simulation.spawn_node("node", 1, main);
@@ -47,7 +48,7 @@ async fn keep_state(dir: &Path, log: &Log) {
 }
 
 /// Shrinks the disk so that no block is free.
-async fn fill(node: &NodeHandle, space_limit: SpaceLimit) {
+pub(crate) async fn fill(node: &NodeHandle, space_limit: SpaceLimit) {
     let space = runtime::disk_space(Path::new("/")).await.unwrap();
     node.set_disk(DiskPlan {
         capacity: ByteCount(space.total.0 - space.free.0),
@@ -152,42 +153,6 @@ fn a_start_on_a_full_disk_serves_reads_and_deletions_and_later_accepts_appends()
             handle.set_disk(DiskPlan::default());
             append_when_accepted(&node).await;
             node.close().await;
-        });
-    }
-}
-
-#[test]
-fn a_replay_without_a_reserve_takes_the_space_of_spare_journal_files() {
-    // With a few free blocks, the steps before the replay succeed and reclaim nothing.
-    for blocks in 0..16 {
-        on_node(move |handle| async move {
-            let dir = PathBuf::from("/disk");
-            let node = open(&dir).await.unwrap();
-            // The journal grows after a start. This time is simulated.
-            runtime::sleep(Duration::from_secs(1)).await;
-            for seed in 0..6 {
-                append_durably(&node.log(0), &batch(1, 8_000, seed)).await;
-            }
-            node.kill();
-            // A real node closes files in the background, so their blocks stay in use for a while.
-            let mut still_open = Vec::new();
-            for (path, _) in handle.files() {
-                if path.to_string_lossy().contains("/journal-") {
-                    still_open.push(File::open(&path, OpenMode::Existing).await.unwrap());
-                }
-            }
-            let mut files = handle.files().into_iter();
-            let reserve = files.find(|it| it.0.ends_with("shard-0/reserve"));
-            runtime::remove_file(&reserve.unwrap().0).await.unwrap();
-            let space = runtime::disk_space(Path::new("/")).await.unwrap();
-            handle.set_disk(DiskPlan {
-                capacity: ByteCount(space.total.0 - space.free.0 + blocks * 4096),
-                ..DiskPlan::default()
-            });
-            let node = open(&dir).await;
-            let node = node.unwrap_or_else(|error| panic!("{blocks} blocks: {error:?}"));
-            assert_eq!(read_all(&node.log(0)).await.len(), 6);
-            node.kill();
         });
     }
 }

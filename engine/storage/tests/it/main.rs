@@ -7,6 +7,8 @@ mod append_and_read;
 #[cfg(test)]
 mod bad_disk;
 #[cfg(test)]
+mod bad_sectors;
+#[cfg(test)]
 mod budget;
 #[cfg(test)]
 mod compaction;
@@ -58,6 +60,9 @@ mod producers;
 #[cfg(test)]
 mod races;
 #[cfg(test)]
+mod repair;
+#[cfg(test)]
+mod reserve;
 mod restarts;
 #[cfg(test)]
 mod scrubber;

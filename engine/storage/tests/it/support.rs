@@ -34,12 +34,20 @@ pub(crate) fn tiny_options() -> StoreOptions {
         index_cache_size_max: ByteCount::kib(64),
         read_buffers_max: ByteCount::mib(6),
         aborted_size_max: ByteCount::mib(1),
-        reserve_size: ByteCount::kib(64),
+        reserve_size: ByteCount::mib(1),
         bytes_per_second_max: None,
         producer_expiry: Duration::from_hours(24),
         producers_max: 1_000,
         write_path_window: Some(Duration::from_millis(250)),
         syncs_per_second_max: None,
+    }
+}
+
+/// Like [`tiny_options`], with a reserve that must grow for all but the smallest tails.
+pub(crate) fn tiny_reserve() -> StoreOptions {
+    StoreOptions {
+        reserve_size: ByteCount::kib(64),
+        ..tiny_options()
     }
 }
 
@@ -99,6 +107,7 @@ impl Node {
         let replayed =
             replay_journals(dir.layout(), &journals, &known, dir.last_shutdown()).await?;
         dir.persist_ends(&replayed).await?;
+        storage::tidy_findings(dir.layout(), &replayed).await;
         let open = |id: &LogId| OpenLog {
             id: *id,
             config,
@@ -111,6 +120,7 @@ impl Node {
         store.report_damage(&replayed);
         dir.retire_journals(1).await?;
         dir.remove_deleted_logs(&known).await?;
+        store.claim_reserve().await;
         Ok(Self {
             dir,
             store,

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use config::{OFFSETS_TOPIC, TopicConfig, is_internal};
+use config::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, TopicConfig, is_internal};
 use controller::record::ConfigScope;
 use controller::{Image, Record};
 use coordinator::{CatalogChange, TopicDeleted};
@@ -327,6 +327,12 @@ impl<'a> Applier<'a> {
         let log = stores
             .log(incarnation)
             .unwrap_or_else(|| stores.create_log(log_id, config.log()));
+        if image
+            .topic_named(TRANSACTIONS_TOPIC)
+            .is_some_and(|it| it.id == id.topic)
+        {
+            log.mark_as_transaction_log();
+        }
         let created = Rc::new(Partition::new(
             log,
             config,

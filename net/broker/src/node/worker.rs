@@ -153,6 +153,7 @@ impl Worker {
                 let scrubbing = run_scrubber(store.clone(), options, stores.saved_scrubs(index));
                 tasks.spawn(Queue::Background, scrubbing);
             }
+            tasks.spawn(Queue::Background, storage::keep_findings(store.clone()));
             let checking = check_access(Rc::clone(&self.shard), store.clone());
             tasks.spawn(Queue::Background, checking);
             let controller = Rc::clone(&self.services.controller);
@@ -449,6 +450,9 @@ async fn watch_space(shard: Rc<Shard>, store: ShardStore) {
         return;
     };
     let own = (shard.id(), directory);
+    // The start may need the reserve for its own files.
+    shard.ready().await;
+    store.claim_reserve().await;
     while store.offline().is_none() {
         shard.health().set_full(own, store.is_full());
         runtime::race(store.space_changed(), store.faults_changed()).await;

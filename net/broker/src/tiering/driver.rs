@@ -120,7 +120,7 @@ impl Driver {
     }
 
     /// Keeps the active segments of a node within half of the free space. An open transaction holds
-    /// its whole segment on the disk, and cannot end until a full disk has freed another one.
+    /// its whole segment on the disk, and has to abort unless a full disk can free another one.
     pub(super) async fn limit_segment_size(&self) {
         let Ok(space) = runtime::disk_space(self.log().directory()).await else {
             return;

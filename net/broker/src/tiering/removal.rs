@@ -10,8 +10,8 @@ use super::service::Tiering;
 use crate::causes::with_causes;
 use crate::partition::{Partition, PartitionError, Role};
 
-const OFFLINE: &str = "it is offline and an object cannot be read; restart the node as soon as its disk \
-    works, or the whole data directory can go offline";
+const OFFLINE: &str =
+    "it is offline and an object cannot be read; restart the node once its disk works";
 
 impl Tiering {
     /// Stops a replica that has left its shard from serving, and leaves its log to

@@ -221,6 +221,12 @@ impl Driver<TransactionalIds> {
     }
 
     async fn append(&self, record: &Record) -> Option<AppendedBatch> {
+        // What a full disk still accepts is needed to end transactions.
+        let phase = record.state.as_ref().map(|it| &it.phase);
+        if matches!(phase, Some(transaction::Phase::Ongoing)) && self.partition.log().is_disk_full()
+        {
+            return None;
+        }
         let now = runtime::wall_clock();
         let (key, value) = (record.key(), record.value());
         let batch = batch([(&key[..], value.as_deref())], None, now).ok()?;

@@ -9,6 +9,7 @@
 //! In some runs each log is one of several [`replicas`]: it alternates between leader and follower,
 //! and is truncated partly or fully. In others, files are deleted and the disk fills up
 //! ([`upkeep`]). Every third seed also runs three [`compacted`] replicas with transactions.
+//! Every fourth restarts many young logs on a [`full_disk`].
 //!
 //! ```text
 //!   driver ── starts, crashes, closes ──► stores (DataDir, replay, ShardStore, Log)
@@ -19,6 +20,7 @@
 mod compacted;
 mod driver;
 mod forgery;
+mod full_disk;
 mod head_damage;
 mod keyed;
 mod model;

@@ -98,6 +98,7 @@ impl Stores {
         }
         directory.retire_journals(count).await?;
         directory.remove_deleted_logs(&known).await?;
+        runtime::join_all(stores.values().map(ShardStore::claim_reserve).collect()).await;
         let stores = stores.into_values().collect();
         Ok(Self { directory, stores })
     }

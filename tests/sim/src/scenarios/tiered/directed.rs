@@ -79,6 +79,47 @@ fn full_replicas_recover_with_the_store_although_a_transaction_is_open() {
 }
 
 #[test]
+fn a_transaction_that_fills_the_disks_is_aborted_so_that_retention_frees_them() {
+    for nodes in [1, 3] {
+        let mut run = Fixture::start(nodes);
+        run.create(
+            1,
+            &[("min.insync.replicas", if nodes == 1 { "1" } else { "2" })],
+        );
+        run.begin_transaction();
+        run.write(100);
+        for node in run.cluster.ids() {
+            run.shrink_disk(node);
+        }
+        fill(&mut run);
+        run.end_transaction(false);
+        run.set("retention.ms", "1");
+        run.write(10);
+    }
+}
+
+#[test]
+fn a_full_node_restarts_with_other_shards_and_frees_its_disk() {
+    let mut run = Fixture::start(1);
+    run.create(1, &[]);
+    run.write(250);
+    run.shrink_disk(SOLE);
+    fill(&mut run);
+    let end = run.replica(SOLE).log().positions().durable;
+    for shards in [&[16], &[3], &[1]] {
+        run.pass(1);
+        run.leave_free(SOLE, ByteCount::ZERO);
+        run.kill(SOLE);
+        run.cluster.shard_counts = shards;
+        run.cluster.start(SOLE);
+        run.cluster.node(SOLE).wait_ready().unwrap();
+        assert_eq!(run.replica(SOLE).log().positions().end, end);
+    }
+    run.set("retention.ms", "1");
+    run.write(10);
+}
+
+#[test]
 fn a_leader_uploads_what_a_full_follower_waits_for() {
     let mut run = tiered(3);
     let [leader, follower] = run.pair();

@@ -109,13 +109,10 @@ impl Combined {
         Ok(())
     }
 
-    /// A store does without its reserve for as long as it refuses writes.
+    /// Returns whether any store with a partition refuses writes.
     pub(super) fn is_full(&self, side: Side, node: NodeId) -> bool {
-        let broker = self.cluster(side).node(node);
-        let whole = broker.config().disk_reserve.0;
-        let files = broker.host.files();
-        files.iter().any(|(path, size)| {
-            *size < whole && path.ends_with("reserve") && !path.ends_with("metadata/reserve")
-        })
+        let shards = self.cluster(side).node(node).shards().unwrap_or_default();
+        let mut partitions = shards.iter().flat_map(|it| it.partitions());
+        partitions.any(|it| it.log().is_disk_full())
     }
 }

@@ -1,0 +1,132 @@
+//! Starts the journal of a new run.
+//!
+//! A shard that the last run did not have needs a file for that. On a nearly full disk, it starts
+//! with a small one, which is enough for deletions and markers, or else with none. The ring gets its
+//! usual files once the disk has space.
+
+use std::convert::Infallible;
+use std::io;
+
+use runtime::{Either, File, OpenMode};
+use types::BLOCK_SIZE;
+use types::limits::SHARDS_MAX;
+use types::size::block_ceil;
+
+use super::files::find_files;
+use super::kept;
+use super::reclaim::{release_reserves, with_reserves};
+use crate::disk::{fs, journal_name};
+use crate::error::Error;
+use crate::journal::{Journal, JournalFile, chunk_size_max, head_size, make_file};
+use crate::shared::Shared;
+
+/// The number of files in a new ring, each of the initial size.
+const FIRST_FILES: u64 = 4;
+
+/// The ratio of the initial size of a file to the room for chunks in a small one.
+const SMALL_FILE_RATIO: u64 = 16;
+
+/// Returns whether the journals of some shards could take the space that others need to restart.
+pub(crate) async fn is_space_short(shared: &Shared) -> bool {
+    let needed = u64::from(SHARDS_MAX) * shared.options.journal_file_size.0;
+    shared.layout.run().generation > 1 && has_less_free(shared, needed).await
+}
+
+async fn has_less_free(shared: &Shared, size: u64) -> bool {
+    let space = runtime::disk_space(shared.layout.path()).await;
+    // A file system without a size limit reports no blocks at all.
+    space.is_ok_and(|it| it.total.0 > 0 && it.free.0 < size)
+}
+
+/// Builds this run's ring from the existing files, and writes its first head if it has a file.
+///
+/// The files' content is obsolete, because the run has already persisted the end of every log.
+pub(crate) async fn open_ring(shared: &Shared, is_space_short: bool) -> Result<Journal, Error> {
+    let layout = &shared.layout;
+    let find = async || {
+        kept::remove_notes(layout, shared.shard).await?;
+        find_files(layout, shared.shard).await
+    };
+    let mut found = with_reserves(layout.path(), find).await?;
+    let index = found.iter().map(|file| file.index + 1).max().unwrap_or(0);
+    let usual = shared.options.journal_file_size.0;
+    let overhead = head_size(shared.logs.count()) + BLOCK_SIZE;
+    let mut take = |room: u64| {
+        let fitting = found.iter().position(|file| file.size >= overhead + room);
+        fitting.map(|position| found.remove(position))
+    };
+    let mut room = chunk_size_max(shared.options.journal_file_size);
+    let mut first = take(room);
+    if first.is_none() && !is_space_short {
+        first = create(shared, index, usual.max(overhead + room), 0).await?;
+    }
+    if first.is_none() {
+        room = block_ceil(usual / SMALL_FILE_RATIO);
+        first = take(room);
+    }
+    if first.is_none() {
+        let left = shared.space.needed_by_start() + 2 * size_of_ends(shared).await;
+        first = create(shared, index, overhead + room, left).await?;
+    }
+    let next_index = first
+        .as_ref()
+        .map_or(index, |file| index.max(file.index + 1));
+    let journal = Journal::new(layout.run(), first, found, next_index);
+    // On a copy-on-write file system, the head waits for space, and the store has no reserve yet.
+    let release = async {
+        shared.space.until_full().await;
+        release_reserves(layout.path()).await?;
+        std::future::pending::<Result<Infallible, Error>>().await
+    };
+    let begun = match runtime::race(journal.begin_file(shared, room), release).await {
+        Either::Left(begun) => begun,
+        Either::Right(Err(error)) => return Err(error),
+    };
+    if !begun.map_err(Error::io("write of the head", layout.journal(shared.shard)))? {
+        tracing::warn!(shard = %shared.shard, directory = %layout.path().display(), "the disk is full: this shard has no journal until space is free or `cores` is lowered");
+    }
+    journal.want(usual * FIRST_FILES);
+    Ok(journal)
+}
+
+async fn size_of_ends(shared: &Shared) -> u64 {
+    match File::open(&shared.layout.ends(), OpenMode::Existing).await {
+        Ok(file) => file.size().await.unwrap_or(0),
+        Err(_) => 0,
+    }
+}
+
+/// Creates a file of `size` bytes. Returns `None` if that would leave less than `left` bytes free.
+async fn create(
+    shared: &Shared,
+    index: u64,
+    size: u64,
+    left: u64,
+) -> Result<Option<JournalFile>, Error> {
+    let path = shared
+        .layout
+        .journal(shared.shard)
+        .join(journal_name(index));
+    let make = async || -> io::Result<JournalFile> {
+        if left > 0 && has_less_free(shared, size + left).await {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let made = make_file(shared, &path, index, block_ceil(size)).await?;
+        // Other shards create their files at the same time.
+        if left > 0 && has_less_free(shared, left).await {
+            made.file.set_len(0).await?;
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(made)
+    };
+    let step = async || make().await.map_err(Error::io("creation", &path));
+    match with_reserves(shared.layout.path(), step).await {
+        Err(error) if error.is_disk_full() => {
+            fs::remove_if_there(&path)
+                .await
+                .map_err(Error::io("removal", &path))?;
+            Ok(None)
+        }
+        made => made.map(Some),
+    }
+}
