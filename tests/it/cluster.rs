@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 use types::{ErrorCode, TopicId};
 use wire::api::ApiKey;
 use wire::messages::{delete_records, produce};
 
-use crate::support::librdkafka::{Producer, read_partition};
+use crate::support::librdkafka::{Producer, TIMEOUT, read_partition};
 use crate::support::nodes::Nodes;
 use crate::support::requests::{fetch_request, produce_request};
 use crate::support::{Broker, Caller, Port, Scratch};
@@ -295,7 +295,10 @@ fn a_corrupt_replica_is_repaired_from_the_others() {
     // The first replica in the ISR is elected next. That is the original leader.
     nodes.kill(node(&nodes.partition("t")["leader"]).unwrap());
     nodes.await_partition("t", |it| node(&it["leader"]) == Some(damaged));
-    nodes.run("consume t --offset beginning --exit", b"");
+    assert_eq!(
+        nodes.run_ok("consume t --offset beginning --exit", b""),
+        lines
+    );
     nodes.await_log(damaged, "repaired a damaged segment");
     assert_eq!(
         nodes.run_ok("consume t --offset beginning --exit", b""),
@@ -321,9 +324,17 @@ fn a_leader_that_cannot_repair_resigns_and_intact_records_stay_readable() {
     let partition = nodes.partition("t");
     let leader = node(&partition["leader"]).unwrap();
     let mut reader = Caller::new(nodes.client_port(leader).address(), "client");
-    let response = reader.call(&fetch_request("t", 1_000), 12);
-    let code = response.responses[0].partitions[0].error_code;
-    assert_eq!(code, ErrorCode::CorruptMessage.code());
+    // Clients are sent to the other replica until it has turned out to be damaged too.
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let response = reader.call(&fetch_request("t", 1_000), 12);
+        let code = response.responses[0].partitions[0].error_code;
+        if code == ErrorCode::CorruptMessage.code() {
+            break;
+        }
+        assert_eq!(code, ErrorCode::NotLeaderOrFollower.code());
+        assert!(Instant::now() < deadline, "the damage is never reported");
+    }
     nodes.await_log(leader, "a damaged segment cannot be repaired yet");
     let epoch = |partition: &serde_json::Value| partition["leader_epoch"].as_i64().unwrap();
     nodes.await_partition("t", |it| epoch(it) > epoch(&partition));
@@ -346,9 +357,14 @@ fn a_coordinator_waits_until_its_log_is_repaired() {
     flip_bit(&nodes.data(damaged).join("logs"), 100);
     nodes.spawn(damaged, &one);
     nodes.await_health();
-    nodes.kill(node(&nodes.partition(topic)["leader"]).unwrap());
-    nodes.await_partition(topic, |it| node(&it["leader"]) == Some(damaged));
+    let killed = node(&nodes.partition(topic)["leader"]).unwrap();
+    nodes.kill(killed);
+    // The damaged node is elected next, and hands over again if its repair is slow.
+    nodes.await_partition(topic, |it| {
+        node(&it["leader"]).is_some_and(|it| it != killed)
+    });
     assert_eq!(nodes.run_ok("consume t -g group -n 1", b""), "2\n");
+    nodes.await_log(damaged, "repaired a damaged segment");
 }
 
 /// Stops both replicas of a partition. The first one returned has one more record than the other.

@@ -91,9 +91,13 @@ fn a_segment_that_all_replicas_lack_is_an_error_until_its_loss_is_accepted() {
     }
     await_problem(&nodes, "is missing: offsets 1 to 1 cannot be read");
     nodes.run_ok("produce t", b"later\n");
+    let listed = "offsets 1 to 1, which no replica can read\n";
+    let planned = nodes.run_ok("topic recover t --dry-run", b"");
+    assert_eq!(planned, format!("t partition 0: would drop {listed}"));
+    await_problem(&nodes, "is missing: offsets 1 to 1 cannot be read");
     let recovered = nodes.run_ok("topic recover t --accept-data-loss", b"");
     assert!(
-        recovered.contains("t partition 0 can be read again"),
+        recovered.contains(&format!("dropping {listed}t partition 0 can be read again")),
         "{recovered}"
     );
     nodes.await_health();

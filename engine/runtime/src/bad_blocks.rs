@@ -9,14 +9,17 @@ use std::time::Duration;
 use types::Monotonic;
 use types::size::block_floor;
 
-/// The time after which a block is tried again.
-const RETRY_AFTER: Duration = Duration::from_mins(10);
+/// A block is tried again after this multiple of the time that its reads took to fail, within the
+/// bounds below. An error that costs little is thus soon found to have passed.
+const RETRY_FACTOR: u32 = 100;
+const RETRY_AFTER_MIN: Duration = Duration::from_secs(2);
+const RETRY_AFTER_MAX: Duration = Duration::from_mins(10);
 
 const BLOCKS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub struct BadBlocks {
-    found_at: RefCell<BTreeMap<u64, Monotonic>>,
+    retry_at: RefCell<BTreeMap<u64, Monotonic>>,
     writes: Cell<u64>,
 }
 
@@ -26,26 +29,39 @@ impl BadBlocks {
         self.writes.get()
     }
 
-    /// Remembers the block with this position.
-    pub fn add(&self, position: u64, now: Monotonic) {
-        let mut blocks = self.found_at.borrow_mut();
+    /// Remembers the block with this position, whose reads have taken `cost` to fail.
+    pub fn add(&self, position: u64, now: Monotonic, cost: Duration) {
+        let mut blocks = self.retry_at.borrow_mut();
         if blocks.len() == BLOCKS_MAX {
             blocks.pop_last();
         }
-        blocks.insert(block_floor(position), now);
+        let wait = (cost * RETRY_FACTOR).clamp(RETRY_AFTER_MIN, RETRY_AFTER_MAX);
+        blocks.insert(block_floor(position), now.after(wait));
+    }
+
+    /// Returns whether no block has been unreadable since it was last written.
+    pub fn is_empty(&self) -> bool {
+        self.retry_at.borrow().is_empty()
+    }
+
+    /// Makes the next read of each block go to the disk.
+    pub fn expire(&self) {
+        for at in self.retry_at.borrow_mut().values_mut() {
+            *at = Monotonic::ZERO;
+        }
     }
 
     /// Returns the end of the part of a range that precedes its first bad block.
     pub fn readable_end(&self, range: Range<u64>, now: Monotonic) -> u64 {
-        let blocks = self.found_at.borrow();
+        let blocks = self.retry_at.borrow();
         let mut within = blocks.range(block_floor(range.start)..range.end);
-        let first = within.find(|(_, at)| now.since(**at) < RETRY_AFTER);
+        let first = within.find(|(_, at)| now < **at);
         first.map_or(range.end, |(&block, _)| block.max(range.start))
     }
 
     pub(crate) fn written(&self, range: &Range<u64>) {
         self.writes.update(|count| count + 1);
-        let mut blocks = self.found_at.borrow_mut();
+        let mut blocks = self.retry_at.borrow_mut();
         if !blocks.is_empty() {
             blocks.retain(|block, _| !range.contains(block));
         }

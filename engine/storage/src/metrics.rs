@@ -42,6 +42,8 @@ pub struct StoreMetrics {
     pub copied_bytes: u64,
     /// The size from which a log's pending batches currently bypass the journal, in bytes.
     pub direct_size_min: u64,
+    /// Reads that have failed for another reason than damage.
+    pub failed_reads: u64,
     /// Segments that were found to be corrupt or partly unreadable.
     pub damaged_segments: u64,
     /// Damaged segments that were repaired with batches from other replicas.

@@ -5,6 +5,8 @@ types::mutants! {
     pub enum Mutant {
         /// A data directory that may be an older copy keeps its replicas in the ISR and the ELR.
         RestoredDiskTrusted,
+        /// A node with a damaged journal relies on replicas whose nodes have not vouched for them.
+        RebuildTrustsMetadata,
 
         /// Followers are not notified when retention advances the log start offset.
         NewLogStartNotSent,
@@ -47,6 +49,16 @@ types::mutants! {
         HungDiskKeepsLease,
         /// A disk that hangs only reads keeps its leaders.
         HungReadsIgnored,
+        /// A disk that fails every read keeps its leaders.
+        FailedReadsIgnored,
+        /// Consumers get `CORRUPT_MESSAGE` although another replica has the records.
+        DamageShownToClients,
+        /// A leader keeps its partition for as long as its repair takes.
+        DamagedLeaderStays,
+        /// A repair takes the batches of a replica without comparing its history.
+        OtherHistoryCopied,
+        /// A replica that has only the beginning of a damaged range counts as having none of it.
+        PartialCopyIgnored,
         /// A leader that is cut off from all other nodes keeps serving.
         IsolatedLeaderServes,
         /// A leader without a controller stops serving although its followers are there.

@@ -42,8 +42,8 @@ pub enum DiskCondition {
     #[default]
     Healthy,
     Slow,
-    /// A read does not complete, although writes may.
-    ReadsHung,
+    /// A read does not complete, or all reads fail, although writes may succeed.
+    CannotRead,
     Hung,
 }
 
@@ -104,8 +104,8 @@ pub struct DiskMonitor {
     behind_at: Monotonic,
     /// The age of the oldest pending read, without pauses of this process.
     read_waited: Duration,
-    /// The last time that a read was overdue, unless that has expired.
-    read_hung_at: Option<Monotonic>,
+    /// The last time that a read was overdue or all reads failed, unless that has expired.
+    read_failed_at: Option<Monotonic>,
 }
 
 impl DiskMonitor {
@@ -123,13 +123,13 @@ impl DiskMonitor {
             streak: None,
             behind_at: now,
             read_waited: Duration::ZERO,
-            read_hung_at: None,
+            read_failed_at: None,
         }
     }
 
     pub fn condition(&self) -> DiskCondition {
-        match self.read_hung_at {
-            Some(_) => self.condition.max(DiskCondition::ReadsHung),
+        match self.read_failed_at {
+            Some(_) => self.condition.max(DiskCondition::CannotRead),
             None => self.condition,
         }
     }
@@ -140,10 +140,15 @@ impl DiskMonitor {
         let limit = (self.longest(now) * SLOW_FACTOR).clamp(READ_HANG_LIMIT_MIN, HANG_LIMIT_MAX);
         // If writes hang as well, their rules decide.
         if self.read_waited >= limit && self.condition != DiskCondition::Hung {
-            self.read_hung_at = Some(now);
+            self.read_failed_at = Some(now);
         }
-        self.read_hung_at
+        self.read_failed_at
             .take_if(|at| now.since(*at) >= HUNG_EXPIRY);
+    }
+
+    /// Records that the disk fails every read. Call this for as long as it does.
+    pub fn observe_failing_reads(&mut self, now: Monotonic) {
+        self.read_failed_at = Some(now);
     }
 
     /// Returns whether the disk is known to be worse than those of other nodes.

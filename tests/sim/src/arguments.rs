@@ -122,6 +122,9 @@ struct Arguments {
     /// Simulate a random subset of all features and faults together
     #[arg(long)]
     combined: bool,
+    /// Simulate damage on all replicas of a partition, and its recovery
+    #[arg(long)]
+    repairs: bool,
     /// The number of worker processes (default: one per core)
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
@@ -168,6 +171,7 @@ impl Arguments {
             (self.mirror, Kind::Mirror),
             (self.tiered, Kind::Tiered),
             (self.combined, Kind::Combined),
+            (self.repairs, Kind::Repairs),
         ];
         let selected = flags.into_iter().filter(|(is_set, _)| *is_set);
         let kinds: Vec<Kind> = selected.map(|(_, kind)| kind).collect();

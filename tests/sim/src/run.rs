@@ -8,7 +8,7 @@ use std::str::FromStr;
 use crate::checkers::Violation;
 use crate::outcome::{Outcome, Tally, Verbosity};
 use crate::scenarios::{
-    cluster, lasting, mirror, node, operations, queues, restores, tiered, transactions,
+    cluster, lasting, mirror, node, operations, queues, repairs, restores, tiered, transactions,
 };
 use crate::store;
 
@@ -37,10 +37,12 @@ pub(crate) enum Kind {
     Tiered,
     /// A mirror run with a random subset of all features and faults.
     Combined,
+    /// One partition whose damage may leave no intact copy, and an operator who recovers it.
+    Repairs,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::Node,
         Self::Storage,
         Self::Cluster,
@@ -50,6 +52,7 @@ impl Kind {
         Self::Mirror,
         Self::Tiered,
         Self::Combined,
+        Self::Repairs,
     ];
 
     /// The default kinds. Clusters are left out because their runs take much longer.
@@ -68,6 +71,7 @@ impl fmt::Display for Kind {
             Self::Mirror => "mirror",
             Self::Tiered => "tiered",
             Self::Combined => "combined",
+            Self::Repairs => "repairs",
         })
     }
 }
@@ -123,6 +127,7 @@ impl SimRun {
             Kind::Mirror => mirror::run(self.seed, verbosity),
             Kind::Tiered if self.seed % 3 == 2 => queues::run_with_tiers(self.seed, verbosity),
             Kind::Tiered => tiered::run(self.seed, verbosity),
+            Kind::Repairs => repairs::run(self.seed, verbosity),
             Kind::Combined => mirror::combined::run(self.seed, verbosity),
         }));
         result.unwrap_or_else(|_| Outcome {

@@ -139,6 +139,13 @@ impl NodeHandle {
         });
     }
 
+    /// Ends the read errors of all files, whose bytes are then as before.
+    pub fn make_readable(&self) {
+        for (path, _) in self.damaged_files() {
+            (self.host.disk).with_content(&path, |it| it.defects.make_readable());
+        }
+    }
+
     /// Returns the files that still have a flipped bit or an unreadable sector, each with the first
     /// such position.
     pub fn damaged_files(&self) -> Vec<(PathBuf, u64)> {

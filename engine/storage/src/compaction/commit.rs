@@ -7,13 +7,14 @@
 //! | 3. Memory switches to the new file. Reads in progress finish on the old one. | The same. |
 //! | 4. The new file is renamed and the other segments are removed. | Nothing is left to do. |
 
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use types::Offset;
 
 use super::mark::Mark;
 use super::plan::Segment;
-use crate::disk::{SegmentFile, compacted_name, index_name};
+use crate::disk::{SegmentFile, compacted_name, index_name, segment_name};
 use crate::error::Offline;
 use crate::format::Entry;
 use crate::index::{Entry as IndexEntry, IndexKey};
@@ -40,6 +41,8 @@ pub(crate) struct Compacted {
     /// The log's truncation count when the segments were read.
     pub(crate) truncations: u32,
     pub(crate) cause: Cause,
+    /// The path to which the first segment's old file is moved instead of being deleted.
+    pub(crate) keep_as: Option<PathBuf>,
 }
 
 /// The reason for replacing segments, with the state of the log that the new file depends on.
@@ -173,6 +176,7 @@ impl Compacted {
         self.replace(shared, core, &file);
         // Wait for any write of the old file's index to finish. No new one can start.
         core.locks.finish_index_writes().await;
+        self.keep_old_file(&directory).await;
         let rename = async || swap_in(&directory, self.first(), self.next(), self.number).await;
         shared.retry_while_full(core, "compaction", rename).await?;
         self.write_new_index(shared, core).await?;
@@ -182,6 +186,20 @@ impl Compacted {
         shared.notify_unblocked();
         drop((file, segments_lock));
         Ok(true)
+    }
+
+    /// The change is already committed, so a failure must not stop it.
+    async fn keep_old_file(&self, directory: &Path) {
+        let Some(path) = &self.keep_as else {
+            return;
+        };
+        let moved = async {
+            runtime::rename(&directory.join(segment_name(self.first())), path).await?;
+            runtime::sync_dir(path.parent().unwrap_or(directory)).await
+        };
+        if let Err(error) = moved.await {
+            tracing::warn!(path = %path.display(), %error, "cannot keep a file with unreadable blocks");
+        }
     }
 
     /// Switches the in-memory state to the new file. The file still has its temporary name, so it

@@ -73,7 +73,8 @@ impl Output {
         Ok(())
     }
 
-    async fn check_free_space(&mut self, size: u64) -> io::Result<()> {
+    /// Fails unless the file may grow by `size` bytes.
+    pub(crate) async fn check_free_space(&mut self, size: u64) -> io::Result<()> {
         if self.position + size <= self.allowed {
             return Ok(());
         }

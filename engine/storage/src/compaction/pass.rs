@@ -370,6 +370,7 @@ impl Pass<'_> {
             summary: summary.map(Rc::new),
             has_gaps: true,
             truncations: self.truncations,
+            keep_as: None,
             cause: Cause::Compaction {
                 repairs: self.repairs,
             },

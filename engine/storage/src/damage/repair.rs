@@ -1,54 +1,34 @@
 //! Repairs a damaged closed segment with batches from another replica.
 //!
-//! The segment is rewritten: valid batches are copied, and damaged ones are replaced with the other
-//! replica's. The new file is committed like the result of a compaction.
+//! Unless the damage can be patched in place, the segment is rewritten: valid batches are copied,
+//! and damaged ones are replaced with the other replica's. The new file is committed like the result
+//! of a compaction. Nothing is written before the other replicas have shown what is known to be
+//! damaged.
 
 use std::io;
+use std::path::PathBuf;
 
-use thiserror::Error;
 use types::Offset;
 
-use super::rewriter::{FoundBatches, Rewriter, Scope, Stop};
+use super::error::RepairError;
+use super::rewriter::{FoundBatches, Lost, Origin, Rewriter, Scope, Stop};
+use super::spots::{open_unchanged, survey};
 use crate::compaction::{Cause, Compacted, Output, Segment, closed_below};
-use crate::disk::{compacted_name, fs, segment_name, segment_of};
-use crate::error::{Error, Offline, ReadError};
+use crate::disk::{compacted_name, fs, retry_bad_blocks, segment_name, segment_of};
+use crate::error::ReadError;
 use crate::index::Entry;
 use crate::log::Log;
 use crate::producers::Producers;
-use crate::segment::{Marker, open_at, put_placeholder, try_open, version};
+use crate::segment::{
+    Marker, OpenSegment, VerifiedPiece, end_on_disk, put_placeholder, try_open, version,
+};
 use crate::shared::health;
 
-/// The reason why a segment was not repaired.
-#[derive(Debug, Error)]
-pub enum RepairError {
-    /// The segment is still active, or its records are not committed yet.
-    #[error("the segment is still in use")]
-    InUse,
-    /// The log was truncated, or the segment was deleted or compacted meanwhile.
-    #[error("the log's segments have changed")]
-    Changed,
-    #[error("no other replica has the records from offset {from} on")]
-    NotFound { from: Offset },
-    /// Using the other replica's batches could resurrect a key that a tombstone deleted here.
-    #[error("the other replicas have compacted the records from offset {from} on differently")]
-    Compacted { from: Offset },
-    #[error("the disk is full")]
-    DiskFull,
-    #[error(transparent)]
-    Offline(#[from] Offline),
-    #[error(transparent)]
-    Read(#[from] ReadError),
-}
-
-impl From<Error> for RepairError {
-    fn from(error: Error) -> Self {
-        match error {
-            Error::Offline(why) => why.into(),
-            Error::Read(error) => error.into(),
-            error if error.is_disk_full() => Self::DiskFull,
-            error => ReadError::Io(io::Error::other(error)).into(),
-        }
-    }
+/// A new file that lacks only its last block.
+struct Rewritten {
+    rewriter: Rewriter,
+    output: Output,
+    keep_as: Option<PathBuf>,
 }
 
 impl Log {
@@ -62,9 +42,8 @@ impl Log {
         health::damaged_segments(&self.core)
     }
 
-    /// Accepts the loss of the records that are currently known to be damaged or missing.
-    /// [`Log::repair`] then replaces those that it cannot find with empty batches. Returns the
-    /// number of affected segments. The decision does not survive a restart.
+    /// Allows [`Log::recover`] to drop records of the segments that are currently known to be damaged
+    /// or missing, and returns their number. The decision does not survive a restart.
     pub fn accept_loss(&self) -> usize {
         let damaged = self.damaged_segments();
         self.core.state.borrow_mut().segments.accept_loss(&damaged);
@@ -72,12 +51,49 @@ impl Log {
         damaged.len()
     }
 
+    /// Withdraws [`Log::accept_loss`], so that it does not apply to later damage.
+    pub fn refuse_loss(&self) {
+        self.core.state.borrow_mut().segments.refuse_loss();
+    }
+
     /// Returns whether [`Log::accept_loss`] applies to a segment.
     pub fn is_loss_accepted(&self, segment: Offset) -> bool {
         self.core.state.borrow().segments.is_loss_accepted(segment)
     }
 
-    /// Rewrites a damaged segment. `find(from, until)` returns another replica's batches in that
+    /// Like [`Log::verify`], but skips the segments that are not known to be damaged. Returns `None`
+    /// after the last one.
+    pub async fn verify_damaged(&self, from: Offset) -> Result<Option<VerifiedPiece>, RepairError> {
+        let mut segments = self.damaged_segments();
+        segments.sort_unstable();
+        for segment in segments {
+            let from = from.max(segment).max(self.positions().start);
+            if end_on_disk(&self.core.state.borrow(), segment).offset <= from {
+                continue;
+            }
+            if !self.is_unopenable(segment).await {
+                return Ok(Some(self.verify(from).await?).filter(|it| it.next > from));
+            }
+            let next = self.listed_end(segment).await?;
+            if next > from {
+                let position = 0;
+                return Ok(Some(VerifiedPiece {
+                    damage: Some((from, ReadError::Corrupt { segment, position })),
+                    ..VerifiedPiece::empty(from, next)
+                }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns whether another replica has compacted its batches in a way that lets them replace
+    /// just the offsets from `from` to `until`.
+    pub fn is_compacted_alike(&self, found: &FoundBatches, from: Offset, until: Offset) -> bool {
+        let origin = Origin::of(&self.core.state.borrow());
+        origin.may_use(Scope::Damage, found.tombstones_removed, from..until)
+    }
+
+    /// Repairs a damaged segment. `find(from, until)` returns another replica's batches in that
     /// range, or `None` if no replica has them.
     ///
     /// A placeholder may cover many segments. In that case one segment is repaired, and the
@@ -87,13 +103,23 @@ impl Log {
     /// deleted must be removed here too. All segments up to the damaged one are then replaced with
     /// that replica's version, oldest first.
     ///
-    /// On an error the segment is unchanged, unless its file could not be opened.
+    /// On an error, a part of the damage may have been repaired.
     pub async fn repair<F>(&self, base: Offset, find: F) -> Result<(), RepairError>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
     {
+        self.recover(base, find, &[]).await
+    }
+
+    /// Like [`Log::repair`], but replaces the `lost` offsets with empty batches if [`Log::accept_loss`]
+    /// applies, and if neither the disk nor `find` returns them now. They must be in order. The
+    /// damaged bytes are kept in `removed/`.
+    pub async fn recover<F>(&self, base: Offset, find: F, lost: &[Lost]) -> Result<(), RepairError>
+    where
+        F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
+    {
         Box::pin(self.set_aside_unopenable(base, &find)).await?;
-        let repaired = self.repair_up_to(base, &find).await;
+        let repaired = Box::pin(self.repair_up_to(base, &find, lost)).await;
         // Earlier segments may have been replaced even if the repair has failed.
         let scanned = self.rescan_transactions().await;
         repaired?;
@@ -107,28 +133,21 @@ impl Log {
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
     {
         let (shared, core) = (&self.shared, &self.core);
-        let is_unopenable = async || matches!(try_open(shared, core, base).await, Ok(None));
         let before = version(core);
         core.check_online()?;
-        if !is_unopenable().await {
+        if !self.is_unopenable(base).await {
             return Ok(());
         }
-        // The file may have kept the log from loading its list of segments.
         let directory = shared.layout.log(&core.id);
-        let listed = fs::list_dir(&directory).await?;
-        let bases = listed.iter().filter_map(|entry| segment_of(&entry.name));
-        let positions = self.positions();
-        let until = bases
-            .filter(|&it| it > base)
-            .fold(positions.written, Offset::min);
-        let mut from = base.max(positions.start);
+        let until = self.listed_end(base).await?;
+        let mut from = base.max(self.positions().start);
         while from < until && !self.is_loss_accepted(base) {
             let found = find(from, until).await.filter(|it| it.next > from);
             from = found.ok_or(RepairError::NotFound { from })?.next;
         }
         let segments_lock = core.locks.replace_segments().await;
         core.check_online()?;
-        if version(core) != before || !is_unopenable().await {
+        if version(core) != before || !self.is_unopenable(base).await {
             return Err(RepairError::Changed);
         }
         let name = segment_name(base);
@@ -144,13 +163,37 @@ impl Log {
         Ok(())
     }
 
-    async fn repair_up_to<F>(&self, base: Offset, find: &F) -> Result<(), RepairError>
+    async fn is_unopenable(&self, base: Offset) -> bool {
+        matches!(try_open(&self.shared, &self.core, base).await, Ok(None))
+    }
+
+    /// Returns the end of a segment whose file may have kept the log from loading.
+    async fn listed_end(&self, base: Offset) -> Result<Offset, RepairError> {
+        let listed = fs::list_dir(&self.shared.layout.log(&self.core.id)).await?;
+        let bases = listed.iter().filter_map(|entry| segment_of(&entry.name));
+        let later = bases.filter(|&it| it > base);
+        Ok(later.fold(self.positions().written, Offset::min))
+    }
+
+    async fn repair_up_to<F>(
+        &self,
+        base: Offset,
+        find: &F,
+        lost: &[Lost],
+    ) -> Result<(), RepairError>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
     {
+        self.close_segment(base).await?;
+        let segment = self.committed_segment(base).ok_or(RepairError::InUse)?;
+        let is_inside = |it: &Lost| it.offsets.start < segment.next && base < it.offsets.end;
+        let drops = self.is_loss_accepted(base) && lost.iter().any(is_inside);
+        if !drops && Box::pin(self.patch(segment, find)).await? {
+            return Ok(());
+        }
         let (mut next, mut scope) = (base, Scope::Damage);
         while next <= base {
-            match self.repair_segment(next, find, scope).await {
+            match self.repair_segment(next, find, scope, lost).await {
                 Err(RepairError::Compacted { .. }) if scope == Scope::Damage => {
                     next = self.core.state.borrow().offsets.first_segment();
                     scope = Scope::Whole { cleared: None };
@@ -167,28 +210,26 @@ impl Log {
         base: Offset,
         find: &F,
         scope: Scope,
+        lost: &[Lost],
     ) -> Result<(Offset, Scope), RepairError>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
     {
         let (shared, core) = (&self.shared, &self.core);
-        self.close_segment(base).await?;
         let (mut revision, truncations) = version(core);
         let mut segment = self.committed_segment(base).ok_or(RepairError::InUse)?;
         let number = shared.files.next_number(&shared.layout);
-        let Rewriter {
+        let Rewritten {
+            rewriter,
             output,
+            keep_as,
+        } = self.rewrite(segment, number, find, scope, lost).await?;
+        let Rewriter {
             mut index,
             length,
-            producers,
-            leaves_gaps,
-            restores_transactions,
-            tombstones,
-            lost,
             end,
-            scope,
             ..
-        } = self.rewrite(segment, number, find, scope).await?;
+        } = rewriter;
         let directory = shared.layout.log(&core.id);
         let path = directory.join(compacted_name(base, number));
         let finished = async {
@@ -211,23 +252,24 @@ impl Log {
             length,
             index: index.pending,
             summary: None,
-            tombstones,
+            tombstones: rewriter.tombstones,
             // Set only if necessary, because fewer corrupt base offsets are detected in a log that
             // allows gaps.
-            has_gaps: leaves_gaps,
+            has_gaps: rewriter.leaves_gaps,
             truncations,
             cause: Cause::Repair {
                 revision,
-                restores_transactions,
+                restores_transactions: rewriter.restores_transactions,
             },
+            keep_as,
         };
         if !repaired.commit(shared, core).await? {
             let removed = fs::remove_if_there(&path).await;
             removed.map_err(|error| self.write_failed(error))?;
             return Err(RepairError::Changed);
         }
-        self.finish_repair(segment, &repaired.index, producers, lost);
-        Ok((segment.next, scope))
+        self.finish_repair(segment, &repaired.index, rewriter.producers, rewriter.lost);
+        Ok((segment.next, rewriter.scope))
     }
 
     /// Returns a closed segment if other replicas agree on its records.
@@ -250,7 +292,8 @@ impl Log {
         number: u64,
         find: &F,
         scope: Scope,
-    ) -> Result<Rewriter, RepairError>
+        lost: &[Lost],
+    ) -> Result<Rewritten, RepairError>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
     {
@@ -268,41 +311,93 @@ impl Log {
             return Err(RepairError::Changed);
         }
         drop(file);
-        let open = Box::pin(open_at(shared, core, base)).await?;
-        if (open.index.segment, open.index.end) != (base, segment.end()) {
-            return Err(RepairError::Changed);
+        let open = open_unchanged(self, segment).await?;
+        if self.is_loss_accepted(base) {
+            retry_bad_blocks(&open.file.file);
         }
-        let path = shared
-            .layout
-            .log(&core.id)
-            .join(compacted_name(base, number));
-        let created = Output::create(shared, path).await;
-        let output = created.map_err(|error| self.write_failed(error))?;
-        let mut rewriter = Rewriter::new(&core.state.borrow(), segment, output, scope);
-        let rewritten = match Box::pin(rewriter.run(&open, find)).await {
-            Ok(()) if rewriter.lost > 0 && !is_missing => self.save_damaged(&rewriter).await,
-            Ok(()) => Ok(()),
-            Err(Stop::Write(error)) => Err(self.write_failed(error)),
-            Err(Stop::Read(error)) => Err(ReadError::Io(error).into()),
-            Err(Stop::NotFound(from)) => Err(RepairError::NotFound { from }),
-            Err(Stop::Compacted(from)) => Err(RepairError::Compacted { from }),
+        let size = match scope {
+            Scope::Damage => Box::pin(self.rehearse(&open, segment, find, lost)).await?,
+            Scope::Whole { .. } => 0,
         };
-        if let Err(error) = rewritten {
-            let discarded = rewriter.output.discard().await;
-            discarded.map_err(|error| self.write_failed(error))?;
-            return Err(error);
+        let directory = shared.layout.log(&core.id);
+        let created = Output::create(shared, directory.join(compacted_name(base, number))).await;
+        let mut output = created.map_err(|error| self.write_failed(error))?;
+        let has_room = output.check_free_space(size).await;
+        let mut rewriter = Rewriter::new(&core.state.borrow(), segment, scope, lost);
+        rewriter.output = Some(output);
+        let rewritten = async {
+            has_room.map_err(|error| self.write_failed(error))?;
+            let ran = Box::pin(rewriter.run(self, &open, find)).await;
+            ran.map_err(|stop| self.stopped(stop))?;
+            match rewriter.first_drop {
+                Some(from) => self.save_damaged(&open, from, number).await,
+                None => Ok(None),
+            }
+        };
+        let rewritten = rewritten.await;
+        let output = rewriter.output.take().expect("it was set above");
+        match rewritten {
+            Ok(keep_as) => Ok(Rewritten {
+                rewriter,
+                output,
+                keep_as,
+            }),
+            Err(error) => {
+                let discarded = output.discard().await;
+                discarded.map_err(|error| self.write_failed(error))?;
+                Err(error)
+            }
         }
-        Ok(rewriter)
     }
 
-    /// Copies a segment to `removed/`, starting at its first damage, because an operator may still
-    /// be able to salvage records from it.
-    async fn save_damaged(&self, rewriter: &Rewriter) -> Result<(), RepairError> {
+    /// Fails like a rewrite would at the known damage, but writes nothing. Returns the size that the
+    /// new file is known to need.
+    async fn rehearse<F>(
+        &self,
+        open: &OpenSegment<'_>,
+        segment: Segment,
+        find: &F,
+        lost: &[Lost],
+    ) -> Result<u64, RepairError>
+    where
+        F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
+    {
+        let mut known = health::damaged_positions(&self.core, segment.base);
+        if self.core.state.borrow().segments.is_missing(segment.base) {
+            known.insert(0, 0);
+        }
+        let mut size = segment.length;
+        for spot in survey(open, &known).await? {
+            let rewriter = Rewriter::new(&self.core.state.borrow(), segment, Scope::Damage, lost);
+            let rehearsed = rewriter.rehearse(&spot, find).await;
+            size = size.saturating_sub(spot.size()) + rehearsed.map_err(|it| self.stopped(it))?;
+        }
+        Ok(size)
+    }
+
+    fn stopped(&self, stop: Stop) -> RepairError {
+        match stop {
+            Stop::Write(error) => self.write_failed(error),
+            Stop::Read(error) => ReadError::Io(error).into(),
+            Stop::NotFound(from) => RepairError::NotFound { from },
+            Stop::Compacted(from) => RepairError::Compacted { from },
+        }
+    }
+
+    /// Copies a segment to `removed/` from a position on, because an operator may still be able to
+    /// salvage records from it. No copy has the unreadable blocks, so if there are any, this returns
+    /// a path for the file itself.
+    async fn save_damaged(
+        &self,
+        open: &OpenSegment<'_>,
+        from: u64,
+        number: u64,
+    ) -> Result<Option<PathBuf>, RepairError> {
+        let base = open.index.segment;
         let directory = self.create_removed_dir().await?;
-        let from = rewriter.first_damage.unwrap_or(0);
-        self.copy_damaged(rewriter.segment.base, from, &directory)
-            .await?;
-        Ok(())
+        self.copy_damaged(base, from, &directory).await?;
+        let name = format!("{}.{number}.unreadable", segment_name(base));
+        Ok((!open.file.file.bad_blocks().is_empty()).then(|| directory.join(name)))
     }
 
     /// Creates a separate placeholder for the records of a missing segment from `at` on.

@@ -2,17 +2,17 @@
 //! damaged ones.
 
 use std::io;
+use std::ops::Range;
 
 use bytes::Bytes;
-use record::{
-    BATCH_HEADER_SIZE, BatchHeader, Batches, CheckedBatch, Producer, check_stored, empty_batch,
-};
-use runtime::File;
+use record::{BatchHeader, Batches, CheckedBatch, Producer, check_stored, empty_batch};
 use types::{ByteCount, LeaderEpoch, Offset};
 
+use super::spots::Spot;
 use crate::compaction::{Output, Segment};
-use crate::disk::read_prefix;
+use crate::error::ReadError;
 use crate::index::{IndexTail, Indexed};
+use crate::log::Log;
 use crate::producers::{ProducerBatch, Producers};
 use crate::segment::{Continuity, OpenSegment, ScanError, Scanner};
 use crate::state::{Epochs, LogState};
@@ -30,6 +30,15 @@ pub struct FoundBatches {
     pub next: Offset,
     /// Compaction may have removed tombstones below this offset.
     pub tombstones_removed: Offset,
+}
+
+/// Offsets that no replica can read. An empty batch never spans two such ranges, so a follower
+/// whose log ends between them can continue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lost {
+    pub offsets: Range<Offset>,
+    /// The lowest leader epoch for the empty batch, in case the true one is lost too.
+    pub epoch_min: LeaderEpoch,
 }
 
 /// The batches to take from other replicas.
@@ -60,7 +69,7 @@ impl From<ScanError> for Stop {
 }
 
 /// The state of the log when the repair began.
-struct Origin {
+pub(super) struct Origin {
     start: Offset,
     has_gaps: bool,
     tombstones_removed: Offset,
@@ -68,9 +77,36 @@ struct Origin {
     has_transactions: bool,
     epochs: Epochs,
     interval: u64,
-    /// The size at which to end the file, if the whole segment is missing.
-    size_max: Option<u64>,
-    is_loss_accepted: bool,
+}
+
+impl Origin {
+    pub(super) fn of(state: &LogState) -> Self {
+        Self {
+            start: state.offsets.start(),
+            has_gaps: state.staged_end.has_gaps,
+            tombstones_removed: state.staged_end.tombstones_removed,
+            has_transactions: state.staged_end.has_transactions,
+            epochs: state.epochs.clone(),
+            interval: state.config.index_interval.0.max(1),
+        }
+    }
+
+    /// Returns whether the batches of a replica that has removed the tombstones below `theirs` can
+    /// replace some offsets without resurrecting a deleted key.
+    ///
+    /// A log that has removed a tombstone has also removed all records that the tombstone deleted.
+    pub(super) fn may_use(&self, scope: Scope, theirs: Offset, offsets: Range<Offset>) -> bool {
+        let from = offsets.start;
+        let ours = self.tombstones_removed;
+        let has_no_deleted_values = ours <= from || ours <= theirs;
+        let removed = theirs.min(offsets.end);
+        let are_values_gone = match scope {
+            Scope::Damage => from <= self.start,
+            Scope::Whole { cleared } => cleared.is_none_or(|it| it >= removed),
+        };
+        let lacks_no_needed_tombstones = theirs <= from || ours >= removed || are_values_gone;
+        has_no_deleted_values && lacks_no_needed_tombstones
+    }
 }
 
 /// Writes the new file for a segment.
@@ -78,9 +114,14 @@ pub(super) struct Rewriter {
     pub(super) segment: Segment,
     pub(super) scope: Scope,
     origin: Origin,
+    /// The size at which to end the file, if the whole segment is missing.
+    size_max: Option<u64>,
+    /// The offsets that may be dropped, if an operator has accepted a loss.
+    accepted: Option<Vec<Lost>>,
     /// Whether the other replica's batches may have offset gaps.
     may_have_gaps: bool,
-    pub(super) output: Output,
+    /// `None` in a rehearsal.
+    pub(super) output: Option<Output>,
     pub(super) index: IndexTail,
     pub(super) length: u64,
     /// Whether the new file has offset gaps.
@@ -91,7 +132,10 @@ pub(super) struct Rewriter {
     pub(super) tombstones: Offset,
     /// The number of offsets whose records are lost.
     pub(super) lost: u64,
-    pub(super) first_damage: Option<u64>,
+    /// The number of empty batches from replicas that may have dropped the records.
+    fillers: u64,
+    /// The position of the first bytes of the old file whose records the new one lacks.
+    pub(super) first_drop: Option<u64>,
     /// The file's end offset. It is below the segment's if the remainder stays missing.
     pub(super) end: Offset,
     next: Offset,
@@ -100,38 +144,32 @@ pub(super) struct Rewriter {
 }
 
 impl Rewriter {
-    pub(super) fn new(state: &LogState, segment: Segment, output: Output, scope: Scope) -> Self {
+    pub(super) fn new(state: &LogState, segment: Segment, scope: Scope, lost: &[Lost]) -> Self {
         let has_gaps = state.staged_end.has_gaps;
         let size_max = match state.config.compaction {
             Some(_) => COMPACTED_SIZE_MAX,
             None => state.config.segment_size_max,
         };
         let missing = state.segments.missing(segment.base);
-        let origin = Origin {
-            start: state.offsets.start(),
-            has_gaps,
-            tombstones_removed: state.staged_end.tombstones_removed,
-            has_transactions: state.staged_end.has_transactions,
-            epochs: state.epochs.clone(),
-            interval: state.config.index_interval.0.max(1),
-            size_max: missing
-                .filter(|it| it.next >= segment.next)
-                .map(|_| size_max.0),
-            is_loss_accepted: state.segments.is_loss_accepted(segment.base),
-        };
+        let is_loss_accepted = state.segments.is_loss_accepted(segment.base);
         Self {
             segment,
             scope,
-            origin,
+            origin: Origin::of(state),
+            size_max: missing
+                .filter(|it| it.next >= segment.next)
+                .map(|_| size_max.0),
+            accepted: is_loss_accepted.then(|| lost.to_vec()),
             may_have_gaps: has_gaps || state.config.compaction.is_some(),
-            output,
+            output: None,
             index: IndexTail::default(),
             length: 0,
             leaves_gaps: false,
             restores_transactions: false,
             tombstones: Offset::ZERO,
             lost: 0,
-            first_damage: None,
+            fillers: 0,
+            first_drop: None,
             end: segment.next,
             next: segment.base,
             epoch: LeaderEpoch::ZERO,
@@ -139,7 +177,25 @@ impl Rewriter {
         }
     }
 
-    pub(super) async fn run<F>(&mut self, open: &OpenSegment<'_>, find: &F) -> Result<(), Stop>
+    /// Fetches and checks the replacement for one spot, and returns its size.
+    pub(super) async fn rehearse<F>(mut self, spot: &Spot, find: &F) -> Result<u64, Stop>
+    where
+        F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
+    {
+        let Range { start, end } = spot.offsets;
+        self.next = start;
+        // A file that may end anywhere needs only its first batches.
+        self.size_max = self.size_max.map(|_| 1);
+        self.replace(start, end, spot.former, find).await?;
+        Ok(self.length)
+    }
+
+    pub(super) async fn run<F>(
+        &mut self,
+        log: &Log,
+        open: &OpenSegment<'_>,
+        find: &F,
+    ) -> Result<(), Stop>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
     {
@@ -169,26 +225,23 @@ impl Rewriter {
                 Ok(None) => break,
                 Err(ScanError::Io(error)) => return Err(Stop::Read(error)),
                 Err(ScanError::Damaged { position }) => {
-                    self.first_damage.get_or_insert(position);
-                    let from = scanner.next_offset();
-                    let header = header_at(file, position).await?;
-                    while scanner.skip_damage(self.segment.end()).await?.is_none() {
-                        // Only the index knows where a later batch starts.
-                        let known = open.index.first_after(scanner.position()).await;
-                        scanner.skip_to(known.map_err(|it| Stop::Read(io::Error::other(it)))?);
-                        // Long damage is fetched as one range. If its loss is accepted, that could
-                        // give up records that another replica has in the middle of it.
-                        if self.origin.is_loss_accepted || !scanner.is_at_damage().await? {
-                            break;
+                    let spot = Spot::skip(open, &mut scanner).await;
+                    let spot = spot.map_err(|it| Stop::Read(io::Error::other(it)))?;
+                    let Range { start, end } = spot.offsets;
+                    let dropped = self.lost + self.fillers;
+                    if let Err(stop) = self.replace(start, end, spot.former, find).await {
+                        if open.index.is_current() {
+                            // The next attempt then fails in its rehearsal.
+                            let segment = base;
+                            log.record_error(ReadError::Corrupt { segment, position });
                         }
+                        return Err(stop);
                     }
-                    // One batch's checksum says nothing about a tombstone in the next.
-                    let size = ByteCount(scanner.position() - position).as_usize();
-                    let former = header
-                        .filter(|it| it.total_size() == size)
-                        .map(|it| it.crc());
-                    self.replace(from, scanner.next_offset(), former, find)
-                        .await?;
+                    let state = log.core.state.borrow();
+                    let has_bytes = state.segments.missing(base).is_none_or(|it| it.next < end);
+                    if has_bytes && self.lost + self.fillers > dropped {
+                        self.first_drop.get_or_insert(position);
+                    }
                 }
             }
         }
@@ -216,13 +269,19 @@ impl Rewriter {
         let mut wanted = from.max(self.origin.start);
         let mut is_after_gap = wanted > from;
         while wanted < until {
+            let lost = self.next_lost(wanted);
+            // A replica may fail a read that reaches into its own damage.
+            let before_lost = lost
+                .as_ref()
+                .map(|it| it.offsets.start)
+                .filter(|&it| it > wanted);
+            let limit = before_lost.map_or(until, |it| it.min(until));
             let may_end = self
-                .origin
                 .size_max
                 .filter(|_| self.length > 0 && self.next == wanted);
             let found = match may_end {
                 Some(size_max) if self.length >= size_max => None,
-                _ => find(wanted, until)
+                _ => find(wanted, limit)
                     .await
                     .filter(|found| found.next > wanted),
             };
@@ -233,8 +292,10 @@ impl Rewriter {
             } else if may_end.is_some() {
                 self.end = wanted;
                 return Ok(());
-            } else if self.origin.is_loss_accepted {
-                let available = first_available(wanted, until, find).await;
+            } else if let Some(lost) = lost.filter(|_| before_lost.is_none()) {
+                self.fill(wanted).await?;
+                self.epoch = self.epoch.max(lost.epoch_min);
+                let available = lost.offsets.end.min(until);
                 self.lost += available.since(wanted).unwrap_or(0);
                 (wanted, is_after_gap) = (available, true);
             } else {
@@ -247,6 +308,13 @@ impl Rewriter {
         Ok(())
     }
 
+    /// Returns the first range that may be dropped and ends after `offset`.
+    fn next_lost(&self, offset: Offset) -> Option<Lost> {
+        let all = self.accepted.as_ref()?;
+        all.get(all.partition_point(|it| it.offsets.end <= offset))
+            .cloned()
+    }
+
     /// Writes the batches that another replica returned from `wanted` on, for the damaged range
     /// from `from` to `until`.
     async fn take(
@@ -257,9 +325,10 @@ impl Rewriter {
         is_after_gap: bool,
     ) -> Result<(), Stop> {
         let continuity = Continuity::below(until, self.may_have_gaps);
-        let is_usable = self.may_use(found.tombstones_removed, from, until);
+        let theirs = found.tombstones_removed;
+        let is_usable =
+            self.accepted.is_some() || self.origin.may_use(self.scope, theirs, from..until);
         if let Scope::Whole { cleared } = &mut self.scope {
-            let theirs = found.tombstones_removed;
             *cleared = Some(cleared.map_or(theirs, |it| it.min(theirs)));
         }
         // An earlier response may have contained the batch.
@@ -273,12 +342,22 @@ impl Rewriter {
             if std::mem::take(&mut is_after_gap) && first <= until {
                 self.fill(first).await?;
             }
+            is_same = former == Some(header.crc());
+            if header.record_count() == 0 && Producer::of(header).is_none() {
+                let may_be_loss = !self.may_have_gaps || self.accepted.is_some();
+                self.fillers += u64::from(may_be_loss && !is_same);
+                // Each replica divides the offsets that it has dropped in its own way.
+                let overlaps = first < self.next || next > until;
+                if overlaps && is_usable && (first <= self.next || self.may_have_gaps) {
+                    self.fill(next.min(until)).await?;
+                    continue;
+                }
+            }
             let rule = continuity.after(self.next, self.epoch).ending_by(until);
             let epoch = header
                 .leader_epoch()
                 .filter(|&epoch| rule.allows(first..next, epoch));
             let epoch = epoch.ok_or(Stop::NotFound(wanted))?;
-            is_same = former == Some(header.crc());
             if !is_usable && !is_same {
                 return Err(Stop::Compacted(from));
             }
@@ -307,22 +386,6 @@ impl Rewriter {
         }
     }
 
-    /// Returns whether the batches of a replica that has removed the tombstones below `theirs` can
-    /// be used without resurrecting a deleted key.
-    ///
-    /// A log that has removed a tombstone has also removed all records that the tombstone deleted.
-    fn may_use(&self, theirs: Offset, from: Offset, until: Offset) -> bool {
-        let ours = self.origin.tombstones_removed;
-        let has_no_deleted_values = ours <= from || ours <= theirs;
-        let removed = theirs.min(until);
-        let are_values_gone = match self.scope {
-            Scope::Damage => from <= self.origin.start,
-            Scope::Whole { cleared } => cleared.is_none_or(|it| it >= removed),
-        };
-        let lacks_no_needed_tombstones = theirs <= from || ours >= removed || are_values_gone;
-        (has_no_deleted_values && lacks_no_needed_tombstones) || self.origin.is_loss_accepted
-    }
-
     /// Fills the offsets up to `until` with empty batches. Consumers and followers skip them, like
     /// those that compaction leaves.
     async fn fill(&mut self, until: Offset) -> Result<(), Stop> {
@@ -349,7 +412,9 @@ impl Rewriter {
             BatchHeader::read(bytes).map_err(|_| Stop::Read(io::ErrorKind::InvalidData.into()))?;
         let batch = Indexed::of(header, self.length, epoch);
         self.index.record(&batch, self.origin.interval);
-        self.output.write(bytes).await.map_err(Stop::Write)?;
+        if let Some(output) = &mut self.output {
+            output.write(bytes).await.map_err(Stop::Write)?;
+        }
         self.length += ByteCount::of(bytes).0;
         self.leaves_gaps |= batch.offset > self.next;
         if batch.offset > self.next {
@@ -363,31 +428,4 @@ impl Rewriter {
         }
         Ok(())
     }
-}
-
-/// Returns the lowest offset after `missing` from which another replica has the records up to
-/// `until`.
-async fn first_available<F>(mut missing: Offset, until: Offset, find: &F) -> Offset
-where
-    F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
-{
-    let mut available = until;
-    // Probe the last offset first, because usually no replica has any of the range.
-    let mut probe = Offset::new(until.get() - 1);
-    while let Some(offset) = probe.filter(|&offset| offset > missing) {
-        if find(offset, until).await.is_some() {
-            available = offset;
-        } else {
-            missing = offset;
-        }
-        probe = Offset::new(missing.get().midpoint(available.get()));
-    }
-    available
-}
-
-/// Returns the header of the batch at `position`.
-async fn header_at(file: &File, position: u64) -> Result<Option<BatchHeader>, Stop> {
-    let read = read_prefix(file, position, BATCH_HEADER_SIZE).await;
-    let read = read.map_err(Stop::Read)?;
-    Ok(BatchHeader::read(&read).ok().copied())
 }

@@ -7,7 +7,7 @@ use runtime::{File, OpenMode, ReadBuffer, is_unreadable};
 use types::size::block_floor;
 use types::{BLOCK_SIZE, ByteCount};
 
-use super::layout::meta_of_log;
+use super::layout::{META_NAME, root_of};
 use crate::mutants::{self, Mutant};
 
 /// Data counts as unreadable once this many reads of it have failed in a row.
@@ -32,6 +32,13 @@ pub(crate) fn readable_len(file: &File, position: u64, len: usize) -> usize {
     ByteCount(end - position).as_usize()
 }
 
+/// Makes the next reads of a file try its unreadable blocks again, because an error may have passed.
+pub(crate) fn retry_bad_blocks(file: &File) {
+    if !mutants::is_on(Mutant::PassedErrorBelieved) {
+        file.bad_blocks().expire();
+    }
+}
+
 /// Even an empty read covers a block, unless it is aligned.
 fn start_of(position: u64, len: usize) -> u64 {
     if len == 0 { 0 } else { position }
@@ -46,9 +53,11 @@ async fn salvage(file: &File, position: u64, len: usize) -> io::Result<ReadBuffe
     while next < end {
         let writes = file.bad_blocks().writes();
         let block = block_floor(next);
+        let began = runtime::now();
         if read_block(directory, file, block).await?.is_none() {
             if file.bad_blocks().writes() == writes {
-                file.bad_blocks().add(block, runtime::coarse_now());
+                let now = runtime::now();
+                file.bad_blocks().add(block, now, now.since(began));
             }
             break;
         }
@@ -65,18 +74,26 @@ pub(crate) async fn unless_unreadable<T>(
     directory: &Path,
     read: impl AsyncFn() -> io::Result<T>,
 ) -> io::Result<Option<T>> {
+    unless_unreadable_in(root_of(directory), read).await
+}
+
+/// Like [`unless_unreadable`], for any file of the data directory `root`.
+pub(super) async fn unless_unreadable_in<T>(
+    root: &Path,
+    read: impl AsyncFn() -> io::Result<T>,
+) -> io::Result<Option<T>> {
     for _ in 0..ATTEMPTS_MAX {
         match read().await {
-            Err(error) if is_unreadable(&error) => Box::pin(check_disk(directory)).await?,
+            Err(error) if is_unreadable(&error) => Box::pin(check_disk(root)).await?,
             read => return read.map(Some),
         }
     }
     Ok(None)
 }
 
-/// Fails if the disk with a log's directory cannot read an unrelated file.
-async fn check_disk(directory: &Path) -> io::Result<()> {
-    let file = File::open(&meta_of_log(directory), OpenMode::ReadOnly).await?;
+/// Fails if the disk with a data directory cannot read an unrelated file.
+async fn check_disk(root: &Path) -> io::Result<()> {
+    let file = File::open(&root.join(META_NAME), OpenMode::ReadOnly).await?;
     file.read_at(0, 1).await.map(drop)
 }
 

@@ -4,6 +4,7 @@ use types::{LeaderEpoch, Offset};
 
 use super::open::{open_at, version};
 use super::scan::ScanError;
+use crate::disk::retry_bad_blocks;
 use crate::error::ReadError;
 use crate::index::Boundary;
 use crate::shared::{Shared, health};
@@ -65,6 +66,7 @@ pub(crate) async fn verify_piece(
 ) -> Result<VerifiedPiece, ReadError> {
     let before = version(core);
     let open = open_at(shared, core, from).await?;
+    retry_bad_blocks(&open.file.file);
     let index = &open.index;
     let entry = index.floor(from).await?;
     let cursor = core.state.borrow().segments.cursor(from);

@@ -272,6 +272,11 @@ impl Segments {
         self.loss_accepted.extend(damaged);
     }
 
+    /// Ends the effect of [`Self::accept_loss`].
+    pub(crate) fn refuse_loss(&mut self) {
+        self.loss_accepted.clear();
+    }
+
     fn check(&self) {
         let Some((closed, _)) = self.closed.last_key_value() else {
             return;

@@ -17,12 +17,12 @@ use crate::support::*;
 
 const VALUE_SIZE: usize = 10_000;
 
-fn position_of(number: u64) -> u64 {
+pub(crate) fn position_of(number: u64) -> u64 {
     number * ByteCount::of(&batch(1, VALUE_SIZE, 0)).0
 }
 
 /// Opens two logs with the same 20 batches, which have left the memory.
-async fn written(dir: &Path) -> Node {
+pub(crate) async fn written(dir: &Path) -> Node {
     let node = Node::open(dir, 2).await;
     for log in [node.log(0), node.log(1)] {
         for seed in 0..20 {
@@ -52,12 +52,12 @@ pub(crate) async fn consume(
     log.read_within(offset(from), limits, memory_max).await
 }
 
-fn spoil(path: &Path, position: u64) {
+pub(crate) fn spoil(path: &Path, position: u64) {
     this_node().make_unreadable(path, position..position + 1);
 }
 
 /// Makes a file readable again, with the bytes that it has now.
-async fn heal(path: &Path) {
+pub(crate) async fn heal(path: &Path) {
     let content = this_node().content(path);
     let mut buffer = AlignedBuffer::zeroed(content.len().next_multiple_of(4096));
     buffer[..content.len()].copy_from_slice(&content);
@@ -68,7 +68,7 @@ async fn heal(path: &Path) {
 }
 
 #[track_caller]
-fn assert_damaged(read: &Result<ReadResult, ReadError>) {
+pub(crate) fn assert_damaged(read: &Result<ReadResult, ReadError>) {
     assert!(matches!(read, Err(ReadError::Corrupt { .. })), "{read:?}");
 }
 
@@ -112,9 +112,11 @@ fn replicas_with_unreadable_blocks_serve_the_rest_and_repair_each_other() {
             read(&node.log(0), 4, 20).await.unwrap().end,
             Some(offset(12))
         );
-        for (number, from) in [(0, 3), (1, 8)] {
+        for (number, places) in [(0, [3, 13]), (1, [8, 17])] {
             let log = node.log(number);
-            assert_damaged(&read(&log, from, 20).await);
+            for from in places {
+                assert_damaged(&read(&log, from, 20).await);
+            }
             let copied = Cell::new(0);
             let find = async |from, until| {
                 copied.update(|count| count + 1);
@@ -158,7 +160,7 @@ async fn assert_intact_after_healing(dir: &Path) {
 }
 
 /// Leaves a batch in the journal that shares an unreadable block with the one before it.
-async fn crash_with_unreadable_end(dir: &Path, watermark: Watermark) {
+pub(crate) async fn crash_with_unreadable_end(dir: &Path, watermark: Watermark) {
     written(dir).await.close().await;
     let node = Node::open(dir, 2).await;
     node.log(0).set_watermark(watermark);
@@ -171,8 +173,13 @@ async fn crash_with_unreadable_end(dir: &Path, watermark: Watermark) {
 fn redo_does_not_overwrite_unreadable_records_of_the_only_replica() {
     on_sim("redo_sole", |dir| async move {
         crash_with_unreadable_end(&dir, Watermark::Local).await;
-        let opened = Node::open_with(&dir, tiny_options(), 2, config()).await;
-        assert!(matches!(opened, Err(storage::Error::Io { .. })));
+        let node = Node::open(&dir, 2).await;
+        let log = node.log(0);
+        assert_eq!(log.damaged_segment(), Some(offset(0)), "without a read");
+        assert_eq!(read(&log, 0, 21).await.unwrap().end, Some(offset(19)));
+        assert_damaged(&read(&log, 19, 21).await);
+        assert_eq!(read(&log, 20, 21).await.unwrap().end, Some(offset(21)));
+        node.close().await;
         assert_intact_after_healing(&dir).await;
     });
 }

@@ -9,6 +9,7 @@ use types::{ByteCount, TimestampMs};
 
 use crate::compaction::{compact, compacted, consume, file_names, fill, is_a};
 use crate::damage::{found_in, read};
+use crate::repair::lost;
 use crate::support::*;
 
 /// The number of one-record batches. Each segment holds ten, and the last one five.
@@ -112,9 +113,11 @@ async fn assert_lost(log: &Log, lost: &std::ops::Range<i64>) {
 }
 
 async fn repair_from(log: &Log, other: Option<&Log>) {
+    let end = other.map_or(log.positions().end, |it| it.positions().start);
+    let lost = [lost(0..end.get())];
     while let Some(segment) = log.damaged_segment() {
         let find = async |from, until| found_in(other?, from, until).await;
-        log.repair(segment, find).await.unwrap();
+        log.recover(segment, find, &lost).await.unwrap();
     }
     assert_eq!(log.fault(), None);
 }

@@ -1,27 +1,33 @@
-//! VerifyReplica (20001): checks a piece of a local replica for `riverrun topic verify`.
+//! VerifyReplica (20001): checks a piece of a local replica for `riverrun topic verify`, or lists
+//! what `riverrun topic recover` would drop.
 
 use runtime::Queue;
 use server::Request;
 use storage::BatchSummary;
 use types::{ErrorCode, Offset, TopicPartition};
-use wire::messages::verify_replica::{self as message, Batch, REWRITTEN, Response};
+use wire::messages::verify_replica::{self as message, Batch, LostRange, REWRITTEN, Response};
 
 use crate::api::{
     HandlerResult, RequestContext, decode, error_text, find_partition, on, op, outcome,
     partition_error_code, respond,
 };
 use crate::partition::{Partition, PartitionError};
+use crate::replication::list_lost;
+use crate::shard::Shard;
 
 /// Handles VerifyReplica.
 pub(crate) async fn verify_replica(
     context: &RequestContext<'_>,
     request: &Request,
 ) -> HandlerResult {
-    let verified = on_owner(context, decode(request)?).await;
-    let response = verified.unwrap_or_else(|code| Response {
+    let body: message::Request = decode(request)?;
+    let lists_lost = body.lists_lost;
+    let verified = on_owner(context, body).await;
+    let mut response = verified.unwrap_or_else(|code| Response {
         error_code: code.code(),
         ..Default::default()
     });
+    response.lists_lost = lists_lost;
     respond(&response, request.version, outcome([response.error_code]))
 }
 
@@ -33,9 +39,14 @@ async fn on_owner(
     let from = Offset::new(body.offset).ok_or(ErrorCode::OffsetOutOfRange)?;
     let shard = context.shard;
     let owner = shard.router.owner(id);
+    let lists_lost = body.lists_lost;
     let pending = shard.run_on(owner, Queue::Background, move |shard| async move {
         let partition = shard.partition(id)?;
-        Some(verify(&partition, from).await)
+        Some(if lists_lost {
+            Box::pin(list(&shard, &partition, from)).await
+        } else {
+            verify(&partition, from).await
+        })
     });
     let response = pending.await.await.ok().flatten();
     response.ok_or(ErrorCode::NotLeaderOrFollower)
@@ -45,6 +56,11 @@ fn authorize(
     context: &RequestContext<'_>,
     body: &message::Request,
 ) -> Result<TopicPartition, ErrorCode> {
+    if body.lists_lost {
+        let image = context.shard.image();
+        let topic = context.topic_named(op::Delete, &image, &body.topic)?;
+        return Ok(find_partition(&topic, body.partition_index)?.0);
+    }
     // No byte quota covers these disk reads, so they are for operators only.
     context.authorize(op::Alter, on::Cluster)?;
     let image = context.shard.image();
@@ -74,6 +90,27 @@ async fn verify(partition: &Partition, from: Offset) -> Response {
         Err(error) => Response {
             error_message: partition.fault(),
             error_code: partition_error_code(&PartitionError::Read(error)).code(),
+            ..Default::default()
+        },
+    }
+}
+
+async fn list(shard: &Shard, partition: &Partition, from: Offset) -> Response {
+    match list_lost(shard, partition, from).await {
+        Ok((ranges, next)) => {
+            let lost = ranges.into_iter().map(|it| LostRange {
+                first_offset: it.start.get(),
+                end_offset: it.end.get(),
+            });
+            Response {
+                next_offset: next.map_or(-1, Offset::get),
+                lost: lost.collect(),
+                ..Default::default()
+            }
+        }
+        Err(error) => Response {
+            error_message: Some(error_text(&error)),
+            error_code: ErrorCode::ReplicaNotAvailable.code(),
             ..Default::default()
         },
     }

@@ -168,7 +168,7 @@ impl BrokerHealth {
                 let reason = format!("the disk of {path} is much slower than those of other nodes");
                 Some(Cause::SlowDisk.of(node, reason))
             }
-            (DiskCondition::ReadsHung, path) => {
+            (DiskCondition::CannotRead, path) => {
                 let reason = format!("the disk of {path} does not complete reads");
                 Some(Cause::HungDisk.of(node, reason))
             }

@@ -265,7 +265,7 @@ impl RpcHandler for calls::ReportLogEnds {
 impl RpcHandler for calls::ReadBatches {
     async fn serve(self, service: &NodeService, _from: NodeId) -> Served<Self> {
         let read = service.backend()?.read_batches(self).await;
-        read.ok_or_else(|| CallRejection::Refused("this node does not have the records".to_owned()))
+        read.ok_or_else(|| CallRejection::Refused("its replica cannot be read now".to_owned()))
     }
 }
 

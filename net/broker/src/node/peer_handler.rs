@@ -99,28 +99,31 @@ impl PeerBackend for PeerHandler {
     }
 }
 
-/// Reads committed batches on the shard that has them.
+/// Reads batches on the shard that has them.
 async fn read_local_batches(
     worker: &Worker,
     request: &calls::ReadBatches,
 ) -> Option<calls::FoundBatches> {
     let shard = &worker.shard;
     let partition = partition_id(request.topic_id, request.partition)?;
-    let op = PartitionOp::Batches {
-        from: Offset::new(request.from)?,
-        until: Offset::new(request.until)?,
+    let from = Offset::new(request.from)?;
+    let until = Offset::new(request.until)?;
+    let op = if request.accepts_part {
+        PartitionOp::Offer {
+            from,
+            until,
+            reads_again: request.reads_again,
+        }
+    } else {
+        PartitionOp::Batches { from, until }
     };
     let owner = shard.router.owner(partition);
     let pending = execute_on(shard, owner, vec![(partition, op)]).await;
     let mut op_results = pending.await.ok()?;
-    let Some(Ok(PartitionOpResult::Batches(found))) = op_results.pop() else {
+    let Some(Ok(PartitionOpResult::Offer(offer, reached))) = op_results.pop() else {
         return None;
     };
-    Some(calls::FoundBatches {
-        batches: found.batches,
-        next: found.next.get(),
-        tombstones_removed: found.tombstones_removed.get(),
-    })
+    Some(crate::replication::offer_to_wire(offer, reached))
 }
 
 /// Executes a client request that another node or the console has forwarded.

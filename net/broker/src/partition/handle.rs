@@ -4,6 +4,7 @@
 //! Otherwise `replication` advances it and sets the role.
 
 use std::cell::{Cell, OnceCell, RefCell};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use types::{
     ByteCount, LeaderEpoch, Marker, Monotonic, NodeId, Offset, TimestampMs, TopicPartition,
 };
 
+use super::damage_state::DamageState;
 use super::role::{Role, Stall};
 use super::signals::SharedCount;
 use super::tier_link::TierLink;
@@ -50,6 +52,7 @@ pub struct Partition {
     has_min_isr: Cell<bool>,
     /// The stall that replication has reported since the repair task last checked.
     stall: Cell<Option<Stall>>,
+    pub(crate) damage: DamageState,
     /// The start offset of the leader's epoch. Until the high watermark reaches it, earlier leaders
     /// may have committed more than this one knows.
     pub(super) epoch_start: Cell<Offset>,
@@ -193,6 +196,7 @@ impl Partition {
             is_sole_replica: Cell::new(true),
             is_cut_off: Cell::new(false),
             stall: Cell::new(None),
+            damage: DamageState::default(),
             has_min_isr: Cell::new(true),
             epoch_start: Cell::new(Offset::ZERO),
             low_watermark: Watch::new(Offset::ZERO),
@@ -515,20 +519,21 @@ impl Partition {
         batch: AppendedBatch,
         acks: Acks,
     ) -> Result<AppendedBatch, AppendRejection> {
-        let reached = async {
+        // A future that is passed by value is copied, and takes its space once more.
+        let reached = pin!(async {
             match acks {
                 Acks::Leader => self.log.acknowledged_to(batch.end).await,
                 Acks::InSync => self.log.committed_to(batch.end).await,
                 Acks::InSyncBy(deadline) => {
-                    let timeout = async { runtime::sleep_until(deadline).await };
-                    match race(self.log.committed_to(batch.end), timeout).await {
+                    let committed = pin!(self.log.committed_to(batch.end));
+                    match race(committed, pin!(runtime::sleep_until(deadline))).await {
                         Either::Left(committed) => committed,
                         Either::Right(()) => return Err(self.timeout_error()),
                     }
                 }
             }
             .map_err(|why| self.append_error(why.into()))
-        };
+        });
         // Acknowledgements are awaited one at a time, so leadership may have changed since the
         // append, possibly more than once.
         let leads = |role: &Role| *role == Role::Leader(batch.leader_epoch);

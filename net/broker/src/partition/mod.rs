@@ -1,5 +1,7 @@
 //! The local replica of a partition, with its log, its role and batch validation.
 
+mod damage;
+mod damage_state;
 mod handle;
 mod mirror;
 mod operations;
@@ -16,6 +18,8 @@ mod validator;
 mod waits;
 mod watchers;
 
+pub(crate) use damage::Offer;
+pub(crate) use damage_state::Listing;
 pub use handle::{Acks, AppendRejection, AppendedBatch, Partition, PartitionError};
 pub(crate) use handle::{PartitionOffset, Traffic};
 pub(crate) use mirror::MirrorRejection;

@@ -3,16 +3,12 @@
 use std::path::PathBuf;
 
 use runtime::{Either, race};
-use storage::{
-    ActiveProducer, EpochEnd, FirstBatch, FoundBatches, ReadError, ReadLimits, TimestampOffset,
-};
+use storage::{ActiveProducer, EpochEnd, TimestampOffset};
 use types::{ByteCount, LeaderEpoch, Monotonic, Offset, TimestampMs};
 
+use super::damage::Offer;
 use super::handle::{Partition, PartitionError};
 use super::role::{Isolation, Role};
-
-/// The size limit of one read for a peer that is repairing its log. At least one batch is returned.
-const BATCHES_SIZE_MAX: ByteCount = ByteCount::mib(1);
 
 /// An operation on a partition other than an append or a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,12 +46,32 @@ pub(crate) enum PartitionOp {
         start: Offset,
         deadline: Monotonic,
     },
-    /// Reads batches for a replica that is repairing its log.
+    /// Reads whatever this replica has at the beginning of a range, for one that repairs its log.
+    Offer {
+        from: Offset,
+        until: Offset,
+        reads_again: bool,
+    },
+    /// Like `Offer`, for a release that takes every batch for committed.
     Batches {
         from: Offset,
         /// Only batches that start below this offset are returned.
         until: Offset,
     },
+}
+
+impl PartitionOp {
+    fn is_allowed_while_held(self) -> bool {
+        matches!(self, Self::Size | Self::AcceptLoss | Self::Offer { .. })
+    }
+
+    /// Returns whether this serves a consumer, which another leader could do as well.
+    fn is_lookup(self) -> bool {
+        matches!(
+            self,
+            Self::End(_) | Self::AtTimestamp(..) | Self::MaxTimestamp(..) | Self::EpochEnd(_)
+        )
+    }
 }
 
 /// The result of a [`PartitionOp`].
@@ -83,7 +99,8 @@ pub(crate) enum PartitionOpResult {
     /// The new log start offset after [`PartitionOp::DeleteBelow`] or
     /// [`PartitionOp::AwaitLowWatermark`].
     Start(Offset),
-    Batches(FoundBatches),
+    /// Comes with the latest leader epoch that the log had reached before the read.
+    Offer(Offer, LeaderEpoch),
 }
 
 impl Partition {
@@ -104,43 +121,6 @@ impl Partition {
             Either::Right(Either::Left(_)) => Err(PartitionError::NotLeader),
             Either::Right(Either::Right(())) => Err(PartitionError::TimedOut),
         }
-    }
-
-    /// Reads batches for another replica's repair. Only committed batches are returned, because all
-    /// replicas agree on those.
-    async fn committed_batches(
-        &self,
-        from: Offset,
-        until: Offset,
-    ) -> Result<FoundBatches, PartitionError> {
-        if until > self.high_watermark() {
-            return Err(PartitionError::NotAvailable);
-        }
-        let limits = ReadLimits {
-            size_max: BATCHES_SIZE_MAX,
-            until,
-            first_batch: FirstBatch::Whole,
-        };
-        let tombstones_removed = self.log.tombstones_removed();
-        let read = self.log.read(from, limits).await?;
-        if self.log.tombstones_removed() != tombstones_removed
-            || until > self.high_watermark()
-            || self.log.is_deleted(from)
-        {
-            // The batches may have values whose tombstones are gone now, or the log was reset, or
-            // deleted batches would be taken for compacted ones.
-            return Err(PartitionError::NotAvailable);
-        }
-        let mut batches = Vec::with_capacity(read.size.as_usize());
-        for chunk in read.chunks {
-            let bytes = chunk.read().await.map_err(ReadError::Io)?;
-            batches.extend_from_slice(&bytes);
-        }
-        Ok(FoundBatches {
-            batches: batches.into(),
-            next: read.end.unwrap_or(until),
-            tombstones_removed,
-        })
     }
 
     /// Returns the timestamp of the first record at or after each offset, omitting offsets without
@@ -241,10 +221,18 @@ impl Partition {
         // An offline log can only report its fault.
         if op != PartitionOp::Fault {
             self.log.check_online()?;
-            if self.is_held() && !matches!(op, PartitionOp::Size | PartitionOp::AcceptLoss) {
+            if self.is_held() && !op.is_allowed_while_held() {
                 return Err(PartitionError::NotLeader);
             }
         }
+        match self.dispatch(op).await {
+            Err(error) if op.is_lookup() => Err(self.redirect_from_damage(error)),
+            result => result,
+        }
+    }
+
+    async fn dispatch(&self, op: PartitionOp) -> Result<PartitionOpResult, PartitionError> {
+        let reached = self.log.latest_epoch();
         let at = |offset| PartitionOpResult::Offset {
             offset,
             epoch: self.log.latest_epoch(),
@@ -276,13 +264,7 @@ impl Partition {
                 PartitionOpResult::Start(self.delete_below(offset).await?)
             }
             PartitionOp::AcceptLoss => {
-                self.log.inspect_files().await?;
-                if self.has_tiered_damage() {
-                    // Empty batches would hide records that the object store has.
-                    self.wake_tiering();
-                    return Err(PartitionError::NotAvailable);
-                }
-                self.log.accept_loss();
+                self.accept_loss().await?;
                 // Offset zero means that there is no deletion for the followers to confirm.
                 PartitionOpResult::Start(Offset::ZERO)
             }
@@ -291,7 +273,16 @@ impl Partition {
                 PartitionOpResult::Start(start)
             }
             PartitionOp::Batches { from, until } => {
-                PartitionOpResult::Batches(self.committed_batches(from, until).await?)
+                let found = self.committed_batches(from, until).await?;
+                PartitionOpResult::Offer(Offer::Committed(found), reached)
+            }
+            PartitionOp::Offer {
+                from,
+                until,
+                reads_again,
+            } => {
+                let offer = Box::pin(self.offer(from, until, reads_again)).await?;
+                PartitionOpResult::Offer(offer, reached)
             }
         })
     }

@@ -96,7 +96,8 @@ impl Partition {
     /// Fails if the log is offline, because it may never have been loaded and its offsets are
     /// unknown.
     pub(crate) async fn empty_read(&self) -> Result<PartitionData, PartitionError> {
-        self.log().load_transactions().await?;
+        let loaded = self.log().load_transactions().await;
+        loaded.map_err(|it| self.redirect_from_damage(it.into()))?;
         self.log().check_online()?;
         if self.is_cut_off() || self.is_held() {
             return Err(PartitionError::NotLeader);
@@ -171,7 +172,7 @@ impl Partition {
         {
             return self.peek_tiered((from, isolation), limits, memory_max, &empty);
         }
-        let (read, aborted) = local?;
+        let (read, aborted) = local.map_err(|it| self.redirect_from_damage(it.into()))?;
         if read.chunks.is_empty() && self.log().is_deleted(from) {
             // The records can no longer be read, but may be reported as deleted only once that is
             // durable.

@@ -1,5 +1,6 @@
 //! Takes a shard's replicas out of the way when their disk or their contact with the cluster fails.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use controller::image;
 use controller::request::Resignation;
 use replica::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample};
 use runtime::{Queue, TaskGroup, race};
-use storage::ShardStore;
+use storage::{ShardStore, StoreMetrics};
 use types::{ByteCount, Monotonic, NodeId, Offset, TopicPartition};
 
 use super::replicas::Replicas;
@@ -27,7 +28,7 @@ const FOLLOWER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const TRIAL_INTERVAL: Duration = Duration::from_mins(2);
 
 /// Reports the condition of a store's disk, and hands over the leadership of its partitions while
-/// it is full, hung or slow. Runs until the store goes offline.
+/// it is full, hung, slow or unreadable. Runs until the store goes offline.
 pub(crate) async fn watch_disk(shard: Rc<Shard>, replicas: Rc<Replicas>, store: ShardStore) {
     let path = store.metrics().directory;
     let directory = shard.config.data_dirs.iter().position(|it| *it == path);
@@ -39,6 +40,7 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, replicas: Rc<Replicas>, store: 
     let mut monitor = DiskMonitor::new(runtime::now());
     let (mut was_full, resigning) = (false, TaskGroup::new());
     let mut trials = Trials::default();
+    let mut probe = ReadProbe::new();
     while store.offline().is_none() {
         runtime::sleep(DISK_CHECK_INTERVAL).await;
         let metrics = store.metrics();
@@ -60,14 +62,12 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, replicas: Rc<Replicas>, store: 
         };
         let is_behind = monitor.observe(sample, runtime::now(), peers)
             && !(is_on(Mutant::SlowLeaderStays) && monitor.condition() == DiskCondition::Slow);
-        if !is_on(Mutant::HungReadsIgnored) {
-            monitor.observe_reads(runtime::pending_read_age(&path), runtime::now());
-        }
+        probe.observe(&store, &metrics, &mut monitor);
         health.set_disk(own, monitor.condition());
         health.set_outlier(own, monitor.is_outlier());
         // Space is often freed immediately, so the disk must be full in two consecutive checks.
         let stays_full = std::mem::replace(&mut was_full, metrics.is_full) && metrics.is_full;
-        let cannot_read = health.disk(directory) == DiskCondition::ReadsHung;
+        let cannot_read = health.disk(directory) == DiskCondition::CannotRead;
         if (is_behind || stays_full || cannot_read) && resigning.is_empty() {
             let mut elected = replicas.elected(&store);
             let now = runtime::now();
@@ -95,6 +95,44 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, replicas: Rc<Replicas>, store: 
     }
     health.set_disk(own, DiskCondition::Healthy);
     health.set_outlier(own, false);
+}
+
+/// Finds out whether a failed read concerns the whole disk. A healthy disk is never probed.
+struct ReadProbe {
+    /// The store's count when the last probe began.
+    failed_reads: u64,
+    has_failed: Rc<Cell<bool>>,
+    /// The samples must go on while the disk is slow to fail.
+    running: TaskGroup,
+}
+
+impl ReadProbe {
+    fn new() -> Self {
+        Self {
+            failed_reads: 0,
+            has_failed: Rc::default(),
+            running: TaskGroup::new(),
+        }
+    }
+
+    /// Tells the monitor about reads that hang or fail.
+    fn observe(&mut self, store: &ShardStore, metrics: &StoreMetrics, monitor: &mut DiskMonitor) {
+        let now = runtime::now();
+        if !is_on(Mutant::HungReadsIgnored) {
+            monitor.observe_reads(runtime::pending_read_age(&metrics.directory), now);
+        }
+        if self.has_failed.get() && !is_on(Mutant::FailedReadsIgnored) {
+            monitor.observe_failing_reads(now);
+        }
+        let is_suspect = self.has_failed.get() || metrics.failed_reads != self.failed_reads;
+        if is_suspect && self.running.is_empty() {
+            self.failed_reads = metrics.failed_reads;
+            let store = store.clone();
+            let has_failed = Rc::clone(&self.has_failed);
+            let probe = async move { has_failed.set(store.fails_reads().await) };
+            self.running.spawn(Queue::Latency, probe);
+        }
+    }
 }
 
 /// Limits a store's handovers to followers whose space is unknown.

@@ -7,19 +7,22 @@
 //! ```
 //!
 //! Each follower shard has one connection to each leader node, which carries all partitions between
-//! the two. The `replica` crate makes the decisions.
+//! the two. A fetch stays open while the leader streams records (decision 0067). The `replica`
+//! crate makes the decisions.
 
 mod buffers;
 mod conditions;
 mod connections;
 mod contact;
 mod detours;
+mod donors;
 mod fetcher;
+mod handover;
 mod health;
 mod isr;
+mod loss;
 mod messages;
 mod metrics;
-mod pace;
 mod reconnect;
 mod repair;
 mod replica;
@@ -33,8 +36,10 @@ mod truncation;
 pub(crate) use conditions::Conditions;
 pub(crate) use connections::FollowerConnections;
 pub(crate) use detours::run_detours;
+pub(crate) use donors::offer_to_wire;
 pub(crate) use health::{hand_over, hand_over_gap, watch_contact, watch_disk};
 pub(crate) use isr::{announce_offline, start_replication, still_leads, still_leads_eventually};
+pub(crate) use loss::list_lost;
 #[cfg(test)]
 pub(crate) use metrics::REPLICATION_METRICS;
 pub(crate) use metrics::write_replication_metrics;

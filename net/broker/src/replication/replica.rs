@@ -5,18 +5,19 @@
 //! 1. The role does not change during a log operation that must run to completion.
 //! 2. The state machine determines the log's high watermark.
 
+mod append;
 mod comparison;
 mod election;
 mod follower;
 mod isolation;
 mod leader;
+mod parked;
 #[cfg(test)]
 mod tests;
 mod tiered;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -26,16 +27,18 @@ use replica::{
     Broker, Fetch, FetchResponse, FetchTimeouts, Follower, Leader, LeaderMarks, LogMarks, Peers,
     Proposal, Relation, Step, TierMarks,
 };
-use runtime::{Either, Queue, TaskGroup, Watch, race};
-use storage::{CopyError, Log, ReadError};
+use runtime::{Queue, TaskGroup, Watch};
+use storage::{Log, ReadError};
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
 
+use self::append::Backlog;
 use self::comparison::Lookups;
+pub(super) use self::parked::NextRead;
+use self::parked::Parked;
 use super::buffers::Records;
 use super::conditions::durability;
 use super::contact::{Contact, Handover};
 use super::messages::{FetchRequest, Mailbox};
-use super::pace::Pace;
 use super::truncation;
 use crate::causes::with_causes;
 use crate::partition::{Partition, Role, Stall};
@@ -55,8 +58,7 @@ const TRUNCATE_RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// The services that a replica driver needs from its shard.
 pub(super) trait ReplicaHost {
-    /// Sends a fetch to the leader, by `deadline` at the latest.
-    fn send_fetch(&self, leader: NodeId, request: FetchRequest, deadline: Monotonic);
+    fn send_fetch(&self, leader: NodeId, request: FetchRequest);
 
     /// Proposes an ISR change to the controller.
     fn propose(&self, id: TopicPartition, proposal: &Proposal);
@@ -84,13 +86,6 @@ enum Inspection {
     NotStarted,
     Running,
     Finished(LeaderEpoch),
-}
-
-/// A fetch that waits for new records or new offsets.
-struct Parked {
-    fetch: Fetch,
-    mailbox: Rc<Mailbox>,
-    is_ready: bool,
 }
 
 /// The offsets that were last sent to a follower.
@@ -125,7 +120,7 @@ pub(super) struct ReplicaDriver {
     sent_marks: RefCell<BTreeMap<NodeId, SentMarks>>,
     lookups: Lookups,
     inspection: Cell<Inspection>,
-    pace: RefCell<Pace>,
+    backlog: Backlog,
     /// The time of the next scheduled wakeup.
     timer: Cell<Option<Monotonic>>,
     /// The reason for the last failed truncation.
@@ -159,7 +154,7 @@ impl ReplicaDriver {
             sent_marks: RefCell::default(),
             lookups: Lookups::default(),
             inspection: Cell::new(Inspection::NotStarted),
-            pace: RefCell::default(),
+            backlog: Backlog::default(),
             timer: Cell::new(None),
             failure: Cell::default(),
             tasks: TaskGroup::new(),
@@ -177,10 +172,13 @@ impl ReplicaDriver {
     pub(super) fn start(self: &Rc<Self>) {
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
-            if let Err(error) = driver.log().last_record_epoch().await {
-                let (partition, reason) = (driver.id(), with_causes(&error));
-                tracing::error!(%partition, reason, "cannot start a replica: its log cannot be read");
-                return;
+            while let Err(error) = driver.log().last_record_epoch().await {
+                driver.log_failure(&error);
+                if !driver.partition.is_online() {
+                    return;
+                }
+                // The error may pass, or a repair may replace the file.
+                runtime::sleep(RETRY_AFTER).await;
             }
             driver.is_loaded.set(true);
             driver.follow();
@@ -450,12 +448,11 @@ impl ReplicaDriver {
                         incarnation,
                         fetch,
                     };
-                    let send_by = self.pace.borrow_mut().deadline(now, &fetch);
                     self.lookups.supersede(self.node, &fetch);
                     if follower.needs_checksum() {
-                        self.send_with_checksum(&host, leader, request, send_by);
+                        self.send_with_checksum(&host, leader, request);
                     } else {
-                        host.send_fetch(leader, request, send_by);
+                        host.send_fetch(leader, request);
                     }
                 }
                 follower.deadline()
@@ -475,13 +472,8 @@ impl ReplicaDriver {
         self.drive();
     }
 
-    /// Handles the leader's response to a fetch.
-    pub(super) fn on_response(
-        self: &Rc<Self>,
-        fetch: &Fetch,
-        response: &FetchResponse,
-        records: Records,
-    ) {
+    /// Passes a response to the state machine, and starts the resulting step.
+    fn apply_response(self: &Rc<Self>, fetch: &Fetch, response: &FetchResponse, records: Records) {
         if !comparison::is_in_place(fetch, response, &records.bytes) {
             self.reject_records(*fetch);
             return;
@@ -489,6 +481,8 @@ impl ReplicaDriver {
         let FetchResponse {
             relation, leader, ..
         } = response;
+        let has_conflict = &self.partition.damage.has_conflict;
+        has_conflict.set(*relation == Relation::Conflicts);
         let ours = match relation {
             Relation::Diverges(theirs) => {
                 let Some(ours) = self.log().known_epoch_end(theirs.epoch) else {
@@ -503,7 +497,10 @@ impl ReplicaDriver {
         self.contact.set(Contact::at(now));
         let step = match &mut *self.machine.borrow_mut() {
             Machine::Follower(follower) => match relation {
-                Relation::Matches => Ok(follower.matched(fetch, leader, now)),
+                Relation::Matches => Ok(match response.stream_end() {
+                    Some(end) => follower.streamed(fetch, leader, end, now),
+                    None => follower.matched(fetch, leader, now),
+                }),
                 Relation::Diverges(theirs) => {
                     let ours = ours.unwrap_or_else(|| self.log().positions().end);
                     follower.diverged(fetch, leader, *theirs, ours, now)
@@ -514,15 +511,12 @@ impl ReplicaDriver {
             Machine::Waiting | Machine::Leader(_) => Ok(None),
         };
         let step = step.unwrap_or_else(|halted| {
-            tracing::error!(partition = %self.id(), %halted, "a replica has stopped: its leader lacks committed records");
+            self.halt(halted);
             None
         });
         match step.map(|it| self.skip_decided(it)) {
             None => self.drive(),
-            Some(Step::Append) => {
-                self.pace.borrow_mut().receive(now, records.bytes.len());
-                self.copy(records);
-            }
+            Some(Step::Append) => self.copy(records),
             Some(step) => self.truncate(step, fetch.leader_epoch),
         }
     }
@@ -629,79 +623,6 @@ impl ReplicaDriver {
         }
     }
 
-    /// Appends the leader's records, immediately if the log can accept them.
-    fn copy(self: &Rc<Self>, records: Records) {
-        if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
-            self.inherit(follower);
-        }
-        let is_copied = records.bytes.is_empty()
-            || self
-                .log()
-                .copy(&records.bytes, runtime::wall_clock())
-                .is_ok();
-        if is_copied {
-            // Nothing was awaited, so no change of the role is pending.
-            self.end_step();
-            self.drive();
-            return;
-        }
-        self.is_busy.set(true);
-        let driver = Rc::clone(self);
-        self.tasks.spawn(Queue::Latency, async move {
-            if driver.copy_later(records).await {
-                driver.is_busy.set(false);
-                driver.step_completed();
-            }
-        });
-    }
-
-    /// Appends records once the log can accept them, or drops them to be fetched again. Returns
-    /// `false` if the log is offline.
-    async fn copy_later(&self, records: Records) -> bool {
-        loop {
-            match self.log().copy(&records.bytes, runtime::wall_clock()) {
-                Ok(_) => return true,
-                Err(CopyError::Busy) => {
-                    // The disk may hang. A new role cannot wait for it, because this node may
-                    // have to lead and then resign.
-                    let mut writable = pin!(self.log().until_writable());
-                    let mut woken = pin!(race(&mut writable, self.interrupted()));
-                    match race(&mut woken, records.overdue()).await {
-                        Either::Left(Either::Left(Ok(()))) => {}
-                        Either::Left(woken) => return !matches!(woken, Either::Left(Err(_))),
-                        Either::Right(()) => {
-                            drop(records);
-                            return !matches!(woken.await, Either::Left(Err(_)));
-                        }
-                    }
-                }
-                Err(CopyError::Offline(_)) => return false,
-                Err(CopyError::Full) => {
-                    // Do not stay busy while the disk is full. This node may be elected, and must
-                    // then be able to resign.
-                    drop(records);
-                    runtime::sleep(RETRY_AFTER).await;
-                    return true;
-                }
-                // The leader's log start offset is inside a batch, which is copied whole.
-                Err(CopyError::Offset { first, end })
-                    if first < end && self.log().positions().start == end =>
-                {
-                    if self.log().truncate_fully_and_start_at(first).await.is_err() {
-                        return false;
-                    }
-                }
-                Err(error) => {
-                    let (id, reason) = (self.id(), with_causes(&error));
-                    tracing::warn!(partition = %id, reason, "cannot append the records fetched from the leader");
-                    drop(records);
-                    runtime::sleep(RETRY_AFTER).await;
-                    return true;
-                }
-            }
-        }
-    }
-
     /// Waits until the metadata has a later leader epoch than the follower, or the leader needs a
     /// sign of life.
     async fn interrupted(&self) {
@@ -730,8 +651,8 @@ impl ReplicaDriver {
                     None => Ok(()),
                 },
                 Ok(Some(halted)) => {
-                    driver.is_busy.set(false);
-                    return driver.retry_truncation(&halted, TRUNCATE_RETRY_AFTER).await;
+                    driver.halt(halted);
+                    Ok(())
                 }
                 Err(error) => Err(storage::Error::Read(error)),
             };
@@ -748,6 +669,13 @@ impl ReplicaDriver {
             }
             driver.step_completed();
         });
+    }
+
+    fn halt(&self, halted: replica::Halted) {
+        tracing::error!(partition = %self.id(), %halted, "a replica has stopped: its leader lacks committed records");
+        if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
+            follower.halt();
+        }
     }
 
     /// Handles a failed truncation by fetching again after a backoff, during which the role can

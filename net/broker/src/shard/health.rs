@@ -117,7 +117,7 @@ struct StoreHealth {
     progress: AtomicU64,
     written: AtomicU64,
     is_slow: AtomicBool,
-    has_hung_reads: AtomicBool,
+    cannot_read: AtomicBool,
     is_hung: AtomicBool,
     is_outlier: AtomicBool,
     is_full: AtomicBool,
@@ -212,7 +212,7 @@ impl NodeHealth {
     pub(crate) fn set_disk(&self, store: (ShardId, usize), condition: DiskCondition) {
         let store = &self.shards[store.0.index()].stores[store.1];
         (store.is_slow).store(condition == DiskCondition::Slow, Relaxed);
-        (store.has_hung_reads).store(condition == DiskCondition::ReadsHung, Relaxed);
+        (store.cannot_read).store(condition == DiskCondition::CannotRead, Relaxed);
         (store.is_hung).store(condition == DiskCondition::Hung, Relaxed);
     }
 
@@ -264,9 +264,9 @@ impl NodeHealth {
             DiskCondition::Hung
         } else if self
             .stores(directory)
-            .any(|it| it.has_hung_reads.load(Relaxed))
+            .any(|it| it.cannot_read.load(Relaxed))
         {
-            DiskCondition::ReadsHung
+            DiskCondition::CannotRead
         } else if self.stores(directory).any(|it| it.is_slow.load(Relaxed)) {
             DiskCondition::Slow
         } else {

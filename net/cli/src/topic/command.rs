@@ -11,7 +11,7 @@ use types::{CollectMap, ErrorCode, NodeId};
 
 use super::description::{describe, format_bytes, format_size, known_id, size};
 use super::figures::Figures;
-use super::recovery::recover;
+use super::recovery::{preview, recover};
 use super::shards::add_shards;
 use super::trim::{Trim, trim};
 use super::verify::verify;
@@ -72,7 +72,8 @@ pub(crate) fn run(command: &Topic) -> Result<(), Failure> {
             }
         }
         TopicAction::Verify { name } => return verify(&mut cluster, name, command.common.output),
-        TopicAction::Recover { name, .. } => recover(&mut cluster, name)?,
+        TopicAction::Recover { name, dry_run, .. } if *dry_run => preview(&mut cluster, name)?,
+        TopicAction::Recover { name, .. } => recover(&mut cluster, name, command.common.output)?,
         TopicAction::Trim(args) => trim(&mut cluster, args)?,
         TopicAction::Delete { names, if_exists } => {
             return for_each(names, command.common.output, |name| {
@@ -378,8 +379,11 @@ pub(crate) enum TopicAction {
         /// The topic name
         name: String,
         /// Confirm that records may be permanently lost
-        #[arg(long, required = true)]
+        #[arg(long, required_unless_present = "dry_run")]
         accept_data_loss: bool,
+        /// Only list the elections and the offsets that would be dropped
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Delete the records before an offset or a time
     #[command(alias = "trim-prefix")]

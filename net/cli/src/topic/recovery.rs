@@ -3,16 +3,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::ops::Range;
 use std::time::Duration;
 
 use client::admin::{Election, PartitionKey};
-use client::blocking::{Admin, Cluster};
+use client::blocking::{Admin, Cluster, Peer};
+use client::{BrokerError, Error};
 use serde_json::{Value, json};
 use types::{ErrorCode, NodeId};
+use wire::messages::verify_replica;
 
+use crate::args::OutputFormat;
 use crate::connect::{find_topic, partitions_of};
 use crate::failure::Failure;
-use crate::output::Report;
+use crate::output::{Report, line, print};
 
 /// The time to retry elections. The controller needs the brokers' log end offsets, which a starting
 /// broker takes a moment to report.
@@ -21,14 +25,96 @@ const LOG_ENDS_WAIT: Duration = Duration::from_secs(10);
 /// The time to wait for the replicas to rewrite their segments. They continue if the command exits.
 const REWRITE_WAIT: Duration = Duration::from_mins(1);
 
-/// Elects the replica with the longest log for each leaderless partition, which may lose committed
-/// records. Then skips the records that are damaged or missing on all replicas.
-pub(super) fn recover(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
+/// The time to retry a list of lost offsets, for which every replica must respond.
+const LIST_WAIT: Duration = Duration::from_secs(5);
+
+/// What a recovery does to the replicas that have a fault.
+#[derive(Default)]
+struct Plan {
+    replicas: Vec<(NodeId, PartitionKey)>,
+    /// The offsets that no replica can read, by partition.
+    lost: BTreeMap<i32, Vec<Range<i64>>>,
+    /// The brokers whose release cannot list them.
+    unlisted: BTreeSet<NodeId>,
+}
+
+impl Plan {
+    /// Returns each partition with the first and the last offset of a range.
+    fn ranges(&self) -> Vec<(i32, i64, i64)> {
+        let mut all: Vec<(i32, i64, i64)> = Vec::new();
+        for (&partition, ranges) in &self.lost {
+            let mut ranges = ranges.clone();
+            ranges.sort_by_key(|it| it.start);
+            for range in ranges.into_iter().filter(|it| !it.is_empty()) {
+                match all.last_mut() {
+                    Some((of, _, last)) if *of == partition && range.start <= *last + 1 => {
+                        *last = (range.end - 1).max(*last);
+                    }
+                    _ => all.push((partition, range.start, range.end - 1)),
+                }
+            }
+        }
+        all
+    }
+
+    fn text(&self, name: &str, verb: &str) -> String {
+        let ranges = self.ranges().into_iter().map(|(partition, first, last)| {
+            format!("{name} partition {partition}: {verb} offsets {first} to {last}, which no replica can read")
+        });
+        let notes = self.unlisted.iter().map(|node| {
+            format!("note: broker {node} runs an earlier release, which cannot list what it drops")
+        });
+        ranges.chain(notes).map(|it| line(&it)).collect()
+    }
+
+    fn json(&self) -> Value {
+        let ranges = self.ranges().into_iter().map(|(partition, first, last)| {
+            json!({ "partition": partition, "first_offset": first, "last_offset": last })
+        });
+        ranges.collect()
+    }
+
+    fn unlisted_json(&self) -> Value {
+        self.unlisted.iter().map(|it| it.0).collect()
+    }
+}
+
+/// Reports what [`recover`] would do.
+pub(super) fn preview(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
+    let keys = leaderless(cluster, name)?;
+    let plan = plan(cluster, name)?;
+    let mut text = String::new();
+    for (_, partition) in &keys {
+        writeln!(
+            text,
+            "{name} partition {partition}: would elect a leader that may lack acknowledged records"
+        )?;
+    }
+    text.push_str(&plan.text(name, "would drop"));
+    if text.is_empty() {
+        writeln!(text, "no record of {name} would be dropped")?;
+    }
+    let partitions: Vec<i32> = keys.iter().map(|it| it.1).collect();
+    let json = json!({ "name": name, "leaderless": partitions, "lost": plan.json(), "unlisted_brokers": plan.unlisted_json() });
+    Ok(Report { text, json })
+}
+
+fn leaderless(cluster: &mut Cluster, name: &str) -> Result<Vec<PartitionKey>, Failure> {
     find_topic(cluster, name)?;
     let known = cluster.metadata().topics.get(name);
     let partitions = known.into_iter().flat_map(|topic| &topic.partitions);
     let leaderless = partitions.filter(|it| it.leader.is_none());
-    let keys: Vec<PartitionKey> = leaderless.map(|it| (name.to_owned(), it.index)).collect();
+    Ok(leaderless.map(|it| (name.to_owned(), it.index)).collect())
+}
+
+/// Elects the replica with the longest log for each leaderless partition, which may lose committed
+/// records. Then skips the records that are damaged or missing on all replicas.
+pub(super) fn recover(
+    cluster: &mut Cluster,
+    name: &str,
+    format: OutputFormat,
+) -> Result<Report, Failure> {
+    let keys = leaderless(cluster, name)?;
     let mut left = keys.clone();
     let deadline = cluster.now().after(LOG_ENDS_WAIT);
     while !left.is_empty() {
@@ -56,19 +142,28 @@ pub(super) fn recover(cluster: &mut Cluster, name: &str) -> Result<Report, Failu
     for (_, partition) in &keys {
         writeln!(text, "{name} partition {partition} has a leader again")?;
     }
-    let readable = accept_loss(cluster, name)?;
+    let plan = plan(cluster, name)?;
+    if matches!(format, OutputFormat::Text) && !plan.replicas.is_empty() {
+        // A closed pipe counts as success, so it must not end the command before its work.
+        let _closed = print(std::mem::take(&mut text) + &plan.text(name, "dropping"));
+    }
+    let readable = accept_loss(cluster, name, &plan)?;
     for partition in &readable {
         writeln!(text, "{name} partition {partition} can be read again")?;
     }
     let recovered = keys.iter().map(|(_, partition)| Value::from(*partition));
-    let json =
-        json!({ "name": name, "recovered": recovered.collect::<Vec<_>>(), "readable": readable });
+    let json = json!({
+        "name": name,
+        "recovered": recovered.collect::<Vec<_>>(),
+        "readable": readable,
+        "lost": plan.json(),
+        "unlisted_brokers": plan.unlisted_json(),
+    });
     Ok(Report { text, json })
 }
 
-/// Makes each faulty replica skip the records that no other replica has, and waits until it is
-/// readable. Returns the affected partitions.
-fn accept_loss(cluster: &mut Cluster, name: &str) -> Result<BTreeSet<i32>, Failure> {
+/// Makes each faulty replica read its damage again, and ask the other replicas for it.
+fn plan(cluster: &mut Cluster, name: &str) -> Result<Plan, Failure> {
     let keys = partitions_of(cluster, name);
     let (faults, responding) = faults(cluster, &keys);
     for (_, key) in faults.keys() {
@@ -83,13 +178,73 @@ fn accept_loss(cluster: &mut Cluster, name: &str) -> Result<BTreeSet<i32>, Failu
             .into());
         }
     }
-    for (node, key) in faults.keys() {
+    let mut plan = Plan::default();
+    for (node, key) in faults.into_keys() {
+        if let Some(lost) = list_lost(cluster, node, &key)? {
+            plan.lost.entry(key.1).or_default().extend(lost);
+        } else {
+            plan.unlisted.insert(node);
+        }
+        plan.replicas.push((node, key));
+    }
+    Ok(plan)
+}
+
+/// Returns the offsets that a replica would drop, or `None` if its release cannot tell.
+fn list_lost(
+    cluster: &mut Cluster,
+    node: NodeId,
+    key: &PartitionKey,
+) -> Result<Option<Vec<Range<i64>>>, Failure> {
+    let (name, partition) = key;
+    let mut request = verify_replica::Request {
+        topic: name.clone(),
+        partition_index: *partition,
+        offset: 0,
+        lists_lost: true,
+    };
+    let mut lost = Vec::new();
+    let deadline = cluster.now().after(LIST_WAIT);
+    while request.offset >= 0 {
+        let response = match cluster.call(Peer::Node(node), &request) {
+            Ok(response) if response.lists_lost => response,
+            Err(error @ (Error::Unreachable { .. } | Error::TimedOut { .. })) => {
+                return Err(error.into());
+            }
+            Err(error) if request.offset > 0 => return Err(error.into()),
+            // A release without this API closes the connection.
+            Ok(_) | Err(_) => return Ok(None),
+        };
+        if let Err(refusal) = BrokerError::check(response.error_code, response.error_message) {
+            if !refusal.is_retriable() || cluster.now() >= deadline {
+                return Err(format!("nothing was dropped: {name} partition {partition} cannot be checked on broker {node}: {refusal}").into());
+            }
+            cluster.pause();
+            lost.clear();
+            request.offset = 0;
+        } else {
+            lost.extend(
+                response
+                    .lost
+                    .iter()
+                    .map(|it| it.first_offset..it.end_offset),
+            );
+            request.offset = response.next_offset;
+        }
+    }
+    Ok(Some(lost))
+}
+
+/// Makes each faulty replica drop what it has listed, and waits until it is readable. Returns the
+/// affected partitions.
+fn accept_loss(cluster: &mut Cluster, name: &str, plan: &Plan) -> Result<BTreeSet<i32>, Failure> {
+    for (node, key) in &plan.replicas {
         Admin::new(cluster).accept_loss(*node, key)?;
     }
-    let faulty: BTreeSet<PartitionKey> = faults.into_keys().map(|(_, key)| key).collect();
+    let faulty: BTreeSet<PartitionKey> = plan.replicas.iter().map(|it| it.1.clone()).collect();
     let faulty = Vec::from_iter(faulty);
     let deadline = cluster.now().after(REWRITE_WAIT);
-    while let Some(((node, key), reason)) = self::faults(cluster, &faulty).0.pop_first() {
+    while let Some(((node, key), reason)) = faults(cluster, &faulty).0.pop_first() {
         if cluster.now() >= deadline {
             let partition = key.1;
             let text = format!(

@@ -35,6 +35,7 @@ pub(super) fn verify(
                 topic: name.to_owned(),
                 partition_index: partition.index,
                 offset,
+                lists_lost: false,
             };
             brokers.call(cluster, node, &request)
         });

@@ -168,6 +168,7 @@ node_calls! {
     13 QueryLeader => KnownLeader,
     14 ReadMetrics => FoundMetrics,
     15 AdvanceTiers => Applied,
+    20 QueryHoldings => Holdings,
 }
 
 message! {
@@ -434,7 +435,21 @@ message! {
         pub from: i64 [0+],
         /// The exclusive upper bound on base offsets.
         pub until: i64 [0+],
+        /// Whether the sender understands [`FoundBatches::outcome`]. Otherwise, and by releases up
+        /// to 0.6.0, the request is refused unless the whole range is committed.
+        pub accepts_part: bool [0+ tag 0],
+        /// Whether blocks that have recently been unreadable must be tried again.
+        pub reads_again: bool [0+ tag 1],
     }
+}
+
+impl FoundBatches {
+    /// The batches are below the replica's high watermark.
+    pub const COMMITTED: i8 = 0;
+    /// The replica does not know whether the batches are committed.
+    pub const UNCONFIRMED: i8 = 1;
+    /// The replica cannot read any of the requested offsets below `next`.
+    pub const ABSENT: i8 = 2;
 }
 
 message! {
@@ -445,6 +460,10 @@ message! {
         pub next: i64 [0+],
         /// Tombstones below this offset may have been removed.
         pub tombstones_removed: i64 [0+],
+        /// One of the constants of this type.
+        pub outcome: i8 [0+ tag 0],
+        /// The latest leader epoch that the replica's log has reached, or -1 if it is not reported.
+        pub reached_epoch: i32 [0+ tag 1] default (-1),
     }
 }
 
@@ -518,6 +537,39 @@ message! {
         /// unknown.
         pub is_synced: i8 [0+ tag 0] default (-1),
         pub high_watermark: i64 [0+ tag 1],
+    }
+}
+
+message! {
+    /// Sent by a node that has found damage at its start, to learn whether others have its data.
+    pub struct QueryHoldings {
+        /// Only a member of this cluster may respond.
+        pub cluster_id: [u8; 16] [0+],
+    }
+}
+
+message! {
+    /// What the responding process has on its disks.
+    pub struct Holdings {
+        /// The registration whose replicas it has, or -1 if it cannot vouch for any.
+        pub broker_epoch: i64 [0+] default (-1),
+        /// Its member ID in the controller quorum.
+        pub member: i64 [0+],
+        pub term: i64 [0+],
+        /// The last index of its metadata log that is both committed and synced.
+        pub committed: i64 [0+],
+        /// The last index of its metadata log if it leads the quorum, and otherwise -1.
+        pub leader_end: i64 [0+] default (-1),
+        pub voters: Vec<VoterAddress> [0+],
+    }
+}
+
+message! {
+    pub struct VoterAddress {
+        pub member: i64 [0+],
+        /// Empty if the voter has not registered.
+        pub host: String [0+],
+        pub port: u16 [0+],
     }
 }
 

@@ -1,7 +1,8 @@
 //! VerifyReplica (20001) checks a piece of one replica on its disk, and lists its batches.
 //!
 //! This API is riverrun's own, and ApiVersions does not list it. It is sent to any broker that has a
-//! replica, and needs `Alter` on the cluster and `Read` on the topic.
+//! replica, and needs `Alter` on the cluster and `Read` on the topic. A request that only lists
+//! lost records needs `Delete` on the topic instead, like the recovery that it prepares.
 
 use crate::schema::{call, message};
 
@@ -16,6 +17,9 @@ message! {
         pub partition_index: i32 [0+],
         /// The first offset to check. The broker chooses the end of the piece.
         pub offset: i64 [0+],
+        /// Checks only damaged segments, and lists the offsets that no other replica can supply. The
+        /// response then has only `next_offset`, which is -1 at the end, and the tagged fields.
+        pub lists_lost: bool [0+ tag 0],
     }
 }
 
@@ -37,6 +41,16 @@ message! {
         pub next_offset: i64 [0+],
         /// The intact batches that have records, in offset order.
         pub batches: Vec<Batch> [0+],
+        /// Whether the broker has understood `lists_lost`, which releases up to 0.6.0 ignore.
+        pub lists_lost: bool [0+ tag 0],
+        pub lost: Vec<LostRange> [0+ tag 1],
+    }
+}
+
+message! {
+    pub struct LostRange {
+        pub first_offset: i64 [0+],
+        pub end_offset: i64 [0+],
     }
 }
 

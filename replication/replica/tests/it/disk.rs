@@ -153,8 +153,8 @@ fn a_read_that_waits_for_five_seconds_is_hung_but_a_pause_of_the_process_is_not(
     for ms in (250..5_000).step_by(250) {
         assert_eq!(observe(ms, ms), DiskCondition::Healthy);
     }
-    assert_eq!(observe(5_000, 5_000), DiskCondition::ReadsHung);
-    assert_eq!(observe(0, 5_250), DiskCondition::ReadsHung);
+    assert_eq!(observe(5_000, 5_000), DiskCondition::CannotRead);
+    assert_eq!(observe(0, 5_250), DiskCondition::CannotRead);
     assert_eq!(observe(0, 8_000), DiskCondition::Healthy);
     assert_eq!(observe(60_000, 68_000), DiskCondition::Healthy);
 }

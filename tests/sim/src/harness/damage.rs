@@ -42,7 +42,7 @@ pub(crate) fn segments(host: &NodeHandle, folder: &str) -> Vec<Segment> {
 }
 
 /// Removes a file or a directory from a node that is down.
-pub(super) fn delete(host: &NodeHandle, path: &Path) {
+pub(crate) fn delete(host: &NodeHandle, path: &Path) {
     let mut image = host.copy_disk();
     image.replace_directory(path, &DiskImage::default());
     host.restore_disk(&image);

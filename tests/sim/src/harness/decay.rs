@@ -1,10 +1,9 @@
 //! Lets the files of a running node go bad, and checks that the node repairs them on its own.
 
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use runtime::sim::Crash;
 use storage::{LogId, Positions};
 use types::{ByteCount, NodeId};
 
@@ -12,7 +11,8 @@ use super::broker::created_partition;
 use super::cluster::Cluster;
 use super::damage::{self, Segment, StoredBatch};
 use super::fault::Fault;
-use super::settings::{FIRST_DIRECTORY, SCRUBBER_PERIOD};
+use super::settings::SCRUBBER_PERIOD;
+use super::start_damage::is_metadata_log;
 use crate::rng::Rng;
 
 /// The checker for damage that must disappear without an operator.
@@ -30,6 +30,7 @@ impl Cluster {
         let mut rng = self.fork_rng();
         match fault {
             Fault::FlippedBits | Fault::BadSectors => self.damage_batches(node, fault, &mut rng),
+            Fault::BadHeads => self.damage_heads(node, &mut rng),
             Fault::BadIndexes => self.damage_files(node, is_derived, &mut rng),
             // Nothing could replace the log of the only voter.
             Fault::BadMetadata if self.node(node).config().quorum_voters.len() < 3 => {}
@@ -49,10 +50,17 @@ impl Cluster {
         self.context.has_damage.set(true);
         for _ in 0..rng.pick(&[1, 3, 8]) {
             let batches = &by_segment[rng.index(by_segment.len())];
-            let batch = &batches[rng.index(batches.len())];
+            // Closing a segment and appending to it both touch its last block.
+            let is_last = rng.percent(25);
+            let any = rng.index(batches.len());
+            let batch = &batches[if is_last { batches.len() - 1 } else { any }];
             let Range { start, end } = batch.bytes;
             let end = rng.pick(&[start + FRAMING_SIZE, end]);
-            let position = rng.between(start, end - 1);
+            let position = if is_last {
+                batch.bytes.end - 1
+            } else {
+                rng.between(start, end - 1)
+            };
             self.trace_node(node, &format!("has a batch at {:?}", batch.bytes));
             self.damage_byte(node, fault, &batch.segment.path, position, rng);
             self.damaged_batches.borrow_mut().push(batch.clone());
@@ -152,37 +160,6 @@ impl Cluster {
             batch.segment.path.display()
         ))
     }
-
-    /// Restarts a node before it has noticed the damage, and leaves it down. If it refuses its
-    /// metadata log, its operator empties the directory as docs/recovery.md says.
-    pub(super) fn reread_metadata(&self, node: NodeId) {
-        self.crash(node, Crash::Process);
-        self.start(node);
-        let started = self.node(node).wait_ready();
-        self.crash(node, Crash::Process);
-        let Err(error) = started else {
-            return;
-        };
-        self.trace_node(node, &format!("has exited: {error}"));
-        let directory = metadata_directory();
-        if !error.to_string().contains(&*directory.to_string_lossy()) {
-            let what = format!("node {node} does not name its damaged metadata log: {error}");
-            self.context.unexpected(what);
-        }
-        for (path, _) in self.host(node).files() {
-            if path.starts_with(&directory) {
-                damage::delete(self.host(node), &path);
-            }
-        }
-    }
-}
-
-fn metadata_directory() -> PathBuf {
-    Path::new(FIRST_DIRECTORY).join("metadata")
-}
-
-fn is_metadata_log(path: &Path) -> bool {
-    path.starts_with(metadata_directory()) && !path.ends_with("reserve")
 }
 
 /// Returns whether a file describes the segments of a log.

@@ -9,6 +9,7 @@ pub(crate) mod mirror;
 pub(crate) mod node;
 pub(crate) mod operations;
 pub(crate) mod queues;
+pub(crate) mod repairs;
 pub(crate) mod restores;
 #[cfg(test)]
 mod table;

@@ -29,6 +29,10 @@ impl Defects {
         self.unreadable.extend(sectors.map(|it| it * SECTOR_SIZE));
     }
 
+    pub(crate) fn make_readable(&mut self) {
+        self.unreadable.clear();
+    }
+
     pub(crate) fn is_readable(&self, range: Range<u64>) -> bool {
         let start = range.start - range.start % SECTOR_SIZE;
         range.is_empty() || self.unreadable.range(start..range.end).next().is_none()

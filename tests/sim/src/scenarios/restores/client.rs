@@ -12,7 +12,7 @@ use crate::checkers::{Checked, fail};
 use crate::harness::caller::{self, Client, NAMES_VERSION_MAX, Route};
 use crate::harness::context::ClientContext;
 
-pub(super) const TOPIC: &str = "restored";
+pub(crate) const TOPIC: &str = "restored";
 
 /// The number of fetches without records after which a log counts as too short.
 const EMPTY_FETCHES_MAX: u32 = 100;
@@ -75,7 +75,7 @@ pub(super) async fn write(mut caller: Caller) {
     }
 }
 
-fn produce_request(value: &[u8]) -> produce::Request {
+pub(crate) fn produce_request(value: &[u8]) -> produce::Request {
     let mut builder = BatchBuilder::new(Compression::None);
     let record = NewRecord {
         timestamp: runtime::wall_clock(),
@@ -132,7 +132,7 @@ pub(super) async fn audit(mut caller: Caller, node: NodeId) -> Checked {
     Ok(())
 }
 
-fn fetch_request(fetch_offset: i64) -> fetch::Request {
+pub(crate) fn fetch_request(fetch_offset: i64) -> fetch::Request {
     fetch::Request {
         max_wait_ms: 0,
         max_bytes: 100_000,

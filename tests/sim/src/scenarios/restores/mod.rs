@@ -11,4 +11,5 @@
 mod client;
 mod run;
 
+pub(super) use client::{TOPIC, fetch_request, produce_request};
 pub(crate) use run::run;

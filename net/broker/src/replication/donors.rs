@@ -1,0 +1,412 @@
+//! Asks the other replicas of a partition for the batches that this one cannot read, and accepts
+//! only those of its own history.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use controller::image::{self, Broker, ReplicaState};
+use record::{BatchHeader, Batches};
+use storage::{EpochBounds, FoundBatches, Log, Lost};
+use types::{LeaderEpoch, NodeId, Offset};
+use wire::cluster::calls::{self, ReadBatches};
+
+use crate::mutants::{Mutant, is_on};
+use crate::partition::Offer;
+use crate::rpc::{CallError, RpcClient};
+use crate::shard::Shard;
+
+/// The timeout for reading batches from another node.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The reason with which releases up to 0.6.0 refuse a range that they do not have in full.
+const EARLIER_REFUSAL: &str = "this node does not have the records";
+
+/// The number of single offsets for which such a release is asked in one step of a recovery.
+const PROBES_MAX: u32 = 256;
+
+/// A replica that cannot tell now whether it has some records.
+#[derive(Debug, thiserror::Error)]
+#[error("broker {node} may have the records from offset {from} on")]
+pub(crate) struct Unavailable {
+    node: NodeId,
+    from: Offset,
+    source: CallError,
+}
+
+/// What a replica, or all of them, can supply at the beginning of a range.
+pub(super) enum Supply {
+    Batches(FoundBatches),
+    Nothing(Lost),
+}
+
+/// The purpose for which batches are needed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Repair,
+    /// The records are dropped unless a replica supplies them.
+    Recovery,
+}
+
+/// What is known about another replica's batches before their epochs are compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Trust {
+    /// Both logs match the leader's.
+    Matching,
+    /// They are committed, and no unclean election has happened without that replica.
+    Committed,
+    /// They were committed before the unclean election that began this epoch.
+    CommittedBefore(LeaderEpoch),
+    Unknown,
+}
+
+impl Trust {
+    /// Returns whether a batch belongs to the local history, or `None` if only a later one can tell.
+    fn judge(self, epoch: LeaderEpoch, bounds: EpochBounds) -> Option<bool> {
+        match self {
+            Self::Matching => Some(true),
+            _ if !(bounds.lowest..=bounds.highest).contains(&epoch) => Some(false),
+            Self::Committed => Some(true),
+            Self::CommittedBefore(election) if bounds.precedes(election) => Some(true),
+            // The leader that wrote the batch has also written a later record of the local log.
+            Self::CommittedBefore(_) | Self::Unknown => (epoch == bounds.highest).then_some(true),
+        }
+    }
+}
+
+/// The other replicas of a log, for one attempt.
+pub(super) struct Donors<'a> {
+    shard: &'a Shard,
+    calls: Option<&'a RpcClient>,
+    log: &'a Log,
+    purpose: Purpose,
+    /// The replicas on active brokers, with ISR members first.
+    active: Vec<NodeId>,
+    /// The index of the one to ask first.
+    first: Cell<usize>,
+    /// Whether no replica was a good choice, after which the attempt stays with one of them.
+    is_settled: Cell<bool>,
+    /// The time that was spent on calls that have failed.
+    pub(super) wasted: Cell<Duration>,
+}
+
+impl<'a> Donors<'a> {
+    pub(super) fn new(
+        shard: &'a Shard,
+        calls: Option<&'a RpcClient>,
+        log: &'a Log,
+        purpose: Purpose,
+    ) -> Self {
+        let mut active = other_replicas(shard, log);
+        active.retain(|&node| shard.image().broker(node).is_some_and(Broker::is_active));
+        Self {
+            shard,
+            calls,
+            log,
+            purpose,
+            active,
+            first: Cell::new(0),
+            is_settled: Cell::new(false),
+            wasted: Cell::default(),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.active.is_empty()
+    }
+
+    /// Makes each attempt begin with another replica, because the log may reject the batches of one.
+    pub(super) fn rotate(&self, attempt: usize) {
+        self.first.set(attempt);
+    }
+
+    /// Returns the first batches of a range from any replica that can supply them.
+    pub(super) async fn find(&self, from: Offset, until: Offset) -> Option<FoundBatches> {
+        let mut fallback = None;
+        for step in 0..self.active.len() {
+            let index = (self.first.get() + step) % self.active.len();
+            let asked = Box::pin(self.ask(self.active[index], from, until)).await;
+            let Ok(Supply::Batches(found)) = asked else {
+                continue;
+            };
+            if self.is_settled.get() || self.is_good_choice(&found, from, until) {
+                self.first.set(index);
+                return Some(found);
+            }
+            fallback.get_or_insert((index, found));
+        }
+        let (index, found) = fallback?;
+        self.first.set(index);
+        self.is_settled.set(self.log.config().compaction.is_some());
+        Some(found)
+    }
+
+    /// Another replica may have compacted more like this one, or have records that one has dropped.
+    fn is_good_choice(&self, found: &FoundBatches, from: Offset, until: Offset) -> bool {
+        let is_dropped = self.log.config().compaction.is_none()
+            && BatchHeader::read(&found.batches).is_ok_and(|it| it.record_count() == 0);
+        !is_dropped && self.log.is_compacted_alike(found, from, until)
+    }
+
+    /// Like [`Self::find`], but offsets count as lost only if every replica has said that it lacks them.
+    pub(super) async fn ask_all(&self, from: Offset, until: Offset) -> Result<Supply, Unavailable> {
+        let mut lost = nothing(from, until);
+        let mut failure = None;
+        for node in other_replicas(self.shard, self.log) {
+            match Box::pin(self.ask(node, from, until)).await {
+                Ok(Supply::Batches(found)) => return Ok(Supply::Batches(found)),
+                Ok(Supply::Nothing(theirs)) => {
+                    lost.offsets.end = lost.offsets.end.min(theirs.offsets.end);
+                    lost.epoch_min = lost.epoch_min.max(theirs.epoch_min);
+                }
+                Err(source) => failure = Some(Unavailable { node, from, source }),
+            }
+        }
+        failure.map_or(Ok(Supply::Nothing(lost)), Err)
+    }
+
+    async fn ask(&self, node: NodeId, from: Offset, until: Offset) -> Result<Supply, CallError> {
+        let (offer, reached) = match self.call(node, from, until).await? {
+            Some(response) => response,
+            None => (self.ask_earlier_release(node, from, until).await?, None),
+        };
+        let is_committed = matches!(offer, Offer::Committed(_));
+        let found = match offer {
+            Offer::Committed(found) | Offer::Unconfirmed(found) => found,
+            Offer::Absent(next) => return Ok(Supply::Nothing(nothing(from, next))),
+        };
+        let (trust, missed) = {
+            let image = self.shard.image();
+            let entry = image
+                .partition(self.log.id().partition)
+                .ok_or(CallError::Lost)?;
+            let missed = missed_election(entry, node, reached);
+            let current = Some(entry.leader_epoch);
+            let are_current = reached == current && Some(self.log.latest_epoch()) == current;
+            let are_in_sync = is_in_sync(entry, node) && is_in_sync(entry, self.shard.node());
+            let trust = match missed {
+                _ if is_on(Mutant::OtherHistoryCopied) => Trust::Matching,
+                _ if are_current || (are_in_sync && is_committed) => Trust::Matching,
+                None if is_committed => Trust::Committed,
+                // The alternative is to drop records that were acknowledged at these offsets.
+                Some(epoch) if is_committed && self.purpose == Purpose::Recovery => {
+                    Trust::CommittedBefore(epoch)
+                }
+                _ => Trust::Unknown,
+            };
+            (trust, missed)
+        };
+        let bounds = self.log.epoch_bounds(from);
+        let mut own = self.own_prefix(&found, from, trust);
+        if own.is_none() && bounds.known_at > from && self.agrees_at(node, bounds.known_at).await? {
+            own = self.own_prefix(&found, from, Trust::Committed);
+        }
+        // With an earlier epoch in the empty batch, that replica would keep its abandoned records.
+        let election = missed.filter(|&it| !bounds.precedes(it));
+        let lost = Lost {
+            offsets: from..found.next,
+            epoch_min: election.unwrap_or(LeaderEpoch::ZERO),
+        };
+        Ok(own.map_or(Supply::Nothing(lost), Supply::Batches))
+    }
+
+    /// Returns the leading batches that belong to the local history, if there are any.
+    fn own_prefix(&self, found: &FoundBatches, from: Offset, trust: Trust) -> Option<FoundBatches> {
+        let mut size = 0;
+        let mut next = from;
+        let mut batches = Batches::new(&found.batches);
+        while let Some(Ok(batch)) = batches.next() {
+            let header = batch.header();
+            let first = header.base_offset();
+            let epoch = header
+                .leader_epoch()
+                .filter(|&it| it <= self.log.latest_epoch());
+            let Some(epoch) = epoch.filter(|_| first < self.log.positions().end) else {
+                break;
+            };
+            match trust.judge(epoch, self.log.epoch_bounds(first.max(from))) {
+                Some(true) => {
+                    size = batches.position();
+                    next = first.advance(u32::try_from(header.last_offset_delta()).ok()? + 1);
+                }
+                Some(false) => break,
+                None => {}
+            }
+        }
+        // A gap has no epoch that could prove it.
+        if size == found.batches.len() && matches!(trust, Trust::Matching | Trust::Committed) {
+            next = found.next;
+        }
+        (next > from).then(|| FoundBatches {
+            batches: found.batches.slice(..size),
+            next,
+            tombstones_removed: found.tombstones_removed,
+        })
+    }
+
+    /// Returns whether a replica has the local epoch at an offset, and so the same earlier records.
+    async fn agrees_at(&self, node: NodeId, offset: Offset) -> Result<bool, CallError> {
+        Ok(match self.call(node, offset, offset.advance(1)).await? {
+            Some((Offer::Committed(found) | Offer::Unconfirmed(found), _)) => {
+                self.own_prefix(&found, offset, Trust::Unknown).is_some()
+            }
+            Some((Offer::Absent(_), _)) | None => false,
+        })
+    }
+
+    /// Finds out which part of a range a release up to 0.6.0 has, by asking for smaller ones.
+    async fn ask_earlier_release(
+        &self,
+        node: NodeId,
+        from: Offset,
+        until: Offset,
+    ) -> Result<Offer, CallError> {
+        let Some((first, _)) = self.call(node, from, from.advance(1)).await? else {
+            let mut next = from.advance(1);
+            while self.purpose == Purpose::Recovery
+                && next < until.min(from.advance(PROBES_MAX))
+                && self.call(node, next, next.advance(1)).await?.is_none()
+            {
+                next = next.advance(1);
+            }
+            return Ok(Offer::Absent(next));
+        };
+        let mut count = u32::try_from(until.get() - from.get()).unwrap_or(u32::MAX) / 2;
+        while count > 1 {
+            if let Some((offer, _)) = self.call(node, from, from.advance(count)).await? {
+                return Ok(offer);
+            }
+            count /= 2;
+        }
+        Ok(first)
+    }
+
+    /// Returns a replica's offer and its latest epoch, or `None` if an earlier release refuses.
+    async fn call(
+        &self,
+        node: NodeId,
+        from: Offset,
+        until: Offset,
+    ) -> Result<Option<(Offer, Option<LeaderEpoch>)>, CallError> {
+        let id = self.log.id().partition;
+        let request = ReadBatches {
+            topic_id: id.topic,
+            partition: id.partition.get(),
+            from: from.get(),
+            until: until.get(),
+            accepts_part: true,
+            reads_again: self.purpose == Purpose::Recovery,
+        };
+        let calls = self.calls.ok_or(CallError::Lost)?;
+        let began = runtime::now();
+        match Box::pin(calls.call(node, &request, READ_TIMEOUT)).await {
+            Ok(response) => {
+                let reached = LeaderEpoch::new(response.reached_epoch);
+                let offer = offer_from_wire(response, from).ok_or(CallError::Malformed)?;
+                Ok(Some((offer, reached)))
+            }
+            Err(CallError::Refused { reason }) if reason == EARLIER_REFUSAL => Ok(None),
+            Err(error) => {
+                self.wasted.update(|sum| sum + runtime::now().since(began));
+                Err(error)
+            }
+        }
+    }
+}
+
+fn nothing(from: Offset, until: Offset) -> Lost {
+    Lost {
+        offsets: from..until,
+        epoch_min: LeaderEpoch::ZERO,
+    }
+}
+
+/// Lists the other replicas of a log, with ISR members first.
+fn other_replicas(shard: &Shard, log: &Log) -> Vec<NodeId> {
+    let image = shard.image();
+    let entry = image.partition(log.id().partition);
+    let mut others: Vec<_> = entry.into_iter().flat_map(|it| &it.replicas).collect();
+    others.retain(|it| it.node != shard.node());
+    others.sort_by_key(|it| it.state != ReplicaState::InSync);
+    others.into_iter().map(|it| it.node).collect()
+}
+
+fn is_in_sync(entry: &image::Partition, node: NodeId) -> bool {
+    entry.isr().any(|it| it == node)
+}
+
+/// Returns the epoch of an unclean election since which a replica is not known to have matched.
+fn missed_election(
+    entry: &image::Partition,
+    node: NodeId,
+    reached: Option<LeaderEpoch>,
+) -> Option<LeaderEpoch> {
+    let has_matched = is_in_sync(entry, node) || reached >= entry.unclean_epoch;
+    entry
+        .unclean_epoch
+        .filter(|_| !has_matched && !awaits_recovery_election(entry))
+}
+
+/// Returns whether the quorum was recovered, and no history has been chosen yet.
+pub(super) fn awaits_recovery_election(entry: &image::Partition) -> bool {
+    entry.leader.is_none() && entry.unclean_epoch == Some(entry.leader_epoch)
+}
+
+pub(crate) fn offer_to_wire(offer: Offer, reached: LeaderEpoch) -> calls::FoundBatches {
+    let with = |outcome, found: FoundBatches| calls::FoundBatches {
+        batches: found.batches,
+        next: found.next.get(),
+        tombstones_removed: found.tombstones_removed.get(),
+        outcome,
+        reached_epoch: reached.get(),
+    };
+    match offer {
+        Offer::Committed(found) => with(calls::FoundBatches::COMMITTED, found),
+        Offer::Unconfirmed(found) => with(calls::FoundBatches::UNCONFIRMED, found),
+        Offer::Absent(next) => calls::FoundBatches {
+            next: next.get(),
+            outcome: calls::FoundBatches::ABSENT,
+            ..Default::default()
+        },
+    }
+}
+
+fn offer_from_wire(response: calls::FoundBatches, from: Offset) -> Option<Offer> {
+    let found = FoundBatches {
+        batches: response.batches,
+        next: Offset::new(response.next).filter(|&it| it > from)?,
+        tombstones_removed: Offset::new(response.tombstones_removed)?,
+    };
+    match response.outcome {
+        calls::FoundBatches::COMMITTED => Some(Offer::Committed(found)),
+        calls::FoundBatches::UNCONFIRMED => Some(Offer::Unconfirmed(found)),
+        calls::FoundBatches::ABSENT => Some(Offer::Absent(found.next)),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_needs_more_evidence_the_less_is_known_of_its_replica() {
+        let epoch = |number| LeaderEpoch::new(number).unwrap();
+        let bounds = EpochBounds {
+            lowest: epoch(2),
+            highest: epoch(4),
+            known_at: Offset::ZERO,
+            excludes_highest: false,
+        };
+        let [yes, no] = [Some(true), Some(false)];
+        for (trust, wanted) in [
+            (Trust::Matching, [yes, yes, yes, yes]),
+            (Trust::Committed, [no, yes, yes, no]),
+            (Trust::CommittedBefore(epoch(5)), [no, yes, yes, no]),
+            (Trust::CommittedBefore(epoch(4)), [no, None, yes, no]),
+            (Trust::Unknown, [no, None, yes, no]),
+        ] {
+            let verdicts = [1, 2, 4, 5].map(|it| trust.judge(epoch(it), bounds));
+            assert_eq!(verdicts, wanted, "{trust:?}");
+        }
+    }
+}

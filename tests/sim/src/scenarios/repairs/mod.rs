@@ -1,0 +1,24 @@
+//! A repair run: one partition with one to three replicas, whose damage may leave no intact copy.
+//!
+//! The other scenarios destroy only what another node can replace. This one knows which replica can
+//! still read which record, so it can also damage a sole replica, or all replicas in the same place.
+//!
+//! First, a single replica gets flipped bits and bad sectors, or a disk that fails every read. Its
+//! repair may be slow.
+//!
+//! - A consumer gets no `CORRUPT_MESSAGE`, and never waits for more than 2 s.
+//! - The damage is repaired without an operator.
+//!
+//! Then all replicas lose files, bits and sectors, and some of the read errors pass. One replica may
+//! lag, or have the history from before an unclean election. An operator sends the requests of
+//! `topic verify` and `topic recover`.
+//!
+//! - No replica serves another record than the acknowledged one.
+//! - A record is dropped only if no replica could read it, and only if it was listed.
+//! - All replicas are intact and in sync afterwards.
+
+mod client;
+mod disks;
+mod run;
+
+pub(crate) use run::run;
