@@ -37,8 +37,7 @@ pub enum Step {
     /// Truncate the log to `to`.
     Truncate {
         to: Offset,
-        /// An unclean election or a rollback of the metadata may have lost committed records, so
-        /// save a copy of the truncated data.
+        /// The leader may have lost committed records, so save a copy of the truncated data.
         keeps_copy: bool,
     },
     /// Delete all records and restart the log at `at`. In a tiered partition, that is the tiered
@@ -91,6 +90,8 @@ enum State {
 ///    to the ISR.
 /// 5. In a tiered partition, records below the leader's log start offset are kept only if the
 ///    leader or the tier has confirmed the last of them.
+/// 6. A stream only appends, and only at the log end offset. Anything else ends it, and takes a new
+///    fetch.
 #[derive(Debug)]
 pub struct Follower {
     epoch: LeaderEpoch,
@@ -109,6 +110,8 @@ pub struct Follower {
     /// The leader's `tombstones_removed_to` when records were last copied in this epoch.
     copied_with: Option<Offset>,
     fetch_count: u64,
+    /// The offset at which the latest fetch continues, if it has stayed open after a response.
+    stream_end: Option<Offset>,
     /// The log start offset and persisted end that were last sent to the leader.
     reported: (Offset, Offset),
     /// The backoff for the next failed fetch.
@@ -142,6 +145,7 @@ impl Follower {
             has_reported_progress: false,
             copied_with: None,
             fetch_count: 0,
+            stream_end: None,
             reported: (Offset::ZERO, Offset::ZERO),
             backoff: timeouts.initial_backoff,
             presumed_loss: None,
@@ -172,6 +176,7 @@ impl Follower {
             self.has_reported_progress,
             self.copied_with,
         ) = (None, false, None);
+        self.stream_end = None;
         self.backoff = self.timeouts.initial_backoff;
         if self.state != State::Writing {
             self.state = State::Idle(now);
@@ -202,6 +207,7 @@ impl Follower {
         };
         if wants_records {
             self.fetch_count += 1;
+            self.stream_end = None;
             self.state = State::Fetching(now.after(self.timeouts.response));
         }
         self.reported = (self.log.start, persisted_end);
@@ -233,11 +239,52 @@ impl Follower {
         }
     }
 
-    /// Handles a response with `Relation::Matches`.
+    /// Handles a response that leaves its fetch open, with the records from `fetch.offset` to `end`.
+    pub fn streamed(
+        &mut self,
+        fetch: &Fetch,
+        leader: &LeaderMarks,
+        end: Offset,
+        now: Monotonic,
+    ) -> Option<Step> {
+        let mut fetch = *fetch;
+        if mutants::is_on(Mutant::StreamGapCopied) {
+            fetch.offset = self.log.end;
+        }
+        if mutants::is_on(Mutant::StreamOutlivesLeader) && fetch.leader_epoch < self.epoch {
+            fetch.leader_epoch = self.epoch;
+            fetch.number = self.fetch_count;
+        }
+        if !self.is_latest(&fetch) {
+            self.end_stream(&fetch, now);
+            return None;
+        }
+        let step = self.matched(&fetch, leader, now);
+        self.stream_end = (step == Some(Step::Append)).then_some(end);
+        step
+    }
+
+    /// Makes a new fetch due if `fetch` is the open stream.
+    fn end_stream(&mut self, fetch: &Fetch, now: Monotonic) {
+        if self.is_stream(fetch) {
+            self.stream_end = None;
+            if self.is_latest(fetch) {
+                self.state = State::Idle(now);
+            }
+        }
+    }
+
+    fn is_stream(&self, fetch: &Fetch) -> bool {
+        self.stream_end.is_some()
+            && (fetch.leader_epoch, fetch.number) == (self.epoch, self.fetch_count)
+    }
+
+    /// Handles a response with `Relation::Matches` that completes its fetch.
     pub fn matched(&mut self, fetch: &Fetch, leader: &LeaderMarks, now: Monotonic) -> Option<Step> {
         if fetch.leader_epoch != self.epoch || self.state == State::Halted {
             return None;
         }
+        self.end_stream(fetch, now);
         let is_first = self.leader_marks.is_none();
         if is_first && !fetch.wants_records {
             return None;
@@ -278,6 +325,7 @@ impl Follower {
             self.copied_with = Some(leader.tombstones_removed_to);
             Step::Append
         };
+        self.stream_end = None;
         self.state = State::Writing;
         Some(step)
     }
@@ -328,7 +376,7 @@ impl Follower {
 
     /// Handles a new high watermark that the leader sends without completing `fetch`.
     pub fn committed(&mut self, fetch: &Fetch, high_watermark: Offset, now: Monotonic) {
-        if !self.is_latest(fetch) {
+        if !self.is_latest(fetch) && !self.is_stream(fetch) {
             return;
         }
         let Some(marks) = &mut self.leader_marks else {
@@ -386,6 +434,9 @@ impl Follower {
         ours: Offset,
         now: Monotonic,
     ) -> Result<Option<Step>, Halted> {
+        if !mutants::is_on(Mutant::StreamTruncates) {
+            self.end_stream(fetch, now); // invariant 6
+        }
         if !self.is_latest(fetch) && !self.accepts_stale_response(fetch) {
             return Ok(None);
         }
@@ -399,7 +450,8 @@ impl Follower {
         self.begin_truncation(to)?;
         // Save the records even above the high watermark, which may lag behind the committed
         // offset.
-        let keeps_copy = self.is_new_loss() || self.has_skipped_epochs();
+        let keeps_copy =
+            self.presumed_loss.is_some() || self.is_new_loss() || self.has_skipped_epochs();
         Ok(Some(if to < self.log.start {
             let at = self.restart_offset(leader);
             Step::Restart { at, keeps_copy }
@@ -418,6 +470,7 @@ impl Follower {
         fetch: &Fetch,
         leader: &LeaderMarks,
     ) -> Result<Option<Step>, Halted> {
+        self.end_stream(fetch, Monotonic::ZERO); // invariant 6
         if !self.is_latest(fetch) || self.log.is_empty() {
             return Ok(None);
         }
@@ -453,9 +506,15 @@ impl Follower {
     }
 
     /// Returns the committed records that the current step removes on the assumption that a power
-    /// failure has taken them from the leader. The caller must skip the step if any was synced.
+    /// failure has taken them from the leader. If any was synced, the caller must [`Self::halt`].
     pub fn presumed_loss(&self) -> Option<Halted> {
         self.presumed_loss
+    }
+
+    /// Refuses the current step, and stops until the leader epoch changes.
+    pub fn halt(&mut self) {
+        self.presumed_loss = None;
+        self.state = State::Halted;
     }
 
     /// Returns whether an unclean election has happened since the log's last epoch.
@@ -480,6 +539,7 @@ impl Follower {
         leader: &LeaderMarks,
         now: Monotonic,
     ) -> Option<Step> {
+        self.end_stream(fetch, now); // invariant 6
         if !self.is_latest(fetch) {
             return None;
         }
@@ -502,6 +562,7 @@ impl Follower {
             self.state = State::Idle(now.after(self.backoff));
             self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
         }
+        self.end_stream(fetch, now);
     }
 
     fn is_latest(&self, fetch: &Fetch) -> bool {
@@ -516,7 +577,13 @@ impl Follower {
         self.high_watermark = self.high_watermark.min(log.end).max(log.start);
         self.update_log(log);
         if self.state == State::Writing {
-            self.state = State::Idle(now);
+            let is_appended =
+                |&end: &Offset| end == log.end || mutants::is_on(Mutant::DroppedRecordsAwaited);
+            self.stream_end = self.stream_end.filter(is_appended);
+            self.state = match self.stream_end {
+                Some(_) => State::Fetching(now.after(self.timeouts.response)),
+                None => State::Idle(now),
+            };
         }
     }
 

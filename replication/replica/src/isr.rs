@@ -122,6 +122,16 @@ impl InSyncReplicas {
         }
     }
 
+    pub(crate) fn waits_for(&self, node: NodeId) -> bool {
+        let mut followers = self.followers.iter();
+        !self.has_min_isr() || followers.any(|it| it.broker.node == node && self.counts(it))
+    }
+
+    /// Returns whether a follower is in the maximal ISR or about to join it.
+    fn counts(&self, follower: &RemoteReplica) -> bool {
+        follower.is_in_maximal_isr(self.pending.is_some()) || follower.awaited_until.is_some()
+    }
+
     pub(crate) fn followers(&self) -> &[RemoteReplica] {
         &self.followers
     }
@@ -151,11 +161,8 @@ impl InSyncReplicas {
     /// Returns the lowest persisted end of the maximal ISR and of the followers about to join it.
     /// `own` is the leader's. Returns `None` if one of them has not fetched yet.
     pub(crate) fn persisted_end(&self, own: Offset) -> Option<Offset> {
-        let has_proposal = self.pending.is_some();
         let mut lowest = own;
-        let counts =
-            |it: &&RemoteReplica| it.is_in_maximal_isr(has_proposal) || it.awaited_until.is_some();
-        for follower in self.followers.iter().filter(counts) {
+        for follower in self.followers.iter().filter(|it| self.counts(it)) {
             match follower.reported {
                 Some(reported) => lowest = lowest.min(reported.persisted_end),
                 None if mutants::is_on(Mutant::SilentReplicaIgnored) => {}

@@ -60,9 +60,9 @@ impl Lag {
 
     /// Records that the follower requested records from `offset`.
     ///
-    /// A record waits up to one round trip for the next fetch, and its acknowledgement takes
-    /// another. Up to [`SLOW_LATENCY_MIN`] of the wait is excluded, so that network latency counts
-    /// only once.
+    /// Outside a stream, a record waits up to one round trip for the next fetch, and its
+    /// acknowledgement takes another. Up to [`SLOW_LATENCY_MIN`] of the wait is excluded, so that
+    /// network latency counts only once.
     pub(crate) fn fetched(&mut self, offset: Offset, now: Monotonic) {
         let is_first = !std::mem::replace(&mut self.has_fetched, true);
         if is_first && self.target.is_some_and(|target| offset < target) {

@@ -368,6 +368,17 @@ impl Leader {
         followers.any(|it| it.broker.node == node && it.reported.is_none())
     }
 
+    /// Returns whether the high watermark may depend on a follower's progress.
+    pub fn waits_for(&self, node: NodeId) -> bool {
+        self.replicas.waits_for(node)
+    }
+
+    /// Returns whether a node's fetch may stay open, because it is a follower whose progress counts.
+    pub fn may_stream_to(&self, node: NodeId) -> bool {
+        let mut followers = self.replicas.followers().iter();
+        followers.any(|it| it.broker.node == node && it.reported.is_some())
+    }
+
     /// Returns the offsets to include in every fetch response.
     pub fn marks(&self) -> LeaderMarks {
         LeaderMarks {

@@ -44,6 +44,10 @@
 //! appending. Call [`Follower::update_log`] after syncs. Pass a high watermark that arrives alone
 //! to [`Follower::committed`].
 //!
+//! **Streams.** If [`Leader::may_stream_to`] a follower, its fetch can stay open after a response
+//! with records, and continues at their end within a [`StreamWindow`]. The follower passes such a
+//! response to [`Follower::streamed`]. Each response comes with the offset that it continues.
+//!
 //! **Time.** Call `poll` when the `deadline` is reached.
 
 mod disk;
@@ -55,6 +59,7 @@ mod model;
 pub mod mutants;
 mod recovery;
 mod remote;
+mod window;
 
 pub use disk::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample, Peers};
 pub use follower::{FetchTimeouts, Follower, Halted, InheritedState, Step};
@@ -66,3 +71,4 @@ pub use model::{
 };
 pub use recovery::{Loss, Recovered, Shutdown, check_recovered_log};
 pub use types::{BrokerEpoch, PartitionEpoch};
+pub use window::{CatchUpWindow, StreamWindow, Ticket};

@@ -58,9 +58,17 @@ pub struct FetchResponse {
     /// The offset after the records in the leader's log. It is `None` if there are no records, or
     /// if the leader runs an older release.
     pub records_end: Option<Offset>,
+    /// Whether further responses to the same fetch follow, which makes it a *stream*.
+    pub stays_open: bool,
 }
 
 impl FetchResponse {
+    /// Returns the offset at which the next response continues, if the fetch stays open.
+    pub fn stream_end(&self) -> Option<Offset> {
+        self.records_end
+            .filter(|_| self.stays_open && self.relation == Relation::Matches)
+    }
+
     /// Returns whether the leader can have the last batch of this response to `fetch`, given the
     /// epoch and the end offset in its header.
     ///

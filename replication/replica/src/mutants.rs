@@ -51,5 +51,19 @@ types::mutants! {
         FalseGapCopied,
         /// Two logs match if their epochs do, although their last batches differ.
         LastBatchNotCompared,
+        /// A follower appends a streamed response that does not continue its log.
+        StreamGapCopied,
+        /// A follower appends the records that a former leader has streamed.
+        StreamOutlivesLeader,
+        /// A follower truncates because of a report that is older than its streamed records.
+        StreamTruncates,
+        /// A follower that has dropped streamed records does not fetch them again.
+        DroppedRecordsAwaited,
+        /// A leader streams without a limit to a follower that persists nothing.
+        WindowIgnored,
+        /// Replicas that catch up fill the queues of the link and the disk.
+        CatchUpNotLimited,
+        /// A replica that catches up may be held to less than its partition's growth.
+        CatchUpIgnoresGrowth,
     }
 }

@@ -7,12 +7,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use runtime::{Either, Permit, Semaphore, Watch, race};
-use types::ByteCount;
+use types::{ByteCount, Monotonic};
 
 /// Records that wait this long for their log are dropped and fetched again. The shorter limit
 /// applies while other partitions, whose disk may be healthy, wait for the memory.
 const KEEP_MAX: Duration = Duration::from_secs(2);
 const KEEP_CONTENDED_MAX: Duration = Duration::from_millis(300);
+
+/// Records below this size are copied before they wait in a backlog, and are charged this overhead.
+const DETACHED_SIZE_MAX: usize = 64 * 1024;
+const DETACHED_OVERHEAD: u64 = 256;
 
 /// The memory is split evenly between the partitions that the shard follows and those that it
 /// leads.
@@ -37,6 +41,8 @@ pub(super) struct Frame {
 pub(super) struct Records {
     pub(super) bytes: Bytes,
     frame: Option<Rc<Frame>>,
+    /// The time at which they entered a backlog.
+    pub(super) queued_at: Option<Monotonic>,
 }
 
 impl Buffers {
@@ -65,13 +71,7 @@ impl Buffers {
     }
 
     pub(super) fn receive(&self, size: ByteCount) -> Rc<Frame> {
-        self.received.update(|received| *received += size.0);
-        let received = Rc::clone(&self.received);
-        Rc::new(Frame {
-            received,
-            received_max: self.read.capacity(),
-            size: size.0,
-        })
+        Frame::charge(&self.received, self.read.capacity(), size.0)
     }
 
     /// Waits for the memory for one disk read of up to `size`. `own` is the connection's private
@@ -86,20 +86,48 @@ impl Buffers {
 impl Records {
     pub(super) fn of(frame: &Rc<Frame>, bytes: Bytes) -> Self {
         let frame = Some(Rc::clone(frame));
-        Self { bytes, frame }
+        Self {
+            bytes,
+            frame,
+            queued_at: None,
+        }
+    }
+
+    /// Copies small records out of their frame, so that a waiting stream does not keep the frames of
+    /// all other partitions in memory.
+    pub(super) fn detach(self) -> Self {
+        let Some(frame) = self
+            .frame
+            .as_ref()
+            .filter(|_| self.bytes.len() < DETACHED_SIZE_MAX)
+        else {
+            return self;
+        };
+        let size = ByteCount::of(&self.bytes).0 + DETACHED_OVERHEAD;
+        let own = Frame::charge(&frame.received, frame.received_max, size);
+        Self::of(&own, Bytes::copy_from_slice(&self.bytes))
     }
 
     /// Waits until the records have been kept for too long.
     pub(super) async fn overdue(&self) {
-        runtime::sleep(KEEP_CONTENDED_MAX).await;
+        let since = self.queued_at.unwrap_or_else(runtime::now);
+        runtime::sleep_until(since.after(KEEP_CONTENDED_MAX)).await;
         if let Some(frame) = &self.frame {
             let contended = frame.received.wait_until(|&size| size > frame.received_max);
-            race(
-                contended,
-                runtime::sleep(KEEP_MAX.saturating_sub(KEEP_CONTENDED_MAX)),
-            )
-            .await;
+            race(contended, runtime::sleep_until(since.after(KEEP_MAX))).await;
         }
+    }
+}
+
+impl Frame {
+    fn charge(received: &Rc<Watch<u64>>, received_max: u64, size: u64) -> Rc<Self> {
+        received.update(|received| *received += size);
+        let received = Rc::clone(received);
+        Rc::new(Self {
+            received,
+            received_max,
+            size,
+        })
     }
 }
 
@@ -132,6 +160,14 @@ mod tests {
         assert!(!buffers.is_overdrawn());
         assert!(poll(ready.as_mut()).is_ready());
         assert_eq!(buffers.size(), ByteCount::mib(4));
+    }
+
+    #[test]
+    fn detached_records_release_their_frame() {
+        let buffers = Buffers::new(ByteCount::mib(8));
+        let records = Records::of(&buffers.receive(ByteCount::mib(4)), Bytes::from("abc")).detach();
+        assert_eq!(records.bytes, "abc");
+        assert_eq!(buffers.size(), ByteCount(3 + DETACHED_OVERHEAD));
     }
 
     #[test]

@@ -240,5 +240,6 @@ async fn send(responder: &Responder, mut writer: ChunkWriter, version: i16) {
         if writer.flush().await.is_err() {
             return;
         }
+        runtime::yield_briefly_if_due().await;
     }
 }

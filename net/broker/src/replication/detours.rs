@@ -25,14 +25,9 @@ pub(crate) async fn run_detours(shard: Rc<Shard>, own: Rc<Replicas>, all: Sharde
 
 fn arrive(replicas: &Replicas, request: FetchRequest, detour: Detour) {
     match (detour, replicas.sender_of(&request)) {
-        (
-            Detour::Fetch {
-                leader, deadline, ..
-            },
-            _,
-        ) => match replicas.fetcher(leader) {
+        (Detour::Fetch { leader, .. }, _) => match replicas.fetcher(leader) {
             Some(it) if it.is_relayed() => replicas.detour(request, Detour::Upgraded(leader)),
-            Some(it) => it.enqueue(request, deadline),
+            Some(it) => it.enqueue(request),
             None => replicas.detour(request, Detour::Failure),
         },
         (_, None) => {}
@@ -40,7 +35,7 @@ fn arrive(replicas: &Replicas, request: FetchRequest, detour: Detour) {
         (Detour::Response(_, bytes), Some(driver))
             if !bytes.is_empty() && replicas.buffers.is_overdrawn() =>
         {
-            driver.on_failure(&request.fetch)
+            driver.on_failure(&request.fetch);
         }
         (Detour::Response(response, bytes), Some(driver)) => {
             let held = replicas.buffers.receive(ByteCount::of(&bytes));

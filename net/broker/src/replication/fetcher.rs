@@ -7,15 +7,14 @@ use std::rc::{Rc, Weak};
 
 use peer::{Connected, Purpose, queue_frame};
 use replica::{Fetch, FetchResponse};
-use runtime::{Chunk, ChunkWriter, FrameReader, Queue, TaskGroup, race};
-use types::{ByteCount, Monotonic, NodeId, Offset, ShardId, TopicPartition};
+use runtime::{Chunk, ChunkWriter, FrameReader, Queue, TaskGroup, Watch, race};
+use types::{ByteCount, NodeId, Offset, ShardId, TopicPartition};
 use wire::cluster::replication::{FetchResponses, Fetches};
 use wire::cluster::{RELAY_VERSION, decode, encode};
 
 use super::buffers::{Buffers, Records};
 use super::messages::{FetchRequest, fetch_message, read_response};
 use super::reconnect::Backoff;
-use super::send_timer::SendTimer;
 use crate::api::partition_id;
 use crate::rpc::Dialer;
 use crate::shard::legacy_owner;
@@ -65,7 +64,7 @@ struct Link {
     /// in `progress_reports`.
     waiting: RefCell<BTreeMap<TopicPartition, FetchRequest>>,
     progress_reports: RefCell<BTreeMap<TopicPartition, FetchRequest>>,
-    timer: SendTimer,
+    has_unsent: Watch<bool>,
     /// The fetches in flight, each with its number on the wire.
     sent: RefCell<BTreeMap<TopicPartition, (u64, FetchRequest)>>,
     /// Numbers the fetches on the wire. Followers number their own fetches from 1, so with those
@@ -109,15 +108,15 @@ impl ReplicaFetcher {
         self.is_relayed.get()
     }
 
-    /// Queues a fetch. It leaves with the connection's next frame, and by `deadline` at the latest.
-    pub(super) fn enqueue(self: &Rc<Self>, request: FetchRequest, deadline: Monotonic) {
+    /// Queues a fetch for the connection's next frame.
+    pub(super) fn enqueue(self: &Rc<Self>, request: FetchRequest) {
         let shard = self.legacy_owner(request.id).unwrap_or(self.target);
         let link = {
             let mut links = self.links.borrow_mut();
             let link = links.entry(shard).or_insert_with(|| self.connect(shard));
             Rc::clone(link)
         };
-        link.add(request, deadline);
+        link.add(request);
     }
 
     fn connect(self: &Rc<Self>, shard: ShardId) -> Rc<Link> {
@@ -131,7 +130,7 @@ impl ReplicaFetcher {
 
     async fn serve(&self, link: &Link) {
         loop {
-            link.timer.wait().await;
+            link.has_unsent.wait_until(|&it| it).await;
             let connected = self.dial(link.shard).await;
             let legacy = (connected.version < RELAY_VERSION).then_some(connected.peer.shards);
             let is_needed =
@@ -160,7 +159,7 @@ impl ReplicaFetcher {
             let sent = std::mem::take(&mut *link.sent.borrow_mut());
             let waiting = std::mem::take(&mut *link.waiting.borrow_mut());
             link.progress_reports.borrow_mut().clear();
-            link.timer.clear();
+            link.has_unsent.set(false);
             let sent = sent.into_values().map(|(_, request)| request);
             for request in sent.chain(waiting.into_values()) {
                 followers.on_failure(&request);
@@ -186,7 +185,7 @@ impl ReplicaFetcher {
 
     async fn send(&self, link: &Link, mut writer: ChunkWriter, version: i16) {
         loop {
-            link.timer.wait().await;
+            link.has_unsent.wait_until(|&it| it).await;
             let Some(followers) = self.followers.upgrade() else {
                 return;
             };
@@ -240,10 +239,19 @@ impl ReplicaFetcher {
                     return;
                 };
                 let partition_records = Records::of(&held, records.split_to(size));
-                let Some(request) = link.complete(id, message.number.cast_unsigned()) else {
+                let response = read_response(message);
+                let number = message.number.cast_unsigned();
+                let request = match response.and_then(|it| it.stream_end()) {
+                    Some(_) => link.in_flight(id, number),
+                    None => link.complete(id, number),
+                };
+                let Some(mut request) = request else {
                     continue;
                 };
-                match read_response(message) {
+                if let Some(offset) = Offset::new(message.fetch_offset) {
+                    request.fetch.offset = offset;
+                }
+                match response {
                     Some(response) => followers.on_response(&request, &response, partition_records),
                     None => followers.on_failure(&request),
                 }
@@ -261,7 +269,7 @@ impl Link {
             shard,
             waiting: RefCell::default(),
             progress_reports: RefCell::default(),
-            timer: SendTimer::new(),
+            has_unsent: Watch::new(false),
             sent: RefCell::default(),
             sent_count: Cell::new(0),
         }
@@ -269,7 +277,7 @@ impl Link {
 
     /// Queues a fetch. Two unsent fetches for one partition are merged, because the leader must
     /// receive the latest persisted end last.
-    fn add(&self, request: FetchRequest, deadline: Monotonic) {
+    fn add(&self, request: FetchRequest) {
         let (mut waiting, mut progress_reports) = (
             self.waiting.borrow_mut(),
             self.progress_reports.borrow_mut(),
@@ -285,7 +293,7 @@ impl Link {
         } else {
             progress_reports.insert(request.id, request);
         }
-        self.timer.send_by(deadline);
+        self.has_unsent.set(true);
     }
 
     /// Takes the fetches for one frame. Progress reports go first, because producers are waiting
@@ -301,7 +309,7 @@ impl Link {
             }
         }
         if self.progress_reports.borrow().is_empty() && self.waiting.borrow().is_empty() {
-            self.timer.clear();
+            self.has_unsent.set(false);
         }
         taken
     }
@@ -362,7 +370,7 @@ mod tests {
     fn taken(all: &[FetchRequest]) -> Vec<(i64, bool)> {
         let link = Link::new(ShardId(0));
         for &one in all {
-            link.add(one, Monotonic::ZERO);
+            link.add(one);
         }
         let taken = link.take().into_iter().map(|it| it.fetch);
         taken
@@ -376,7 +384,7 @@ mod tests {
         let mut replica = fetch_request(1, 0, true);
         let numbers = [1, 2].map(|incarnation| {
             replica.incarnation = Incarnation(incarnation);
-            link.add(replica, Monotonic::ZERO);
+            link.add(replica);
             link.take()[0].fetch.number
         });
         assert!(link.in_flight(replica.id, numbers[0]).is_none());
@@ -410,25 +418,13 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_that_can_wait_leaves_with_the_next_frame() {
-        let link = Link::new(ShardId(0));
-        let later = Monotonic::ZERO.after(std::time::Duration::from_secs(1));
-        link.add(of_partition(1), later);
-        assert_eq!(link.timer.deadline(), Some(later));
-        link.add(fetch_request(1, 9, false), Monotonic::ZERO);
-        link.add(of_partition(2), later);
-        assert_eq!(link.timer.deadline(), Some(Monotonic::ZERO));
-        assert_eq!((link.take().len(), link.timer.deadline()), (3, None));
-    }
-
-    #[test]
     fn fetches_that_do_not_fit_into_a_frame_stay_due() {
         let link = Link::new(ShardId(0));
         for partition in 0..=FETCHES_MAX {
-            link.add(of_partition(partition), Monotonic::ZERO);
+            link.add(of_partition(partition));
         }
         assert_eq!(link.take().len(), FETCHES_MAX);
-        assert_eq!(link.timer.deadline(), Some(Monotonic::ZERO));
-        assert_eq!((link.take().len(), link.timer.deadline()), (1, None));
+        assert!(link.has_unsent.get());
+        assert_eq!((link.take().len(), link.has_unsent.get()), (1, false));
     }
 }

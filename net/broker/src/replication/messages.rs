@@ -6,9 +6,11 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use replica::{EpochEnd, Fetch, FetchResponse, LeaderMarks, Relation};
-use runtime::{Chunk, Permit};
-use types::{Incarnation, LeaderEpoch, Monotonic, NodeId, Offset, ShardId, TopicPartition};
+use replica::{CatchUpWindow, EpochEnd, Fetch, FetchResponse, LeaderMarks, Relation};
+use runtime::{Chunk, Permit, Watch};
+use types::{
+    ByteCount, Incarnation, LeaderEpoch, Monotonic, NodeId, Offset, ShardId, TopicPartition,
+};
 use wire::cluster::replication::{
     CONFLICTS, DIVERGES, FetchResponses, MATCHES, PartitionFetch, PartitionFetchResponse, REFUSED,
     STARTS_LATER,
@@ -36,7 +38,6 @@ pub(super) enum Detour {
     Fetch {
         carrier: ShardId,
         leader: NodeId,
-        deadline: Monotonic,
     },
     Response(FetchResponse, Bytes),
     HighWatermark(Offset),
@@ -101,6 +102,7 @@ pub(super) fn response_message(
         relation,
         leader,
         records_end,
+        stays_open,
     }) = response
     else {
         return message;
@@ -116,6 +118,8 @@ pub(super) fn response_message(
         Relation::StartsLater => STARTS_LATER,
     };
     message.records_end = records_end.map_or(-1, Offset::get);
+    message.fetch_offset = fetch.offset.get();
+    message.stays_open = *stays_open;
     message.epoch_start = leader.epoch_start.get();
     message.high_watermark = leader.high_watermark.get();
     message.log_start = leader.log_start.get();
@@ -145,6 +149,7 @@ pub(super) fn read_response(message: &PartitionFetchResponse) -> Option<FetchRes
         relation,
         leader,
         records_end: Offset::new(message.records_end),
+        stays_open: message.stays_open,
     })
 }
 
@@ -164,8 +169,8 @@ impl Frame {
         self.records.extend(records);
     }
 
-    /// The high watermarks of `later` may pass earlier responses. They belong to later fetches, and
-    /// a follower ignores the response to a fetch that it has replaced.
+    /// The high watermarks of `later` may pass earlier responses. That is harmless, because a
+    /// follower applies a high watermark only to the matching records that it has persisted.
     pub(super) fn append(&mut self, later: Self) {
         let responses = &mut self.responses;
         responses.partitions.extend(later.responses.partitions);
@@ -187,27 +192,33 @@ pub(super) enum Ready {
     /// A complete response with its records.
     FetchResponse(PartitionFetchResponse, Vec<Chunk>),
     /// A response with records from disk, and the permit for their memory.
-    Read(PartitionFetchResponse, Vec<Chunk>, Permit),
+    Read(TopicPartition, PartitionFetchResponse, Vec<Chunk>, Permit),
     /// The responses of another shard, which may wait for the permit's release.
     Relayed(Frame, Option<Permit>),
 }
 
 /// The response queue of one follower connection. It is bounded by the outstanding fetches, of
-/// which there is one per partition.
+/// which there is one per partition. A stream is read further only once its last response has left
+/// the queue.
 #[derive(Debug)]
 pub(super) struct Mailbox {
     ready: RefCell<VecDeque<Ready>>,
     /// The partitions whose follower has not been sent the latest high watermark.
     committed: RefCell<BTreeSet<TopicPartition>>,
     timer: SendTimer,
+    /// The window of each stream, or `None` if the follower's release has no streams.
+    pub(super) window: Option<ByteCount>,
+    pub(super) catch_up: Watch<CatchUpWindow>,
 }
 
 impl Mailbox {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(window: Option<ByteCount>) -> Self {
         Self {
             ready: RefCell::default(),
             committed: RefCell::default(),
             timer: SendTimer::new(),
+            window,
+            catch_up: Watch::new(CatchUpWindow::new(window.unwrap_or_default())),
         }
     }
 
@@ -236,6 +247,22 @@ impl Mailbox {
         self.committed.take()
     }
 
+    /// Waits until a replica that catches up may get a response, and returns its size limit.
+    pub(super) async fn wait_to_catch_up(&self) -> ByteCount {
+        while let Some(until) = self.catch_up.get().full_until() {
+            if until <= runtime::now() {
+                self.catch_up.update(CatchUpWindow::expire);
+            } else {
+                runtime::race(self.catch_up.changed(), runtime::sleep_until(until)).await;
+            }
+        }
+        self.catch_up.get().response_size()
+    }
+
+    pub(super) fn ready_count(&self) -> usize {
+        self.ready.borrow().len()
+    }
+
     pub(super) fn pop(&self) -> Option<Ready> {
         self.ready.borrow_mut().pop_front()
     }
@@ -250,7 +277,7 @@ mod tests {
     #[test]
     fn high_watermarks_are_due_a_delay_after_the_oldest_of_their_responses() {
         let at = |ms| Monotonic::from_start(Duration::from_millis(ms));
-        let mailbox = Mailbox::new();
+        let mailbox = Mailbox::new(None);
         for (partition, sent_ms, due_ms) in [(0, 20, 25), (1, 22, 25), (2, 10, 15)] {
             let id = TopicPartition {
                 topic: TopicId([1; 16]),

@@ -67,6 +67,8 @@ pub(crate) struct Replicas {
     timer_set: Watch<()>,
     pub(super) throttle: Rc<Throttle>,
     pub(super) buffers: Rc<Buffers>,
+    /// The most that a stream sends ahead of what its follower has persisted.
+    pub(super) window: ByteCount,
     tasks: TaskGroup,
 }
 
@@ -78,6 +80,7 @@ impl Replicas {
         on_role_change: OnRoleChange,
     ) -> Rc<Self> {
         let (config, shards) = (&shard.config, shard.mesh.shards());
+        let pool = config.pool_size(Pool::Replication, shards);
         Rc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             node: shard.node(),
@@ -102,7 +105,8 @@ impl Replicas {
             timers: RefCell::default(),
             timer_set: Watch::new(()),
             throttle: Rc::new(Throttle::new(schedule)),
-            buffers: Rc::new(Buffers::new(config.pool_size(Pool::Replication, shards))),
+            buffers: Rc::new(Buffers::new(pool)),
+            window: config.replication_window.unwrap_or(pool),
             tasks: TaskGroup::new(),
         })
     }
@@ -435,7 +439,7 @@ impl Replicas {
 }
 
 impl ReplicaHost for Replicas {
-    fn send_fetch(&self, leader: NodeId, request: FetchRequest, deadline: Monotonic) {
+    fn send_fetch(&self, leader: NodeId, request: FetchRequest) {
         let Some(fetcher) = self.fetcher(leader) else {
             return;
         };
@@ -443,15 +447,8 @@ impl ReplicaHost for Replicas {
             .legacy_owner(request.id)
             .map(|it| ShardId(it.0 % self.shards));
         match carrier.filter(|&it| it != self.shard) {
-            Some(carrier) => self.detour(
-                request,
-                Detour::Fetch {
-                    carrier,
-                    leader,
-                    deadline,
-                },
-            ),
-            None => fetcher.enqueue(request, deadline),
+            Some(carrier) => self.detour(request, Detour::Fetch { carrier, leader }),
+            None => fetcher.enqueue(request),
         }
     }
 

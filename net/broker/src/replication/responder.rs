@@ -3,11 +3,12 @@
 use std::rc::Rc;
 
 use replica::Broker;
-use runtime::{Chunk, Permit, Queue, Semaphore, TaskGroup};
+use runtime::{Permit, Queue, Semaphore, TaskGroup};
 use types::{BrokerEpoch, ByteCount, NodeId, TopicPartition};
-use wire::cluster::replication::PartitionFetchResponse;
+use wire::cluster::replication::STREAMS_VERSION;
 
 use super::messages::{FetchRequest, Frame, Mailbox, Ready, response_message};
+use super::replica::{NextRead, ReplicaDriver};
 use super::replicas::Replicas;
 use super::throttle::Throttle;
 
@@ -54,17 +55,21 @@ pub(super) struct Responder {
     follower: Follower,
     pub(super) mailbox: Rc<Mailbox>,
     reads: DiskReads,
+    /// Replicas that catch up take turns at their window.
+    catch_up_turns: Semaphore,
     reading: TaskGroup,
 }
 
 impl Responder {
     pub(super) fn open(replicas: &Rc<Replicas>, follower: Follower, reads: DiskReads) -> Self {
         replicas.on_connect(follower.node);
+        let window = (follower.version >= STREAMS_VERSION).then_some(replicas.window);
         Self {
             replicas: Rc::clone(replicas),
             follower,
-            mailbox: Rc::new(Mailbox::new()),
+            mailbox: Rc::new(Mailbox::new(window)),
             reads,
+            catch_up_turns: DiskReads::slots(),
             reading: TaskGroup::new(),
         }
     }
@@ -99,20 +104,21 @@ impl Responder {
         let committed = self.mailbox.begin_frame().into_iter();
         frame.responses.high_watermarks = committed.filter_map(announce).collect();
         let mut held = Vec::new();
-        while frame.size < size.0
-            && let Some(ready) = self.mailbox.pop()
-        {
+        // A stream with more records queues again, and must not enlarge this frame.
+        for _ in 0..self.mailbox.ready_count() {
+            let Some(ready) = (frame.size < size.0).then(|| self.mailbox.pop()).flatten() else {
+                break;
+            };
             match ready {
                 Ready::FetchResponse(message, chunks) => frame.push(message, chunks),
-                Ready::Read(message, chunks, memory) => {
+                Ready::Read(id, message, chunks, memory) => {
+                    if let Some(driver) = self.replicas.driver(id) {
+                        driver.continue_stream(node, &self.mailbox, &message);
+                    }
                     held.push(memory);
                     frame.push(message, chunks);
                 }
-                Ready::Parked(id) => {
-                    if let Some((message, chunks)) = self.complete_fetch(id, size).await {
-                        frame.push(message, chunks);
-                    }
-                }
+                Ready::Parked(id) => self.respond(id, &mut frame, size).await,
                 Ready::Relayed(other, unsent) => {
                     held.extend(unsent);
                     frame.append(other);
@@ -122,49 +128,69 @@ impl Responder {
         (frame, held)
     }
 
-    /// Completes a parked fetch from memory. A disk read runs in a separate task that queues the
-    /// response later, so it does not delay other partitions.
-    async fn complete_fetch(
-        &self,
-        id: TopicPartition,
-        frame_size: ByteCount,
-    ) -> Option<(PartitionFetchResponse, Vec<Chunk>)> {
-        let driver = self.replicas.driver(id)?;
+    /// Adds the response to a parked fetch to `frame`, unless it has to wait.
+    async fn respond(&self, id: TopicPartition, frame: &mut Frame, frame_size: ByteCount) {
         let node = self.follower.node;
-        if driver.is_in_memory(node) {
-            return driver
-                .complete_fetch(node, RESPONSE_SIZE_MAX.min(frame_size))
-                .await;
+        let Some(driver) = self.replicas.driver(id) else {
+            return;
+        };
+        let Some(mut next) = driver.next_read(node, &self.mailbox, RESPONSE_SIZE_MAX) else {
+            return;
+        };
+        if !next.is_in_memory || next.is_catching_up {
+            self.respond_later(driver, next);
+            return;
         }
+        next.size_max = next.size_max.min(frame_size);
+        if let Some((message, chunks)) = driver.read_response(node, &self.mailbox, next).await {
+            driver.continue_stream(node, &self.mailbox, &message);
+            frame.push(message, chunks);
+        }
+    }
+
+    /// Waits for the throttle, the window and the disk in a separate task, which delays no other
+    /// partition.
+    fn respond_later(&self, driver: Rc<ReplicaDriver>, mut next: NextRead) {
+        let node = self.follower.node;
+        let id = driver.partition().id();
         let replicas = Rc::clone(&self.replicas);
         let mailbox = Rc::clone(&self.mailbox);
-        let rate = replicas.rate(node, id);
+        let rate = replicas.rate(node, id).filter(|_| !next.is_in_memory);
+        // The throttle's waits would pass for a queue on the link.
+        next.is_catching_up &= rate.is_none();
+        if next.is_catching_up {
+            driver.defer(node);
+        }
         let reads = self.reads.clone();
+        let catch_up_turn = self.catch_up_turns.acquire(1);
         self.reading.spawn(Queue::Throughput, async move {
-            let permit = match rate {
-                Some(_) => Some(replicas.throttle.acquire().await),
-                None => None,
+            let (_permit, size_max) = match rate {
+                Some(rate) => (
+                    Some(replicas.throttle.acquire().await),
+                    Throttle::size_max(rate),
+                ),
+                None if next.is_catching_up => {
+                    (Some(catch_up_turn.await), mailbox.wait_to_catch_up().await)
+                }
+                None => (None, next.size_max),
             };
-            let size_max = rate
-                .map_or(RESPONSE_SIZE_MAX, Throttle::size_max)
-                .min(RESPONSE_SIZE_MAX);
+            let size_max = size_max.min(next.size_max);
             let turn = reads.turns.acquire(1).await;
             let mut memory = replicas.buffers.reserve_read(&reads.memory, size_max).await;
+            next.size_max = ByteCount(memory.permits());
             let slot = reads.slots.acquire(1).await;
-            let response = driver
-                .complete_fetch(node, ByteCount(memory.permits()))
-                .await;
+            // Thousands of these tasks may be waiting, so they do not hold the read's state.
+            let response = Box::pin(driver.read_response(node, &mailbox, next)).await;
             drop((slot, turn));
             if let Some((message, chunks)) = response {
                 let size: u64 = chunks.iter().map(|chunk| chunk.size().0).sum();
                 memory.shrink_to(memory.permits().min(size));
-                if let Some(rate) = rate {
+                // The replica may have joined the ISR meanwhile.
+                if let Some(rate) = rate.and_then(|_| replicas.rate(node, id)) {
                     replicas.throttle.wait(ByteCount(size), rate).await;
                 }
-                mailbox.push(Ready::Read(message, chunks, memory));
+                mailbox.push(Ready::Read(id, message, chunks, memory));
             }
-            drop(permit);
         });
-        None
     }
 }

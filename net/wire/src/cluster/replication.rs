@@ -12,6 +12,9 @@ use crate::schema::message;
 /// completes the waiting fetch.
 pub const HIGH_WATERMARKS_VERSION: i16 = 2;
 
+/// The first protocol version in which a fetch can get several responses.
+pub const STREAMS_VERSION: i16 = 3;
+
 message! {
     /// A set of fetches from a follower's shard to the leader.
     pub struct Fetches {
@@ -94,6 +97,10 @@ message! {
         pub tombstones_removed_to: i64 [0+],
         /// The size in bytes of this partition's records, which follow the responses.
         pub size: i32 [0+],
+        /// The offset that the records continue, or -1 for that of the fetch.
+        pub fetch_offset: i64 [3+ ignorable] default (-1),
+        /// Whether the fetch stays open, and its next response continues at `records_end`.
+        pub stays_open: bool [3+],
         /// The offset after those records, or -1.
         pub records_end: i64 [0+ tag 0] default (-1),
     }

@@ -272,7 +272,26 @@ fn committed_records_are_truncated_after_an_unclean_election_or_with_durability_
     committed.unclean_epoch = Some(epoch(4));
     assert!(diverge(&committed).is_err());
     committed.durability = Durability::Written;
-    assert_eq!(diverge(&committed), Ok(Some(truncate(80))));
+    assert_eq!(
+        diverge(&committed),
+        Ok(Some(Step::Truncate { to, keeps_copy }))
+    );
+}
+
+#[test]
+fn a_refused_truncation_stops_the_follower_until_the_next_epoch() {
+    let mut committed = Committed::new(2, 2, 1);
+    committed.durability = Durability::Written;
+    let (mut follower, first) = follower_of(&committed);
+    let step = follower.diverged(&first, &leader_marks(80), theirs(80), offset(80), at(1));
+    assert!(matches!(step, Ok(Some(_))));
+    follower.halt();
+    follower.step_completed(log(100, 100), at(2));
+    assert_eq!(follower.deadline(), None);
+    assert_eq!(follower.poll(at(99_999)), None);
+    committed.leader_epoch = 6;
+    follower.update_metadata(&committed.partition(), at(99_999));
+    assert_eq!(follower.poll(at(99_999)).unwrap().offset, offset(100));
 }
 
 #[test]

@@ -12,5 +12,6 @@ mod follower;
 mod leader;
 mod recovery;
 mod simulation;
+mod streams;
 mod support;
 mod tiered;

@@ -69,6 +69,9 @@ pub(crate) fn draw_config(directories: Directories, own: &[String], rng: &mut Rn
     config.disk_reserve = ByteCount::kib(256);
     // This draws from a copy, so that the seeds in `seeds.txt` keep their other choices.
     config.request_memory_max = ByteCount::kib(rng.clone().pick(&[256, 4096, 131_072]));
+    if rng.clone().fork().fork().percent(30) {
+        config.replication_window = Some(ByteCount::kib(16));
+    }
     // On the other nodes, damage stays unnoticed until an election, a compaction or a move.
     if rng.clone().fork().percent(60) {
         config.scrubber_period = SCRUBBER_PERIOD;

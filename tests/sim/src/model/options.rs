@@ -34,6 +34,9 @@ pub(crate) struct Options {
     /// Afterwards, kill node 1 under load and measure its start
     #[arg(long)]
     pub(super) kill: bool,
+    /// During the measurement, copy a partition of this size to a new replica
+    #[arg(long, value_name = "MIB", value_parser = value_parser!(u16).range(1..))]
+    pub(super) rebuild_mib: Option<u16>,
     /// Determines the arrivals, the disks' jitter and the order of tasks
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(super) seed: u64,
@@ -131,6 +134,10 @@ impl Options {
             Err("--shards needs one number, or one for each of at most 64 nodes")
         } else if replicas > nodes {
             Err("--replicas exceeds the number of nodes")
+        } else if self.rebuild_mib.is_some()
+            && (nodes < 2 || self.load.shape == Shape::Transactions)
+        {
+            Err("--rebuild-mib needs two nodes, and a load other than transactions")
         } else if self.seconds.is_zero() {
             Err("--seconds must be above 0")
         } else if self.load.shape == Shape::Commits && self.load.consumers > 0 {

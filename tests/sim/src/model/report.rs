@@ -17,6 +17,8 @@ const OVERLOAD: &str = "The cluster fell behind the rate, so a longer run has hi
 pub(super) struct Measured {
     pub(super) tally: Tally,
     pub(super) nodes: Vec<MeasuredNode>,
+    /// The progress of the new replica, in percent.
+    pub(super) rebuilt: Option<u64>,
     pub(super) start_time: Option<Duration>,
 }
 
@@ -66,6 +68,7 @@ impl Report {
             let labels = ["end-to-end p50 ms", "end-to-end p99 ms"];
             load.extend(percentiles(labels, &mut tally.deliveries));
         }
+        load.extend(measured.rebuilt.map(|it| ("percent rebuilt", real(it))));
         let start_time = measured.start_time;
         load.extend(start_time.map(|it| ("seconds to start after a kill", it.as_secs_f64())));
         let each = |count: fn(&ShardCounts) -> u64| {

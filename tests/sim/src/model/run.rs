@@ -43,6 +43,9 @@ pub(crate) fn run(options: &Options) -> Result<Report, Failed> {
     let connecting = Box::pin(clients::connect(options.load, &addresses, rng.fork()));
     let connected = simulation.block_on(runtime::timeout(START_TIME_MAX, connecting));
     let (target, clients) = connected.map_err(|_| Failed::NotReady)??;
+    if let Some(mib) = options.rebuild_mib {
+        simulation.block_on(Box::pin(target.prepare_rebuild(mib)))?;
+    }
     wait_until(&cluster, Cluster::is_healthy)?;
     simulation.run_for(SETTLE_TIME);
 
@@ -60,7 +63,12 @@ pub(crate) fn run(options: &Options) -> Result<Report, Failed> {
         Ok::<_, Failed>((target.tally.take(), machines.take_counts()))
     };
     measure(options.warm_up)?;
+    if options.rebuild_mib.is_some() {
+        simulation.block_on(Box::pin(target.start_rebuild()))?;
+        measure(Duration::ZERO)?;
+    }
     let (tally, counts) = measure(options.seconds)?;
+    let rebuilt = options.rebuild_mib.map(|_| rebuilt_percent(&cluster));
     if tally.latencies.is_empty() {
         return Err(Failed::NothingMeasured);
     }
@@ -71,6 +79,7 @@ pub(crate) fn run(options: &Options) -> Result<Report, Failed> {
     let measured = Measured {
         tally,
         nodes,
+        rebuilt,
         start_time: start_time.transpose()?,
     };
     Ok(Report::new(options, measured))
@@ -116,6 +125,22 @@ fn inspect(cluster: &Cluster, node: NodeId, topic: TopicId, counts: NodeCounts) 
         placed: shards.iter().map(placed).collect(),
         client_connections: connections(PORT) as u64,
         node_connections: connections(CLUSTER_PORT) as u64,
+    }
+}
+
+/// Returns how much of its partition the new replica has.
+fn rebuilt_percent(cluster: &Cluster) -> u64 {
+    let shards = cluster.shards();
+    let topic = shards[0]
+        .image()
+        .topic_named(clients::REBUILT_TOPIC)
+        .map(|it| it.id);
+    let partitions = shards.iter().flat_map(|it| it.partitions());
+    let replicas = partitions.filter(|it| Some(it.id().topic) == topic);
+    let ends: Vec<i64> = replicas.map(|it| it.log().positions().end.get()).collect();
+    match ends[..] {
+        [one, other] => (100 * one.min(other) / one.max(other)).unsigned_abs(),
+        _ => 0,
     }
 }
 

@@ -41,6 +41,27 @@ fn a_lone_record_takes_one_sync_and_one_round_trip_for_each_link() {
 }
 
 #[test]
+fn a_record_in_a_stream_takes_one_round_trip() {
+    let report = model("--shards 2,1,3 --rtt-us 20000 --partitions 3 --clients 3 --rate 500");
+    check(&report, "/p50_ms", 20.0..21.0);
+    check(&report, "/p99_ms", 20.0..22.0);
+}
+
+#[test]
+fn a_replica_that_is_rebuilt_fills_the_link_and_barely_delays_a_small_partition() {
+    let line = "--shards 1,1 --partitions 1 --clients 1 --record-size 1000 --link-mbit 2000 --seconds 0.15 --rebuild-mib 40";
+    let report = model(line);
+    check(&report, "/p99_ms", 0.4..2.4);
+    check(&report, "/percent_rebuilt", 70.0..95.0);
+    let mutant = crate::mutant::Mutant::Replica(replica::mutants::Mutant::CatchUpNotLimited);
+    check(
+        &crate::mutant::with(&[mutant], || model(line)),
+        "/p99_ms",
+        5.0..100.0,
+    );
+}
+
+#[test]
 fn a_disk_keeps_to_its_operations_and_a_flush_counts_as_one() {
     for (disk, rate) in [("gp3", 195.0..205.0), ("cgroup", 95.0..105.0)] {
         let report = model(&format!("{LONE} --disk {disk} --disk-iops 200"));

@@ -27,6 +27,8 @@ use crate::harness::link::Link;
 use crate::harness::settings::{Directories, draw_config};
 use crate::rng::Rng;
 
+mod rebuilds;
+
 const TOPIC: &str = "t";
 
 struct Run {
@@ -278,6 +280,43 @@ fn a_follower_with_one_shard_copies_from_another_shard_of_its_leader() -> Checke
         assert_eq!(copied.get(), i64::from(sequence) + 1);
     }
     Ok(())
+}
+
+#[test]
+fn a_follower_whose_disk_hangs_gets_one_window_and_then_the_rest() -> Checked {
+    assert_eq!(copied_without_a_sync()?, 3);
+    let mutant = crate::mutant::Mutant::Replica(replica::mutants::Mutant::WindowIgnored);
+    assert_eq!(crate::mutant::with(&[mutant], copied_without_a_sync)?, 8);
+    Ok(())
+}
+
+/// Writes eight batches with a window of three, and returns how many reach the follower.
+fn copied_without_a_sync() -> Checked<i64> {
+    let run = Run::new(2, &[1])?;
+    let leader = run.cluster.node(NodeId(1));
+    let mut config = (*leader.config()).clone();
+    config.replication_window = Some((3 * with_record(builder(0)).len()).into());
+    leader.configure(config);
+    run.restart_with(1, 2)?;
+    run.create(TOPIC, &[1, 2])?;
+    run.write(1, 0);
+    let delay = Duration::from_millis(1_500);
+    let follower = run.cluster.host(NodeId(2));
+    follower.set_disk(runtime::sim::DiskPlan {
+        latency: (delay, delay),
+        ..Default::default()
+    });
+    let mut link = run.dial(1);
+    for sequence in 1..=8 {
+        run.send(&mut link, &produce_to(&[TOPIC], sequence));
+    }
+    let positions = || run.replica(2).unwrap().log().positions();
+    let copied = positions().end.get() - 1;
+    follower.set_disk(runtime::sim::DiskPlan::default());
+    run.expect("the stream does not go on", |_| {
+        positions().high_watermark.get() == 9
+    })?;
+    Ok(copied)
 }
 
 #[test]

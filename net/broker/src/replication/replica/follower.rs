@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use replica::Fetch;
 use runtime::Queue;
-use types::{Monotonic, NodeId};
+use types::NodeId;
 
 use super::comparison::read_checksum;
 use super::{RETRY_AFTER, ReplicaDriver, ReplicaHost};
@@ -17,11 +17,10 @@ impl ReplicaDriver {
         host: &Rc<dyn ReplicaHost>,
         leader: NodeId,
         mut request: FetchRequest,
-        deadline: Monotonic,
     ) {
         request.fetch.last_checksum = self.log().known_checksum_before(request.fetch.offset);
         if request.fetch.last_checksum.is_some() {
-            host.send_fetch(leader, request, deadline);
+            host.send_fetch(leader, request);
             return;
         }
         let lookup = self.lookups.begin(self.node);
@@ -30,7 +29,7 @@ impl ReplicaDriver {
         self.tasks.spawn(Queue::Latency, async move {
             request.fetch.last_checksum = read_checksum(&log, request.fetch.offset).await;
             if let Some(host) = host.upgrade().filter(|_| lookup.is_latest()) {
-                host.send_fetch(leader, request, deadline);
+                host.send_fetch(leader, request);
             }
         });
     }

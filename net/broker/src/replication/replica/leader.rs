@@ -7,36 +7,38 @@ use replica::{
 };
 use runtime::{Chunk, Queue};
 use storage::{FirstBatch, ReadError, ReadLimits};
-use types::{ByteCount, LeaderEpoch, NodeId, TopicPartition};
+use types::{ByteCount, LeaderEpoch, Monotonic, NodeId};
 use wire::cluster::replication::{
     HIGH_WATERMARKS_VERSION, PartitionFetchResponse, PartitionHighWatermark,
 };
 
 use super::comparison::read_checksum;
-use super::{Machine, Parked, ReplicaDriver, SentMarks, is_eligible};
+use super::parked::{NextRead, Parked, Stage};
+use super::{Machine, ReplicaDriver, SentMarks, is_eligible};
 use crate::mutants::{Mutant, is_on};
 use crate::partition::Stall;
 use crate::replication::contact::Contact;
 use crate::replication::messages::{FetchRequest, Mailbox, Ready, response_message};
 
 impl ReplicaDriver {
-    /// Queues the parked fetches that can be completed, and a new high watermark for the others.
+    /// Queues the parked fetches that are due a response, and a new high watermark for the others.
     pub(super) fn wake_parked(&self, leader: &Leader) {
-        let marks = leader.marks();
+        let marks = self.current_marks(leader);
         let end = self.log().positions().end;
         let sent_marks = self.sent_marks.borrow();
         for (node, parked) in &mut *self.parked.borrow_mut() {
-            if parked.is_ready {
+            if parked.stage == Stage::Deferred && !parked.is_catching_up(leader, *node, end) {
+                parked.wake(self.id());
+            }
+            if parked.stage != Stage::Waiting {
                 continue;
             }
-            let is_same_connection =
-                |sent: &&SentMarks| sent.mailbox.as_ptr() == Rc::as_ptr(&parked.mailbox);
-            let sent = sent_marks.get(node).filter(is_same_connection);
+            let sent = sent_marks.get(node).filter(|it| it.is_on(&parked.mailbox));
             let with_high_watermark = |sent: &SentMarks| LeaderMarks {
                 high_watermark: marks.high_watermark,
                 ..sent.marks
             };
-            if parked.fetch.offset < end
+            if parked.may_send_records(end)
                 || leader.needs_fetch_from(*node)
                 || sent.map(with_high_watermark) != Some(marks)
             {
@@ -46,6 +48,14 @@ impl ReplicaDriver {
             {
                 parked.mailbox.push_high_watermark(self.id(), sent.at);
             }
+        }
+    }
+
+    /// The state machine learns of a compaction only when it is next driven.
+    fn current_marks(&self, leader: &Leader) -> LeaderMarks {
+        LeaderMarks {
+            tombstones_removed_to: self.log().tombstones_removed(),
+            ..leader.marks()
         }
     }
 
@@ -63,7 +73,7 @@ impl ReplicaDriver {
         };
         let (mut parked, mut sent) = (self.parked.borrow_mut(), self.sent_marks.borrow_mut());
         let (id, parked, sent) = (self.id(), parked.get_mut(&node)?, sent.get_mut(&node)?);
-        let is_waiting = !parked.is_ready && Rc::ptr_eq(&parked.mailbox, mailbox);
+        let is_waiting = parked.is_at(Stage::Waiting, mailbox);
         if !is_waiting || sent.marks.high_watermark == high_watermark {
             return None;
         }
@@ -186,25 +196,13 @@ impl ReplicaDriver {
             self.contact.set(Contact::at(now));
         }
         match relation {
-            Some((Relation::Matches, _)) => {
-                if fetch.wants_records {
-                    let parked = Parked {
-                        fetch,
-                        mailbox: Rc::clone(mailbox),
-                        is_ready: false,
-                    };
-                    if self.parked.borrow_mut().insert(from.node, parked).is_some() {
-                        // The previous fetch has timed out. A follower drops a response that
-                        // crosses the next fetch, so repeat the offsets once per timeout.
-                        self.sent_marks.borrow_mut().remove(&from.node);
-                    }
-                }
-            }
+            Some((Relation::Matches, _)) => self.park(from.node, fetch, mailbox, now),
             Some((relation, leader)) => {
                 let response = FetchResponse {
                     relation,
                     leader,
                     records_end: None,
+                    stays_open: false,
                 };
                 self.respond_now(&fetch, Some(&response), mailbox);
             }
@@ -213,28 +211,97 @@ impl ReplicaDriver {
         self.drive();
     }
 
+    /// Applies the progress in a matching fetch to its window, and parks it if it requests records.
+    pub(super) fn park(&self, node: NodeId, fetch: Fetch, mailbox: &Rc<Mailbox>, now: Monotonic) {
+        let mut parked = self.parked.borrow_mut();
+        if let Some(parked) = parked.get_mut(&node) {
+            parked.persisted(fetch.persisted_end, now);
+        }
+        if !fetch.wants_records {
+            return;
+        }
+        let previous = parked.remove(&node);
+        if let Some(open) = previous.as_ref().filter(|it| it.stage != Stage::Completed) {
+            if !Rc::ptr_eq(&open.mailbox, mailbox) {
+                // The new fetch may be a late one, from a connection that the follower has left.
+                self.respond_now(&open.fetch, None, &open.mailbox);
+            }
+            // The follower has given up the previous fetch, and drops its responses.
+            self.sent_marks.borrow_mut().remove(&node);
+        }
+        let end = self.log().positions().end;
+        parked.insert(node, Parked::new(fetch, mailbox, previous, end));
+    }
+
     fn respond_now(&self, fetch: &Fetch, response: Option<&FetchResponse>, mailbox: &Mailbox) {
         let message = response_message(self.id(), fetch, response);
         mailbox.push(Ready::FetchResponse(message, Vec::new()));
     }
 
-    /// Returns whether the records that a follower waits for are in memory.
-    pub(in super::super) fn is_in_memory(&self, node: NodeId) -> bool {
-        let parked = self.parked.borrow();
-        let parked = parked.get(&node);
-        parked.is_none_or(|parked| self.log().is_in_memory(parked.fetch.offset))
-    }
-
-    /// Reads records for a follower's parked fetch and builds the response. Returns `None` if no
-    /// fetch is parked.
-    pub(in super::super) async fn complete_fetch(
+    /// Describes the read for a follower's fetch, if one is ready on this connection.
+    pub(in super::super) fn next_read(
         &self,
         node: NodeId,
+        mailbox: &Rc<Mailbox>,
         size_max: ByteCount,
-    ) -> Option<(PartitionFetchResponse, Vec<Chunk>)> {
-        let Parked { fetch, mailbox, .. } = self.parked.borrow_mut().remove(&node)?;
-        let limits = ReadLimits {
+    ) -> Option<NextRead> {
+        let parked = self.parked.borrow();
+        let parked = parked
+            .get(&node)
+            .filter(|it| it.is_at(Stage::Ready, mailbox))?;
+        let end = self.log().positions().end;
+        Some(NextRead {
             size_max,
+            is_in_memory: self.log().is_in_memory(parked.fetch.offset),
+            is_catching_up: match &*self.machine.borrow() {
+                Machine::Leader(leader) => parked.is_catching_up(leader, node, end),
+                Machine::Waiting | Machine::Follower(_) => false,
+            },
+        })
+    }
+
+    /// Records that the result of [`Self::next_read`] waits for its turn to catch up.
+    pub(in super::super) fn defer(&self, node: NodeId) {
+        if let Some(parked) = self.parked.borrow_mut().get_mut(&node) {
+            parked.stage = Stage::Deferred;
+        }
+    }
+
+    /// Builds the next response to a follower's fetch, if one is ready on this connection. Call
+    /// [`Self::continue_stream`] when the response enters a frame.
+    pub(in super::super) async fn read_response(
+        &self,
+        node: NodeId,
+        mailbox: &Rc<Mailbox>,
+        next: NextRead,
+    ) -> Option<(PartitionFetchResponse, Vec<Chunk>)> {
+        let stage = if next.is_catching_up {
+            Stage::Deferred
+        } else {
+            Stage::Ready
+        };
+        let fetch = {
+            let mut parked = self.parked.borrow_mut();
+            let parked = parked
+                .get_mut(&node)
+                .filter(|it| it.is_at(stage, mailbox))?;
+            parked.stage = Stage::Sending;
+            parked.fetch
+        };
+        let response = self.read_records(node, mailbox, &fetch, next).await;
+        Some(response.unwrap_or_else(|| (response_message(self.id(), &fetch, None), Vec::new())))
+    }
+
+    /// Returns `None` if the fetch must be rejected.
+    async fn read_records(
+        &self,
+        node: NodeId,
+        mailbox: &Rc<Mailbox>,
+        fetch: &Fetch,
+        next: NextRead,
+    ) -> Option<(PartitionFetchResponse, Vec<Chunk>)> {
+        let limits = ReadLimits {
+            size_max: next.size_max,
             until: self.log().positions().end,
             first_batch: FirstBatch::Whole,
         };
@@ -243,34 +310,65 @@ impl ReplicaDriver {
         // Tombstones were removed during the read. The records may predate the removal, but the
         // follower would assume that they do not.
         if self.log().tombstones_removed() != removed_to {
-            return Some((response_message(self.id(), &fetch, None), Vec::new()));
+            return None;
         }
-        let leader = match &*self.machine.borrow() {
-            // The state machine learns of a compaction only when it is next driven, which may be
-            // after this read.
-            Machine::Leader(leader) if leader.epoch() == fetch.leader_epoch => LeaderMarks {
-                tombstones_removed_to: removed_to,
-                ..leader.marks()
-            },
-            _ => return Some((response_message(self.id(), &fetch, None), Vec::new())),
+        let (marks, may_stream) = match &*self.machine.borrow() {
+            Machine::Leader(leader) if leader.epoch() == fetch.leader_epoch => {
+                (self.current_marks(leader), leader.may_stream_to(node))
+            }
+            _ => return None,
         };
-        let Ok(read) = read.inspect_err(|error| self.on_read_error(node, error)) else {
-            return Some((response_message(self.id(), &fetch, None), Vec::new()));
-        };
+        let read = read
+            .inspect_err(|error| self.on_read_error(node, error))
+            .ok()?;
+        let size = i32::try_from(read.size.0).ok()?;
+        let mut parked = self.parked.borrow_mut();
+        let parked = parked
+            .get_mut(&node)
+            .filter(|it| it.is_sending(fetch.number, mailbox))?;
+        let now = runtime::now();
+        parked.sent(next, &read, limits.until, now);
         let sent = SentMarks {
-            marks: leader,
-            at: runtime::now(),
-            mailbox: Rc::downgrade(&mailbox),
+            marks,
+            at: now,
+            mailbox: Rc::downgrade(mailbox),
         };
-        self.sent_marks.borrow_mut().insert(node, sent);
+        // Without earlier offsets, this is a first response or a probe. Both need another fetch.
+        let earlier = self.sent_marks.borrow_mut().insert(node, sent);
+        let is_established = earlier.is_some_and(|it| it.is_on(mailbox));
         let response = FetchResponse {
             relation: Relation::Matches,
-            leader,
+            leader: marks,
             records_end: read.end,
+            stays_open: may_stream
+                && is_established
+                && parked.window.is_some()
+                && read.end.is_some(),
         };
-        let mut message = response_message(self.id(), &fetch, Some(&response));
-        message.size = i32::try_from(read.size.0).ok()?;
+        let mut message = response_message(self.id(), fetch, Some(&response));
+        message.size = size;
         Some((message, read.chunks))
+    }
+
+    /// Lets a fetch wait for its next response after `sent`, or completes it.
+    pub(in super::super) fn continue_stream(
+        &self,
+        node: NodeId,
+        mailbox: &Rc<Mailbox>,
+        sent: &PartitionFetchResponse,
+    ) {
+        if let Some(parked) = self.parked.borrow_mut().get_mut(&node)
+            && parked.is_sending(sent.number.cast_unsigned(), mailbox)
+        {
+            parked.stage = if sent.stays_open {
+                Stage::Waiting
+            } else {
+                Stage::Completed
+            };
+        }
+        if let Machine::Leader(leader) = &*self.machine.borrow() {
+            self.wake_parked(leader);
+        }
     }
 
     /// Records a stall if corruption blocks an eligible follower, which may then have to take over
@@ -291,9 +389,8 @@ impl ReplicaDriver {
     }
 }
 
-impl Parked {
-    fn wake(&mut self, id: TopicPartition) {
-        self.is_ready = true;
-        self.mailbox.push(Ready::Parked(id));
+impl SentMarks {
+    fn is_on(&self, mailbox: &Rc<Mailbox>) -> bool {
+        self.mailbox.as_ptr() == Rc::as_ptr(mailbox)
     }
 }

@@ -11,9 +11,10 @@ use controller::request::{Mode, NewTopic, Registration};
 use controller::{Controller, Image, Request, Settings};
 use runtime::testing::on_sim;
 use types::{ByteCount, NodeId, Offset, TimestampMs, TopicId};
-use wire::cluster::replication::PartitionFetch;
+use wire::cluster::replication::{PartitionFetch, PartitionFetchResponse};
 
-use super::{Machine, Parked, ReplicaDriver};
+use super::parked::Stage;
+use super::{Machine, ReplicaDriver};
 use crate::partition::Partition;
 use crate::partition::tests::open;
 use crate::replication::messages::{Mailbox, read_fetch};
@@ -56,18 +57,26 @@ fn lead(partition: Partition) -> Rc<ReplicaDriver> {
 fn park(driver: &Rc<ReplicaDriver>, mailbox: &Rc<Mailbox>) -> bool {
     let message = PartitionFetch {
         topic_id: TopicId([1; 16]),
+        wants_records: true,
         ..PartitionFetch::default()
     };
-    let parked = Parked {
-        fetch: read_fetch(&message).unwrap().fetch,
-        mailbox: Rc::clone(mailbox),
-        is_ready: false,
-    };
-    driver.parked.borrow_mut().insert(FOLLOWER, parked);
+    let fetch = read_fetch(&message).unwrap().fetch;
+    driver.park(FOLLOWER, fetch, mailbox, runtime::now());
     if let Machine::Leader(leader) = &*driver.machine.borrow() {
         driver.wake_parked(leader);
     }
-    driver.parked.borrow()[&FOLLOWER].is_ready
+    driver.parked.borrow()[&FOLLOWER].stage == Stage::Ready
+}
+
+async fn respond(driver: &ReplicaDriver, mailbox: &Rc<Mailbox>) -> Option<PartitionFetchResponse> {
+    let next = driver.next_read(FOLLOWER, mailbox, ByteCount::kib(1))?;
+    let (message, _) = driver.read_response(FOLLOWER, mailbox, next).await?;
+    driver.continue_stream(FOLLOWER, mailbox, &message);
+    Some(message)
+}
+
+fn connect() -> Rc<Mailbox> {
+    Rc::new(Mailbox::new(Some(ByteCount::mib(1))))
 }
 
 #[test]
@@ -75,14 +84,15 @@ fn a_response_has_the_tombstone_mark_of_its_read() {
     on_sim("tombstone-mark", |path| async {
         let (_directory, _store, partition) = open(path).await;
         let driver = lead(partition);
-        park(&driver, &Rc::new(Mailbox::new()));
+        let connection = connect();
+        park(&driver, &connection);
         // The state machine does not hear of this before the response.
         driver.log().set_tombstones_removed(Offset::ZERO.advance(1));
         while driver.log().tombstones_removed() == Offset::ZERO {
             runtime::sleep(Duration::from_millis(1)).await;
         }
-        let response = driver.complete_fetch(FOLLOWER, ByteCount::kib(1)).await;
-        assert_eq!(response.unwrap().0.tombstones_removed_to, 1);
+        let response = respond(&driver, &connection).await;
+        assert_eq!(response.unwrap().tombstones_removed_to, 1);
     });
 }
 
@@ -91,11 +101,12 @@ fn an_idle_leader_repeats_its_offsets_on_a_new_connection() {
     on_sim("new-connection", |path| async {
         let (_directory, _store, partition) = open(path).await;
         let driver = lead(partition);
-        let connection = Rc::new(Mailbox::new());
+        let connection = connect();
         assert!(park(&driver, &connection));
-        let response = driver.complete_fetch(FOLLOWER, ByteCount::kib(1)).await;
+        let response = respond(&driver, &connection).await;
         assert!(response.is_some());
         assert!(!park(&driver, &connection));
-        assert!(park(&driver, &Rc::new(Mailbox::new())));
+        assert!(park(&driver, &connect()));
+        assert!(respond(&driver, &connection).await.is_none());
     });
 }

@@ -11,13 +11,20 @@ pub(crate) const SYNCED: Kind = Kind {
     replicas: 3,
     durability: Durability::Synced,
     keeps_fetches: false,
+    streams: false,
     alters_records: false,
 };
 pub(crate) const WRITTEN: Kind = Kind {
     replicas: 3,
     durability: Durability::Written,
     keeps_fetches: false,
+    streams: false,
     alters_records: false,
+};
+pub(crate) const STREAMED: Kind = Kind {
+    keeps_fetches: true,
+    streams: true,
+    ..SYNCED
 };
 pub(crate) const ALTERED: Kind = Kind {
     alters_records: true,
@@ -83,6 +90,15 @@ fn no_run_violates_an_invariant_when_high_watermarks_are_sent_alone() {
 #[test]
 fn no_run_violates_an_invariant_with_false_gaps_and_reused_epochs() {
     run_all(0..100, ALTERED);
+}
+
+#[test]
+fn no_run_violates_an_invariant_with_streams() {
+    run_all(0..200, STREAMED);
+    for mut kind in [WRITTEN, ALTERED] {
+        kind.streams = true;
+        run_all(0..50, kind);
+    }
 }
 
 #[test]

@@ -80,7 +80,10 @@ impl World {
                 if fetch.leader_epoch == follower.epoch() {
                     process.matched_epoch = fetch.leader_epoch;
                 }
-                follower.matched(fetch, leader, now)
+                match response.stream_end() {
+                    Some(end) => follower.streamed(fetch, leader, end, now),
+                    None => follower.matched(fetch, leader, now),
+                }
             }
             Relation::Diverges(theirs) => {
                 let ours = process.log.epoch_end(theirs.epoch);

@@ -69,9 +69,19 @@ impl World {
         let Role::Leader(leader) = &self.nodes[node].process.role else {
             return;
         };
+        let stays_open = self.kind.streams
+            && !records.is_empty()
+            && leader.may_stream_to(sent.by.node)
+            && self.rng.permille(950);
         let leader = leader.marks();
         let end = offset(to_index(sent.fetch.offset) + records.len());
         let records_end = records.last().map(|_| end);
+        if stays_open {
+            let until = self.now_ms + FETCH_WAIT_MS;
+            let mut parked = Parked { sent, until };
+            parked.sent.fetch.offset = end;
+            self.nodes[node].process.parked[index(sent.by.node)] = Some(parked);
+        }
         if let Some(&last) = records.last()
             && self.kind.alters_records
             && self.rng.permille(5)
@@ -85,6 +95,7 @@ impl World {
                 relation,
                 leader,
                 records_end,
+                stays_open,
             },
             records,
         };

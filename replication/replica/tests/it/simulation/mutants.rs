@@ -14,9 +14,10 @@ use crate::leader::{
     a_readded_replica_does_not_inherit_earlier_progress,
     leadership_is_confirmed_when_no_newer_leader_can_have_committed,
 };
-use crate::simulation::campaign::{ALTERED, SYNCED, WRITTEN, try_run};
+use crate::simulation::campaign::{ALTERED, STREAMED, SYNCED, WRITTEN, try_run};
 use crate::simulation::cluster_mutants::{self, ClusterMutant};
 use crate::simulation::world::{Kind, World};
+use crate::streams;
 use crate::tiered::a_log_that_ends_at_the_leaders_start_is_compared_with_the_tier;
 
 /// The number of seeds to try if the recorded one no longer catches a mutant. Any change to the
@@ -35,8 +36,8 @@ impl Detector {
         match self {
             Test(test) => panic::catch_unwind(test).is_err(),
             SimRun(kind, seed) => {
-                let others =
-                    (0..SEEDS_MAX).flat_map(|seed| [SYNCED, WRITTEN, ALTERED].map(|it| (it, seed)));
+                let others = (0..SEEDS_MAX)
+                    .flat_map(|seed| [SYNCED, WRITTEN, ALTERED, STREAMED].map(|it| (it, seed)));
                 std::iter::once((kind, seed)).chain(others).any(breaks)
             }
         }
@@ -66,6 +67,14 @@ fn detector(mutant: Mutant) -> Detector {
             Test(leadership_is_confirmed_when_no_newer_leader_can_have_committed)
         }
         Mutant::FalseGapCopied | Mutant::LastBatchNotCompared => SimRun(ALTERED, 0),
+        Mutant::StreamGapCopied | Mutant::StreamOutlivesLeader => SimRun(STREAMED, 0),
+        // In this simulation, leaders forget no epochs, logs accept all records, and links have no
+        // queues.
+        Mutant::StreamTruncates => Test(streams::a_stream_never_removes_records),
+        Mutant::DroppedRecordsAwaited => Test(streams::dropped_records_are_fetched_again),
+        Mutant::WindowIgnored => Test(streams::only_persisted_records_leave_the_window),
+        Mutant::CatchUpNotLimited => Test(streams::catching_up_fills_a_link_but_not_its_queue),
+        Mutant::CatchUpIgnoresGrowth => Test(streams::catching_up_outruns_the_producers),
         Mutant::LossForgotten => SimRun(WRITTEN, 27),
         // This simulation has no reassignment, topic deletion or compaction. The cluster simulation
         // does.

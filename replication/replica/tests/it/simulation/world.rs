@@ -29,6 +29,8 @@ pub(crate) struct Kind {
     pub(crate) durability: Durability,
     /// Whether leaders send a new high watermark without completing the parked fetch.
     pub(crate) keeps_fetches: bool,
+    /// Whether most fetches stay open after a response with records.
+    pub(crate) streams: bool,
     /// Whether responses get false gaps, and disks get records from another history.
     pub(crate) alters_records: bool,
 }

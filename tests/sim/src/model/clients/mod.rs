@@ -6,10 +6,12 @@ mod arrivals;
 mod commits;
 mod consumer;
 mod producer;
+mod rebuild;
 mod share;
 mod start;
 mod target;
 mod transactions;
 
+pub(super) use rebuild::REBUILT_TOPIC;
 pub(super) use start::connect;
 pub(super) use target::{Client, Tally};

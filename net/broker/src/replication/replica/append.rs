@@ -1,0 +1,147 @@
+//! Appends a leader's records to a follower's log, in the order of their arrival.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::rc::Rc;
+
+use replica::{Fetch, FetchResponse, Relation};
+use runtime::{Either, Queue, race};
+use storage::CopyError;
+
+use super::{Machine, RETRY_AFTER, ReplicaDriver};
+use crate::causes::with_causes;
+use crate::replication::buffers::Records;
+
+/// The responses that arrive while earlier records wait for the log. Their memory is charged to the
+/// shard's buffers. The state machine has not seen them, so it judges them like any late response.
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// Whether earlier records are waiting.
+    is_blocked: Cell<bool>,
+    responses: RefCell<VecDeque<(Fetch, FetchResponse, Records)>>,
+}
+
+impl Backlog {
+    fn pop(&self) -> Option<(Fetch, FetchResponse, Records)> {
+        if self.is_blocked.get() {
+            return None;
+        }
+        self.responses.borrow_mut().pop_front()
+    }
+
+    /// Drops the waiting records and all that follow them. The follower then fetches them again,
+    /// because its log does not end where the stream continues.
+    fn discard(&self, waiting: Records) {
+        drop(waiting);
+        self.is_blocked.set(false);
+        self.responses.take();
+    }
+}
+
+impl ReplicaDriver {
+    /// Handles the leader's response to a fetch.
+    pub(in super::super) fn on_response(
+        self: &Rc<Self>,
+        fetch: &Fetch,
+        response: &FetchResponse,
+        records: Records,
+    ) {
+        let Backlog {
+            is_blocked,
+            responses,
+        } = &self.backlog;
+        let must_wait = is_blocked.get() || !responses.borrow().is_empty();
+        if must_wait && response.relation == Relation::Matches {
+            let mut records = records.detach();
+            records.queued_at = Some(runtime::now());
+            responses
+                .borrow_mut()
+                .push_back((*fetch, *response, records));
+        } else {
+            self.apply_response(fetch, response, records);
+        }
+    }
+
+    /// Appends the leader's records, immediately if the log can accept them.
+    pub(super) fn copy(self: &Rc<Self>, records: Records) {
+        if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
+            self.inherit(follower);
+        }
+        let is_copied = records.bytes.is_empty()
+            || self
+                .log()
+                .copy(&records.bytes, runtime::wall_clock())
+                .is_ok();
+        if is_copied {
+            // Nothing was awaited, so no change of the role is pending.
+            self.end_step();
+            self.drive();
+            return;
+        }
+        self.is_busy.set(true);
+        self.backlog.is_blocked.set(true);
+        let driver = Rc::clone(self);
+        self.tasks.spawn(Queue::Latency, async move {
+            let is_online = driver.copy_later(records).await;
+            driver.backlog.is_blocked.set(false);
+            if is_online {
+                driver.is_busy.set(false);
+                driver.step_completed();
+            }
+            // Other logs have waited for the same memory, and go first.
+            runtime::yield_now().await;
+            while let Some((fetch, response, records)) = driver.backlog.pop() {
+                driver.apply_response(&fetch, &response, records);
+                runtime::yield_briefly_if_due().await;
+            }
+        });
+    }
+
+    /// Appends records once the log can accept them, or drops them to be fetched again. Returns
+    /// `false` if the log is offline.
+    async fn copy_later(&self, records: Records) -> bool {
+        loop {
+            match self.log().copy(&records.bytes, runtime::wall_clock()) {
+                Ok(_) => return true,
+                Err(CopyError::Busy) => {
+                    // The disk may hang. A new role cannot wait for it, because this node may
+                    // have to lead and then resign.
+                    let mut writable = pin!(self.log().until_writable());
+                    let mut woken = pin!(race(&mut writable, self.interrupted()));
+                    match race(&mut woken, records.overdue()).await {
+                        Either::Left(Either::Left(Ok(()))) => {}
+                        Either::Left(woken) => return !matches!(woken, Either::Left(Err(_))),
+                        Either::Right(()) => {
+                            self.backlog.discard(records);
+                            return !matches!(woken.await, Either::Left(Err(_)));
+                        }
+                    }
+                }
+                Err(CopyError::Offline(_)) => return false,
+                Err(CopyError::Full) => {
+                    // Do not stay busy while the disk is full. This node may be elected, and must
+                    // then be able to resign.
+                    self.backlog.discard(records);
+                    runtime::sleep(RETRY_AFTER).await;
+                    return true;
+                }
+                // The leader's log start offset is inside a batch, which is copied whole.
+                Err(CopyError::Offset { first, end })
+                    if first < end && self.log().positions().start == end =>
+                {
+                    if self.log().truncate_fully_and_start_at(first).await.is_err() {
+                        return false;
+                    }
+                }
+                Err(error) => {
+                    let (id, reason) = (self.id(), with_causes(&error));
+                    tracing::warn!(partition = %id, reason, "cannot append the records fetched from the leader");
+                    self.backlog.discard(records);
+                    runtime::sleep(RETRY_AFTER).await;
+                    return true;
+                }
+            }
+        }
+    }
+}
