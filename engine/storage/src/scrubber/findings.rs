@@ -1,98 +1,129 @@
-//! The `damaged` file of a shard, which carries the places of unrepaired damage across a restart.
+//! Saves the places of unrepaired damage, and checks them again after a restart.
 //!
-//! Without it, such damage would be neither reported nor repaired until the next pass. Each place is
-//! checked again, so the file needs no checksum. Its format is in docs/formats/data_directory.md.
+//! Otherwise such damage would be neither reported nor repaired until the next pass.
 
-use std::path::Path;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use types::{ByteCount, Incarnation, Offset};
+use types::{ByteCount, Incarnation};
 
-use crate::disk::fs;
+use crate::disk::{Finding, Layout, fs};
 use crate::log::Log;
+use crate::recovery::{Replayed, list_journals};
 use crate::store::ShardStore;
 
-const FILE_NAME: &str = "damaged";
-
-/// A line has less than 64 bytes. Further damage is left to the next pass.
-const LINES_MAX: usize = 4096;
-const FILE_SIZE_MAX: ByteCount = ByteCount::kib(256);
+/// The limit for one store. Further damage is left to the next pass.
+const FINDINGS_MAX: usize = 4096;
 
 /// Each update visits all logs, and a failing disk reports many faults.
 const UPDATE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// A log, the base offset of a segment, and a position in it.
-pub(super) type Finding = (Incarnation, Offset, u64);
+/// The file in which each shard of release 0.6.0 listed its findings.
+const EARLIER_FILE_NAME: &str = "damaged";
+const EARLIER_FILE_SIZE_MAX: ByteCount = ByteCount::kib(256);
 
-pub(super) async fn read_findings(directory: &Path) -> Vec<Finding> {
-    let text = read_text(&directory.join(FILE_NAME)).await;
-    text.lines().filter_map(parse).collect()
+/// Takes over the findings of release 0.6.0, and removes those of deleted logs. Must be called
+/// before the journals of former shards are removed.
+pub async fn tidy_findings(layout: &Layout, replayed: &Replayed) {
+    let root = layout.path();
+    for shard in list_journals(layout).await.unwrap_or_default() {
+        let path = layout.journal(shard).join(EARLIER_FILE_NAME);
+        let Ok(bytes) = runtime::read_file(&path, EARLIER_FILE_SIZE_MAX).await else {
+            continue;
+        };
+        let mut is_saved = true;
+        for finding in String::from_utf8_lossy(&bytes)
+            .lines()
+            .filter_map(Finding::parse)
+        {
+            is_saved &= finding.save(root).await;
+        }
+        if is_saved {
+            let _read_again = fs::remove_if_there(&path).await;
+        }
+    }
+    for finding in Finding::list(root).await.unwrap_or_default() {
+        if replayed.end_of(finding.log).is_none() {
+            finding.remove(root).await;
+        }
+    }
 }
 
-async fn read_text(path: &Path) -> String {
-    let read = runtime::read_file(path, FILE_SIZE_MAX).await;
-    String::from_utf8_lossy(&read.unwrap_or_default()).into_owned()
+/// Lists the logs of a data directory that have a saved place of damage.
+pub async fn logs_with_findings(layout: &Layout) -> BTreeSet<Incarnation> {
+    let findings = Finding::list(layout.path()).await.unwrap_or_default();
+    findings.iter().map(|it| it.log).collect()
 }
 
-/// Checks the places that the last run has saved, and then saves those of this run. Never returns.
-pub(super) async fn keep_findings(store: &ShardStore, earlier: &[Finding]) {
-    let shared = store.shared();
-    let path = shared.layout.journal(shared.shard).join(FILE_NAME);
-    let mut saved = read_text(&path).await;
-    for &(incarnation, segment, position) in earlier {
-        if let Some(log) = store.log(incarnation) {
-            Box::pin(check_again(&log, segment, position)).await;
+/// Checks the places that earlier runs have saved for a store's logs, and then saves those of this
+/// run, until the store goes offline.
+pub async fn keep_findings(store: ShardStore) {
+    if store.offline().is_none() {
+        runtime::race(store.shared().until_offline(), Box::pin(keep(&store))).await;
+    }
+}
+
+async fn keep(store: &ShardStore) {
+    let root = store.shared().layout.path();
+    let mut saved = BTreeSet::new();
+    for finding in Finding::list(root).await.unwrap_or_default() {
+        // One that cannot be checked stays for the next start.
+        if let Some(log) = store.log(finding.log)
+            && Box::pin(check_again(&log, finding)).await
+        {
+            saved.insert(finding);
         }
     }
     loop {
         let changed = store.faults_changed();
-        let current = describe(store);
-        if current != saved {
-            let written = if current.is_empty() {
-                fs::remove_if_there(&path).await
-            } else {
-                fs::write_unsynced(&path, current.as_bytes()).await
-            };
-            match written {
-                Ok(()) => saved = current,
-                Err(error) => tracing::debug!(%error, "cannot save the places of damage"),
+        let current = current_findings(store);
+        for &finding in &current {
+            if !saved.contains(&finding) && finding.save(root).await {
+                saved.insert(finding);
             }
         }
+        for finding in saved.extract_if(.., |it| !current.contains(it)) {
+            finding.remove(root).await;
+        }
         runtime::sleep(UPDATE_INTERVAL_MIN).await;
-        changed.await;
+        // A repair is not announced.
+        if current.is_empty() {
+            changed.await;
+        }
     }
 }
 
-/// Makes the damage at a position the log's fault, if it is still there.
-async fn check_again(log: &Log, segment: Offset, position: u64) {
+/// Makes damage the log's fault, if it is still there. Returns whether that is known.
+async fn check_again(log: &Log, finding: Finding) -> bool {
+    let Finding {
+        segment, position, ..
+    } = finding;
     if segment < log.core.state.borrow().offsets.first_segment() {
-        return;
+        return true;
     }
     let found = log.start_of_damage(segment, position).await;
-    if let Some(from) = found.unwrap_or(Some(segment))
-        && let Err(error) = log.verify(from).await
-    {
-        tracing::debug!(%error, "cannot check the damage that the last run has found");
-    }
+    let Some(from) = found.unwrap_or(Some(segment)) else {
+        return true;
+    };
+    log.verify(from).await.is_ok_and(|it| !it.has_io_error())
 }
 
-fn describe(store: &ShardStore) -> String {
-    let mut lines = Vec::new();
+fn current_findings(store: &ShardStore) -> BTreeSet<Finding> {
+    let mut findings = BTreeSet::new();
     for log in store.logs() {
-        let Incarnation(incarnation) = log.id().incarnation;
-        let all = log.core.damage.borrow();
-        lines.extend(
-            all.iter()
-                .map(|it| format!("{incarnation} {} {}\n", it.segment, it.position)),
-        );
+        for damage in log
+            .core
+            .damage
+            .borrow()
+            .iter()
+            .take(FINDINGS_MAX - findings.len())
+        {
+            findings.insert(Finding {
+                log: log.id().incarnation,
+                segment: damage.segment,
+                position: damage.position,
+            });
+        }
     }
-    lines.truncate(LINES_MAX);
-    lines.concat()
-}
-
-fn parse(line: &str) -> Option<Finding> {
-    let mut fields = line.split(' ');
-    let incarnation = Incarnation(fields.next()?.parse().ok()?);
-    let segment = Offset::new(fields.next()?.parse().ok()?)?;
-    Some((incarnation, segment, fields.next()?.parse().ok()?))
+    findings
 }

@@ -9,6 +9,7 @@ mod pass;
 mod progress;
 mod saved;
 
+pub use findings::{keep_findings, logs_with_findings, tidy_findings};
 pub use pace::ScrubberOptions;
 pub use pass::run_scrubber;
 pub use saved::SavedScrubs;

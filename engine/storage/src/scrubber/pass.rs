@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use types::{Incarnation, Monotonic, Offset, TimestampMs};
 
-use super::findings::keep_findings;
 use super::pace::{ScrubberOptions, Step};
-use super::progress::Progress;
+use super::progress::{Checked, Progress};
 use super::saved::SavedScrubs;
 use crate::error::{Offline, ReadError};
 use crate::metrics::ScrubberMetrics;
@@ -27,9 +26,7 @@ const BEGINNING: (Incarnation, Offset) = (Incarnation(0), Offset::ZERO);
 pub async fn run_scrubber(store: ShardStore, options: ScrubberOptions, saved: Arc<SavedScrubs>) {
     if store.offline().is_none() {
         let scrubbing = async { Scrubber::resume(&store, options, &saved).run().await };
-        let keeping = keep_findings(&store, &saved.findings);
-        let both = runtime::race(Box::pin(keeping), Box::pin(scrubbing));
-        runtime::race(store.shared().until_offline(), both).await;
+        runtime::race(store.shared().until_offline(), Box::pin(scrubbing)).await;
     }
 }
 
@@ -54,13 +51,12 @@ struct Part {
 impl<'a> Scrubber<'a> {
     fn resume(store: &'a ShardStore, options: ScrubberOptions, saved: &SavedScrubs) -> Self {
         let now = runtime::wall_clock();
-        let mut resumed = saved.progress(options.shards, now);
-        if let Some(next) = resumed.as_mut().and_then(|it| it.next.as_mut()) {
-            let logs = store.logs().into_iter().map(|it| it.id().incarnation);
-            if let Some(first) = logs.filter(|&it| it >= next.0).min() {
-                *next = (first, saved.offset_in(first));
-            }
-        }
+        let resumed = saved.resume(
+            store.shared().shard,
+            options.shards,
+            now,
+            &incarnations(store),
+        );
         Self {
             store,
             options,
@@ -211,8 +207,9 @@ impl<'a> Scrubber<'a> {
     async fn save(&mut self) {
         let shared = self.store.shared();
         let directory = shared.layout.journal(shared.shard);
+        let checked = Checked::of(self.progress, &incarnations(self.store));
         // An error only makes a restart repeat more. The journal notices a disk that has failed.
-        if let Err(error) = self.progress.write(&directory).await {
+        if let Err(error) = self.progress.write(checked, &directory).await {
             tracing::debug!(%error, "cannot save the progress of the scrubber");
         }
         self.saved_at = runtime::now();
@@ -232,4 +229,8 @@ impl<'a> Scrubber<'a> {
         let shared = self.store.shared();
         shared.count(|counters| change(&mut counters.scrubber));
     }
+}
+
+fn incarnations(store: &ShardStore) -> Vec<Incarnation> {
+    store.logs().iter().map(|it| it.id().incarnation).collect()
 }

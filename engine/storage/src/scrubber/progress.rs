@@ -43,15 +43,52 @@ pub(super) struct Progress {
     pub(super) next: Option<(Incarnation, Offset)>,
 }
 
+/// Identifies the logs that a pass has finished, because a shard may have others after a restart.
+/// It follows the progress in the file, where release 0.6.0 has zeros.
+#[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+pub(super) struct Checked {
+    below: U64,
+    /// The checksum of `below` and of the shard's incarnations below it.
+    crc: U32,
+}
+
+impl Checked {
+    /// `logs` are all logs of the store, in order.
+    pub(super) fn of(progress: Progress, logs: &[Incarnation]) -> Self {
+        let after_all = logs.last().map_or(0, |it| it.0 + 1);
+        Self::new(progress.next.map_or(after_all, |(log, _)| log.0), logs)
+    }
+
+    fn new(below: u64, logs: &[Incarnation]) -> Self {
+        let finished = logs.iter().map(|it| it.0).filter(|&it| it < below);
+        let append = |crc, it: u64| crc32c::crc32c_append(crc, &it.to_le_bytes());
+        Self {
+            below: below.into(),
+            crc: finished.fold(append(0, below), append).into(),
+        }
+    }
+
+    /// Returns an incarnation below which the pass has finished all of `logs`, if that is known.
+    pub(super) fn covers(self, logs: &[Incarnation]) -> Option<Incarnation> {
+        let below = self.below.get();
+        (Self::new(below, logs).crc == self.crc).then_some(Incarnation(below))
+    }
+}
+
 impl Progress {
-    pub(super) async fn write(self, directory: &Path) -> io::Result<()> {
-        fs::write_unsynced(&directory.join(FILE_NAME), self.to_raw().as_bytes()).await
+    pub(super) async fn write(self, checked: Checked, directory: &Path) -> io::Result<()> {
+        let bytes = [self.to_raw().as_bytes(), checked.as_bytes()].concat();
+        fs::write_unsynced(&directory.join(FILE_NAME), &bytes).await
     }
 
     /// Returns `None` if the file is missing, unreadable or invalid.
-    pub(super) async fn read(directory: &Path) -> Option<Self> {
+    pub(super) async fn read(directory: &Path) -> Option<(Self, Checked)> {
         let bytes = runtime::read_file(&directory.join(FILE_NAME), ByteCount::kib(64)).await;
-        Self::from_bytes(&bytes.ok()?)
+        let bytes = bytes.ok()?;
+        let (checked, _) =
+            Checked::read_from_prefix(bytes.get(size_of::<RawProgress>()..)?).ok()?;
+        Some((Self::from_bytes(&bytes)?, checked))
     }
 
     fn to_raw(self) -> RawProgress {

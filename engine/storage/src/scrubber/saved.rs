@@ -1,38 +1,65 @@
-//! The state that the scrubbers of a data directory have left for the next start.
+//! The progress that the scrubbers of a data directory have left for the next start.
 //!
-//! A log can have another shard after a restart, so each scrubber resumes from the files of all.
+//! A scrubber continues where it was. If its shard now has other logs before that point, it goes
+//! back to where the slowest shard was.
 
-use types::{Incarnation, Offset, TimestampMs};
+use std::collections::BTreeMap;
 
-use super::findings::{Finding, read_findings};
-use super::progress::Progress;
+use types::{Incarnation, Offset, ShardId, TimestampMs};
+
+use super::progress::{Checked, Progress};
 use crate::disk::Layout;
 use crate::recovery::list_journals;
 
-/// The progress and the findings of all shards in one data directory.
+/// The progress of all shards in one data directory.
 #[derive(Debug, Default)]
-pub struct SavedScrubs {
-    progress: Vec<Option<Progress>>,
-    pub(super) findings: Vec<Finding>,
-}
+pub struct SavedScrubs(BTreeMap<ShardId, (Progress, Checked)>);
 
 impl SavedScrubs {
     /// Reads the files before any scrubber runs. What cannot be read only makes them repeat work.
     pub async fn read(layout: &Layout) -> Self {
         let mut saved = Self::default();
         for shard in list_journals(layout).await.unwrap_or_default() {
-            let directory = layout.journal(shard);
-            saved.progress.push(Progress::read(&directory).await);
-            saved.findings.extend(read_findings(&directory).await);
+            if let Some(read) = Progress::read(&layout.journal(shard)).await {
+                saved.0.insert(shard, read);
+            }
         }
         saved
     }
 
+    /// Returns where a shard with these logs continues, or `None` if it must start a new pass.
+    pub(super) fn resume(
+        &self,
+        shard: ShardId,
+        shards: u16,
+        now: TimestampMs,
+        logs: &[Incarnation],
+    ) -> Option<Progress> {
+        let slowest = self.slowest(shards, now)?;
+        let &(own, checked) = self.0.get(&shard)?;
+        let Some((mut from, _)) = slowest.next else {
+            return Some(slowest);
+        };
+        let mut resumed = slowest;
+        if let Some(below) = checked.covers(logs) {
+            from = from.max(below);
+            resumed = own;
+        }
+        if let Some(&first) = logs.iter().find(|&&it| it >= from) {
+            resumed.next = Some((first, self.offset_in(first)));
+        }
+        Some(resumed)
+    }
+
     /// Returns the progress that every shard has made, or `None` if that of one is unknown.
-    pub(super) fn progress(&self, shards: u16, now: TimestampMs) -> Option<Progress> {
+    fn slowest(&self, shards: u16, now: TimestampMs) -> Option<Progress> {
         // A start in the future comes from a wrong clock, and must not postpone the next pass.
-        let is_valid = |it: &&Progress| it.shards == shards && it.started <= now;
-        let all = self.progress.iter().flatten().filter(is_valid);
+        let is_valid = |it: &Progress| it.shards == shards && it.started <= now;
+        let all = self
+            .0
+            .range(..ShardId(shards))
+            .map(|(_, it)| it.0)
+            .filter(is_valid);
         (all.clone().count() == usize::from(shards)).then_some(())?;
         Some(Progress {
             shards,
@@ -43,8 +70,8 @@ impl SavedScrubs {
     }
 
     /// Returns the offset at which a shard has stopped in a log, or zero.
-    pub(super) fn offset_in(&self, log: Incarnation) -> Offset {
-        let all = self.progress.iter().flatten().filter_map(|it| it.next);
+    fn offset_in(&self, log: Incarnation) -> Offset {
+        let all = self.0.values().filter_map(|it| it.0.next);
         let offsets = all.filter(|it| it.0 == log).map(|it| it.1);
         offsets.min().unwrap_or(Offset::ZERO)
     }
@@ -55,22 +82,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pass_resumes_where_the_slowest_shard_was() {
-        let offset = Offset::new(5).unwrap();
-        let at = |log: Option<u64>| Progress {
+    fn a_shard_goes_back_to_the_slowest_one_only_if_it_has_other_logs() {
+        let at = |next: Option<(u64, i64)>| Progress {
             shards: 3,
             started: TimestampMs(1),
             completed: None,
-            next: log.map(|it| (Incarnation(it), offset)),
+            next: next.map(|(log, offset)| (Incarnation(log), Offset::new(offset).unwrap())),
         };
-        let mut saved = SavedScrubs {
-            progress: [Some(9), None, Some(4)].map(at).map(Some).into(),
-            findings: Vec::new(),
-        };
-        assert_eq!(saved.progress(3, TimestampMs(2)), Some(at(Some(4))));
-        let offsets = [9, 8].map(|it| saved.offset_in(Incarnation(it)));
-        assert_eq!(offsets, [offset, Offset::ZERO]);
-        saved.progress[1] = None;
-        assert_eq!(saved.progress(3, TimestampMs(2)), None);
+        let shards = [
+            (0, [3, 6, 9], Some((9, 5))),
+            (1, [2, 5, 8], None),
+            (2, [1, 4, 7], Some((4, 5))),
+        ];
+        let mut saved = SavedScrubs::default();
+        for (shard, logs, next) in shards {
+            let checked = Checked::of(at(next), &logs.map(Incarnation));
+            saved.0.insert(ShardId(shard), (at(next), checked));
+        }
+        let moved = [(0, [3, 7, 9], Some((7, 0))), (1, [2, 4, 8], Some((4, 5)))];
+        for (shard, logs, next) in shards.into_iter().chain(moved) {
+            let resumed = saved.resume(ShardId(shard), 3, TimestampMs(2), &logs.map(Incarnation));
+            assert_eq!(resumed, Some(at(next)), "{logs:?}");
+        }
+        let gained = saved.resume(
+            ShardId(1),
+            3,
+            TimestampMs(2),
+            &[2, 5, 8, 9].map(Incarnation),
+        );
+        assert_eq!(gained, Some(at(Some((9, 5)))));
+        saved.0.remove(&ShardId(1));
+        assert_eq!(saved.resume(ShardId(0), 3, TimestampMs(2), &[]), None);
     }
 }

@@ -7,7 +7,8 @@ use runtime::both_backends;
 use runtime::sim::{DiskError, DiskFault, DiskPlan, Operation, this_node};
 use runtime::testing::on_sim;
 use storage::{
-    BatchSummary, Log, LogConfig, SavedScrubs, ScrubberMetrics, ScrubberOptions, run_scrubber,
+    BatchSummary, Log, LogConfig, SavedScrubs, ScrubberMetrics, ScrubberOptions, keep_findings,
+    run_scrubber,
 };
 use types::{ByteCount, Offset};
 
@@ -61,6 +62,7 @@ async fn scrub_until(
     };
     let saved = SavedScrubs::read(node.dir.layout()).await;
     let scrubbing = run_scrubber(node.store.clone(), options, saved.into());
+    let scrubbing = runtime::race(keep_findings(node.store.clone()), scrubbing);
     runtime::race(Box::pin(scrubbing), done).await;
     node.store.metrics().scrubber
 }
@@ -144,18 +146,24 @@ fn a_pass_keeps_its_rate_and_its_period_across_restarts() {
 }
 
 #[test]
-fn damage_that_another_shard_has_found_is_checked_at_the_start() {
+fn damage_that_a_former_shard_of_an_earlier_release_has_found_outlasts_a_crash() {
     on_sim("moved", |dir| async move {
         let node = filled(&dir).await;
         flip(&only_segment(&dir, 1), batch_size() + 100).await;
-        scrub_until(&node, SLOW, |it| it.passes > 0).await;
         node.close().await;
+        let shard = dir.join("data/shard-5");
+        runtime::create_dir_all(&shard).await.unwrap();
+        // The second log has been deleted.
+        let lines = format!("2 0 {}\n77 0 0\n\0\0", batch_size());
+        runtime::write_file_durably(&shard.join("damaged"), lines.as_bytes())
+            .await
+            .unwrap();
+        open(&dir).await.kill();
 
         let node = open(&dir).await;
-        let dir = dir.join("data");
-        runtime::create_dir_all(&dir.join("shard-5")).await.unwrap();
-        let [from, to] = ["shard-0/damaged", "shard-5/damaged"].map(|it| dir.join(it));
-        runtime::rename(&from, &to).await.unwrap();
+        let saved = runtime::list_dir(&dir.join("data/damaged")).await.unwrap();
+        let names: Vec<_> = saved.into_iter().map(|it| it.name).collect();
+        assert_eq!(names, [format!("2-0-{}", batch_size())]);
         let metrics = scrub_until(&node, SLOW, |_| node.log(1).fault().is_some()).await;
         assert_eq!(metrics.read_bytes, 0);
     });
