@@ -21,7 +21,8 @@ pub struct LogEnd {
     pub last_epoch: LeaderEpoch,
     /// The durable end, or the written end with `durability=os`.
     pub end: Offset,
-    /// The replica's high watermark, which may lag. It is zero for older releases.
+    /// The replica's high watermark, which may lag. It is zero for older releases. After a quorum
+    /// recovery, a log that has lost its last records reports its former end here.
     pub high_watermark: Offset,
     /// Whether the replica has `durability=group`, which may come from its own node's
     /// configuration. Older releases do not report this.
@@ -64,6 +65,15 @@ impl LogEnds {
     /// Returns [`LogEnd::is_synced`] for a replica, if it has been reported.
     pub(crate) fn is_synced(&self, id: TopicPartition, replica: &Replica) -> Option<bool> {
         self.reported.get(&id)?.get(&replica.incarnation)?.is_synced
+    }
+
+    /// Returns whether a replica has reported that it lacks its last records.
+    pub(crate) fn has_lost_suffix(&self, id: TopicPartition, replica: &Replica) -> bool {
+        let end = self
+            .reported
+            .get(&id)
+            .and_then(|it| it.get(&replica.incarnation));
+        end.is_some_and(|it| it.high_watermark > it.end)
     }
 
     /// Returns the offset below which the reports prove that records were committed. A high

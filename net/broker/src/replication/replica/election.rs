@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use runtime::Queue;
-use types::{LeaderEpoch, Offset};
+use types::LeaderEpoch;
 use wire::cluster::calls::LogEnd;
 
 use super::{Inspection, ReplicaDriver};
@@ -19,21 +19,21 @@ impl ReplicaDriver {
             (partition.leader_epoch, partition.unclean_epoch)
         };
         let marks = self.marks();
-        // After a quorum recovery, replicas outside the ISR compete too. One without files would
-        // win with records that nobody can read or replicate.
+        // After a quorum recovery, replicas outside the ISR compete too. One without its last files
+        // would win with records that nobody can read or replicate.
         let is_recovery = unclean_epoch == Some(leader_epoch);
         if is_recovery && self.inspection.get() != Inspection::Finished(leader_epoch) {
             self.inspect_files(leader_epoch);
             return None;
         }
-        let (reached, end) = if is_recovery && self.log().has_lost_all_records() {
-            (None, Offset::ZERO)
-        } else {
-            (
-                marks.record_epoch.max(marks.reached_epoch),
-                marks.persisted_end,
-            )
-        };
+        let mut end = marks.persisted_end;
+        let mut reached = marks.record_epoch.max(marks.reached_epoch);
+        let mut high_watermark = self.log().positions().high_watermark;
+        if is_recovery && let Some(held) = self.log().lost_suffix() {
+            // A high watermark above the end makes this log lose a tie.
+            high_watermark = end;
+            (end, reached) = held;
+        }
         Some(LogEnd {
             topic_id: id.topic,
             partition: id.partition.get(),
@@ -41,7 +41,7 @@ impl ReplicaDriver {
             leader_epoch: leader_epoch.get(),
             last_epoch: reached.unwrap_or(LeaderEpoch::ZERO).get(),
             end: end.get(),
-            high_watermark: self.log().positions().high_watermark.get(),
+            high_watermark: high_watermark.get(),
             is_synced: (self.log().config().durability == storage::Durability::Group).into(),
         })
     }
