@@ -81,7 +81,7 @@ pub enum Error {
     Damaged { path: PathBuf, position: u64 },
     /// Part of a journal that had been synced is missing, so acknowledged data is lost.
     ///
-    /// Recovery does not guess or truncate. The operator must restore the file or recover manually.
+    /// Recovery does not guess or truncate. Only other replicas or a backup have the data.
     #[error("journal of shard {shard} is damaged: {path} at byte {position}")]
     JournalDamaged {
         shard: ShardId,
@@ -106,6 +106,11 @@ impl Error {
             }
             _ => false,
         }
+    }
+
+    /// Returns whether a file has lost content, although the disk works.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Damaged { .. } | Self::JournalDamaged { .. })
     }
 
     /// Returns a closure that adds the operation and the path to an I/O error.

@@ -87,7 +87,9 @@ pub use metrics::{CompactionMetrics, ScrubberMetrics, StoreMetrics};
 pub use object::{Block, FOOTER_READ_SIZE, Footer, FooterError, LastBatch, NewObject, Section};
 pub use producers::{ActiveProducer, FirstSequence};
 pub use recovery::{KnownLogs, Replayed, Shutdown, replay_journals};
-pub use scrubber::{SavedScrubs, ScrubberOptions, keep_findings, run_scrubber, tidy_findings};
+pub use scrubber::{
+    SavedScrubs, ScrubberOptions, keep_findings, logs_with_findings, run_scrubber, tidy_findings,
+};
 pub use segment::{BatchSummary, FirstBatch, VerifiedPiece};
 pub use state::{EpochEnd, Observer, Positions, Progress, Watermark};
 pub use store::{OpenLog, ShardStore};

@@ -8,7 +8,7 @@ use runtime::{DirLock, File, LockError, OpenMode};
 use types::{ByteCount, Incarnation, NodeId, ShardId};
 
 use super::meta::{self, Meta};
-use crate::disk::{Layout, fs, segment_name};
+use crate::disk::{Layout, REGISTERED_NAME, Salvaged, fs, segment_name};
 use crate::error::Error;
 use crate::format::LogEnd;
 use crate::log_id::{Identity, LogId};
@@ -21,9 +21,6 @@ pub const UNKNOWN_LOGS_HINT: &str = "no record is lost and nothing deletes these
 
 /// The name of the file that holds the ID of the last run that shut down cleanly.
 const STOPPED_RUN: &str = "stopped";
-
-/// The name of the file that holds the generation of the last run that tried to register.
-const REGISTERED_GENERATION: &str = "registered";
 
 /// A locked data directory, owned by the first shard.
 #[derive(Debug)]
@@ -174,7 +171,7 @@ impl DataDir {
     /// run until it has recorded its own. If the cluster knows a later one, this directory is an
     /// older copy.
     pub async fn registered_generation(&self) -> u32 {
-        let path = self.layout.path().join(REGISTERED_GENERATION);
+        let path = self.layout.path().join(REGISTERED_NAME);
         let content = runtime::read_file(&path, ByteCount::kib(4)).await;
         let recorded = match content.as_deref().map(<[u8]>::as_chunks::<4>) {
             Ok((&[value, inverted], [])) => {
@@ -189,7 +186,7 @@ impl DataDir {
     pub async fn record_registration(&self) -> Result<(), Error> {
         let generation = self.meta.generation;
         let content = [generation, !generation].map(u32::to_le_bytes).concat();
-        self.write(REGISTERED_GENERATION, &content).await
+        self.write(REGISTERED_NAME, &content).await
     }
 
     /// Returns whether the last run shut down cleanly.
@@ -223,8 +220,13 @@ impl DataDir {
         Ok(())
     }
 
+    pub(super) async fn set_version(&self, version: u32) -> Result<(), Error> {
+        let path = self.layout.path();
+        with_reclaim(path, async || self.meta.write_as(path, version).await).await
+    }
+
     /// Writes a small file in the directory, durably.
-    async fn write(&self, name: &str, content: &[u8]) -> Result<(), Error> {
+    pub(super) async fn write(&self, name: &str, content: &[u8]) -> Result<(), Error> {
         let root = self.layout.path();
         let write = async || fs::write_file_durably(&root.join(name), content).await;
         with_reclaim(root, write).await
@@ -477,7 +479,8 @@ async fn take_clean_marker(root: &Path, generation: u32) -> Result<Shutdown, Err
     if !fs::exists(&path).await? {
         return Ok(Shutdown::Unclean);
     }
-    let content = fs::read_file(&path, ByteCount::kib(4)).await?;
+    let content = Salvaged::read_file(root, &path, ByteCount::kib(4)).await;
+    let content = content.map_err(Error::io("read", &path))?.bytes;
     fs::remove_file(&path).await?;
     fs::sync_dir(root).await?;
     Ok(if content == clean_marker(generation) {
@@ -492,7 +495,7 @@ async fn seal_last_segment(end: &LogEnd, directory: &Path) -> io::Result<()> {
     let path = directory.join(segment_name(end.segment));
     if end.position > 0 && runtime::exists(&path).await? {
         let file = File::open(&path, OpenMode::Existing).await?;
-        file.set_len(end.position).await?;
+        fs::set_segment_len(directory, &file, end.position).await?;
         file.sync_data().await?;
         file.close().await?;
     }

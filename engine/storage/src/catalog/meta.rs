@@ -15,7 +15,13 @@ use crate::log_id::Identity;
 
 /// The format version of the data directory. Version 2 added the journal secret and did not change
 /// this file.
-const DATA_VERSION: u32 = 2;
+pub(super) const DATA_VERSION: u32 = 2;
+
+/// The version while [`LOST_LOGS_NAME`] exists. Releases up to 0.6.0 must refuse such a directory,
+/// because they would take its empty logs for complete ones.
+pub(super) const REBUILD_VERSION: u32 = 3;
+
+pub(super) const LOST_LOGS_NAME: &str = "lost-logs";
 
 pub(super) const FILE_NAME: &str = crate::disk::META_NAME;
 
@@ -62,7 +68,7 @@ impl Meta {
     pub(super) async fn read(root: &Path, node: NodeId) -> Result<Self, Error> {
         let path = root.join(FILE_NAME);
         let bytes = fs::read_file(&path, ByteCount::kib(4)).await?;
-        let meta = parse(&bytes, path)?;
+        let meta = parse(&bytes, path, version_of(root).await?)?;
         if meta.node != node {
             return Err(Error::ForeignNode {
                 path: root.into(),
@@ -75,14 +81,18 @@ impl Meta {
 
     /// Writes the file durably.
     pub(super) async fn write(&self, root: &Path) -> Result<(), Error> {
-        let path = root.join(FILE_NAME);
-        fs::write_file_durably(&path, self.to_raw().as_bytes()).await
+        self.write_as(root, version_of(root).await?).await
     }
 
-    fn to_raw(self) -> RawMeta {
+    pub(super) async fn write_as(&self, root: &Path, version: u32) -> Result<(), Error> {
+        let path = root.join(FILE_NAME);
+        fs::write_file_durably(&path, self.to_raw(version).as_bytes()).await
+    }
+
+    fn to_raw(self, version: u32) -> RawMeta {
         let mut raw = RawMeta::new_zeroed();
         raw.magic = MAGIC;
-        raw.version = DATA_VERSION.into();
+        raw.version = version.into();
         raw.node = self.node.0.into();
         raw.cluster = self.cluster.0;
         raw.directory = self.directory.0;
@@ -93,8 +103,17 @@ impl Meta {
     }
 }
 
+async fn version_of(root: &Path) -> Result<u32, Error> {
+    let is_rebuilding = fs::exists(&root.join(LOST_LOGS_NAME)).await?;
+    Ok(if is_rebuilding {
+        REBUILD_VERSION
+    } else {
+        DATA_VERSION
+    })
+}
+
 /// The version is at the same position in every format version, so it is checked first.
-fn parse(bytes: &[u8], path: PathBuf) -> Result<Meta, Error> {
+fn parse(bytes: &[u8], path: PathBuf, supported: u32) -> Result<Meta, Error> {
     let damaged = |position| Error::Damaged {
         path: path.clone(),
         position,
@@ -105,11 +124,11 @@ fn parse(bytes: &[u8], path: PathBuf) -> Result<Meta, Error> {
     if magic != MAGIC {
         return Err(damaged(0));
     }
-    if version > DATA_VERSION {
+    if version > supported {
         return Err(Error::NewerFormat {
             path,
             found: version,
-            supported: DATA_VERSION,
+            supported,
         });
     }
     let raw = RawMeta::read_from_bytes(bytes).map_err(|_| damaged(12))?;
@@ -141,32 +160,32 @@ mod tests {
 
     #[test]
     fn meta_round_trips_and_corruption_is_rejected() {
-        let mut bytes = meta().to_raw().as_bytes().to_vec();
-        assert_eq!(parse(&bytes, PathBuf::new()).unwrap(), meta());
+        let mut bytes = meta().to_raw(2).as_bytes().to_vec();
+        assert_eq!(parse(&bytes, PathBuf::new(), 2).unwrap(), meta());
         for bit in 0..bytes.len() * 8 {
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert!(parse(&bytes, PathBuf::new()).is_err(), "bit {bit}");
+            assert!(parse(&bytes, PathBuf::new(), 2).is_err(), "bit {bit}");
             bytes[bit / 8] ^= 1 << (bit % 8);
         }
         for length in 0..bytes.len() {
-            assert!(parse(&bytes[..length], PathBuf::new()).is_err());
+            assert!(parse(&bytes[..length], PathBuf::new(), 2).is_err());
         }
     }
 
     #[test]
     fn the_golden_meta_file_is_read() {
-        let written = meta().to_raw().as_bytes().to_vec();
+        let written = meta().to_raw(2).as_bytes().to_vec();
         let golden_bytes = crate::golden::golden("data_directory_v2.bin", &written);
-        assert_eq!(parse(&golden_bytes, PathBuf::new()).unwrap(), meta());
+        assert_eq!(parse(&golden_bytes, PathBuf::new(), 2).unwrap(), meta());
         let earlier = crate::golden::of_earlier_release("data_directory_v1.bin");
-        assert_eq!(parse(&earlier, PathBuf::new()).unwrap(), meta());
+        assert_eq!(parse(&earlier, PathBuf::new(), 2).unwrap(), meta());
     }
 
     #[test]
     fn a_newer_version_is_reported_before_the_rest_is_parsed() {
-        let mut bytes = meta().to_raw().as_bytes()[..12].to_vec();
+        let mut bytes = meta().to_raw(2).as_bytes()[..12].to_vec();
         bytes[8] = 3;
-        let found = parse(&bytes, PathBuf::new());
+        let found = parse(&bytes, PathBuf::new(), 2);
         assert!(matches!(
             found,
             Err(Error::NewerFormat {

@@ -8,6 +8,7 @@ mod data_dirs;
 mod directories;
 mod list;
 mod meta;
+mod rebuild;
 mod sole_leaders;
 
 pub use data_dir::{DataDir, UNKNOWN_LOGS_HINT};

@@ -4,7 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use runtime::{AlignedBuffer, File, OpenMode, ReadBuffer};
+use runtime::{AlignedBuffer, File, OpenMode, ReadBuffer, is_unreadable};
 use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount};
 
@@ -90,22 +90,50 @@ pub(crate) fn unless_missing<T: Default>(done: io::Result<T>) -> io::Result<T> {
 /// Truncates a file to `size`, pads the last block with zeros, and syncs it.
 pub(crate) async fn truncate_file(file: &File, size: u64) -> io::Result<()> {
     let len = ByteCount(BLOCK_SIZE).as_usize();
-    truncate(file, size, async |at| file.read_at(at, len).await.map(Some)).await
+    file.set_len(block_ceil(size)).await?;
+    zero_rest(file, size, async |at| file.read_at(at, len).await.map(Some)).await
 }
 
 /// Like [`truncate_file`] in a log's directory, but an unreadable last block stays as it is.
 pub(crate) async fn truncate_segment(directory: &Path, file: &File, size: u64) -> io::Result<()> {
-    truncate(file, size, async |at| read_block(directory, file, at).await).await
+    set_segment_len(directory, file, block_ceil(size)).await?;
+    zero_rest(file, size, async |at| read_block(directory, file, at).await).await
 }
 
-async fn truncate(
+/// Sets the length of a file in a log's directory.
+///
+/// A file system reads the last block to zero its rest. If that block is unreadable, the file only
+/// ends somewhere in it, and the block's position is returned.
+pub(crate) async fn set_segment_len(
+    directory: &Path,
+    file: &File,
+    length: u64,
+) -> io::Result<Option<u64>> {
+    match file.set_len(length).await {
+        Err(error) if is_unreadable(&error) => {}
+        done => return done.map(|()| None),
+    }
+    let block = block_floor(length.saturating_sub(1));
+    if Box::pin(read_block(directory, file, block))
+        .await?
+        .is_some()
+    {
+        return file.set_len(length).await.map(|()| None);
+    }
+    if file.size().await? > block_ceil(length) {
+        file.set_len(block_ceil(length)).await?;
+    }
+    Ok(Some(block))
+}
+
+/// Zeroes the last block of a file from `size` on, and syncs the file.
+async fn zero_rest(
     file: &File,
     size: u64,
     read: impl AsyncFn(u64) -> io::Result<Option<ReadBuffer>>,
 ) -> io::Result<()> {
     let floor = block_floor(size);
     let kept = ByteCount(size - floor).as_usize();
-    file.set_len(block_ceil(size)).await?;
     if kept > 0
         && let Some(block) = read(floor).await?
     {

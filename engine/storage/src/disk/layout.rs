@@ -18,6 +18,9 @@ pub(crate) const RESERVE_NAME: &str = "reserve";
 /// The file that identifies a data directory.
 pub(crate) const META_NAME: &str = "meta";
 
+/// The file with the generation of the last run that tried to register in a cluster.
+pub(crate) const REGISTERED_NAME: &str = "registered";
+
 /// The paths of an open data directory, the node's current run on it, and the limits of its disk.
 /// Each shard has a clone.
 #[derive(Clone, Debug)]
@@ -81,6 +84,11 @@ impl Layout {
         self.root.join("removed")
     }
 
+    /// Returns the file with the end of every log at the start of the run.
+    pub(crate) fn ends(&self) -> PathBuf {
+        self.root.join("ends")
+    }
+
     /// Returns the directory of one log.
     pub(crate) fn log(&self, id: &LogId) -> PathBuf {
         self.logs().join(id.directory_name())
@@ -97,12 +105,9 @@ impl Layout {
     }
 }
 
-/// Returns the path of [`META_NAME`], given a result of [`Layout::log`].
-pub(super) fn meta_of_log(directory: &Path) -> PathBuf {
-    directory
-        .parent()
-        .unwrap_or(directory)
-        .with_file_name(META_NAME)
+/// Returns the data directory, given a log's directory or a journal file.
+pub(crate) fn root_of(path: &Path) -> &Path {
+    path.ancestors().nth(2).unwrap_or(path)
 }
 
 /// Returns a segment's file name: its base offset in 20 digits.
@@ -161,6 +166,17 @@ pub(crate) fn journal_index(name: &str) -> Option<u64> {
 
 /// The snapshot with which a log restarted at its tiered end.
 pub(crate) const START_SNAPSHOT_NAME: &str = "snapshot-start";
+
+pub(crate) const CUT_SNAPSHOT_PREFIX: &str = "snapshot-cut-";
+
+/// Returns the name of the snapshot that a damaged log saves before a deletion or a truncation. The
+/// names of later ones sort later.
+pub(crate) fn cut_snapshot_name(first_segment: Offset, truncations: u32) -> String {
+    format!(
+        "{CUT_SNAPSHOT_PREFIX}{truncations:010}-{:020}",
+        first_segment.get()
+    )
+}
 
 /// Returns the file name for a snapshot. Two names are used alternately.
 pub(crate) fn snapshot_name(sequence: u64) -> &'static str {

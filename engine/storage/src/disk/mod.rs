@@ -22,7 +22,7 @@ pub(crate) use layout::{
 pub use layout::{Layout, UNKNOWN_LOGS};
 pub(crate) use read_buffers::{ReadBuffers, ReadKind};
 pub(crate) use reserve::{Reserve, shrink_file};
-pub(crate) use salvage::Salvaged;
+pub(crate) use salvage::{Salvaged, confirm_damage};
 pub(crate) use space::{Space, Uncovered};
 pub use space::{SpaceLevel, active_segment_share};
 pub(crate) use unreadable::{

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use types::limits::PRODUCER_BATCHES_MAX;
 use types::{ByteCount, LeaderEpoch, Offset};
 
-use crate::disk::{START_SNAPSHOT_NAME, fs, read_dispensable, snapshot_name};
+use crate::disk::{START_SNAPSHOT_NAME, cut_snapshot_name, fs, read_dispensable, snapshot_name};
 use crate::error::ReadError;
 use crate::faults::Hole;
 use crate::format::LogEnd;
@@ -218,10 +218,18 @@ async fn newest_snapshot(
         // be only in a snapshot, and clients need them if the records are tiered.
         return Ok(newest);
     }
-    for name in [snapshot_name(0), snapshot_name(1), START_SNAPSHOT_NAME] {
+    let cut = cut_snapshot_name(end.first_segment, end.truncations);
+    for name in [
+        snapshot_name(0),
+        snapshot_name(1),
+        START_SNAPSHOT_NAME,
+        &cut,
+    ] {
         let is_start = name == START_SNAPSHOT_NAME;
-        if is_start && (newest.is_some() || end.truncations == 0) {
-            break;
+        if (is_start && (newest.is_some() || end.truncations == 0))
+            || (name == cut && (newest.is_some() || end.first_segment == Offset::ZERO))
+        {
+            continue;
         }
         let path = shared.layout.log(&core.id).join(name);
         let bytes = fs::unless_missing(read_dispensable(&path, SNAPSHOT_SIZE_MAX).await)?;

@@ -73,6 +73,14 @@ impl Log {
             epoch_start,
             truncations: truncation.truncations,
         };
+        let first = self.core.state.borrow().offsets.first_segment();
+        Box::pin(segment::write_cut_snapshot(
+            &self.shared,
+            &self.core,
+            first,
+            truncation.truncations,
+        ))
+        .await?;
         guard.commit();
         self.commit_entry(entry).await?;
         self.apply_truncation(truncation).await?;

@@ -14,7 +14,7 @@ use types::{ByteCount, VoterId};
 
 use super::content::{ENTRY_OVERHEAD, End, read_file, write_file, write_unit};
 use super::earlier::{self, log_path};
-use crate::disk::{Layout, RESERVE_NAME, Reserve, fs};
+use crate::disk::{Layout, REGISTERED_NAME, RESERVE_NAME, Reserve, Salvaged, confirm_damage, fs};
 use crate::error::{Error, Offline};
 use crate::recovery::with_reclaim;
 
@@ -114,8 +114,7 @@ impl MetadataLog {
         fs::create_dir_all(&directory).await?;
         // Earlier releases look for this name, and reject the file by its version.
         let path = log_path(&directory, 0);
-        let bytes = fs::read_if_there(&path, FILE_SIZE_MAX).await;
-        let bytes = bytes.map_err(Error::io("read", &path))?.unwrap_or_default();
+        let bytes = Box::pin(confirm_damage(async || read_stored(layout, &path).await)).await?;
         let found = read_file(&bytes).map_err(|error| error.in_file(&path))?;
         let (content, file, end, crc) = if let Some((content, end)) = found {
             let file = open_at_end(&path, end.position).await;
@@ -340,6 +339,30 @@ impl State {
         end.position = floor + ByteCount::of(bytes).0;
         let kept = ByteCount(block_floor(end.position) - floor).as_usize();
         end.partial = bytes.get(kept..).map_or_else(Vec::new, <[u8]>::to_vec);
+    }
+}
+
+/// Returns the bytes of the log, or none if it does not exist.
+async fn read_stored(layout: &Layout, path: &Path) -> Result<Vec<u8>, Error> {
+    let read = Salvaged::read_file(layout.path(), path, FILE_SIZE_MAX).await;
+    let Some(read) = fs::unless_missing(read.map(Some)).map_err(Error::io("read", path))? else {
+        return Ok(Vec::new());
+    };
+    // Zeros are a valid log only in the releases without clusters. A member of a cluster would
+    // become the only voter of a new quorum.
+    let is_erased = read.bytes.iter().all(|&byte| byte == 0)
+        && fs::exists(&layout.path().join(REGISTERED_NAME)).await?;
+    match read
+        .unreadable
+        .first()
+        .copied()
+        .or_else(|| is_erased.then_some(0))
+    {
+        Some(position) => Err(Error::Damaged {
+            path: path.into(),
+            position,
+        }),
+        None => Ok(read.bytes),
     }
 }
 

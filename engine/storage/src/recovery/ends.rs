@@ -8,19 +8,13 @@
 //! The file is a journal head without chunks. Its run identifies the valid journals, and its
 //! counter is zero. See docs/formats/journal.md.
 
-use std::path::PathBuf;
-
 use types::ByteCount;
 use types::limits::CLUSTER_PARTITIONS_MAX;
 
-use crate::disk::{Layout, fs};
+use crate::disk::{Layout, Salvaged, fs};
 use crate::error::{DecodeError, Error};
 use crate::format::{LogEnd, Sequence};
 use crate::journal::{Head, head_size, read_head};
-
-fn path(layout: &Layout) -> PathBuf {
-    layout.path().join("ends")
-}
 
 /// Durably writes the end of every log.
 pub(crate) async fn write(layout: &Layout, ends: Vec<LogEnd>) -> Result<(), Error> {
@@ -35,22 +29,24 @@ pub(crate) async fn write(layout: &Layout, ends: Vec<LogEnd>) -> Result<(), Erro
     let size = ByteCount(head_size(head.ends.len())).as_usize();
     let mut bytes = vec![0; size];
     head.write(&mut bytes);
-    let path = path(layout);
+    let path = layout.ends();
     fs::write_file_durably(&path, &bytes).await
 }
 
 /// Reads the file. Only the journals of its run have newer data. Returns `None` if no run has written it yet.
 pub(super) async fn read(layout: &Layout) -> Result<Option<Head>, Error> {
-    let path = path(layout);
+    let path = layout.ends();
     if !fs::exists(&path).await? {
         return Ok(None);
     }
-    let bytes = fs::read_file(&path, ByteCount(head_size(CLUSTER_PARTITIONS_MAX))).await?;
+    let size_max = ByteCount(head_size(CLUSTER_PARTITIONS_MAX));
+    let read = Salvaged::read_file(layout.path(), &path, size_max).await;
+    let bytes = read.map_err(Error::io("read", &path))?.bytes;
     let head = read_head(&bytes).map_err(|error| error.in_file(path))?;
     Ok(Some(head))
 }
 
 /// Returns the error for a lost `ends` file.
 pub(super) fn missing(layout: &Layout) -> Error {
-    DecodeError::INVALID.in_file(path(layout))
+    DecodeError::INVALID.in_file(layout.ends())
 }

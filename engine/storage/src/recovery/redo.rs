@@ -1,6 +1,6 @@
 //! Redo for one log: writes its frames to its segments, and removes anything after its end.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,12 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use runtime::{AlignedBuffer, File, OpenMode};
 use types::size::{block_ceil, block_floor};
-use types::{BLOCK_SIZE, ByteCount, Offset};
+use types::{BLOCK_SIZE, ByteCount, Incarnation, Offset};
 
 use super::chain::ReadFrame;
 use crate::disk::{
-    aborted_name, any_segment_of, fs, index_name, read_block, read_prefix, segment_name,
-    unreadable_records,
+    Finding, aborted_name, any_segment_of, fs, index_name, read_block, read_prefix, root_of,
+    segment_name, unreadable_records,
 };
 use crate::error::Error;
 use crate::format::{Entry, Extent, LogEnd};
@@ -110,11 +110,26 @@ pub(crate) struct Redo {
 struct Segment<'a> {
     directory: &'a Path,
     file: &'a File,
+    log: Incarnation,
+    base: Offset,
     /// The position after its last batch.
     length: u64,
     is_replicated: bool,
-    /// The position of an unreadable block that was overwritten.
-    overwritten: Cell<Option<u64>>,
+    /// The positions of the unreadable blocks that were found.
+    unreadable: RefCell<Vec<u64>>,
+}
+
+impl Segment<'_> {
+    /// Records an unreadable block durably, because the next replay may not meet it again.
+    async fn report(&self, position: u64) {
+        self.unreadable.borrow_mut().push(position);
+        let finding = Finding {
+            log: self.log,
+            segment: self.base,
+            position,
+        };
+        finding.save(root_of(self.directory)).await;
+    }
 }
 
 /// Whether directory entries have changed, so that the directory must be synced.
@@ -252,13 +267,13 @@ impl Redo {
     /// Applies the frames, so that the files contain exactly the log up to `end`. A segment that
     /// was deleted externally becomes a placeholder with the batches that the journal still has.
     ///
-    /// Adds the unreadable blocks that it overwrites to `overwritten`, even if it then fails. It
-    /// can be retried after an error.
+    /// Adds the unreadable blocks that it finds to `unreadable`, even if it then fails. `end` changes
+    /// if the last batches have to avoid such a block. It can be retried after an error.
     pub(crate) async fn apply(
-        self,
+        mut self,
         directory: &Path,
-        end: &LogEnd,
-        overwritten: &mut Vec<SegmentPosition>,
+        end: &mut LogEnd,
+        unreadable: &mut Vec<SegmentPosition>,
     ) -> Result<(), Error> {
         if self.is_reset {
             let removed = remove_segments(directory).await;
@@ -277,7 +292,21 @@ impl Redo {
                 remove(directory.join(aborted_name(end.segment))).await?;
             }
         }
-        self.write(directory, end, &mut names, overwritten).await?;
+        // An interrupted replay may have moved batches, although the block is readable now.
+        for (block, first) in self.movable_runs() {
+            if fs::exists(&directory.join(segment_name(first))).await? {
+                self.move_last_run(directory, block.segment, end).await?;
+            }
+        }
+        while let Err(error) = self.write(directory, end, &mut names, unreadable).await {
+            let mut blocks = self.movable_runs().into_iter().map(|it| it.0);
+            match blocks.find(|it| unreadable.contains(it)) {
+                Some(block) if !self.is_replicated => {
+                    self.move_last_run(directory, block.segment, end).await?
+                }
+                _ => return Err(error),
+            }
+        }
         if names == Names::Changed && !mutants::is_on(Mutant::DirectoryNotSynced) {
             fs::sync_if_there(directory)
                 .await
@@ -286,12 +315,47 @@ impl Redo {
         Ok(())
     }
 
+    /// Lists the runs that end a segment and share their first block with earlier batches. Returns
+    /// that block and the base offset of each.
+    fn movable_runs(&self) -> Vec<(SegmentPosition, Offset)> {
+        let movable = |(&segment, runs): (&Offset, &Vec<Run>)| {
+            let run = runs.last()?;
+            let block = block_floor(run.position);
+            let is_last = self.lengths.get(&segment)?.0 == run.end();
+            (is_last && block < run.position)
+                .then(|| (SegmentPosition::new(segment, block), run.first))
+        };
+        self.runs.iter().filter_map(movable).collect()
+    }
+
+    /// Gives the last run of a segment a new segment. The unreadable block before it then stays as it
+    /// is, because it has the only copy of its records and the error may pass.
+    async fn move_last_run(
+        &mut self,
+        directory: &Path,
+        segment: Offset,
+        end: &mut LogEnd,
+    ) -> Result<(), Error> {
+        let run = self.runs.get_mut(&segment).and_then(Vec::pop);
+        let run = run.expect("the segment has a movable run");
+        let before = self.lengths.insert(segment, (run.position, run.first));
+        let (_, next) = before.expect("a segment with a run has a length");
+        self.lengths.insert(run.first, (run.size, next));
+        if end.segment == segment {
+            end.segment = run.first;
+            end.position = run.size;
+        }
+        self.runs
+            .insert(run.first, vec![Run { position: 0, ..run }]);
+        remove(directory.join(aborted_name(segment))).await
+    }
+
     async fn write(
-        self,
+        &self,
         directory: &Path,
         end: &LogEnd,
         names: &mut Names,
-        overwritten: &mut Vec<SegmentPosition>,
+        unreadable: &mut Vec<SegmentPosition>,
     ) -> Result<(), Error> {
         for (&segment, &(length, next)) in &self.lengths {
             let is_empty = segment == end.segment && length == 0;
@@ -346,31 +410,34 @@ impl Redo {
             let target = Segment {
                 directory,
                 file: &file,
+                log: end.incarnation,
+                base: segment,
                 length,
                 is_replicated: self.is_replicated,
-                overwritten: Cell::new(None),
+                unreadable: RefCell::default(),
             };
-            let redone = redo_segment(&target, runs).await;
-            let block = target.overwritten.get();
-            overwritten.extend(block.map(|it| SegmentPosition::new(segment, it)));
-            redone.map_err(Error::io("redo", &path))?;
-            set_end(&target, segment, end).await?;
+            let redone = redo_and_end(&target, runs, end).await;
+            let blocks = target.unreadable.take().into_iter();
+            unreadable.extend(blocks.map(|it| SegmentPosition::new(segment, it)));
+            redone?;
             file.close().await.map_err(Error::io("closing", &path))?;
         }
         Ok(())
     }
 }
 
-/// Removes the bytes after the last batch of a segment, and syncs it.
-async fn set_end(target: &Segment<'_>, segment: Offset, end: &LogEnd) -> Result<(), Error> {
+/// Writes the runs of a segment, removes the bytes after its last batch, and syncs it.
+async fn redo_and_end(target: &Segment<'_>, runs: &[Run], end: &LogEnd) -> Result<(), Error> {
     let file = target.file;
-    if segment == end.segment {
+    let redone = redo_segment(target, runs).await;
+    redone.map_err(Error::io("redo", file.path()))?;
+    if target.base == end.segment {
         // Only the journal determines where a log ends. The bytes after that may be part of an
         // interrupted direct write, whose content a client controls.
         let truncated = fs::truncate_segment(target.directory, file, end.position).await;
         truncated.map_err(Error::io("truncation", file.path()))
     } else {
-        let closed = close(file, target.length).await;
+        let closed = close(target).await;
         closed.map_err(Error::io("closing", file.path()))
     }
 }
@@ -438,8 +505,11 @@ async fn redo_segment(segment: &Segment<'_>, runs: &[Run]) -> io::Result<()> {
 }
 
 /// Truncates a closed segment to its exact length and syncs it.
-async fn close(file: &File, length: u64) -> io::Result<()> {
-    file.set_len(length).await?;
+async fn close(segment: &Segment<'_>) -> io::Result<()> {
+    let file = segment.file;
+    if let Some(block) = fs::set_segment_len(segment.directory, file, segment.length).await? {
+        segment.report(block).await;
+    }
     file.sync_data().await
 }
 
@@ -549,10 +619,13 @@ async fn copy_block(
             None if segment.is_replicated => {
                 let path = segment.file.path().display();
                 tracing::error!(%path, position, "overwriting unreadable records, which another replica must restore");
-                segment.overwritten.set(Some(position));
+                segment.report(position).await;
                 return Ok(());
             }
-            None => return Err(unreadable_records(position)),
+            None => {
+                segment.report(position).await;
+                return Err(unreadable_records(position));
+            }
         }
         runtime::sleep(REREAD_PAUSE).await;
     };

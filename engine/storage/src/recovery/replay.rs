@@ -15,7 +15,7 @@ use super::kept;
 use super::known_logs::KnownLogs;
 use super::reclaim::with_all_reserves;
 use super::redo::{Check, Redo};
-use crate::disk::Layout;
+use crate::disk::{Layout, confirm_damage};
 use crate::error::Error;
 use crate::format::{Entry, LogEnd};
 use crate::journal::Head;
@@ -143,9 +143,11 @@ async fn replay(
     };
     replayed.record_ends_file(&written, known);
     for &shard in journals {
-        let files = find_files(layout, shard).await?;
-        let Some(mut chain) = chain::read_chain(shard, files, written.sequence.run, last).await?
-        else {
+        let read = async || {
+            let files = find_files(layout, shard).await?;
+            chain::read_chain(shard, files, written.sequence.run, last).await
+        };
+        let Some(mut chain) = Box::pin(confirm_damage(read)).await? else {
             // The journal is from an earlier run and may be partly removed. All its data is in the
             // segments.
             continue;

@@ -13,10 +13,12 @@ use runtime::{File, OpenMode};
 use types::size::block_floor;
 use types::{ByteCount, Monotonic, Offset};
 
-use crate::disk::{aborted_name, fs, index_name, read_block, snapshot_name};
-use crate::error::Offline;
+use crate::disk::{
+    CUT_SNAPSHOT_PREFIX, aborted_name, cut_snapshot_name, fs, index_name, read_block, snapshot_name,
+};
+use crate::error::{Offline, ReadError};
 use crate::index::{ENTRY_SIZE, Entry, IndexKey};
-use crate::shared::Shared;
+use crate::shared::{Shared, health};
 use crate::state::{LoadState, LogCore, LogState, SegmentPosition, Snapshot, WaitingSnapshot};
 use crate::transactions::Transactions;
 
@@ -24,8 +26,12 @@ use crate::transactions::Transactions;
 /// bounds the scan when the log is loaded.
 const DISTANCE_MAX: u64 = 8 * 1024 * 1024;
 
-/// Once the last write is this old, a smaller lag is enough.
+/// Each write opens and closes a file, so a smaller lag waits until the last write is this old.
 const AGE_MIN: Duration = Duration::from_secs(1);
+
+/// A lag below this many bytes is quick to scan, and waits for [`SMALL_LAG_AGE_MIN`].
+const SMALL_LAG_MAX: u64 = 1024 * 1024;
+const SMALL_LAG_AGE_MIN: Duration = Duration::from_secs(30);
 
 /// The minimum number of index entries that is worth a write.
 const PENDING_ENTRIES_MIN: usize = 32;
@@ -67,10 +73,14 @@ pub(super) async fn close_segment(
     };
     let opened = shared.open_segment(core, segment).await;
     let file = opened.map_err(|error| shared.fail_log(core, "opening a segment", &error))?;
-    let set_length = async || file.file.set_len(length).await;
-    shared
+    let directory = shared.layout.log(&core.id);
+    let set_length = async || fs::set_segment_len(&directory, &file.file, length).await;
+    let unreadable = shared
         .retry_while_full(core, "closing a segment", set_length)
         .await?;
+    if let Some(position) = unreadable {
+        health::record_read_error(shared, core, &ReadError::Corrupt { segment, position });
+    }
     file.allocated.set(length);
     let synced = file.file.sync_data().await;
     synced.map_err(|error| shared.fail("closing a segment", &error))?;
@@ -133,14 +143,23 @@ fn is_flush_due(state: &LogState) -> bool {
         .pending
         .first()
         .map_or(position, |entry| entry.position);
+    let lag = position.saturating_sub(oldest);
     index.pending.len() >= PENDING_ENTRIES_MAX
         || (state.staged_end.has_gaps && index.unsaved_gap.is_some())
-        || position.saturating_sub(oldest) >= DISTANCE_MAX
-        || (index.pending.len() >= PENDING_ENTRIES_MIN && is_long_ago(index.flushed_at))
+        || lag >= DISTANCE_MAX
+        || (index.pending.len() >= PENDING_ENTRIES_MIN && is_long_ago(index.flushed_at, lag))
 }
 
-fn is_long_ago(last: Monotonic) -> bool {
-    runtime::now().since(last) >= AGE_MIN
+/// Returns whether a file that lags by `lag` bytes may be written again. `last` is zero before this
+/// process first writes it, when the lag may be of any age.
+fn is_long_ago(last: Monotonic, lag: u64) -> bool {
+    let is_postponed = lag < SMALL_LAG_MAX && last > Monotonic::ZERO;
+    let age_min = if is_postponed {
+        SMALL_LAG_AGE_MIN
+    } else {
+        AGE_MIN
+    };
+    runtime::now().since(last) >= age_min
 }
 
 /// Returns whether the content of the segment's index file is known.
@@ -316,7 +335,8 @@ fn take_snapshot(shared: &Shared, core: &LogCore) {
     let is_worth_it =
         snapshots.distance >= SNAPSHOT_DISTANCE_FACTOR * SNAPSHOT_PRODUCER_SIZE * count;
     let is_lagging = snapshots.distance >= DISTANCE_MAX
-        || (snapshots.distance >= SNAPSHOT_DISTANCE_MIN && is_long_ago(snapshots.taken_at));
+        || (snapshots.distance >= SNAPSHOT_DISTANCE_MIN
+            && is_long_ago(snapshots.taken_at, snapshots.distance));
     let is_due = snapshots.segment != active.segment
         || snapshots.is_expired
         || (state.has_producers && is_lagging && is_worth_it);
@@ -406,23 +426,67 @@ pub(super) async fn write_base_snapshot(
             return Ok(None);
         }
         state.snapshots.sequence += 1;
-        let mut transactions = Transactions::default();
-        transactions.inherit(&state.transactions, first, first);
-        let mut snapshot = Snapshot {
-            sequence: state.snapshots.sequence,
-            truncations: state.truncations,
-            segment: first,
-            position: 0,
-            next: first,
-            epochs: state.epochs.clone(),
-            producers: state.producers.clone(),
-            transactions,
-        };
-        snapshot.epochs.truncate(first);
-        snapshot.producers.truncate(first);
-        snapshot
+        base_snapshot(state, first, state.truncations)
     };
-    let name = snapshot_name(snapshot.sequence);
+    let is_written =
+        write_synced(shared, core, snapshot_name(snapshot.sequence), &snapshot).await?;
+    Ok(is_written.then_some(snapshot.sequence))
+}
+
+/// Saves the producers of deleted batches before a log gets this first segment and truncation count.
+/// That may invalidate its snapshots, and a damaged log takes no new one.
+pub(crate) async fn write_cut_snapshot(
+    shared: &Shared,
+    core: &LogCore,
+    first: Offset,
+    truncations: u32,
+) -> Result<(), Offline> {
+    let (snapshot, current) = {
+        let state = core.state.borrow();
+        if is_fully_loaded(&state) || !state.has_producers || first == Offset::ZERO {
+            return Ok(());
+        }
+        let current = cut_snapshot_name(state.offsets.first_segment(), state.truncations);
+        (base_snapshot(&state, first, truncations), current)
+    };
+    let is_obsolete = |name: &str| name.starts_with(CUT_SNAPSHOT_PREFIX) && name < current.as_str();
+    let _never_read = fs::remove_matching(&shared.layout.log(&core.id), is_obsolete).await;
+    write_synced(
+        shared,
+        core,
+        &cut_snapshot_name(first, truncations),
+        &snapshot,
+    )
+    .await
+    .map(drop)
+}
+
+/// Returns the state before the segment `first`, for a log that starts there.
+fn base_snapshot(state: &LogState, first: Offset, truncations: u32) -> Snapshot {
+    let mut transactions = Transactions::default();
+    transactions.inherit(&state.transactions, first, first);
+    let mut snapshot = Snapshot {
+        sequence: state.snapshots.sequence,
+        truncations,
+        segment: first,
+        position: 0,
+        next: first,
+        epochs: state.epochs.clone(),
+        producers: state.producers.clone(),
+        transactions,
+    };
+    snapshot.epochs.truncate(first);
+    snapshot.producers.truncate(first);
+    snapshot
+}
+
+/// Returns whether the snapshot was written, which a full disk may prevent.
+async fn write_synced(
+    shared: &Shared,
+    core: &LogCore,
+    name: &str,
+    snapshot: &Snapshot,
+) -> Result<bool, Offline> {
     let directory = shared.layout.log(&core.id);
     let path = directory.join(name);
     let write = async || {
@@ -433,8 +497,7 @@ pub(super) async fn write_base_snapshot(
         fs::sync_if_there(&directory).await
     };
     let written = shared.write_snapshot(write).await;
-    let is_written = written.map_err(|error| shared.fail("snapshot write", &error))?;
-    Ok(is_written.then_some(snapshot.sequence))
+    written.map_err(|error| shared.fail("snapshot write", &error))
 }
 
 async fn write_snapshot(
@@ -571,6 +634,27 @@ mod tests {
             assert_eq!(shared.logs.snapshot_budget.available(), 7);
         }
     );
+
+    #[test]
+    fn another_snapshot_needs_a_mebibyte_or_thirty_seconds() {
+        runtime::testing::on_sim("lag", |dir| async move {
+            let shared = shared(&dir, 7);
+            let core = log(&shared, 1).await;
+            sync(&core);
+            for (seconds, kib, count) in [
+                (2, 128, 1),
+                (2, 1023, 1),
+                (0, 1024, 2),
+                (28, 128, 2),
+                (2, 128, 3),
+            ] {
+                runtime::sleep(Duration::from_secs(seconds)).await;
+                core.state.borrow_mut().snapshots.distance = kib * 1024;
+                flush_due(&shared, &core).await.unwrap();
+                assert_eq!(core.state.borrow().snapshots.sequence, count);
+            }
+        });
+    }
 
     runtime::both_backends!(
         a_large_snapshot_is_taken_after_many_times_its_size,

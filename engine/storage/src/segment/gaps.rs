@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use runtime::{File, OpenMode};
-use types::size::block_floor;
+use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount, LeaderEpoch, Offset};
 
 use super::continuity::Continuity;
@@ -18,7 +18,7 @@ use super::placeholder::Marker;
 use super::scan::{ScanError, Scanner};
 use crate::disk::{any_segment_of, fs, index_name, is_compacted_name, segment_of};
 use crate::format::LogEnd;
-use crate::index::{ENTRY_SIZE, Entry, IndexKey};
+use crate::index::{Boundary, ENTRY_SIZE, Entry, IndexKey};
 use crate::mutants::{self, Mutant};
 use crate::shared::{Shared, health};
 use crate::state::LogCore;
@@ -72,8 +72,11 @@ pub(crate) async fn list_closed(
             health::record_missing(shared, core, base, marker.next.min(next));
         }
         let last = last_entry(&directory, base).await;
-        let found = match last.filter(|last| last.position == length) {
-            Some(last) => Some(last.offset),
+        let found = match last
+            .map(|it| it.boundary())
+            .filter(|&it| ends_file(it, next, length))
+        {
+            Some(last) => Some(last),
             None => end_of_batches(&file.file, (base, next, length), end)
                 .await?
                 .filter(|found| {
@@ -82,15 +85,22 @@ pub(crate) async fn list_closed(
                     let is_exact = !end.has_gaps
                         || (end.truncations == 0 && end.replicated_watermark.is_none());
                     is_exact
-                        || indexed.contains(found)
+                        || indexed.contains(&found.offset)
                         || last.is_some_and(|it| it.position > length)
                 }),
         };
         if let Some(found) = found.filter(|_| !mutants::is_on(Mutant::MissingSegmentSkipped)) {
-            fill(&mut closed, found, next).await?;
+            closed.insert(base, found.position.min(length));
+            fill(&mut closed, found.offset, next).await?;
         }
     }
     Ok(closed)
+}
+
+/// Returns whether no batch follows a boundary in a file of `length` bytes. A segment keeps the
+/// padding of its last block if that block was unreadable when the segment was closed.
+fn ends_file(at: Boundary, next_segment: Offset, length: u64) -> bool {
+    at.position == length || (at.offset == next_segment && block_ceil(at.position) == length)
 }
 
 /// Reads the last entry of a segment's index. Returns `None` if there is no valid one.
@@ -106,21 +116,25 @@ async fn last_entry(directory: &Path, segment: Offset) -> Option<Entry> {
     IndexKey::of_file(segment, &header)?.read(&bytes)?.pop()
 }
 
-/// Returns the offset after a segment's last batch, or `None` if the scan hits damage.
+/// Returns the end of a segment's last batch, or `None` if the scan hits damage.
 async fn end_of_batches(
     file: &File,
     (base, next, length): (Offset, Offset, u64),
     end: &LogEnd,
-) -> io::Result<Option<Offset>> {
+) -> io::Result<Option<Boundary>> {
     let mut scanner = Scanner::new(file, 0, length, base, LeaderEpoch::ZERO)
         .with_continuity(Continuity::below(next, end.has_gaps));
     if let Some(marker) = Marker::read(file).await? {
         scanner.skip_to(marker.end());
     }
     loop {
+        let at = Boundary::new(scanner.next_offset(), scanner.position());
+        if ends_file(at, next, length) {
+            return Ok(Some(at));
+        }
         match scanner.next().await {
             Ok(Some(_)) => {}
-            Ok(None) => return Ok(Some(scanner.next_offset())),
+            Ok(None) => return Ok(Some(at)),
             Err(ScanError::Damaged { .. }) => return Ok(None),
             Err(ScanError::Io(error)) => return Err(error),
         }

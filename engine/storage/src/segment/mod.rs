@@ -30,9 +30,10 @@ mod write;
 
 pub(crate) use aborted::{forget_transactions, scan_transactions, segments_version, summary_at};
 pub(crate) use continuity::Continuity;
-pub(crate) use direct::run_direct_writes;
+pub(crate) use direct::{direct_size_min, run_direct_writes};
 pub(crate) use flush::{
-    close_snapshot, flush_last_index, flush_summaries, needs_load_to_flush, write_index,
+    close_snapshot, flush_last_index, flush_summaries, needs_load_to_flush, write_cut_snapshot,
+    write_index,
 };
 pub(crate) use gaps::list_closed;
 pub(crate) use missing::{open_written, put_placeholder, restore_closed, restore_written};

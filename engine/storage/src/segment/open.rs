@@ -526,7 +526,8 @@ async fn read_or_rebuild(
     tracing::info!(log = %core.id, segment = %key.segment, "rebuilding an index");
     let file = open_or_report(shared, core, key.segment).await?;
     let entries = rebuild(shared, &file, core, &segment).await?;
-    if !is_stale {
+    // An index that stops at damage is of no use to the next reader, whereas the old one may be.
+    if !is_stale && entries.last().is_some_and(|last| last.boundary() == end) {
         write_rebuilt_index(shared, core, segment, &entries).await?;
     }
     Ok(entries)

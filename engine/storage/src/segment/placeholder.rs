@@ -99,7 +99,7 @@ impl Marker {
         // Write the marker before extending the file, or a crash could leave zeros of unknown
         // extent.
         file.write_at_synced(block, 0).await?;
-        file.set_len(size.max(self.length)).await?;
+        fs::set_segment_len(directory, &file, size.max(self.length)).await?;
         file.sync_data().await?;
         file.close().await?;
         runtime::sync_dir(directory).await

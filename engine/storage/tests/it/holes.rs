@@ -151,3 +151,38 @@ both_backends!(
         node.close().await;
     }
 );
+
+both_backends!(
+    a_damaged_log_that_is_cut_remembers_the_producers_of_deleted_batches,
+    |dir| async move {
+        for truncates in [false, true] {
+            let dir = dir.join(truncates.to_string());
+            let node = replicas(&dir, 3, VALUE).await;
+            let log = node.log(0);
+            // The damage makes these start a new segment, which gets a hole of its own.
+            for seed in 0..3 {
+                append_durably(&log, &batch(1, 1_000, seed)).await;
+            }
+            node.close().await;
+            flip(
+                &only_segment(&dir, 0).with_file_name("00000000000000000012.log"),
+                VALUE,
+            )
+            .await;
+            let node = open(&dir).await;
+            assert_eq!(
+                node.log(0).delete_prefix(offset(12)).await.unwrap(),
+                offset(12)
+            );
+            if truncates {
+                node.log(0).truncate(offset(14)).await.unwrap();
+            }
+            node.kill();
+            let node = open(&dir).await;
+            // Removing the hole lets the producer write again.
+            node.log(0).truncate(offset(12)).await.unwrap();
+            assert_eq!(send(&node.log(0), 11).await, Ok(Duplicate::Yes));
+            node.close().await;
+        }
+    }
+);

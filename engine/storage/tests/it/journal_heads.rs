@@ -12,7 +12,7 @@ use crate::support::*;
 const HEAD_BLOCKS: u64 = 4;
 
 /// Returns the most recently started journal file of the latest generation.
-async fn newest_file(dir: &Path) -> PathBuf {
+pub(crate) async fn newest_file(dir: &Path) -> PathBuf {
     let shard = dir.join("data/shard-0");
     let mut newest = None;
     for entry in runtime::list_dir(&shard).await.unwrap() {

@@ -203,6 +203,13 @@ impl Content {
         }
     }
 
+    /// A file system must read the page in which the kept bytes end, to zero the rest of it.
+    pub(crate) fn can_set_len(&self, len: u64) -> bool {
+        let kept = len.min(self.size());
+        let page = kept - kept % PAGE_SIZE..kept.next_multiple_of(PAGE_SIZE);
+        self.defects.is_readable(page)
+    }
+
     /// Sets the size. A truncated range reads as zeros if the file grows again.
     pub(crate) fn set_len(&mut self, len: u64) {
         if len >= self.size() {

@@ -320,6 +320,9 @@ impl File {
         self.handle.read_ahead_end.store(0, Ordering::Relaxed);
         let handle = Arc::clone(&self.handle);
         self.resize(move |_| {
+            if !handle.inode.lock().content.can_set_len(len) {
+                return Err(Failure::Io.into());
+            }
             handle.inode.lock().content.set_len(len);
             handle.inode.release_beyond(len);
             Ok(())
