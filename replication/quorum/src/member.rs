@@ -441,6 +441,11 @@ impl Member {
         !self.membership.is_sole_voter(self.id) || !self.membership.learners.is_empty()
     }
 
+    /// Returns the index of the last entry, which may be neither committed nor synced.
+    pub fn last_index(&self) -> u64 {
+        self.raw.raft.raft_log.last_index()
+    }
+
     pub fn role(&self) -> Role {
         match VoterId::from_number(self.raw.raft.leader_id) {
             Some(leader) if leader != self.id => Role::Follower { leader },

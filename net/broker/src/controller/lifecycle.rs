@@ -173,6 +173,7 @@ impl BrokerLifecycle {
                     let revision = u64::try_from(registered.revision).unwrap_or(0);
                     self.controller.wait_for_revision(revision).await;
                     self.epoch.set(Some(BrokerEpoch(registered.broker_epoch)));
+                    self.service.vouch_for(BrokerEpoch(registered.broker_epoch));
                     return Ok(());
                 }
                 Err(CallError::Refused { reason }) => {

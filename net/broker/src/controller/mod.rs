@@ -56,6 +56,6 @@ pub use quorum::QuorumError;
 pub(crate) use quorum::{ExitReason, MessageQueue, QuorumDriver, StateMachine};
 pub(crate) use quorum_links::QuorumLinks;
 pub use rpc_handlers::{clock_skew, own_status};
-pub(crate) use rpc_service::{BackendFuture, NodeService, PeerBackend};
+pub(crate) use rpc_service::{BackendFuture, DamagedLogs, NodeService, PeerBackend};
 pub use state::MetadataError;
 pub(crate) use state::{Metadata, initial_metadata, later_run, stored_level};

@@ -323,6 +323,17 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
         self.member.borrow().is_unverified()
     }
 
+    pub(super) fn id(&self) -> VoterId {
+        self.id
+    }
+
+    /// Returns the last index of the log, if this node leads and only one set of voters counts.
+    pub(super) fn leader_end(&self) -> Option<u64> {
+        let member = self.member.borrow();
+        let is_settled = self.leads.get() && member.membership().outgoing.is_empty();
+        is_settled.then(|| member.last_index())
+    }
+
     pub(crate) fn state(&self) -> &S {
         &self.state
     }

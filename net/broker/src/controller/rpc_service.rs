@@ -8,7 +8,7 @@ use bytes::Bytes;
 use controller::Image;
 use peer::Identity;
 use runtime::Chunk;
-use types::{LeaderEpoch, NodeId, TopicPartition, VoterId};
+use types::{BrokerEpoch, LeaderEpoch, NodeId, TopicPartition, VoterId};
 use wire::Malformed;
 use wire::cluster::calls::{
     self, CallRejection, Forward, Forwarded, NodeCall, encode_response, kind_of,
@@ -17,10 +17,13 @@ use wire::cluster::{VERSION_MAX, decode};
 
 use super::active::ActiveController;
 use super::ineffective::safeguards_mismatch;
-use crate::rpc::{Dialer, PeerWarnings};
+use crate::rpc::{Dialer, PeerWarnings, registered_address};
 
 /// The future of a [`PeerBackend`] call.
 pub(crate) type BackendFuture<T> = Pin<Box<dyn Future<Output = Option<T>>>>;
+
+/// Lists the incarnations of the logs with known damage.
+pub(crate) type DamagedLogs = Box<dyn Fn() -> BackendFuture<Vec<i64>>>;
 
 /// Serves the RPCs that need this node's partitions or request handlers.
 pub(crate) trait PeerBackend {
@@ -54,6 +57,9 @@ pub(crate) struct NodeService {
     backend: OnceCell<Box<dyn PeerBackend>>,
     /// Whether the node has bootstrapped a cluster and is about to become its first member.
     is_bootstrapping: Cell<bool>,
+    /// The registration whose replicas this process is known to have.
+    held_epoch: Cell<Option<BrokerEpoch>>,
+    damaged_logs: OnceCell<DamagedLogs>,
     rejections: PeerWarnings,
     mismatches: PeerWarnings,
 }
@@ -65,6 +71,8 @@ impl NodeService {
             active: OnceCell::new(),
             backend: OnceCell::new(),
             is_bootstrapping: Cell::new(false),
+            held_epoch: Cell::new(None),
+            damaged_logs: OnceCell::new(),
             rejections: PeerWarnings::new("refused another node"),
             mismatches: PeerWarnings::new("this node's configuration does not match another's"),
         }
@@ -73,6 +81,16 @@ impl NodeService {
     /// Records that this node is bootstrapping a cluster, so that no other node does.
     pub(crate) fn mark_bootstrapping(&self) {
         self.is_bootstrapping.set(true);
+    }
+
+    /// Lets damaged nodes rely on the replicas that the metadata lists for this registration.
+    pub(crate) fn vouch_for(&self, epoch: BrokerEpoch) {
+        self.held_epoch.set(Some(epoch));
+    }
+
+    /// Sets the source of the exceptions to [`Self::vouch_for`].
+    pub(crate) fn set_damaged_logs(&self, list: DamagedLogs) {
+        self.damaged_logs.get_or_init(|| list);
     }
 
     /// Starts responding as a member of the quorum. Panics if called twice.
@@ -148,6 +166,7 @@ impl NodeService {
             ReadTimestamps,
             ReadMetrics,
             QueryLeader,
+            QueryHoldings,
             ReportLogEnds,
             Resign,
             AdvanceTiers,
@@ -237,6 +256,45 @@ impl RpcHandler for calls::Introduction {
             cluster_id: service.dialer.identity().cluster.unwrap_or_default(),
             voters,
             safeguards: settings.safeguards,
+        })
+    }
+}
+
+impl RpcHandler for calls::QueryHoldings {
+    async fn serve(self, service: &NodeService, _from: NodeId) -> Served<Self> {
+        let controller = service.active()?.controller();
+        if service.dialer.identity().cluster != Some(self.cluster_id) {
+            return Err(CallRejection::Refused(
+                "this node belongs to another cluster".to_owned(),
+            ));
+        }
+        let damaged_logs = match service.damaged_logs.get() {
+            Some(list) => list().await,
+            None => None,
+        };
+        let held_epoch = service.held_epoch.get().filter(|_| damaged_logs.is_some());
+        let status = controller.status();
+        let own = controller.quorum().id();
+        let mut members = status.voters.iter().chain(&status.observers);
+        let synced = members.find(|it| it.id == own).and_then(|it| it.log_end);
+        let address = |voter: &quorum::Replica| {
+            let address = registered_address(&controller.image(), voter.id.node());
+            let (host, port) = address.unwrap_or_default();
+            calls::VoterAddress {
+                member: voter.id.get().cast_signed(),
+                host,
+                port,
+            }
+        };
+        let leader_end = controller.quorum().leader_end();
+        Ok(calls::Holdings {
+            broker_epoch: held_epoch.map_or(-1, |it| it.0),
+            damaged_logs: damaged_logs.unwrap_or_default(),
+            member: own.get().cast_signed(),
+            term: status.term.cast_signed(),
+            committed: synced.unwrap_or(0).min(status.high_watermark).cast_signed(),
+            leader_end: leader_end.map_or(-1, u64::cast_signed),
+            voters: status.voters.iter().map(address).collect(),
         })
     }
 }

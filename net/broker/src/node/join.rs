@@ -14,12 +14,13 @@ use quorum::Generations;
 use runtime::{Either, Listener, LocalQueue, Queue, Resolver, Watch, race};
 use storage::{DataDir, DataDirs, MetadataLog};
 use types::quorum::{LogContent, Membership};
-use types::{Incarnation, LeaderEpoch, NodeId, VoterId};
+use types::{BrokerEpoch, Incarnation, LeaderEpoch, NodeId, VoterId};
 use wire::cluster::calls::{self, RegisterBroker};
 
 use super::own_name::OwnName;
 use super::peer_handler::PeerHandler;
 use super::plan::StartError;
+use super::rebuild::{Peers, damaged_logs, open_metadata_log};
 use super::services::{Services, set_once};
 use super::worker::Worker;
 use crate::controller::{
@@ -50,6 +51,7 @@ pub(super) struct Joined {
     pub(super) controller: Rc<ControllerDriver>,
     /// The bound address for other nodes.
     pub(super) address: SocketAddr,
+    pub(super) peers: Peers,
     settings: Arc<ClusterSettings>,
     dialer: Rc<Dialer>,
     service: Rc<NodeService>,
@@ -124,7 +126,7 @@ pub(super) async fn join(
 ) -> Result<Joined, StartError> {
     let shard = &node.shard;
     let id = VoterId::new(data.node(), data.directory_id().0);
-    let (log, content) = MetadataLog::open_to_join(data.layout(), id).await?;
+    let (log, content) = Box::pin(open_metadata_log(shard, settings, data, id)).await?;
     let is_blank =
         content.snapshot.membership == Membership::default() && content.entries.is_empty();
     let transport = listen(node, settings, (!is_blank).then_some(data.cluster_id().0)).await?;
@@ -166,12 +168,16 @@ pub(super) async fn join(
     let (config, node_health) = (Arc::clone(&shard.config), Arc::clone(&shard.health()));
     let health = BrokerHealth::new(config, node_health, Rc::clone(&controller));
     let broker = BrokerLifecycle::new(
-        transport.calls,
+        Rc::clone(&transport.calls),
         Rc::clone(&transport.service),
         Rc::clone(&controller),
         health,
     );
     Ok(Joined {
+        peers: Peers {
+            calls: transport.calls,
+            controller: Rc::clone(&controller),
+        },
         controller,
         address: transport.address,
         settings: Arc::clone(settings),
@@ -381,12 +387,25 @@ impl Joined {
         if is_older_copy {
             let image = self.controller.image();
             let outdated = restored::outdated_logs(&image, shard.node(), &message.recent_logs);
-            let lost: BTreeSet<i64> = outdated.into_iter().chain(message.lost_logs).collect();
-            message.unsynced_logs.retain(|log| !lost.contains(log));
-            message.lost_logs = lost.into_iter().collect();
+            report_lost(&mut message, outdated);
+        }
+        let mut given_up = start.data.first().lost_logs().await?;
+        report_lost(&mut message, given_up.iter().map(|it| it.0.cast_signed()));
+        self.service
+            .set_damaged_logs(damaged_logs(node, start.data));
+        // A damaged node that leads the quorum registers nobody until it has this evidence.
+        let has_all =
+            !is_older_copy && message.lost_logs.is_empty() && message.offline_logs.is_empty();
+        if has_all && let Some(epoch) = self.epoch_with(&message.directories) {
+            self.service.vouch_for(epoch);
         }
         let registered = self.broker.register(message.clone());
         with_progress_log(&self.controller, "the broker's registration", registered).await?;
+        if !given_up.is_empty() {
+            // For these, the controller has only learned that they are offline.
+            given_up.retain(|it| message.offline_logs.contains(&it.0.cast_signed()));
+            start.data.first().set_lost_logs(&given_up).await?;
+        }
         start.data.set_registration_id(start.run_id);
         let recording = restored::record_sole_leaders(Rc::clone(shard), start.data);
         shard.tasks.spawn(Queue::Background, recording);
@@ -490,6 +509,14 @@ impl Joined {
         }
     }
 
+    /// Returns the epoch of this node's previous registration, if that had the same directories.
+    fn epoch_with(&self, directories: &[[u8; 16]]) -> Option<BrokerEpoch> {
+        let image = self.controller.image();
+        let before = image.broker(self.dialer.identity().node)?;
+        let is_same = before.directories.iter().map(|it| &it.0).eq(directories);
+        is_same.then_some(before.epoch)
+    }
+
     fn registration(&self, rack: Option<String>, start: &BrokerStart<'_>) -> RegisterBroker {
         let endpoint = |it: &Endpoint| calls::Endpoint {
             listener: it.listener.clone(),
@@ -509,17 +536,7 @@ impl Joined {
         let admin = admin.map(|address| endpoint(&admin_endpoint(address, &internal.host)));
         let directories = start.data.all().filter_map(|(_, opened)| opened.ok());
         let directories: Vec<[u8; 16]> = directories.map(|dir| dir.directory_id().0).collect();
-        let has_same_directories = {
-            let image = self.controller.image();
-            let before = image.broker(self.dialer.identity().node);
-            before.is_some_and(|it| {
-                it.directories
-                    .iter()
-                    .map(|it| it.0)
-                    .eq(directories.iter().copied())
-            })
-        };
-        let intact_logs = if has_same_directories {
+        let intact_logs = if self.epoch_with(&directories).is_some() {
             Vec::new()
         } else {
             start.conditions.intact.clone()
@@ -550,4 +567,10 @@ impl Joined {
             level_max: i16::try_from(LEVEL_NEWEST).expect("levels are small"),
         }
     }
+}
+
+fn report_lost(message: &mut RegisterBroker, logs: impl IntoIterator<Item = i64>) {
+    let lost: BTreeSet<i64> = message.lost_logs.drain(..).chain(logs).collect();
+    message.unsynced_logs.retain(|log| !lost.contains(log));
+    message.lost_logs.extend(lost);
 }

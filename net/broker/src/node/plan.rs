@@ -9,6 +9,7 @@ use config::NodeConfig;
 use runtime::PeerGone;
 use types::{NodeId, ShardId};
 
+use super::evidence::MissingEvidence;
 use crate::controller::{ControlError, ExitReason, MetadataError};
 use crate::http::{ConsoleFile, ConsoleRequest};
 use crate::rpc::{CallError, ClusterSettings};
@@ -67,6 +68,14 @@ pub enum StartError {
     /// A data directory or a log failed.
     #[error(transparent)]
     Storage(#[from] storage::Error),
+    #[error(
+        "{damage}; this node may have the only copy, so it does not rebuild itself: {missing} (see \"A node does not \
+         rebuild itself\" in docs/recovery.md)"
+    )]
+    NotRebuilt {
+        damage: Box<storage::Error>,
+        missing: MissingEvidence,
+    },
     #[error("cannot listen on {address}")]
     Listen {
         address: SocketAddr,
@@ -145,6 +154,15 @@ pub enum StartError {
     Supervisor(#[source] std::io::Error),
     #[error("a shard ended unexpectedly")]
     Shard(#[from] PeerGone),
+}
+
+impl StartError {
+    pub(super) fn not_rebuilt(damage: storage::Error, missing: MissingEvidence) -> Self {
+        Self::NotRebuilt {
+            damage: Box::new(damage),
+            missing,
+        }
+    }
 }
 
 impl From<ExitReason> for StartError {

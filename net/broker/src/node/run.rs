@@ -425,9 +425,9 @@ async fn open_logs(
     member: Member,
 ) -> Result<DataDirs, StartError> {
     let shard = &node.shard;
-    let driver = match &member {
-        Member::Standalone { controller, .. } => controller,
-        Member::Clustered(joined) => &joined.controller,
+    let (driver, peers) = match &member {
+        Member::Standalone { controller, .. } => (controller, None),
+        Member::Clustered(joined) => (&joined.controller, Some(&joined.peers)),
     };
     let driver = Rc::clone(driver);
     let mut data = DataDirs::open(first, plan.config.first_data_dir().1).await?;
@@ -437,7 +437,7 @@ async fn open_logs(
     let mut known = known_logs(&image, shard.node());
     let newest_log = data.scan_logs(&mut known).await?;
     let mut known = Arc::new(known);
-    let directories = directories::replay(shard, &mut data, &known).await?;
+    let directories = directories::replay(shard, &mut data, &known, peers).await?;
     let newest_log = newest_log.max(directories.newest_log());
     let conditions = Conditions::of(&image, (shard.node(), &shard.config), &directories);
     // A log without an end was already being deleted. One in two directories opens as offline.

@@ -553,12 +553,14 @@ message! {
     pub struct Holdings {
         /// The registration whose replicas it has, or -1 if it cannot vouch for any.
         pub broker_epoch: i64 [0+] default (-1),
+        /// The incarnations of the logs in which it knows of damage.
+        pub damaged_logs: Vec<i64> [0+],
         /// Its member ID in the controller quorum.
         pub member: i64 [0+],
         pub term: i64 [0+],
         /// The last index of its metadata log that is both committed and synced.
         pub committed: i64 [0+],
-        /// The last index of its metadata log if it leads the quorum, and otherwise -1.
+        /// The last index of its metadata log if it leads, or -1 if not or while the voters change.
         pub leader_end: i64 [0+] default (-1),
         pub voters: Vec<VoterAddress> [0+],
     }

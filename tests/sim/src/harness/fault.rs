@@ -58,11 +58,13 @@ faults! {
     BlockedPort: Network, "Other nodes cannot connect.";
     ClockJump: Clock, "The wall clock jumps.";
     BadIndexes: Decay, "Indexes and snapshots of a running node go bad.";
+    BadHeads: Decay, "One block of each of its journal heads goes bad.";
     FlippedBits: Decay, "Bits flip in its batches.";
     BadSectors: Decay, "Its batches fail with `EIO` until they are rewritten.";
     BadMetadata: Decay, "Its metadata log goes bad, and it restarts later.";
     ReplacedDisk: Damage, "The node returns with an empty disk.";
     DamagedSegment: Damage, "It returns with a corrupt segment.";
+    DamagedStart: Damage, "It returns with a damaged journal or metadata log, and may crash while it rebuilds.";
     DeletedFiles: Damage, "It returns without a segment or a log.";
 }
 
@@ -92,7 +94,8 @@ impl Fault {
 
     /// Returns whether the fault destroys data that only another node can replace.
     pub(crate) fn is_damage(self) -> bool {
-        matches!(self.class(), Class::Damage | Class::Decay) && self != Self::BadIndexes
+        matches!(self.class(), Class::Damage | Class::Decay)
+            && !matches!(self, Self::BadIndexes | Self::BadHeads)
     }
 
     pub(crate) fn delays_reads(self) -> bool {

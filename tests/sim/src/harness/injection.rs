@@ -48,6 +48,8 @@ pub(crate) struct Injection {
     pub(crate) clock_step_ms: i64,
     /// The segment to damage. `None` draws one when the node is down.
     pub(crate) segment: Option<PathBuf>,
+    /// The other nodes that have a damaged start at the same time.
+    pub(crate) companions: Vec<NodeId>,
 }
 
 impl Injection {
@@ -125,16 +127,20 @@ impl Cluster {
             clock_step_ms: rng.pick(&[-1_000, 1_000]),
             links: draw_links(node, self.others(node), &mut rng),
             segment: None,
+            companions: Vec::new(),
         }
     }
 
-    /// Begins a fault. Time passes only for an interrupted stop and for a tool that damages a file.
-    /// After [`Fault::Stop`], the caller waits for the node to exit.
+    /// Begins a fault. Time passes only for an interrupted stop, a damaged start and a tool that
+    /// damages a file. After [`Fault::Stop`], the caller waits for the node to exit.
     pub(crate) fn inject(&self, injection: Injection) -> Injected {
         let Injection { node, fault, .. } = injection;
         self.trace_node(node, &format!("gets {}", describe(&injection)));
         let down = match fault.class() {
             Class::Exit => self.take_down(node, fault),
+            Class::Damage if fault == Fault::DamagedStart => {
+                self.start_damaged(node, &injection.companions)
+            }
             Class::Damage => {
                 self.crash(node, Crash::Process);
                 self.damage(&injection);
@@ -198,6 +204,8 @@ impl Cluster {
             // These are over at once, when the node starts, or when it has repaired its files.
             Fault::Reset
             | Fault::BadIndexes
+            | Fault::BadHeads
+            | Fault::DamagedStart
             | Fault::FlippedBits
             | Fault::BadSectors
             | Fault::Kill

@@ -28,4 +28,5 @@ pub(crate) mod link;
 mod parked;
 pub(crate) mod selection;
 pub(crate) mod settings;
+pub(crate) mod start_damage;
 pub(crate) mod tuning;

@@ -46,6 +46,7 @@ pub(crate) const FAULTS: Faults<Plan> = Faults {
         (Fault::ClockJump, 15),
         (Fault::ReplacedDisk, 22),
         (Fault::DamagedSegment, 22),
+        (Fault::DamagedStart, 22),
         (Fault::FlippedBits, 15),
         (Fault::BadSectors, 15),
     ],
@@ -239,6 +240,11 @@ impl Run {
             injection.clock_step_ms *= self.rng.pick(&[1, 60]);
             drop(cluster.inject(injection));
             return Ok(());
+        }
+        if fault == Fault::DamagedStart {
+            let share = self.rng.pick(&[0, 50, 100]);
+            injection.companions = cluster.others(node);
+            injection.companions.retain(|_| self.rng.percent(share));
         }
         if fault.is_damage() {
             // A new cluster has a single voter until its first node is ready.

@@ -1,0 +1,161 @@
+//! Lets a node start without a damaged journal or metadata log, once the other nodes have shown
+//! that they have its content. The node then catches up like one with an empty disk.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use peer::Identity;
+use runtime::Queue;
+use storage::{DataDir, DataDirs, Layout, MetadataLog};
+use types::quorum::LogContent;
+use types::{Incarnation, NodeId, VoterId};
+use wire::cluster::calls::QueryHoldings;
+
+use super::evidence::{Evidence, MissingEvidence, node_of};
+use super::plan::StartError;
+use super::worker::Worker;
+use crate::controller::{ControllerDriver, DamagedLogs};
+use crate::rpc::{CallError, ClusterSettings, Dialer, RpcClient, is_refused};
+use crate::shard::Shard;
+
+/// The time that the other nodes get to start, elect a controller and replay their journals.
+const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(15);
+
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+const QUERY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Opens the metadata log of a member, and replaces a damaged one with an empty one. The node must
+/// not be listening yet, or the others would take it for a new node.
+pub(super) async fn open_metadata_log(
+    shard: &Shard,
+    settings: &Arc<ClusterSettings>,
+    data: &DataDir,
+    id: VoterId,
+) -> Result<(MetadataLog, LogContent), StartError> {
+    let damage = match MetadataLog::open_to_join(data.layout(), id).await {
+        Ok(opened) => return Ok(opened),
+        Err(error) => error,
+    };
+    let storage::Error::Damaged { path, .. } = &damage else {
+        return Err(damage.into());
+    };
+    tracing::error!(%damage, "asking the other voters whether they have all metadata");
+    let identity = Identity {
+        node: shard.node(),
+        cluster: Some(data.cluster_id().0),
+        shards: shard.mesh.shards(),
+        known_peer: None,
+    };
+    let dialer = Dialer::new(Arc::clone(settings), identity, shard.shared_image());
+    if let Err(missing) = confirm_metadata(&RpcClient::new(Rc::new(dialer)), id).await {
+        return Err(StartError::not_rebuilt(damage, missing));
+    }
+    data.set_metadata_aside(path).await?;
+    Ok(MetadataLog::open_to_join(data.layout(), id).await?)
+}
+
+async fn confirm_metadata(calls: &RpcClient, id: VoterId) -> Result<(), MissingEvidence> {
+    let deadline = runtime::now().after(EVIDENCE_TIMEOUT);
+    let mut nodes = BTreeSet::from_iter(calls.dialer().settings().voter_ids());
+    loop {
+        nodes.remove(&id.node());
+        let evidence = query(calls, &nodes).await;
+        let verdict = evidence.check_metadata(id);
+        if verdict.is_ok() || nodes.is_empty() || runtime::now() >= deadline {
+            return verdict;
+        }
+        // An operator may have given votes to nodes that the configuration does not list.
+        for voter in evidence.responses.into_values().flat_map(|it| it.voters) {
+            if let Some(node) = node_of(voter.member).filter(|_| !voter.host.is_empty()) {
+                calls.dialer().introduce(node, voter.host, voter.port);
+                nodes.insert(node);
+            }
+        }
+        runtime::sleep(QUERY_INTERVAL).await;
+    }
+}
+
+/// The other nodes of a cluster whose metadata this node has caught up with.
+pub(super) struct Peers {
+    pub(super) calls: Rc<RpcClient>,
+    pub(super) controller: Rc<ControllerDriver>,
+}
+
+impl Peers {
+    /// Waits until other nodes vouch for each log that `is_lost` selects, and returns those logs.
+    pub(super) async fn confirm_logs(
+        &self,
+        is_lost: impl Fn(Incarnation) -> bool,
+    ) -> Result<BTreeSet<Incarnation>, MissingEvidence> {
+        let own = self.calls.dialer().identity().node;
+        let deadline = runtime::now().after(EVIDENCE_TIMEOUT);
+        loop {
+            let mut nodes: BTreeSet<NodeId> =
+                self.controller.image().brokers().map(|it| it.0).collect();
+            nodes.remove(&own);
+            let evidence = query(&self.calls, &nodes).await;
+            let verdict = evidence.replaceable_logs(&self.controller.image(), own, &is_lost);
+            let may_change = matches!(verdict, Err(MissingEvidence::Unconfirmed { .. }));
+            if !may_change || runtime::now() >= deadline {
+                return verdict;
+            }
+            runtime::sleep(QUERY_INTERVAL).await;
+        }
+    }
+}
+
+async fn query(calls: &RpcClient, nodes: &BTreeSet<NodeId>) -> Evidence {
+    let request = QueryHoldings {
+        cluster_id: calls.dialer().identity().cluster.unwrap_or_default(),
+    };
+    let ask = async |node| (node, calls.call(node, &request, QUERY_TIMEOUT).await);
+    let mut evidence = Evidence::default();
+    for (node, response) in runtime::join_all(nodes.iter().copied().map(&ask).collect()).await {
+        match response {
+            Ok(holdings) => evidence.responses.extend([(node, holdings)]),
+            Err(CallError::Unreachable(error)) if is_refused(&error) => {
+                evidence.stopped.extend([node])
+            }
+            Err(error) => tracing::debug!(%node, %error, "a node does not say what it has"),
+        }
+    }
+    evidence
+}
+
+/// Returns the source of the logs that another node must not rely on.
+pub(super) fn damaged_logs(node: &Rc<Worker>, data: &DataDirs) -> DamagedLogs {
+    let node = Rc::downgrade(node);
+    let online = data.all().flat_map(|it| it.1);
+    let layouts: Rc<[Layout]> = online.map(|it| it.layout().clone()).collect();
+    Box::new(move || {
+        let node = node.upgrade();
+        let layouts = Rc::clone(&layouts);
+        Box::pin(async move { list_damaged(&*node?, &layouts).await })
+    })
+}
+
+async fn list_damaged(node: &Worker, layouts: &[Layout]) -> Option<Vec<i64>> {
+    let mut logs = Vec::new();
+    // A node that has just started has not checked these again yet.
+    for layout in layouts {
+        logs.extend(storage::logs_with_findings(layout).await);
+    }
+    let faulty = |shard: Rc<Shard>, _| async move {
+        let partitions = shard.partitions();
+        let faulty = partitions.iter().filter(|it| it.log().fault().is_some());
+        faulty
+            .map(|it| it.log().id().incarnation)
+            .collect::<Vec<_>>()
+    };
+    for reply in node
+        .services
+        .sharded
+        .run_on_all(Queue::Background, faulty)
+        .await
+    {
+        logs.extend(reply.await.ok()?);
+    }
+    Some(logs.iter().map(|it| it.0.cast_signed()).collect())
+}
