@@ -235,6 +235,7 @@ where
             return;
         }
     };
+    Priority::Shard.apply();
     report(Event::Ready);
     if gate.recv().is_err() {
         return;

@@ -124,22 +124,6 @@ pub(super) fn random(bytes: &mut [u8]) -> io::Result<usize> {
     check(isize_to_long(count))
 }
 
-/// Lets a waking shard preempt this thread, and adds `increment` to its nice value.
-pub(super) fn lower_priority(increment: i32) -> io::Result<()> {
-    // SAFETY: the struct consists of integers.
-    let mut attributes = unsafe { MaybeUninit::<libc::sched_attr>::zeroed().assume_init() };
-    attributes.size = u32::try_from(size_of::<libc::sched_attr>()).map_err(io::Error::other)?;
-    attributes.sched_policy = libc::SCHED_BATCH.unsigned_abs();
-    // SAFETY: no pointers are passed. On Linux, 0 refers to the calling thread, which exists.
-    let nice = unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
-    attributes.sched_nice = (nice + increment).min(19);
-    // EEVDF lets a waking thread preempt one with a longer slice, and the default is up to 3 ms.
-    // This is the slice in nanoseconds. Kernels before 6.12 ignore it.
-    attributes.sched_runtime = 3_500_000;
-    // SAFETY: `attributes` is valid for reads of the size that it states.
-    check(unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) }).map(drop)
-}
-
 /// Returns the cores in this thread's affinity mask.
 pub(super) fn affinity() -> io::Result<Vec<usize>> {
     // libc's `cpu_set_t` holds 1,024 cores, which is more than the maximum number of shards.

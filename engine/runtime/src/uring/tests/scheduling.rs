@@ -25,6 +25,26 @@ fn helper_threads_have_a_lower_priority_than_their_shard() {
 }
 
 #[test]
+fn a_shard_has_a_longer_slice_than_the_default_and_a_shorter_one_than_its_helpers() {
+    fn slice_ns() -> Option<u64> {
+        let text = std::fs::read_to_string("/proc/thread-self/sched").ok()?;
+        let line = text.lines().find(|it| it.starts_with("se.slice"))?;
+        line.rsplit(' ').next()?.parse().ok()
+    }
+
+    let default = slice_ns();
+    on_shard("slices", move |_| async move {
+        let slices = [slice_ns(), crate::offload(slice_ns).await];
+        // Kernels before 6.12 give every thread the same slice.
+        let is_ignored = slices == [default; 2];
+        assert!(
+            is_ignored || slices == [Some(3_200_000), Some(3_500_000)],
+            "{slices:?}"
+        );
+    });
+}
+
+#[test]
 fn a_long_turn_is_counted_under_the_function_of_its_task() {
     async fn compute() {
         // A stall of the test machine may make another task the longest of a turn.
