@@ -352,6 +352,37 @@ fn serve_https(listener: ServerTls) -> u16 {
     port
 }
 
+#[test]
+fn a_body_arrives_intact_whatever_the_number_of_its_records_and_sends() {
+    let root = Authority::new("Root").unwrap();
+    let server = listener(&root, ClientAuth::None);
+    let socket = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("https://localhost:{}/", socket.local_addr().unwrap().port());
+    let settings = settings(&stores(None, &root)).unwrap();
+    let config = ureq::Agent::config_builder().max_idle_connections(0);
+    let agent = crate::http_agent(config, Some(&settings), None).unwrap();
+    for size in [1, 1024, 1025, 127 * 1024, 128 * 1024, 1_000_000] {
+        let body: Vec<u8> = (0..251).cycle().take(size).collect();
+        std::thread::scope(|scope| {
+            scope.spawn(|| agent.put(url.as_str()).send(&body[..]).map(drop).unwrap());
+            let mut stream = socket.accept().unwrap().0;
+            let mut end = End::new(server.cipher().unwrap());
+            let mut buffer = [0; 8192];
+            // The head has no zero, and the body begins with one.
+            let start = |received: &[u8]| received.iter().position(|&it| it == 0);
+            while start(&end.received).is_none_or(|at| end.received.len() < at + size) {
+                let count = stream.read(&mut buffer).unwrap();
+                end.receive(&buffer[..count], count).unwrap();
+                stream.write_all(&end.records.outgoing.split()).unwrap();
+            }
+            assert!(end.received.ends_with(&body), "{size}");
+            let response = b"HTTP/1.1 204 No Content\r\n\r\n";
+            end.cipher.encrypt(&mut end.records, response).unwrap();
+            stream.write_all(&end.records.outgoing).unwrap();
+        });
+    }
+}
+
 /// The class of Pulsar's CVE-2022-33682, in which a peer's host name was not verified.
 #[test]
 fn an_identity_provider_must_have_a_trusted_certificate_for_its_name() {
