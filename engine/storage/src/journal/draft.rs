@@ -50,8 +50,6 @@ pub(crate) struct Budget {
     /// The bytes available for the chunk's first frame. This lets a large batch have a chunk to
     /// itself.
     pub(crate) first_size: usize,
-    /// A run of at least this many bytes is written directly to its segment.
-    pub(crate) direct_size_min: u64,
 }
 
 /// The work that a log has left after a round has taken its frames.
@@ -65,7 +63,7 @@ pub(crate) enum Left {
 }
 
 /// Takes the frames of a log that fit the budget, and marks them as staged in the journal file
-/// `ordinal`.
+/// `ordinal`. A run of at least `direct_size_min` bytes is left for a direct write.
 ///
 /// Control entries precede batches, except for those that must wait until the log reaches a certain
 /// offset. Consecutive batches of the same segment and epoch share one frame. A batch is never
@@ -73,6 +71,7 @@ pub(crate) enum Left {
 pub(crate) fn take(
     core: &Rc<LogCore>,
     ordinal: u64,
+    direct_size_min: u64,
     budget: &mut Budget,
     drafts: &mut Vec<Draft>,
 ) -> (Option<Staged>, Left) {
@@ -102,7 +101,7 @@ pub(crate) fn take(
                 break Left::More;
             }
             (entry, VecDeque::new())
-        } else if goes_direct(state, budget.direct_size_min) {
+        } else if goes_direct(state, direct_size_min) {
             break Left::Direct;
         } else {
             match take_run(state, budget) {

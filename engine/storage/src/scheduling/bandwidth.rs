@@ -37,6 +37,9 @@ const BACKOFF_MIN: Duration = Duration::from_secs(2);
 const BACKOFF_MAX: Duration = Duration::from_secs(64);
 const BACKOFF_GROWTH: u32 = 4;
 
+/// A window with no more bytes is far below the bandwidth of any disk.
+const LIGHT_SIZE_MAX: u64 = 8 * 1024 * 1024;
+
 /// The estimate of one disk's bandwidth.
 #[derive(Debug)]
 pub(super) struct Bandwidth {
@@ -45,6 +48,7 @@ pub(super) struct Bandwidth {
     last_stall_ended: Monotonic,
     was_saturated: bool,
     had_small_appends: bool,
+    was_light: bool,
     /// Whether the last window before a probe had at most one stall.
     was_calm: bool,
     /// The bytes per second of the saturated disk, while there is a limit.
@@ -63,6 +67,12 @@ struct Window {
     stalled: Duration,
 }
 
+impl Window {
+    fn is_light(&self) -> bool {
+        !self.has_small_appends && self.bytes <= LIGHT_SIZE_MAX
+    }
+}
+
 impl Bandwidth {
     pub(super) fn new() -> Self {
         Self {
@@ -71,6 +81,7 @@ impl Bandwidth {
             last_stall_ended: Monotonic::ZERO,
             was_saturated: false,
             had_small_appends: false,
+            was_light: true,
             was_calm: false,
             capacity: None,
             percent: LIMIT_PERCENT,
@@ -88,6 +99,11 @@ impl Bandwidth {
     /// Returns whether this window or the previous one has had small appends.
     pub(super) fn has_small_appends(&self) -> bool {
         self.window.has_small_appends || self.had_small_appends
+    }
+
+    /// Returns whether the disk has recently had few bytes and no small appends.
+    pub(super) fn is_light(&self, now: Monotonic) -> bool {
+        (self.was_light && self.window.is_light()) || now.since(self.began) >= 2 * WINDOW_MAX
     }
 
     /// Counts bytes that are read or written.
@@ -119,6 +135,8 @@ impl Bandwidth {
         let has_probe_stalled = self.has_probe_stalled();
         let window = std::mem::take(&mut self.window);
         self.had_small_appends = window.has_small_appends;
+        let was_idle = length >= 2 * WINDOW_MAX && window.stalls == 0;
+        self.was_light = window.is_light() || was_idle;
         let rate = u128::from(window.bytes) * 1_000_000 / length.as_micros().max(1);
         let rate = u64::try_from(rate).unwrap_or(0);
         let is_saturated = window.stalls >= STALLS_MIN && window.stalled * STALLED_PARTS >= length;

@@ -100,6 +100,12 @@ impl IoScheduler {
         Some((size / PIECE_SIZE_MIN).max(1) * PIECE_SIZE_MIN)
     }
 
+    /// Returns whether a large write to a journal would neither delay small appends nor take
+    /// bandwidth that is needed.
+    pub(crate) fn is_light(&self, now: Monotonic, stated: Option<u64>) -> bool {
+        self.limit(stated).is_none() && self.bandwidth.is_light(now)
+    }
+
     /// Returns the limit in bytes per second, if there is one.
     pub(crate) fn limit(&self, stated: Option<u64>) -> Option<u64> {
         stated

@@ -79,7 +79,12 @@ mod with_huge_pages {
     #[test]
     fn the_writes_of_64_kib_batches_copy_a_tenth_of_them() {
         on_node(|_| async {
-            let node = Node::open_with(Path::new("/disk"), StoreOptions::default(), 2, config());
+            // With a fixed threshold, the runs of ten batches are written directly.
+            let options = StoreOptions {
+                write_path_window: None,
+                ..StoreOptions::default()
+            };
+            let node = Node::open_with(Path::new("/disk"), options, 2, config());
             let node = node.await.unwrap();
             let (bytes, mut count) = (batch(1, 65_000, 1), 0);
             for at_once in [1, 2, 3, 10].repeat(3) {

@@ -144,3 +144,38 @@ fn a_stated_bandwidth_delays_large_appends_but_not_small_ones() {
         node.close().await;
     });
 }
+
+#[test]
+fn a_large_batch_takes_one_journal_write_unless_the_disk_has_other_work() {
+    on_node(|set_disk| async move {
+        set_disk(DiskPlan {
+            slow_permille: 0,
+            ..DiskPlan::default()
+        });
+        let open = || Node::open_with(Path::new("/disk"), StoreOptions::default(), 2, config());
+        let node = open().await.unwrap();
+        let large = batch(1, 600_000, 0);
+        let is_journalled = async || {
+            let before = node.store.metrics().journal_payload_bytes;
+            append_durably(&node.log(0), &large).await;
+            node.store.metrics().journal_payload_bytes > before
+        };
+        // This time is simulated.
+        let idle = || runtime::sleep(Duration::from_secs(5));
+        idle().await;
+        assert!(is_journalled().await);
+        for _ in 0..16 {
+            is_journalled().await;
+        }
+        assert!(!is_journalled().await, "a stream is written once");
+        idle().await;
+        append_durably(&node.log(1), &batch(1, 100, 0)).await;
+        assert!(!is_journalled().await, "small appends would wait");
+        idle().await;
+        assert!(is_journalled().await);
+        node.kill();
+        let node = open().await.unwrap();
+        assert_eq!(read_all(&node.log(0)).await.len(), 20);
+        node.close().await;
+    });
+}
