@@ -28,7 +28,7 @@ impl Waits {
 
     #[must_use]
     pub fn minus(mut self, other: Self) -> Self {
-        for (own, other) in self.0.iter_mut().zip(other.0) {
+        for (own, &other) in self.0.iter_mut().zip(&other.0) {
             *own = own.wrapping_sub(other);
         }
         self

@@ -44,8 +44,9 @@ impl ApiMetrics {
     }
 
     fn phases_mut(&mut self) -> &mut [Latencies] {
-        self.phases
-            .resize_with(Phase::ALL.len(), Latencies::default);
+        if self.phases.is_empty() {
+            self.phases = vec![Latencies::default(); Phase::ALL.len()];
+        }
         &mut self.phases
     }
 }

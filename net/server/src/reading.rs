@@ -125,7 +125,9 @@ async fn next_frame<S>(
     liveness.reading.set(Reading::Serving);
     // Check the mute only now, because a response may have muted the connection during the wait for
     // the length.
-    runtime::race(unmuted(&connection.session), liveness.draining()).await;
+    if connection.session.muted_until() > Monotonic::ZERO {
+        runtime::race(unmuted(&connection.session), liveness.draining()).await;
+    }
     let stopwatch = &connection.stopwatch;
     stopwatch.reset();
     connection.request_began.set(runtime::coarse_now());
@@ -133,9 +135,9 @@ async fn next_frame<S>(
     stopwatch.measure(Phase::Socket.during(frame)).await
 }
 
-/// Waits until the connection is not muted. This is one comparison if it has never been muted.
+/// Waits until the connection is not muted.
 async fn unmuted(session: &Session) {
-    while session.muted_until() > Monotonic::ZERO {
+    loop {
         let now = runtime::now();
         if now >= session.muted_until() {
             return;

@@ -44,9 +44,9 @@ pub(crate) fn default_phase(key: ApiKey) -> Phase {
 
 /// Returns whether a request has taken `slow_min`, without the phases that are long by design.
 pub(crate) fn is_slow(waits: &Waits, slow_min: Duration) -> bool {
-    let counts = |phase: &Phase| !matches!(phase, Phase::Delay | Phase::Other);
-    let phases = Phase::ALL.into_iter().filter(counts);
-    phases.map(|phase| waits.of(phase)).sum::<Duration>() >= slow_min
+    let micros = |phase: Phase| u64::from(waits.as_micros()[phase as usize]);
+    let total: u64 = waits.as_micros().iter().map(|&it| u64::from(it)).sum();
+    Duration::from_micros(total - micros(Phase::Delay) - micros(Phase::Other)) >= slow_min
 }
 
 #[cold]

@@ -1,6 +1,7 @@
 //! Limits on the time that a request waits for a partition's disk, which may hang forever.
 
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 
 use runtime::{Either, race};
@@ -44,7 +45,7 @@ impl Partition {
         work: F,
     ) -> Result<F::Output, GaveUp> {
         let role = self.role();
-        let giving_up = async {
+        let giving_up = pin!(async {
             loop {
                 let now = runtime::coarse_now();
                 if self.role() != role {
@@ -56,7 +57,7 @@ impl Partition {
                 }
                 runtime::sleep(CHECK_INTERVAL).await;
             }
-        };
+        });
         match race(work, giving_up).await {
             Either::Left(output) => Ok(output),
             Either::Right(why) => Err(why),

@@ -18,14 +18,18 @@ pub(super) type Results = Vec<Result<AppendedBatch, AppendRejection>>;
 
 /// The part of a request's batches that is kept once they are appended.
 pub(super) struct Targets {
-    partitions: Vec<TopicPartition>,
+    /// Most requests have one partition, which needs no allocation.
+    first: Option<TopicPartition>,
+    rest: Vec<TopicPartition>,
     deadline: Monotonic,
 }
 
 impl Targets {
     pub(super) fn of(parts: &[AppendPart]) -> Self {
+        let mut partitions = parts.iter().map(|part| part.partition);
         Self {
-            partitions: parts.iter().map(|part| part.partition).collect(),
+            first: partitions.next(),
+            rest: partitions.collect(),
             deadline: parts.first().map_or(Monotonic::ZERO, |part| part.deadline),
         }
     }
@@ -95,7 +99,8 @@ pub(super) async fn acknowledge_each(
     mut results: Results,
     acks: Acks,
 ) -> Results {
-    for (&id, result) in targets.partitions.iter().zip(&mut results) {
+    let partitions = targets.first.iter().chain(&targets.rest);
+    for (&id, result) in partitions.zip(&mut results) {
         if let Ok(appended) = *result {
             *result = acknowledge(shard, id, appended, acks, targets.deadline).await;
         }

@@ -14,6 +14,7 @@ use std::time::Duration;
 use config::is_internal;
 use controller::Image;
 use controller::image::Topic;
+use record::BatchHeader;
 use server::{
     DeferredReply, Refusal, Reply, Request, Reservation, Response, ResponseBudget, Session,
 };
@@ -154,7 +155,7 @@ async fn reserve_work(
     size: ByteCount,
     budget: &ResponseBudget,
 ) -> Option<Reservation> {
-    let count: usize = view.topics().map(|topic| topic.partitions.len()).sum();
+    let count = view.partition_count();
     let work = ByteCount::from(count.min(CLUSTER_PARTITIONS_MAX) * PARTITION_WORK_SIZE);
     if count <= FEW_PARTITIONS || work <= size {
         return None;
@@ -235,12 +236,13 @@ fn plan(
                 Ok((id, epoch))
             });
             let records = partition.records.as_ref();
+            let header = records.and_then(|it| BatchHeader::read(it).ok());
             let checked =
-                known.and_then(|it| check_records(shard, view, it.0, records).map(|()| it));
+                known.and_then(|it| check_records(shard, view, it.0, records, header).map(|()| it));
             let first_sequence = sequences::first_sequence(
                 session,
                 (&topic.topic, partition.index),
-                records.and_then(|it| record::BatchHeader::read(it).ok()),
+                header,
                 checked.is_err(),
                 received,
             );
@@ -268,8 +270,7 @@ fn authorize_transaction(access: &Access, view: &RequestView) -> Result<(), Erro
         return Ok(());
     }
     let is_transactional = |records: bytes::Bytes| {
-        record::BatchHeader::read(&records)
-            .is_ok_and(|header| header.attributes().is_transactional())
+        BatchHeader::read(&records).is_ok_and(|header| header.attributes().is_transactional())
     };
     let partitions = view.topics().flat_map(|topic| topic.partitions);
     let mut batches = partitions.filter_map(|partition| partition.records);
@@ -324,11 +325,12 @@ fn check_records(
     view: &RequestView,
     id: TopicPartition,
     records: Option<&bytes::Bytes>,
+    header: Option<&BatchHeader>,
 ) -> Result<(), ErrorCode> {
-    let records = records
-        .filter(|records| !records.is_empty())
-        .ok_or(ErrorCode::InvalidRecord)?;
-    if let Ok(header) = record::BatchHeader::read(records) {
+    if records.is_none_or(bytes::Bytes::is_empty) {
+        return Err(ErrorCode::InvalidRecord);
+    }
+    if let Some(header) = header {
         let attributes = header.attributes();
         if view.version() < ZSTD_VERSION
             && attributes.compression() == Ok(record::Compression::Zstd)

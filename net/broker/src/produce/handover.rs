@@ -44,10 +44,20 @@ pub(crate) async fn forward_to_new_leader(
     controller: &ControllerClient,
     request: &Request,
 ) -> Option<Reply> {
-    let RequestContext { shard, session, .. } = *context;
+    let shard = context.shard;
     if !shard.is_handing_over() || shard.is_stopping() || ByteCount::of(&request.body) > SIZE_MAX {
         return None;
     }
+    // Boxed, because this large future would otherwise be copied for every Produce request.
+    Box::pin(forward(context, controller, request)).await
+}
+
+async fn forward(
+    context: &RequestContext<'_>,
+    controller: &ControllerClient,
+    request: &Request,
+) -> Option<Reply> {
+    let RequestContext { shard, session, .. } = *context;
     let view = RequestView::parse(request.body.clone(), request.version).ok()?;
     if view.acks() == 0 {
         return None; // There is no response that could name the leader.

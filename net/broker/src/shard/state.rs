@@ -217,7 +217,7 @@ impl Shard {
     }
 
     /// Like [`Self::partitions`], but yields in between.
-    pub(crate) fn walk(&self) -> Walk<'_, TopicPartition, Rc<Partition>> {
+    pub(crate) fn walk(&self) -> Walk<'_, TableKey, Rc<Partition>> {
         Walk::new(&self.table.partitions)
     }
 
@@ -526,7 +526,7 @@ impl<'a> TopicConfigs<'a> {
 /// partitions.
 #[derive(Default)]
 pub(crate) struct PartitionTable {
-    partitions: RefCell<BTreeMap<TopicPartition, Rc<Partition>>>,
+    partitions: RefCell<BTreeMap<TableKey, Rc<Partition>>>,
     #[cfg(test)]
     pub(crate) visits: Cell<usize>,
 }
@@ -535,7 +535,7 @@ impl PartitionTable {
     pub(crate) fn get(&self, id: TopicPartition) -> Option<Rc<Partition>> {
         #[cfg(test)]
         self.visits.update(|visits| visits + 1);
-        self.partitions.borrow().get(&id).map(Rc::clone)
+        self.partitions.borrow().get(&table_key(id)).map(Rc::clone)
     }
 
     pub(crate) fn all(&self) -> Vec<Rc<Partition>> {
@@ -552,8 +552,10 @@ impl PartitionTable {
     pub(crate) fn of_topic(&self, topic: TopicId) -> Vec<TopicPartition> {
         let partition = PartitionIndex::ZERO;
         let partitions = self.partitions.borrow();
-        let from = partitions.range(TopicPartition { topic, partition }..);
-        let ids = from.map(|(&id, _)| id).take_while(|id| id.topic == topic);
+        let from = partitions.range(table_key(TopicPartition { topic, partition })..);
+        let ids = from
+            .map(|(_, it)| it.id())
+            .take_while(|id| id.topic == topic);
         let ids: Vec<TopicPartition> = ids.collect();
         #[cfg(test)]
         self.visits.update(|visits| visits + ids.len());
@@ -563,10 +565,17 @@ impl PartitionTable {
     pub(crate) fn insert(&self, partition: Rc<Partition>) {
         self.partitions
             .borrow_mut()
-            .insert(partition.id(), partition);
+            .insert(table_key(partition.id()), partition);
     }
 
     pub(crate) fn remove(&self, id: TopicPartition) -> Option<Rc<Partition>> {
-        self.partitions.borrow_mut().remove(&id)
+        self.partitions.borrow_mut().remove(&table_key(id))
     }
+}
+
+/// Has the order of a [`TopicPartition`], but is compared without a call to `memcmp`.
+type TableKey = (u128, PartitionIndex);
+
+fn table_key(id: TopicPartition) -> TableKey {
+    (u128::from_be_bytes(id.topic.0), id.partition)
 }

@@ -84,6 +84,8 @@ pub trait PartitionEntry: Sized {
 pub(crate) struct TopicArray<P> {
     start: Checkpoint,
     count: usize,
+    /// The number of partitions in all topics.
+    pub(crate) partition_count: usize,
     entry: PhantomData<P>,
 }
 
@@ -94,11 +96,15 @@ impl<P: PartitionEntry> TopicArray<P> {
         let count = reader.count(layout.flexible, element_size_min)?;
         let start = reader.checkpoint();
         let mut topics = Topics::<P>::new(reader.clone(), layout, count);
-        while topics.read()?.is_some() {}
+        let mut partition_count = 0;
+        while let Some(topic) = topics.read()? {
+            partition_count += topic.partitions.len();
+        }
         *reader = topics.reader;
         Ok(Self {
             start,
             count,
+            partition_count,
             entry: PhantomData,
         })
     }
@@ -108,6 +114,7 @@ impl<P: PartitionEntry> TopicArray<P> {
         Self {
             start: reader.checkpoint(),
             count: 0,
+            partition_count: 0,
             entry: PhantomData,
         }
     }

@@ -95,7 +95,7 @@ impl<'a> Reader<'a> {
             Some(Cow::Owned(repaired)) => Bytes::from(repaired),
             Some(Cow::Borrowed(text)) => self.share_last(text.len()),
         };
-        Ok(Text::new(bytes))
+        Ok(Some(Text::validated(bytes)))
     }
 
     /// Reads a nullable byte string without copying it.

@@ -18,6 +18,11 @@ impl Text {
         str::from_utf8(&bytes).is_ok().then_some(Self(bytes))
     }
 
+    /// Wraps the bytes of a `str` without checking them again.
+    pub(super) fn validated(bytes: Bytes) -> Self {
+        Self(bytes)
+    }
+
     pub fn as_str(&self) -> &str {
         str::from_utf8(&self.0).expect("validated on construction")
     }

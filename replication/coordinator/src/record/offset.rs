@@ -58,7 +58,7 @@ impl CommittedOffset {
 
     /// Encodes version 4, or version 1 if the offset has its own expiry time, as Kafka 4.3 does.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut writer = Writer::default();
+        let mut writer = Writer::with_capacity(48 + self.metadata.as_str().len());
         if let Some(expire_at) = self.expire_at {
             assert_eq!(self.check(), Ok(()));
             writer.int16(1);

@@ -101,7 +101,7 @@ impl Record {
     }
 
     pub fn encode(&self) -> RecordBytes {
-        let mut key = Writer::default();
+        let mut key = Writer::with_capacity(64);
         let value = match self {
             Self::Offset {
                 group,

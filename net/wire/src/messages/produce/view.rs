@@ -68,6 +68,11 @@ impl RequestView {
         self.timeout_ms
     }
 
+    /// Returns the number of partitions in all topics, including duplicates.
+    pub fn partition_count(&self) -> usize {
+        self.topics.partition_count
+    }
+
     /// Iterates over the topics in request order.
     pub fn topics(&self) -> Topics<'_, Partition> {
         self.topics.topics(&self.body, self.layout)
