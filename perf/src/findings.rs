@@ -11,6 +11,21 @@ pub(crate) struct Finding {
     pub(crate) text: String,
 }
 
+impl Finding {
+    /// Returns what a finding of `prepare` means for the scenario. Its speed is not measured, but the
+    /// head may not fail more requests or leave out more records there than the base.
+    pub(crate) fn in_preparation(&self) -> Option<Self> {
+        match self.effect {
+            Effect::Note | Effect::Doubtful | Effect::Overloaded => None,
+            Effect::Disturbed | Effect::Incomplete => Some(Self {
+                kind: format!("prepare/{}", self.kind),
+                effect: Effect::Disturbed,
+                text: format!("{} during `prepare`", self.text),
+            }),
+        }
+    }
+}
+
 /// What a finding means for a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]

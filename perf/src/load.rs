@@ -54,6 +54,8 @@ pub(crate) struct LoadResult {
     /// The number of results that the generator printed, of which this is the last.
     results: usize,
     findings: Vec<Finding>,
+    /// The results of `prepare`.
+    prepared: Vec<Value>,
     /// Set if the run must be discarded.
     pub(crate) disturbed: Option<Disturbance>,
     /// The violations include those that `prepare` found.
@@ -98,6 +100,7 @@ impl LoadResult {
             findings: findings(&result).unwrap(),
             result,
             results: 1,
+            prepared: Vec::new(),
             disturbed,
         }
     }
@@ -107,12 +110,13 @@ impl LoadResult {
         self.result.pointer(pointer)?.as_f64()
     }
 
-    /// Returns a count, or the total of a list of counts. It is 0 if the result lacks it.
+    /// Returns a count, or the total of a list of counts. It includes `prepare`, and may be 0.
     pub(crate) fn count(&self, pointer: &str) -> f64 {
-        match self.result.pointer(pointer) {
+        let count = |result: &Value| match result.pointer(pointer) {
             Some(Value::Array(list)) => list.iter().filter_map(|it| it["count"].as_f64()).sum(),
             other => other.and_then(Value::as_f64).unwrap_or_default(),
-        }
+        };
+        self.prepared.iter().chain([&self.result]).map(count).sum()
     }
 
     /// Returns the reason why the run was too short for a figure, if it was.
@@ -178,7 +182,9 @@ impl LoadRunner<'_> {
         };
         let mut verification = Verification::default();
         let mut calls = load.prepare.iter();
-        let last = loop {
+        let mut prepared = Vec::new();
+        let mut faults = Vec::new();
+        let mut last = loop {
             let preparation = calls.next();
             let arguments = preparation.unwrap_or(&load.measure);
             let result = match self.generate(arguments, &broker, load.nodes())? {
@@ -189,6 +195,8 @@ impl LoadRunner<'_> {
             if preparation.is_none() || verification.is_violated() {
                 break result;
             }
+            faults.extend(result.findings.iter().filter_map(Finding::in_preparation));
+            prepared.push(result.result);
         };
         // The generator survives the loss of a node, and a dead node costs nothing.
         if !verification.is_violated()
@@ -199,7 +207,9 @@ impl LoadRunner<'_> {
         }
         broker.stop()?;
         verification.checked = last.verification.checked;
+        last.findings.extend(faults);
         Ok(Ok(LoadResult {
+            prepared,
             verification,
             ..last
         }))
@@ -264,6 +274,7 @@ impl LoadRunner<'_> {
             disturbed: late.or_else(|| disturbance(&result, &findings, self.limits)),
             findings,
             result,
+            prepared: Vec::new(),
             results: 1 + results.iter().filter(|it| it.get("work").is_some()).count(),
             verification,
         }))

@@ -92,3 +92,19 @@ fn a_full_cache_keeps_the_base() {
     assert_eq!(compare(&fixture, "").code, Some(1));
     assert_eq!(fs::read_dir(builds).unwrap().count(), 12);
 }
+
+#[test]
+fn one_kept_file_never_replaces_another() {
+    let fixture = Fixture::new("same names");
+    fs::create_dir(fixture.repository().join("client")).unwrap();
+    fixture.write("client/kept", "100");
+    let config = Fixture::config().replace("\"work.sh\"]", "\"work.sh\", \"client/kept\"]");
+    fixture.write("perf.toml", &config);
+    fixture.commit("100");
+    fixture.commit("300");
+    let outcome = compare(&fixture, "");
+    assert!(
+        outcome.code == Some(2) && outcome.stderr.contains("another file with this name"),
+        "{outcome:?}"
+    );
+}

@@ -14,20 +14,18 @@ fn init_writes_a_valid_file_and_never_replaces_one() {
     fixture.write("go.mod", "");
     assert_eq!(fixture.run(&["init"]).code, Some(0));
     // The stubs stand in for the commands that a user edits.
-    fixture.program(
-        "go",
-        "#!/bin/sh\necho 'echo 100' > broker; chmod +x broker\n",
-    );
+    fixture.program("go", "#!/bin/sh\ncp cost broker; chmod +x broker\n");
+    // A load reads the broker as its cost, and a count runs it as a script.
+    fixture.program("100", "#!/bin/sh\necho 100\n");
     let counted = fixture.compare("HEAD", ".", &["--kind", "count"]);
     assert!(counted.stdout.contains("\nwork  same"), "{counted:?}");
-    fixture.program("go", "#!/bin/sh\ncp cost broker\n");
     let config = Fixture::config().replace("/kept", "/broker");
     let is_start = |line: &&str| line.starts_with("start") || line.starts_with("environment");
     let start: Vec<_> = config.lines().filter(is_start).collect();
     let text = fs::read_to_string(&file).unwrap();
     let example = text.lines().find(is_start).unwrap();
     fixture.write("perf.toml", &text.replace(example, &start.join("\n")));
-    let outcome = fixture.compare("HEAD", ".", &["--kind", "load"]);
+    let outcome = fixture.compare("HEAD", ".", &[]);
     assert_eq!(outcome.code, Some(0), "{outcome:?}");
     for row in ["\nlatency     same", "\nthroughput  same"] {
         assert!(outcome.stdout.contains(row), "{outcome:?}");

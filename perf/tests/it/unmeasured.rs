@@ -407,3 +407,24 @@ fn a_head_with_weaker_configs_does_not_pass_although_its_durability_is_unknown()
         assert_eq!(fixture.gate(&[]).summary(), (3, sentence.as_str()));
     }
 }
+
+#[test]
+fn a_fault_of_the_head_counts_in_the_preparation() {
+    let clean = result(&[]);
+    let fixture = Fixture::with_results("prepared", &clean, &finding("disturbed"));
+    let prepared = "prepare = [[\"fill\"]]\nload = [";
+    fixture.write(
+        "perf.toml",
+        &Fixture::config().replace("load = [", prepared),
+    );
+    let bin = fixture.dir.join("bin");
+    std::fs::rename(bin.join("generator"), bin.join("fill")).unwrap();
+    let script = format!("#!/bin/sh\n[ $1 = fill ] && exec fill \"$@\"\necho '{clean}'\n");
+    fixture.program("generator", &script);
+    let outcome = fixture.gate(&[]);
+    let (code, sentence) = outcome.summary();
+    assert!(
+        code == 1 && sentence.contains("it happened during `prepare`"),
+        "{outcome:?}"
+    );
+}
