@@ -181,6 +181,8 @@ class Writer:
         cells = self.cells(row, has_range)
         if (self.advantage(row) or 1) < 1:
             cells[-1] = f"**{cells[-1]}, worse**"
+        elif row.group == "capacity" and self.advantage(row):
+            cells[-1] = "none, as both are lower bounds"
         return cells
 
     def advantage(self, row: Row) -> float | None:

@@ -112,6 +112,7 @@ class Pages(InDirectory):
             self.written("commits", figures("commit/broker/cpu_us_per_request", [own], [2]))
             self.assertEqual("| CPU per offset commit |" in self.readme.read_text(), is_shown)
         self.assertIn("**0.50, worse**", self.written("capacity", figures("capacity/rate_per_second", [1], [2])))
+        self.assertIn("| none, as both", self.written("capacity", figures("capacity/rate_per_second", [2], [1])))
 
     def test_a_missing_value_is_explained(self) -> None:
         text = self.written("cpu", figures("fetch/broker/cpu_s_per_gib", [1, None], [2, 2]))

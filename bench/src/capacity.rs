@@ -14,8 +14,9 @@ use crate::args;
 use crate::description::Description;
 use crate::error::Error;
 use crate::findings::Findings;
-use crate::incidents::Incidents;
+use crate::incidents::{INCIDENTS, Incidents};
 use crate::latency::Percentiles;
+use crate::observed::Observed;
 use crate::pacer::Slip;
 use crate::presets::Load;
 use crate::report::Header;
@@ -51,6 +52,8 @@ struct Attempt {
     latency: Percentiles,
     slip: Slip,
     incidents: Incidents,
+    #[serde(flatten)]
+    observed: Observed,
     verification: Verification,
 }
 
@@ -101,7 +104,8 @@ fn attempt(options: &args::Capacity, topic: &Topic, rate: NonZeroU32) -> Result<
         latency,
         slip: round.slips.slip(),
         verification: round.verification,
-        incidents: round.incidents,
+        incidents: INCIDENTS.take(),
+        observed: round.observed,
     };
     attempt.held &= Findings::of(&serde_json::to_value(&attempt)?).is_sustained();
     Ok(attempt)

@@ -20,6 +20,7 @@ use crate::error::Error;
 use crate::latency::{Latencies, Percentiles};
 use crate::load::Reader;
 use crate::observations::Threshold;
+use crate::observed::Observed;
 use crate::pacer::Slip;
 use crate::presets::{self, Load};
 use crate::report::Header;
@@ -62,6 +63,8 @@ struct Round {
     slip: Slip,
     /// Bytes of history read.
     history_bytes: u64,
+    #[serde(flatten)]
+    observed: Observed,
     verification: Verification,
     #[serde(flatten)]
     usage: Usage,
@@ -168,6 +171,7 @@ fn quiet_round(options: &args::Cold, tail: &Topic) -> Result<(Round, Latencies),
         end_to_end: round.end_to_end.latencies.percentiles(),
         slip: round.slips.slip(),
         history_bytes: 0,
+        observed: round.observed,
         verification: round.verification,
         usage: Usage::between(&round.first, &round.last, Work::default()),
     };

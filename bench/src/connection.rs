@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use client::blocking::Socket;
+use client::blocking::{ClusterOptions, Socket};
 use client::connection::{ClientResponse, Connection as Protocol, Negotiation, Outgoing};
 use client::login::{Login, LoginStep};
 use client::security::Security;
@@ -18,6 +18,7 @@ use wire::api::ApiKey;
 use wire::frame::LENGTH_SIZE;
 
 use crate::error::Error;
+use crate::incidents::INCIDENTS;
 use crate::security;
 
 pub(crate) const CLIENT_ID: &str = "riverrun-bench";
@@ -34,6 +35,8 @@ const TLS_ALERT: [u8; 2] = [21, 3];
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) protocol: Protocol,
+    /// Unset if being throttled says nothing about the measurement, as in a read-back.
+    pub(crate) is_measured: bool,
     socket: BufReader<Socket>,
     address: String,
     /// The previous frame's buffer, kept for reuse.
@@ -79,6 +82,7 @@ impl Connection {
     pub(crate) fn new(socket: Socket, address: &str) -> Self {
         Self {
             protocol: Protocol::new(CLIENT_ID),
+            is_measured: true,
             socket: BufReader::with_capacity(READ_SIZE, socket),
             address: address.to_owned(),
             buffer_cache: BytesMut::new(),
@@ -130,7 +134,14 @@ impl Connection {
         &mut self,
         read: impl FnOnce(&ClientResponse) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        self.frame(|protocol, frame| read(&protocol.handle_response(frame)?))
+        let is_measured = self.is_measured;
+        self.frame(|protocol, frame| {
+            let response = protocol.handle_response(frame)?;
+            if is_measured {
+                INCIDENTS.leading_throttle(&response);
+            }
+            read(&response)
+        })
     }
 
     /// Returns whether part or all of another response has already been read from the socket.
@@ -167,6 +178,16 @@ impl Connection {
         let result = read(&mut self.protocol, &buffer.slice(..size));
         self.buffer_cache = buffer.try_into_mut().unwrap_or_default();
         result
+    }
+}
+
+/// Returns the options for the loads that use the client's own connections.
+pub(crate) fn client_options() -> ClusterOptions {
+    ClusterOptions {
+        client_id: CLIENT_ID.to_owned(),
+        security: security::current(),
+        observer: Some(&*INCIDENTS),
+        ..ClusterOptions::default()
     }
 }
 

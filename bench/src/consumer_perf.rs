@@ -6,7 +6,7 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use client::blocking::{ClusterOptions, GroupConsumer};
+use client::blocking::GroupConsumer;
 use client::consumer::{ConsumerOptions, Isolation, OutOfRange, Start};
 use client::group::MemberOptions;
 use client::properties::Properties;
@@ -14,10 +14,11 @@ use serde::Serialize;
 use time::UtcDateTime;
 use types::TimestampMs;
 
-use crate::connection::CLIENT_ID;
+use crate::connection::client_options;
 use crate::description::Description;
 use crate::error::Error;
 use crate::identity::{Origin, Software};
+use crate::incidents::{INCIDENTS, Incidents};
 use crate::load::{Cluster, Ranges};
 use crate::output::Judged;
 use crate::topic::{OffsetRange, Topic};
@@ -43,6 +44,7 @@ struct Report {
     mib_per_second: f64,
     /// The records that were asked for and did not arrive.
     missing_records: u64,
+    incidents: Incidents,
     verification: Verification,
     #[serde(flatten)]
     origin: Origin,
@@ -91,6 +93,7 @@ pub(crate) fn run(options: &args::ConsumerPerf) -> Result<(), Error> {
         topic: Description::new(&topic, &configs, &software, workload::Acks::All),
         records_per_second: as_f64(consumed.records) / consumed.seconds,
         mib_per_second: mib(consumed.payload_bytes) / consumed.seconds,
+        incidents: INCIDENTS.take(),
         verification: verify(&cluster, &topic, &configs, &consumed)?,
         missing_records: options.num_records.saturating_sub(consumed.records),
         consumed,
@@ -142,11 +145,7 @@ fn connect(options: &args::ConsumerPerf, properties: &Properties) -> Result<Grou
         },
         ..ConsumerOptions::default()
     };
-    let cluster = ClusterOptions {
-        client_id: CLIENT_ID.to_owned(),
-        security: security::current(),
-        ..ClusterOptions::default()
-    };
+    let cluster = client_options();
     let fresh = format!("perf-consumer-{}", clock::wall().0);
     let member = MemberOptions::new(options.group.as_ref().unwrap_or(&fresh), &[&options.topic]);
     let brokers: Vec<_> = options.bootstrap_server.split(',').map(str::trim).collect();

@@ -85,7 +85,7 @@ fn durability<'a>(
         ("riverrun", Some("group"), _)
         | ("Kafka", Some("1"), _)
         | ("Redpanda", Some("false"), Acks::All) => Durability::Synced,
-        (_, Some("os"), _)
+        ("riverrun", Some("os"), _)
         | ("Kafka", Some(NEVER), _)
         | ("Redpanda", Some("true"), _)
         | ("Redpanda", _, Acks::Leader) => Durability::Unsynced,
@@ -144,6 +144,7 @@ mod tests {
             ("Kafka", "flush.ms", "0", Durability::Unknown),
             ("Kafka", "flush.messages", "10", Durability::Unknown),
             ("another broker", "durability", "group", Durability::Unknown),
+            ("another broker", "durability", "os", Durability::Unknown),
             ("Kafka", "cleanup.policy", "delete", Durability::Unknown),
             ("Redpanda", "write.caching", "true", Durability::Unsynced),
             (

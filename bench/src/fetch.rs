@@ -98,7 +98,7 @@ fn measure(options: &args::Fetch) -> Result<Report, Error> {
         latency: Some(counts.latencies.percentiles()),
         end_to_end: None,
         slip: None,
-        incidents: None,
+        observed: None,
         verification,
         usage: Usage::between(&first, &last, work),
     })
@@ -130,6 +130,7 @@ pub(crate) fn check_log(
     let window = Window::new(clock::now(), Duration::ZERO, Duration::ZERO);
     for (leader, mut ranges) in by_leader {
         let mut connection = Connection::open(&topology.nodes[&leader])?;
+        connection.is_measured = false;
         let partitions: Vec<_> = ranges.iter().map(|it| it.partition).collect();
         let starts = topic.offsets(&mut connection, &partitions, list_offsets::EARLIEST)?;
         for (range, (_, start)) in ranges.iter_mut().zip(starts) {
@@ -192,6 +193,8 @@ fn drain(
     mut is_intact: impl FnMut(&OffsetRange, &Batch<'_>) -> bool,
 ) -> Result<(Counts, Verification), Error> {
     let (mut counts, mut verification) = (Counts::new(), Verification::default());
+    let ends = reader.remaining().iter().map(|it| (it.partition, it.end));
+    reader.expect_watermarks(ends.collect());
     // The timestamp of each partition's last batch.
     let mut timestamps = BTreeMap::new();
     loop {
@@ -202,6 +205,7 @@ fn drain(
             timestamps.clear();
         }
         if out_of_time || reader.is_drained() {
+            reader.check_ends()?;
             return Ok((counts, verification));
         }
         let mut last_partition = None;

@@ -45,20 +45,36 @@ impl Findings {
     }
 
     fn of_nested(result: &Value) -> Self {
-        let lists = ["points", "attempts", "rounds", "runs"].map(|it| items(&result[it]));
+        let lists = ["points", "attempts", "rounds", "runs", "pairs"].map(|it| items(&result[it]));
         let neighbours = result["neighbours"].as_object();
         let mut runs: Vec<_> = lists.into_iter().flatten().collect();
         runs.extend(neighbours.into_iter().flat_map(|it| it.values()));
+        runs.extend(
+            ["warm_up_run", "alone", "beside"]
+                .iter()
+                .filter_map(|it| result.get(it)),
+        );
         let Some(rate) = result["rate_per_second"].as_u64() else {
             return Self::of_runs(&runs);
         };
         // A search tries rates that fail, which matters only if none held.
+        let mut others = Vec::new();
         if rate > 0 {
-            let has_rate =
-                |it: &&Value| it["workload"]["rate"] == rate || it["rate_per_second"] == rate;
-            runs = runs.into_iter().rfind(has_rate).into_iter().collect();
+            let rate_of = |it: &Value| {
+                it.pointer("/workload/rate")
+                    .or_else(|| it.get("rate_per_second"))?
+                    .as_u64()
+            };
+            others = std::mem::take(&mut runs);
+            others.retain(|it| rate_of(it) <= Some(rate));
+            let reported = others.iter().rposition(|it| rate_of(it) == Some(rate));
+            runs.extend(reported.map(|it| others.remove(it)));
         }
         let mut found = Self::of_runs(&runs);
+        let faults = Self::of_runs(&others).faults("another attempt at this rate or a lower one");
+        found.0.extend(observations::judge(
+            &serde_json::json!({"other_runs": faults}),
+        ));
         // A rate that held in spite of a late generator has held.
         found.0.retain(|it| it.effect != Effect::Doubtful);
         found
@@ -81,6 +97,22 @@ impl Findings {
             all.push(first);
         }
         [Self(all)].into_iter().collect()
+    }
+
+    /// Describes the broker's faults in runs whose figures are not reported. A failed verification
+    /// is left out, because it counts in the total of all runs.
+    pub(crate) fn faults(&self, place: &str) -> Vec<String> {
+        let faults = self.iter().filter(|it| match it.effect {
+            Effect::Disturbed | Effect::Overloaded | Effect::Incomplete | Effect::Stalled => true,
+            Effect::Note
+            | Effect::Doubtful
+            | Effect::Missed
+            | Effect::Interrupted
+            | Effect::Failed => false,
+        });
+        faults
+            .map(|it| format!("In {place}: {}", it.text))
+            .collect()
     }
 
     /// Names the cluster that the findings are about. A failure already does.
@@ -127,7 +159,9 @@ impl Findings {
 
     /// Returns the text to append to the line of one run, which is empty for a clean run.
     pub(crate) fn suffix(&self) -> String {
-        let shown = self.iter().filter(|it| it.kind != "unchecked_records");
+        let shown = self
+            .iter()
+            .filter(|it| !["unchecked_records", "unnumbered_records"].contains(&it.kind));
         shown.flat_map(|it| ["; ", &it.text]).collect()
     }
 }
@@ -243,6 +277,24 @@ mod tests {
                 outcome.map_or_else(|it| it.exit_code(), |()| 0)
             });
             assert_eq!(found, codes, "{result}");
+        }
+    }
+
+    #[test]
+    fn the_faults_of_runs_beside_the_reported_one_are_not_dropped() {
+        let run =
+            |rate: u32, resent: u32| json!({"workload": {"rate": rate}, "resent_batches": resent});
+        let search = |first| json!({"rate_per_second": 9, "points": [first, run(9, 0)]});
+        let probed = json!({"neighbours": {"n": {"pairs": [{"beside": run(9, 1)}]}}});
+        for (result, wanted) in [
+            (search(run(9, 1)), Some(Effect::Note)),
+            (search(run(4, 1)), Some(Effect::Note)),
+            (search(run(18, 1)), None),
+            (json!({"warm_up_run": run(9, 1)}), Some(Effect::Disturbed)),
+            (probed, Some(Effect::Disturbed)),
+        ] {
+            let found = Findings::of(&result).iter().next().map(|it| it.effect);
+            assert_eq!(found, wanted, "{result}");
         }
     }
 }

@@ -126,9 +126,6 @@ fn of_protocol(
     if let Some(version) = config(VERSION_KEY).and_then(|it| it.value.clone()) {
         return ("riverrun", version);
     }
-    if config("durability").is_some() {
-        return ("riverrun", unknown());
-    }
     if cluster
         .cluster_id
         .as_ref()
@@ -159,7 +156,7 @@ fn broker_configs(
     connection: &mut Connection,
     node: i32,
 ) -> Result<Vec<describe_configs::ConfigResult>, Error> {
-    let keys = [VERSION_KEY, "durability", "log.cleaner.threads"];
+    let keys = [VERSION_KEY, "log.cleaner.threads"];
     let response = connection.call(&describe_configs::Request {
         resources: vec![describe_configs::Resource {
             resource_type: describe_configs::RESOURCE_BROKER,

@@ -32,6 +32,7 @@ mod latency;
 mod load;
 mod neighbours;
 mod observations;
+mod observed;
 mod output;
 mod overload;
 mod pacer;

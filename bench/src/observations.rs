@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::incidents::{self, Incidents};
+use crate::observed::{Observed, Outage};
 use crate::overload::Overload;
 use crate::verification::Verification;
 
@@ -54,17 +55,11 @@ pub(crate) struct Finding {
 #[serde(default)]
 struct Observations {
     verification: Verification,
-    incidents: Incidents,
-    resent_batches: u64,
-    duplicated_records: u64,
-    unsent_records: u64,
-    unanswered_records: u64,
-    unread_records: u64,
+    incidents: Option<Incidents>,
+    #[serde(flatten)]
+    observed: Observed,
     /// Records that `consumer-perf` was asked for and did not get.
     missing_records: u64,
-    outage: Outage,
-    #[serde(skip)]
-    overload: Overload,
     valid: Option<bool>,
     slip: Slip,
     interrupted: bool,
@@ -76,13 +71,8 @@ struct Observations {
     not_measured: BTreeMap<String, String>,
     warm_up: Option<WarmUp>,
     connection_limit: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-#[serde(default)]
-struct Outage {
-    longest_ms: f64,
-    leader_changes: u64,
+    /// The faults in runs that only prepare or explain the measurement.
+    other_runs: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
@@ -112,15 +102,13 @@ pub(crate) struct WarmUp {
 /// Judges what a result has observed itself, apart from the runs that it contains.
 pub(crate) fn judge(result: &Value) -> Vec<Finding> {
     let mut judge = Judge {
+        result,
         is_peer: result["peer"] == true,
         is_max_rate: result["work"] == "max-rate",
         findings: Vec::new(),
     };
     match Observations::deserialize(result) {
-        Ok(it) => judge.all(Observations {
-            overload: Overload::of(result),
-            ..it
-        }),
+        Ok(it) => judge.all(it),
         Err(error) => {
             let text = format!("NOT VERIFIED: the result is damaged: {error}");
             judge.add("verification", Effect::Failed, &text);
@@ -129,26 +117,21 @@ pub(crate) fn judge(result: &Value) -> Vec<Finding> {
     judge.findings
 }
 
-struct Judge {
+struct Judge<'a> {
+    result: &'a Value,
     /// A peer is only a reference, so its speed does not fail a command.
     is_peer: bool,
     is_max_rate: bool,
     findings: Vec<Finding>,
 }
 
-impl Judge {
+impl Judge<'_> {
     fn all(&mut self, observations: Observations) {
         let Observations {
             verification,
             incidents,
-            resent_batches,
-            duplicated_records,
-            unsent_records,
-            unanswered_records,
-            unread_records,
+            observed,
             missing_records,
-            outage,
-            overload,
             valid,
             slip,
             interrupted,
@@ -158,20 +141,26 @@ impl Judge {
             not_measured,
             warm_up,
             connection_limit,
+            other_runs,
         } = observations;
         self.verification(&verification);
-        self.incidents(incidents);
-        self.outage(outage, unanswered_records);
-        self.overload(overload);
+        match incidents {
+            Some(it) => self.incidents(it),
+            None if self.result["work"] == "run" && self.result["version"].is_string() => {
+                let text = "The version that saved this run did not record errors or throttling";
+                self.add("not_observed", Effect::Note, text);
+            }
+            None => {}
+        }
+        self.observed(observed);
+        for text in other_runs {
+            self.add("other_runs", Effect::Note, &text);
+        }
         self.lateness(valid, slip);
         self.requirements(requirements);
         self.fairness(warm_up, connection_limit);
         #[rustfmt::skip]
         self.counts(&[
-            ("resent_batches", Effect::Disturbed, resent_batches, "batches were resent"),
-            ("duplicated_records", Effect::Disturbed, duplicated_records, "resent records were stored twice"),
-            ("unread_records", Effect::Incomplete, unread_records, "records did not reach the consumers in time"),
-            ("unsent_records", Effect::Stalled, unsent_records, "records were not sent or not acknowledged"),
             ("missing_records", Effect::Stalled, missing_records, "records did not arrive before --timeout"),
             ("discarded_runs", Effect::Note, discarded_runs, "runs were discarded because the generator was late"),
         ]);
@@ -207,19 +196,28 @@ impl Judge {
             error: _,
             // These describe the load, and say nothing about the broker.
             checked: _,
-            unnumbered: _,
             foreign: _,
             unchecked,
             removed,
             dropped,
+            unnumbered,
+            retries,
         } = *verification;
         if let Some(text) = verification.failure() {
             self.add("verification", Effect::Failed, &text);
         }
         let unchecked = unchecked.saturating_add(removed);
+        // These commands never know the producers, and judge the order by offsets.
+        let only_reads = matches!(
+            self.result["work"].as_str(),
+            Some("fetch" | "consumer-perf")
+        );
+        let unnumbered = if only_reads { 0 } else { unnumbered };
         #[rustfmt::skip]
         self.counts(&[
             ("unchecked_records", Effect::Note, unchecked, "records were not checked"),
+            ("unnumbered_records", Effect::Note, unnumbered, "records have no sequence number, so their order was not checked"),
+            ("read_back_retries", Effect::Note, retries, "reads failed after the measurement, and were retried"),
             ("dropped_records", Effect::Incomplete, dropped, "records were sent with acks=0 and not stored"),
         ]);
     }
@@ -245,6 +243,7 @@ impl Judge {
     fn outage(&mut self, outage: Outage, unanswered: u64) {
         let Outage {
             longest_ms,
+            at_s: _,
             leader_changes,
         } = outage;
         #[rustfmt::skip]
@@ -267,20 +266,55 @@ impl Judge {
         }
     }
 
-    fn overload(&mut self, overload: Overload) {
+    fn observed(&mut self, observed: Observed) {
+        let Observed {
+            resent_batches,
+            unanswered_records,
+            unread_records,
+            unsent_records,
+            schedule_s,
+            queue_growth_records,
+            backlog_growth_records,
+            catch_up_s,
+            outage,
+            duplicated_records,
+        } = observed;
+        self.outage(outage.unwrap_or_default(), unanswered_records);
         let Overload {
             producers_behind_s,
             consumers_behind_s,
-        } = overload;
-        for (kind, who, behind_s) in [
-            ("producer_queue", "broker", producers_behind_s),
-            ("consumer_backlog", "consumers", consumers_behind_s),
+        } = Overload::of(self.result, schedule_s, catch_up_s);
+        for (kind, who, behind_s, growth) in [
+            (
+                "producer_queue",
+                "broker",
+                producers_behind_s,
+                queue_growth_records,
+            ),
+            (
+                "consumer_backlog",
+                "consumers",
+                consumers_behind_s,
+                backlog_growth_records,
+            ),
         ] {
-            if let Some(seconds) = behind_s {
-                let text = format!("The {who} could not keep up, and finished {seconds:.1} s late");
-                self.add(kind, Effect::Overloaded, &text);
-            }
+            let evidence = match (behind_s, growth) {
+                (Some(seconds), _) => format!("finished {seconds:.1} s late"),
+                (None, 1..) => format!("fell at least {growth} records behind"),
+                (None, 0) => continue,
+            };
+            let text = format!("The {who} could not keep up, and {evidence}");
+            self.add(kind, Effect::Overloaded, &text);
         }
+        let duplicated = duplicated_records.unwrap_or_default();
+        let unsent = unsent_records.unwrap_or_default();
+        #[rustfmt::skip]
+        self.counts(&[
+            ("resent_batches", Effect::Disturbed, resent_batches, "batches were resent"),
+            ("duplicated_records", Effect::Disturbed, duplicated, "resent records were stored twice"),
+            ("unread_records", Effect::Incomplete, unread_records, "records did not reach the consumers in time"),
+            ("unsent_records", Effect::Stalled, unsent, "records were not sent or not acknowledged"),
+        ]);
     }
 
     fn lateness(&mut self, is_valid: Option<bool>, slip: Slip) {
@@ -360,7 +394,7 @@ mod tests {
     fn every_observation_has_its_documented_effect() {
         let result = json!({
             "work": "max-rate",
-            "verification": {"lost": 1, "removed": 1, "dropped": 1},
+            "verification": {"lost": 1, "removed": 1, "dropped": 1, "unnumbered": 1, "retries": 1},
             "incidents": {
                 "errors": [{"api": "Fetch", "code": 6, "count": 1}],
                 "closed_connections": 1, "throttled_responses": 1,
@@ -372,11 +406,12 @@ mod tests {
             "series": [{"latency": {"p50_us": 1}, "end_to_end": {"p50_us": 1}}],
             "slip": {"valid": false}, "interrupted": true, "requirements": [{"met": false}],
             "rate_per_second": 0, "not_measured": {"a": "b"},
-            "warm_up": WarmUp::default(), "connection_limit": "c",
+            "warm_up": WarmUp::default(), "connection_limit": "c", "other_runs": ["d"],
         });
         let row =
             |it: &Finding| format!("| `{}` | {} ", it.kind, json!(it.effect).as_str().unwrap());
-        let found: Vec<_> = judge(&result).iter().map(row).collect();
+        let old = judge(&json!({"work": "run", "version": "0.6.0"}));
+        let found: Vec<_> = judge(&result).iter().chain(&old).map(row).collect();
         let page = include_str!("../../docs/verdicts.md");
         let table = page.split("<!-- findings -->").nth(1).unwrap();
         for row in &found {

@@ -1,14 +1,15 @@
-//! Tells a queue that grew during a run from a latency that is high but steady.
+//! Tells a queue that is left at the end of a run from a latency that is high but steady.
+//! `load::queues` finds those that are gone by then.
 
 use serde_json::Value;
 
 use crate::saved::items;
 
 /// A broker keeps up if it acknowledges and delivers at least this fraction of the rate.
-const THROUGHPUT_FRACTION_MIN: f64 = 0.95;
+pub(crate) const THROUGHPUT_FRACTION_MIN: f64 = 0.95;
 
 /// The last record of a short run may be this much slower than the first ones.
-const JITTER_S: f64 = 0.1;
+pub(crate) const JITTER_S: f64 = 0.1;
 
 /// The time that it took to work off each queue after the run. Absent if the queue did not grow.
 #[derive(Clone, Copy, Debug, Default)]
@@ -18,7 +19,7 @@ pub(crate) struct Overload {
 }
 
 impl Overload {
-    pub(crate) fn of(run: &Value) -> Self {
+    pub(crate) fn of(run: &Value, schedule_s: Option<f64>, catch_up_s: Option<f64>) -> Self {
         let number = |pointer| {
             run.pointer(pointer)
                 .and_then(Value::as_f64)
@@ -28,15 +29,19 @@ impl Overload {
             let mut rows = items(&run["series"]).iter();
             rows.find_map(|it| Some(it[kind]["p50_us"].as_f64()? / 1e6))
         };
-        let duration = number("/workload/duration");
+        let duration = schedule_s.unwrap_or_else(|| number("/workload/duration"));
         let grown = |kind: &str, length_s: f64, growth_s: f64| {
             // A queue delays many records, whereas a pause at the very end delays only a few.
-            let mean_us = run[kind]["mean_us"].as_f64();
+            let mean_us = [kind, "end_to_end"]
+                .iter()
+                .find_map(|it| run[it]["mean_us"].as_f64());
             let is_pause = mean_us.is_some_and(|it| it / 1e6 < JITTER_S / 2.0);
             !is_pause && (length_s + growth_s - JITTER_S) * THROUGHPUT_FRACTION_MIN > length_s
         };
         let mut offered = number("/workload/rate");
-        if number("/workload/ramp_from") > 0.0 {
+        if schedule_s.is_some() {
+            offered = (number("/records") + number("/unanswered_records")) / duration;
+        } else if number("/workload/ramp_from") > 0.0 {
             offered = offered.midpoint(number("/workload/ramp_from"));
         }
         let is_slow = number("/records_per_second") < THROUGHPUT_FRACTION_MIN * offered;
@@ -48,7 +53,11 @@ impl Overload {
         };
         let seconds = number("/seconds").max(duration);
         let has_queue = |behind_s: &f64| {
-            let usual_s = first_s("latency").map(|it| it + linger_s);
+            // With acks=0, there is no latency that could excuse a late end.
+            let unacknowledged = run["latency"].is_null().then_some(0.0);
+            let usual_s = first_s("latency")
+                .or(unacknowledged)
+                .map(|it| it + linger_s);
             is_slow && usual_s.is_some_and(|it| grown("latency", duration, behind_s - it))
         };
         let has_backlog = |behind_s: &f64| {
@@ -61,7 +70,7 @@ impl Overload {
         };
         Self {
             producers_behind_s: Some(seconds - duration).filter(has_queue),
-            consumers_behind_s: run["catch_up_s"].as_f64().filter(has_backlog),
+            consumers_behind_s: catch_up_s.filter(has_backlog),
         }
     }
 }
@@ -74,12 +83,15 @@ mod tests {
 
     #[test]
     fn consumers_are_not_blamed_for_the_queue_of_the_producers() {
-        let found = Overload::of(&json!({
-            "workload": {"duration": 2, "rate": 200},
-            "seconds": 12,
-            "catch_up_s": 0.3,
-            "series": [{"latency": {"p50_us": 9e5}, "end_to_end": {"p50_us": 2e5}}],
-        }));
+        let found = Overload::of(
+            &json!({
+                "workload": {"duration": 2, "rate": 200},
+                "seconds": 12,
+                "series": [{"latency": {"p50_us": 9e5}, "end_to_end": {"p50_us": 2e5}}],
+            }),
+            None,
+            Some(0.3),
+        );
         assert_eq!(
             [found.producers_behind_s, found.consumers_behind_s],
             [Some(10.0), None]
@@ -96,11 +108,24 @@ mod tests {
         ] {
             let run = json!({
                 "workload": {"duration": 3, "consumer": {"fetch_min": fetch_min, "wait_ms": 500}},
-                "catch_up_s": 0.6,
                 "end_to_end": {"mean_us": mean_us},
                 "series": [{"end_to_end": {"p50_us": first_us}}],
             });
-            assert_eq!(Overload::of(&run).consumers_behind_s, wanted, "{run}");
+            assert_eq!(
+                Overload::of(&run, None, Some(0.6)).consumers_behind_s,
+                wanted,
+                "{run}"
+            );
         }
+    }
+
+    #[test]
+    fn a_late_end_counts_from_the_exact_schedule_and_needs_no_latency() {
+        let run = json!({
+            "workload": {"duration": 2, "rate": 100},
+            "records": 125, "records_per_second": 62.5, "seconds": 2,
+        });
+        let found = Overload::of(&run, Some(1.25), None);
+        assert_eq!(found.producers_behind_s, Some(0.75));
     }
 }

@@ -173,7 +173,7 @@ impl Load {
         }
         let is_open = workload.rate != Rate::Max;
         let work = Work {
-            requests: acked.requests,
+            requests: acked.with_warm_up().requests,
             payload_bytes: if name == "produce" {
                 acked.volume.payload_bytes
             } else {
@@ -190,14 +190,17 @@ impl Load {
             header: target.header(name, options)?,
             topic,
             seconds: outcome.elapsed.as_secs_f64(),
-            throughput: Throughput::produced(acked, outcome.elapsed),
+            throughput: Throughput::produced(
+                acked,
+                acked.own_time(outcome.elapsed, outcome.observed.schedule_s),
+            ),
             latency_since: if is_open { Since::Due } else { Since::Sent },
             latency: (workload.acks != Acks::None).then(|| acked.latencies.percentiles()),
             end_to_end: (workload.subscriptions > 0)
                 .then(|| outcome.end_to_end.latencies.percentiles()),
             slip: is_open.then(|| outcome.slips.slip()),
             usage: Usage::between(&outcome.first, &outcome.last, work),
-            incidents: Some(outcome.incidents),
+            observed: Some(outcome.observed),
             verification: outcome.verification,
         };
         target.print(&report)

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use client::blocking::{Admin, Cluster, ClusterOptions, Producer, ShareConsumer, ShareOptions};
+use client::blocking::{Admin, Cluster, Producer, ShareConsumer, ShareOptions};
 use client::producer::{Outcome, ProducerOptions};
 use client::share::{Delivery, Verdict};
 use record::NewRecord;
@@ -15,7 +15,7 @@ use serde::Serialize;
 use types::{ByteCount, CollectMap, Monotonic, Offset};
 
 use crate::args::{self, AcquireMode};
-use crate::connection::Connection;
+use crate::connection::{Connection, client_options};
 use crate::deliveries::Deliveries;
 use crate::description::Description;
 use crate::error::Error;
@@ -29,7 +29,7 @@ use crate::units::{self, as_f64};
 use crate::usage::{Usage, Work};
 use crate::verification::Verification;
 use crate::workload::Acks;
-use crate::{clock, interrupt, security};
+use crate::{clock, interrupt};
 
 /// The longest wait of a fetch. The last acknowledgements of a backlog are confirmed only after it.
 const FETCH_WAIT: Duration = Duration::from_millis(100);
@@ -188,12 +188,10 @@ fn measure(options: &args::Queue, topic: &Topic, group: &str) -> Result<Report, 
 }
 
 fn connect(options: &args::Queue) -> Result<Cluster, Error> {
-    let cluster = ClusterOptions {
-        client_id: "riverrun-bench".to_owned(),
-        security: security::current(),
-        ..ClusterOptions::default()
-    };
-    Ok(Cluster::connect(&[&options.run.target.broker], cluster)?)
+    Ok(Cluster::connect(
+        &[&options.run.target.broker],
+        client_options(),
+    )?)
 }
 
 /// Creates the group, so that it gets exactly the records of this run.

@@ -10,8 +10,8 @@ use serde_json::Value;
 
 use crate::description::Description;
 use crate::error::Error;
-use crate::incidents::Incidents;
 use crate::latency::Percentiles;
+use crate::observed::Observed;
 use crate::pacer::Slip;
 use crate::procfs;
 use crate::tally::Counts;
@@ -121,8 +121,9 @@ pub(crate) struct Report {
     /// The generator's delay behind its schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) slip: Option<Slip>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) incidents: Option<Incidents>,
+    /// Absent without producers.
+    #[serde(flatten)]
+    pub(crate) observed: Option<Observed>,
     pub(crate) verification: Verification,
     #[serde(flatten)]
     pub(crate) usage: Usage,

@@ -10,6 +10,7 @@ use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::identity::{Origin, Software};
+use crate::incidents::{INCIDENTS, Incidents};
 use crate::load::Cluster;
 use crate::output::Judged;
 use crate::report::{Environment, Header};
@@ -22,6 +23,7 @@ use crate::{interrupt, threads};
 struct WithOrigin<'a, R> {
     #[serde(flatten)]
     result: &'a R,
+    incidents: Incidents,
     #[serde(flatten)]
     origin: Origin,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -56,6 +58,7 @@ impl Target {
             Origin::now(connection.map(|mut it| Software::find(&mut it, self.pid.as_slice())));
         let result = WithOrigin {
             result,
+            incidents: INCIDENTS.take(),
             origin,
             interrupted: interrupt::is_set(),
         };

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use types::Monotonic;
 
 use crate::latency::Latencies;
+use crate::units::as_f64;
 
 /// An amount of data, in batches, records and bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -53,6 +54,9 @@ pub(crate) struct Counts {
     pub(crate) latencies: Latencies,
     pub(crate) requests: u64,
     pub(crate) volume: Volume,
+    /// Requests and records that were due in the warm-up, but completed in this period.
+    pub(crate) warm_up_requests: u64,
+    pub(crate) warm_up: Volume,
     /// The time at which the last request was counted.
     pub(crate) last: Monotonic,
 }
@@ -63,6 +67,8 @@ impl Counts {
             latencies: Latencies::new(),
             requests: 0,
             volume: Volume::default(),
+            warm_up_requests: 0,
+            warm_up: Volume::default(),
             last: Monotonic::ZERO,
         }
     }
@@ -87,7 +93,27 @@ impl Counts {
         self.latencies.merge(&other.latencies);
         self.requests = self.requests.saturating_add(other.requests);
         self.volume.add(other.volume);
+        self.warm_up_requests = self.warm_up_requests.saturating_add(other.warm_up_requests);
+        self.warm_up.add(other.warm_up);
         self.last = self.last.max(other.last);
+    }
+
+    /// Returns the totals of all work that the broker did in this period, without latencies.
+    pub(crate) fn with_warm_up(&self) -> Self {
+        let mut all = Self::new();
+        all.requests = self.requests.saturating_add(self.warm_up_requests);
+        all.volume = self.volume;
+        all.volume.add(self.warm_up);
+        all
+    }
+
+    /// Returns the share of `elapsed` that was not spent on the warm-up's queue. It is no shorter
+    /// than the schedule, so that a stall in the warm-up cannot raise a rate above the offered one.
+    pub(crate) fn own_time(&self, elapsed: Duration, schedule_s: Option<f64>) -> Duration {
+        let own = as_f64(self.volume.records.max(1));
+        let share = elapsed.mul_f64(own / (own + as_f64(self.warm_up.records)));
+        let schedule = schedule_s.and_then(|it| Duration::try_from_secs_f64(it).ok());
+        schedule.map_or(elapsed, |it| share.max(it).min(elapsed))
     }
 
     /// Sums the counts of several threads. Also returns the time from the start of the window to
@@ -127,5 +153,14 @@ mod tests {
         assert_eq!(sum.volume.bytes, 200);
         assert_eq!(sum.latencies.count(), 2);
         assert_eq!(elapsed, Duration::from_millis(1100));
+    }
+
+    #[test]
+    fn the_queue_of_the_warm_up_neither_lowers_nor_raises_a_rate() {
+        let mut counts = Counts::new();
+        counts.volume.records = 400;
+        counts.warm_up.records = 400;
+        let own = |seconds| counts.own_time(Duration::from_secs(seconds), Some(2.0));
+        assert_eq!([8, 2].map(own), [4, 2].map(Duration::from_secs));
     }
 }

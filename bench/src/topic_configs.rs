@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::admin::{self, ConfigResource};
+use record::TimestampType;
 
 use crate::connection::Connection;
 
@@ -57,6 +58,14 @@ impl TopicConfigs {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub(crate) fn timestamp_type(&self) -> Option<TimestampType> {
+        match self.get("message.timestamp.type")? {
+            "CreateTime" => Some(TimestampType::CreateTime),
+            "LogAppendTime" => Some(TimestampType::LogAppendTime),
+            _ => None,
+        }
     }
 
     /// Judges gaps between records of unknown origin, after a record of this `age`. Compaction stops

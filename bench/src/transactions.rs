@@ -9,6 +9,7 @@ use record::NewRecord;
 use serde::Serialize;
 use types::TransactionResult;
 
+use crate::connection::client_options;
 use crate::description::Description;
 use crate::error::Error;
 use crate::latency::Percentiles;
@@ -21,7 +22,7 @@ use crate::units::as_f64;
 use crate::usage::{Usage, Work};
 use crate::verification::Verification;
 use crate::workload::Acks;
-use crate::{args, clock, interrupt, security};
+use crate::{args, clock, interrupt};
 
 /// The delay of Kafka's Java producer after `CONCURRENT_TRANSACTIONS`.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
@@ -100,10 +101,8 @@ fn measure(options: &args::Transactions, topic: &Topic) -> Result<Report, Error>
 
 fn connect(options: &args::Transactions, topic: &Topic, number: usize) -> Result<Producer, Error> {
     let cluster = ClusterOptions {
-        client_id: "riverrun-bench".to_owned(),
-        security: security::current(),
         retry_backoff: RETRY_BACKOFF,
-        ..ClusterOptions::default()
+        ..client_options()
     };
     let cluster = Cluster::connect(&[&options.run.target.broker], cluster)?;
     let producer = ProducerOptions {

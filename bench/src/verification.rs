@@ -26,6 +26,8 @@ pub(crate) struct Verification {
     pub(crate) dropped: u64,
     /// Records of other producers, in a topic that the run does not have to itself.
     pub(crate) foreign: u64,
+    /// The times that reading back was resumed after an error or a closed connection.
+    pub(crate) retries: u64,
     /// The reason why records could not be read back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<String>,
@@ -54,6 +56,7 @@ impl Verification {
             removed: both(self.removed, other.removed),
             dropped: both(self.dropped, other.dropped),
             foreign: both(self.foreign, other.foreign),
+            retries: both(self.retries, other.retries),
             error: self.error.take().or_else(|| other.error.clone()),
         };
     }

@@ -125,28 +125,28 @@ def check_bencher() -> None:
         Path("saved.json").write_text(json.dumps(good | change))
         call("riverrun-bench report saved.json --bencher v0.json --bencher-v1 v1.json", code=int(bool(change)))
         texts.append((Path("v0.json").read_text(), Path("v1.json").read_text()))
-    schema = os.environ.get("BENCHER_SCHEMA")
     for text, text_v1 in texts:
         benchmarks = json.loads(text)
         check_benchmarks(benchmarks)
-        # The schema describes only version 0, whose measures version 1 wraps.
         assert json.loads(text_v1) == {name: [{"measures": it}] for name, it in benchmarks.items()}, text_v1
-        if schema:
-            jsonschema.validate(benchmarks, json.loads(Path(schema).read_text()))
-    print(
-        f"Bencher's schema accepts {len(texts)} files"
-        if schema
-        else "Bencher's schema is NOT checked: set BENCHER_SCHEMA"
-    )
+    for version, files in enumerate(zip(*texts)):
+        schema = Path(os.environ["BENCHER_SCHEMAS"], f"v{version}", "bmf.json")
+        if not schema.exists():
+            print(f"Version {version} follows Bencher's rules. Its schema was NOT run, because {schema} is missing")
+            continue
+        for text in files:
+            jsonschema.validate(json.loads(text), json.loads(schema.read_text()))
+        print(f"Bencher's schema for version {version} accepts {len(files)} files")
 
 
 def check_benchmarks(benchmarks: dict[str, Any]) -> None:
-    """Checks the limits in Bencher's manual, and that there is something to track. The schema does neither."""
+    """Checks the structure and limits in Bencher's manual, and that there is something to track."""
     assert benchmarks
     for name, measures in benchmarks.items():
         assert 0 < len(name.encode()) <= 1024 and measures, name
         for measure, metric in measures.items():
             assert 0 < len(measure) <= 64 and metric["value"] >= 0, measures
+            assert all(type(it) in (int, float) for it in metric.values()), measures
 
 
 def main() -> None:

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use client::blocking::{Admin, Cluster, ClusterOptions};
+use client::blocking::{Admin, Cluster};
 use client::connection::Outgoing;
 use serde::Serialize;
 use types::Monotonic;
@@ -16,13 +16,12 @@ use wire::messages::offset_commit;
 
 use crate::args;
 use crate::clock;
-use crate::connection::{CLIENT_ID, Connection, RESPONSE_TIMEOUT};
+use crate::connection::{Connection, RESPONSE_TIMEOUT, client_options};
 use crate::error::Error;
 use crate::latency::Percentiles;
 use crate::pacer::{Schedule, Slip, Slips};
 use crate::report::{Header, Since};
 use crate::run::{sampled, with_topic};
-use crate::security;
 use crate::tally::{Counts, Volume, Window};
 use crate::topic::Topic;
 use crate::units::as_f64;
@@ -137,12 +136,7 @@ fn read_back(
     if target.no_read_back {
         return Ok(verification);
     }
-    let options = ClusterOptions {
-        client_id: CLIENT_ID.to_owned(),
-        security: security::current(),
-        ..ClusterOptions::default()
-    };
-    let mut cluster = Cluster::connect(&[&target.broker], options)?;
+    let mut cluster = Cluster::connect(&[&target.broker], client_options())?;
     for (group, last) in offsets {
         let mut stored = Admin::new(&mut cluster).committed_offsets(group)?;
         for partition in 0..topic.partitions {

@@ -4,6 +4,7 @@ use std::num::NonZeroU16;
 
 use serde_json::Value;
 
+use crate::findings::Findings;
 use crate::output::{FIGURES, Figure, THROUGHPUT};
 use crate::statistics::Spread;
 use crate::workload::Workload;
@@ -12,17 +13,18 @@ use crate::workload::Workload;
 const FLAT_RUNS: usize = 3;
 const FLAT_FACTOR: f64 = 1.1;
 
-/// A workload with up to a quarter as many producers is tried once with this number.
-const MANY_PRODUCERS: u16 = 16;
+/// A workload with up to a quarter as many producers or consumers is tried once with this number.
+const MANY: NonZeroU16 = NonZeroU16::new(16).unwrap();
 
 /// That run must beat the best of the others by this factor, because a single run is noisy.
 const GAIN_MIN: f64 = 1.5;
 
 /// The figures that can show a limit, each with the number of runs that it needs.
-const LIMITED: [(&str, usize); 3] = [
+const LIMITED: [(&str, usize); 4] = [
     (THROUGHPUT.key, 1),
     ("latency_p50_us", 1),
     ("latency_p99_us", 3),
+    ("end_to_end_p50_us", 1),
 ];
 
 /// Returns whether the last costs of a warm-up agree, and the `later` ones did not fall below them.
@@ -45,18 +47,23 @@ pub(super) fn is_falling(costs: &[f64]) -> bool {
         .is_none_or(|&[before, last]: &[f64; 2]| last * FLAT_FACTOR < before)
 }
 
-/// Returns the number of producer connections to each broker.
-fn connections(workload: &Workload) -> u64 {
-    u64::from(workload.producers.get()) * u64::from(workload.topics.get())
+/// Returns the number of connections to each broker, for this many clients of each topic.
+fn connections(workload: &Workload, clients: NonZeroU16) -> u64 {
+    u64::from(clients.get()) * u64::from(workload.topics.get())
 }
 
 /// Returns the same load on more connections, unless it already has many.
 pub(super) fn with_more_connections(workload: &Workload) -> Option<Workload> {
-    let producers = NonZeroU16::new(MANY_PRODUCERS)?;
-    (connections(workload) <= u64::from(MANY_PRODUCERS / 4)).then(|| Workload {
-        producers,
-        ..workload.clone()
-    })
+    let are_few = |clients| connections(workload, clients) <= u64::from(MANY.get() / 4);
+    let mut it = workload.clone();
+    if are_few(it.producers) {
+        it.producers = MANY;
+    }
+    if it.subscriptions > 0 && are_few(it.consumers) {
+        let partitions = NonZeroU16::try_from(it.partitions).unwrap_or(MANY);
+        it.consumers = it.consumers.max(partitions.min(MANY));
+    }
+    (it.producers != workload.producers || it.consumers != workload.consumers).then_some(it)
 }
 
 /// Describes the figure in which a `trial` with more connections clearly beat all `runs`, if any.
@@ -80,13 +87,23 @@ pub(super) fn connection_limit(
         let [many, few] = [many, few.median].map(|it| figure.format(it));
         (gain >= GAIN_MIN).then(|| format!("its {} was {many} instead of {few}", figure.label))
     };
+    let more = with_more_connections(workload).filter(|_| Findings::of(trial).is_comparable())?;
     let evidence = FIGURES.iter().find_map(gain)?;
-    let limit = match connections(workload) {
+    let clients = [
+        ("producers", workload.producers, more.producers),
+        ("consumers", workload.consumers, more.consumers),
+    ];
+    let raised = clients.iter().filter(|(_, few, many)| few < many);
+    let options = raised
+        .clone()
+        .map(|(name, _, many)| format!("--{name} {many}"));
+    let options = options.collect::<Vec<_>>().join(" ");
+    let limit = match connections(workload, raised.map(|it| it.1).min()?) {
         1 => "one connection".to_owned(),
         count => format!("{count} connections"),
     };
     Some(format!(
-        "It was limited by {limit}. With --producers {MANY_PRODUCERS}, {evidence}"
+        "It was limited by {limit}. With {options}, {evidence}"
     ))
 }
 
@@ -122,5 +139,19 @@ mod tests {
                 .unwrap()
                 .ends_with("latency was 90 us instead of 900 us")
         );
+    }
+
+    #[test]
+    fn one_consumer_can_be_the_limit_but_an_incomplete_trial_shows_nothing() {
+        let workload = toml::from_str("producers = 16\nsubscriptions = 1\npartitions = 8").unwrap();
+        let run = |p50_us: u64| json!({"latency_since": "due", "end_to_end": {"count": 9, "p50_us": p50_us}});
+        let mut trial = run(90);
+        let text = connection_limit(&workload, &[run(900)], &trial).unwrap();
+        assert!(
+            text.contains("one connection. With --consumers 8,"),
+            "{text}"
+        );
+        trial["verification"] = json!({"dropped": 1});
+        assert_eq!(connection_limit(&workload, &[run(900)], &trial), None);
     }
 }

@@ -37,7 +37,7 @@ pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
             }
             Ok(())
         })?;
-        // Overload is judged against the length of the schedule. An unlimited rate has none.
+        // The workload's default duration would misdescribe the run. An unlimited rate has none.
         let seconds = (as_f64(records) / options.throughput).max(0.0).ceil();
         if let Ok(duration) = seconds.to_string().parse() {
             result.heading.workload.duration = duration;
@@ -56,8 +56,9 @@ pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
     let mut steady = None;
     if has_warm_up && result.findings().is_comparable() && !interrupt::is_set() {
         let (mut next, counts) = send(rest)?;
-        next.incidents.add(result.incidents);
-        next.resent_batches += result.resent_batches;
+        next.incidents.add(result.incidents.clone());
+        next.observed.resent_batches += result.observed.resent_batches;
+        next.warm_up_run = Some(Box::new(result));
         next.verification = testbed.verification();
         steady = Some(summary(
             &counts,
@@ -66,7 +67,7 @@ pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
         ));
         result = next;
     }
-    result.unsent_records = Some(options.num_records.saturating_sub(all.volume.records));
+    result.observed.unsent_records = Some(options.num_records.saturating_sub(all.volume.records));
     // The topic's shape was left to the broker, so it differs from nothing that was asked for.
     result
         .heading

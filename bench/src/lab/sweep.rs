@@ -24,6 +24,8 @@ pub(crate) struct Sweep {
     heading: Heading,
     verification: Verification,
     discarded_runs: u64,
+    /// Unset if the rate was doubled until the broker fell behind.
+    fixed_rates: bool,
     points: Vec<RunResult>,
 }
 
@@ -64,6 +66,7 @@ pub(crate) fn run(options: &args::Sweep) -> Result<(), Error> {
                 heading,
                 verification: testbed.verification(),
                 discarded_runs: *swept.as_ref().unwrap_or(&0),
+                fixed_rates: !options.rates.is_empty(),
                 points,
             };
             publisher.add(&sweep)?;

@@ -13,6 +13,7 @@ use crate::description::Description;
 use crate::error::Error;
 use crate::floor::{self, Floor};
 use crate::identity::Software;
+use crate::incidents::INCIDENTS;
 use crate::load::{Barrier, Cluster, Job, Payload, Second};
 use crate::output::{Heading, Probed, ProgressLine, Row, RunResult};
 use crate::pacer::SLIP_MAX;
@@ -398,6 +399,8 @@ impl<'a> Testbed<'a> {
             .is_none()
             .then(|| ProgressLine::new(workload.warm_up.into(), workload.duration.get().into()));
         let mut series = Vec::new();
+        // An earlier run that failed has left its incidents.
+        INCIDENTS.take();
         let outcome = job.run(|second| {
             let row = Row::of(second);
             if let Some(live) = &live {
@@ -409,13 +412,15 @@ impl<'a> Testbed<'a> {
         let Verification {
             unchecked, dropped, ..
         } = outcome.verification;
-        if outcome.unacked + outcome.resent + unchecked + dropped > 0 {
+        let in_doubt = outcome.observed.unanswered_records + outcome.observed.resent_batches;
+        if in_doubt + unchecked + dropped > 0 {
             self.has_stragglers.set(true);
         }
         self.verification.borrow_mut().add(&outcome.verification);
         let slip_max = self.options.slip_max.map_or(SLIP_MAX, |it| it.0);
         let mut result = RunResult::new(self.heading("run", workload), &outcome, series, slip_max);
-        result.unsent_records = records.map(|it| it.saturating_sub(result.throughput.records));
+        result.observed.unsent_records =
+            records.map(|it| it.saturating_sub(result.throughput.records));
         let p50_us = result.latency.as_ref().map(|latency| latency.p50_us);
         let broker = result.usage.broker.as_ref();
         if broker.is_none() && !self.options.pid.is_empty() {

@@ -54,6 +54,9 @@ struct Side {
     /// The evidence that the side is faster with more connections.
     #[serde(skip_serializing_if = "Option::is_none")]
     connection_limit: Option<String>,
+    /// The faults in the runs that are not measured.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    other_runs: Vec<String>,
     /// Includes the runs that are not measured.
     verification: Verification,
     runs: Vec<RunResult>,
@@ -142,8 +145,11 @@ impl Side {
     }
 
     fn warm_up(&mut self, plan: &Plan, runs_max: usize) -> Result<(), Error> {
+        let mut runs = Vec::new();
         for _ in 0..runs_max {
             let run = self.run(plan, &plan.workload)?;
+            runs.push(json!(run));
+            self.other_runs = Findings::of_runs(&Vec::from_iter(&runs)).faults("the warm-up");
             let Some(cost) = cpu_us_per_record(&run) else {
                 break;
             };
@@ -169,7 +175,11 @@ impl Side {
         };
         let runs: Vec<_> = self.runs.iter().map(|it| json!(it)).collect();
         self.connection_limit = match self.run(plan, &workload) {
-            Ok(trial) => fairness::connection_limit(&plan.workload, &runs, &json!(trial)),
+            Ok(trial) => {
+                let faults = trial.findings().faults("the run with more connections");
+                self.other_runs.extend(faults);
+                fairness::connection_limit(&plan.workload, &runs, &json!(trial))
+            }
             Err(error @ (Error::Interrupted | Error::Verification(_))) => return Err(error),
             // The user did not ask for this load, and a broker may limit its connections.
             Err(error) => Some(format!(

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use record::TimestampType;
 use types::{ErrorCode, Monotonic};
 use wire::messages::list_offsets;
 
@@ -95,6 +94,7 @@ impl Audit<'_> {
             Err(error) => (None, if self.reads_back { Err(error) } else { Ok(()) }),
         };
         let mut verification = self.judge(logs, &checkers, ends.as_ref());
+        verification.retries = checkers.iter().map(|it| it.retries).sum();
         // Offsets also show the loss of records that a consumer had read before.
         let balance = ends.and_then(|it| self.ledger.balance(&it));
         let overwritten = balance.or_else(|| self.ledger.balance(&self.ledger.ends()));
@@ -124,18 +124,48 @@ impl Audit<'_> {
         (verification, balance)
     }
 
+    /// With acks=0, waits while the logs lack records and still grow. Returns the time of their last
+    /// growth, if there was any, because a broker may accept requests faster than it stores them.
+    pub(super) fn wait_until_stored(&self, logs: &[FlowLog]) -> Option<Monotonic> {
+        if self.sent_as != SentAs::Unacknowledged {
+            return None;
+        }
+        let hoped = self.ends_if_all_stored(logs);
+        let count_missing = || {
+            let ends = self.cluster.ends(self.topics, time_limit()).ok()?;
+            let short = |(key, &end): (_, &i64)| Some(end.abs_diff(end.min(*ends.get(key)?)));
+            hoped.iter().filter_map(short).reduce(u64::saturating_add)
+        };
+        let mut missing = count_missing()?;
+        let began = clock::now();
+        let mut grown_at = None;
+        while missing > 0
+            && !interrupt::is_set()
+            && clock::now().since(grown_at.unwrap_or(began)) < UNACKNOWLEDGED_WAIT
+        {
+            // Short pauses at first keep the error small for a broker that is nearly done.
+            clock::sleep(clock::now().since(began).min(RETRY_INTERVAL));
+            if let Some(left) = count_missing().filter(|&it| it < missing) {
+                missing = left;
+                grown_at = Some(clock::now());
+            }
+        }
+        grown_at
+    }
+
     /// Judges what consumers have read of the records of other processes.
     pub(super) fn judge_marks(&self, checkers: &[Checker]) -> Verification {
         let ends = self.cluster.ends(self.topics, time_limit());
-        let mut gaps = BTreeMap::new();
+        let mut configs = BTreeMap::new();
         let mut partitions: BTreeMap<PartitionKey, Verification> = BTreeMap::new();
         for it in checkers {
             let topic = it.partition.0;
-            // The records may have any age.
-            let gaps = gaps
+            let configs = configs
                 .entry(topic)
-                .or_insert_with(|| self.configs(&self.topics[topic]).gaps(clock::unix_time()));
-            let mut verdict = it.marks.judge(*gaps);
+                .or_insert_with(|| self.configs(&self.topics[topic]));
+            // The records may have any age.
+            let gaps = configs.gaps(clock::unix_time());
+            let mut verdict = it.marks.judge(gaps, configs.timestamp_type());
             match &ends {
                 Ok(ends) if is_beyond(it, ends) => {
                     let end = ends.get(&it.partition).copied().unwrap_or_default();
@@ -254,6 +284,7 @@ impl Audit<'_> {
                 Err(error) if !is_transient(&error) => return Err(error),
                 read => read.err(),
             };
+            checkers[0].retries += u64::from(failure.is_some());
             let Some(behind) = checkers.iter().find(|it| is_behind(it, ends)) else {
                 return Ok(());
             };
@@ -310,7 +341,7 @@ impl Audit<'_> {
             let latest =
                 self.topics[topic].offsets(&mut connection, &partitions, list_offsets::LATEST)?;
             let mut reader = self.reader(connection, topic, ranges.collect(), wait_ms);
-            reader.watermarks.extend(latest);
+            reader.expect_watermarks(latest);
             while !reader.is_drained() {
                 check_interrupt(began)?;
                 let before = reader
@@ -324,7 +355,7 @@ impl Audit<'_> {
                     }
                     Ok(())
                 })?;
-                for (partition, end) in &reader.last.claimed_ends {
+                for (partition, end) in &reader.claimed_ends {
                     if let Some(checker) = group.get_mut(partition) {
                         checker.claimed_end = checker.claimed_end.max(*end);
                     }
@@ -378,11 +409,7 @@ impl Audit<'_> {
             if checker.has_holes() || checker.has_append_times() {
                 let configs: &TopicConfigs =
                     configs.entry(key.0).or_insert_with(|| self.configs(topic));
-                facts.timestamp_type = match configs.get("message.timestamp.type") {
-                    Some("CreateTime") => Some(TimestampType::CreateTime),
-                    Some("LogAppendTime") => Some(TimestampType::LogAppendTime),
-                    _ => None,
-                };
+                facts.timestamp_type = configs.timestamp_type();
                 let unsent_at = self.ledger.unsent_at(key, checker.kept_start);
                 facts.retention = configs.retention(Expiry {
                     age: self.age(unsent_at.unwrap_or(self.start)),
@@ -439,7 +466,9 @@ fn time_limit() -> Duration {
 }
 
 fn open(address: &str) -> Result<Connection, Error> {
-    Connection::open_with_timeout(address, REQUEST_TIMEOUT)
+    let mut connection = Connection::open_with_timeout(address, REQUEST_TIMEOUT)?;
+    connection.is_measured = false;
+    Ok(connection)
 }
 
 fn is_behind(checker: &Checker, ends: &Offsets) -> bool {

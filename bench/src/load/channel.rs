@@ -37,13 +37,18 @@ impl Channel {
         self.connection.tcp()
     }
 
-    /// Blocks until the broker has processed requests that get no response. It handles requests in
-    /// order, so the response to a later one shows that.
-    pub(crate) fn wait_until_processed(mut self) -> Result<(), Error> {
-        self.connection.socket().set_blocking(true)?;
-        self.connection.socket().write_all(&self.unsent)?;
+    /// Blocks until the brokers have processed requests that get no response. They handle requests
+    /// in order, so the response to a later one shows that.
+    pub(crate) fn wait_until_processed(mut channels: Vec<Self>) -> Result<(), Error> {
         let request = client::metadata::request(Some(&[]), false);
-        self.connection.call(&request).map(drop)
+        for it in &mut channels {
+            it.connection.socket().set_blocking(true)?;
+            it.connection.socket().write_all(&it.unsent)?;
+            it.connection.send(&request)?;
+        }
+        channels
+            .iter_mut()
+            .try_for_each(|it| it.connection.receive(|_| Ok(())))
     }
 
     /// Writes `pieces` as one request and returns whether all of it was written. Call

@@ -14,7 +14,7 @@ use super::cluster::PartitionKey;
 use super::compaction::{LastBatches, Survivors};
 use super::marks::MarkChecker;
 use super::ranges::Ranges;
-use super::stamp::{Decoded, Layout, Stamps};
+use super::stamp::{Decoded, Layout, Stamps, may_replace_times};
 use super::template::BatchTemplate;
 use crate::topic_configs::{Removal, UNPROVEN};
 use crate::units;
@@ -33,10 +33,12 @@ pub(crate) struct FlowLog {
     /// The offsets in the acknowledgements.
     pub(crate) placement: Digest,
     pub(crate) timestamps: Digest,
+    /// The timestamps in the acknowledgements, if the broker assigns them.
+    pub(crate) append_times: Digest,
 }
 
 /// A checksum of the offsets or timestamps of a flow's batches, which does not depend on their order.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Digest {
     batches: u64,
     sum: u64,
@@ -65,6 +67,7 @@ struct Seen {
     late: Ranges,
     placement: Digest,
     timestamps: Digest,
+    append_times: Digest,
 }
 
 /// Consecutive records of one sent batch.
@@ -96,11 +99,14 @@ pub(crate) struct Checker {
     last_stamp: Option<(Decoded, i64)>,
     /// The timestamp of the record with that stamp, which the rest of its batch shares.
     create_time: Option<TimestampMs>,
+    append_time: Option<TimestampMs>,
     /// Records whose timestamp the broker has replaced with its own time.
     append_timed: u64,
     leader_epoch: Option<LeaderEpoch>,
     /// The highest offset that a response has named as one of the log's bounds.
     pub(super) claimed_end: i64,
+    /// The failed rounds of a read-back. Each counts in only one of its checkers.
+    pub(super) retries: u64,
     /// Takes the place of all other checks if the producers are in other processes.
     pub(super) marks: MarkChecker,
     /// The offset after the last record of this run.
@@ -158,6 +164,8 @@ impl Checker {
             flows: BTreeMap::new(),
             last_stamp: None,
             create_time: None,
+            append_time: None,
+            retries: 0,
             append_timed: 0,
             leader_epoch: None,
             claimed_end: start,
@@ -278,8 +286,10 @@ impl Checker {
         if header.attributes().timestamp_type() == TimestampType::LogAppendTime {
             self.append_timed += span.records.end - span.records.start;
             self.create_time = None;
+            self.append_time = Some(timestamp);
             return stamps.is_append_time(timestamp);
         }
+        self.append_time = None;
         // Without a stamp, the start of a batch is unknown.
         if span.records.start > 0 && stamps.layout != Layout::Empty {
             return self.create_time == Some(timestamp);
@@ -343,6 +353,8 @@ impl Checker {
             seen.placement.add(id.batch, stamp_offset);
             seen.timestamps
                 .add(id.batch, self.create_time.map_or(-1, |it| it.0));
+            seen.append_times
+                .add(id.batch, self.append_time.map_or(-1, |it| it.0));
         }
         let behind = range.start..range.end.min(seen.all.end());
         if is_new && !behind.is_empty() {
@@ -399,6 +411,8 @@ impl Checker {
                 // A batch that was sent twice has no single offset.
                 let is_exact = log.sent == log.acked.count() && seen.repeated.count() == 0;
                 displaced += u64::from(is_exact && log.placement.contradicts(seen.placement));
+                let has_times = is_exact && seen.all == log.acked && log.append_times.batches > 0;
+                retimed += u64::from(has_times && log.append_times != seen.append_times);
             }
             it.changed = it.changed.max(retimed);
             if missing == 0 {
@@ -409,11 +423,7 @@ impl Checker {
             missing = acked.saturating_sub(self.checked);
             it.unnumbered = self.checked;
         }
-        let may_replace_times = match facts.timestamp_type {
-            Some(it) => it == TimestampType::LogAppendTime,
-            None => self.append_timed >= self.checked,
-        };
-        if !may_replace_times {
+        if !may_replace_times(facts.timestamp_type, self.append_timed, self.checked) {
             it.changed = it.changed.max(self.append_timed);
         }
         if !facts.may_have_lookalikes {

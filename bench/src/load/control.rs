@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use serde::Serialize;
 use types::Monotonic;
 
-use crate::incidents::IncidentLog;
 use crate::interrupt;
 use crate::units::{as_f64, mib};
 use crate::workload::Workload;
@@ -22,7 +21,6 @@ pub(crate) struct Control {
     pub(crate) consumed: AtomicU64,
     /// Set while consumers must not fetch.
     pub(crate) is_paused: AtomicBool,
-    pub(crate) incidents: IncidentLog,
     /// Set if a broker has declined a fetch session.
     pub(crate) lacks_session: AtomicBool,
     is_stopped: AtomicBool,

@@ -14,6 +14,7 @@ use std::time::Duration;
 use record::{Batch, DECOMPRESSED_SIZE_MAX, Record, Records, TimestampType};
 
 use super::ranges::Ranges;
+use super::stamp::{CLOCK_SKEW_MS_MAX, may_replace_times};
 use crate::tally::Volume;
 use crate::topic::OffsetRange;
 use crate::topic_configs::{Removal, UNPROVEN};
@@ -106,6 +107,8 @@ pub(super) struct MarkChecker {
     counts: Verification,
     /// Offsets without a record.
     gaps: u64,
+    /// Records whose timestamp the broker has replaced with its own time.
+    append_timed: u64,
     /// The highest offset that reading has reached.
     read_end: i64,
 }
@@ -168,8 +171,14 @@ impl MarkChecker {
                 self.counts.changed += 1;
                 continue;
             };
-            let has_time = u128::try_from(record.timestamp.0) == Ok(mark.sent.as_millis());
-            self.counts.changed += u64::from(is_control || (has_create_time && !has_time));
+            let millis = |it: Duration| i64::try_from(it.as_millis()).unwrap_or_default();
+            let times = if has_create_time {
+                millis(mark.sent)..=millis(mark.sent)
+            } else {
+                self.append_timed += 1;
+                millis(mark.sent) - CLOCK_SKEW_MS_MAX..=millis(now) + CLOCK_SKEW_MS_MAX
+            };
+            self.counts.changed += u64::from(is_control || !times.contains(&record.timestamp.0));
             self.see(mark, now);
             on_record(now.saturating_sub(mark.sent));
         }
@@ -202,7 +211,7 @@ impl MarkChecker {
     }
 
     /// `gaps` says whether the topic may have offsets without a record.
-    pub(super) fn judge(&self, gaps: Removal) -> Verification {
+    pub(super) fn judge(&self, gaps: Removal, times: Option<TimestampType>) -> Verification {
         let mut it = self.counts.clone();
         let mut missing: u64 = 0;
         for stream in self.streams.values() {
@@ -227,6 +236,9 @@ impl MarkChecker {
             it.error = Some(UNPROVEN.to_owned());
         }
         it.lost = missing - it.unchecked;
+        if !may_replace_times(times, self.append_timed, it.checked) {
+            it.changed = it.changed.max(self.append_timed);
+        }
         it
     }
 }

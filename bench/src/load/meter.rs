@@ -74,6 +74,15 @@ impl Meter {
         counts.last = now;
     }
 
+    /// Counts records of the warm-up, and the requests that had no others, once the warm-up is over.
+    pub(crate) fn count_warm_up(&mut self, requests: u64, volume: Volume, now: Monotonic) {
+        if now >= self.window.start {
+            self.rotate(now);
+            self.sample.counts.warm_up_requests += requests;
+            self.sample.counts.warm_up.add(volume);
+        }
+    }
+
     /// Records the same latency for `records` records.
     pub(crate) fn record(&mut self, latency: Duration, records: u64) {
         self.sample.counts.latencies.record_many(latency, records);

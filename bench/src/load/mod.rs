@@ -9,6 +9,7 @@ mod accumulator;
 mod audit;
 mod barrier;
 mod batching;
+mod bounds;
 mod channel;
 mod checker;
 #[cfg(test)]
@@ -31,6 +32,7 @@ mod plan;
 #[cfg(test)]
 mod plan_tests;
 mod preset;
+mod queues;
 mod ranges;
 mod reader;
 mod sender;
@@ -53,6 +55,6 @@ pub(crate) use payload::Payload;
 pub(crate) use preset::Preset;
 pub(crate) use ranges::Ranges;
 pub(crate) use reader::Reader;
-pub(crate) use session::{Job, Outage, Outcome};
+pub(crate) use session::{Job, Outcome};
 pub(crate) use singles::Singles;
 pub(crate) use stamp::Layout;

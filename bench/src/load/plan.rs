@@ -267,8 +267,9 @@ impl<'a> LoadPlan<'a> {
         let Rate::PerSecond(rate) = self.workload.rate else {
             return self.full;
         };
-        let all =
-            Pace::new(self.workload, rate, Monotonic::ZERO).count_within(self.workload.linger());
+        // Java's sender wakes just after the linger time, so a record that is due then still joins.
+        let open = self.workload.linger() + Duration::from_nanos(1);
+        let all = Pace::new(self.workload, rate, Monotonic::ZERO).count_within(open);
         all.div_ceil(units::count(self.producers())).max(1)
     }
 
@@ -302,6 +303,9 @@ impl<'a> LoadPlan<'a> {
             // Java's producer leaves a partition once it has sent one batch size and has no open
             // batch there, or else after two batch sizes (KIP-794).
             (true, true) => self.full + self.lingered_records(),
+            // The record that overflows a batch goes to the next partition, and leaves in the same
+            // request as that batch. Each partition thus gets one small batch and one full one.
+            (true, false) if self.lingered_records() >= self.full => self.full + 1,
             (true, false) => {
                 units::count((2 * workload.batch_size.as_usize()).div_ceil(self.record_size))
             }

@@ -182,10 +182,10 @@ fn without_keys_a_java_producer_stays_on_a_partition_for_one_or_two_batch_sizes(
         let keys = format!("style='java' partitions=4 record-size=1024 linger-ms={linger}");
         send(&workload(&keys), 0).requests
     };
-    assert_eq!(requests(10)[..3], [[(0, 10)], [(0, 10)], [(1, 10)]]);
+    assert_eq!(requests(10)[..3], [[(0, 11)], [(0, 11)], [(1, 11)]]);
     assert_eq!(
         requests(50)[..3],
-        [vec![(0, 15)], vec![(0, 15)], vec![(0, 2), (1, 15)]]
+        [vec![(0, 15)], vec![(0, 1), (1, 15)], vec![(1, 1), (2, 15)]]
     );
 }
 

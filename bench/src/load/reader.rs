@@ -9,6 +9,7 @@ use types::{ErrorCode, Monotonic, ProducerId};
 use wire::api::ApiKey;
 use wire::messages::{fetch, list_offsets};
 
+use super::bounds::Bounds;
 use super::fetch_session::FetchSession;
 use crate::clock;
 use crate::connection::Connection;
@@ -52,17 +53,11 @@ pub(crate) struct Reader {
     pub(super) session: Option<FetchSession>,
     /// The partitions of the request in flight, including those that its session implies.
     requested: BTreeSet<i32>,
-    /// The offset that each high watermark is known to have reached on this connection.
-    pub(super) watermarks: BTreeMap<i32, i64>,
-    pub(super) last: LastResponse,
-}
-
-/// The fields of the last response, other than its records.
-#[derive(Debug, Default)]
-pub(super) struct LastResponse {
-    pub(super) throttle_time_ms: i32,
-    /// For each partition, an offset that its log must have reached.
+    bounds: BTreeMap<i32, Bounds>,
+    /// For each partition of the last response, an offset that its log must have reached.
     pub(super) claimed_ends: Vec<(i32, i64)>,
+    /// The preferred read replica that has turned out to be this broker, or -1.
+    own_node: i32,
 }
 
 impl Reader {
@@ -83,8 +78,9 @@ impl Reader {
             reads_committed: false,
             session: None,
             requested: BTreeSet::new(),
-            watermarks: BTreeMap::new(),
-            last: LastResponse::default(),
+            bounds: BTreeMap::new(),
+            claimed_ends: Vec::new(),
+            own_node: -1,
         };
         reader.rewind();
         reader
@@ -95,6 +91,31 @@ impl Reader {
         self.progress_at = clock::now();
         self.positions.clone_from(&self.initial);
         self.positions.retain(|it| it.start < it.end);
+    }
+
+    /// Takes the latest offsets that the broker has listed, which no later response may be below.
+    pub(crate) fn expect_watermarks(&mut self, latest: Vec<(i32, i64)>) {
+        for (partition, offset) in latest {
+            self.bounds.entry(partition).or_default().reached = offset;
+        }
+    }
+
+    /// Fails if a response has named an offset beyond the end of its log.
+    pub(crate) fn check_ends(&mut self) -> Result<(), Error> {
+        for range in &self.initial {
+            let claimed = self
+                .bounds
+                .get(&range.partition)
+                .map_or(0, Bounds::claimed_end);
+            let mut list = |it| {
+                self.topic
+                    .offsets(&mut self.connection, &[it], list_offsets::LATEST)
+            };
+            if claimed > range.end && claimed > list(range.partition)?[0].1 {
+                return Err(invalid(range.partition, "has an offset beyond its log"));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the socket, so that it can be polled.
@@ -151,10 +172,10 @@ impl Reader {
         mut on_batch: impl FnMut(&OffsetRange, &Batch<'_>) -> Result<(), Error>,
     ) -> Result<Volume, Error> {
         let mut outside = None;
+        let mut redirects = Vec::new();
         let volume = self.connection.receive(|response| {
             let response = response.decode::<fetch::Request>()?;
-            self.last.throttle_time_ms = response.throttle_time_ms;
-            self.last.claimed_ends.clear();
+            self.claimed_ends.clear();
             Error::check(ApiKey::Fetch, response.error_code)?;
             let is_incremental = self.session.as_ref().is_some_and(FetchSession::is_open);
             if let Some(session) = &mut self.session {
@@ -173,29 +194,19 @@ impl Reader {
                 if !self.requested.remove(&index) {
                     return Err(invalid(index, "was not requested, or appears twice"));
                 }
-                // Kafka reads the high watermark before the records, so it may trail those of its
-                // own response, but not those of an earlier one.
-                let reached = self.watermarks.entry(index).or_default();
-                if (0..*reached).contains(&partition.high_watermark) {
-                    return Err(invalid(index, "has a high watermark that has moved back"));
+                if ![-1, self.own_node].contains(&partition.preferred_read_replica) {
+                    redirects.push((index, partition.preferred_read_replica));
                 }
-                *reached = partition.high_watermark.max(*reached);
+                let bounds = self.bounds.entry(index).or_default();
                 let position = self.positions.iter_mut().find(|it| it.partition == index);
-                let records = partition.records.as_ref().filter(|it| !it.is_empty());
-                if let Some((position, records)) = position.zip(records) {
-                    let aborted = partition.aborted_transactions.iter().flatten();
-                    let aborted = aborted.map(|it| (it.first_offset, ProducerId(it.producer_id)));
-                    let mut filter = AbortedFilter::new(aborted);
-                    volume.add(read_batches(records, position, &mut |at, batch| {
-                        if self.reads_committed && !filter.admits(batch) {
-                            return check_skipped(index, batch);
-                        }
-                        on_batch(at, batch)
-                    })?);
-                    *reached = position.start.max(*reached);
-                }
-                let bounds = partition.last_stable_offset.max(partition.log_start_offset);
-                self.last.claimed_ends.push((index, bounds.max(*reached)));
+                volume.add(read_partition(
+                    partition,
+                    bounds,
+                    position,
+                    self.reads_committed,
+                    &mut on_batch,
+                )?);
+                self.claimed_ends.push((index, bounds.claimed_end()));
             }
             // A throttled response has no partitions at all.
             match self.requested.first() {
@@ -208,13 +219,33 @@ impl Reader {
         if let Some(index) = outside.filter(|&it| self.is_in_log(it) == Some(true)) {
             return Err(invalid(index, "has OFFSET_OUT_OF_RANGE within its log"));
         }
-        self.advance(volume?)
+        let volume = volume?;
+        for (partition, node) in redirects {
+            self.check_redirect(partition, node)?;
+        }
+        self.advance(volume)
+    }
+
+    /// A consumer would fetch from the preferred read replica, so it must be the broker that is read.
+    fn check_redirect(&mut self, partition: i32, node: i32) -> Result<(), Error> {
+        if node == self.own_node {
+            return Ok(());
+        }
+        let request = client::metadata::request(Some(&[self.topic.name.as_str()]), false);
+        let topics = self.connection.call(&request)?.topics;
+        let mut partitions = topics.iter().flat_map(|it| &it.partitions);
+        if !partitions.any(|it| it.partition_index == partition && it.leader_id == node) {
+            let problem = format!("redirects a consumer without a rack to node {node}");
+            return Err(invalid(partition, &problem));
+        }
+        self.own_node = node;
+        Ok(())
     }
 
     /// Returns whether the log had a partition's position before the last fetch, and still has it.
     fn is_in_log(&mut self, partition: i32) -> Option<bool> {
         let position = self.positions.iter().find(|it| it.partition == partition)?;
-        let reached = self.watermarks.get(&partition).copied().unwrap_or_default();
+        let reached = self.bounds.get(&partition).map_or(0, |it| it.reached);
         let mut list = |timestamp| {
             let offsets = self
                 .topic
@@ -301,6 +332,51 @@ fn check_skipped(partition: i32, batch: &Batch<'_>) -> Result<(), Error> {
     batch
         .check_crc()
         .map_err(|_| invalid(partition, "has a batch with a wrong checksum"))
+}
+
+/// Checks the offsets of one partition, and reads its batches if it still has a position.
+fn read_partition(
+    response: &fetch::PartitionResponse,
+    bounds: &mut Bounds,
+    position: Option<&mut OffsetRange>,
+    reads_committed: bool,
+    on_batch: &mut impl FnMut(&OffsetRange, &Batch<'_>) -> Result<(), Error>,
+) -> Result<Volume, Error> {
+    let fetch::PartitionResponse {
+        partition_index,
+        high_watermark,
+        last_stable_offset,
+        log_start_offset,
+        aborted_transactions,
+        records,
+        // The caller checks these.
+        error_code: _,
+        preferred_read_replica: _,
+        // A consumer ignores these in a response without an error.
+        diverging_epoch: _,
+        current_leader: _,
+        snapshot_id: _,
+    } = response;
+    let invalid = |problem| invalid(*partition_index, problem);
+    bounds
+        .update(*log_start_offset, *last_stable_offset, *high_watermark)
+        .map_err(invalid)?;
+    let Some((position, records)) = position.zip(records.as_ref().filter(|it| !it.is_empty()))
+    else {
+        return Ok(Volume::default());
+    };
+    let aborted = aborted_transactions.iter().flatten();
+    let aborted = aborted.map(|it| (it.first_offset, ProducerId(it.producer_id)));
+    let mut filter = AbortedFilter::new(aborted);
+    read_batches(records, position, &mut |at, batch| {
+        bounds
+            .read(batch.header(), reads_committed)
+            .map_err(invalid)?;
+        if reads_committed && !filter.admits(batch) {
+            return check_skipped(*partition_index, batch);
+        }
+        on_batch(at, batch)
+    })
 }
 
 /// Iterates over the batches fetched from one partition and advances `position` past them.

@@ -25,12 +25,14 @@ use super::envelope::Envelope;
 use super::ledger::{Ack, Ledger};
 use super::meter::Meter;
 use super::preset::Preset;
+use super::queues::Queues;
 use super::ranges::Ranges;
 use super::stamp::{BatchId, Stamps};
 use super::template::{BatchTemplate, Contents, Sequenced};
 use crate::clock;
 use crate::connection::{Connection, RESPONSE_TIMEOUT};
 use crate::error::Error;
+use crate::incidents::INCIDENTS;
 use crate::interrupt;
 use crate::pacer::Slips;
 use crate::poller::Poller;
@@ -111,6 +113,7 @@ pub(crate) struct RunContext<'a> {
     pub(crate) preset: Option<Preset>,
     pub(crate) control: &'a Control,
     pub(crate) ledger: &'a Ledger,
+    pub(crate) queues: &'a Queues,
     pub(crate) stamps: &'a Stamps,
     /// The due time of the first record.
     pub(crate) start: Monotonic,
@@ -156,6 +159,8 @@ pub(crate) struct Outcome {
     pub(crate) in_doubt: u64,
     /// The number of records that were never acknowledged.
     pub(crate) unacked: u64,
+    /// With acks=0, the time at which the brokers had read the last request.
+    pub(crate) processed_at: Monotonic,
     /// The log of each flow, with its index in the run.
     pub(crate) logs: Vec<(usize, FlowLog)>,
 }
@@ -219,6 +224,7 @@ impl<'a> Sender<'a> {
                 resent: Volume::default(),
                 in_doubt: 0,
                 unacked: 0,
+                processed_at: Monotonic::ZERO,
                 logs: Vec::new(),
             },
         })
@@ -311,11 +317,13 @@ impl<'a> Sender<'a> {
             }
         }
         if self.context.acks == Acks::None {
-            let mut links = self.links.into_iter().flatten();
-            let processed = links.try_for_each(|it| it.channel.wait_until_processed());
-            if self.context.preset.is_some() {
-                processed?;
+            let channels = self.links.into_iter().flatten().map(|it| it.channel);
+            match Channel::wait_until_processed(channels.collect()) {
+                Err(error) if self.context.preset.is_some() => return Err(error),
+                Err(error) => INCIDENTS.survived(&error),
+                Ok(()) => {}
             }
+            self.outcome.processed_at = clock::now();
         }
         let log = |mut flow: Flow| {
             if flow.is_deduplicated {
@@ -433,8 +441,7 @@ impl<'a> Sender<'a> {
             }
             link.received = link.received.wrapping_add(1);
             let response = produce::Response::decode(&body, link.version)?;
-            let incidents = &self.context.control.incidents;
-            incidents.throttle(response.throttle_time_ms);
+            INCIDENTS.throttle(response.throttle_time_ms);
             let node = link.node;
             self.dispatcher.pop_in_flight(index, request);
             let rejected = self.settle(request, response, node, now)?;
@@ -499,6 +506,8 @@ impl<'a> Sender<'a> {
                     records: item.records,
                 };
                 self.place(item, ack, now);
+                let log = &mut self.flows[item.flow].log;
+                log.append_times.add(item.batch, result.log_append_time_ms);
             } else {
                 rejected.push(item);
             }
@@ -530,7 +539,7 @@ impl<'a> Sender<'a> {
     /// Returns whether a batch is in the log, or must be resent. Fails if resending cannot help.
     fn is_accepted(&mut self, item: PendingBatch, code: i16) -> Result<bool, Error> {
         if let Err(error) = Error::check(ApiKey::Produce, code) {
-            self.context.control.incidents.survived(&error);
+            INCIDENTS.survived(&error);
         }
         let flow = &mut self.flows[item.flow];
         match (ErrorCode::from_wire(code), &mut flow.identity) {
@@ -560,9 +569,10 @@ impl<'a> Sender<'a> {
         self.context.stamps.sequences(item.batch, 0..item.records)
     }
 
-    /// Counts the acknowledged batches of a request, except those of the warm-up.
+    /// Counts the acknowledged batches of a request. Those of the warm-up have no latency.
     fn count(&mut self, request: &[PendingBatch], now: Monotonic) {
         let mut volume = Volume::default();
+        let mut warm_up = Volume::default();
         self.meter.rotate(now);
         for &item in request {
             self.progress_at = now;
@@ -578,7 +588,15 @@ impl<'a> Sender<'a> {
                 .control
                 .acked
                 .fetch_add(item.records, Ordering::Relaxed);
+            let Queues { ready, acked, .. } = context.queues;
+            ready.add(item.records, item.since, Duration::ZERO);
+            acked.add(item.records, now, now.since(item.since));
+            let id = BatchId {
+                flow: flow.id,
+                batch: item.batch,
+            };
             if self.dispatcher.first_due(item).unwrap_or(now) < context.window.start {
+                warm_up.add(self.template.volume(id, item.records));
                 continue;
             }
             let is_per_request = context.preset.is_some();
@@ -588,11 +606,11 @@ impl<'a> Sender<'a> {
                         .record(latency, if is_per_request { 1 } else { records });
                 });
             }
-            let id = BatchId {
-                flow: flow.id,
-                batch: item.batch,
-            };
             volume.add(self.template.volume(id, item.records));
+        }
+        if warm_up.batches > 0 {
+            self.meter
+                .count_warm_up((volume.batches == 0).into(), warm_up, now);
         }
         if volume.batches > 0 {
             self.meter.count(volume, now);
@@ -616,7 +634,7 @@ impl<'a> Sender<'a> {
         if !self.can_resend(&error) {
             return Err(error);
         }
-        self.context.control.incidents.survived(&error);
+        INCIDENTS.survived(&error);
         self.close(link);
         Ok(())
     }

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use serde::Serialize;
 use types::Monotonic;
 use wire::api::ApiKey;
 use wire::messages::{init_producer_id, list_offsets};
@@ -22,6 +21,7 @@ use super::ledger::Ledger;
 use super::meter::{Collector, Kind, Meter, Second, ThreadSample};
 use super::plan::{FOREVER, Flows, LoadPlan, Timing};
 use super::preset::Preset;
+use super::queues::Queues;
 use super::sender::{self, ConnectorHandle, DRAIN_TIMEOUT, Deadline, Flow, RunContext, Sender};
 use super::subscriptions::{Groups, Progress};
 use super::tail::{Assignment, Sources, Tail};
@@ -29,9 +29,10 @@ use super::template::BatchTemplate;
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
-use crate::incidents::Incidents;
+use crate::incidents::INCIDENTS;
 use crate::interrupt;
 use crate::latency::Latencies;
+use crate::observed::{Observed, Outage};
 use crate::pacer::Slips;
 use crate::tally::{Counts, Window};
 use crate::threads;
@@ -81,35 +82,13 @@ pub(crate) struct Outcome {
     /// Records that consumers received.
     pub(crate) end_to_end: Counts,
     pub(crate) slips: Slips,
-    /// The number of batches that were resent after a retriable error or a broken connection.
-    pub(crate) resent: u64,
-    pub(crate) incidents: Incidents,
-    /// The number of records that were due but never acknowledged. Their latency is the time that
-    /// they had waited.
-    pub(crate) unacked: u64,
-    /// The number of records that consumers did not receive in time.
-    pub(crate) unread: u64,
-    /// Absent with acks=0.
-    pub(crate) outage: Option<Outage>,
-    /// The numbers of acknowledged records that are not in the log, and of records that are in it
-    /// twice. Absent with acks=0, or if a partition had no leader after the run.
-    pub(crate) lost_and_duplicated: Option<(u64, u64)>,
+    pub(crate) observed: Observed,
     pub(crate) verification: Verification,
     pub(crate) backlog: Option<Drained>,
     /// Set if a broker has declined a fetch session.
     pub(crate) lacks_session: bool,
     pub(crate) first: Sample,
     pub(crate) last: Sample,
-}
-
-/// The longest time in which a partition had a batch waiting and acknowledged nothing.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct Outage {
-    pub(crate) longest_ms: f64,
-    /// Its start, in seconds since the end of the warm-up.
-    pub(crate) at_s: f64,
-    /// The number of times that a partition's acknowledgements started to come from another broker.
-    pub(crate) leader_changes: u64,
 }
 
 /// The totals that the main thread collects during a run.
@@ -172,6 +151,7 @@ impl Job<'_> {
             preset: self.preset,
             control: &control,
             ledger: &ledger,
+            queues: &Queues::new(window),
             stamps: &flows.stamps,
             start: timing.start,
             window,
@@ -205,7 +185,7 @@ impl Job<'_> {
                 Ok((totals.inspect_err(|_| control.stop())?, self.sample()?))
             },
         )
-        .map_err(|it| control.incidents.explain(it))?;
+        .map_err(|it| INCIDENTS.explain(it))?;
         self.summarize(results, totals, last, &context, &template)
     }
 
@@ -464,78 +444,108 @@ impl Job<'_> {
     ) -> Result<Outcome, Error> {
         if totals.acked.requests == 0 && self.preset.is_none() {
             interrupt::check()?;
-            return Err(self.explain_nothing(context));
+            return Err(self.explain_nothing());
         }
-        let (ledger, start) = (context.ledger, context.window.start);
-        let mut outcome = Outcome {
-            elapsed: self.end(totals.acked.last, &context.window).since(start),
-            acked: totals.acked,
-            end_to_end: totals.end_to_end,
-            slips: Slips::new(),
-            resent: 0,
-            incidents: context.control.incidents.incidents(),
-            unacked: 0,
-            unread: 0,
-            outage: ledger.longest_wait().map(|(length, at)| Outage {
-                longest_ms: length.as_secs_f64() * 1000.0,
-                at_s: at.since(start).as_secs_f64(),
-                leader_changes: ledger.leader_changes(),
-            }),
-            lost_and_duplicated: None,
-            verification: Verification::default(),
-            backlog: totals.backlog,
-            lacks_session: context.control.lacks_session.load(Ordering::Relaxed),
-            first: totals.first.unwrap_or(last),
-            last,
-        };
+        let Totals {
+            mut acked,
+            end_to_end,
+            first,
+            backlog,
+        } = totals;
+        let window = &context.window;
+        let mut observed = self.observe(context);
+        let mut slips = Slips::new();
         let (mut resent_records, mut in_doubt) = (0, 0);
         let mut logs = BTreeMap::new();
         let mut checkers = Vec::new();
         for result in results {
             match result {
                 WorkerResult::Sent(sent) => {
-                    outcome.slips.merge(&sent.slips);
-                    outcome.resent += sent.resent.batches;
-                    outcome.unacked += sent.unacked;
+                    slips.merge(&sent.slips);
+                    observed.resent_batches += sent.resent.batches;
+                    observed.unanswered_records += sent.unacked;
+                    acked.last = acked.last.max(sent.processed_at);
                     resent_records += sent.resent.records;
                     in_doubt += sent.in_doubt;
                     logs.extend(sent.logs);
                 }
                 WorkerResult::Nothing => {}
                 WorkerResult::Read(unread, read) => {
-                    outcome.unread += unread;
+                    observed.unread_records += unread;
                     checkers.extend(read);
                 }
             }
         }
         let audit = self.audit(context, template);
-        if self.workload.role == Role::Consumer {
-            // Any reading after the end is catching up.
-            outcome.acked.last = outcome.acked.last.min(context.window.end);
-            outcome.verification = audit.judge_marks(&checkers);
-            return Ok(outcome);
-        }
-        let consumed = consumed(&checkers);
-        if checkers.is_empty() {
-            checkers.extend(ledger.starts().map(|it| Checker::new(0, it.0, it.1)));
-        }
         let logs: Vec<_> = logs.into_values().collect();
-        let (verification, balance) = audit.run(&logs, checkers);
-        if let Some(consumed) = consumed.filter(|_| self.workload.acks == Acks::None) {
-            // No acknowledgement has told the consumers of the records that became visible late.
-            let late = verification.checked.saturating_sub(consumed);
-            outcome.unread = outcome.unread.max(late);
-        }
-        let balance = balance.filter(|_| self.workload.acks != Acks::None);
-        // Any surplus beyond the resent records was written by somebody else.
-        let duplicated = balance.map(|it| it.surplus.saturating_sub(in_doubt).min(resent_records));
-        outcome.lost_and_duplicated = duplicated.map(|it| (verification.lost, it));
-        outcome.verification = verification;
-        Ok(outcome)
+        acked.last = audit.wait_until_stored(&logs).unwrap_or(acked.last);
+        let elapsed = self.end(acked.last, window).since(window.start);
+        let verification = if self.workload.role == Role::Consumer {
+            // Any reading after the end is catching up.
+            acked.last = acked.last.min(window.end);
+            audit.judge_marks(&checkers)
+        } else {
+            let verification = verify(&audit, &logs, checkers, &mut observed);
+            // Any surplus beyond the resent records was written by somebody else.
+            let own = |surplus: u64| surplus.saturating_sub(in_doubt).min(resent_records);
+            observed.duplicated_records = observed.duplicated_records.map(own);
+            verification
+        };
+        observed.catch_up_s = (acked.requests > 0 && end_to_end.requests > 0)
+            .then(|| end_to_end.last.since(acked.last).as_secs_f64());
+        Ok(Outcome {
+            elapsed,
+            acked,
+            end_to_end,
+            slips,
+            observed,
+            verification,
+            backlog,
+            lacks_session: context.control.lacks_session.load(Ordering::Relaxed),
+            first: first.unwrap_or(last),
+            last,
+        })
     }
 
-    fn explain_nothing(&self, context: &RunContext<'_>) -> Error {
-        match context.control.incidents.explain(Error::NothingMeasured) {
+    /// Returns the observations that are in the threads' shared state.
+    fn observe(&self, context: &RunContext<'_>) -> Observed {
+        let RunContext { ledger, window, .. } = context;
+        let Queues {
+            ready,
+            acked,
+            consumed,
+        } = context.queues;
+        let workload = self.workload;
+        let mut it = Observed {
+            outage: ledger.longest_wait().map(|(length, at)| Outage {
+                longest_ms: length.as_secs_f64() * 1000.0,
+                at_s: at.since(window.start).as_secs_f64(),
+                leader_changes: ledger.leader_changes(),
+            }),
+            ..Observed::default()
+        };
+        // Such a run pauses its consumers on purpose, and has no fixed length.
+        if workload.has_backlog() {
+            return it;
+        }
+        if workload.rate != Rate::Max {
+            it.schedule_s = Some(window.end.since(window.start).as_secs_f64());
+            it.queue_growth_records = acked.growth(ready, 1, Duration::ZERO);
+        }
+        let wait = match workload.consumer.fetch_min.as_usize() {
+            0 | 1 => Duration::ZERO,
+            _ => Duration::from_millis(workload.consumer.wait_ms.into()),
+        };
+        it.backlog_growth_records = if workload.role == Role::Consumer {
+            consumed.growth(ready, 1, wait)
+        } else {
+            consumed.growth(acked, workload.subscriptions.into(), wait)
+        };
+        it
+    }
+
+    fn explain_nothing(&self) -> Error {
+        match INCIDENTS.explain(Error::NothingMeasured) {
             Error::NothingMeasured if self.workload.role == Role::Consumer => Error::Usage(
                 "no intact record of a run with --role producer arrived during the measurement",
             ),
@@ -603,6 +613,28 @@ fn sender_plans(
     (0..threads).map(of_thread).collect()
 }
 
+/// Checks the records of the run's own producers. Counts every surplus record as duplicated.
+fn verify(
+    audit: &Audit<'_>,
+    logs: &[FlowLog],
+    mut checkers: Vec<Checker>,
+    observed: &mut Observed,
+) -> Verification {
+    let consumed = consumed(&checkers);
+    if checkers.is_empty() {
+        checkers.extend(audit.ledger.starts().map(|it| Checker::new(0, it.0, it.1)));
+    }
+    let (verification, balance) = audit.run(logs, checkers);
+    if audit.sent_as != SentAs::Unacknowledged {
+        observed.duplicated_records = balance.map(|it| it.surplus);
+    } else if let Some(consumed) = consumed {
+        // No acknowledgement has told the consumers of the records that became visible late.
+        let late = verification.checked.saturating_sub(consumed);
+        observed.unread_records = observed.unread_records.max(late);
+    }
+    verification
+}
+
 /// Counts the records that any consumer has read, or returns `None` if there are no consumers.
 fn consumed(checkers: &[Checker]) -> Option<u64> {
     let mut partitions: BTreeMap<PartitionKey, u64> = BTreeMap::new();
@@ -634,7 +666,7 @@ impl<'a> Worker<'a> {
             }
             Self::Tail(tail) => tail.run().map(|it| WorkerResult::Read(it.0, it.1)),
             Self::Groups(mut groups, progress) => groups
-                .run(&progress, &control.incidents)
+                .run(&progress, &INCIDENTS)
                 .map(|()| WorkerResult::Nothing),
         }
     }

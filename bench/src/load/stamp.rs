@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use perf::statistics::Random;
+use record::TimestampType;
 use types::{Monotonic, TimestampMs};
 
 use super::cluster::PartitionKey;
@@ -30,7 +31,7 @@ const BATCH_BITS: u32 = 40;
 pub(crate) const FLOWS_MAX: usize = 1 << (u64::BITS - BATCH_BITS);
 
 /// A broker's clock may differ from the generator's by this much.
-const CLOCK_SKEW_MS_MAX: i64 = 3_600_000;
+pub(super) const CLOCK_SKEW_MS_MAX: i64 = 3_600_000;
 
 /// The contents of the stamps of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -280,6 +281,12 @@ impl Stamps {
         let rest = &keys[usize::try_from(skipped).expect("it is less than a length")..];
         rest.iter().chain(keys.iter().cycle())
     }
+}
+
+/// Returns whether a broker had the right to replace the timestamps of some of the checked records.
+/// If the topic's type is unknown, it must have replaced all of them.
+pub(super) fn may_replace_times(kind: Option<TimestampType>, replaced: u64, checked: u64) -> bool {
+    kind.map_or(replaced >= checked, |it| it == TimestampType::LogAppendTime)
 }
 
 fn nanos(at: Monotonic) -> u64 {

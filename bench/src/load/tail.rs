@@ -23,6 +23,7 @@ use super::template::BatchTemplate;
 use crate::clock;
 use crate::connection::{Connection, RESPONSE_TIMEOUT};
 use crate::error::Error;
+use crate::incidents::INCIDENTS;
 use crate::poller::Poller;
 use crate::tally::Volume;
 use crate::topic::OffsetRange;
@@ -230,7 +231,10 @@ impl<'a> Tail<'a> {
     /// Reads a response, and checks and measures its records.
     fn receive(&mut self, fetcher: &mut Fetcher) -> Result<(), Error> {
         let RunContext {
-            control, window, ..
+            control,
+            window,
+            queues,
+            ..
         } = self.context;
         let mut marked = Volume::default();
         let volume = fetcher.reader.receive(|at, batch| {
@@ -241,6 +245,9 @@ impl<'a> Tail<'a> {
             if self.workload.role == Role::Consumer {
                 self.meter.rotate(now);
                 marked.add(checker.marks.read(at, batch, clock::unix_time(), |age| {
+                    let sent = Monotonic::from_start(now.since_start().saturating_sub(age));
+                    queues.ready.add(1, sent, Duration::ZERO);
+                    queues.consumed.add(1, now, age);
                     // An older record has also waited for this consumer to start.
                     if age < now.since(window.start) {
                         self.meter.record(age, 1);
@@ -249,7 +256,7 @@ impl<'a> Tail<'a> {
             } else {
                 checker.read(&mut self.expected, at.start, batch, |span| {
                     self.sources
-                        .measure(span, window.start, now, &mut self.meter);
+                        .measure(span, &self.context, now, &mut self.meter);
                 });
             }
             Ok(())
@@ -257,8 +264,12 @@ impl<'a> Tail<'a> {
         if marked.records > 0 && clock::now() >= window.start {
             self.meter.count(marked, clock::now());
         }
-        let Reader { last, session, .. } = &fetcher.reader;
-        for &(partition, end) in &last.claimed_ends {
+        let Reader {
+            claimed_ends,
+            session,
+            ..
+        } = &fetcher.reader;
+        for &(partition, end) in claimed_ends {
             if let Some(checker) = self.checkers.get_mut(&(fetcher.consumer, partition)) {
                 checker.claimed_end = checker.claimed_end.max(end);
             }
@@ -266,7 +277,6 @@ impl<'a> Tail<'a> {
         if session.as_ref().is_some_and(|it| !it.is_open()) {
             control.lacks_session.store(true, Ordering::Relaxed);
         }
-        control.incidents.throttle(last.throttle_time_ms);
         control
             .consumed
             .fetch_add(volume.records, Ordering::Relaxed);
@@ -300,7 +310,7 @@ impl<'a> Tail<'a> {
 
     fn disconnect(&mut self, fetcher: &Fetcher, error: Error) -> Result<(), Error> {
         if !matches!(error, Error::Stalled { .. }) {
-            self.context.control.incidents.survived(&error);
+            INCIDENTS.survived(&error);
         }
         match error {
             error if self.is_preset() => return Err(error),
@@ -446,7 +456,9 @@ impl<'a> Tail<'a> {
 
 impl Sources<'_> {
     /// Records the end-to-end latencies of records that arrived at `now`.
-    fn measure(&self, span: &Span, start: Monotonic, now: Monotonic, meter: &mut Meter) {
+    fn measure(&self, span: &Span, context: &RunContext<'_>, now: Monotonic, meter: &mut Meter) {
+        let start = context.window.start;
+        let consumed = &context.queues.consumed;
         let volume = Volume {
             batches: 1,
             records: span.records.end - span.records.start,
@@ -456,16 +468,22 @@ impl Sources<'_> {
         match (&self.mode, span.stamp.id, span.stamp.time) {
             (LoopMode::Open(batching), Some(id), _) => {
                 let due = |record| batching.due(&self.schedules[id.flow], id.batch, record);
+                consumed.add(volume.records, now, now.since(due(span.records.end - 1)));
                 if due(0) >= start {
                     meter.count(volume, now);
                     for record in span.records.clone() {
                         meter.record(now.since(due(record)), 1);
                     }
+                } else {
+                    meter.count_warm_up(1, volume, now);
                 }
             }
-            (LoopMode::Closed(_), _, Some(sent)) if now >= start => {
-                meter.count(volume, now);
-                meter.record(now.since(sent), volume.records);
+            (LoopMode::Closed(_), _, Some(sent)) => {
+                consumed.add(volume.records, now, now.since(sent));
+                if now >= start {
+                    meter.count(volume, now);
+                    meter.record(now.since(sent), volume.records);
+                }
             }
             _ => {}
         }

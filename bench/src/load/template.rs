@@ -403,3 +403,76 @@ fn compress(batch: &[u8], compression: Compression) -> Result<Vec<u8>, Error> {
     }
     Ok(builder.build()?.into())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::load::payload::Payload;
+    use crate::load::stamp::{Key, Layout, Stream};
+
+    /// Builds batches with the same stamp and the given record counts, and checks every field.
+    fn check(value_size: usize, keys: &[Key], compression: Compression, counts: &[u64]) {
+        let stream = Stream::new((0, 0), keys.into());
+        let stamps = Stamps::new(Layout::numbered(value_size), vec![stream], 3);
+        let stamp = stamps.encode(BatchId::default(), Monotonic::ZERO);
+        let mut shape = RecordShape::plain(
+            Payload::Random {
+                ratio: 1.0,
+                pool: 0,
+            },
+            value_size,
+        );
+        shape.keyed = !keys.is_empty();
+        let mut template = BatchTemplate::new(Arc::new(shape), 3, 200, compression);
+        let sequenced = Sequenced {
+            producer_id: 5,
+            epoch: 1,
+            sequence: 300,
+        };
+        for (&records, timestamp) in counts.iter().zip((123_456..).map(TimestampMs)) {
+            let contents = Contents {
+                records,
+                stamp,
+                timestamp,
+                sequenced,
+            };
+            let batch = Batch::parse(template.batch(&stamps, contents).unwrap()).unwrap();
+            batch.check_crc().unwrap();
+            let header = batch.header();
+            assert_eq!(header.base_timestamp(), timestamp);
+            assert_eq!(header.attributes().compression(), Ok(compression));
+            assert_eq!(header.producer_id(), Some(types::ProducerId(5)));
+            let body = record::decompress(&batch, record::DECOMPRESSED_SIZE_MAX).unwrap();
+            let read: Vec<_> = Records::new(header, &body).map(Result::unwrap).collect();
+            assert_eq!(units::count(read.len()), records);
+            assert!(read[0].value.unwrap().starts_with(stamp.stamp.bytes()));
+            let mut keys = keys.iter().cycle();
+            for record in read {
+                assert_eq!(record.key, keys.next().map(|it| &it[..]));
+                assert_eq!(record.value.unwrap().len(), value_size);
+            }
+        }
+    }
+
+    #[test]
+    fn batches_of_any_size_and_codec_are_valid_and_have_their_contents() {
+        let keys: Vec<Key> = (b'a'..=b'j').map(|it| [it; _]).collect();
+        for (value_size, count) in [(8, 10), (1000, 10), (100, 0), (1000, 0)] {
+            for compression in Compression::ALL {
+                check(value_size, &keys[..count], compression, &[200, 3, 1, 3]);
+            }
+        }
+    }
+
+    #[test]
+    fn compressed_batches_with_the_same_stamp_follow_the_record_count() {
+        check(100, &[], Compression::Lz4, &[3, 3, 9, 3]);
+    }
+
+    #[test]
+    fn values_that_are_too_short_for_a_stamp_form_valid_batches() {
+        for value_size in [0, 7] {
+            check(value_size, &[], Compression::None, &[5]);
+        }
+    }
+}

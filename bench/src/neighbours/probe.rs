@@ -14,6 +14,7 @@ use super::turns::{Snapshot, Turns};
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::latency::{Latencies, Percentiles};
+use crate::observed::Observed;
 use crate::pacer::{SLIP_MAX, Schedule, Slip};
 use crate::tally::Window;
 use crate::workload::{Rate, Workload};
@@ -32,6 +33,8 @@ pub(super) struct Run {
     /// Absent if the connection failed, as it does in a restart.
     pub(super) api_versions: Option<Percentiles>,
     pub(super) slip: Slip,
+    #[serde(flatten)]
+    pub(super) observed: Observed,
     pub(super) turns: Option<Turns>,
     /// The amount of the neighbour's work, and the time that it took.
     pub(super) work: f64,
@@ -99,6 +102,7 @@ pub(super) fn beside(
             produce: latencies.percentiles(),
             api_versions,
             slip: outcome.slips.slip_within(slip_max),
+            observed: outcome.observed,
             turns: snapshots.and_then(|(before, after)| after.since(&before)),
             work,
             work_s: took.as_secs_f64(),

@@ -162,6 +162,7 @@ impl fmt::Display for Row {
 mod tests {
     use super::*;
     use crate::latency::Latencies;
+    use crate::observed::Observed;
     use crate::pacer::Slips;
 
     #[test]
@@ -174,6 +175,7 @@ mod tests {
             api_versions: None,
             slip: Slips::new().slip(),
             turns: None,
+            observed: Observed::default(),
             work: 80.0,
             work_s: 4.0,
         };

@@ -7,12 +7,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use client::admin::{self, NewTopic};
-use client::blocking::{self, ClusterOptions};
+use client::blocking;
 use types::ByteCount;
 use wire::messages::create_topics::Assignment;
 
 use crate::args::Neighbours;
-use crate::connection::{Connection, RESPONSE_TIMEOUT};
+use crate::connection::{Connection, RESPONSE_TIMEOUT, client_options};
 use crate::error::Error;
 use crate::load::{Cluster, Job, Outcome, Second};
 use crate::topic::{self, Topic};
@@ -20,7 +20,7 @@ use crate::units::Size;
 use crate::usage::Probe;
 use crate::verification::Verification;
 use crate::workload::{Rate, Workload};
-use crate::{clock, interrupt, security};
+use crate::{clock, interrupt};
 
 /// The time limit for a change that the cluster makes in the background.
 const WAIT_MAX: Duration = Duration::from_mins(2);
@@ -92,13 +92,9 @@ impl<'a> Site<'a> {
     }
 
     pub(super) fn client(&self) -> Result<blocking::Cluster, Error> {
-        let options = ClusterOptions {
-            security: security::current(),
-            ..ClusterOptions::default()
-        };
         Ok(blocking::Cluster::connect(
             &[&self.options.target.broker],
-            options,
+            client_options(),
         )?)
     }
 

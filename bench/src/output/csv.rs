@@ -56,13 +56,13 @@ pub(crate) fn csv_of_seconds(run: &Value) -> String {
         std::slice::from_ref(run),
         &SECOND_COLUMNS.map(|it| it.0).join(","),
     );
-    let findings = findings(run);
+    let last = style_and_findings(run);
     for row in items(&run["series"]) {
         let cells = SECOND_COLUMNS.map(|(_, pointer, digits)| {
             let value = row.pointer(pointer).and_then(Value::as_f64);
             value.map_or_else(String::new, |it| format!("{it:.digits$}"))
         });
-        writeln!(csv, "{},{findings}", cells.join(",")).expect("writing to a String cannot fail");
+        writeln!(csv, "{},{last}", cells.join(",")).expect("writing to a String cannot fail");
     }
     csv
 }
@@ -84,24 +84,25 @@ pub(crate) fn csv_of_runs(results: &[Value]) -> String {
             csv,
             "{name},{},{}",
             RUN_COLUMNS.map(cell).join(","),
-            findings(run)
+            style_and_findings(run)
         )
         .expect("writing to a String cannot fail");
     }
     csv
 }
 
-/// Returns the last cell of each row.
-fn findings(run: &Value) -> String {
+/// Returns the last two cells of each row.
+fn style_and_findings(run: &Value) -> String {
     let kinds: Vec<_> = Findings::of(run).iter().map(|it| it.kind).collect();
-    kinds.join(" ")
+    let style = run["workload"]["style"].as_str().map(csv_text);
+    format!("{},{}", style.unwrap_or_default(), kinds.join(" "))
 }
 
 /// Returns the header, after a comment with any failure.
 fn start(results: &[Value], header: &str) -> String {
     match verification::recorded_failures(results) {
-        Some(failure) => format!("# {failure}\n{header},findings\n"),
-        None => format!("{header},findings\n"),
+        Some(failure) => format!("# {failure}\n{header},style,findings\n"),
+        None => format!("{header},style,findings\n"),
     }
 }
 
@@ -130,13 +131,13 @@ mod tests {
         second["end_to_end"] = latency;
         second["consumed_per_second"] = json!(990.0);
         second["backlog_records"] = json!(10);
-        let csv = csv_of_seconds(&json!({"series": [first, second], "resent_batches": 1}));
-        let columns: Vec<_> = csv.lines().map(|it| it.split(',').count()).collect();
-        assert_eq!(columns, [14, 14, 14], "{csv}");
-        assert!(
-            csv.ends_with(
-                "1,1000.0,0.500,1.0,2.0,3.0,4.0,1.0,2.0,3.0,4.0,990.0,10,resent_batches\n"
-            )
+        let csv = csv_of_seconds(
+            &json!({"series": [first, second], "resent_batches": 1, "workload": {"style": "java"}}),
         );
+        let columns: Vec<_> = csv.lines().map(|it| it.split(',').count()).collect();
+        assert_eq!(columns, [15, 15, 15], "{csv}");
+        assert!(csv.ends_with(
+            "1,1000.0,0.500,1.0,2.0,3.0,4.0,1.0,2.0,3.0,4.0,990.0,10,\"java\",resent_batches\n"
+        ));
     }
 }

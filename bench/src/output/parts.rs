@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use types::Monotonic;
 
 use super::figures::items;
 use super::result::Row;
@@ -22,7 +21,9 @@ use crate::workload::{Part, Requirement};
 const START_DELAY_MS_MAX: f64 = 1000.0;
 
 /// The counts that are added up. One that any part lacks is unknown.
-const SUMS: [&str; 5] = [
+const SUMS: [&str; 7] = [
+    "queue_growth_records",
+    "backlog_growth_records",
     "resent_batches",
     "unanswered_records",
     "unread_records",
@@ -71,6 +72,8 @@ struct SavedCounts {
     requests: u64,
     #[serde(flatten)]
     volume: Volume,
+    #[serde(default)]
+    warm_up: Volume,
     histogram: String,
 }
 
@@ -79,6 +82,7 @@ impl SavedSecond {
         let saved = |it: &Counts| SavedCounts {
             requests: it.requests,
             volume: it.volume,
+            warm_up: it.warm_up,
             histogram: it.latencies.encode(),
         };
         Self {
@@ -97,7 +101,8 @@ impl SavedCounts {
             latencies: latencies.ok_or(Error::Usage("a part has a damaged histogram"))?,
             requests: self.requests,
             volume: self.volume,
-            last: Monotonic::ZERO,
+            warm_up: self.warm_up,
+            ..Counts::new()
         })
     }
 }
@@ -168,7 +173,7 @@ fn merge(data: &[PartData], results: &[Value]) -> Result<Value, Error> {
         .ok()
         .filter(|it| !it.is_zero())
         .ok_or(Error::NothingMeasured)?;
-    let mut it = measurements(data, elapsed)?;
+    let mut it = measurements(data, elapsed, results[0]["schedule_s"].as_f64())?;
     for field in SHARED {
         it[field] = results[0][field].clone();
     }
@@ -243,7 +248,11 @@ fn notes(results: &[Value], late: Option<&PartData>) -> Vec<Value> {
 }
 
 /// Computes the figures from the counts and histograms of each second, as one generator does.
-fn measurements(data: &[PartData], elapsed: Duration) -> Result<Value, Error> {
+fn measurements(
+    data: &[PartData],
+    elapsed: Duration,
+    schedule_s: Option<f64>,
+) -> Result<Value, Error> {
     let mut saved: Vec<_> = data.iter().flat_map(|it| &it.seconds).collect();
     saved.sort_by_key(|it| it.second);
     let mut acked = Counts::new();
@@ -268,7 +277,9 @@ fn measurements(data: &[PartData], elapsed: Duration) -> Result<Value, Error> {
         end_to_end.add(&second.end_to_end);
         series.push(Row::of(&second));
     }
-    let mut it = json!(Throughput::produced(&acked, elapsed));
+    let own_time = acked.own_time(elapsed, schedule_s);
+    let mut it = json!(Throughput::produced(&acked, own_time));
+    it["schedule_s"] = json!(schedule_s);
     it["seconds"] = json!(elapsed.as_secs_f64());
     it["latency"] = json!(acked.latencies.distribution());
     it["end_to_end"] = json!(end_to_end.latencies.distribution());
@@ -323,7 +334,7 @@ mod tests {
                 seconds: vec![SavedSecond::of(&second)],
             }
         });
-        let merged = measurements(&data, Duration::from_secs(1)).unwrap();
+        let merged = measurements(&data, Duration::from_secs(1), None).unwrap();
         assert_eq!(merged["latency"], json!(all.distribution()));
         assert_eq!(merged["series"][0]["latency"], json!(all.percentiles()));
         assert_eq!(merged["series"][0]["backlog_records"], 6);

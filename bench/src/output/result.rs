@@ -13,10 +13,11 @@ use crate::description::Description;
 use crate::findings::Findings;
 use crate::floor::Distance;
 use crate::identity::{Origin, Software};
-use crate::incidents::Incidents;
+use crate::incidents::{INCIDENTS, Incidents};
 use crate::interrupt;
 use crate::latency::{Distribution, Micros, Percentiles};
-use crate::load::{Drained, INTERVAL, Outage, Outcome, Second};
+use crate::load::{Drained, INTERVAL, Outcome, Second};
+use crate::observed::Observed;
 use crate::pacer::{REMEDY, Slip};
 use crate::report::{Environment, Since, Throughput};
 use crate::units::{as_f64, mib};
@@ -138,30 +139,19 @@ pub(crate) struct RunResult {
     pub(crate) verification: Verification,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) requirements: Vec<Assessment>,
-    pub(crate) resent_batches: u64,
     pub(crate) incidents: Incidents,
-    /// Records that were not acknowledged in time. Their latency is the time that they had waited.
-    pub(crate) unanswered_records: u64,
-    /// Records that consumers did not receive in time.
-    pub(crate) unread_records: u64,
-    /// Of a fixed number of records, those that were not sent or not acknowledged.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) unsent_records: Option<u64>,
-    /// The time from the last acknowledgement to the last record that a consumer received.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) catch_up_s: Option<f64>,
-    /// Absent with acks=0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) outage: Option<Outage>,
+    #[serde(flatten)]
+    pub(crate) observed: Observed,
     /// Acknowledged records that are not in the log. Absent if that could not be checked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lost_records: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) duplicated_records: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) backlog: Option<Drained>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) search: Vec<Probed>,
+    /// The `--warmup-records` of `producer-perf`, which its first summary includes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) warm_up_run: Option<Box<Self>>,
     #[serde(flatten)]
     pub(crate) usage: Usage,
     /// The result relative to this machine's limits. Absent without a recent `floor` measurement.
@@ -191,7 +181,7 @@ pub(crate) struct Row {
 
 impl Row {
     pub(crate) fn of(second: &Second) -> Self {
-        let throughput = Throughput::produced(&second.acked, INTERVAL);
+        let throughput = Throughput::produced(&second.acked.with_warm_up(), INTERVAL);
         let percentiles =
             |it: &crate::latency::Latencies| (it.count() > 0).then(|| it.percentiles());
         Self {
@@ -202,7 +192,7 @@ impl Row {
             end_to_end: percentiles(&second.end_to_end.latencies),
             consumed_per_second: second
                 .backlog
-                .map(|_| as_f64(second.end_to_end.volume.records)),
+                .map(|_| as_f64(second.end_to_end.with_warm_up().volume.records)),
             backlog_records: second.backlog,
         }
     }
@@ -216,7 +206,10 @@ impl RunResult {
         slip_max: Duration,
     ) -> Self {
         let (rate, acked) = (heading.workload.rate, &outcome.acked);
-        let throughput = Throughput::produced(acked, outcome.elapsed);
+        let observed = outcome.observed;
+        let own_time = acked.own_time(outcome.elapsed, observed.schedule_s);
+        let throughput = Throughput::produced(acked, own_time);
+        let done = acked.with_warm_up();
         let slip = matches!(rate, Rate::PerSecond(_)).then(|| outcome.slips.slip_within(slip_max));
         if slip.is_some_and(|it| !it.valid) {
             heading
@@ -228,9 +221,9 @@ impl RunResult {
             heading.notes.push(note.to_owned());
         }
         // A cost per GiB is meaningless for single records.
-        let batched = Some(acked.volume).filter(|it| it.batches < it.records);
+        let batched = Some(done.volume).filter(|it| it.batches < it.records);
         let work = Work {
-            requests: throughput.requests,
+            requests: done.requests,
             bytes: batched.map_or(0, |it| it.bytes),
             payload_bytes: batched.map_or(0, |it| it.payload_bytes),
         };
@@ -248,18 +241,14 @@ impl RunResult {
             valid: slip.is_none_or(|slip| slip.valid),
             verification: outcome.verification.clone(),
             requirements: Vec::new(),
-            resent_batches: outcome.resent,
-            incidents: outcome.incidents.clone(),
-            unanswered_records: outcome.unacked,
-            unread_records: outcome.unread,
-            unsent_records: None,
-            catch_up_s: (acked.requests > 0 && outcome.end_to_end.requests > 0)
-                .then(|| outcome.end_to_end.last.since(acked.last).as_secs_f64()),
-            outage: outcome.outage,
-            lost_records: outcome.lost_and_duplicated.map(|it| it.0),
-            duplicated_records: outcome.lost_and_duplicated.map(|it| it.1),
+            incidents: INCIDENTS.take(),
+            observed,
+            lost_records: observed
+                .duplicated_records
+                .map(|_| outcome.verification.lost),
             backlog: outcome.backlog,
             search: Vec::new(),
+            warm_up_run: None,
             usage: Usage::between(&outcome.first, &outcome.last, work),
             floor: None,
             series,
@@ -276,9 +265,10 @@ impl RunResult {
 
     /// Writes the lines about the outage and its consequences, if anything went wrong.
     fn write_faults(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let counts = self.lost_records.zip(self.duplicated_records);
-        let is_clean = self.resent_batches == 0 && counts == Some((0, 0));
+        let counts = self.lost_records.zip(self.observed.duplicated_records);
+        let is_clean = self.observed.resent_batches == 0 && counts == Some((0, 0));
         let Some(outage) = self
+            .observed
             .outage
             .filter(|it| !is_clean || it.longest_ms >= OUTAGE_MS_MIN)
         else {
@@ -293,7 +283,7 @@ impl RunResult {
             f,
             "  outage     {length} without an acknowledgement, from second {at_s:.1}; {changes} leader changes"
         )?;
-        write!(f, "  resent     {} batches; ", self.resent_batches)?;
+        write!(f, "  resent     {} batches; ", self.observed.resent_batches)?;
         match counts {
             Some((lost, duplicated)) => writeln!(f, "{lost} records lost, {duplicated} duplicated"),
             None => writeln!(

@@ -32,13 +32,13 @@ impl Run {
     fn all_of(result: &Value) -> Vec<Self> {
         if result["work"] == "max-rate" {
             return vec![Self {
-                name: format!("{}, highest rate", figures::name(result)),
+                name: format!("{}, highest rate", series_name(result)),
                 values: vec![(THROUGHPUT, result["rate_per_second"].as_f64())],
                 findings: Findings::of(result),
             }];
         }
         let of_run = |run: &Value| {
-            let mut name = figures::name(run).to_owned();
+            let mut name = series_name(run);
             if result["work"] == "sweep" {
                 name = format!("{name} at {}/s", run["workload"]["rate"]);
             }
@@ -48,7 +48,22 @@ impl Run {
                 findings: Findings::of(run),
             }
         };
-        figures::runs(result).into_iter().map(of_run).collect()
+        let runs = figures::runs(result).into_iter().map(of_run);
+        runs.chain(Self::end_of_sweep(result)).collect()
+    }
+
+    /// A sweep that ends earlier than before only lacks figures, so its end is a figure too.
+    fn end_of_sweep(result: &Value) -> Option<Self> {
+        if !is_open_ended(result) || result["discarded_runs"].as_u64() > Some(0) {
+            return None;
+        }
+        let mut runs = figures::runs(result).into_iter();
+        let highest = runs.rfind(|it| Findings::of(it).keeps_up() && it["valid"] == true)?;
+        Some(Self {
+            name: format!("{}, highest step", series_name(result)),
+            values: vec![(THROUGHPUT, highest["workload"]["rate"].as_f64())],
+            findings: Findings::default(),
+        })
     }
 
     /// Returns the reason to leave out the figures. A late generator would look like a regression,
@@ -62,6 +77,20 @@ impl Run {
             | Effect::Interrupted
             | Effect::Failed => true,
         })
+    }
+}
+
+/// Returns whether a result is meant to end at a rate that the broker cannot sustain.
+fn is_open_ended(result: &Value) -> bool {
+    result["work"] == "sweep" && result["fixed_rates"] != true
+}
+
+/// Client styles have different costs, so each has its own series.
+fn series_name(result: &Value) -> String {
+    let name = figures::name(result);
+    match result["workload"]["style"].as_str() {
+        None | Some("simple") => name.to_owned(),
+        Some(style) => format!("{name} ({style})"),
     }
 }
 
@@ -105,8 +134,7 @@ pub(crate) fn check_tracked(results: &[Value]) -> Result<(), Error> {
                     flaw.text
                 );
             }
-            // A sweep is meant to reach rates that the broker cannot sustain.
-            has_collapsed |= !run.findings.is_complete() && result["work"] != "sweep";
+            has_collapsed |= !run.findings.is_complete() && !is_open_ended(result);
         }
     }
     if has_collapsed || metrics(results).is_empty() {
@@ -211,10 +239,16 @@ mod tests {
     }
 
     #[test]
-    fn a_good_run_excuses_a_collapsed_one_only_in_a_sweep() {
+    fn a_good_run_excuses_a_collapsed_one_only_in_a_sweep_that_tracks_its_end() {
         let mut runs = [run(1.0, true), run(1.0, true)];
         runs[1]["unread_records"] = json!(1);
         assert!(check_tracked(&runs).is_err());
-        check_tracked(&[json!({"work": "sweep", "points": runs})]).unwrap();
+        runs[0]["workload"] = json!({"rate": 20});
+        let mut sweep = [json!({"work": "sweep", "workload": {"style": "java"}, "points": runs})];
+        check_tracked(&sweep).unwrap();
+        let end = &benchmarks(&sweep)["sweep (java), highest step: throughput"];
+        assert_eq!(end["throughput"]["value"], json!(20.0));
+        sweep[0]["fixed_rates"] = json!(true);
+        assert!(check_tracked(&sweep).is_err());
     }
 }

@@ -129,6 +129,15 @@ impl Cluster {
         *self.proxy.lock().unwrap() = Some(Box::new(proxy));
     }
 
+    /// Sets a config of the first broker.
+    pub(crate) fn configure(&self, name: &str, value: &str) {
+        let configs = &mut self.state.lock().unwrap().configs;
+        configs
+            .entry("0".to_owned())
+            .or_default()
+            .insert(name.to_owned(), value.to_owned());
+    }
+
     pub(crate) fn fail_after(&self, requests: u32, fault: Fault) {
         self.state.lock().unwrap().fault = Some((requests, fault));
     }
@@ -559,6 +568,7 @@ impl Cluster {
                     },
                     partition_index: it.partition,
                     high_watermark: log.map_or(-1, |log| log.high_watermark(state.lag)),
+                    last_stable_offset: log.map_or(-1, |log| log.high_watermark(state.lag)),
                     records: log.map(|log| log.from(it.fetch_offset, state.lag)),
                     ..Default::default()
                 }

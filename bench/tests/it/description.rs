@@ -13,6 +13,7 @@ fn a_result_has_the_shape_of_an_existing_topic() {
     let keys = "replication-factor = 3\ntopic-config = { durability = \"group\" }\n";
     let file = dir.write("w.toml", &format!("{WORKLOAD}{keys}"));
     let cluster = Cluster::new(1);
+    cluster.configure("riverrun.version", "0.6.0");
     let common = format!("--topic orders --json -b {}", cluster.address(0));
     let [produced, ran] = cluster.serve(|| {
         let produce = "produce --bytes 1 --partitions 6 --topic-config durability=os";
@@ -188,4 +189,5 @@ fn a_fixed_number_of_records_has_the_duration_of_its_schedule() {
     );
     let result = &cluster.serve(|| results(&dir, &command)).1[0];
     assert_eq!(number(result, "/workload/duration"), 2);
+    assert_eq!(result["schedule_s"].to_string(), "1.1");
 }

@@ -12,6 +12,7 @@
 mod broker;
 mod description;
 mod faults;
+mod findings;
 mod loads;
 mod neighbours;
 mod parts;

@@ -35,6 +35,16 @@ const COMMANDS: [&str; 10] = [
     "RUN --subscriptions 2 --linger-ms 100 --style java --keys 20 --headers 1",
 ];
 
+/// Commands that read the records of `WRITER`, without knowing what it has sent.
+const WRITER: &str = "RUN --role producer --topic t --no-read-back";
+const READERS: [&str; 2] = [
+    "RUN --role consumer --topic t --from-beginning",
+    "fetch --topic t --verify",
+];
+
+/// The most responses that pass before the one that is changed.
+const SKIPPED_MAX: usize = 5;
+
 /// The errors of a partition that Kafka's consumer hides from the application.
 const RETRIED_CODES: [i16; 10] = [-1, 3, 6, 9, 56, 74, 75, 78, 100, 103];
 
@@ -44,10 +54,11 @@ const THREADS: usize = 8;
 #[derive(Clone, Copy, Debug)]
 enum Change {
     FrameByte,
-    /// These three also correct the batch's checksum.
+    /// These four also correct the batch's checksum.
     HeaderByte,
     RecordByte,
     Timestamp,
+    AppendTime,
     StaleBytes,
     Offset,
     SwapBatches,
@@ -58,11 +69,12 @@ enum Change {
     Acknowledgement,
 }
 
-const CHANGES: [Change; 12] = [
+const CHANGES: [Change; 13] = [
     Change::FrameByte,
     Change::HeaderByte,
     Change::RecordByte,
     Change::Timestamp,
+    Change::AppendTime,
     Change::StaleBytes,
     Change::Offset,
     Change::SwapBatches,
@@ -73,27 +85,60 @@ const CHANGES: [Change; 12] = [
     Change::Acknowledgement,
 ];
 
+/// The changes that a reader can find by itself. Only marks show the last three.
+const EVIDENT: [Change; 8] = [
+    Change::FrameByte,
+    Change::Offset,
+    Change::SwapBatches,
+    Change::DropBatch,
+    Change::PartitionField,
+    Change::SwapPartitions,
+    Change::Timestamp,
+    Change::AppendTime,
+];
+
 #[test]
 fn no_change_that_a_client_would_notice_passes() {
-    let runs = if std::env::var_os("RIVERRUN_FULL").is_some() {
-        1000
-    } else {
-        60
-    };
+    assert_all_fail("proxy", &COMMANDS, if is_full() { 1000 } else { 60 });
+}
+
+#[test]
+fn no_change_that_a_separate_reader_can_find_passes() {
+    assert_all_fail("readers", &READERS, if is_full() { 200 } else { 24 });
+}
+
+fn is_full() -> bool {
+    std::env::var_os("RIVERRUN_FULL").is_some()
+}
+
+fn assert_all_fail(name: &str, commands: &[&str], runs: usize) {
     let seed: u64 = std::env::var("PROPTEST_RNG_SEED").map_or(1, |it| it.parse().unwrap());
-    let dir = TempDir::new("proxy");
+    let dir = TempDir::new(name);
     let counts = in_parallel(runs, |run| {
-        let random = Random(Random(seed).bits() ^ u64::try_from(run).unwrap());
-        let command = COMMANDS[run % COMMANDS.len()];
-        let made = Arc::new(OnceLock::new());
-        let cluster = Cluster::new(1);
-        cluster.proxy(change_once(random, command, Arc::clone(&made)));
-        let output = call(&dir, &cluster, command);
-        let change = made.get().unwrap_or_else(|| panic!("{output:?}"));
+        let mut random = Random(Random(seed).bits() ^ u64::try_from(run).unwrap());
+        let command = commands[run % commands.len()];
+        let mut skipped = random.below(SKIPPED_MAX + 1);
+        let (change, output) = loop {
+            let made = Arc::new(OnceLock::new());
+            let cluster = Cluster::new(1);
+            cluster.proxy(change_once(
+                Random(random.bits()),
+                command,
+                skipped,
+                Arc::clone(&made),
+            ));
+            let output = call(&dir, &cluster, command);
+            if let Some(&change) = made.get() {
+                break (change, output);
+            }
+            // The run had fewer responses.
+            assert_has_result(&output);
+            skipped = skipped.checked_sub(1).unwrap();
+        };
         assert_eq!(
             output.status.code(),
             Some(1),
-            "seed {seed}, run {run}, {change:?}: {output:?}"
+            "seed {seed}, run {run}, {change:?} after {skipped}: {output:?}"
         );
         assert!(
             !String::from_utf8_lossy(&output.stderr).contains("panicked"),
@@ -107,7 +152,8 @@ fn no_change_that_a_client_would_notice_passes() {
 #[test]
 fn responses_may_be_shorter_and_have_their_partitions_in_any_order() {
     let dir = TempDir::new("harmless");
-    in_parallel(COMMANDS.len(), |run| {
+    let commands = [&COMMANDS[..], &READERS].concat();
+    in_parallel(commands.len(), |run| {
         let cluster = Cluster::new(1);
         cluster.proxy(|header, _, frame| match header.key {
             ApiKey::Produce => rewrite(header, frame, |it: &mut produce::Response| {
@@ -116,6 +162,10 @@ fn responses_may_be_shorter_and_have_their_partitions_in_any_order() {
             ApiKey::Fetch => rewrite(header, frame, |it: &mut fetch::Response| {
                 for topic in &mut it.responses {
                     topic.partitions.reverse();
+                    // This is the leader itself.
+                    for it in &mut topic.partitions {
+                        it.preferred_read_replica = 0;
+                    }
                     let records = topic.partitions.iter_mut().flat_map(|it| &mut it.records);
                     for it in records.filter(|it| Batches::new(it).count() > 1) {
                         it.truncate(it.len() - 1);
@@ -124,7 +174,7 @@ fn responses_may_be_shorter_and_have_their_partitions_in_any_order() {
             }),
             _ => {}
         });
-        assert_has_result(&call(&dir, &cluster, COMMANDS[run]));
+        assert_has_result(&call(&dir, &cluster, commands[run]));
     });
 }
 
@@ -191,46 +241,88 @@ fn in_parallel<T: Ord + Send>(runs: usize, work: impl Fn(usize) -> T + Sync) -> 
 }
 
 fn call(dir: &TempDir, cluster: &Cluster, command: &str) -> std::process::Output {
-    let command = format!("{} -b {}", command.replace("RUN", RUN), cluster.address(0));
-    cluster.serve(|| bench(dir, &command.split(' ').collect::<Vec<_>>()))
+    let run = |command: &str| {
+        let command = format!("{} -b {}", command.replace("RUN", RUN), cluster.address(0));
+        bench(dir, &command.split(' ').collect::<Vec<_>>())
+    };
+    cluster.serve(|| {
+        if READERS.contains(&command) {
+            run(WRITER);
+        }
+        run(command)
+    })
 }
 
-/// Returns a proxy that changes the first acknowledgement, or the first fetch that has records.
+/// Returns a proxy that changes one acknowledgement or one fetch with records, after `skipped` others.
 fn change_once(
     mut random: Random,
     command: &str,
+    mut skipped: usize,
     made: Arc<OnceLock<Change>>,
 ) -> impl FnMut(&RequestHeader, &Bytes, &mut Vec<u8>) + Send + use<> {
     let is_growing = command.starts_with("RUN") && !command.contains("--subscriptions 0");
-    let mut change = CHANGES[random.below(CHANGES.len())];
+    let changes: &[Change] = match READERS.iter().position(|it| *it == command) {
+        None => &CHANGES,
+        Some(0) => &EVIDENT,
+        Some(_) => &EVIDENT[..5],
+    };
+    let mut change = changes[random.below(changes.len())];
+    let mut sessions: BTreeMap<i32, Positions> = BTreeMap::new();
     move |header, request, frame| {
         match (header.key, change) {
             _ if made.get().is_some() => return,
+            (ApiKey::Produce, Change::Acknowledgement) if skipped > 0 => {
+                skipped -= 1;
+                return;
+            }
             (ApiKey::Produce, Change::Acknowledgement) => {
                 rewrite(header, frame, |it| change_acknowledgement(it, &mut random));
             }
             (ApiKey::Fetch, Change::Acknowledgement) => return,
             (ApiKey::Fetch, _) => {
                 let request = fetch::Request::decode(request, header.version).unwrap();
-                let truth = consume(header, &request, frame).unwrap();
-                if truth.values().all(|it| it.records.is_empty()) {
+                let session = decode::<fetch::Response>(header, frame).unwrap().session_id;
+                let positions = sessions.entry(session).or_default();
+                positions.retain(|_, _| session != 0);
+                let named = request.topics.iter().flat_map(|it| &it.partitions);
+                positions.extend(named.map(|it| (it.partition, it.fetch_offset)));
+                let read = |frame: &[u8]| consume(header, &request, positions, frame);
+                let Some(mut truth) =
+                    read(frame).filter(|it| it.values().any(|it| !it.records.is_empty()))
+                else {
                     return;
+                };
+                if skipped > 0 {
+                    skipped -= 1;
+                    return rewrite(header, frame, keep_first_batches);
+                }
+                for &partition in positions.keys() {
+                    truth.entry(partition).or_default();
                 }
                 let original = frame.clone();
                 loop {
                     change_fetch(change, header, frame, &mut random);
-                    if consume(header, &request, frame)
-                        .is_none_or(|it| misleads(&it, &truth, is_growing))
-                    {
+                    if read(frame).is_none_or(|it| misleads(&it, &truth, is_growing)) {
                         break;
                     }
                     frame.clone_from(&original);
-                    change = CHANGES[random.below(CHANGES.len())];
+                    change = changes[random.below(changes.len())];
                 }
             }
             _ => return,
         }
         made.set(change).unwrap();
+    }
+}
+
+/// Leaves records for later responses.
+fn keep_first_batches(response: &mut fetch::Response) {
+    let partitions = response.responses[0].partitions.iter_mut();
+    for records in partitions.flat_map(|it| &mut it.records) {
+        let size = Batches::new(records)
+            .next()
+            .map_or(0, |it| it.unwrap().bytes().len());
+        records.truncate(size);
     }
 }
 
@@ -261,11 +353,12 @@ fn change_acknowledgement(response: &mut produce::Response, random: &mut Random)
     let topic = &mut response.responses[0];
     let partitions = &mut topic.partition_responses;
     let at = random.below(partitions.len());
-    match random.below(5) {
+    match random.below(6) {
         0 => topic.name.push('x'),
         1 => partitions[at].index ^= 1,
         2 => drop(partitions.remove(at)),
         3 => partitions.push(partitions[at].clone()),
+        4 => partitions[at].log_append_time_ms = 1,
         _ => partitions[at].base_offset += 1,
     }
 }
@@ -283,7 +376,7 @@ fn change_fetch(change: Change, header: &RequestHeader, frame: &mut Vec<u8>, ran
     rewrite(header, frame, |response: &mut fetch::Response| {
         let partitions = &mut response.responses[0].partitions;
         let at = random.below(partitions.len());
-        match (change, random.below(6)) {
+        match (change, random.below(9)) {
             (Change::SwapPartitions, _) => {
                 let records = partitions[0].records.clone();
                 partitions[0].records = std::mem::replace(&mut partitions[at].records, records);
@@ -294,6 +387,11 @@ fn change_fetch(change: Change, header: &RequestHeader, frame: &mut Vec<u8>, ran
                 partitions[at].error_code = ErrorCode::OffsetOutOfRange.code();
             }
             (Change::PartitionField, 3) => partitions[at].records.as_mut().unwrap().truncate(70),
+            (Change::PartitionField, 4) => partitions[at].preferred_read_replica = 77,
+            (Change::PartitionField, 5) => partitions[at].last_stable_offset = 0,
+            (Change::PartitionField, 6) => {
+                partitions[at].last_stable_offset ^= 1 << random.below(8)
+            }
             (Change::PartitionField, _) => partitions[at].high_watermark ^= 1 << random.below(8),
             _ => {
                 let records = partitions[at].records.as_mut().unwrap();
@@ -320,6 +418,7 @@ fn change_batches(change: Change, batches: &mut Vec<Vec<u8>>, random: &mut Rando
             batch[34] ^= 1;
             batch[42] ^= 1;
         }
+        Change::AppendTime => batch[22] ^= 8,
         Change::StaleBytes => {
             let end = batch.len().min(other.len());
             let start = random.below(end);
@@ -339,17 +438,23 @@ fn change_batches(change: Change, batches: &mut Vec<Vec<u8>>, random: &mut Rando
 #[derive(Default)]
 struct Consumed {
     records: Vec<(i64, i64, record::TimestampType, Fields)>,
+    start: i64,
     position: i64,
     high_watermark: i64,
+    last_stable_offset: i64,
+    is_redirected: bool,
 }
+
+/// The fetch offset of each partition.
+type Positions = BTreeMap<i32, i64>;
 
 type Fields = Vec<Option<Vec<u8>>>;
 
 /// Returns `None` if a consumer would raise an error, reject the response or reset its position.
-/// Every partition is read from offset 0.
 fn consume(
     header: &RequestHeader,
     request: &fetch::Request,
+    positions: &Positions,
     frame: &[u8],
 ) -> Option<BTreeMap<i32, Consumed>> {
     let response: fetch::Response = decode(header, frame)?;
@@ -364,7 +469,12 @@ fn consume(
         return RETRIED_CODES.contains(&failed.error_code).then_some(all);
     }
     for partition in partitions {
+        let start = *positions.get(&partition.partition_index)?;
         let mut it = Consumed {
+            start,
+            position: start,
+            last_stable_offset: partition.last_stable_offset,
+            is_redirected: partition.preferred_read_replica > 0,
             high_watermark: partition.high_watermark,
             ..Consumed::default()
         };
@@ -420,13 +530,47 @@ fn misleads(
     seen.iter().any(|(partition, it)| {
         truth.get(partition).is_none_or(|truth| {
             let has_wrong_lag = if is_growing {
-                it.high_watermark > RUN_RECORDS
+                [it.high_watermark, it.last_stable_offset]
+                    .iter()
+                    .any(|end| *end > RUN_RECORDS || (0..it.start).contains(end))
             } else {
-                it.high_watermark >= 0 && it.high_watermark != truth.high_watermark
+                [it.high_watermark, it.last_stable_offset]
+                    .iter()
+                    .any(|&end| end >= 0 && end != truth.high_watermark)
             };
             has_wrong_lag
+                || it.is_redirected
                 || !truth.records.starts_with(&it.records)
-                || usize::try_from(it.position) != Ok(it.records.len())
+                || usize::try_from(it.position - it.start) != Ok(it.records.len())
         })
     })
+}
+
+#[test]
+fn a_field_that_misleads_consumers_in_every_response_fails_every_reader() {
+    type Edit = fn(&mut fetch::PartitionResponse);
+    let dir = TempDir::new("steering");
+    let cases: [(Edit, &str); 2] = [
+        (|it| it.last_stable_offset = 0, "last stable offset"),
+        (|it| it.preferred_read_replica = 77, "node 77"),
+    ];
+    let commands = [COMMANDS[0], COMMANDS[7], READERS[0], READERS[1]];
+    in_parallel(2 * commands.len(), |run| {
+        let (edit, text) = cases[run % 2];
+        let cluster = Cluster::new(1);
+        cluster.proxy(move |header, _, frame| {
+            if header.key == ApiKey::Fetch {
+                rewrite(header, frame, |it: &mut fetch::Response| {
+                    keep_first_batches(it);
+                    it.responses[0].partitions.iter_mut().for_each(edit);
+                });
+            }
+        });
+        let output = call(&dir, &cluster, commands[run / 2]);
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains(text),
+            "{output:?}"
+        );
+    });
 }

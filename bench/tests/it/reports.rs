@@ -54,7 +54,13 @@ fn a_sweep_with_a_peer_has_a_result_for_each_cluster_and_one_verdict() {
     // On a busy machine, the mock may not keep up.
     for side in &mut both {
         side["points"][0]["seconds"] = 1.into();
-        side["points"][0]["catch_up_s"] = 0.into();
+        for field in [
+            "catch_up_s",
+            "queue_growth_records",
+            "backlog_growth_records",
+        ] {
+            side["points"][0][field] = 0.into();
+        }
     }
     let pretty = dir.write("pretty.json", &serde_json::to_string_pretty(&both).unwrap());
     let verdict = String::from_utf8(bench(&dir, &["report", &pretty]).stdout).unwrap();
