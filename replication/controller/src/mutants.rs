@@ -30,6 +30,10 @@ types::mutants! {
         OldLogEndCounts,
         /// An election counts a log that ends below another replica's high watermark as complete.
         OlderCopyCounts,
+        /// With `durability=os`, an election does not wait for replicas that have left the ISR.
+        UnsyncedLogsSuffice,
+        /// A pending election takes logs for synced as soon as their topic has `durability=group`.
+        NewDurabilityTrusted,
         /// A new controller fences brokers that have not sent it a heartbeat yet.
         LeasesNotRenewed,
         /// A controlled shutdown completes before other brokers have seen the new leaders.

@@ -6,7 +6,7 @@ use crate::decide::changes::{Changes, partitions};
 use crate::decide::draft::{Context, check_epoch};
 use crate::decide::reconcile::{ActiveBrokers, Change};
 use crate::error::DecideError;
-use crate::image::{BrokerEpoch, Image, Partition, Replica, ReplicaState, Topic};
+use crate::image::{BrokerEpoch, Image, Partition, Reassignment, Replica, ReplicaState, Topic};
 use crate::log_ends::LogEnds;
 use crate::mutants::{self, Mutant};
 use crate::request::{Decision, Election, PartitionName, Reply, Resignation};
@@ -115,7 +115,10 @@ fn longest_log(
 ) -> Result<NodeId, DecideError> {
     let brokers = ActiveBrokers::of(image);
     let candidates = current.replicas.iter().filter(|it| brokers.can_lead(it));
-    longest_of(image, id, &candidates.collect::<Vec<_>>(), ends)
+    let mut candidates: Vec<&Replica> = candidates.collect();
+    // As the leader, such a log would keep offsets that nobody can read or replicate.
+    candidates.sort_by_key(|it| ends.has_lost_suffix(id, it));
+    longest_of(image, id, &candidates, ends)
 }
 
 /// Returns the candidate with the longest log, comparing epochs before offsets. Ties go to the
@@ -310,8 +313,6 @@ fn recovered(
     let reported: Vec<&Replica> = complete.iter().copied().filter(has_reported).collect();
     let by_default = || context.schema.survives_power_loss(image, topic);
     let syncs = |it: &&Replica| ends.is_synced(id, it).unwrap_or_else(by_default);
-    // An internal topic always syncs some of its records.
-    let syncs_any = |it: &&Replica| syncs(it) || context.schema.is_internal(topic.name.as_str());
     let is_synced = reported.iter().all(syncs);
     let all_complete_reported = !complete.is_empty() && reported.len() == complete.len();
     if current.unclean_epoch == Some(current.leader_epoch) {
@@ -328,11 +329,13 @@ fn recovered(
         ends.get(image, id, it)
             .is_some_and(|(_, end)| end < committed_end)
     };
-    let has_older_copy = reported.iter().any(|it| syncs_any(it) && is_short(it))
-        && !mutants::is_on(Mutant::OlderCopyCounts);
+    let has_older_copy =
+        reported.iter().copied().any(is_short) && !mutants::is_on(Mutant::OlderCopyCounts);
     // At most one disk is assumed to be an older copy, so two synced logs are enough. A power
-    // failure may have truncated any number of unsynced logs.
-    let are_enough = reported.len() >= 2 && (is_synced || all_complete_reported);
+    // failure may have truncated any number of unsynced logs. Even an out-of-sync replica can then
+    // have the longest, because brokers that fail together are fenced one at a time.
+    let trusts_isr = all_complete_reported && mutants::is_on(Mutant::UnsyncedLogsSuffice);
+    let are_enough = reported.len() >= 2 && (is_synced || trusts_isr);
     let candidates = if are_enough && !has_older_copy {
         &reported
     } else if all.iter().all(has_reported) {
@@ -343,12 +346,35 @@ fn recovered(
     let leader = longest_of(image, id, candidates, ends).ok()?;
     if complete.is_empty() {
         // Committed records may be lost. If the topic syncs its records, an operator must request
-        // this election.
-        return (!all.iter().any(syncs_any))
+        // this election. An internal topic always syncs some of its records.
+        return (!all.iter().any(syncs) && !context.schema.is_internal(topic.name.as_str()))
             .then(|| with_unclean_leader(image, topic, current, leader))?;
     }
     let mut change = Change::of(current);
     change.set_state(leader, ReplicaState::InSync);
     change.next.leader = Some(leader);
     change.reconcile(brokers, image.min_insync_replicas(topic))
+}
+
+/// Returns a leaderless partition in a state in which [`recovered`] compares all logs, whatever
+/// their durability. It does so if only one replica counts as complete.
+pub(crate) fn awaiting_all_logs(
+    image: &Image,
+    topic: &Topic,
+    current: &Partition,
+) -> Option<Partition> {
+    // After a recovery of the quorum, the states say which replicas the election waits for.
+    if current.leader.is_some() || current.unclean_epoch == Some(current.leader_epoch) {
+        return None;
+    }
+    let replicas = current.replicas.iter();
+    let complete = replicas.filter(|it| it.state != ReplicaState::OutOfSync);
+    // Only its state keeps a new replica from being dropped with its reassignment.
+    let kept =
+        complete.max_by_key(|it| (it.reassignment == Some(Reassignment::Adding), it.state))?;
+    let mut change = Change::of(current);
+    for other in current.replicas.iter().filter(|it| it.node != kept.node) {
+        change.set_state(other.node, ReplicaState::OutOfSync);
+    }
+    change.reconcile(ActiveBrokers::of(image), image.min_insync_replicas(topic))
 }

@@ -460,7 +460,7 @@ fn an_election_that_finds_an_older_copy_waits_for_all_replicas() {
 
 #[test]
 fn unsynced_commits_do_not_hide_an_older_copy() {
-    for (topic, leader) in [("__consumer_offsets", None), ("t0", Some(NodeId(2)))] {
+    for topic in ["__consumer_offsets", "t0"] {
         let mut harness = cluster(3, &[]);
         let mut new = crate::support::topic(1, topic);
         new.assignments = vec![(0, [1, 2, 3].map(NodeId).into())];
@@ -470,8 +470,58 @@ fn unsynced_commits_do_not_hide_an_older_copy() {
         harness.edit(resource, "durability", value).unwrap();
         harness.set_isr(0, &[1, 2]);
         let ends = crash_and_report(&mut harness, 0, 200);
-        assert_eq!(recovered_leader(&mut harness, &ends), leader, "{topic}");
+        assert_eq!(recovered_leader(&mut harness, &ends), None, "{topic}");
     }
+}
+
+fn set_durability(harness: &mut Harness, durability: &str) {
+    let value = ConfigOperation::Set(durability.to_owned());
+    let resource = ConfigResource::Topic(name("t0"));
+    harness.edit(resource, "durability", value).unwrap();
+}
+
+#[test]
+fn unsynced_logs_wait_for_the_last_replica_whatever_the_order_of_events() {
+    let orders: [&[i32]; 5] = [&[3], &[3, 1, 2], &[1, 3, 2], &[1, 2, 3], &[2, 3]];
+    for (fenced, min_isr) in orders
+        .into_iter()
+        .flat_map(|it| [(it, 1), (it, 2), (it, 3)])
+    {
+        // The topic begins to sync after this broker has returned, or never.
+        for synced_after in [None, Some(1), Some(2)] {
+            let case = format!("{fenced:?}, {min_isr}, {synced_after:?}");
+            let mut harness = cluster(3, &[&[1, 2, 3]]);
+            harness.set_min_isr(min_isr);
+            set_durability(&mut harness, "os");
+            harness.fence(fenced);
+            for node in [1, 2] {
+                restart_uncleanly(&mut harness, node, &[2]);
+                if synced_after == Some(node) {
+                    set_durability(&mut harness, "group");
+                }
+            }
+            let waiting = report(&mut harness, &[(1, 50), (2, 50)]);
+            assert!(waiting.starts_with('-'), "{case}: {waiting}");
+            restart_uncleanly(&mut harness, 3, &[]);
+            let elected = report(&mut harness, &[(1, 50), (2, 50), (3, 70)]);
+            assert!(elected.starts_with('3'), "{case}: {elected}");
+            assert_eq!(harness.partition(P0).unclean_epoch, None);
+        }
+    }
+}
+
+#[test]
+fn a_topic_that_began_to_sync_before_a_crash_waits_for_only_two_logs() {
+    let mut harness = cluster(3, &[&[1, 2, 3]]);
+    set_durability(&mut harness, "os");
+    set_durability(&mut harness, "group");
+    assert_eq!(harness.summary(0), "1@0 1i 2i 3i");
+    let ends = crash_and_report(&mut harness, 0, 100);
+    let resource = ConfigResource::Topic(name("t0"));
+    harness
+        .edit(resource, "durability", ConfigOperation::Delete)
+        .unwrap();
+    assert_eq!(recovered_leader(&mut harness, &ends), Some(NodeId(2)));
 }
 
 #[test]

@@ -46,6 +46,8 @@ mod mutants {
         Mutant::RecreatedEpochsRestart,
         Mutant::UndoneEpochsReused,
         Mutant::ControllerGetsReplicas,
+        Mutant::UnsyncedLogsSuffice,
+        Mutant::NewDurabilityTrusted,
     ];
 
     fn assert_detected(mutant: Mutant) {

@@ -195,7 +195,10 @@ impl Run {
         let mut committer = Committer::new(Caller::draw(&self.shared, self.rng.fork()));
         self.finish("a change of durability", Box::pin(committer.configure()))?;
         for _ in 0..2 {
-            self.finish("plain offset commits", Box::pin(committer.write()))?;
+            self.finish(
+                "plain offset commits",
+                Box::pin(committer.write(&[0, 0, 1, 5])),
+            )?;
             let crash = self.rng.pick(&[Crash::Process, Crash::Power, Crash::Power]);
             let mut nodes = self.cluster.ids();
             if self.rng.percent(30) {
@@ -212,7 +215,52 @@ impl Run {
             let may_lose = crash == Crash::Power && nodes == self.cluster.ids();
             self.finish("an offset fetch", Box::pin(committer.check(may_lose)))?;
         }
+        if self.cluster.ids().len() > 1 {
+            self.check_late_return(&mut committer)?;
+        }
         Ok(())
+    }
+
+    /// Cuts the power of two nodes and kills the others, so that some replica keeps every commit.
+    /// One node returns only after the others could have held elections without it.
+    fn check_late_return(&mut self, committer: &mut Committer) -> Checked {
+        self.finish(
+            "plain offset commits",
+            Box::pin(committer.write(&[1, 3, 5])),
+        )?;
+        let mut nodes = self.cluster.ids();
+        let first = self.rng.index(nodes.len());
+        nodes.rotate_left(first);
+        for (index, &node) in nodes.iter().enumerate() {
+            self.crash(
+                node,
+                if index < 2 {
+                    Crash::Power
+                } else {
+                    Crash::Process
+                },
+            );
+        }
+        let late = nodes.remove(self.rng.pick(&[0, 2, 2, 2]));
+        for &node in &nodes {
+            self.wait(0, 100)?;
+            self.cluster.start(node);
+        }
+        self.expect("a majority of the nodes does not start", |it| {
+            nodes.iter().all(|&node| it.cluster.node(node).is_ready())
+        })?;
+        let durability = self
+            .rng
+            .pick(&[Some("os"), Some("os"), Some("group"), None]);
+        self.finish(
+            "a change of durability",
+            Box::pin(committer.set_durability(durability)),
+        )?;
+        self.wait(0, 1_500)?;
+        self.cluster.start(late);
+        self.heal()?;
+        self.finish("an offset fetch", Box::pin(committer.check(false)))?;
+        self.finish("a change of durability", Box::pin(committer.configure()))
     }
 
     /// Lets all clients finish in a healthy cluster, and audits the transactions.

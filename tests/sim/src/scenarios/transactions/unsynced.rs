@@ -40,9 +40,15 @@ impl Committer {
     pub(super) async fn configure(&mut self) {
         // This creates the topic.
         self.commit(0).await;
+        self.set_durability(Some("os")).await;
+    }
+
+    pub(super) async fn set_durability(&mut self, value: Option<&str>) {
+        self.caller
+            .trace(format_args!("the durability of commits becomes {value:?}"));
         let change = ConfigChange {
             name: "durability".to_owned(),
-            value: Some("os".to_owned()),
+            value: value.map(str::to_owned),
         };
         let request = admin::alter_configs(&ConfigResource::Topic(OFFSETS_TOPIC.into()), &[change]);
         loop {
@@ -54,11 +60,12 @@ impl Committer {
         }
     }
 
-    pub(super) async fn write(&mut self) {
+    /// Writes a synced record, and then as many plain commits as one of `counts` says.
+    pub(super) async fn write(&mut self, counts: &[u32]) {
         self.commit(0).await;
         self.commit(1).await;
         self.delete_second().await;
-        for _ in 0..self.caller.rng.pick(&[0, 0, 1, 5]) {
+        for _ in 0..self.caller.rng.pick(counts) {
             self.commit(0).await;
         }
     }
