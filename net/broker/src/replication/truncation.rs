@@ -44,7 +44,11 @@ pub(super) async fn synced_loss(
     };
     let mut next = Some(loss.to.max(log.positions().start));
     while let Some(from) = next {
-        let read = log.read(from, limits).await?;
+        let read = match log.read(from, limits).await {
+            // The damage may hide a synced batch.
+            Err(ReadError::Corrupt { .. }) => return Ok(Some(loss)),
+            read => read?,
+        };
         for chunk in read.chunks {
             let bytes = chunk.read().await.map_err(ReadError::Io)?;
             if !Batches::new(&bytes).all(|it| it.is_ok_and(|it| !durability.promises_sync(&it))) {
@@ -87,7 +91,7 @@ pub(super) async fn execute(log: &Log, step: Step, plan: &RestartPlan) -> Result
 async fn set_aside(log: &Log, from: Offset) -> Result<(), Error> {
     let directory = log.set_aside(from).await?;
     let (partition, directory) = (log.id().partition, directory.display());
-    tracing::warn!(%partition, %from, %directory, "backed up records before truncating them: the leader lacks them, so they were never committed, unless an unclean election or a loss of metadata has occurred");
+    tracing::warn!(%partition, %from, %directory, "backed up records before truncating them: the leader lacks them, so they were never committed, unless an unclean election or a loss of metadata has occurred, or the topic has durability=os");
     Ok(())
 }
 
