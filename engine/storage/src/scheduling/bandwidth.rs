@@ -42,6 +42,10 @@ const LIGHT_SIZE_MAX: u64 = 8 * 1024 * 1024;
 
 /// The estimate of one disk's bandwidth.
 #[derive(Debug)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent facts about the last window"
+)]
 pub(super) struct Bandwidth {
     began: Monotonic,
     window: Window,
