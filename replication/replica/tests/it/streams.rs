@@ -84,7 +84,7 @@ fn a_stream_that_ends_during_an_append_is_opened_again() {
             assert_eq!(
                 it.streamed(fetch, &leader_marks(90), offset(120), at(2)),
                 None
-            )
+            );
         },
         |it, _| {
             let mut committed = Committed::new(2, 2, 1);
