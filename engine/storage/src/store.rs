@@ -194,6 +194,7 @@ impl ShardStore {
         let syncing = core.locks.syncing().await;
         let released = core.state.borrow_mut().tail.truncate(types::Offset::ZERO);
         shared.release_tail(released);
+        shared.space.settle(core.offline_debt.take());
         shared.files.evict(incarnation, None);
         shared.indexes.remove_all(incarnation);
         drop((io, segments_lock, syncing, loading));

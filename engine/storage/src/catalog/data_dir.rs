@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::format::LogEnd;
 use crate::log_id::{Identity, LogId};
 use crate::recovery::{self, Replayed, Shutdown, list_journals};
-use crate::recovery::{Disposition, KnownLogs, with_reclaim, with_reserves};
+use crate::recovery::{Disposition, KnownLogs, with_reclaim, with_reserves, with_spare_journals};
 
 /// Advice that is appended to messages about logs that were moved to `unknown/`.
 pub const UNKNOWN_LOGS_HINT: &str = "no record is lost and nothing deletes these files; print the \
@@ -71,7 +71,7 @@ impl DataDir {
             ..meta
         };
         let take_marker = async || take_clean_marker(path, meta.generation - 1).await;
-        let shutdown = with_reclaim(path, take_marker).await?;
+        let shutdown = with_spare_journals(path, take_marker).await?;
         let boot = runtime::boot_id().map_or(0, NonZeroU64::get);
         // The previous boot ID is the evidence of a power failure, so it is kept until
         // `clear_power_failure` is called.
@@ -86,7 +86,7 @@ impl DataDir {
             meta.write(path).await?;
             fs::create_dir_all(&logs).await
         };
-        with_reclaim(path, begin_run).await?;
+        with_spare_journals(path, begin_run).await?;
         // Check permissions now. Otherwise the error would surface when the first new log is
         // written out, and take the whole directory offline.
         if let Ok(Some(denied)) = runtime::denied(&logs).await {
@@ -251,7 +251,7 @@ impl DataDir {
     /// independently.
     pub async fn persist_ends(&self, replayed: &Replayed) -> Result<(), Error> {
         let write = async || recovery::write_ends(&self.layout, replayed.all().collect()).await;
-        with_reclaim(self.layout.path(), write).await
+        with_spare_journals(self.layout.path(), write).await
     }
 
     /// Finds the logs whose directory is missing.
@@ -306,7 +306,7 @@ impl DataDir {
             return Ok(());
         }
         let move_all = async || self.set_aside(&unknown, replayed).await;
-        with_reclaim(self.layout.path(), move_all).await?;
+        with_spare_journals(self.layout.path(), move_all).await?;
         let (count, directory) = (unknown.len(), self.layout.unknown());
         let directory = directory.display();
         tracing::error!(count, %directory, "moved logs of partitions that are missing from the metadata: {UNKNOWN_LOGS_HINT}");

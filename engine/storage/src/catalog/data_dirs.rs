@@ -18,7 +18,7 @@ use super::meta::Meta;
 use crate::disk::Layout;
 use crate::error::Error;
 use crate::log_id::Identity;
-use crate::recovery::{KnownLogs, Replayed, with_reclaim};
+use crate::recovery::{KnownLogs, Replayed, with_spare_journals};
 
 /// The data directories of a node, in configuration order.
 #[derive(Debug)]
@@ -100,7 +100,7 @@ impl DataDirs {
         }
         if ids.len() > listed.map_or(0, |listed| listed.len()) {
             let write = async || directories::write(&root, &ids).await;
-            with_reclaim(&root, write).await?; // invariant 2
+            with_spare_journals(&root, write).await?; // invariant 2
         }
         let paths = others.iter().cloned();
         let secondary = paths.zip(slots.into_iter().flatten());

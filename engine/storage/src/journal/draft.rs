@@ -63,7 +63,8 @@ pub(crate) enum Left {
 }
 
 /// Takes the frames of a log that fit the budget, and marks them as staged in the journal file
-/// `ordinal`. A run of at least `direct_size_min` bytes is left for a direct write.
+/// `ordinal`. A run of at least `direct_size_min` bytes is left for a direct write. With `None`,
+/// only a batch that is too large for the journal is.
 ///
 /// Control entries precede batches, except for those that must wait until the log reaches a certain
 /// offset. Consecutive batches of the same segment and epoch share one frame. A batch is never
@@ -71,7 +72,7 @@ pub(crate) enum Left {
 pub(crate) fn take(
     core: &Rc<LogCore>,
     ordinal: u64,
-    direct_size_min: u64,
+    direct_size_min: Option<u64>,
     budget: &mut Budget,
     drafts: &mut Vec<Draft>,
 ) -> (Option<Staged>, Left) {
@@ -162,17 +163,21 @@ impl Budget {
 }
 
 /// Returns whether the next batches are written directly to their segment instead of the journal.
-fn goes_direct(state: &LogState, size_min: u64) -> bool {
+fn goes_direct(state: &LogState, size_min: Option<u64>) -> bool {
     if state.direct.is_writing {
         return true;
     }
+    let is_too_large = || state.unstaged_run().next().is_some_and(|it| it.is_direct);
+    let Some(size_min) = size_min else {
+        return is_too_large();
+    };
     if state.tail.size() < size_min {
         return false;
     }
     if state.config.durability != Durability::Group {
         // A direct write waits for a sync, so use one only if the batch is too large for the
         // journal.
-        return state.unstaged_run().next().is_some_and(|it| it.is_direct);
+        return is_too_large();
     }
     let mut size = 0;
     state.unstaged_run().any(|batch| {

@@ -191,6 +191,15 @@ impl Head {
     }
 }
 
+/// Returns the content of a file that every reader of journal files refuses as too new.
+pub(super) fn refused_head() -> Vec<u8> {
+    let mut raw = RawHead::new_zeroed();
+    raw.magic = MAGIC;
+    raw.version = (JOURNAL_VERSION + 1).into();
+    raw.version_crc = raw.version_checksum().into();
+    raw.as_bytes().to_vec()
+}
+
 /// Returns the format version of a head from any release, or `None` if it is damaged.
 pub(super) fn version(bytes: &[u8]) -> Option<u32> {
     let (raw, _) = RawHead::read_from_prefix(bytes).ok()?;

@@ -9,13 +9,17 @@ use std::rc::Rc;
 
 use types::ByteCount;
 
-use super::head::{Head, head_size};
+use super::head::{Head, head_size, refused_head};
 use super::ring::Journal;
 use crate::format::Sequence;
 use crate::shared::Shared;
 use crate::state::LogCore;
 
 const PREFIX: &str = "kept-";
+
+/// A file that accompanies the notes. Releases up to 0.6.0 would ignore those and lose the records,
+/// but they take this for a journal file of a newer format, and refuse the directory.
+pub(crate) const GUARD_NAME: &str = "journal-4294967295";
 
 /// Parses the index of the journal file from the name of its note.
 pub(crate) fn kept_index(name: &str) -> Option<u64> {
@@ -49,11 +53,31 @@ pub(super) async fn keep_oldest(
         .layout
         .journal(shared.shard)
         .join(format!("{PREFIX}{index}"));
-    let write = async || runtime::write_file_durably(&path, &bytes).await;
+    let write = async || {
+        runtime::write_file_durably(&path.with_file_name(GUARD_NAME), &refused_head()).await?;
+        runtime::write_file_durably(&path, &bytes).await
+    };
     shared
         .space
         .retry_while_full(|| shared.is_closing(), write)
         .await?;
     journal.remove_oldest();
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::journal_index;
+    use crate::error::DecodeError;
+    use crate::journal::read_head;
+
+    #[test]
+    fn the_guard_looks_like_a_journal_file_of_a_newer_format() {
+        assert!(journal_index(GUARD_NAME).is_some());
+        assert!(matches!(
+            read_head(&refused_head()),
+            Err(DecodeError::NewerFormat { found: 3, .. })
+        ));
+    }
 }

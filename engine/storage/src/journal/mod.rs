@@ -37,10 +37,10 @@ pub(crate) use checkpoint::{
 pub(crate) use chunk::{CHUNK_HEADER_SIZE, ChunkHeader};
 pub(crate) use grow::{make_file, run_growth};
 pub(crate) use head::{HEADERS_SIZE, Head, head_size};
-pub(crate) use kept::kept_index;
+pub(crate) use kept::{GUARD_NAME, kept_index};
 pub(crate) use read::{
     announced_head_size, chunk_alignment, first_chunk, next_positions, read_chunk_header,
     read_frames, read_head,
 };
 pub(crate) use ring::{Journal, JournalFile};
-pub(crate) use round::{chunk_size_max, run_rounds};
+pub(crate) use round::{chunk_size_max, run_rounds, small_file_room};

@@ -34,6 +34,11 @@ pub(crate) fn chunk_size_max(file_size: ByteCount) -> u64 {
     block_ceil(journalled_size_max(file_size) + overhead)
 }
 
+/// Returns the space for chunks in the small files with which a new shard starts on a full disk.
+pub(crate) fn small_file_room(file_size: ByteCount) -> u64 {
+    block_ceil(file_size.0 / 32).max(4 * BLOCK_SIZE)
+}
+
 /// The content of a chunk before it is encoded.
 struct Chunk {
     drafts: Vec<Draft>,
@@ -218,7 +223,9 @@ impl Rounds {
         while let Some(core) = self.shared.queues.pending.take() {
             let is_new =
                 core.state.borrow().journal_files.back().map(|file| file.0) != Some(ordinal);
-            let direct_size_min = crate::segment::direct_size_min(&self.shared, &core);
+            // On a full disk, a direct write could wait for space, and markers would wait for it.
+            let direct_size_min = (!self.shared.space.is_full())
+                .then(|| crate::segment::direct_size_min(&self.shared, &core));
             let (staged, left) = draft::take(
                 &core,
                 ordinal,
@@ -393,7 +400,7 @@ impl Rounds {
     async fn next_file(&mut self) -> Result<(), Offline> {
         self.sync_all().await?;
         self.want_size();
-        let chunk_size = chunk_size_max(self.shared.options.journal_file_size);
+        let chunk_size = self.room_needed();
         let mut has_stalled = false;
         loop {
             self.shared.check_online()?;
@@ -418,6 +425,18 @@ impl Rounds {
             }
             let stopped = runtime::race(self.shared.until_offline(), self.until_stuck_in_close());
             runtime::race(changed, stopped).await;
+        }
+    }
+
+    /// Returns the space for chunks that the next file must have. A ring keeps using small files until it
+    /// has two usual ones, or until a batch does not even fit an empty file.
+    fn room_needed(&self) -> u64 {
+        let file_size = self.shared.options.journal_file_size;
+        if self.journal.sizes().0 < 2 * file_size.0 && self.journal.active_logs() > 0 {
+            // The other half lets the head grow.
+            small_file_room(file_size) / 2
+        } else {
+            chunk_size_max(file_size)
         }
     }
 

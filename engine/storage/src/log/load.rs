@@ -302,7 +302,7 @@ async fn scan_closed(
             .with_known_offsets(&entries)
             .with_scheduler(shared);
         let known = async |position| {
-            first_after(entries, position).unwrap_or(Boundary::new(end_offset, length))
+            first_after(entries, position).unwrap_or_else(|| Boundary::new(end_offset, length))
         };
         while let Some(found) = result.next_valid(&mut scanner, segment, &known).await? {
             result.record(&found, end.has_producers);
@@ -351,7 +351,7 @@ async fn scan_last(
         .with_known_offsets(&entries)
         .with_scheduler(shared);
     let known = async |position| {
-        first_after(entries, position).unwrap_or(Boundary::new(end.next, end.position))
+        first_after(entries, position).unwrap_or_else(|| Boundary::new(end.next, end.position))
     };
     while let Some(found) = result.next_valid(&mut scanner, end.segment, &known).await? {
         if found.position >= by_snapshot.0 {

@@ -16,7 +16,7 @@ use super::content::{ENTRY_OVERHEAD, End, read_file, write_file, write_unit};
 use super::earlier::{self, log_path};
 use crate::disk::{Layout, REGISTERED_NAME, RESERVE_NAME, Reserve, Salvaged, confirm_damage, fs};
 use crate::error::{Error, Offline};
-use crate::recovery::with_reclaim;
+use crate::recovery::with_spare_journals;
 
 /// The maximum size of the log, for both writing and reading.
 const FILE_SIZE_MAX: ByteCount = ByteCount::mib(1024);
@@ -92,12 +92,12 @@ impl MetadataLog {
         new: LogContent,
     ) -> Result<(Self, LogContent), Error> {
         let begin = async || Self::begin(layout, member, new.clone()).await;
-        let (log, content) = with_reclaim(layout.path(), begin).await?;
+        let (log, content) = with_spare_journals(layout.path(), begin).await?;
         let keep = async || {
             let kept = log.reserve.acquire().await;
             kept.map_err(Error::io("reservation", &log.directory))
         };
-        match with_reclaim(layout.path(), keep).await {
+        match with_spare_journals(layout.path(), keep).await {
             // Continue without a reserve.
             Err(error) if error.is_disk_full() => {}
             kept => kept?,

@@ -62,6 +62,8 @@ struct Files {
     begun: Vec<(Head, JournalFile)>,
     /// The files whose head is torn or damaged.
     headless: Vec<JournalFile>,
+    /// The files that this run has not used.
+    unused: Vec<JournalFile>,
 }
 
 /// Reads the journal that `run` wrote to these files. Returns `None` if the run never started it.
@@ -76,6 +78,7 @@ pub(crate) async fn read_chain(
     let Files {
         mut begun,
         headless,
+        unused: _,
     } = sort(files, run).await?;
     let Some((head, newest_file)) = begun.pop() else {
         check_headless(shard, &headless, Sequence { run, counter: 1 }).await?;
@@ -141,6 +144,38 @@ pub(crate) async fn read_chain(
     }))
 }
 
+/// Returns the files of a journal that no replay of `run` needs. A file that may be damaged counts
+/// as needed.
+pub(crate) async fn find_spare(
+    shard: ShardId,
+    files: Vec<JournalFile>,
+    run: Run,
+) -> Result<Vec<JournalFile>, Error> {
+    let sorted = sort(files, run).await?;
+    let mut spare = sorted.unused;
+    let mut live_from = 0;
+    if let Some((head, newest)) = sorted.begun.last() {
+        // If a power failure undid this head, the previous one would need the older files.
+        let synced = newest.file.sync_data().await;
+        synced.map_err(Error::io("sync", &newest.path))?;
+        live_from = head.live_from;
+    }
+    let counter = live_from.max(1);
+    let missing = Sequence { run, counter };
+    // Without a secret, the check recognizes only the chunks that closely follow `missing`.
+    for file in sorted.headless.into_iter().filter(|_| run.secret.is_some()) {
+        match check_headless(shard, std::slice::from_ref(&file), missing).await {
+            Ok(()) => spare.push(file),
+            Err(Error::JournalDamaged { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let is_obsolete = |(head, _): &(Head, JournalFile)| head.sequence.counter < live_from;
+    let obsolete = sorted.begun.into_iter().filter(is_obsolete);
+    spare.extend(obsolete.map(|(_, file)| file));
+    Ok(spare)
+}
+
 /// Reads a file that has left the ring, which must have everything that its `note` announces.
 pub(super) async fn read_kept(
     shard: ShardId,
@@ -164,6 +199,7 @@ async fn sort(files: Vec<JournalFile>, run: Run) -> Result<Files, Error> {
     let mut sorted = Files {
         begun: Vec::new(),
         headless: Vec::new(),
+        unused: Vec::new(),
     };
     let heads = runtime::join_all(files.iter().map(head_of).collect()).await;
     for (file, head) in files.into_iter().zip(heads) {
@@ -172,7 +208,7 @@ async fn sort(files: Vec<JournalFile>, run: Run) -> Result<Files, Error> {
                 sorted.begun.push((head, file));
             }
             // The file is from an earlier run, or has never been used.
-            Ok(_) => {}
+            Ok(_) => sorted.unused.push(file),
             Err(DecodeError::Damaged { .. }) => sorted.headless.push(file),
             Err(newer) => return Err(newer.in_file(file.path)),
         }
@@ -488,6 +524,25 @@ mod tests {
             size: ByteCount::of(bytes).0,
         };
         read_chain(ShardId(0), vec![found], run, last).await
+    }
+
+    #[test]
+    fn a_file_without_a_head_is_spare_only_if_a_secret_rules_out_damage() {
+        runtime::testing::on_sim("headless", |dir| async move {
+            let path = dir.join("journal-0");
+            runtime::write_file_durably(&path, &[0; 8_192])
+                .await
+                .unwrap();
+            let version_1 = Run {
+                generation: 1,
+                secret: None,
+            };
+            for (run, count) in [(Run::begin(1), 1), (version_1, 0)] {
+                let file = crate::recovery::files::open(0, path.clone()).await.unwrap();
+                let spare = find_spare(ShardId(0), vec![file], run).await.unwrap();
+                assert_eq!(spare.len(), count);
+            }
+        });
     }
 
     fn incarnations(chain: Result<Option<Chain>, Error>) -> Vec<u64> {

@@ -7,17 +7,26 @@ use types::{ByteCount, ShardId};
 
 use super::chain::{Chain, read_kept};
 use super::files;
+use super::known_logs::KnownLogs;
 use crate::disk::{Layout, Salvaged, fs, journal_name};
 use crate::error::Error;
-use crate::journal::{Head, head_size, kept_index, read_head};
+use crate::journal::{GUARD_NAME, Head, head_size, kept_index, read_head};
 
-/// Puts the frames of the offline logs in front of a chain.
+/// Puts the frames of the offline logs in front of a chain, unless those logs are deleted.
 pub(super) async fn prepend(
     layout: &Layout,
     shard: ShardId,
+    known: &KnownLogs,
     chain: &mut Chain,
 ) -> Result<(), Error> {
     for (index, note) in notes(layout, shard, chain).await?.into_values().rev() {
+        if note
+            .ends
+            .iter()
+            .all(|end| known.find(end.incarnation).is_none())
+        {
+            continue;
+        }
         let path = layout.journal(shard).join(journal_name(index));
         let (head, mut frames) = read_kept(shard, &files::open(index, path).await?, &note).await?;
         let is_kept = |log| note.ends.iter().any(|end| end.incarnation == log);
@@ -58,6 +67,9 @@ async fn notes(
 /// Removes the notes of earlier runs. One that reappears after a crash is ignored.
 pub(super) async fn remove_notes(layout: &Layout, shard: ShardId) -> Result<(), Error> {
     let directory = layout.journal(shard);
-    let removed = fs::remove_matching(&directory, |name| kept_index(name).is_some()).await;
+    let removed = fs::remove_matching(&directory, |name| {
+        name == GUARD_NAME || kept_index(name).is_some()
+    })
+    .await;
     removed.map_err(Error::io("removal", directory))
 }

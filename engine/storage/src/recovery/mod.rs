@@ -22,12 +22,13 @@ mod new_ring;
 mod reclaim;
 mod redo;
 mod replay;
+mod spare;
 
 pub(crate) use ends::write as write_ends;
 pub(crate) use files::list_journals;
 pub(crate) use known_logs::Disposition;
 pub(crate) use new_ring::{is_space_short, open_ring};
-pub(crate) use reclaim::{with_reclaim, with_reserves};
+pub(crate) use reclaim::{with_reclaim, with_reserves, with_spare_journals};
 
 pub use known_logs::KnownLogs;
 pub use replay::{Replayed, replay_journals};

@@ -1,8 +1,8 @@
 //! Starts the journal of a new run.
 //!
 //! A shard that the last run did not have needs a file for that. On a nearly full disk, it starts
-//! with a small one, which is enough for deletions and markers, or else with none. The ring gets its
-//! usual files once the disk has space.
+//! with two small ones, which are enough for deletions and markers, or else with none. The ring
+//! gets its usual files once the disk has space.
 
 use std::convert::Infallible;
 use std::io;
@@ -17,14 +17,11 @@ use super::kept;
 use super::reclaim::{release_reserves, with_reserves};
 use crate::disk::{fs, journal_name};
 use crate::error::Error;
-use crate::journal::{Journal, JournalFile, chunk_size_max, head_size, make_file};
+use crate::journal::{Journal, JournalFile, chunk_size_max, head_size, make_file, small_file_room};
 use crate::shared::Shared;
 
 /// The number of files in a new ring, each of the initial size.
 const FIRST_FILES: u64 = 4;
-
-/// The ratio of the initial size of a file to the room for chunks in a small one.
-const SMALL_FILE_RATIO: u64 = 16;
 
 /// Returns whether the journals of some shards could take the space that others need to restart.
 pub(crate) async fn is_space_short(shared: &Shared) -> bool {
@@ -48,29 +45,24 @@ pub(crate) async fn open_ring(shared: &Shared, is_space_short: bool) -> Result<J
         find_files(layout, shared.shard).await
     };
     let mut found = with_reserves(layout.path(), find).await?;
-    let index = found.iter().map(|file| file.index + 1).max().unwrap_or(0);
     let usual = shared.options.journal_file_size.0;
     let overhead = head_size(shared.logs.count()) + BLOCK_SIZE;
-    let mut take = |room: u64| {
-        let fitting = found.iter().position(|file| file.size >= overhead + room);
-        fitting.map(|position| found.remove(position))
-    };
+    let fits = |file: &JournalFile, room: u64| file.size >= overhead + room;
     let mut room = chunk_size_max(shared.options.journal_file_size);
-    let mut first = take(room);
-    if first.is_none() && !is_space_short {
-        first = create(shared, index, usual.max(overhead + room), 0).await?;
+    if !is_space_short && !found.iter().any(|it| fits(it, room)) {
+        let size = usual.max(overhead + room);
+        found.extend(create(shared, next_index(&found), size, 0).await?);
     }
-    if first.is_none() {
-        room = block_ceil(usual / SMALL_FILE_RATIO);
-        first = take(room);
-    }
-    if first.is_none() {
+    if !found.iter().any(|it| fits(it, room)) {
+        room = small_file_room(shared.options.journal_file_size);
         let left = shared.space.needed_by_start() + 2 * size_of_ends(shared).await;
-        first = create(shared, index, overhead + room, left).await?;
+        for _ in found.iter().filter(|it| fits(it, room)).count()..2 {
+            found.extend(create(shared, next_index(&found), overhead + room, left).await?);
+        }
     }
-    let next_index = first
-        .as_ref()
-        .map_or(index, |file| index.max(file.index + 1));
+    let next_index = next_index(&found);
+    let first = found.iter().position(|it| fits(it, room));
+    let first = first.map(|position| found.remove(position));
     let journal = Journal::new(layout.run(), first, found, next_index);
     // On a copy-on-write file system, the head waits for space, and the store has no reserve yet.
     let release = async {
@@ -87,6 +79,10 @@ pub(crate) async fn open_ring(shared: &Shared, is_space_short: bool) -> Result<J
     }
     journal.want(usual * FIRST_FILES);
     Ok(journal)
+}
+
+fn next_index(files: &[JournalFile]) -> u64 {
+    files.iter().map(|file| file.index + 1).max().unwrap_or(0)
 }
 
 async fn size_of_ends(shared: &Shared) -> u64 {

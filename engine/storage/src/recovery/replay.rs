@@ -124,7 +124,7 @@ pub async fn replay_journals(
     // so the next one would not find that damage again.
     let damage = Rc::default();
     let replay = async || replay(layout, journals, known, last, &damage).await;
-    let mut replayed = with_all_reserves(layout.path(), replay).await?;
+    let mut replayed = with_all_reserves(layout.path(), journals, replay).await?;
     replayed.merge(damage.take());
     Ok(replayed)
 }
@@ -152,7 +152,7 @@ async fn replay(
             // segments.
             continue;
         };
-        kept::prepend(layout, shard, &mut chain).await?;
+        kept::prepend(layout, shard, known, &mut chain).await?;
         let Some((mut ends, redos)) = collect(&chain, known) else {
             // The frames contradict the end table.
             return Err(Error::JournalDamaged {

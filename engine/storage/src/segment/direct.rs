@@ -80,6 +80,10 @@ async fn write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Stop>
     loop {
         core.check_online()?;
         let (batch, before) = core.next_to_stage();
+        if shared.space.is_full() && !batch.is_direct {
+            // The next round puts the batch into the journal, which needs no space.
+            return Ok(());
+        }
         core.wait(|progress| progress.durable >= before).await?;
         write_out(shared, core, batch.first).await?;
         linger(shared, core).await;
@@ -161,7 +165,6 @@ async fn begin_segment(
 /// Returns the next batch, and those that have accumulated after it.
 fn next_run(shared: &Shared, core: &LogCore) -> Vec<TailBatch> {
     let size_max = journalled_size_max(shared.options.journal_file_size);
-    let size_max = size_max.min(shared.space.write_size_max());
     let (state, mut size) = (core.state.borrow(), 0);
     let fits = |batch: &&TailBatch| {
         size += batch.size();

@@ -482,7 +482,7 @@ impl<'a> Scanner<'a> {
         loop {
             match ahead.next().await {
                 Ok(Some(found)) => {
-                    valid = valid.or(Some(Boundary::new(found.first, found.position)))
+                    valid = valid.or_else(|| Some(Boundary::new(found.first, found.position)));
                 }
                 Ok(None) => break,
                 Err(ScanError::Damaged { .. }) => match ahead.announced_end().await? {

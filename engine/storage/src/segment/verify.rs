@@ -71,7 +71,7 @@ pub(crate) async fn verify_piece(
     let entry = index.floor(from).await?;
     let cursor = core.state.borrow().segments.cursor(from);
     let cursor = cursor.filter(|at| at.segment == index.segment && version(core) == before);
-    let start = cursor.map_or(entry.boundary(), |at| Boundary::new(from, at.position));
+    let start = cursor.map_or_else(|| entry.boundary(), |at| Boundary::new(from, at.position));
     let mut scanner = open.walk(start, entry.epoch);
     let mut piece = VerifiedPiece::empty(from, from);
     let mut intact = start.position..start.position;

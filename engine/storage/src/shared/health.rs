@@ -305,7 +305,7 @@ impl Shared {
         core.take_offline(Offline::Failed);
         // The journal still has the tail's acknowledged batches, so their debt remains.
         let mut released = core.state.borrow_mut().tail.truncate(Offset::ZERO);
-        released.debt = 0;
+        core.offline_debt.set(std::mem::take(&mut released.debt));
         self.release_tail(released);
         Offline::Failed
     }

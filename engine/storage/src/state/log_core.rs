@@ -36,6 +36,8 @@ pub(crate) struct LogCore {
     /// Whether a journal file has left the ring for this log's sake (`journal::kept`). The next replay
     /// then needs all its later frames too.
     pub(crate) has_kept_frames: Cell<bool>,
+    /// The debt of the batches that the log has dropped from memory when it failed.
+    pub(crate) offline_debt: Cell<u64>,
     pub(crate) fault: RefCell<Option<Fault>>,
     /// The places that were found to be damaged, oldest finding first.
     pub(crate) damage: RefCell<Vec<Damage>>,
@@ -270,6 +272,7 @@ impl LogCore {
             locks: Locks::new(),
             state: RefCell::new(state),
             has_kept_frames: Cell::new(false),
+            offline_debt: Cell::new(0),
             fault: RefCell::new(None),
             damage: RefCell::default(),
         }

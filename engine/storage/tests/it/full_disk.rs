@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use runtime::sim::{DiskError, DiskFault, DiskPlan, NodeHandle, Operation, SpaceLimit, this_node};
+use runtime::{File, OpenMode};
 use storage::{AppendError, DataDir, Error, Log, LogConfig, MetadataLog, StoreOptions};
 use types::quorum::LogContent;
 use types::{ByteCount, NodeId};
@@ -155,6 +156,95 @@ fn a_start_on_a_full_disk_serves_reads_and_deletions_and_later_accepts_appends()
             node.close().await;
         });
     }
+}
+
+#[test]
+fn a_replay_without_a_reserve_takes_the_space_of_spare_journal_files() {
+    // With a few free blocks, the steps before the replay succeed and reclaim nothing.
+    for blocks in 0..16 {
+        on_node(move |handle| async move {
+            let dir = PathBuf::from("/disk");
+            let node = open(&dir).await.unwrap();
+            // The journal grows after a start. This time is simulated.
+            runtime::sleep(Duration::from_secs(1)).await;
+            for seed in 0..6 {
+                append_durably(&node.log(0), &batch(1, 8_000, seed)).await;
+            }
+            node.kill();
+            // A real node closes files in the background, so their blocks stay in use for a while.
+            let mut still_open = Vec::new();
+            for (path, _) in handle.files() {
+                if path.to_string_lossy().contains("/journal-") {
+                    still_open.push(File::open(&path, OpenMode::Existing).await.unwrap());
+                }
+            }
+            let mut files = handle.files().into_iter();
+            let reserve = files.find(|it| it.0.ends_with("shard-0/reserve"));
+            runtime::remove_file(&reserve.unwrap().0).await.unwrap();
+            let space = runtime::disk_space(Path::new("/")).await.unwrap();
+            handle.set_disk(DiskPlan {
+                capacity: ByteCount(space.total.0 - space.free.0 + blocks * 4096),
+                ..DiskPlan::default()
+            });
+            let node = open(&dir).await;
+            let node = node.unwrap_or_else(|error| panic!("{blocks} blocks: {error:?}"));
+            assert_eq!(read_all(&node.log(0)).await.len(), 6);
+            node.kill();
+        });
+    }
+}
+
+/// Starts on a full disk that has no reserve, as earlier releases left it, and one fault.
+async fn open_without_reserve(handle: &NodeHandle, fault: DiskFault) -> Result<Node, Error> {
+    let dir = Path::new("/disk");
+    let node = open(dir).await.unwrap();
+    // The journal grows after a start. This time is simulated.
+    runtime::sleep(Duration::from_secs(1)).await;
+    append_durably(&node.log(0), &batch(1, 8_000, 0)).await;
+    node.kill();
+    runtime::remove_file(&dir.join("data/shard-0/reserve"))
+        .await
+        .unwrap();
+    let space = runtime::disk_space(dir).await.unwrap();
+    handle.set_disk(DiskPlan {
+        capacity: ByteCount(space.total.0 - space.free.0),
+        faults: vec![fault],
+        ..DiskPlan::default()
+    });
+    open(dir).await
+}
+
+#[test]
+fn no_journal_file_is_deleted_before_the_run_and_its_newest_head_are_synced() {
+    for (operation, synced) in [(Operation::SyncDir, "data"), (Operation::Sync, "journal-0")] {
+        on_node(move |handle| async move {
+            let fault = DiskFault::once(operation, 0, DiskError::Io);
+            let error = open_without_reserve(&handle, fault).await.err();
+            assert!(
+                matches!(&error, Some(Error::Io { path, .. }) if path.ends_with(synced)),
+                "{error:?}"
+            );
+            let files = handle.files().into_iter();
+            assert_eq!(
+                files
+                    .filter(|it| it.0.to_string_lossy().contains("/journal-"))
+                    .count(),
+                4
+            );
+        });
+    }
+}
+
+#[test]
+fn a_spare_journal_file_that_cannot_be_truncated_does_not_stop_the_start() {
+    on_node(|handle| async move {
+        let fault = DiskFault {
+            path_contains: "/journal-".to_owned(),
+            ..DiskFault::once(Operation::Resize, 0, DiskError::Full)
+        };
+        let node = open_without_reserve(&handle, fault).await.unwrap();
+        assert_eq!(read_all(&node.log(0)).await.len(), 1);
+    });
 }
 
 #[test]

@@ -181,7 +181,12 @@ fn new_shards_start_on_a_full_disk_and_get_their_journals_later() {
         }
         dir.record_registration().await.unwrap();
         let sizes = [1, 39].map(|it| stores[it].metrics().journal_size_bytes);
-        assert_eq!(sizes, [28 * 1024, 0]);
+        assert_eq!(sizes, [56 * 1024, 0]);
+        // The two small files take turns.
+        let log = stores[2].create_log(log_id(2), config());
+        for number in 1..50 {
+            log.start_epoch(epoch(number)).await.unwrap();
+        }
         host.set_disk(DiskPlan::default());
         for (number, store) in [(0, &stores[1]), (1, &stores[39])] {
             let log = store.create_log(log_id(number), config());

@@ -5,7 +5,7 @@
 //! must accept appends again once the disk has space.
 
 use std::cell::{Cell, RefCell};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -144,8 +144,16 @@ impl Run {
 
     /// Returns the stores, unless they are closed.
     async fn work(&self, epoch: Epoch, rng: &mut Rng) -> Result<Option<Stores>, String> {
+        let before = journal_files(epoch.stores);
         let opened = Stores::open(epoch.stores, self.options, self.logs, self.config).await;
         let stores = opened.map_err(|error| format!("the stores do not start: {error:?}"))?;
+        let after = journal_files(epoch.stores);
+        if let Some(file) = before.iter().find(|it| !after.contains(it)) {
+            return Err(format!(
+                "the reserves did not cover the start, which has deleted {}",
+                file.display()
+            ));
+        }
         for number in 0..self.logs {
             let end = stores.log(number).positions().end;
             if end < self.acknowledged.borrow()[index(number)] {
@@ -253,6 +261,18 @@ impl Run {
         }
         Ok(())
     }
+}
+
+/// Lists the journal files of the first `stores` stores.
+fn journal_files(stores: u16) -> Vec<PathBuf> {
+    let is_listed = |path: &PathBuf| {
+        (0..stores).any(|it| {
+            path.to_string_lossy()
+                .contains(&format!("/shard-{it}/journal-"))
+        })
+    };
+    let files = this_node().files().into_iter();
+    files.map(|it| it.0).filter(is_listed).collect()
 }
 
 /// Resizes the disk so that exactly `free` is left.
