@@ -25,6 +25,13 @@ impl EpochBounds {
 }
 
 impl Log {
+    /// Returns the first offset after `offset` at which an epoch is known to begin.
+    pub fn next_epoch_start(&self, offset: Offset) -> Option<Offset> {
+        let state = self.core.state.borrow();
+        let mut starts = state.epochs.iter().map(|(_, start)| start);
+        starts.find(|&start| start > offset)
+    }
+
     /// Returns the possible epochs of the record at `offset`, without any I/O.
     pub fn epoch_bounds(&self, offset: Offset) -> EpochBounds {
         let state = self.core.state.borrow();

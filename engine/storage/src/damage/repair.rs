@@ -118,8 +118,9 @@ impl Log {
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
     {
-        Box::pin(self.set_aside_unopenable(base, &find)).await?;
-        let repaired = Box::pin(self.repair_up_to(base, &find, lost)).await;
+        let accepted = self.is_loss_accepted(base).then_some(lost);
+        Box::pin(self.set_aside_unopenable(base, &find, accepted.unwrap_or_default())).await?;
+        let repaired = Box::pin(self.patch_or_rewrite(base, &find, accepted)).await;
         // Earlier segments may have been replaced even if the repair has failed.
         let scanned = self.rescan_transactions().await;
         repaired?;
@@ -128,7 +129,12 @@ impl Log {
 
     /// Moves a file whose inode is unreadable to `removed/`, which makes the segment a missing one.
     /// The error may pass, so other replicas must first show that they have all its records.
-    async fn set_aside_unopenable<F>(&self, base: Offset, find: &F) -> Result<(), RepairError>
+    async fn set_aside_unopenable<F>(
+        &self,
+        base: Offset,
+        find: &F,
+        lost: &[Lost],
+    ) -> Result<(), RepairError>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
     {
@@ -141,7 +147,11 @@ impl Log {
         let directory = shared.layout.log(&core.id);
         let until = self.listed_end(base).await?;
         let mut from = base.max(self.positions().start);
-        while from < until && !self.is_loss_accepted(base) {
+        while from < until {
+            if let Some(lost) = lost.iter().find(|it| it.offsets.contains(&from)) {
+                from = lost.offsets.end;
+                continue;
+            }
             let found = find(from, until).await.filter(|it| it.next > from);
             from = found.ok_or(RepairError::NotFound { from })?.next;
         }
@@ -175,11 +185,11 @@ impl Log {
         Ok(later.fold(self.positions().written, Offset::min))
     }
 
-    async fn repair_up_to<F>(
+    async fn patch_or_rewrite<F>(
         &self,
         base: Offset,
         find: &F,
-        lost: &[Lost],
+        accepted: Option<&[Lost]>,
     ) -> Result<(), RepairError>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
@@ -187,10 +197,29 @@ impl Log {
         self.close_segment(base).await?;
         let segment = self.committed_segment(base).ok_or(RepairError::InUse)?;
         let is_inside = |it: &Lost| it.offsets.start < segment.next && base < it.offsets.end;
-        let drops = self.is_loss_accepted(base) && lost.iter().any(is_inside);
-        if !drops && Box::pin(self.patch(segment, find)).await? {
-            return Ok(());
+        if !accepted.is_some_and(|it| it.iter().any(is_inside)) {
+            if Box::pin(self.patch(segment, find)).await? {
+                return Ok(());
+            }
+            match Box::pin(self.rewrite_up_to(base, find, None)).await {
+                // As a last resort, a recovery takes batches that were compacted differently.
+                Err(RepairError::Compacted { .. } | RepairError::NotFound { .. })
+                    if accepted.is_some() => {}
+                result => return result,
+            }
         }
+        Box::pin(self.rewrite_up_to(base, find, accepted)).await
+    }
+
+    async fn rewrite_up_to<F>(
+        &self,
+        base: Offset,
+        find: &F,
+        lost: Option<&[Lost]>,
+    ) -> Result<(), RepairError>
+    where
+        F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
+    {
         let (mut next, mut scope) = (base, Scope::Damage);
         while next <= base {
             match self.repair_segment(next, find, scope, lost).await {
@@ -210,7 +239,7 @@ impl Log {
         base: Offset,
         find: &F,
         scope: Scope,
-        lost: &[Lost],
+        lost: Option<&[Lost]>,
     ) -> Result<(Offset, Scope), RepairError>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
@@ -292,7 +321,7 @@ impl Log {
         number: u64,
         find: &F,
         scope: Scope,
-        lost: &[Lost],
+        lost: Option<&[Lost]>,
     ) -> Result<Rewritten, RepairError>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
@@ -357,7 +386,7 @@ impl Log {
         open: &OpenSegment<'_>,
         segment: Segment,
         find: &F,
-        lost: &[Lost],
+        lost: Option<&[Lost]>,
     ) -> Result<u64, RepairError>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,

@@ -144,14 +144,18 @@ pub(super) struct Rewriter {
 }
 
 impl Rewriter {
-    pub(super) fn new(state: &LogState, segment: Segment, scope: Scope, lost: &[Lost]) -> Self {
+    pub(super) fn new(
+        state: &LogState,
+        segment: Segment,
+        scope: Scope,
+        lost: Option<&[Lost]>,
+    ) -> Self {
         let has_gaps = state.staged_end.has_gaps;
         let size_max = match state.config.compaction {
             Some(_) => COMPACTED_SIZE_MAX,
             None => state.config.segment_size_max,
         };
         let missing = state.segments.missing(segment.base);
-        let is_loss_accepted = state.segments.is_loss_accepted(segment.base);
         Self {
             segment,
             scope,
@@ -159,7 +163,7 @@ impl Rewriter {
             size_max: missing
                 .filter(|it| it.next >= segment.next)
                 .map(|_| size_max.0),
-            accepted: is_loss_accepted.then(|| lost.to_vec()),
+            accepted: lost.map(<[Lost]>::to_vec),
             may_have_gaps: has_gaps || state.config.compaction.is_some(),
             output: None,
             index: IndexTail::default(),
@@ -349,6 +353,9 @@ impl Rewriter {
                 // Each replica divides the offsets that it has dropped in its own way.
                 let overlaps = first < self.next || next > until;
                 if overlaps && is_usable && (first <= self.next || self.may_have_gaps) {
+                    self.epoch = header
+                        .leader_epoch()
+                        .map_or(self.epoch, |it| it.max(self.epoch));
                     self.fill(next.min(until)).await?;
                     continue;
                 }

@@ -17,12 +17,28 @@ const ATTEMPTS_MAX: usize = 3;
 /// block. Callers thus find the same damage as in a file that is too short.
 pub(crate) async fn read_prefix(file: &File, position: u64, len: usize) -> io::Result<ReadBuffer> {
     let len = readable_len(file, position, len);
-    match file.read_at(start_of(position, len), len).await {
+    let read = async {
+        if len > 0 && !file.bad_blocks().is_empty() {
+            Box::pin(read_outer_blocks(file, position, len)).await?;
+        }
+        file.read_at(start_of(position, len), len).await
+    };
+    match read.await {
         Err(error) if is_unreadable(&error) && !mutants::is_on(Mutant::ReadErrorNotRepaired) => {
             Box::pin(salvage(file, position, len)).await
         }
         read => read,
     }
+}
+
+/// A read of a part of a block may miss its bad sector. The extent of damage must not depend on where
+/// a scan begins, or a recovery would meet more of it than it has listed.
+async fn read_outer_blocks(file: &File, position: u64, len: usize) -> io::Result<()> {
+    for byte in [position, position + ByteCount::from(len).0 - 1] {
+        let size = ByteCount(BLOCK_SIZE).as_usize();
+        file.read_at(block_floor(byte), size).await?;
+    }
+    Ok(())
 }
 
 /// Shortens a read so that it avoids the blocks that are known to be unreadable.

@@ -113,7 +113,7 @@ async fn assert_lost(log: &Log, lost: &std::ops::Range<i64>) {
 }
 
 async fn repair_from(log: &Log, other: Option<&Log>) {
-    let end = other.map_or(log.positions().end, |it| it.positions().start);
+    let end = other.map_or_else(|| log.positions().end, |it| it.positions().start);
     let lost = [lost(0..end.get())];
     while let Some(segment) = log.damaged_segment() {
         let find = async |from, until| found_in(other?, from, until).await;

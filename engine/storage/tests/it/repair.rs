@@ -236,3 +236,18 @@ fn a_disk_counts_as_failing_only_if_it_returns_no_file() {
         node.kill();
     });
 }
+
+#[test]
+fn a_check_finds_the_same_damage_wherever_in_a_bad_block_it_begins() {
+    on_sim("same_extent", |dir| async move {
+        let node = written(&dir).await;
+        let block = types::size::block_floor(position_of(5));
+        assert!(position_of(5) - block > 512);
+        spoil(&only_segment(&dir, 0), block);
+        for from in [4, 5] {
+            let piece = node.log(0).verify(offset(from)).await.unwrap();
+            assert_eq!(piece.damage.map(|it| it.0), Some(offset(from)));
+        }
+        node.close().await;
+    });
+}

@@ -362,13 +362,14 @@ fn plan_deletion(
     requested: &delete_records::Partition,
 ) -> PlannedOp {
     let shard = context.shard;
-    if requested.offset == delete_records::ONLY_LOST_RECORDS {
+    let is_listed = requested.offset == delete_records::ONLY_LISTED_RECORDS;
+    if is_listed || requested.offset == delete_records::ONLY_LOST_RECORDS {
         // Any replica of any topic may have lost records, so the checks below do not apply.
         let image = shard.image();
         let topic = context.topic_named(op::Delete, &image, topic)?.id;
         let partition = partition_id(topic, requested.partition_index);
         let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        return Ok((partition, PartitionOp::AcceptLoss));
+        return Ok((partition, PartitionOp::AcceptLoss { is_listed }));
     }
     let partition = locate(context, op::Delete, topic, requested.partition_index, -1)?;
     if is_internal(topic) {

@@ -1,7 +1,7 @@
 //! A replica's part in repairs: it sends clients elsewhere, and offers its batches to other replicas.
 
 use storage::{FirstBatch, FoundBatches, ReadError, ReadLimits};
-use types::{ByteCount, Offset};
+use types::{ByteCount, LeaderEpoch, Offset};
 
 use super::damage_state::Listing;
 use super::handle::{Partition, PartitionError};
@@ -17,8 +17,8 @@ pub(crate) enum Offer {
     Committed(FoundBatches),
     /// The batches are above the high watermark, which lags on a follower that cannot fetch.
     Unconfirmed(FoundBatches),
-    /// The replica can read nothing below this offset.
-    Absent(Offset),
+    /// The replica can read nothing below this offset. The records had at least this epoch.
+    Absent(Offset, LeaderEpoch),
 }
 
 impl Partition {
@@ -49,11 +49,14 @@ impl Partition {
 
     /// Lets the repair task drop the offsets that were listed. The command of an earlier release asks
     /// for no list, so that task then makes one.
-    pub(super) async fn accept_loss(&self) -> Result<(), PartitionError> {
+    pub(super) async fn accept_loss(&self, is_listed: bool) -> Result<(), PartitionError> {
         self.prepare_recovery().await?;
-        let listed = self.damage.listing.take().filter(|it| it.next.is_none());
+        let listing = match self.damage.listing.take() {
+            _ if !is_listed => Box::new(Listing::starting_at(Offset::ZERO)),
+            Some(listing) if listing.next.is_none() => listing,
+            _ => return Err(PartitionError::NotAvailable),
+        };
         if self.log.accept_loss() > 0 {
-            let listing = listed.unwrap_or_else(|| Box::new(Listing::starting_at(Offset::ZERO)));
             self.damage.accepted.replace(Some(listing));
         }
         Ok(())
@@ -72,15 +75,19 @@ impl Partition {
         }
         let positions = self.log.positions();
         if from < positions.start {
-            return Ok(Offer::Absent(positions.start));
+            return Ok(Offer::Absent(positions.start, LeaderEpoch::ZERO));
         }
         if from >= positions.end || (until > positions.end && is_on(Mutant::PartialCopyIgnored)) {
-            return Ok(Offer::Absent(until));
+            return Ok(Offer::Absent(until, LeaderEpoch::ZERO));
         }
         if reads_again {
             let piece = self.log.verify(from).await?;
             if matches!(piece.damage, Some((first, ReadError::Corrupt { .. })) if first == from) {
-                return Ok(Offer::Absent(piece.next));
+                let next = self
+                    .log
+                    .next_epoch_start(from)
+                    .map_or(piece.next, |it| it.min(piece.next));
+                return Ok(Offer::Absent(next, self.log.epoch_bounds(from).lowest));
             }
         }
         // A log that its tier holds may have another history even below its high watermark.

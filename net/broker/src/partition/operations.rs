@@ -40,7 +40,10 @@ pub(crate) enum PartitionOp {
     /// Deletes the records below this offset, or below the high watermark if `None`.
     DeleteBelow(Option<Offset>),
     /// Accepts the loss of damaged or missing records that no other replica has.
-    AcceptLoss,
+    AcceptLoss {
+        /// Whether this covers only the offsets that were last listed.
+        is_listed: bool,
+    },
     /// Waits until the followers have deleted the records below `start`.
     AwaitLowWatermark {
         start: Offset,
@@ -62,7 +65,10 @@ pub(crate) enum PartitionOp {
 
 impl PartitionOp {
     fn is_allowed_while_held(self) -> bool {
-        matches!(self, Self::Size | Self::AcceptLoss | Self::Offer { .. })
+        matches!(
+            self,
+            Self::Size | Self::AcceptLoss { .. } | Self::Offer { .. }
+        )
     }
 
     /// Returns whether this serves a consumer, which another leader could do as well.
@@ -263,8 +269,8 @@ impl Partition {
             PartitionOp::DeleteBelow(offset) => {
                 PartitionOpResult::Start(self.delete_below(offset).await?)
             }
-            PartitionOp::AcceptLoss => {
-                self.accept_loss().await?;
+            PartitionOp::AcceptLoss { is_listed } => {
+                self.accept_loss(is_listed).await?;
                 // Offset zero means that there is no deletion for the followers to confirm.
                 PartitionOpResult::Start(Offset::ZERO)
             }

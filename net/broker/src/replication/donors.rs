@@ -2,6 +2,7 @@
 //! only those of its own history.
 
 use std::cell::Cell;
+use std::ops::Range;
 use std::time::Duration;
 
 use controller::image::{self, Broker, ReplicaState};
@@ -20,9 +21,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The reason with which releases up to 0.6.0 refuse a range that they do not have in full.
 const EARLIER_REFUSAL: &str = "this node does not have the records";
-
-/// The number of single offsets for which such a release is asked in one step of a recovery.
-const PROBES_MAX: u32 = 256;
 
 /// A replica that cannot tell now whether it has some records.
 #[derive(Debug, thiserror::Error)]
@@ -122,9 +120,13 @@ impl<'a> Donors<'a> {
     /// Returns the first batches of a range from any replica that can supply them.
     pub(super) async fn find(&self, from: Offset, until: Offset) -> Option<FoundBatches> {
         let mut fallback = None;
+        let mut is_any_silent = false;
         for step in 0..self.active.len() {
             let index = (self.first.get() + step) % self.active.len();
             let asked = Box::pin(self.ask(self.active[index], from, until)).await;
+            is_any_silent |= asked
+                .as_ref()
+                .is_err_and(|it| !matches!(it, CallError::Refused { .. }));
             let Ok(Supply::Batches(found)) = asked else {
                 continue;
             };
@@ -134,7 +136,8 @@ impl<'a> Donors<'a> {
             }
             fallback.get_or_insert((index, found));
         }
-        let (index, found) = fallback?;
+        let (index, found) =
+            fallback.filter(|it| !(is_any_silent && self.is_dropped(&it.1.batches)))?;
         self.first.set(index);
         self.is_settled.set(self.log.config().compaction.is_some());
         Some(found)
@@ -142,14 +145,21 @@ impl<'a> Donors<'a> {
 
     /// Another replica may have compacted more like this one, or have records that one has dropped.
     fn is_good_choice(&self, found: &FoundBatches, from: Offset, until: Offset) -> bool {
-        let is_dropped = self.log.config().compaction.is_none()
-            && BatchHeader::read(&found.batches).is_ok_and(|it| it.record_count() == 0);
-        !is_dropped && self.log.is_compacted_alike(found, from, until)
+        !self.is_dropped(&found.batches) && self.log.is_compacted_alike(found, from, until)
+    }
+
+    /// Returns whether a recovery has put the first batch in the place of lost records.
+    fn is_dropped(&self, batches: &[u8]) -> bool {
+        self.log.config().compaction.is_none()
+            && BatchHeader::read(batches).is_ok_and(|it| it.record_count() == 0)
     }
 
     /// Like [`Self::find`], but offsets count as lost only if every replica has said that it lacks them.
     pub(super) async fn ask_all(&self, from: Offset, until: Offset) -> Result<Supply, Unavailable> {
-        let mut lost = nothing(from, until);
+        let mut lost = Lost {
+            offsets: from..until,
+            epoch_min: LeaderEpoch::ZERO,
+        };
         let mut failure = None;
         for node in other_replicas(self.shard, self.log) {
             match Box::pin(self.ask(node, from, until)).await {
@@ -169,10 +179,11 @@ impl<'a> Donors<'a> {
             Some(response) => response,
             None => (self.ask_earlier_release(node, from, until).await?, None),
         };
+        let bounds = self.log.epoch_bounds(from);
         let is_committed = matches!(offer, Offer::Committed(_));
         let found = match offer {
             Offer::Committed(found) | Offer::Unconfirmed(found) => found,
-            Offer::Absent(next) => return Ok(Supply::Nothing(nothing(from, next))),
+            Offer::Absent(next, epoch) => return Ok(nothing(from..next, Some(epoch), bounds)),
         };
         let (trust, missed) = {
             let image = self.shard.image();
@@ -183,6 +194,13 @@ impl<'a> Donors<'a> {
             let current = Some(entry.leader_epoch);
             let are_current = reached == current && Some(self.log.latest_epoch()) == current;
             let are_in_sync = is_in_sync(entry, node) && is_in_sync(entry, self.shard.node());
+            // A replica that may be elected has all that its leader has committed.
+            let is_committed = is_committed
+                || (entry.leader == Some(self.shard.node())
+                    && entry
+                        .replica(node)
+                        .is_some_and(|it| it.state >= ReplicaState::Eligible)
+                    && found.next <= self.log.positions().high_watermark);
             let trust = match missed {
                 _ if is_on(Mutant::OtherHistoryCopied) => Trust::Matching,
                 _ if are_current || (are_in_sync && is_committed) => Trust::Matching,
@@ -195,18 +213,15 @@ impl<'a> Donors<'a> {
             };
             (trust, missed)
         };
-        let bounds = self.log.epoch_bounds(from);
         let mut own = self.own_prefix(&found, from, trust);
         if own.is_none() && bounds.known_at > from && self.agrees_at(node, bounds.known_at).await? {
             own = self.own_prefix(&found, from, Trust::Committed);
         }
         // With an earlier epoch in the empty batch, that replica would keep its abandoned records.
-        let election = missed.filter(|&it| !bounds.precedes(it));
-        let lost = Lost {
-            offsets: from..found.next,
-            epoch_min: election.unwrap_or(LeaderEpoch::ZERO),
-        };
-        Ok(own.map_or(Supply::Nothing(lost), Supply::Batches))
+        Ok(own.map_or_else(
+            || nothing(from..found.next, missed, bounds),
+            Supply::Batches,
+        ))
     }
 
     /// Returns the leading batches that belong to the local history, if there are any.
@@ -215,6 +230,10 @@ impl<'a> Donors<'a> {
         let mut next = from;
         let mut batches = Batches::new(&found.batches);
         while let Some(Ok(batch)) = batches.next() {
+            if size > 0 && self.is_dropped(batch.bytes()) {
+                // The other replicas must be asked for these offsets first.
+                break;
+            }
             let header = batch.header();
             let first = header.base_offset();
             let epoch = header
@@ -249,7 +268,7 @@ impl<'a> Donors<'a> {
             Some((Offer::Committed(found) | Offer::Unconfirmed(found), _)) => {
                 self.own_prefix(&found, offset, Trust::Unknown).is_some()
             }
-            Some((Offer::Absent(_), _)) | None => false,
+            Some((Offer::Absent(..), _)) | None => false,
         })
     }
 
@@ -261,14 +280,9 @@ impl<'a> Donors<'a> {
         until: Offset,
     ) -> Result<Offer, CallError> {
         let Some((first, _)) = self.call(node, from, from.advance(1)).await? else {
-            let mut next = from.advance(1);
-            while self.purpose == Purpose::Recovery
-                && next < until.min(from.advance(PROBES_MAX))
-                && self.call(node, next, next.advance(1)).await?.is_none()
-            {
-                next = next.advance(1);
-            }
-            return Ok(Offer::Absent(next));
+            // It also refuses if a read fails, or if its high watermark lags.
+            let reason = "its release cannot confirm a loss, so upgrade it".to_owned();
+            return Err(CallError::Refused { reason });
         };
         let mut count = u32::try_from(until.get() - from.get()).unwrap_or(u32::MAX) / 2;
         while count > 1 {
@@ -313,11 +327,14 @@ impl<'a> Donors<'a> {
     }
 }
 
-fn nothing(from: Offset, until: Offset) -> Lost {
-    Lost {
-        offsets: from..until,
-        epoch_min: LeaderEpoch::ZERO,
-    }
+/// Gives lost offsets an epoch, unless the local history rules it out. Replicas whose empty batches
+/// had different epochs would take their logs for diverged.
+fn nothing(offsets: Range<Offset>, epoch: Option<LeaderEpoch>, bounds: EpochBounds) -> Supply {
+    let epoch = epoch.filter(|&it| !bounds.precedes(it));
+    Supply::Nothing(Lost {
+        offsets,
+        epoch_min: epoch.unwrap_or(LeaderEpoch::ZERO),
+    })
 }
 
 /// Lists the other replicas of a log, with ISR members first.
@@ -358,11 +375,13 @@ pub(crate) fn offer_to_wire(offer: Offer, reached: LeaderEpoch) -> calls::FoundB
         tombstones_removed: found.tombstones_removed.get(),
         outcome,
         reached_epoch: reached.get(),
+        absent_epoch: 0,
     };
     match offer {
         Offer::Committed(found) => with(calls::FoundBatches::COMMITTED, found),
         Offer::Unconfirmed(found) => with(calls::FoundBatches::UNCONFIRMED, found),
-        Offer::Absent(next) => calls::FoundBatches {
+        Offer::Absent(next, epoch) => calls::FoundBatches {
+            absent_epoch: epoch.get(),
             next: next.get(),
             outcome: calls::FoundBatches::ABSENT,
             ..Default::default()
@@ -379,7 +398,10 @@ fn offer_from_wire(response: calls::FoundBatches, from: Offset) -> Option<Offer>
     match response.outcome {
         calls::FoundBatches::COMMITTED => Some(Offer::Committed(found)),
         calls::FoundBatches::UNCONFIRMED => Some(Offer::Unconfirmed(found)),
-        calls::FoundBatches::ABSENT => Some(Offer::Absent(found.next)),
+        calls::FoundBatches::ABSENT => Some(Offer::Absent(
+            found.next,
+            LeaderEpoch::new(response.absent_epoch)?,
+        )),
         _ => None,
     }
 }

@@ -30,6 +30,10 @@ const SETTLE_TIME: Duration = Duration::from_secs(30);
 /// The time for which the in-sync replicas must have lacked the records before clients are told.
 const REPORT_AFTER: Duration = Duration::from_secs(3);
 
+/// A follower's clients are also told after this many failures, which take about a minute. The
+/// leader keeps sending a consumer of the same rack back to it.
+const HIDDEN_FAILURES_MAX: usize = 30;
+
 /// A failed attempt to repair a log.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Failure {
@@ -45,8 +49,8 @@ pub(super) struct Failure {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Situation {
     pub(super) role: Role,
-    /// Whether another replica is in the ISR.
-    pub(super) has_peer: bool,
+    /// The number of other replicas in the ISR.
+    pub(super) peers: usize,
     /// Whether a client has asked for the damaged records.
     pub(super) is_awaited: bool,
 }
@@ -61,6 +65,8 @@ pub(super) struct Incident {
     lacks_copy_since: Option<Monotonic>,
     resigned: Vec<LeaderEpoch>,
     resigned_at: Monotonic,
+    /// The most peers that the replica has had. A further one may be intact.
+    peers_max: usize,
 }
 
 impl Incident {
@@ -73,6 +79,7 @@ impl Incident {
             lacks_copy_since: None,
             resigned: Vec::new(),
             resigned_at: now,
+            peers_max: 0,
         }
     }
 
@@ -90,6 +97,10 @@ impl Incident {
 
     /// Returns the resignation to send now, if any.
     pub(super) fn poll(&mut self, situation: Situation, now: Monotonic) -> Option<Resignation> {
+        if situation.peers > self.peers_max {
+            self.peers_max = situation.peers;
+            self.resigned.clear();
+        }
         let stall = self.last_failure.stall.take();
         let Role::Leader(epoch) = situation.role else {
             if self.lacks_copy_since.is_none() && now.since(self.resigned_at) >= SETTLE_TIME {
@@ -105,9 +116,9 @@ impl Incident {
         let is_due = if is_repeated {
             successor.is_some() || now.since(self.resigned_at) >= REPEAT_AFTER
         } else {
-            (situation.is_awaited && situation.has_peer) || now.since(self.began) >= RESIGN_AFTER
+            (situation.is_awaited && situation.peers > 0) || now.since(self.began) >= RESIGN_AFTER
         };
-        if !(is_due && self.may_resign(epoch) && (situation.has_peer || successor.is_some())) {
+        if !(is_due && self.may_resign(epoch) && (situation.peers > 0 || successor.is_some())) {
             return None;
         }
         self.resigned.extend((!is_repeated).then_some(epoch));
@@ -123,8 +134,9 @@ impl Incident {
     pub(super) fn is_hopeless(&self, situation: Situation, now: Monotonic) -> bool {
         match situation.role {
             _ if self.failures == 0 => false,
-            _ if !situation.has_peer => true,
+            _ if situation.peers == 0 => true,
             Role::Leader(epoch) => !self.may_resign(epoch),
+            Role::Follower if self.failures >= HIDDEN_FAILURES_MAX => true,
             Role::Follower => self
                 .lacks_copy_since
                 .is_some_and(|it| now.since(it) >= REPORT_AFTER),
@@ -142,7 +154,7 @@ mod tests {
 
     const FOLLOWER: Situation = Situation {
         role: Role::Follower,
-        has_peer: true,
+        peers: 1,
         is_awaited: false,
     };
 

@@ -3,7 +3,7 @@
 //! One loop watches all damaged logs of a store, and another repairs them one at a time. A long repair
 //! therefore delays no handover.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use controller::request::Resignation;
 use runtime::{Queue, Watch, race};
 use storage::{LogFault, RepairError, ShardStore};
-use types::{Incarnation, Offset, TopicPartition};
+use types::{Incarnation, Monotonic, Offset, TopicPartition};
 
 use super::donors::{Donors, Purpose, awaits_recovery_election};
 use super::handover::{Failure, Incident, Situation};
@@ -26,12 +26,17 @@ use crate::shard::{GATHER_TIME, Shard};
 /// The interval between checks of the logs that are known to be damaged.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The time without progress after which an accepted loss is withdrawn, because its list may no
+/// longer be true. `topic recover` has reported a failure by then.
+const ACCEPTANCE_TIME: Duration = Duration::from_mins(1);
+
 /// A damaged log.
 struct Damaged {
     partition: Rc<Partition>,
     incident: RefCell<Incident>,
     /// The loss that an operator has accepted.
     accepted: RefCell<Option<Box<Listing>>>,
+    accepted_until: Cell<Monotonic>,
     /// The log's fault after the last attempt. New damage does not wait for the backoff of the old.
     attempted: RefCell<Option<LogFault>>,
     /// The last failure reason that was logged.
@@ -46,9 +51,24 @@ impl Damaged {
             partition,
             incident: RefCell::new(Incident::new(runtime::now())),
             accepted: RefCell::default(),
+            accepted_until: Cell::default(),
             attempted: RefCell::default(),
             logged_reason: RefCell::default(),
         })
+    }
+
+    /// Takes the loss that an attempt may cause.
+    fn take_accepted(&self, now: Monotonic) -> Option<Box<Listing>> {
+        let earlier = self.accepted.take();
+        if let Some(new) = self.partition.damage.accepted.take() {
+            self.accepted_until.set(now.after(ACCEPTANCE_TIME));
+            return Some(new);
+        }
+        if now >= self.accepted_until.get() {
+            self.partition.log().refuse_loss();
+            return None;
+        }
+        earlier
     }
 
     fn is_due(&self) -> bool {
@@ -139,7 +159,9 @@ impl Repairs {
             let entry = image.partition(partition.id());
             let situation = Situation {
                 role: partition.role(),
-                has_peer: entry.is_some_and(|it| it.isr().any(|node| node != self.shard.node())),
+                peers: entry.map_or(0, |it| {
+                    it.isr().filter(|&it| it != self.shard.node()).count()
+                }),
                 is_awaited: partition.damage.is_awaited.get(),
             };
             let mut incident = damaged.incident.borrow_mut();
@@ -183,7 +205,7 @@ impl Repairs {
             stall: partition.take_stall(),
             ..Failure::default()
         };
-        let mut accepted = partition.damage.accepted.take().or(damaged.accepted.take());
+        let mut accepted = damaged.take_accepted(began);
         let purpose = accepted
             .as_ref()
             .map_or(Purpose::Repair, |_| Purpose::Recovery);
@@ -230,6 +252,7 @@ impl Repairs {
         let mut incident = damaged.incident.borrow_mut();
         if has_progressed {
             incident.next_attempt = now;
+            damaged.accepted_until.set(now.after(ACCEPTANCE_TIME));
             self.checks.update(|count| *count += 1);
         } else {
             failure.cost = now.since(began).saturating_sub(donors.wasted.get());

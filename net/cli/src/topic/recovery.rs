@@ -11,6 +11,7 @@ use client::blocking::{Admin, Cluster, Peer};
 use client::{BrokerError, Error};
 use serde_json::{Value, json};
 use types::{ErrorCode, NodeId};
+use wire::messages::delete_records::{ONLY_LISTED_RECORDS, ONLY_LOST_RECORDS};
 use wire::messages::verify_replica;
 
 use crate::args::OutputFormat;
@@ -204,6 +205,7 @@ fn list_lost(
         lists_lost: true,
     };
     let mut lost = Vec::new();
+    let mut was_closed = false;
     let deadline = cluster.now().after(LIST_WAIT);
     while request.offset >= 0 {
         let response = match cluster.call(Peer::Node(node), &request) {
@@ -212,12 +214,14 @@ fn list_lost(
                 return Err(error.into());
             }
             Err(error) if request.offset > 0 => return Err(error.into()),
-            // A release without this API closes the connection.
+            // A release without this API closes the connection every time.
+            Err(_) if !std::mem::replace(&mut was_closed, true) => continue,
             Ok(_) | Err(_) => return Ok(None),
         };
         if let Err(refusal) = BrokerError::check(response.error_code, response.error_message) {
             if !refusal.is_retriable() || cluster.now() >= deadline {
-                return Err(format!("nothing was dropped: {name} partition {partition} cannot be checked on broker {node}: {refusal}").into());
+                return Err(format!("nothing was dropped: {name} partition {partition} cannot be checked on broker {node}: {refusal}; \
+                     `riverrun topic reassign` removes a replica that stays unavailable").into());
             }
             cluster.pause();
             lost.clear();
@@ -239,7 +243,12 @@ fn list_lost(
 /// affected partitions.
 fn accept_loss(cluster: &mut Cluster, name: &str, plan: &Plan) -> Result<BTreeSet<i32>, Failure> {
     for (node, key) in &plan.replicas {
-        Admin::new(cluster).accept_loss(*node, key)?;
+        let scope = if plan.unlisted.contains(node) {
+            ONLY_LOST_RECORDS
+        } else {
+            ONLY_LISTED_RECORDS
+        };
+        Admin::new(cluster).accept_loss(*node, key, scope)?;
     }
     let faulty: BTreeSet<PartitionKey> = plan.replicas.iter().map(|it| it.1.clone()).collect();
     let faulty = Vec::from_iter(faulty);

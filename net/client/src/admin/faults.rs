@@ -43,11 +43,12 @@ pub fn faults_described(response: Response) -> BTreeMap<PartitionKey, String> {
 }
 
 /// Builds a request that makes a broker discard those unreadable records of its replica that no
-/// other replica has.
-pub fn accept_loss((name, partition_index): &PartitionKey) -> delete_records::Request {
+/// other replica has. `scope` is [`delete_records::ONLY_LISTED_RECORDS`], or
+/// [`delete_records::ONLY_LOST_RECORDS`] for a release that cannot list them.
+pub fn accept_loss((name, partition_index): &PartitionKey, scope: i64) -> delete_records::Request {
     let partitions = vec![delete_records::Partition {
         partition_index: *partition_index,
-        offset: delete_records::ONLY_LOST_RECORDS,
+        offset: scope,
     }];
     let name = name.clone();
     delete_records::Request {

@@ -341,10 +341,15 @@ impl<'a> Admin<'a> {
     /// Makes a broker discard those unreadable records of its replica that no other replica has.
     /// The broker does this in the background and is finished when the replica no longer reports a
     /// fault.
-    pub fn accept_loss(&mut self, node: NodeId, key: &PartitionKey) -> Result<(), Error> {
+    pub fn accept_loss(
+        &mut self,
+        node: NodeId,
+        key: &PartitionKey,
+        scope: i64,
+    ) -> Result<(), Error> {
         let response = self
             .cluster
-            .call(Peer::Node(node), &admin::accept_loss(key))?;
+            .call(Peer::Node(node), &admin::accept_loss(key, scope))?;
         let accepted = admin::loss_accepted(&response);
         accepted.map_err(|refusal| Error::refused(format!("node {node}"), refusal))
     }

@@ -464,6 +464,8 @@ message! {
         pub outcome: i8 [0+ tag 0],
         /// The latest leader epoch that the replica's log has reached, or -1 if it is not reported.
         pub reached_epoch: i32 [0+ tag 1] default (-1),
+        /// The lowest leader epoch that the absent records may have had.
+        pub absent_epoch: i32 [0+ tag 2],
     }
 }
 

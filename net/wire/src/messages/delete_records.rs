@@ -9,6 +9,10 @@ call!(DeleteRecords);
 /// responds with `OFFSET_OUT_OF_RANGE`.
 pub const ONLY_LOST_RECORDS: i64 = -1000;
 
+/// Like [`ONLY_LOST_RECORDS`], but covers only the offsets that the broker has last listed in
+/// response to VerifyReplica. It fails with `OFFSET_NOT_AVAILABLE` if the broker has no such list.
+pub const ONLY_LISTED_RECORDS: i64 = -1001;
+
 message! {
     pub struct Request {
         pub topics: Vec<Topic> [0+],

@@ -8,7 +8,7 @@ use std::time::Duration;
 use client::admin::{self, Election};
 use record::Batches;
 use types::{ErrorCode, NodeId};
-use wire::messages::{create_topics, produce, verify_replica};
+use wire::messages::{create_topics, delete_records, produce, verify_replica};
 
 use crate::checkers::{Checked, fail};
 use crate::harness::caller::{self, Client, NAMES_VERSION_MAX, Route};
@@ -194,7 +194,7 @@ pub(super) async fn recover(mut caller: Caller, nodes: &[NodeId]) -> BTreeSet<i6
             }
         }
     }
-    let request = admin::accept_loss(&(TOPIC.to_owned(), 0));
+    let request = admin::accept_loss(&(TOPIC.to_owned(), 0), delete_records::ONLY_LISTED_RECORDS);
     for &node in nodes {
         while (caller.call(node, &request, i16::MAX).await)
             .is_none_or(|it| admin::loss_accepted(&it).is_err())
