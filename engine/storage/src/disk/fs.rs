@@ -4,7 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use runtime::{AlignedBuffer, File, OpenMode, ReadBuffer, is_unreadable};
+use runtime::{AlignedBuffer, File, OpenMode, ReadBuffer};
 use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount};
 
@@ -109,18 +109,17 @@ pub(crate) async fn set_segment_len(
     file: &File,
     length: u64,
 ) -> io::Result<Option<u64>> {
-    match file.set_len(length).await {
-        Err(error) if is_unreadable(&error) => {}
-        done => return done.map(|()| None),
-    }
-    let block = block_floor(length.saturating_sub(1));
-    if Box::pin(read_block(directory, file, block))
-        .await?
-        .is_some()
-    {
+    let size = file.size().await?;
+    let kept = length.min(size);
+    let block = block_floor(kept);
+    // The read comes first, because ext4 can make itself read-only after a failed truncation.
+    let is_lost = block < kept
+        && length <= block + BLOCK_SIZE
+        && matches!(Box::pin(read_block(directory, file, block)).await, Ok(None));
+    if !is_lost {
         return file.set_len(length).await.map(|()| None);
     }
-    if file.size().await? > block_ceil(length) {
+    if size > block_ceil(length) {
         file.set_len(block_ceil(length)).await?;
     }
     Ok(Some(block))

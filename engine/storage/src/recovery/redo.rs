@@ -302,7 +302,7 @@ impl Redo {
             let mut blocks = self.movable_runs().into_iter().map(|it| it.0);
             match blocks.find(|it| unreadable.contains(it)) {
                 Some(block) if !self.is_replicated => {
-                    self.move_last_run(directory, block.segment, end).await?
+                    self.move_last_run(directory, block.segment, end).await?;
                 }
                 _ => return Err(error),
             }

@@ -73,7 +73,7 @@ pub(crate) async fn list_closed(
         }
         let last = last_entry(&directory, base).await;
         let found = match last
-            .map(|it| it.boundary())
+            .map(Entry::boundary)
             .filter(|&it| ends_file(it, next, length))
         {
             Some(last) => Some(last),

@@ -116,7 +116,7 @@ async fn query(calls: &RpcClient, nodes: &BTreeSet<NodeId>) -> Evidence {
         match response {
             Ok(holdings) => evidence.responses.extend([(node, holdings)]),
             Err(CallError::Unreachable(error)) if is_refused(&error) => {
-                evidence.stopped.extend([node])
+                evidence.stopped.insert(node);
             }
             Err(error) => tracing::debug!(%node, %error, "a node does not say what it has"),
         }
