@@ -258,7 +258,8 @@ async fn remote_timestamps(
             break;
         };
         let left = deadline.since(runtime::now());
-        let result = runtime::timeout(left, broker.timestamps(leader, positions)).await;
+        let lookup = Box::pin(broker.timestamps(leader, positions));
+        let result = runtime::timeout(left, lookup).await;
         all.extend(result.ok().and_then(Result::ok).into_iter().flatten());
     }
     all
