@@ -1,9 +1,11 @@
 //! Tells a queue that is left at the end of a run from a latency that is high but steady.
 //! `load::queues` finds those that are gone by then.
 
+use record::BATCH_HEADER_SIZE;
 use serde_json::Value;
 
 use crate::saved::items;
+use crate::units::{as_f64, count};
 
 /// A broker keeps up if it acknowledges and delivers at least this fraction of the rate.
 pub(crate) const THROUGHPUT_FRACTION_MIN: f64 = 0.95;
@@ -46,11 +48,12 @@ impl Overload {
         }
         let is_slow = number("/records_per_second") < THROUGHPUT_FRACTION_MIN * offered;
         let linger_s = number("/workload/linger_ms") / 1e3;
-        let fetch_wait_s = if number("/workload/consumer/fetch_min") > 1.0 {
-            number("/workload/consumer/wait_ms") / 1e3
-        } else {
-            0.0
-        };
+        let fetch_wait_s =
+            if number("/workload/consumer/fetch_min") > as_f64(count(BATCH_HEADER_SIZE)) {
+                number("/workload/consumer/wait_ms") / 1e3
+            } else {
+                0.0
+            };
         let seconds = number("/seconds").max(duration);
         let has_queue = |behind_s: &f64| {
             // With acks=0, there is no latency that could excuse a late end.
@@ -102,6 +105,7 @@ mod tests {
     fn only_a_delay_that_grew_is_a_backlog() {
         for (first_us, mean_us, fetch_min, wanted) in [
             (1e5, 3e5, 1, Some(0.6)),
+            (1e5, 3e5, 2, Some(0.6)),
             (6e5, 6e5, 1, None),
             (1e5, 3e5, 1000, None),
             (1e3, 2e4, 1, None),

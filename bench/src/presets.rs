@@ -190,10 +190,7 @@ impl Load {
             header: target.header(name, options)?,
             topic,
             seconds: outcome.elapsed.as_secs_f64(),
-            throughput: Throughput::produced(
-                acked,
-                acked.own_time(outcome.elapsed, outcome.observed.schedule_s),
-            ),
+            throughput: Throughput::produced(acked, outcome.rate_time),
             latency_since: if is_open { Since::Due } else { Since::Sent },
             latency: (workload.acks != Acks::None).then(|| acked.latencies.percentiles()),
             end_to_end: (workload.subscriptions > 0)

@@ -108,12 +108,25 @@ impl Counts {
     }
 
     /// Returns the share of `elapsed` that was not spent on the warm-up's queue. It is no shorter
-    /// than the schedule, so that a stall in the warm-up cannot raise a rate above the offered one.
-    pub(crate) fn own_time(&self, elapsed: Duration, schedule_s: Option<f64>) -> Duration {
+    /// than `schedule`, so that a stall in the warm-up cannot raise a rate above the offered one.
+    pub(crate) fn own_time(&self, elapsed: Duration, schedule: Duration) -> Duration {
         let own = as_f64(self.volume.records.max(1));
         let share = elapsed.mul_f64(own / (own + as_f64(self.warm_up.records)));
-        let schedule = schedule_s.and_then(|it| Duration::try_from_secs_f64(it).ok());
-        schedule.map_or(elapsed, |it| share.max(it).min(elapsed))
+        share.max(schedule).min(elapsed)
+    }
+
+    /// Adds records of the warm-up of which only the number is known. They resemble the others.
+    pub(crate) fn inherit(&mut self, records: u64) {
+        let own = u128::from(self.volume.records.max(1));
+        let scaled =
+            |it: u64| u64::try_from(u128::from(it) * u128::from(records) / own).unwrap_or_default();
+        self.warm_up_requests += scaled(self.requests);
+        self.warm_up.add(Volume {
+            batches: scaled(self.volume.batches),
+            records,
+            bytes: scaled(self.volume.bytes),
+            payload_bytes: scaled(self.volume.payload_bytes),
+        });
     }
 
     /// Sums the counts of several threads. Also returns the time from the start of the window to
@@ -159,8 +172,10 @@ mod tests {
     fn the_queue_of_the_warm_up_neither_lowers_nor_raises_a_rate() {
         let mut counts = Counts::new();
         counts.volume.records = 400;
-        counts.warm_up.records = 400;
-        let own = |seconds| counts.own_time(Duration::from_secs(seconds), Some(2.0));
+        counts.requests = 40;
+        counts.inherit(400);
+        assert_eq!(counts.with_warm_up().requests, 80);
+        let own = |seconds| counts.own_time(Duration::from_secs(seconds), Duration::from_secs(2));
         assert_eq!([8, 2].map(own), [4, 2].map(Duration::from_secs));
     }
 }

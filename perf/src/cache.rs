@@ -126,7 +126,7 @@ pub(crate) fn copy_tree(from: &Path, to: &Path) -> Result<(), Error> {
         if fs::read(to).is_ok_and(|kept| fs::read(from).is_ok_and(|it| it != kept)) {
             let problem =
                 "`keep` has another file with this name, so rename one or keep its directory";
-            return Err(Error::file(from)(std::io::Error::other(problem)));
+            return Err(Error::file(from)(io::Error::other(problem)));
         }
         fs::copy(from, to).map_err(Error::file(from))?;
         return Ok(());

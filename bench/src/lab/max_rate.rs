@@ -90,7 +90,7 @@ fn search(plan: &Plan, bound: Duration, publisher: &mut Publisher<'_>) -> Result
         heading: testbed.heading("max-rate", workload),
         p99_us_max: bound.as_secs_f64() * 1e6,
         rate_per_second: highest,
-        valid: is_broker_limited(&points, bound),
+        valid: is_broker_limited(&points, highest, bound),
         verification: testbed.verification(),
         points,
     };
@@ -113,13 +113,13 @@ fn passes(point: &RunResult, bound: Duration) -> bool {
 
 /// Returns whether the lowest failing rate still misses the target after subtracting the
 /// generator's slip.
-fn is_broker_limited(points: &[RunResult], bound: Duration) -> bool {
+fn is_broker_limited(points: &[RunResult], highest: u32, bound: Duration) -> bool {
     let failed = points.iter().filter(|point| !passes(point, bound));
     let rate = |point: &RunResult| match point.heading.workload.rate {
         Rate::PerSecond(rate) => rate.get(),
         Rate::Max => u32::MAX,
     };
-    let lowest = failed.clone().map(rate).min();
+    let lowest = limiting_rate(failed.clone().map(rate), highest);
     let mut lowest = failed
         .filter(|point| Some(rate(point)) == lowest)
         .peekable();
@@ -132,6 +132,11 @@ fn is_broker_limited(points: &[RunResult], bound: Duration) -> bool {
             let bound_us = bound.as_secs_f64() * 1e6;
             latency_us <= bound_us || latency_us - slip_us > bound_us
         })
+}
+
+/// A rate up to `highest` has held at its second attempt, so it did not end the search.
+fn limiting_rate(failed: impl Iterator<Item = u32>, highest: u32) -> Option<u32> {
+    failed.filter(|&it| it > highest).min()
 }
 
 impl fmt::Display for MaxRate {
@@ -154,5 +159,18 @@ impl fmt::Display for MaxRate {
             self.verification,
             self.heading
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_that_held_at_the_second_attempt_is_not_the_limit() {
+        assert_eq!(
+            limiting_rate([100, 800, 400, 440].into_iter(), 400),
+            Some(440)
+        );
     }
 }

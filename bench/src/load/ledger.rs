@@ -113,6 +113,14 @@ impl Ledger {
         it.ranges.insert(start, end);
     }
 
+    /// Returns the number of offsets by which the logs have grown, if they have these ends.
+    pub(crate) fn added(&self, ends: &BTreeMap<PartitionKey, i64>) -> u64 {
+        let added = self
+            .starts()
+            .filter_map(|(key, start)| Some(ends.get(&key)?.abs_diff(start)));
+        added.fold(0, u64::saturating_add)
+    }
+
     /// Enters the wait of a batch that was never acknowledged.
     pub(crate) fn abandon(&self, key: PartitionKey, since: Monotonic, now: Monotonic) {
         if let Some(mut it) = self.0.get(&key).map(lock) {

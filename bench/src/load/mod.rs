@@ -26,6 +26,7 @@ mod ledger;
 mod marks;
 mod meter;
 mod numbers;
+mod overhang;
 mod pace;
 mod payload;
 mod plan;

@@ -81,7 +81,9 @@ impl Stage {
         if length < span(4) {
             return 0;
         }
-        let delay = self.slices(self.transit().saturating_sub(source.transit()) + wait);
+        let transit = self.slices(self.transit().saturating_sub(source.transit()));
+        // A run cannot show that a latency of most of its length is steady.
+        let delay = transit.min(length / 2) + self.slices(wait);
         let overdue = |at: usize| entered[at.saturating_sub(delay)].saturating_sub(left[at]);
         let queue: Vec<_> = (first..=last).map(overdue).collect();
         let spans = queue.windows(span(4)).chain([&queue[length - span(10)..]]);
@@ -145,6 +147,8 @@ mod tests {
         assert!(grows(0..12_000, |it| (it * 2).min(8000)));
         assert!(grows(0..12_000, |it| if it > 10_000 { 12_001 } else { it }));
         assert!(grows(3000..4000, |it| 2 * it - 3000));
+        assert!(grows(2000..12_000, |_| 25_000));
+        assert!(grows(0..12_000, |_| 25_000));
     }
 
     #[test]

@@ -24,6 +24,7 @@ use super::dispatcher::{Dispatcher, LoopMode, PendingBatch};
 use super::envelope::Envelope;
 use super::ledger::{Ack, Ledger};
 use super::meter::Meter;
+use super::overhang::Overhang;
 use super::preset::Preset;
 use super::queues::Queues;
 use super::ranges::Ranges;
@@ -161,6 +162,7 @@ pub(crate) struct Outcome {
     pub(crate) unacked: u64,
     /// With acks=0, the time at which the brokers had read the last request.
     pub(crate) processed_at: Monotonic,
+    pub(crate) overhang: Overhang,
     /// The log of each flow, with its index in the run.
     pub(crate) logs: Vec<(usize, FlowLog)>,
 }
@@ -225,6 +227,7 @@ impl<'a> Sender<'a> {
                 in_doubt: 0,
                 unacked: 0,
                 processed_at: Monotonic::ZERO,
+                overhang: Overhang::default(),
                 logs: Vec::new(),
             },
         })
@@ -588,6 +591,7 @@ impl<'a> Sender<'a> {
                 .control
                 .acked
                 .fetch_add(item.records, Ordering::Relaxed);
+            let overhang = &mut self.outcome.overhang;
             let Queues { ready, acked, .. } = context.queues;
             ready.add(item.records, item.since, Duration::ZERO);
             acked.add(item.records, now, now.since(item.since));
@@ -597,8 +601,15 @@ impl<'a> Sender<'a> {
             };
             if self.dispatcher.first_due(item).unwrap_or(now) < context.window.start {
                 warm_up.add(self.template.volume(id, item.records));
+                if now >= context.window.start {
+                    self.dispatcher
+                        .latencies(item, context.window.start, |age, _| {
+                            overhang.early_records += u64::from(age.is_zero());
+                        });
+                }
                 continue;
             }
+            overhang.linger = overhang.linger.max(item.since.since(context.window.end));
             let is_per_request = context.preset.is_some();
             if context.acks != Acks::None && (!is_per_request || volume.batches == 0) {
                 self.dispatcher.latencies(item, now, |latency, records| {

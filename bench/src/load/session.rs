@@ -19,6 +19,7 @@ use super::control::{Backlog, Control, Drained};
 use super::dispatcher::{Dispatcher, LoopMode};
 use super::ledger::Ledger;
 use super::meter::{Collector, Kind, Meter, Second, ThreadSample};
+use super::overhang::Overhang;
 use super::plan::{FOREVER, Flows, LoadPlan, Timing};
 use super::preset::Preset;
 use super::queues::Queues;
@@ -77,6 +78,8 @@ pub(crate) struct Outcome {
     /// The time from the end of the warm-up to the last acknowledgement, or in an open loop to
     /// the end of the last record's interval if that is later.
     pub(crate) elapsed: Duration,
+    /// The part of that time which the rates refer to.
+    pub(crate) rate_time: Duration,
     /// Records that brokers acknowledged. Without producers, those that consumers received.
     pub(crate) acked: Counts,
     /// Records that consumers received.
@@ -383,6 +386,7 @@ impl Job<'_> {
         let (mut acked, mut end_to_end) = (Counts::new(), Counts::new());
         let subscriptions = self.workload.subscriptions;
         let mut inherited = 0;
+        let mut unstored = 0;
         let mut take = |mut second: Second, inherited: u64| {
             let has_producers = self.workload.role != Role::Consumer;
             if !has_producers {
@@ -406,6 +410,7 @@ impl Job<'_> {
                     inherited = context.control.behind(subscriptions);
                 }
                 first = Some(self.sample()?);
+                unstored = self.count_unstored(context).unwrap_or_default();
             }
             let mut wait = if first.is_none() {
                 start.since(now)
@@ -426,12 +431,23 @@ impl Job<'_> {
             }
         }
         collector.rest().try_for_each(|it| take(it, inherited))?;
+        acked.inherit(unstored);
         Ok(Totals {
             acked,
             end_to_end,
             first,
             backlog: backlog.and_then(|it| it.drained),
         })
+    }
+
+    /// With acks=0, counts the records of the warm-up that are sent but not yet in the logs.
+    fn count_unstored(&self, context: &RunContext<'_>) -> Option<u64> {
+        if context.acks != Acks::None || context.window.start == context.start {
+            return None;
+        }
+        let sent = context.control.acked.load(Ordering::Relaxed);
+        let ends = self.cluster.ends(self.topics, Duration::ZERO).ok()?;
+        sent.checked_sub(context.ledger.added(&ends))
     }
 
     fn summarize(
@@ -446,15 +462,12 @@ impl Job<'_> {
             interrupt::check()?;
             return Err(self.explain_nothing());
         }
-        let Totals {
-            mut acked,
-            end_to_end,
-            first,
-            backlog,
-        } = totals;
+        let mut acked = totals.acked;
+        let end_to_end = totals.end_to_end;
         let window = &context.window;
         let mut observed = self.observe(context);
         let mut slips = Slips::new();
+        let mut overhang = Overhang::default();
         let (mut resent_records, mut in_doubt) = (0, 0);
         let mut logs = BTreeMap::new();
         let mut checkers = Vec::new();
@@ -462,6 +475,7 @@ impl Job<'_> {
             match result {
                 WorkerResult::Sent(sent) => {
                     slips.merge(&sent.slips);
+                    overhang.add(sent.overhang);
                     observed.resent_batches += sent.resent.batches;
                     observed.unanswered_records += sent.unacked;
                     acked.last = acked.last.max(sent.processed_at);
@@ -495,14 +509,15 @@ impl Job<'_> {
             .then(|| end_to_end.last.since(acked.last).as_secs_f64());
         Ok(Outcome {
             elapsed,
+            rate_time: overhang.rate_time(&acked, elapsed, observed.schedule_s),
             acked,
             end_to_end,
             slips,
             observed,
             verification,
-            backlog,
+            backlog: totals.backlog,
             lacks_session: context.control.lacks_session.load(Ordering::Relaxed),
-            first: first.unwrap_or(last),
+            first: totals.first.unwrap_or(last),
             last,
         })
     }
@@ -533,7 +548,8 @@ impl Job<'_> {
             it.queue_growth_records = acked.growth(ready, 1, Duration::ZERO);
         }
         let wait = match workload.consumer.fetch_min.as_usize() {
-            0 | 1 => Duration::ZERO,
+            // Any batch fills such a fetch.
+            ..=record::BATCH_HEADER_SIZE => Duration::ZERO,
             _ => Duration::from_millis(workload.consumer.wait_ms.into()),
         };
         it.backlog_growth_records = if workload.role == Role::Consumer {

@@ -426,9 +426,8 @@ impl<'a> Tail<'a> {
         let until = *self
             .hopes_until
             .get_or_insert_with(|| now.after(UNACKNOWLEDGED_WAIT));
-        let starts = self.context.ledger.starts();
-        let added = starts.filter_map(|(key, start)| Some(latest.get(&key)?.abs_diff(start)));
-        let is_short = added.sum::<u64>() < self.context.control.acked.load(Ordering::Relaxed);
+        let is_short =
+            self.context.ledger.added(latest) < self.context.control.acked.load(Ordering::Relaxed);
         // Offsets do not tell the run's records from those of other producers.
         now < until && (is_short || self.checkers.values().any(Checker::has_foreign_records))
     }

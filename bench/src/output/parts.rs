@@ -32,7 +32,8 @@ const SUMS: [&str; 7] = [
 ];
 
 /// The fields that are taken from the first part.
-const SHARED: [&str; 10] = [
+const SHARED: [&str; 11] = [
+    "schedule_s",
     "work",
     "version",
     "label",
@@ -173,7 +174,7 @@ fn merge(data: &[PartData], results: &[Value]) -> Result<Value, Error> {
         .ok()
         .filter(|it| !it.is_zero())
         .ok_or(Error::NothingMeasured)?;
-    let mut it = measurements(data, elapsed, results[0]["schedule_s"].as_f64())?;
+    let mut it = measurements(data, elapsed, rate_time(results).unwrap_or(elapsed))?;
     for field in SHARED {
         it[field] = results[0][field].clone();
     }
@@ -220,6 +221,15 @@ fn merge(data: &[PartData], results: &[Value]) -> Result<Value, Error> {
     Ok(it)
 }
 
+/// Returns the longest of the times that the parts' rates refer to.
+fn rate_time(results: &[Value]) -> Option<Duration> {
+    let of_part = |it: &Value| {
+        let seconds = it["records"].as_f64()? / it["records_per_second"].as_f64()?;
+        Duration::try_from_secs_f64(seconds).ok()
+    };
+    results.iter().filter_map(of_part).max()
+}
+
 fn incidents(results: &[Value]) -> Result<Incidents, Error> {
     let mut sum = Incidents::default();
     for part in results.iter().filter_map(|it| it.get("incidents")) {
@@ -248,11 +258,7 @@ fn notes(results: &[Value], late: Option<&PartData>) -> Vec<Value> {
 }
 
 /// Computes the figures from the counts and histograms of each second, as one generator does.
-fn measurements(
-    data: &[PartData],
-    elapsed: Duration,
-    schedule_s: Option<f64>,
-) -> Result<Value, Error> {
+fn measurements(data: &[PartData], elapsed: Duration, rate_time: Duration) -> Result<Value, Error> {
     let mut saved: Vec<_> = data.iter().flat_map(|it| &it.seconds).collect();
     saved.sort_by_key(|it| it.second);
     let mut acked = Counts::new();
@@ -277,9 +283,7 @@ fn measurements(
         end_to_end.add(&second.end_to_end);
         series.push(Row::of(&second));
     }
-    let own_time = acked.own_time(elapsed, schedule_s);
-    let mut it = json!(Throughput::produced(&acked, own_time));
-    it["schedule_s"] = json!(schedule_s);
+    let mut it = json!(Throughput::produced(&acked, rate_time));
     it["seconds"] = json!(elapsed.as_secs_f64());
     it["latency"] = json!(acked.latencies.distribution());
     it["end_to_end"] = json!(end_to_end.latencies.distribution());
@@ -334,7 +338,7 @@ mod tests {
                 seconds: vec![SavedSecond::of(&second)],
             }
         });
-        let merged = measurements(&data, Duration::from_secs(1), None).unwrap();
+        let merged = measurements(&data, Duration::from_secs(1), Duration::from_secs(1)).unwrap();
         assert_eq!(merged["latency"], json!(all.distribution()));
         assert_eq!(merged["series"][0]["latency"], json!(all.percentiles()));
         assert_eq!(merged["series"][0]["backlog_records"], 6);

@@ -207,8 +207,7 @@ impl RunResult {
     ) -> Self {
         let (rate, acked) = (heading.workload.rate, &outcome.acked);
         let observed = outcome.observed;
-        let own_time = acked.own_time(outcome.elapsed, observed.schedule_s);
-        let throughput = Throughput::produced(acked, own_time);
+        let throughput = Throughput::produced(acked, outcome.rate_time);
         let done = acked.with_warm_up();
         let slip = matches!(rate, Rate::PerSecond(_)).then(|| outcome.slips.slip_within(slip_max));
         if slip.is_some_and(|it| !it.valid) {

@@ -390,7 +390,7 @@ fn change_fetch(change: Change, header: &RequestHeader, frame: &mut Vec<u8>, ran
             (Change::PartitionField, 4) => partitions[at].preferred_read_replica = 77,
             (Change::PartitionField, 5) => partitions[at].last_stable_offset = 0,
             (Change::PartitionField, 6) => {
-                partitions[at].last_stable_offset ^= 1 << random.below(8)
+                partitions[at].last_stable_offset ^= 1 << random.below(8);
             }
             (Change::PartitionField, _) => partitions[at].high_watermark ^= 1 << random.below(8),
             _ => {
