@@ -51,7 +51,7 @@ impl Log {
         damaged.len()
     }
 
-    /// Withdraws [`Log::accept_loss`], so that it does not apply to later damage.
+    /// Withdraws [`Log::accept_loss`], also from a recovery that is still fetching batches.
     pub fn refuse_loss(&self) {
         self.core.state.borrow_mut().segments.refuse_loss();
     }
@@ -348,6 +348,7 @@ impl Log {
             Scope::Damage => Box::pin(self.rehearse(&open, segment, find, lost)).await?,
             Scope::Whole { .. } => 0,
         };
+        self.check_acceptance(base, lost)?;
         let directory = shared.layout.log(&core.id);
         let created = Output::create(shared, directory.join(compacted_name(base, number))).await;
         let mut output = created.map_err(|error| self.write_failed(error))?;
@@ -358,6 +359,7 @@ impl Log {
             has_room.map_err(|error| self.write_failed(error))?;
             let ran = Box::pin(rewriter.run(self, &open, find)).await;
             ran.map_err(|stop| self.stopped(stop))?;
+            self.check_acceptance(base, lost)?;
             match rewriter.first_drop {
                 Some(from) => self.save_damaged(&open, from, number).await,
                 None => Ok(None),
@@ -402,6 +404,14 @@ impl Log {
             size = size.saturating_sub(spot.size()) + rehearsed.map_err(|it| self.stopped(it))?;
         }
         Ok(size)
+    }
+
+    /// Fails if [`Log::refuse_loss`] was called during a rewrite that may drop records.
+    fn check_acceptance(&self, base: Offset, lost: Option<&[Lost]>) -> Result<(), RepairError> {
+        if lost.is_some() && !self.is_loss_accepted(base) {
+            return Err(RepairError::Changed);
+        }
+        Ok(())
     }
 
     fn stopped(&self, stop: Stop) -> RepairError {

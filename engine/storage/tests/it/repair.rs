@@ -251,3 +251,21 @@ fn a_check_finds_the_same_damage_wherever_in_a_bad_block_it_begins() {
         node.close().await;
     });
 }
+
+#[test]
+fn a_recovery_drops_nothing_once_the_acceptance_is_withdrawn() {
+    on_sim("withdrawn", |dir| async move {
+        let node = written(&dir).await;
+        damage(&dir, &node, 0, [3]).await;
+        let log = node.log(0);
+        log.accept_loss();
+        let find = async |_, _| {
+            log.refuse_loss();
+            None
+        };
+        let failed = log.recover(offset(0), find, &[lost(3..4)]).await;
+        assert!(matches!(failed, Err(RepairError::Changed)), "{failed:?}");
+        assert_damaged(&read(&log, 3, 20).await);
+        node.close().await;
+    });
+}

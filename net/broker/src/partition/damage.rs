@@ -63,7 +63,7 @@ impl Partition {
     }
 
     /// Reads the beginning of a range for another replica. An error means that this replica may have
-    /// the records. Without `reads_again`, damage is an error too.
+    /// the records. Only `reads_again` determines the extent of damage.
     pub(super) async fn offer(
         &self,
         from: Offset,
@@ -91,12 +91,20 @@ impl Partition {
             }
         }
         // A log that its tier holds may have another history even below its high watermark.
-        if from < positions.high_watermark && !self.is_held() {
+        let offer = if from < positions.high_watermark && !self.is_held() {
             let until = until.min(positions.high_watermark);
-            return Ok(Offer::Committed(self.committed_batches(from, until).await?));
+            let found = self.committed_batches(from, until).await;
+            found.map(Offer::Committed)
+        } else {
+            let found = self.batches(from, until.min(positions.end)).await;
+            found.map(Offer::Unconfirmed)
+        };
+        match offer {
+            Err(PartitionError::Read(ReadError::Corrupt { .. })) if !reads_again => {
+                Ok(Offer::Absent(from.advance(1), LeaderEpoch::ZERO))
+            }
+            offer => offer,
         }
-        let found = self.batches(from, until.min(positions.end)).await?;
-        Ok(Offer::Unconfirmed(found))
     }
 
     /// Fails unless the whole range is committed.

@@ -120,13 +120,11 @@ impl<'a> Donors<'a> {
     /// Returns the first batches of a range from any replica that can supply them.
     pub(super) async fn find(&self, from: Offset, until: Offset) -> Option<FoundBatches> {
         let mut fallback = None;
-        let mut is_any_silent = false;
+        let mut is_any_silent = self.active.len() < other_replicas(self.shard, self.log).len();
         for step in 0..self.active.len() {
             let index = (self.first.get() + step) % self.active.len();
             let asked = Box::pin(self.ask(self.active[index], from, until)).await;
-            is_any_silent |= asked
-                .as_ref()
-                .is_err_and(|it| !matches!(it, CallError::Refused { .. }));
+            is_any_silent |= asked.is_err();
             let Ok(Supply::Batches(found)) = asked else {
                 continue;
             };
@@ -136,8 +134,12 @@ impl<'a> Donors<'a> {
             }
             fallback.get_or_insert((index, found));
         }
-        let (index, found) =
-            fallback.filter(|it| !(is_any_silent && self.is_dropped(&it.1.batches)))?;
+        let fallback = fallback.filter(|it| !(is_any_silent && self.is_dropped(&it.1.batches)));
+        if fallback.is_none() && is_any_silent && self.purpose == Purpose::Recovery {
+            // That replica may have the records by now, so this attempt must not drop them.
+            self.log.refuse_loss();
+        }
+        let (index, found) = fallback?;
         self.first.set(index);
         self.is_settled.set(self.log.config().compaction.is_some());
         Some(found)

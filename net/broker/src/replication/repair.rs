@@ -59,16 +59,22 @@ impl Damaged {
 
     /// Takes the loss that an attempt may cause.
     fn take_accepted(&self, now: Monotonic) -> Option<Box<Listing>> {
-        let earlier = self.accepted.take();
+        let mut accepted = self.accepted.take();
         if let Some(new) = self.partition.damage.accepted.take() {
             self.accepted_until.set(now.after(ACCEPTANCE_TIME));
-            return Some(new);
+            accepted = Some(new);
         }
         if now >= self.accepted_until.get() {
             self.partition.log().refuse_loss();
             return None;
         }
-        earlier
+        let log = self.partition.log();
+        let segments = log.damaged_segments();
+        if accepted.is_some() && !segments.iter().any(|&it| log.is_loss_accepted(it)) {
+            // The last attempt has suspended the acceptance, because a replica did not respond.
+            log.accept_loss();
+        }
+        accepted
     }
 
     fn is_due(&self) -> bool {
