@@ -137,7 +137,7 @@ async fn replay(
     damage: &Rc<RefCell<Replayed>>,
 ) -> Result<Replayed, Error> {
     let mut replayed = Replayed::default();
-    let Some(written) = ends::read(layout).await? else {
+    let Some(written) = Box::pin(confirm_damage(async || ends::read(layout).await)).await? else {
         check_unused(layout, journals).await?;
         return Ok(replayed);
     };
@@ -145,14 +145,17 @@ async fn replay(
     for &shard in journals {
         let read = async || {
             let files = find_files(layout, shard).await?;
-            chain::read_chain(shard, files, written.sequence.run, last).await
+            let mut found = chain::read_chain(shard, files, written.sequence.run, last).await?;
+            if let Some(chain) = &mut found {
+                kept::prepend(layout, shard, known, chain).await?;
+            }
+            Ok::<_, Error>(found)
         };
-        let Some(mut chain) = Box::pin(confirm_damage(read)).await? else {
+        let Some(chain) = Box::pin(confirm_damage(read)).await? else {
             // The journal is from an earlier run and may be partly removed. All its data is in the
             // segments.
             continue;
         };
-        kept::prepend(layout, shard, known, &mut chain).await?;
         let Some((mut ends, redos)) = collect(&chain, known) else {
             // The frames contradict the end table.
             return Err(Error::JournalDamaged {

@@ -143,11 +143,16 @@ async fn list_damaged(node: &Worker, layouts: &[Layout]) -> Option<Vec<i64>> {
         logs.extend(storage::logs_with_findings(layout).await);
     }
     let faulty = |shard: Rc<Shard>, _| async move {
-        let partitions = shard.partitions();
-        let faulty = partitions.iter().filter(|it| it.log().fault().is_some());
+        let mut faulty: Vec<Incarnation> = Vec::new();
+        for partition in shard.partitions() {
+            let log = partition.log();
+            // Asking for the size loads the log, which finds its missing segments.
+            if Box::pin(log.size()).await.is_err() || log.fault().is_some() {
+                faulty.push(log.id().incarnation);
+            }
+            runtime::yield_if_due().await;
+        }
         faulty
-            .map(|it| it.log().id().incarnation)
-            .collect::<Vec<_>>()
     };
     for reply in node
         .services

@@ -107,6 +107,19 @@ fn a_replica_with_known_damage_is_no_evidence() -> Checked {
 }
 
 #[test]
+fn a_replica_that_starts_without_a_segment_is_no_evidence() -> Checked {
+    let run = Run::with_records(1, &[1, 2])?;
+    run.restart_with(2, 1)?;
+    run.cluster.crash_all(Crash::Process);
+    run.spoil_journal(1);
+    let segments = damage::segments(run.cluster.host(NodeId(2)), "logs");
+    run.empty(2, &segments[0].path);
+    run.cluster.start_all();
+    run.assert_refuses(1, "all records of t partition 0");
+    Ok(())
+}
+
+#[test]
 fn the_only_replica_is_not_rebuilt() -> Checked {
     let run = Run::with_records(1, &[1])?;
     run.spoil_journal(1);
