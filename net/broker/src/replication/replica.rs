@@ -6,6 +6,7 @@
 //! 2. The state machine determines the log's high watermark.
 
 mod append;
+mod backlog;
 mod comparison;
 mod election;
 mod follower;
@@ -31,7 +32,7 @@ use runtime::{Queue, TaskGroup, Watch};
 use storage::{Log, ReadError};
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
 
-use self::append::Backlog;
+use self::backlog::Backlog;
 use self::comparison::Lookups;
 pub(super) use self::parked::NextRead;
 use self::parked::Parked;

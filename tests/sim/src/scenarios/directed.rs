@@ -285,8 +285,10 @@ fn a_follower_with_one_shard_copies_from_another_shard_of_its_leader() -> Checke
 #[test]
 fn a_follower_whose_disk_hangs_gets_one_window_and_then_the_rest() -> Checked {
     assert_eq!(copied_without_a_sync()?, 3);
-    let mutant = crate::mutant::Mutant::Replica(replica::mutants::Mutant::WindowIgnored);
-    assert_eq!(crate::mutant::with(&[mutant], copied_without_a_sync)?, 8);
+    replica::mutants::choose(Some(replica::mutants::Mutant::WindowIgnored));
+    let unlimited = copied_without_a_sync();
+    replica::mutants::choose(None);
+    assert_eq!(unlimited?, 8);
     Ok(())
 }
 

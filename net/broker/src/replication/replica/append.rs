@@ -1,7 +1,5 @@
 //! Appends a leader's records to a follower's log, in the order of their arrival.
 
-use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::pin::pin;
 use std::rc::Rc;
 
@@ -9,35 +7,10 @@ use replica::{Fetch, FetchResponse, Relation};
 use runtime::{Either, Queue, race};
 use storage::CopyError;
 
+use super::backlog::Backlog;
 use super::{Machine, RETRY_AFTER, ReplicaDriver};
 use crate::causes::with_causes;
 use crate::replication::buffers::Records;
-
-/// The responses that arrive while earlier records wait for the log. Their memory is charged to the
-/// shard's buffers. The state machine has not seen them, so it judges them like any late response.
-#[derive(Default)]
-pub(super) struct Backlog {
-    /// Whether earlier records are waiting.
-    is_blocked: Cell<bool>,
-    responses: RefCell<VecDeque<(Fetch, FetchResponse, Records)>>,
-}
-
-impl Backlog {
-    fn pop(&self) -> Option<(Fetch, FetchResponse, Records)> {
-        if self.is_blocked.get() {
-            return None;
-        }
-        self.responses.borrow_mut().pop_front()
-    }
-
-    /// Drops the waiting records and all that follow them. The follower then fetches them again,
-    /// because its log does not end where the stream continues.
-    fn discard(&self, waiting: Records) {
-        drop(waiting);
-        self.is_blocked.set(false);
-        self.responses.take();
-    }
-}
 
 impl ReplicaDriver {
     /// Handles the leader's response to a fetch.
