@@ -16,7 +16,7 @@ const FLIGHTS_MAX: u64 = 64;
 const GROWTH_FACTOR: i64 = 2;
 
 /// The queue that catching up may cause, or a sixteenth of the shortest delay if that is more.
-const QUEUE_TIME: Duration = Duration::from_millis(1);
+const QUEUE_TIME: Duration = Duration::from_micros(500);
 
 /// Other traffic causes queues too. The window for catching up therefore keeps the size for this
 /// rate, within the two limits.
