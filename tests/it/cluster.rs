@@ -354,7 +354,13 @@ fn a_coordinator_waits_until_its_log_is_repaired() {
     let topic = "__consumer_offsets";
     let damaged = node(&nodes.partition(topic)["leader"]).unwrap();
     nodes.stop(damaged);
-    flip_bit(&nodes.data(damaged).join("logs"), 100);
+    // Padding gives the segments of both topics the same size.
+    let has_commit = |path: &PathBuf| {
+        let bytes = std::fs::read(path).unwrap();
+        bytes.windows(5).any(|it| it == b"group")
+    };
+    let mut files = files_below(&nodes.data(damaged).join("logs")).into_iter();
+    flip_bit_of(&files.find(has_commit).unwrap(), 100);
     nodes.spawn(damaged, &one);
     nodes.await_health();
     let killed = node(&nodes.partition(topic)["leader"]).unwrap();
@@ -489,10 +495,13 @@ fn flip_bit(logs: &Path, position: usize) {
         .into_iter()
         .filter(|it| it.extension().is_some_and(|it| it == "log"));
     let size = |path: &PathBuf| std::fs::metadata(path).unwrap().len();
-    let path = segments.max_by_key(size).unwrap();
-    let mut bytes = std::fs::read(&path).unwrap();
+    flip_bit_of(&segments.max_by_key(size).unwrap(), position);
+}
+
+fn flip_bit_of(path: &Path, position: usize) {
+    let mut bytes = std::fs::read(path).unwrap();
     bytes[position] ^= 1;
-    std::fs::write(&path, bytes).unwrap();
+    std::fs::write(path, bytes).unwrap();
 }
 
 #[test]

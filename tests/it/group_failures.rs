@@ -270,12 +270,14 @@ fn a_node_that_is_cut_off_sends_librdkafka_elsewhere_even_on_a_new_connection() 
         };
         caller.try_call(&request, 3)?;
         let response = caller.try_call(&metadata::Request::default(), 4)?;
-        Some(response.controller_id)
+        // Node 2 may have been fenced before node 3 was killed.
+        let listed = response.brokers.iter().map(|it| it.node_id);
+        Some((response.controller_id, listed.filter(|&it| it != 1).min()?))
     };
     eventually("only librdkafka is sent to another node", || {
         // Each attempt uses up two ports.
         std::thread::sleep(Duration::from_millis(20));
-        let named = [controller_for("other")?, controller_for("librdkafka")?];
-        (named == [-1, 2]).then_some(())
+        let (for_others, next) = controller_for("other")?;
+        ([for_others, controller_for("librdkafka")?.0] == [-1, next]).then_some(())
     });
 }
