@@ -290,7 +290,7 @@ impl Run {
         let is_active = |node: &NodeId| image.broker(*node).is_some_and(image::Broker::is_active);
         let has_all =
             self.fleet.shards().len() == self.needed().len() && self.needed().iter().all(is_active);
-        let elects = self.needs_election && has_all;
+        let elects = (self.needs_election || awaits_topic_recovery(&image)) && has_all;
         self.operate(async move |mut operator| {
             if elects {
                 operator.elect(ELECTION_UNCLEAN).await;
@@ -412,4 +412,15 @@ impl Run {
             format!("the quorum has voters {voters:?} and observers {observers:?}, not {wanted:?} and {others:?}")
         })
     }
+}
+
+/// Returns whether the manual calls for `topic recover` after a recovery of the quorum, because no
+/// leaderless partition has a surviving replica with its log. Any other must elect by itself first.
+fn awaits_topic_recovery(image: &controller::Image) -> bool {
+    let partitions = image.topics().flat_map(|it| &it.partitions);
+    let mut leaderless = partitions.filter(|it| it.leader.is_none()).peekable();
+    let is_out = |it: &image::Replica| it.state == ReplicaState::OutOfSync;
+    leaderless.peek().is_some()
+        && leaderless
+            .all(|it| it.unclean_epoch == Some(it.leader_epoch) && it.replicas.iter().all(is_out))
 }
