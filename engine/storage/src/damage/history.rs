@@ -1,4 +1,4 @@
-//! What a log still knows about the leader epochs of its damaged records. Two logs that have the
+//! The leader epochs that a log still knows for its damaged records. Two logs that have the
 //! same epoch at an offset have the same records up to there, so this identifies a true copy.
 
 use types::{LeaderEpoch, Offset};

@@ -34,7 +34,7 @@ pub(crate) enum Priority {
     EndsTransaction,
 }
 
-/// What a store's reserve has to cover.
+/// The space that a store's reserve has to cover.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Coverage {
     configured: u64,

@@ -13,7 +13,7 @@ use super::spare;
 use crate::disk::{Layout, RESERVE_NAME, shrink_file};
 use crate::error::Error;
 
-/// What is released before the next attempt.
+/// The space to release before the next attempt.
 #[derive(Clone, Copy, Debug)]
 enum Release<'a> {
     /// Up to this many bytes of each shard's reserve.

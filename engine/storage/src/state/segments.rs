@@ -149,7 +149,7 @@ impl Segments {
         self.check();
     }
 
-    /// Starts a segment, or starts an open one anew.
+    /// Starts a segment, or restarts an open one.
     pub(crate) fn open(&mut self, base: Offset, index: IndexTail) {
         self.open.insert(base, index);
         self.check();

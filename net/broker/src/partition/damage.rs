@@ -11,7 +11,7 @@ use crate::mutants::{Mutant, is_on};
 /// The size limit of one read for a peer that is repairing its log. At least one batch is returned.
 const BATCHES_SIZE_MAX: ByteCount = ByteCount::mib(1);
 
-/// What a replica has at the beginning of a range.
+/// The contents of a replica at the beginning of a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Offer {
     Committed(FoundBatches),
