@@ -63,7 +63,7 @@ impl Shards {
             ),
         ] {
             let outcomes = devices.iter().filter_map(|(device, numbers)| {
-                self.interrupts(device, &counts.cpus(root, numbers), advice)
+                self.interrupts(root, device, &counts.cpus(root, numbers), advice)
             });
             let mut outcomes: Vec<Outcome> = outcomes.collect();
             if outcomes.is_empty() {
@@ -123,7 +123,13 @@ impl Shards {
     }
 
     /// Returns `None` if no CPU is known to handle the device.
-    fn interrupts(&self, device: &str, cpus: &BTreeSet<usize>, advice: &str) -> Option<Outcome> {
+    fn interrupts(
+        &self,
+        root: &Path,
+        device: &str,
+        cpus: &BTreeSet<usize>,
+        advice: &str,
+    ) -> Option<Outcome> {
         let cpu = *cpus.first()?;
         if cpus.len() > 1 {
             return Some(Outcome::ok(format!(
@@ -132,12 +138,19 @@ impl Shards {
             )));
         }
         let found = format!("{device}: all on CPU {cpu}");
+        // SMT siblings share a core, even if the affinity mask has only one of them.
+        let core = Cpu::in_pinning_order(&root.join("sys"), &[cpu])
+            .first()?
+            .core;
         let shard = self.used().position(|it| it.id == cpu);
+        let shard = shard.or_else(|| self.used().position(|it| it.core == core));
         Some(match shard.filter(|_| self.are_pinned) {
             None => Outcome::ok(format!("{found}, to which no shard is pinned")),
-            Some(_) if self.cpus.len() == 1 => Outcome::ok(format!("{found}, the node's only one")),
+            Some(_) if self.cpus.iter().all(|it| it.id == cpu) => {
+                Outcome::ok(format!("{found}, the node's only one"))
+            }
             Some(shard) => Outcome::warning(format!(
-                "{found}, where they delay shard {shard}; {advice}, or keep the node off that CPU \
+                "{found}, where they delay shard {shard}; {advice}, or keep the node off that core \
                  with taskset or systemd's CPUAffinity"
             )),
         })

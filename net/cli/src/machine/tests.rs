@@ -113,6 +113,19 @@ fn the_findings_on_a_server_end_once_the_advice_is_followed() {
 }
 
 #[test]
+fn interrupts_on_an_smt_sibling_delay_a_shard() {
+    let machine = Machine::unpack("sibling", SERVER);
+    let wanted = [
+        "all shards run in NUMA node 0",
+        "none among 2 CPUs",
+        "nvme0: spread",
+        "sda: all on CPU 3, to which no shard is pinned",
+        "warning: eno1: all on CPU 4, where they delay shard 1",
+    ];
+    machine.assert_checks(&machine.pinned(2, &[0, 5]), &wanted);
+}
+
+#[test]
 fn unpinned_shards_can_run_on_any_cpu_of_the_mask() {
     let machine = Machine::unpack("unpinned", SERVER);
     let mut shards = machine.pinned(2, SERVER_CPUS);
