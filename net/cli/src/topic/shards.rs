@@ -102,7 +102,8 @@ pub(super) fn add_shards(cluster: &mut Cluster, name: &str, report: &mut Report)
         report.text += &table.to_string();
     }
     for node in silent {
-        let causes = "its replicas are offline, or it runs Kafka or an older release";
+        let causes =
+            "a shard hangs, its replicas are offline, or it runs Kafka or an older release";
         report.text += &line(&format!("node {node} reports no shards: {causes}"));
     }
     report.json["shards"] = rows.into();
