@@ -55,6 +55,7 @@ mod follower;
 mod isr;
 mod lag;
 mod leader;
+mod linger;
 mod model;
 pub mod mutants;
 mod recovery;
@@ -65,6 +66,7 @@ pub use disk::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample, Peer
 pub use follower::{FetchTimeouts, Follower, Halted, InheritedState, Step};
 pub use isr::LeadershipCheck;
 pub use leader::{Acknowledgement, Error, Leader};
+pub use linger::Linger;
 pub use model::{
     Broker, Durability, EpochEnd, EpochStart, Fetch, FetchResponse, LeaderMarks, LogMarks,
     LogPosition, Partition, Proposal, Relation, Replica, TierMarks,

@@ -65,5 +65,7 @@ types::mutants! {
         CatchUpNotLimited,
         /// A replica that catches up may be held to less than its partition's growth.
         CatchUpIgnoresGrowth,
+        /// A small frame waits for the report of the previous one, even on a long link.
+        FrameAwaitsReport,
     }
 }

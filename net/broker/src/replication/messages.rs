@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use replica::{CatchUpWindow, EpochEnd, Fetch, FetchResponse, LeaderMarks, Relation};
+use replica::{CatchUpWindow, EpochEnd, Fetch, FetchResponse, LeaderMarks, Linger, Relation};
 use runtime::{Chunk, Permit, Watch};
 use types::{
     ByteCount, Incarnation, LeaderEpoch, Monotonic, NodeId, Offset, ShardId, TopicPartition,
@@ -206,6 +206,8 @@ pub(super) struct Mailbox {
     /// The partitions whose follower has not been sent the latest high watermark.
     committed: RefCell<BTreeSet<TopicPartition>>,
     timer: SendTimer,
+    linger: RefCell<Linger>,
+    linger_ended: Watch<()>,
     /// The window of each stream, or `None` if the follower's release has no streams.
     pub(super) window: Option<ByteCount>,
     pub(super) catch_up: Watch<CatchUpWindow>,
@@ -217,14 +219,27 @@ impl Mailbox {
             ready: RefCell::default(),
             committed: RefCell::default(),
             timer: SendTimer::new(),
+            linger: RefCell::default(),
+            linger_ended: Watch::new(()),
             window,
             catch_up: Watch::new(CatchUpWindow::new(window.unwrap_or_default())),
         }
     }
 
     pub(super) fn push(&self, ready: Ready) {
+        // A response that has been built cannot grow by waiting.
+        if !matches!(ready, Ready::Parked(_)) {
+            self.update_linger(Linger::cancel);
+        }
         self.ready.borrow_mut().push_back(ready);
         self.timer.send_by(Monotonic::ZERO);
+    }
+
+    pub(super) fn update_linger(&self, change: impl FnOnce(&mut Linger)) {
+        change(&mut self.linger.borrow_mut());
+        if self.linger.borrow().until().is_none() {
+            self.linger_ended.set(());
+        }
     }
 
     /// Adds a partition's high watermark to the next frame. `sent_at` is the time of the
@@ -238,6 +253,10 @@ impl Mailbox {
     pub(super) async fn wait(&self) {
         if self.ready.borrow().is_empty() {
             self.timer.wait().await;
+        }
+        let until = self.linger.borrow().until();
+        if let Some(until) = until.filter(|&it| it > runtime::now()) {
+            runtime::race(self.linger_ended.changed(), runtime::sleep_until(until)).await;
         }
     }
 

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use replica::Broker;
 use runtime::{Permit, Queue, Semaphore, TaskGroup};
-use types::{BrokerEpoch, ByteCount, NodeId, TopicPartition};
+use types::{BrokerEpoch, ByteCount, NodeId, Offset, TopicPartition};
 use wire::cluster::replication::STREAMS_VERSION;
 
 use super::messages::{FetchRequest, Frame, Mailbox, Ready, response_message};
@@ -82,6 +82,9 @@ impl Responder {
     }
 
     pub(super) fn fetched(&self, epoch: BrokerEpoch, request: &FetchRequest) {
+        let clocks = || (runtime::now(), runtime::busy_time());
+        self.mailbox
+            .update_linger(|it| it.persisted(request.id, request.fetch.persisted_end, clocks));
         if let Some(driver) = self.replicas.driver(request.id) {
             let node = self.follower.node;
             driver.fetched(Broker { node, epoch }, *request, &self.mailbox);
@@ -104,6 +107,7 @@ impl Responder {
         let committed = self.mailbox.begin_frame().into_iter();
         frame.responses.high_watermarks = committed.filter_map(announce).collect();
         let mut held = Vec::new();
+        let mut streamed = None;
         // A stream with more records queues again, and must not enlarge this frame.
         for _ in 0..self.mailbox.ready_count() {
             let Some(ready) = (frame.size < size.0).then(|| self.mailbox.pop()).flatten() else {
@@ -118,34 +122,45 @@ impl Responder {
                     held.push(memory);
                     frame.push(message, chunks);
                 }
-                Ready::Parked(id) => self.respond(id, &mut frame, size).await,
+                Ready::Parked(id) => {
+                    if let Some(end) = self.respond(id, &mut frame, size).await {
+                        streamed = Some((id, end));
+                    }
+                }
                 Ready::Relayed(other, unsent) => {
                     held.extend(unsent);
                     frame.append(other);
                 }
             }
         }
+        if let Some((id, end)) = streamed {
+            self.mailbox
+                .update_linger(|it| it.sent(id, end, ByteCount(frame.size), runtime::now()));
+        }
         (frame, held)
     }
 
-    /// Adds the response to a parked fetch to `frame`, unless it has to wait.
-    async fn respond(&self, id: TopicPartition, frame: &mut Frame, frame_size: ByteCount) {
+    /// Adds the response to a parked fetch to `frame`, unless it has to wait. Returns the end of its
+    /// records if they belong to a stream.
+    async fn respond(
+        &self,
+        id: TopicPartition,
+        frame: &mut Frame,
+        frame_size: ByteCount,
+    ) -> Option<Offset> {
         let node = self.follower.node;
-        let Some(driver) = self.replicas.driver(id) else {
-            return;
-        };
-        let Some(mut next) = driver.next_read(node, &self.mailbox, RESPONSE_SIZE_MAX) else {
-            return;
-        };
+        let driver = self.replicas.driver(id)?;
+        let mut next = driver.next_read(node, &self.mailbox, RESPONSE_SIZE_MAX)?;
         if !next.is_in_memory || next.is_catching_up {
             self.respond_later(driver, next);
-            return;
+            return None;
         }
         next.size_max = next.size_max.min(frame_size);
-        if let Some((message, chunks)) = driver.read_response(node, &self.mailbox, next).await {
-            driver.continue_stream(node, &self.mailbox, &message);
-            frame.push(message, chunks);
-        }
+        let (message, chunks) = driver.read_response(node, &self.mailbox, next).await?;
+        driver.continue_stream(node, &self.mailbox, &message);
+        let end = Offset::new(message.records_end).filter(|_| message.stays_open);
+        frame.push(message, chunks);
+        end
     }
 
     /// Waits for the throttle, the window and the disk in a separate task, which delays no other

@@ -10,6 +10,7 @@ mod arbitrary_input;
 mod disk;
 mod follower;
 mod leader;
+mod linger;
 mod recovery;
 mod simulation;
 mod streams;

@@ -42,9 +42,13 @@ fn a_lone_record_takes_one_sync_and_one_round_trip_for_each_link() {
 
 #[test]
 fn a_record_in_a_stream_takes_one_round_trip() {
-    let report = model("--shards 2,1,3 --rtt-us 20000 --partitions 3 --clients 3 --rate 500");
+    let line = "--shards 2,1,3 --rtt-us 20000 --partitions 3 --clients 3 --rate 500";
+    let report = model(line);
     check(&report, "/p50_ms", 20.0..21.0);
     check(&report, "/p99_ms", 20.0..22.0);
+    let mutant = crate::mutant::Mutant::Replica(replica::mutants::Mutant::FrameAwaitsReport);
+    let report = crate::mutant::with(&[mutant], || model(line));
+    check(&report, "/p99_ms", 30.0..100.0);
 }
 
 #[test]

@@ -75,6 +75,9 @@ fn detector(mutant: Mutant) -> Detector {
         Mutant::WindowIgnored => Test(streams::only_persisted_records_leave_the_window),
         Mutant::CatchUpNotLimited => Test(streams::catching_up_fills_a_link_but_not_its_queue),
         Mutant::CatchUpIgnoresGrowth => Test(streams::catching_up_outruns_the_producers),
+        Mutant::FrameAwaitsReport => {
+            Test(crate::linger::the_wait_follows_the_jitter_and_not_the_distance)
+        }
         Mutant::LossForgotten => SimRun(WRITTEN, 27),
         // This simulation has no reassignment, topic deletion or compaction. The cluster simulation
         // does.
