@@ -21,7 +21,7 @@ const QUEUE_TIME: Duration = Duration::from_micros(500);
 /// Other traffic causes queues too. The window for catching up therefore keeps the size for this
 /// rate, within the two limits.
 const FLOOR_PER_SECOND: ByteCount = ByteCount::mib(64);
-const FLOOR_MIN: ByteCount = ByteCount::kib(256);
+const FLOOR_MIN: ByteCount = ByteCount::kib(128);
 const FLOOR_MAX: ByteCount = ByteCount::mib(1);
 
 /// After this many rounds below that rate, the shortest delay is taken to be out of date.
@@ -158,8 +158,15 @@ impl CatchUpWindow {
         }
     }
 
-    /// Returns the size limit of a response. Other partitions may have to wait for its transfer.
+    /// Returns the size limit of the next response. A stream reads one response at a time, so a
+    /// leader whose reads are slow needs larger ones to use the window.
     pub fn response_size(&self) -> ByteCount {
+        let room = self.size.saturating_sub(self.sent - self.released);
+        self.response_size_min().max(ByteCount(room / 2))
+    }
+
+    /// Other partitions may have to wait for the transfer of a response.
+    fn response_size_min(&self) -> ByteCount {
         ByteCount(
             (self.size / 16)
                 .max(FLOOR_MIN.0 / 2)
@@ -169,7 +176,7 @@ impl CatchUpWindow {
 
     /// Returns `None` if a response may be sent now, and otherwise the time for [`Self::expire`].
     pub fn full_until(&self) -> Option<Monotonic> {
-        let is_full = self.sent - self.released + self.response_size().0 > self.size
+        let is_full = self.sent - self.released + self.response_size_min().0 > self.size
             && !mutants::is_on(Mutant::CatchUpNotLimited);
         let patience = SILENCE_MAX + 4 * self.shortest.unwrap_or_default();
         is_full.then(|| self.active_at.after(patience))

@@ -200,5 +200,17 @@ fn one_short_delay_does_not_keep_the_window_small() {
         let ticket = window.send(ByteCount::mib(16), at(30 * round));
         window.persisted(ticket, at(30 * round + if round == 0 { 20 } else { 30 }));
     }
-    assert_eq!(window.response_size(), ByteCount::mib(1));
+    assert_eq!(window.response_size(), ByteCount::mib(8));
+}
+
+#[test]
+fn a_leader_whose_reads_are_slow_sends_larger_responses() {
+    let mut window = CatchUpWindow::new(ByteCount::mib(16));
+    let ticket = window.send(ByteCount(1), at(0));
+    window.persisted(ticket, at(100));
+    for kib in [512, 256, 128, 64, 64] {
+        assert_eq!(window.response_size(), ByteCount::kib(kib));
+        window.send(ByteCount::kib(kib), at(100));
+    }
+    assert!(window.full_until().is_some());
 }

@@ -55,7 +55,7 @@ fn a_record_in_a_stream_takes_one_round_trip() {
 fn a_replica_that_is_rebuilt_fills_the_link_and_barely_delays_a_small_partition() {
     let line = "--shards 1,1 --partitions 1 --clients 1 --record-size 1000 --link-mbit 2000 --seconds 0.15 --rebuild-mib 40";
     let report = model(line);
-    check(&report, "/p99_ms", 0.4..3.2);
+    check(&report, "/p99_ms", 0.4..2.4);
     check(&report, "/percent_rebuilt", 70.0..95.0);
     let mutant = crate::mutant::Mutant::Replica(replica::mutants::Mutant::CatchUpNotLimited);
     check(
