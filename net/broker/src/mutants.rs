@@ -7,6 +7,8 @@ types::mutants! {
         RestoredDiskTrusted,
         /// A node with a damaged journal relies on replicas whose nodes have not vouched for them.
         RebuildTrustsMetadata,
+        /// A recovery drops records that a node has set aside for a rebuild and could not copy again.
+        RecoveryIgnoresOldLogs,
 
         /// Followers are not notified when retention advances the log start offset.
         NewLogStartNotSent,
@@ -145,6 +147,33 @@ pub mod shares {
             AcquiredBeyondResponse,
             /// A partition is assigned without a stored start, which is left to its first fetch.
             AssignedBeforeStart,
+        }
+    }
+}
+
+/// The mutants that the simulator's fixed sequences for streams reveal.
+pub mod streams {
+    types::mutants! {
+        /// A deliberate bug in streaming records to followers.
+        pub enum Mutant {
+            /// A follower whose window is full is not probed.
+            ProbeWaitsForWindow,
+            /// A probe carries records although the window is full.
+            ProbeOverrunsWindow,
+            /// A follower drops the responses that arrive while its log has no memory.
+            BacklogSkipped,
+            /// The backlog of one disk takes the memory that all partitions need for receiving.
+            BacklogUnlimited,
+            /// A follower does not fetch the records again that its backlog had no room for.
+            OverflowIgnored,
+            /// A leader sends a whole window again to a follower that has dropped most of it.
+            WindowNotReduced,
+            /// A follower reports no sync while later records wait for memory.
+            BlockedFollowerSilent,
+            /// A leader keeps reading from its disk for a follower that takes nothing.
+            ReadsNotCharged,
+            /// A replica whose records are in memory waits for the disk reads of others.
+            MemoryWaitsForDisk,
         }
     }
 }

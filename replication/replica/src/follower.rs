@@ -200,9 +200,12 @@ impl Follower {
         } else {
             self.log.persisted_end
         };
+        let has_news = (self.log.start, persisted_end) != self.reported;
         let wants_records = match self.state {
             State::Idle(at) | State::Fetching(at) if at <= now => true,
-            State::Fetching(_) if (self.log.start, persisted_end) != self.reported => false,
+            State::Fetching(_) if has_news => false,
+            // The step is an append (invariant 6), which leaves the earlier records as they are.
+            State::Writing if has_news && self.stream_end.is_some() => false,
             _ => return None,
         };
         if wants_records {

@@ -12,6 +12,12 @@ use crate::mutants::{self, Mutant};
 /// Small responses share an entry, so a window has about this many.
 const FLIGHTS_MAX: u64 = 64;
 
+/// The least that is left of a window after its follower has dropped records.
+const REDUCED_SIZE_MIN: ByteCount = ByteCount::kib(256);
+
+/// A reduced window grows by one byte for this many that are persisted.
+const RECOVERY_DIVISOR: u64 = 16;
+
 /// A replica that catches up may always copy this many times as fast as its partition grows.
 const GROWTH_FACTOR: i64 = 2;
 
@@ -38,6 +44,7 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct StreamWindow {
     size: u64,
+    size_max: u64,
     in_flight: u64,
     flights: VecDeque<Flight>,
     /// The fetch offset and the log end offset at that time, until the stream reaches the log's end.
@@ -62,10 +69,20 @@ impl StreamWindow {
     pub fn new(size: ByteCount) -> Self {
         Self {
             size: size.0,
+            size_max: size.0,
             in_flight: 0,
             flights: VecDeque::new(),
             behind: None,
         }
+    }
+
+    /// Starts over with half of what was in flight, because the follower has dropped some of it.
+    pub fn reduce(&mut self) {
+        let size = self.size.min(self.in_flight) / 2;
+        *self = Self {
+            size: size.max(REDUCED_SIZE_MIN.0).min(self.size_max),
+            ..Self::new(ByteCount(self.size_max))
+        };
     }
 
     /// Records a fetch that requests the records from `offset` on.
@@ -111,6 +128,7 @@ impl StreamWindow {
         let mut latest = None;
         while let Some(flight) = self.flights.front().filter(|it| it.end <= end) {
             self.in_flight -= flight.size;
+            self.size = (self.size + flight.size / RECOVERY_DIVISOR).min(self.size_max);
             latest = flight.ticket.or(latest);
             self.flights.pop_front();
         }

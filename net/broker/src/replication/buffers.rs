@@ -93,6 +93,13 @@ impl Records {
         }
     }
 
+    /// Returns whether the records can wait in a backlog, and still leave memory for receiving those
+    /// of other disks.
+    pub(super) fn may_wait(&self) -> bool {
+        let has_room = |it: &Frame| it.received.get() <= it.received_max / 4 * 3;
+        self.bytes.is_empty() || self.frame.as_deref().is_none_or(has_room)
+    }
+
     /// Copies small records out of their frame, so that a waiting stream does not keep the frames of
     /// all other partitions in memory.
     pub(super) fn detach(self) -> Self {

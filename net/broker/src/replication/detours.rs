@@ -35,7 +35,7 @@ fn arrive(replicas: &Replicas, request: FetchRequest, detour: Detour) {
         (Detour::Response(_, bytes), Some(driver))
             if !bytes.is_empty() && replicas.buffers.is_overdrawn() =>
         {
-            driver.on_failure(&request.fetch);
+            replicas.fetch_again(&driver, request.fetch);
         }
         (Detour::Response(response, bytes), Some(driver)) => {
             let held = replicas.buffers.receive(ByteCount::of(&bytes));

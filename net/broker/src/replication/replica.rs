@@ -436,11 +436,13 @@ impl ReplicaDriver {
                 self.wake_parked(leader);
                 leader.deadline(now)
             }
-            Machine::Follower(_) if self.is_busy.get() => None,
+            Machine::Follower(it) if self.is_busy.get() && !self.may_report(it) => None,
             Machine::Follower(follower) => {
                 follower.update_log(self.marks());
-                self.inherit(follower);
-                self.log().advance_high_watermark(follower.high_watermark());
+                if !self.is_busy.get() {
+                    self.inherit(follower);
+                    self.log().advance_high_watermark(follower.high_watermark());
+                }
                 let fetch = follower.poll(now);
                 if let (Some(fetch), Some(leader)) = (fetch, follower.leader()) {
                     let incarnation = self.log().id().incarnation;

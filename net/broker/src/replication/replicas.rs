@@ -8,7 +8,7 @@ use std::time::Duration;
 use config::{Pool, leader_rate};
 use controller::Image;
 use controller::image::ReplicaState;
-use replica::{Broker, FetchResponse, LeadershipCheck, Peers, Proposal};
+use replica::{Broker, Fetch, FetchResponse, LeadershipCheck, Peers, Proposal};
 use runtime::{LocalQueue, Queue, TaskGroup, Watch, race};
 use storage::ShardStore;
 use types::{ByteCount, Monotonic, NodeId, Offset, ShardId, TopicPartition};
@@ -409,6 +409,18 @@ impl Replicas {
     pub(super) fn detour(&self, request: FetchRequest, detour: Detour) {
         // A follower repeats a fetch that gets no response.
         let _lost = self.detours.try_push((request, detour));
+    }
+
+    /// Repeats a fetch whose records were dropped, once there is memory for them.
+    pub(super) fn fetch_again(&self, driver: &Rc<ReplicaDriver>, fetch: Fetch) {
+        let buffers = Rc::clone(&self.buffers);
+        let driver = Rc::downgrade(driver);
+        self.tasks.spawn(Queue::Latency, async move {
+            buffers.wait_to_receive().await;
+            if let Some(driver) = driver.upgrade() {
+                driver.on_failure(&fetch);
+            }
+        });
     }
 
     pub(super) fn on_connect(&self, follower: NodeId) {

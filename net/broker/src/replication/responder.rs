@@ -3,14 +3,15 @@
 use std::rc::Rc;
 
 use replica::Broker;
-use runtime::{Permit, Queue, Semaphore, TaskGroup};
+use runtime::{Chunk, Permit, Queue, Semaphore, TaskGroup};
 use types::{BrokerEpoch, ByteCount, NodeId, Offset, TopicPartition};
-use wire::cluster::replication::STREAMS_VERSION;
+use wire::cluster::replication::{PartitionFetchResponse, STREAMS_VERSION};
 
 use super::messages::{FetchRequest, Frame, Mailbox, Ready, response_message};
 use super::replica::{NextRead, ReplicaDriver};
 use super::replicas::Replicas;
 use super::throttle::Throttle;
+use crate::mutants::streams::{Mutant, is_on};
 
 /// The size limit of one partition's response. At least one batch is returned.
 pub(super) const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(1);
@@ -57,6 +58,8 @@ pub(super) struct Responder {
     reads: DiskReads,
     /// Replicas that catch up take turns at their window.
     catch_up_turns: Semaphore,
+    /// Those with records in memory have their own turn, because a disk may hang.
+    memory_turn: Semaphore,
     reading: TaskGroup,
 }
 
@@ -70,6 +73,7 @@ impl Responder {
             mailbox: Rc::new(Mailbox::new(window)),
             reads,
             catch_up_turns: DiskReads::slots(),
+            memory_turn: Semaphore::new(1),
             reading: TaskGroup::new(),
         }
     }
@@ -178,7 +182,22 @@ impl Responder {
         }
         let reads = self.reads.clone();
         let catch_up_turn = self.catch_up_turns.acquire(1);
+        let memory_turn = (next.is_in_memory && !is_on(Mutant::MemoryWaitsForDisk))
+            .then(|| self.memory_turn.acquire(1));
         self.reading.spawn(Queue::Throughput, async move {
+            if let Some(turn) = memory_turn {
+                let _turn = turn.await;
+                let size_max = mailbox.wait_to_catch_up().await.min(next.size_max);
+                let mut memory = replicas.buffers.reserve_read(&reads.memory, size_max).await;
+                if driver.has_in_memory(node) {
+                    if let Some((message, chunks)) =
+                        read(&driver, node, &mailbox, next, &mut memory).await
+                    {
+                        mailbox.push(Ready::Read(id, message, chunks, memory));
+                    }
+                    return;
+                }
+            }
             let (_permit, size_max) = match rate {
                 Some(rate) => (
                     Some(replicas.throttle.acquire().await),
@@ -192,20 +211,38 @@ impl Responder {
             let size_max = size_max.min(next.size_max);
             let turn = reads.turns.acquire(1).await;
             let mut memory = replicas.buffers.reserve_read(&reads.memory, size_max).await;
-            next.size_max = ByteCount(memory.permits());
             let slot = reads.slots.acquire(1).await;
-            // Thousands of these tasks may be waiting, so they do not hold the read's state.
-            let response = Box::pin(driver.read_response(node, &mailbox, next)).await;
+            let response = read(&driver, node, &mailbox, next, &mut memory).await;
             drop((slot, turn));
             if let Some((message, chunks)) = response {
-                let size: u64 = chunks.iter().map(|chunk| chunk.size().0).sum();
-                memory.shrink_to(memory.permits().min(size));
                 // The replica may have joined the ISR meanwhile.
                 if let Some(rate) = rate.and_then(|_| replicas.rate(node, id)) {
-                    replicas.throttle.wait(ByteCount(size), rate).await;
+                    replicas.throttle.wait(total_size(&chunks), rate).await;
                 }
                 mailbox.push(Ready::Read(id, message, chunks, memory));
             }
         });
     }
+}
+
+/// Reads a response within `memory`, and releases the rest of that.
+async fn read(
+    driver: &ReplicaDriver,
+    node: NodeId,
+    mailbox: &Rc<Mailbox>,
+    mut next: NextRead,
+    memory: &mut Permit,
+) -> Option<(PartitionFetchResponse, Vec<Chunk>)> {
+    next.size_max = ByteCount(memory.permits());
+    // Thousands of tasks may be waiting for this, so they do not hold the read's state.
+    let (message, chunks) = Box::pin(driver.read_response(node, mailbox, next)).await?;
+    memory.shrink_to(memory.permits().min(total_size(&chunks).0));
+    if is_on(Mutant::ReadsNotCharged) {
+        memory.shrink_to(0);
+    }
+    Some((message, chunks))
+}
+
+fn total_size(chunks: &[Chunk]) -> ByteCount {
+    ByteCount(chunks.iter().map(|chunk| chunk.size().0).sum())
 }

@@ -214,3 +214,25 @@ fn a_leader_whose_reads_are_slow_sends_larger_responses() {
     }
     assert!(window.full_until().is_some());
 }
+
+#[test]
+fn a_reduced_window_grows_back_to_its_size() {
+    let mut window = StreamWindow::new(ByteCount::mib(16));
+    let fill = |window: &mut StreamWindow| {
+        let mut mib = 0;
+        while window.has_room() {
+            window.sent(offset(1), ByteCount::mib(1), offset(1), None);
+            mib += 1;
+        }
+        mib
+    };
+    for mib in [16, 8, 4] {
+        assert_eq!(fill(&mut window), mib);
+        window.reduce();
+    }
+    for _ in 0..40 {
+        fill(&mut window);
+        window.persisted(offset(1));
+    }
+    assert_eq!(fill(&mut window), 16);
+}

@@ -3,13 +3,14 @@
 use std::pin::pin;
 use std::rc::Rc;
 
-use replica::{Fetch, FetchResponse, Relation};
+use replica::{Fetch, FetchResponse, Follower, Relation};
 use runtime::{Either, Queue, race};
 use storage::CopyError;
 
-use super::backlog::Backlog;
+use super::backlog::Entry;
 use super::{Machine, RETRY_AFTER, ReplicaDriver};
 use crate::causes::with_causes;
+use crate::mutants::streams::{Mutant, is_on};
 use crate::replication::buffers::Records;
 
 impl ReplicaDriver {
@@ -20,17 +21,8 @@ impl ReplicaDriver {
         response: &FetchResponse,
         records: Records,
     ) {
-        let Backlog {
-            is_blocked,
-            responses,
-        } = &self.backlog;
-        let must_wait = is_blocked.get() || !responses.borrow().is_empty();
-        if must_wait && response.relation == Relation::Matches {
-            let mut records = records.detach();
-            records.queued_at = Some(runtime::now());
-            responses
-                .borrow_mut()
-                .push_back((*fetch, *response, records));
+        if self.backlog.is_in_use() && response.relation == Relation::Matches {
+            self.backlog.push(*fetch, *response, records);
         } else {
             self.apply_response(fetch, response, records);
         }
@@ -64,11 +56,24 @@ impl ReplicaDriver {
             }
             // Other logs have waited for the same memory, and go first.
             runtime::yield_now().await;
-            while let Some((fetch, response, records)) = driver.backlog.pop() {
-                driver.apply_response(&fetch, &response, records);
+            while let Some((fetch, entry)) = driver.backlog.pop() {
+                match entry {
+                    Entry::Response(response, records) => {
+                        driver.apply_response(&fetch, &response, records)
+                    }
+                    Entry::Overflow => driver.on_failure(&fetch),
+                }
                 runtime::yield_briefly_if_due().await;
             }
         });
+    }
+
+    /// Returns whether a follower in the middle of a step may report the sync of earlier records.
+    pub(super) fn may_report(&self, follower: &Follower) -> bool {
+        let is_current = |(epoch, _)| epoch == follower.leader_epoch();
+        self.backlog.awaits_log.get()
+            && self.state_of(self.node).is_some_and(is_current)
+            && !is_on(Mutant::BlockedFollowerSilent)
     }
 
     /// Appends records once the log can accept them, or drops them to be fetched again. Returns
@@ -82,7 +87,11 @@ impl ReplicaDriver {
                     // have to lead and then resign.
                     let mut writable = pin!(self.log().until_writable());
                     let mut woken = pin!(race(&mut writable, self.interrupted()));
-                    match race(&mut woken, records.overdue()).await {
+                    self.backlog.awaits_log.set(true);
+                    self.drive();
+                    let waited = race(&mut woken, records.overdue()).await;
+                    self.backlog.awaits_log.set(false);
+                    match waited {
                         Either::Left(Either::Left(Ok(()))) => {}
                         Either::Left(woken) => return !matches!(woken, Either::Left(Err(_))),
                         Either::Right(()) => {

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use replica::{Fetch, FetchResponse};
 
+use crate::mutants::streams::{Mutant, is_on};
 use crate::replication::buffers::Records;
 
 /// The responses that arrive while earlier records wait for the log. Their memory is charged to the
@@ -13,11 +14,40 @@ use crate::replication::buffers::Records;
 pub(super) struct Backlog {
     /// Whether earlier records are waiting.
     pub(super) is_blocked: Cell<bool>,
-    pub(super) responses: RefCell<VecDeque<(Fetch, FetchResponse, Records)>>,
+    /// Whether they only wait for the log to become writable, so that no operation changes it.
+    pub(super) awaits_log: Cell<bool>,
+    responses: RefCell<VecDeque<(Fetch, Entry)>>,
+}
+
+pub(super) enum Entry {
+    Response(FetchResponse, Records),
+    /// The rest of the fetch's responses were dropped for lack of memory.
+    Overflow,
 }
 
 impl Backlog {
-    pub(super) fn pop(&self) -> Option<(Fetch, FetchResponse, Records)> {
+    pub(super) fn is_in_use(&self) -> bool {
+        (self.is_blocked.get() || !self.responses.borrow().is_empty())
+            && !is_on(Mutant::BacklogSkipped)
+    }
+
+    pub(super) fn push(&self, fetch: Fetch, response: FetchResponse, records: Records) {
+        let mut responses = self.responses.borrow_mut();
+        if let Some((last, Entry::Overflow)) = responses.back()
+            && (last.leader_epoch, last.number) == (fetch.leader_epoch, fetch.number)
+        {
+            return;
+        }
+        if records.may_wait() || is_on(Mutant::BacklogUnlimited) {
+            let mut records = records.detach();
+            records.queued_at = Some(runtime::now());
+            responses.push_back((fetch, Entry::Response(response, records)));
+        } else if !is_on(Mutant::OverflowIgnored) {
+            responses.push_back((fetch, Entry::Overflow));
+        }
+    }
+
+    pub(super) fn pop(&self) -> Option<(Fetch, Entry)> {
         if self.is_blocked.get() {
             return None;
         }

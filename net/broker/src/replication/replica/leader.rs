@@ -15,7 +15,7 @@ use wire::cluster::replication::{
 use super::comparison::read_checksum;
 use super::parked::{NextRead, Parked, Stage};
 use super::{Machine, ReplicaDriver, SentMarks, is_eligible};
-use crate::mutants::{Mutant, is_on};
+use crate::mutants::{Mutant, is_on, streams};
 use crate::partition::Stall;
 use crate::replication::contact::Contact;
 use crate::replication::messages::{FetchRequest, Mailbox, Ready, response_message};
@@ -30,7 +30,9 @@ impl ReplicaDriver {
             if parked.stage == Stage::Deferred && !parked.is_catching_up(leader, *node, end) {
                 parked.wake(self.id());
             }
-            if parked.stage != Stage::Waiting {
+            if parked.stage != Stage::Waiting
+                || (streams::is_on(streams::Mutant::ProbeWaitsForWindow) && !parked.has_room())
+            {
                 continue;
             }
             let sent = sent_marks.get(node).filter(|it| it.is_on(&parked.mailbox));
@@ -260,6 +262,14 @@ impl ReplicaDriver {
         })
     }
 
+    /// Returns whether the next records for a follower are in memory.
+    pub(in super::super) fn has_in_memory(&self, node: NodeId) -> bool {
+        let parked = self.parked.borrow();
+        parked
+            .get(&node)
+            .is_some_and(|it| self.log().is_in_memory(it.fetch.offset))
+    }
+
     /// Records that the result of [`Self::next_read`] waits for its turn to catch up.
     pub(in super::super) fn defer(&self, node: NodeId) {
         if let Some(parked) = self.parked.borrow_mut().get_mut(&node) {
@@ -300,9 +310,16 @@ impl ReplicaDriver {
         fetch: &Fetch,
         next: NextRead,
     ) -> Option<(PartitionFetchResponse, Vec<Chunk>)> {
+        // A probe and new offsets are due even if the window is full.
+        let has_room = self.parked.borrow().get(&node)?.has_room()
+            || streams::is_on(streams::Mutant::ProbeOverrunsWindow);
         let limits = ReadLimits {
             size_max: next.size_max,
-            until: self.log().positions().end,
+            until: if has_room {
+                self.log().positions().end
+            } else {
+                fetch.offset
+            },
             first_batch: FirstBatch::Whole,
         };
         let removed_to = self.log().tombstones_removed();

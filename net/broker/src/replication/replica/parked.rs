@@ -12,6 +12,7 @@ use replica::{Fetch, Leader, StreamWindow};
 use storage::ReadResult;
 use types::{ByteCount, Monotonic, NodeId, Offset, TopicPartition};
 
+use crate::mutants::streams::{Mutant, is_on};
 use crate::replication::messages::{Mailbox, Ready};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,18 +48,25 @@ pub(super) struct Parked {
 }
 
 impl Parked {
-    /// Takes over the window of the `previous` fetch, if the follower has all of its records.
+    /// Takes over the window of the `previous` fetch if the follower has all of its records, and
+    /// a smaller one if it has dropped some.
     pub(super) fn new(
         fetch: Fetch,
         mailbox: &Rc<Mailbox>,
         previous: Option<Self>,
         log_end: Offset,
     ) -> Self {
-        let continued = previous
-            .filter(|it| it.is_at(Stage::Completed, mailbox) && it.fetch.offset == fetch.offset);
-        let mut window = match continued {
-            Some(previous) => previous.window,
-            None => mailbox.window.map(StreamWindow::new).map(Box::new),
+        let mut window = match previous.filter(|it| Rc::ptr_eq(&it.mailbox, mailbox)) {
+            Some(it) if it.stage == Stage::Completed && it.fetch.offset == fetch.offset => {
+                it.window
+            }
+            Some(mut it) if it.fetch.offset > fetch.offset && !is_on(Mutant::WindowNotReduced) => {
+                if let Some(window) = &mut it.window {
+                    window.reduce();
+                }
+                it.window
+            }
+            _ => mailbox.window.map(StreamWindow::new).map(Box::new),
         };
         if let Some(window) = &mut window {
             window.fetched(fetch.offset, log_end);
@@ -81,7 +89,11 @@ impl Parked {
     }
 
     pub(super) fn may_send_records(&self, log_end: Offset) -> bool {
-        self.fetch.offset < log_end && self.window.as_deref().is_none_or(StreamWindow::has_room)
+        self.fetch.offset < log_end && self.has_room()
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.window.as_deref().is_none_or(StreamWindow::has_room)
     }
 
     pub(super) fn is_catching_up(&self, leader: &Leader, node: NodeId, log_end: Offset) -> bool {
