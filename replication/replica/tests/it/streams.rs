@@ -105,7 +105,7 @@ fn a_stream_that_ends_during_an_append_is_opened_again() {
 }
 
 #[test]
-pub(crate) fn a_stream_never_removes_records() {
+fn a_stream_never_removes_records() {
     let marks = LeaderMarks {
         log_start: offset(200),
         ..leader_marks(200)

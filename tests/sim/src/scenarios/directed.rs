@@ -28,6 +28,7 @@ use crate::harness::settings::{Directories, draw_config};
 use crate::rng::Rng;
 
 mod rebuilds;
+mod streams;
 
 const TOPIC: &str = "t";
 

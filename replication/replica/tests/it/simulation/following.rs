@@ -105,6 +105,9 @@ impl World {
                     self.write(node, Entry::Append(record));
                 }
                 self.step_completed(node);
+                if response.stays_open && self.rng.permille(5) {
+                    self.misjudge_report(node, fetch, response);
+                }
             }
             Some(_) => {
                 let it = &mut self.nodes[node];
@@ -115,6 +118,21 @@ impl World {
             }
         }
         self.drive(node);
+    }
+
+    /// Tells a follower in a stream that its log diverges, as the response to an outdated report
+    /// might. Only a new fetch shows whether it does.
+    fn misjudge_report(&mut self, node: usize, fetch: &Fetch, streamed: &FetchResponse) {
+        let response = FetchResponse {
+            relation: Relation::Diverges(EpochEnd {
+                epoch: fetch.leader_epoch,
+                end: fetch.log_start,
+            }),
+            leader: streamed.leader,
+            records_end: None,
+            stays_open: false,
+        };
+        self.on_fetched(node, fetch, &response, &[]);
     }
 
     pub(crate) fn on_high_watermark(&mut self, node: usize, fetch: &Fetch, high_watermark: Offset) {

@@ -67,10 +67,11 @@ fn detector(mutant: Mutant) -> Detector {
             Test(leadership_is_confirmed_when_no_newer_leader_can_have_committed)
         }
         Mutant::FalseGapCopied | Mutant::LastBatchNotCompared => SimRun(ALTERED, 0),
-        Mutant::StreamGapCopied | Mutant::StreamOutlivesLeader => SimRun(STREAMED, 0),
-        // In this simulation, leaders forget no epochs, logs accept all records, and links have no
-        // queues.
-        Mutant::StreamTruncates => Test(streams::a_stream_never_removes_records),
+        Mutant::StreamGapCopied | Mutant::StreamOutlivesLeader | Mutant::StreamTruncates => {
+            SimRun(STREAMED, 0)
+        }
+        // In this simulation, logs accept all records and links have no queues. The simulation of
+        // whole nodes catches these too.
         Mutant::DroppedRecordsAwaited => Test(streams::dropped_records_are_fetched_again),
         Mutant::WindowIgnored => Test(streams::only_persisted_records_leave_the_window),
         Mutant::CatchUpNotLimited => Test(streams::catching_up_fills_a_link_but_not_its_queue),
