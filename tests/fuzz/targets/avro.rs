@@ -5,8 +5,8 @@
 // Included by path, because the rest of the command line would take long to instrument.
 #[path = "../../../net/cli/src/consume/avro.rs"]
 mod avro;
-#[path = "../../../net/cli/src/consume/avro_decimal.rs"]
-mod avro_decimal;
+#[path = "../../../net/cli/src/consume/avro_json.rs"]
+mod avro_json;
 #[path = "../../../net/cli/src/consume/avro_schema.rs"]
 mod avro_schema;
 #[path = "../../../net/cli/src/consume/frame.rs"]

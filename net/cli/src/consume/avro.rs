@@ -1,22 +1,21 @@
 //! Converts Avro's binary encoding to JSON.
 
-use std::io::BufRead as _;
-
-use serde_avro_fast::Schema;
-use serde_avro_fast::de::DeserializerState;
+use apache_avro::error::Details;
+use apache_avro::reader::datum::GenericDatumReader;
+use apache_avro::schema::ResolvedSchema;
+use apache_avro::util::{max_allocation_bytes, max_decode_recursion_depth};
 use serde_json::Value;
-use types::ByteCount;
 
-use super::avro_decimal::WideDecimals;
-use super::avro_schema::union_of;
-use super::json::{JSON_SIZE_MAX, serializer};
+use super::avro_json::Json;
+use super::avro_schema::{Translated, translate};
+use super::json::JSON_SIZE_MAX;
 use crate::failure::Failure;
 
+/// Allows a value within 63 levels of nesting, even if the translation has wrapped each of them.
+const DEPTH_MAX: usize = 128;
+
 pub(super) struct AvroSchema {
-    /// Its first branch is the writer's schema. The other branches define the types to which that
-    /// schema refers.
-    union: Schema,
-    decimals: WideDecimals,
+    writer: Translated,
     /// Confluent's serializers omit Avro's length if the whole datum has the type `bytes`.
     lacks_length: bool,
 }
@@ -24,40 +23,60 @@ pub(super) struct AvroSchema {
 impl AvroSchema {
     /// Parses a schema that is followed by its references. A name refers to its first definition.
     pub(super) fn parse(schemas: &[String]) -> Result<Self, Failure> {
-        let (union, decimals) = union_of(schemas)?;
+        // The library's limits apply to the whole process.
+        max_allocation_bytes(JSON_SIZE_MAX.0.try_into()?);
+        max_decode_recursion_depth(DEPTH_MAX);
+        let writer = translate(schemas)?;
         let own: Value = serde_json::from_str(schemas.first().ok_or("there is no schema")?)?;
-        let lacks_length = own == "bytes" || own["type"] == "bytes";
         Ok(Self {
-            union: union.parse()?,
-            decimals,
-            lacks_length,
+            writer,
+            lacks_length: own == "bytes" || own["type"] == "bytes",
         })
     }
 
     pub(super) fn to_json(&self, datum: &[u8]) -> Result<Vec<u8>, Failure> {
-        self.to_json_within(datum, JSON_SIZE_MAX)
+        self.to_json_within::<{ JSON_SIZE_MAX.0 }>(datum)
     }
 
-    fn to_json_within(&self, datum: &[u8], size_max: ByteCount) -> Result<Vec<u8>, Failure> {
-        let mut first_branch = vec![0];
+    fn to_json_within<const SIZE_MAX: u64>(&self, datum: &[u8]) -> Result<Vec<u8>, Failure> {
+        let mut with_length = Vec::new();
+        let mut rest = datum;
         if self.lacks_length {
             // Avro's zigzag encoding doubles a length, and has the same varints as Protobuf.
-            prost_reflect::prost::encode_length_delimiter(2 * datum.len(), &mut first_branch)?;
+            prost_reflect::prost::encode_length_delimiter(2 * datum.len(), &mut with_length)?;
+            with_length.extend_from_slice(datum);
+            rest = &with_length;
         }
-        first_branch.extend_from_slice(datum);
-        let mut state = DeserializerState::from_slice(&first_branch, &self.union);
-        let mut json = serializer(size_max);
-        serde_transcode::transcode(state.deserializer(), &mut json)?;
-        if !state.into_reader().fill_buf()?.is_empty() {
+        let schema = &self.writer.schema;
+        // Collecting the names takes a pass over the whole schema.
+        let named = self.writer.has_references.then_some(schema);
+        let names = ResolvedSchema::new_with_schemata(named.into_iter().collect())?;
+        let reader = GenericDatumReader::builder(schema).resolved_writer_schemata(names);
+        let json: Json<SIZE_MAX> = reader.build()?.read_deser(&mut rest).map_err(explain)?;
+        if !rest.is_empty() {
             return Err("there are more bytes than the schema describes".into());
         }
-        self.decimals.print(json.into_inner().bytes, size_max)
+        Ok(json.0)
+    }
+}
+
+/// Replaces the library's messages that are meant for programmers.
+fn explain(error: apache_avro::Error) -> Failure {
+    match error.into_details() {
+        Details::ReadBytes(_) | Details::ReadVariableIntegerBytes(_) => {
+            "there are fewer bytes than the schema describes".into()
+        }
+        Details::MemoryAllocation { .. } => format!("a length exceeds {JSON_SIZE_MAX}").into(),
+        Details::DecodeRecursionLimit { .. } => "the data is too deeply nested".into(),
+        Details::DeserializeValue(message) => message.into(),
+        other => other.to_string().into(),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use serde_json::json;
 
     use super::*;
 
@@ -68,7 +87,7 @@ mod tests {
 
     fn decode(datum: &[u8]) -> Result<String, Failure> {
         let schema = AvroSchema::parse(&[r#"["a.Node","long"]"#.into(), NODE.into()]).unwrap();
-        Ok(String::from_utf8(schema.to_json_within(datum, ByteCount::kib(4))?).unwrap())
+        Ok(String::from_utf8(schema.to_json_within::<4096>(datum)?).unwrap())
     }
 
     #[test]
@@ -89,10 +108,77 @@ mod tests {
     fn size_and_depth_are_limited() {
         let error = decode(b"\0\0\xfe\xff\xff\x7f\0\0").unwrap_err().to_string();
         assert!(error.contains("exceeds 4 KiB"), "{error}");
-        let deep = [&[0], &b"\0\0\x02".repeat(50)[..], &[0; 3]].concat();
-        assert!(decode(&deep).is_err());
+        let deep = |records| [&[0], &b"\0\0\x02".repeat(records)[..], &[0; 3]].concat();
+        assert!(decode(&deep(62)).is_ok());
+        let error = decode(&deep(63)).unwrap_err().to_string();
+        assert_eq!(error, "the data is too deeply nested");
+        let error = decode(b"\0\xfe\xff\xff\x7f").unwrap_err().to_string();
+        assert_eq!(error, "a length exceeds 64 MiB");
         // A block of -2^63 items, whose count has no positive counterpart.
         assert!(decode(&[&[0; 2][..], &[0xff; 9], &[1, 0, 0, 0]].concat()).is_err());
+    }
+
+    /// Returns records of which each has two fields that refer to the next.
+    fn chain(count: usize, refer: fn(String) -> Value) -> Result<AvroSchema, Failure> {
+        let record = |index: usize| {
+            let next = refer(format!("r{}", index + 1));
+            let fields = ["a", "b"].map(|it| json!({ "name": it, "type": next }));
+            let fields = &fields[..if index < count { 2 } else { 0 }];
+            json!({ "type": "record", "name": format!("n.r{index}"), "fields": fields }).to_string()
+        };
+        AvroSchema::parse(&(0..=count).map(record).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn no_schema_exhausts_time_memory_or_the_stack() {
+        let check = || {
+            let doubling = chain(50, Value::from).unwrap();
+            assert!(doubling.to_json_within::<4096>(&[]).is_err());
+            let endless = chain(1, |_| "r0".into()).unwrap();
+            assert!(endless.to_json(&[]).is_err());
+            assert!(chain(500, Value::from).unwrap().to_json(&[]).is_err());
+            let longest = chain(250, |it| json!({ "type": "map", "values": it })).unwrap();
+            assert_eq!(longest.to_json(&[0, 0]).unwrap(), br#"{"a":{},"b":{}}"#);
+            assert!(chain(3000, |it| json!(["null", it])).is_err());
+            let name = json!({ "type": "fixed", "size": 1, "name": "n".repeat(500) });
+            assert!(AvroSchema::parse(&[name.to_string()]).is_err());
+        };
+        // The usual stack of a main thread.
+        let thread = std::thread::Builder::new().stack_size(8 << 20);
+        thread.spawn(check).unwrap().join().unwrap();
+    }
+
+    #[test]
+    fn each_type_has_its_json() {
+        let logical = |kind, name| json!({ "type": kind, "logicalType": name, "name": "a-b.F", "size": 12, "scale": 2 });
+        let cases: [(Value, &[u8], &str); 10] = [
+            (json!("float"), &0.1_f32.to_le_bytes(), "0.1"),
+            (json!("double"), &f64::NAN.to_le_bytes(), "null"),
+            (json!({ "type": "array", "items": "int" }), &[0], "[]"),
+            (
+                json!({ "type": "map", "values": "boolean" }),
+                b"\x04\x06map\x01\x04.\"\0\0",
+                r#"{"map":true,".\"":false}"#,
+            ),
+            (json!(["long", ["int", "int"]]), &[2, 2, 1], "-1"),
+            (logical("string", "uuid"), b"\x02X", r#""X""#),
+            (logical("bytes", "decimal"), &[2, 0xfb], r#""-0.05""#),
+            (logical("bytes", "decimal"), &[0], r#""0.00""#),
+            (logical("bytes", "big-decimal"), &[6, 2, 15, 2], r#""1.5""#),
+            (
+                logical("fixed", "duration"),
+                &[1, 0, 0, 0, 2, 0, 0, 0, 0, 1, 0, 0],
+                r#"{"months":1,"days":2,"milliseconds":256}"#,
+            ),
+        ];
+        for (kind, datum, expected) in cases {
+            // Other libraries accept such a name and such a default.
+            let field = json!({ "name": "big-decimal", "type": kind, "default": null });
+            let record = json!({ "type": "record", "name": "R", "fields": [field] });
+            let schema = AvroSchema::parse(&[record.to_string()]).unwrap();
+            let printed = String::from_utf8(schema.to_json(datum).unwrap()).unwrap();
+            assert_eq!(printed, format!(r#"{{"big-decimal":{expected}}}"#));
+        }
     }
 
     #[test]

@@ -1,165 +1,217 @@
-//! Prepares Avro schemas for the library. Its parser has no limits, so a schema could overflow the
-//! stack or take exponential time. It also rejects some forms that other libraries write.
+//! Translates a registry's Avro schemas into one schema of the library, with the same encoding.
+//!
+//! The library's own parser has no limits: it copies a type for each of its aliases, and follows
+//! references to any depth. It also rejects names, defaults and unions that other libraries write.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use apache_avro::Schema;
+use apache_avro::schema::{
+    EnumSchema, FixedSchema, Name, RecordField, RecordSchema, SchemaKind, UnionSchema,
+};
 use serde_json::Value;
 use types::ByteCount;
 
-use super::avro_decimal::WideDecimals;
+use super::avro_json::{FIELD_PREFIX, Form};
 use crate::failure::Failure;
 
 const TEXT_SIZE_MAX: ByteCount = ByteCount::mib(2);
 
-/// The library copies a namespace into each name within it.
+/// A namespace is copied into each name within it.
 const NAME_SIZE_MAX: usize = 500;
 
-/// The library recurses along a path that can lead through every record once.
-const PATH_MAX: usize = 3000;
-
-/// The library visits the fields of a record again for each field that has this record as its type.
-const VISITS_MAX: usize = 1_000_000;
-
-/// The library decodes no data that is nested more deeply.
-const DEPTH_MAX: usize = 64;
+/// The most levels of types, when each named type is defined at its first use.
+const DEPTH_MAX: usize = 500;
 
 const TOO_COMPLEX: &str = "the schema is too large or too deeply nested";
 
-/// Returns the text of the union of these schemas.
-pub(super) fn union_of(schemas: &[String]) -> Result<(String, WideDecimals), Failure> {
-    if ByteCount::from(schemas.iter().map(String::len).sum::<usize>()) > TEXT_SIZE_MAX {
+pub(super) struct Translated {
+    pub(super) schema: Schema,
+    /// Whether any named type is used more than once.
+    pub(super) has_references: bool,
+}
+
+/// Translates the first schema. The others define the types to which it refers.
+pub(super) fn translate(texts: &[String]) -> Result<Translated, Failure> {
+    if ByteCount::from(texts.iter().map(String::len).sum::<usize>()) > TEXT_SIZE_MAX {
         return Err(TOO_COMPLEX.into());
     }
-    let branches = schemas.iter().map(|it| serde_json::from_str(it));
-    let mut union = Value::Array(branches.collect::<Result<_, _>>()?);
-    let mut records = Records::default();
-    records.prepare(&mut union, "")?;
-    let mut visits = 0;
-    let mut names = records.fields.keys();
-    if records.path > PATH_MAX || !names.all(|it| records.is_bounded(it, 0, &mut visits)) {
-        return Err(TOO_COMPLEX.into());
+    let schemas = texts.iter().map(|it| serde_json::from_str(it));
+    let schemas: Vec<Value> = schemas.collect::<Result<_, _>>()?;
+    let mut translator = Translator::default();
+    for schema in &schemas {
+        translator.find_definitions(schema, "")?;
     }
-    Ok((union.to_string(), records.decimals))
+    Ok(Translated {
+        schema: translator.any(schemas.first().ok_or("there is no schema")?, "", 0)?,
+        has_references: translator.has_references,
+    })
 }
 
 #[derive(Default)]
-struct Records {
-    /// For each record, the full name of each field's type, if it has a name.
-    fields: BTreeMap<String, Vec<Option<String>>>,
-    /// An upper bound on the length of a path that enters no record twice.
-    path: usize,
-    /// The number of definitions of each full name.
-    definitions: BTreeMap<String, usize>,
-    decimals: WideDecimals,
+struct Translator<'a> {
+    /// The first definition of each full name.
+    definitions: BTreeMap<String, &'a Value>,
+    /// The new names of the definitions that have been used. Several can share an original name.
+    used: BTreeMap<*const Value, Name>,
+    name_count: usize,
+    has_references: bool,
 }
 
-impl Records {
-    /// Adds the records within a type. Returns its levels of unions, arrays and maps.
-    fn prepare(&mut self, node: &mut Value, namespace: &str) -> Result<usize, Failure> {
-        let name = self.define(node, namespace)?;
-        let mut levels = 0;
-        if node.is_string() {
-            return Ok(0);
+impl<'a> Translator<'a> {
+    /// The JSON parser has limited the depth of `node`.
+    fn find_definitions(&mut self, node: &'a Value, enclosing: &str) -> Result<(), Failure> {
+        for branch in node.as_array().into_iter().flatten() {
+            self.find_definitions(branch, enclosing)?;
         }
-        if let Value::Array(branches) = node {
-            for branch in branches {
-                levels = levels.max(self.prepare(branch, namespace)?);
-            }
-            return Ok(levels + 1);
-        }
-        match node["type"].as_str().ok_or("a type is not valid")? {
-            "array" => return Ok(self.prepare(&mut node["items"], namespace)? + 1),
-            "map" => return Ok(self.prepare(&mut node["values"], namespace)? + 1),
-            "record" | "error" => {
-                node["type"] = "record".into();
-                let name = name.ok_or("a record has no name")?;
-                let namespace = name.rsplit_once('.').map_or("", |it| it.0);
-                let mut types = Vec::new();
-                for field in node["fields"].as_array_mut().into_iter().flatten() {
-                    let inner = field.get_mut("type").ok_or("a field has no type")?;
-                    levels = levels.max(self.prepare(inner, namespace)?);
-                    types.push(full_name(inner, namespace)?);
+        match node["type"].as_str() {
+            Some("array") => self.find_definitions(&node["items"], enclosing)?,
+            Some("map") => self.find_definitions(&node["values"], enclosing)?,
+            Some("record" | "error" | "enum" | "fixed") => {
+                let name = defined_name(node, enclosing)?;
+                self.definitions.entry(name.clone()).or_insert(node);
+                for field in node["fields"].as_array().into_iter().flatten() {
+                    self.find_definitions(&field["type"], namespace(&name))?;
                 }
-                self.path += levels + 1;
-                self.fields.insert(name, types);
-            }
-            _ if node["logicalType"] == "decimal" => {
-                if node["scale"].is_null() {
-                    node["scale"] = 0.into();
-                }
-                self.decimals.wrap(node, name);
-            }
-            kind if !matches!(kind, "enum" | "fixed") && node["logicalType"].is_null() => {
-                *node = node["type"].take();
             }
             _ => {}
         }
-        Ok(0)
+        Ok(())
     }
 
-    /// Returns the full name of a type that defines one. References can define a name again, which
-    /// the library refuses, so each later definition gets a name to which nothing refers.
-    fn define(&mut self, node: &mut Value, namespace: &str) -> Result<Option<String>, Failure> {
-        let Some(mut name) = full_name(node, namespace)?.filter(|_| node.is_object()) else {
-            return Ok(None);
-        };
-        let count = self.definitions.entry(name.clone()).or_default();
-        *count += 1;
-        if *count > 1 {
-            name = format!("{name}#{count}");
-            node["name"] = name.as_str().into();
+    fn any(&mut self, node: &Value, enclosing: &str, depth: usize) -> Result<Schema, Failure> {
+        if depth > DEPTH_MAX {
+            return Err(TOO_COMPLEX.into());
         }
-        Ok(Some(name))
+        let depth = depth + 1;
+        if let Value::Array(branches) = node {
+            return self.union(branches, enclosing, depth);
+        }
+        let kind = node.as_str().or_else(|| node["type"].as_str());
+        match kind.ok_or("a type is not valid")? {
+            "null" => Ok(Schema::Null),
+            "boolean" => Ok(Schema::Boolean),
+            "int" => Ok(Schema::Int),
+            "long" => Ok(Schema::Long),
+            "float" => Ok(Schema::Float),
+            "double" => Ok(Schema::Double),
+            "string" => Ok(Schema::String),
+            "bytes" => Ok(wrap(self.new_name()?, form_of(node)?, Schema::Bytes)),
+            "array" => Ok(Schema::array(self.any(&node["items"], enclosing, depth)?).build()),
+            "map" => {
+                let map = Schema::map(self.any(&node["values"], enclosing, depth)?).build();
+                Ok(wrap(self.new_name()?, Form::Map, map))
+            }
+            "record" | "error" | "enum" | "fixed" if node.is_object() => {
+                self.named(node, &defined_name(node, enclosing)?, depth)
+            }
+            other => {
+                let name = full_name(other, enclosing)?;
+                let found = self.definitions.get(&name).copied();
+                let found = found.ok_or_else(|| format!("the type {other} is not defined"))?;
+                self.named(found, &name, depth)
+            }
+        }
     }
 
-    fn is_bounded(&self, name: &str, depth: usize, visits: &mut usize) -> bool {
-        let Some(fields) = self.fields.get(name) else {
-            return true;
-        };
-        *visits += fields.len();
-        let mut names = fields.iter().flatten();
-        depth < DEPTH_MAX
-            && *visits <= VISITS_MAX
-            && names.all(|it| self.is_bounded(it, depth + 1, visits))
+    fn union(&mut self, nodes: &[Value], enclosing: &str, depth: usize) -> Result<Schema, Failure> {
+        let mut branches = Vec::new();
+        // The library refuses a nested union, and a second branch of the same name or kind.
+        let mut refused = BTreeSet::from([Err(SchemaKind::Union)]);
+        for node in nodes {
+            let mut branch = self.any(node, enclosing, depth)?;
+            let kind = SchemaKind::from(&branch);
+            if !refused.insert(branch.name().map(ToString::to_string).ok_or(kind)) {
+                branch = wrap(self.new_name()?, Form::Plain, branch);
+            }
+            branches.push(branch);
+        }
+        Ok(Schema::Union(UnionSchema::new(branches)?))
+    }
+
+    fn named(&mut self, node: &Value, original: &str, depth: usize) -> Result<Schema, Failure> {
+        if let Some(name) = self.used.get(&std::ptr::from_ref(node)).cloned() {
+            self.has_references = true;
+            return Ok(Schema::Ref { name });
+        }
+        let name = self.new_name()?;
+        self.used.insert(std::ptr::from_ref(node), name.clone());
+        if node["type"] == "enum" {
+            return enumeration(name, node);
+        }
+        if node["type"] == "fixed" {
+            return self.fixed(name, node);
+        }
+        let mut fields = Vec::new();
+        for field in node["fields"].as_array().ok_or("a record has no fields")? {
+            let label = field["name"].as_str().ok_or("a field has no name")?;
+            let schema = self.any(&field["type"], namespace(original), depth)?;
+            fields.push(record_field(format!("{FIELD_PREFIX}{label}"), schema));
+        }
+        Ok(record(name, fields))
+    }
+
+    fn fixed(&mut self, name: Name, node: &Value) -> Result<Schema, Failure> {
+        let size = node["size"].as_u64().ok_or("a fixed type has no size")?;
+        let fixed = FixedSchema::builder().name(self.new_name()?);
+        let fixed = fixed.size(usize::try_from(size)?).build();
+        Ok(wrap(name, form_of(node)?, Schema::Fixed(fixed)))
+    }
+
+    fn new_name(&mut self) -> Result<Name, Failure> {
+        self.name_count += 1;
+        Ok(Name::new(format!("t{}", self.name_count))?)
     }
 }
 
-/// Returns the name that a type defines or refers to. It has a dot even without a namespace.
-fn full_name(node: &Value, enclosing: &str) -> Result<Option<String>, Failure> {
-    let namespace = node["namespace"].as_str().unwrap_or(enclosing);
-    let name = match node.as_str().or_else(|| node["name"].as_str()) {
-        Some(name) if name.contains('.') => name.to_owned(),
-        Some(name) => format!("{namespace}.{name}"),
-        None => return Ok(None),
+fn enumeration(name: Name, node: &Value) -> Result<Schema, Failure> {
+    let symbols = serde_json::from_value(node["symbols"].clone());
+    let symbols: Vec<String> = symbols.map_err(|_| "an enum's symbols are not valid")?;
+    let schema = EnumSchema::builder().name(name).symbols(symbols);
+    Ok(Schema::Enum(schema.build()))
+}
+
+/// Returns how to print a type whose kind is `bytes` or `fixed`.
+fn form_of(node: &Value) -> Result<Form, Failure> {
+    Ok(match node["logicalType"].as_str() {
+        Some("decimal") if node["scale"].is_null() => Form::Decimal(0),
+        Some("decimal") => Form::Decimal(node["scale"].as_u64().ok_or("a scale is not valid")?),
+        Some("big-decimal") if node["type"] == "bytes" => Form::BigDecimal,
+        Some("duration") if node["type"] == "fixed" && node["size"] == 12 => Form::Duration,
+        _ => Form::Plain,
+    })
+}
+
+fn wrap(name: Name, form: Form, schema: Schema) -> Schema {
+    record(name, vec![record_field(form.to_field_name(), schema)])
+}
+
+fn record(name: Name, fields: Vec<RecordField>) -> Schema {
+    Schema::Record(RecordSchema::builder().name(name).fields(fields).build())
+}
+
+fn record_field(name: String, schema: Schema) -> RecordField {
+    RecordField::builder().name(name).schema(schema).build()
+}
+
+fn defined_name(node: &Value, enclosing: &str) -> Result<String, Failure> {
+    let name = node["name"].as_str().ok_or("a type has no name")?;
+    full_name(name, node["namespace"].as_str().unwrap_or(enclosing))
+}
+
+/// The result has a dot even without a namespace.
+fn full_name(name: &str, namespace: &str) -> Result<String, Failure> {
+    let name = if name.contains('.') {
+        name.to_owned()
+    } else {
+        format!("{namespace}.{name}")
     };
     if name.len() > NAME_SIZE_MAX {
         return Err(format!("a name has more than {NAME_SIZE_MAX} bytes").into());
     }
-    Ok(Some(name))
+    Ok(name)
 }
 
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    /// Returns records of which each has two fields that refer to the next.
-    fn chain(count: usize, refer: fn(String) -> Value) -> Vec<String> {
-        let record = |index: usize| {
-            let next = refer(format!("r{}", index + 1));
-            let fields = ["a", "b"].map(|it| json!({ "name": it, "type": next }));
-            json!({ "type": "record", "name": format!("n.r{index}"), "fields": fields }).to_string()
-        };
-        (0..count).map(record).collect()
-    }
-
-    #[test]
-    fn a_schema_that_would_exhaust_time_or_memory_is_refused() {
-        assert!(union_of(&chain(10, Value::from)).is_ok());
-        assert!(union_of(&chain(50, Value::from)).is_err());
-        assert!(union_of(&chain(50, |it| json!(["null", it]))).is_ok());
-        assert!(union_of(&chain(PATH_MAX, |it| json!(["null", it]))).is_err());
-        assert!(union_of(&chain(1, |it| it.repeat(NAME_SIZE_MAX).into())).is_err());
-    }
+fn namespace(full_name: &str) -> &str {
+    full_name.rsplit_once('.').map_or("", |it| it.0)
 }

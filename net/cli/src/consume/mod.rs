@@ -2,7 +2,7 @@
 
 mod args;
 mod avro;
-mod avro_decimal;
+mod avro_json;
 mod avro_schema;
 mod bounds;
 mod command;
