@@ -27,6 +27,9 @@ pub struct LogEnd {
     /// Whether the replica has `durability=group`, which may come from its own node's
     /// configuration. Older releases do not report this.
     pub is_synced: Option<bool>,
+    /// Whether the log may lack records that it acknowledged with `durability=os`, whatever its
+    /// durability is now. It is false for older releases.
+    pub was_unsynced: bool,
 }
 
 /// The log ends that brokers have reported. They are kept only in memory, so brokers report them
@@ -65,6 +68,13 @@ impl LogEnds {
     /// Returns [`LogEnd::is_synced`] for a replica, if it has been reported.
     pub(crate) fn is_synced(&self, id: TopicPartition, replica: &Replica) -> Option<bool> {
         self.reported.get(&id)?.get(&replica.incarnation)?.is_synced
+    }
+
+    /// Returns whether a replica has reported [`LogEnd::was_unsynced`].
+    pub(crate) fn was_unsynced(&self, id: TopicPartition, replica: &Replica) -> bool {
+        let ends = self.reported.get(&id);
+        let end = ends.and_then(|it| it.get(&replica.incarnation));
+        end.is_some_and(|it| it.was_unsynced) && !mutants::is_on(Mutant::NewDurabilityTrusted)
     }
 
     /// Returns whether a replica has reported that it lacks its last records.

@@ -35,6 +35,8 @@ const FLAG_TRANSACTIONS: u8 = 1 << 1;
 const FLAG_GAPS: u8 = 1 << 3;
 /// Set on a compact frame whose file has no gaps. Without it, a compact frame implies gaps.
 const FLAG_GAPLESS: u8 = 1 << 4;
+/// Later batches may have been acknowledged without a sync.
+const FLAG_UNSYNCED: u8 = 1 << 5;
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
@@ -60,6 +62,7 @@ struct RawFrame {
 
 /// Consecutive whole batches of one leader epoch in one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Extent {
     /// The segment's base offset.
     pub(crate) segment: Offset,
@@ -78,6 +81,8 @@ pub(crate) struct Extent {
     pub(crate) has_transactions: bool,
     /// Whether there is an offset gap before any batch.
     pub(crate) has_gaps: bool,
+    /// See [`crate::LogEnd::was_unsynced`].
+    pub(crate) was_unsynced: bool,
     /// The replicated high watermark, capped at `next`.
     pub(crate) replicated_watermark: Option<Offset>,
 }
@@ -203,7 +208,8 @@ impl RawFrame {
         };
         let gaps = if extent.has_gaps { FLAG_GAPS } else { 0 };
         let transactions = u8::from(extent.has_transactions) * FLAG_TRANSACTIONS;
-        self.flags = producers | transactions | gaps;
+        let unsynced = u8::from(extent.was_unsynced) * FLAG_UNSYNCED;
+        self.flags = producers | transactions | gaps | unsynced;
         self.segment = extent.segment.get().into();
         self.position = extent.position.into();
         self.length = extent.size.into();
@@ -224,6 +230,7 @@ impl RawFrame {
             has_producers: self.flags & FLAG_PRODUCERS != 0,
             has_transactions: self.flags & FLAG_TRANSACTIONS != 0,
             has_gaps: self.flags & FLAG_GAPS != 0,
+            was_unsynced: self.flags & FLAG_UNSYNCED != 0,
             replicated_watermark: Offset::new(self.high_watermark.get()),
         };
         (extent.first < extent.next && extent.size > 0).then_some(extent)
@@ -440,6 +447,7 @@ mod tests {
             has_producers: true,
             has_transactions: false,
             has_gaps: true,
+            was_unsynced: false,
             replicated_watermark: Offset::new(11),
         }
     }

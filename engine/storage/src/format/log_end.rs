@@ -8,6 +8,7 @@ use crate::mutants::{self, Mutant};
 /// The state that the journal keeps for each log, which is enough to append to the log without
 /// reading it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct LogEnd {
     pub(crate) incarnation: Incarnation,
     /// The log start offset.
@@ -32,6 +33,7 @@ pub struct LogEnd {
     pub(crate) has_transactions: bool,
     /// Whether the log may have offset gaps, because it or its leader was compacted.
     pub(crate) has_gaps: bool,
+    pub(crate) was_unsynced: bool,
     /// Compaction has removed tombstones below this offset, so a follower must have all records up
     /// to it.
     pub(crate) tombstones_removed: Offset,
@@ -55,6 +57,7 @@ impl LogEnd {
             has_producers: false,
             has_transactions: false,
             has_gaps: false,
+            was_unsynced: false,
             tombstones_removed: Offset::ZERO,
             replicated_watermark: None,
         }
@@ -77,6 +80,16 @@ impl LogEnd {
     /// Returns the last journaled high watermark, which may lag behind the real one.
     pub fn high_watermark(&self) -> Offset {
         self.replicated_watermark.unwrap_or(self.next)
+    }
+
+    /// Returns whether this replica may have acknowledged records without a sync, so that a power
+    /// failure may have taken them. The current durability does not tell, because it can change
+    /// while the node is down.
+    ///
+    /// This becomes true with a sync, before the first such record. It stays true until the replica
+    /// appends with [`crate::Durability::Group`] and is not catching up.
+    pub fn was_unsynced(&self) -> bool {
+        self.was_unsynced
     }
 
     /// Returns whether the log has never been written to, in which case it has no directory.
@@ -132,6 +145,7 @@ impl LogEnd {
                     has_producers: inherited.is_some(),
                     has_transactions: inherited.is_some_and(|it| it.has_transactions),
                     truncations,
+                    was_unsynced: self.was_unsynced,
                     replicated_watermark: self.replicated_watermark.map(|_| first),
                     ..Self::empty(self.incarnation)
                 }
@@ -181,6 +195,7 @@ impl LogEnd {
         self.has_producers |= extent.has_producers;
         self.has_transactions |= extent.has_transactions;
         self.has_gaps |= extent.has_gaps;
+        self.was_unsynced = extent.was_unsynced;
         self.replicated_watermark = extent.replicated_watermark;
     }
 }

@@ -145,6 +145,7 @@ mod tests {
             has_producers: true,
             has_transactions: false,
             has_gaps: false,
+            was_unsynced: false,
             replicated_watermark: Offset::new(11),
         };
         let batch = |&size: &usize| {

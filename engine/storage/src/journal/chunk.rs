@@ -137,6 +137,7 @@ mod tests {
             has_producers: true,
             has_transactions: false,
             has_gaps: false,
+            was_unsynced: false,
             replicated_watermark: Some(offset(118)),
         };
         let entries = [

@@ -222,6 +222,8 @@ fn extent_of<'a>(
     mut batches: impl Iterator<Item = &'a TailBatch>,
 ) -> Option<Extent> {
     let first = batches.next()?;
+    let was_unsynced = state.config.durability != Durability::Group
+        || (state.staged_end.was_unsynced && state.is_catching_up);
     let mut extent = Extent {
         segment: first.segment,
         position: first.position,
@@ -232,6 +234,7 @@ fn extent_of<'a>(
         has_producers: first.has_producer,
         has_transactions: false,
         has_gaps: first.first > state.offsets.staged(),
+        was_unsynced: was_unsynced && state.offsets.replicated_watermark().is_some(),
         replicated_watermark: None,
     };
     for batch in batches {
@@ -256,6 +259,10 @@ fn stage(state: &mut LogState, entry: &Entry) {
     match entry {
         Entry::Data(extent) | Entry::Direct { extent, .. } => {
             state.offsets.stage(extent.first..extent.next);
+            if extent.was_unsynced && !state.staged_end.was_unsynced {
+                // A power failure must not take the flag together with the records.
+                state.must_sync_to = state.must_sync_to.max(extent.next);
+            }
         }
         Entry::Truncate { .. } | Entry::Begin { .. } | Entry::Compact { .. } => {
             state.has_unapplied_change = true;

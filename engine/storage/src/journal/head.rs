@@ -25,6 +25,7 @@ pub(crate) const HEADERS_SIZE: u64 = 2 * BLOCK_SIZE;
 const FLAG_PRODUCERS: u32 = 1;
 const FLAG_TRANSACTIONS: u32 = 1 << 1;
 const FLAG_GAPS: u32 = 1 << 3;
+const FLAG_UNSYNCED: u32 = 1 << 5;
 
 /// The first 64 bytes are laid out like a version 1 head without a table, so that a release that
 /// only reads version 1 rejects the file by its version number.
@@ -232,7 +233,8 @@ fn raw_end(end: &LogEnd) -> RawEnd {
     let producers = if end.has_producers { FLAG_PRODUCERS } else { 0 };
     let gaps = if end.has_gaps { FLAG_GAPS } else { 0 };
     let transactions = u32::from(end.has_transactions) * FLAG_TRANSACTIONS;
-    raw.flags = (producers | transactions | gaps).into();
+    let unsynced = u32::from(end.was_unsynced) * FLAG_UNSYNCED;
+    raw.flags = (producers | transactions | gaps | unsynced).into();
     raw
 }
 
@@ -250,6 +252,7 @@ fn end(raw: &RawEnd) -> Option<LogEnd> {
         has_producers: raw.flags.get() & FLAG_PRODUCERS != 0,
         has_transactions: raw.flags.get() & FLAG_TRANSACTIONS != 0,
         has_gaps: raw.flags.get() & FLAG_GAPS != 0,
+        was_unsynced: raw.flags.get() & FLAG_UNSYNCED != 0,
         tombstones_removed: Offset::new(raw.tombstones_removed.get())?,
         replicated_watermark: Offset::new(raw.high_watermark.get()),
     })

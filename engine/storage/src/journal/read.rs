@@ -110,6 +110,7 @@ mod tests {
                 has_producers: false,
                 has_transactions: false,
                 has_gaps: false,
+                was_unsynced: false,
                 replicated_watermark: None,
             };
             let frame = Frame {

@@ -191,6 +191,7 @@ fn entry(raw: &RawFrame) -> Option<Entry> {
             has_producers: raw.flags & FLAG_PRODUCERS != 0,
             has_transactions: false,
             has_gaps: false,
+            was_unsynced: false,
             replicated_watermark: None,
         }),
         2 => Entry::Truncate {
@@ -287,6 +288,7 @@ mod tests {
             has_producers: true,
             has_transactions: false,
             has_gaps: false,
+            was_unsynced: false,
             replicated_watermark: None,
         };
         let truncate = Entry::Truncate {

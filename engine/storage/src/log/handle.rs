@@ -157,6 +157,16 @@ impl Log {
         state.config = config;
     }
 
+    /// Records whether the replica may lack committed records.
+    pub fn set_catching_up(&self, is_catching_up: bool) {
+        self.core.state.borrow_mut().is_catching_up = is_catching_up;
+    }
+
+    /// See [`crate::LogEnd::was_unsynced`].
+    pub fn was_unsynced(&self) -> bool {
+        self.core.state.borrow().staged_end.was_unsynced
+    }
+
     /// Returns the log's current offsets.
     pub fn positions(&self) -> Positions {
         self.core.state.borrow().positions()

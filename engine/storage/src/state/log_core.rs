@@ -197,6 +197,7 @@ impl Snapshots {
 
 /// The mutable in-memory state of one log.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct LogState {
     pub(crate) config: LogConfig,
     pub(crate) tail: Tail,
@@ -248,6 +249,8 @@ pub(crate) struct LogState {
     /// The end of the last batch of this run that needs a sync whatever the durability is, such as
     /// a transactional batch or a marker.
     pub(crate) must_sync_to: Offset,
+    /// See [`crate::Log::set_catching_up`].
+    pub(crate) is_catching_up: bool,
     pub(crate) snapshots: Snapshots,
 
     pub(crate) appends: Appends,
@@ -399,6 +402,7 @@ impl LogState {
             transactions: Transactions::default(),
             summaries: Summaries::default(),
             must_sync_to: Offset::ZERO,
+            is_catching_up: false,
             snapshots: Snapshots::none(end.segment),
             appends: Appends::Open,
             is_accessible: load_state == LoadState::Loaded,

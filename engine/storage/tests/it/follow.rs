@@ -29,7 +29,7 @@ fn concat_batches(batches: &[Bytes]) -> Bytes {
 }
 
 /// Copies batches into the log like a follower, waiting while the log is busy.
-async fn copy(log: &Log, bytes: &Bytes) -> Result<Offset, CopyError> {
+pub(crate) async fn copy(log: &Log, bytes: &Bytes) -> Result<Offset, CopyError> {
     loop {
         match log.copy(bytes, NOW) {
             Err(CopyError::Busy) => log.until_writable().await?,
@@ -408,6 +408,38 @@ both_backends!(
         }
         let node = reopen(node, &dir, 2).await;
         assert_eq!(node.log(0).positions().high_watermark, offset(20));
+        node.close().await;
+    }
+);
+
+both_backends!(
+    a_replica_counts_as_unsynced_until_it_syncs_an_append_in_the_isr,
+    |dir| async move {
+        let mut node = open(&dir, 1).await;
+        let steps = [
+            (Durability::Group, true, false),
+            (Durability::Os, false, true),
+            (Durability::Group, true, true),
+            (Durability::Group, false, false),
+        ];
+        for (durability, is_catching_up, was_unsynced) in steps {
+            let log = node.log(0);
+            log.set_watermark(Watermark::Replicated);
+            log.set_catching_up(is_catching_up);
+            log.set_config(LogConfig {
+                durability,
+                ..config()
+            });
+            let appended = append(&log, &batch(1, 100, 0)).await.unwrap();
+            log.acknowledged_to(appended.end).await.unwrap();
+            assert_eq!(log.positions().durable, appended.end);
+            // The flag is read from a frame first, and then from an end table.
+            for _ in 0..2 {
+                node.kill();
+                node = open(&dir, 1).await;
+                assert_eq!(node.log(0).was_unsynced(), was_unsynced);
+            }
+        }
         node.close().await;
     }
 );

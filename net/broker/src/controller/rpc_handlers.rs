@@ -252,6 +252,7 @@ impl RpcHandler for calls::ReportLogEnds {
                 end: Offset::new(it.end)?,
                 high_watermark: Offset::new(it.high_watermark)?,
                 is_synced: (it.is_synced >= 0).then_some(it.is_synced > 0),
+                was_unsynced: it.was_unsynced,
             };
             Some((partition_id(it.topic_id, it.partition)?, log))
         };
@@ -265,7 +266,10 @@ impl RpcHandler for calls::ReportLogEnds {
 impl RpcHandler for calls::ReadBatches {
     async fn serve(self, service: &NodeService, _from: NodeId) -> Served<Self> {
         let read = service.backend()?.read_batches(self).await;
-        read.ok_or_else(|| CallRejection::Refused("its replica cannot be read now".to_owned()))
+        let reason =
+            "its replica cannot be read now, or has stopped because it conflicts with the leader";
+        read.unwrap_or_else(|| Err(reason.to_owned()))
+            .map_err(CallRejection::Refused)
     }
 }
 

@@ -65,7 +65,11 @@ impl Conditions {
                     log_end: end.end(),
                     high_watermark: end.high_watermark(),
                     is_damaged,
-                    durability,
+                    durability: if end.was_unsynced() {
+                        replica::Durability::Written
+                    } else {
+                        durability
+                    },
                     // The data directory records a power failure until it is reported, and any
                     // other loss is detected again at every start.
                     has_unreported_loss: false,

@@ -539,6 +539,8 @@ message! {
         /// unknown.
         pub is_synced: i8 [0+ tag 0] default (-1),
         pub high_watermark: i64 [0+ tag 1],
+        /// Whether the log may lack records that it acknowledged without a sync.
+        pub was_unsynced: bool [0+ tag 2],
     }
 }
 

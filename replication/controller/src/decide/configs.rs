@@ -9,12 +9,11 @@ use types::properties::split_list;
 use types::{NodeId, TopicId};
 
 use crate::apply::change;
-use crate::decide::changes::{Changes, partitions};
+use crate::decide::changes::Changes;
 use crate::decide::draft::{Context, Draft, duplicates};
-use crate::decide::{elections, mirrors, tiers};
+use crate::decide::{mirrors, tiers};
 use crate::error::DecideError;
 use crate::image::{Configs, Image, LEVEL_TRANSACTIONS, MIN_INSYNC_REPLICAS};
-use crate::mutants::{self, Mutant};
 use crate::record::{ConfigScope, ConfigsChanged, GroupConfigsChanged, Record};
 use crate::request::{
     ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Decision, Mode, Reply,
@@ -64,38 +63,7 @@ pub(crate) fn alter(context: &Context<'_>, resources: &[ConfigAlteration], mode:
         };
         results.push(result);
     }
-    if draft.records().iter().any(changes_durability)
-        && !mutants::is_on(Mutant::NewDurabilityTrusted)
-    {
-        distrust_unsynced_logs(context, &mut draft);
-    }
     draft.finish(mode, Reply::AlterConfigs(results))
-}
-
-fn changes_durability(record: &Record) -> bool {
-    let Record::ConfigsChanged(record) = record else {
-        return false;
-    };
-    record.changes.iter().any(|(name, _)| name == "durability")
-}
-
-/// Keeps the pending elections of topics that begin to sync waiting for all replicas. Their logs
-/// are reported as synced from now on, although a power failure may already have truncated them.
-fn distrust_unsynced_logs(context: &Context<'_>, draft: &mut Draft<'_>) {
-    let image = draft.image();
-    let mut changes = Changes::new(image);
-    for topic in image.topics() {
-        let before = context.image.topic(topic.id);
-        let was_synced =
-            before.is_none_or(|it| context.schema.survives_power_loss(context.image, it));
-        if !was_synced && context.schema.survives_power_loss(image, topic) {
-            for (id, partition) in partitions(topic) {
-                changes.put(id, elections::awaiting_all_logs(image, topic, partition));
-            }
-        }
-    }
-    let records = changes.into_records();
-    draft.push_independent(records);
 }
 
 /// Returns the record's scope if the record changes `min.insync.replicas`.

@@ -57,10 +57,6 @@ impl<'a> Draft<'a> {
         self.current
     }
 
-    pub(crate) fn records(&self) -> &[Record] {
-        &self.records
-    }
-
     /// Returns the image with all records so far applied.
     pub(crate) fn image(&mut self) -> &Image {
         for record in &self.records[self.applied..] {

@@ -6,7 +6,7 @@ use crate::decide::changes::{Changes, partitions};
 use crate::decide::draft::{Context, check_epoch};
 use crate::decide::reconcile::{ActiveBrokers, Change};
 use crate::error::DecideError;
-use crate::image::{BrokerEpoch, Image, Partition, Reassignment, Replica, ReplicaState, Topic};
+use crate::image::{BrokerEpoch, Image, Partition, Replica, ReplicaState, Topic};
 use crate::log_ends::LogEnds;
 use crate::mutants::{self, Mutant};
 use crate::request::{Decision, Election, PartitionName, Reply, Resignation};
@@ -313,7 +313,9 @@ fn recovered(
     let reported: Vec<&Replica> = complete.iter().copied().filter(has_reported).collect();
     let by_default = || context.schema.survives_power_loss(image, topic);
     let syncs = |it: &&Replica| ends.is_synced(id, it).unwrap_or_else(by_default);
-    let is_synced = reported.iter().all(syncs);
+    let is_synced = reported
+        .iter()
+        .all(|it| syncs(it) && !ends.was_unsynced(id, it));
     let all_complete_reported = !complete.is_empty() && reported.len() == complete.len();
     if current.unclean_epoch == Some(current.leader_epoch) {
         // The quorum was recovered, so the replica states may be outdated. The operator has
@@ -354,27 +356,4 @@ fn recovered(
     change.set_state(leader, ReplicaState::InSync);
     change.next.leader = Some(leader);
     change.reconcile(brokers, image.min_insync_replicas(topic))
-}
-
-/// Returns a leaderless partition in a state in which [`recovered`] compares all logs, whatever
-/// their durability. It does so if only one replica counts as complete.
-pub(crate) fn awaiting_all_logs(
-    image: &Image,
-    topic: &Topic,
-    current: &Partition,
-) -> Option<Partition> {
-    // After a recovery of the quorum, the states say which replicas the election waits for.
-    if current.leader.is_some() || current.unclean_epoch == Some(current.leader_epoch) {
-        return None;
-    }
-    let replicas = current.replicas.iter();
-    let complete = replicas.filter(|it| it.state != ReplicaState::OutOfSync);
-    // Only its state keeps a new replica from being dropped with its reassignment.
-    let kept =
-        complete.max_by_key(|it| (it.reassignment == Some(Reassignment::Adding), it.state))?;
-    let mut change = Change::of(current);
-    for other in current.replicas.iter().filter(|it| it.node != kept.node) {
-        change.set_state(other.node, ReplicaState::OutOfSync);
-    }
-    change.reconcile(ActiveBrokers::of(image), image.min_insync_replicas(topic))
 }

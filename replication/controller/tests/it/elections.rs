@@ -38,6 +38,7 @@ fn end(harness: &Harness, node: i32, last_epoch: i32, end: i64) -> LogEnd {
         end: Offset::new(end).unwrap(),
         high_watermark: Offset::ZERO,
         is_synced: None,
+        was_unsynced: false,
     }
 }
 
@@ -480,6 +481,41 @@ fn set_durability(harness: &mut Harness, durability: &str) {
     harness.edit(resource, "durability", value).unwrap();
 }
 
+/// Like [`report`], for logs that were last written with `durability=os`.
+fn report_unsynced(harness: &mut Harness, offsets: &[(i32, i64)]) -> String {
+    let mut ends = LogEnds::default();
+    for &(node, offset) in offsets {
+        let end = LogEnd {
+            was_unsynced: true,
+            ..end(harness, node, 0, offset)
+        };
+        assert!(ends.report(harness.image(), P0, end));
+    }
+    harness.commit(&Request::RecoverPartitions(ends)).unwrap();
+    harness.summary(0)
+}
+
+#[test]
+fn a_change_of_durability_leaves_every_complete_replica_eligible() {
+    for node in [1, 2] {
+        let mut harness = cluster(2, &[&[1, 2]]);
+        harness.set_min_isr(2);
+        set_durability(&mut harness, "os");
+        harness.fence(&[2, 1]);
+        set_durability(&mut harness, "group");
+        assert_eq!(harness.summary(0), "-@1 1e 2e");
+        harness.unfence(node);
+        assert_eq!(harness.partition(P0).leader, Some(NodeId(node)));
+    }
+}
+
+#[test]
+fn formerly_unsynced_logs_allow_no_automatic_unclean_election() {
+    let mut harness = after_power_loss("group");
+    let summary = report_unsynced(&mut harness, &[(1, 50), (2, 50), (3, 70)]);
+    assert_eq!(summary, "-@3 1o 2o 3o");
+}
+
 #[test]
 fn unsynced_logs_wait_for_the_last_replica_whatever_the_order_of_events() {
     let orders: [&[i32]; 5] = [&[3], &[3, 1, 2], &[1, 3, 2], &[1, 2, 3], &[2, 3]];
@@ -487,12 +523,15 @@ fn unsynced_logs_wait_for_the_last_replica_whatever_the_order_of_events() {
         .into_iter()
         .flat_map(|it| [(it, 1), (it, 2), (it, 3)])
     {
-        // The topic begins to sync after this broker has returned, or never.
-        for synced_after in [None, Some(1), Some(2)] {
+        // The topic begins to sync after this many brokers have returned, or never.
+        for synced_after in [None, Some(0), Some(1), Some(2)] {
             let case = format!("{fenced:?}, {min_isr}, {synced_after:?}");
             let mut harness = cluster(3, &[&[1, 2, 3]]);
             harness.set_min_isr(min_isr);
             set_durability(&mut harness, "os");
+            if synced_after == Some(0) {
+                set_durability(&mut harness, "group");
+            }
             harness.fence(fenced);
             for node in [1, 2] {
                 restart_uncleanly(&mut harness, node, &[2]);
@@ -500,10 +539,10 @@ fn unsynced_logs_wait_for_the_last_replica_whatever_the_order_of_events() {
                     set_durability(&mut harness, "group");
                 }
             }
-            let waiting = report(&mut harness, &[(1, 50), (2, 50)]);
+            let waiting = report_unsynced(&mut harness, &[(1, 50), (2, 50)]);
             assert!(waiting.starts_with('-'), "{case}: {waiting}");
             restart_uncleanly(&mut harness, 3, &[]);
-            let elected = report(&mut harness, &[(1, 50), (2, 50), (3, 70)]);
+            let elected = report_unsynced(&mut harness, &[(1, 50), (2, 50), (3, 70)]);
             assert!(elected.starts_with('3'), "{case}: {elected}");
             assert_eq!(harness.partition(P0).unclean_epoch, None);
         }

@@ -54,6 +54,7 @@ fn report(harness: &mut Harness, ends: &[(i32, i64)]) -> Option<NodeId> {
             end: Offset::new(end).unwrap(),
             high_watermark: Offset::ZERO,
             is_synced: None,
+            was_unsynced: false,
         };
         assert!(known.report(harness.image(), P0, end));
     }

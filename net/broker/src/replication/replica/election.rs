@@ -43,6 +43,7 @@ impl ReplicaDriver {
             end: end.get(),
             high_watermark: high_watermark.get(),
             is_synced: (self.log().config().durability == storage::Durability::Group).into(),
+            was_unsynced: self.log().was_unsynced(),
         })
     }
 

@@ -275,6 +275,7 @@ impl World {
                 end: Offset::new(i64::try_from(end).unwrap()).unwrap(),
                 high_watermark: Offset::new(i64::try_from(high_watermark).unwrap()).unwrap(),
                 is_synced: None,
+                was_unsynced: false,
             };
             self.ends.report(self.harness.image(), id, end);
         }
