@@ -9,6 +9,7 @@ use types::NodeId;
 use wire::messages::metadata;
 
 use super::caller::{Caller, Shared};
+use super::operator::Operator;
 use super::periods::{AFTERMATH, Cause, PROGRESS_MAX, Periods};
 use super::plan::Plan;
 use super::producer::TIMEOUT;
@@ -78,7 +79,11 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
         calm_max_ms: 2_500,
     };
     let mut run = Run::new(seed, &variant);
-    let checked = run.start().and_then(|()| {
+    let checked = run.start_nodes().and_then(|()| {
+        if run.has_unsynced_commits {
+            run.check_quiet_commits()?;
+        }
+        run.start_clients()?;
         let step = |run: &mut Run| {
             let injection = run.draw(&FAULTS);
             run.suffer(injection)
@@ -148,13 +153,21 @@ impl Run {
 
     /// Starts the nodes and the transactional clients, and waits for their topics.
     pub(crate) fn start(&self) -> Checked {
+        self.start_nodes()?;
+        self.start_clients()
+    }
+
+    fn start_nodes(&self) -> Checked {
         self.cluster.trace(&format!("{:?}", self.shared.plan));
         self.begin(Cause::Failure);
         for node in self.cluster.ids() {
             self.begin(Cause::Disconnect(node.0));
         }
         self.cluster.start_all();
-        self.heal()?;
+        self.heal()
+    }
+
+    fn start_clients(&self) -> Checked {
         self.begin(Cause::Failure);
         self.workload.start(&self.cluster);
         self.expect("the topics are not created", |it| {
@@ -187,6 +200,64 @@ impl Run {
             }
         }
         Ok(())
+    }
+
+    /// Cuts the power after plain offset commits before any other client has started, because each
+    /// transaction syncs the commits that precede it.
+    fn check_quiet_commits(&mut self) -> Checked {
+        let mut operator = Operator::new(Caller::draw(&self.shared, self.rng.fork()));
+        self.finish(
+            "a topic's creation",
+            Box::pin(operator.create(topics::PLAIN)),
+        )?;
+        let mut committer = Committer::new(Caller::draw(&self.shared, self.rng.fork()));
+        self.finish("a change of durability", Box::pin(committer.configure()))?;
+        for _ in 0..2 {
+            self.heal()?;
+            self.finish(
+                "plain offset commits",
+                Box::pin(committer.write(&[0, 0, 5])),
+            )?;
+            for node in self.cluster.ids() {
+                self.crash(node, Crash::Power);
+            }
+            self.cluster.start_all();
+            self.heal()?;
+            self.finish("an offset fetch", Box::pin(committer.check(true)))?;
+            if self.cluster.ids().len() == 3 {
+                self.check_first_to_fail(&mut committer)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Kills a node, and cuts the power of the others as soon as it has left the ISR. Only an
+    /// out-of-sync replica then has the last commits.
+    fn check_first_to_fail(&mut self, committer: &mut Committer) -> Checked {
+        let late = self.rng.pick(&self.cluster.ids());
+        // The node must lead nothing, because a new leader syncs its journal.
+        self.crash(late, Crash::Process);
+        self.expect("the other nodes do not take over", |it| {
+            it.is_healthy(Some(late))
+        })?;
+        self.cluster.start(late);
+        self.heal()?;
+        self.finish("plain offset commits", Box::pin(committer.write(&[5, 15])))?;
+        self.crash(late, Crash::Process);
+        let is_fenced = |it: &Self| {
+            let mut images = it.cluster.shards().into_iter().map(|shard| shard.image());
+            images.any(|image| image.broker(late).is_some_and(|broker| broker.is_fenced))
+        };
+        for _ in 0..40 {
+            self.until(Duration::from_millis(1), is_fenced)?;
+        }
+        self.cluster
+            .trace(&format!("node {late} is fenced: {}", is_fenced(self)));
+        let others = self.cluster.others(late);
+        for &node in &others {
+            self.crash(node, Crash::Power);
+        }
+        self.return_late(committer, &others, late)
     }
 
     /// Stops syncing plain offset commits for the rest of the run, and crashes nodes right after a
@@ -242,7 +313,17 @@ impl Run {
             );
         }
         let late = nodes.remove(self.rng.pick(&[0, 2, 2, 2]));
-        for &node in &nodes {
+        self.return_late(committer, &nodes, late)
+    }
+
+    /// Starts `nodes`, perhaps changes the durability, and then starts `late`. No commit may be lost.
+    fn return_late(
+        &mut self,
+        committer: &mut Committer,
+        nodes: &[NodeId],
+        late: NodeId,
+    ) -> Checked {
+        for &node in nodes {
             self.wait(0, 100)?;
             self.cluster.start(node);
         }
