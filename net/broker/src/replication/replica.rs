@@ -274,6 +274,7 @@ impl ReplicaDriver {
         let mut is_leaderless = false;
         let next = self.with_state(|partition| {
             is_leaderless = partition.leader.is_none();
+            self.log().set_catching_up(!partition.is_eligible);
             let leads = partition.leader == Some(self.node);
             let epoch = partition.leader_epoch;
             match machine {
