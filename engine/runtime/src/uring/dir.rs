@@ -4,16 +4,19 @@
 use std::ffi::OsString;
 use std::fs::{self, TryLockError};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use types::ByteCount;
 
+use super::file::CREATE_PERMISSIONS;
 use super::reclaim::Reclaimer;
 use super::{context, sys};
-use crate::contract::{Denied, DirEntry, DiskSpace, EntryKind, LockError, is_disk_full};
+use crate::contract::{
+    Denied, DirEntry, DiskSpace, EntryKind, LockError, is_disk_full, is_unreadable,
+};
 use crate::descriptors;
 
 pub(crate) fn isolate_directory(path: &Path) {
@@ -168,7 +171,12 @@ pub(crate) async fn write_file_durably(path: &Path, content: &[u8]) -> io::Resul
 }
 
 fn write_synced(path: &Path, content: &[u8]) -> io::Result<()> {
-    let mut file = fs::File::create(path)?;
+    let mut file = fs::File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(CREATE_PERMISSIONS)
+        .open(path)?;
     file.write_all(content).map_err(non_retryable)?;
     file.sync_data().map_err(non_retryable)
 }
@@ -214,12 +222,12 @@ fn lock(mut file: fs::File, path: PathBuf) -> Result<DirLock, LockError> {
         Err(TryLockError::Error(error)) => return Err(error.into()),
     }
     // Overwrite the previous ID in place, which needs no new space. If even that fails on a full
-    // disk, the lock is held without an ID.
+    // disk or a bad sector, the lock is held without an ID.
     let pid_line = format!("{}\n", std::process::id());
     let written = file.write_all(pid_line.as_bytes());
     let written = written.and_then(|()| file.set_len(ByteCount::of(pid_line.as_bytes()).0));
     match written {
-        Err(error) if !is_disk_full(&error) => return Err(error.into()),
+        Err(error) if !is_disk_full(&error) && !is_unreadable(&error) => return Err(error.into()),
         Ok(()) | Err(_) => {}
     }
     Ok(DirLock { path, file })

@@ -27,7 +27,7 @@ use crate::descriptors;
 use crate::gather::WriteBuffer;
 
 /// The mode of a new file: read and write for the owner, and read for the group.
-const CREATE_PERMISSIONS: u32 = 0o640;
+pub(super) const CREATE_PERMISSIONS: u32 = 0o640;
 
 /// The number of bytes read into the page cache at a time.
 const FILL_SIZE: u64 = 128 * 1024;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 use super::super::{disk_ring, sys};
@@ -329,5 +330,15 @@ fn reads_leave_the_access_time_unchanged() {
         file.reader().read_at(0, 4096).await.unwrap();
         let accessed = plain.metadata().unwrap().accessed().unwrap();
         assert_eq!(accessed, std::time::UNIX_EPOCH);
+    });
+}
+
+/// Such a file can hold records that a truncation or a repair has set aside.
+#[test]
+fn a_file_that_is_written_whole_is_hidden_from_other_users() {
+    on_shard("whole_file_mode", |dir| async move {
+        let path = dir.join("file");
+        crate::write_file_durably(&path, b"records").await.unwrap();
+        assert_eq!(path.metadata().unwrap().mode() & 0o777 & !0o640, 0);
     });
 }
