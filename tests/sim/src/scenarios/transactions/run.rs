@@ -245,7 +245,8 @@ impl Run {
         self.finish("plain offset commits", Box::pin(committer.write(&[5, 15])))?;
         self.crash(late, Crash::Process);
         let is_fenced = |it: &Self| {
-            let mut images = it.cluster.shards().into_iter().map(|shard| shard.image());
+            let shards = it.cluster.shards();
+            let mut images = shards.iter().map(|shard| shard.image());
             images.any(|image| image.broker(late).is_some_and(|broker| broker.is_fenced))
         };
         for _ in 0..40 {
