@@ -275,7 +275,6 @@ fn a_dropped_write_leaves_the_file_usable() {
 /// allocated.
 #[test]
 fn only_the_given_range_is_allocated() {
-    use std::os::unix::fs::MetadataExt;
     on_shard("allocated_range", |dir| async move {
         let path = dir.join("file");
         let file = File::open(&path, OpenMode::CreateNew).await.unwrap();
