@@ -124,9 +124,7 @@ impl LogEnd {
                 }
                 // The truncation may remove the batch that contains the log start offset.
                 self.start = self.start.min(next);
-                self.replicated_watermark = self
-                    .replicated_watermark
-                    .map(|watermark| watermark.min(next));
+                self.replicated_watermark = self.replicated_watermark.map(|it| it.min(next));
                 self.tombstones_removed = self.tombstones_removed.min(next);
                 self.truncations = truncations;
             }
