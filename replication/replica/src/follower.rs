@@ -264,6 +264,7 @@ impl Follower {
         }
         let step = self.matched(&fetch, leader, now);
         self.stream_end = (step == Some(Step::Append)).then_some(end);
+        self.backoff = self.timeouts.initial_backoff;
         step
     }
 

@@ -76,9 +76,15 @@ impl StreamWindow {
         }
     }
 
-    /// Starts over with half of what was in flight, because the follower has dropped some of it.
+    /// Starts over with half the size, because the follower has dropped what was in flight. A little
+    /// of that shows no congestion, because it may have crossed the repeated fetch of an idle log.
     pub fn reduce(&mut self) {
-        let size = self.size.min(self.in_flight) / 2;
+        let is_congested = self.in_flight >= REDUCED_SIZE_MIN.0;
+        let size = if is_congested {
+            self.size / 2
+        } else {
+            self.size
+        };
         *self = Self {
             size: size.max(REDUCED_SIZE_MIN.0).min(self.size_max),
             ..Self::new(ByteCount(self.size_max))

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use replica::Broker;
+use replica::{Broker, Linger};
 use runtime::{Chunk, Permit, Queue, Semaphore, TaskGroup};
 use types::{BrokerEpoch, ByteCount, NodeId, Offset, TopicPartition};
 use wire::cluster::replication::{PartitionFetchResponse, STREAMS_VERSION};
@@ -141,11 +141,15 @@ impl Responder {
             self.mailbox
                 .update_linger(|it| it.sent(id, end, ByteCount(frame.size), runtime::now()));
         }
+        if self.mailbox.ready_count() > 0 {
+            // The frame was too small for all that is ready.
+            self.mailbox.update_linger(Linger::cancel);
+        }
         (frame, held)
     }
 
     /// Adds the response to a parked fetch to `frame`, unless it has to wait. Returns the end of its
-    /// records if they belong to a stream.
+    /// records if they belong to a stream that producers wait for, and will thus be reported soon.
     async fn respond(
         &self,
         id: TopicPartition,
@@ -162,7 +166,8 @@ impl Responder {
         next.size_max = next.size_max.min(frame_size);
         let (message, chunks) = driver.read_response(node, &self.mailbox, next).await?;
         driver.continue_stream(node, &self.mailbox, &message);
-        let end = Offset::new(message.records_end).filter(|_| message.stays_open);
+        let end =
+            Offset::new(message.records_end).filter(|_| message.stays_open && next.is_awaited);
         frame.push(message, chunks);
         end
     }

@@ -226,6 +226,8 @@ fn a_reduced_window_grows_back_to_its_size() {
         }
         mib
     };
+    window.sent(offset(1), ByteCount(100), offset(1), None);
+    window.reduce();
     for mib in [16, 8, 4] {
         assert_eq!(fill(&mut window), mib);
         window.reduce();

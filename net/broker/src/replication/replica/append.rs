@@ -59,7 +59,7 @@ impl ReplicaDriver {
             while let Some((fetch, entry)) = driver.backlog.pop() {
                 match entry {
                     Entry::Response(response, records) => {
-                        driver.apply_response(&fetch, &response, records)
+                        driver.apply_response(&fetch, &response, records);
                     }
                     Entry::Overflow => driver.on_failure(&fetch),
                 }

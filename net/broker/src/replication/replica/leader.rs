@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use controller::image::ReplicaState;
 use replica::{
     Broker, EpochEnd, Fetch, FetchResponse, Leader, LeaderMarks, LeadershipCheck, Relation,
 };
@@ -115,6 +116,10 @@ impl ReplicaDriver {
             return;
         }
         self.lookups.supersede(from.node, &fetch);
+        if self.would_discard_copy(from.node, &fetch) {
+            self.respond_now(&fetch, None, mailbox);
+            return;
+        }
         let checksum = fetch
             .last_checksum
             .and_then(|_| self.log().known_checksum_before(fetch.offset));
@@ -150,6 +155,17 @@ impl ReplicaDriver {
                 }
             }
         });
+    }
+
+    /// Returns whether a follower may have records that are damaged here, and would discard its log on
+    /// learning that it has missed tombstones. It could not copy this one past the damage anyway.
+    fn would_discard_copy(&self, follower: NodeId, fetch: &Fetch) -> bool {
+        let log = self.log();
+        fetch.offset < log.tombstones_removed()
+            && fetch.wants_records
+            && fetch.offset > log.positions().start
+            && log.damaged_segments().iter().any(|&it| it < fetch.offset)
+            && matches!(self.state_of(follower), Some((_, ReplicaState::OutOfSync)))
     }
 
     fn leads_in(&self, epoch: LeaderEpoch) -> bool {
@@ -255,6 +271,7 @@ impl ReplicaDriver {
         Some(NextRead {
             size_max,
             is_in_memory: self.log().is_in_memory(parked.fetch.offset),
+            is_awaited: matches!(&*self.machine.borrow(), Machine::Leader(it) if it.waits_for(node)),
             is_catching_up: match &*self.machine.borrow() {
                 Machine::Leader(leader) => parked.is_catching_up(leader, node, end),
                 Machine::Waiting | Machine::Follower(_) => false,

@@ -36,6 +36,8 @@ pub(in super::super) struct NextRead {
     pub(in super::super) is_in_memory: bool,
     /// Whether the records count against the connection's window for catching up.
     pub(in super::super) is_catching_up: bool,
+    /// Whether the high watermark may depend on the follower.
+    pub(in super::super) is_awaited: bool,
 }
 
 pub(super) struct Parked {
