@@ -28,16 +28,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of a response's body, in bytes.
 const BODY_SIZE_MAX: u64 = 1 << 20;
 
-/// Room for the headers and tags of the records that share one send.
-const RECORDS_OVERHEAD: usize = 1024;
-
-/// The size of the first record of each send, which shifts the others within their pages.
-///
-/// rustls copies each record into an allocation of its own and out again. On AMD Zen 3, glibc's
-/// `memcpy` is twenty times slower if a large destination is 1 to 31 bytes further into its page
-/// than the source (glibc bug 30994), which would be true of every record.
-const FIRST_RECORD_SIZE: usize = 1024;
-
 pub fn is_http_url(url: &str) -> bool {
     has_scheme(url, "http://") || has_scheme(url, "https://")
 }
@@ -231,13 +221,9 @@ impl<T: Transport> Connector<T> for TlsConnector {
         let mut socket = TransportAdapter::new(socket.boxed(), Arc::clone(&details.current_time));
         socket.set_timeout(details.timeout);
         let config = details.config;
-        let mut stream = tls.connect(details.uri.host().unwrap_or_default(), socket)?;
-        // The output buffer is the limit.
-        stream.conn.set_buffer_limit(None);
-        let output_size = config.output_buffer_size() - RECORDS_OVERHEAD;
         Ok(Some(Either::B(TlsTransport {
-            stream,
-            buffers: LazyBuffers::new(config.input_buffer_size(), output_size),
+            stream: tls.connect(details.uri.host().unwrap_or_default(), socket)?,
+            buffers: LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size()),
         })))
     }
 }
@@ -259,18 +245,8 @@ impl Transport for TlsTransport {
     }
 
     fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), ureq::Error> {
-        let connection = &mut self.stream.conn;
-        let output = &self.buffers.output()[..amount];
-        let (first, rest) = output.split_at(amount.min(FIRST_RECORD_SIZE));
-        connection.writer().write_all(first)?;
-        connection.writer().write_all(rest)?;
-        // The adapter has no vectored write, so it would make a system call for each record.
-        let socket = self.stream.sock.get_mut();
-        while connection.wants_write() {
-            let size = connection.write_tls(&mut socket.buffers().output())?;
-            socket.transmit_output(size, timeout)?;
-        }
-        Ok(())
+        self.stream.sock.set_timeout(timeout);
+        Ok(self.stream.write_all(&self.buffers.output()[..amount])?)
     }
 
     fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, ureq::Error> {
