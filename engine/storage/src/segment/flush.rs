@@ -26,12 +26,8 @@ use crate::transactions::Transactions;
 /// bounds the scan when the log is loaded.
 const DISTANCE_MAX: u64 = 8 * 1024 * 1024;
 
-/// Each write opens and closes a file, so a smaller lag waits until the last write is this old.
+/// Once the last write is this old, a smaller lag is enough.
 const AGE_MIN: Duration = Duration::from_secs(1);
-
-/// A lag below this many bytes is quick to scan, and waits for [`SMALL_LAG_AGE_MIN`].
-const SMALL_LAG_MAX: u64 = 1024 * 1024;
-const SMALL_LAG_AGE_MIN: Duration = Duration::from_secs(30);
 
 /// The minimum number of index entries that is worth a write.
 const PENDING_ENTRIES_MIN: usize = 32;
@@ -147,19 +143,11 @@ fn is_flush_due(state: &LogState) -> bool {
     index.pending.len() >= PENDING_ENTRIES_MAX
         || (state.staged_end.has_gaps && index.unsaved_gap.is_some())
         || lag >= DISTANCE_MAX
-        || (index.pending.len() >= PENDING_ENTRIES_MIN && is_long_ago(index.flushed_at, lag))
+        || (index.pending.len() >= PENDING_ENTRIES_MIN && is_long_ago(index.flushed_at))
 }
 
-/// Returns whether a file that lags by `lag` bytes may be written again. `last` is zero before this
-/// process first writes it, when the lag may be of any age.
-fn is_long_ago(last: Monotonic, lag: u64) -> bool {
-    let is_postponed = lag < SMALL_LAG_MAX && last > Monotonic::ZERO;
-    let age_min = if is_postponed {
-        SMALL_LAG_AGE_MIN
-    } else {
-        AGE_MIN
-    };
-    runtime::now().since(last) >= age_min
+fn is_long_ago(last: Monotonic) -> bool {
+    runtime::now().since(last) >= AGE_MIN
 }
 
 /// Returns whether the content of the segment's index file is known.
@@ -335,8 +323,7 @@ fn take_snapshot(shared: &Shared, core: &LogCore) {
     let is_worth_it =
         snapshots.distance >= SNAPSHOT_DISTANCE_FACTOR * SNAPSHOT_PRODUCER_SIZE * count;
     let is_lagging = snapshots.distance >= DISTANCE_MAX
-        || (snapshots.distance >= SNAPSHOT_DISTANCE_MIN
-            && is_long_ago(snapshots.taken_at, snapshots.distance));
+        || (snapshots.distance >= SNAPSHOT_DISTANCE_MIN && is_long_ago(snapshots.taken_at));
     let is_due = snapshots.segment != active.segment
         || snapshots.is_expired
         || (state.has_producers && is_lagging && is_worth_it);
@@ -634,27 +621,6 @@ mod tests {
             assert_eq!(shared.logs.snapshot_budget.available(), 7);
         }
     );
-
-    #[test]
-    fn another_snapshot_needs_a_mebibyte_or_thirty_seconds() {
-        runtime::testing::on_sim("lag", |dir| async move {
-            let shared = shared(&dir, 7);
-            let core = log(&shared, 1).await;
-            sync(&core);
-            for (seconds, kib, count) in [
-                (2, 128, 1),
-                (2, 1023, 1),
-                (0, 1024, 2),
-                (28, 128, 2),
-                (2, 128, 3),
-            ] {
-                runtime::sleep(Duration::from_secs(seconds)).await;
-                core.state.borrow_mut().snapshots.distance = kib * 1024;
-                flush_due(&shared, &core).await.unwrap();
-                assert_eq!(core.state.borrow().snapshots.sequence, count);
-            }
-        });
-    }
 
     runtime::both_backends!(
         a_large_snapshot_is_taken_after_many_times_its_size,
