@@ -75,14 +75,28 @@ fn restoring_a_copy_of_a_stopped_node_loses_no_record() {
 
 #[test]
 fn after_a_crash_of_all_nodes_any_two_of_three_elect_a_leader() {
-    let mut nodes = start("restores-two", &[1, 2, 3], "min.insync.replicas=1");
+    let nodes = start("restores-two", &[1, 2, 3], "min.insync.replicas=1");
+    assert_two_suffice_after_a_crash(nodes, 1);
+}
+
+#[test]
+fn two_logs_suffice_again_once_an_unsynced_topic_has_synced_a_record() {
+    let nodes = start("restores-synced", &[1, 2, 3], "durability=os");
+    nodes.run_ok("config set --topic t durability=group", b"");
+    // A later change proves that every node has the config.
+    create(&nodes, "later", &[1, 2, 3]);
+    nodes.run_ok("produce t", b"second\n");
+    assert_two_suffice_after_a_crash(nodes, 2);
+}
+
+fn assert_two_suffice_after_a_crash(mut nodes: Nodes, end: i64) {
     // Pause all nodes first, so that none is fenced while the others still run.
     (1..=3).for_each(|id| nodes.signal(id, "-STOP"));
     (1..=3).for_each(|id| nodes.kill(id));
     (2..=3).for_each(|id| nodes.spawn(id, &[]));
     (2..=3).for_each(|id| drop(nodes.await_log(id, " ready")));
-    await_condition("a node leads with the record", || {
-        (2..=3).any(|id| list_offset(&nodes, id, list_offsets::LATEST, 7) == (0, 1))
+    await_condition("a node leads with all records", || {
+        (2..=3).any(|id| list_offset(&nodes, id, list_offsets::LATEST, 7) == (0, end))
     });
 }
 

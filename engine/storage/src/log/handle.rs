@@ -157,7 +157,7 @@ impl Log {
         state.config = config;
     }
 
-    /// Records whether the replica may lack committed records.
+    /// Records whether the replica may lack committed records, which is assumed until this call.
     pub fn set_catching_up(&self, is_catching_up: bool) {
         self.core.state.borrow_mut().is_catching_up = is_catching_up;
     }

@@ -402,7 +402,7 @@ impl LogState {
             transactions: Transactions::default(),
             summaries: Summaries::default(),
             must_sync_to: Offset::ZERO,
-            is_catching_up: false,
+            is_catching_up: true,
             snapshots: Snapshots::none(end.segment),
             appends: Appends::Open,
             is_accessible: load_state == LoadState::Loaded,
