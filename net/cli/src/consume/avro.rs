@@ -47,10 +47,8 @@ impl AvroSchema {
             with_length.extend_from_slice(datum);
             rest = &with_length;
         }
-        let schema = &self.writer.schema;
-        // Collecting the names takes a pass over the whole schema.
-        let named = self.writer.has_references.then_some(schema);
-        let names = ResolvedSchema::new_with_schemata(named.into_iter().collect())?;
+        let Translated { schema, reused } = &self.writer;
+        let names = ResolvedSchema::new_with_schemata(reused.iter().collect())?;
         let reader = GenericDatumReader::builder(schema).resolved_writer_schemata(names);
         let json: Json<SIZE_MAX> = reader.build()?.read_deser(&mut rest).map_err(explain)?;
         if !rest.is_empty() {

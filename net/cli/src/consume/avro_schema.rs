@@ -27,8 +27,9 @@ const TOO_COMPLEX: &str = "the schema is too large or too deeply nested";
 
 pub(super) struct Translated {
     pub(super) schema: Schema,
-    /// Whether any named type is used more than once.
-    pub(super) has_references: bool,
+    /// The definitions of the types that are used more than once. The library searches them for
+    /// each datum, which is faster than searching the whole schema.
+    pub(super) reused: Vec<Schema>,
 }
 
 /// Translates the first schema. The others define the types to which it refers.
@@ -42,10 +43,10 @@ pub(super) fn translate(texts: &[String]) -> Result<Translated, Failure> {
     for schema in &schemas {
         translator.find_definitions(schema, "")?;
     }
-    Ok(Translated {
-        schema: translator.any(schemas.first().ok_or("there is no schema")?, "", 0)?,
-        has_references: translator.has_references,
-    })
+    let schema = translator.any(schemas.first().ok_or("there is no schema")?, "", 0)?;
+    let mut reused = Vec::new();
+    translator.collect_reused(&schema, &mut reused);
+    Ok(Translated { schema, reused })
 }
 
 #[derive(Default)]
@@ -55,7 +56,7 @@ struct Translator<'a> {
     /// The new names of the definitions that have been used. Several can share an original name.
     used: BTreeMap<*const Value, Name>,
     name_count: usize,
-    has_references: bool,
+    reused: BTreeSet<String>,
 }
 
 impl<'a> Translator<'a> {
@@ -131,7 +132,7 @@ impl<'a> Translator<'a> {
 
     fn named(&mut self, node: &Value, original: &str, depth: usize) -> Result<Schema, Failure> {
         if let Some(name) = self.used.get(&std::ptr::from_ref(node)).cloned() {
-            self.has_references = true;
+            self.reused.insert(name.name().to_owned());
             return Ok(Schema::Ref { name });
         }
         let name = self.new_name()?;
@@ -156,6 +157,30 @@ impl<'a> Translator<'a> {
         let fixed = FixedSchema::builder().name(self.new_name()?);
         let fixed = fixed.size(usize::try_from(size)?).build();
         Ok(wrap(name, form_of(node)?, Schema::Fixed(fixed)))
+    }
+
+    fn collect_reused(&self, schema: &Schema, found: &mut Vec<Schema>) {
+        let is_reused = |name: &Name| self.reused.contains(name.name());
+        match schema {
+            Schema::Record(RecordSchema { name, .. }) | Schema::Enum(EnumSchema { name, .. })
+                if is_reused(name) =>
+            {
+                found.push(schema.clone());
+            }
+            Schema::Record(record) => {
+                for field in &record.fields {
+                    self.collect_reused(&field.schema, found);
+                }
+            }
+            Schema::Union(union) => {
+                for branch in union.variants() {
+                    self.collect_reused(branch, found);
+                }
+            }
+            Schema::Array(array) => self.collect_reused(&array.items, found),
+            Schema::Map(map) => self.collect_reused(&map.types, found),
+            _ => {}
+        }
     }
 
     fn new_name(&mut self) -> Result<Name, Failure> {
