@@ -155,10 +155,11 @@ pub(crate) async fn find_spare(
     let mut spare = sorted.unused;
     let mut live_from = 0;
     if let Some((head, newest)) = sorted.begun.last() {
-        // If a power failure undid this head, the previous one would need the older files.
+        // If a power failure undid this head or its chunks, the journal would need the older files.
         let synced = newest.file.sync_data().await;
         synced.map_err(Error::io("sync", &newest.path))?;
-        live_from = head.live_from;
+        let chunks = read_chunks(head, newest).await;
+        live_from = chunks.map_err(Error::io("read", &newest.path))?.live_from;
     }
     let counter = live_from.max(1);
     let missing = Sequence { run, counter };
@@ -217,7 +218,7 @@ async fn sort(files: Vec<JournalFile>, run: Run) -> Result<Files, Error> {
     Ok(sorted)
 }
 
-async fn head_of(found: &JournalFile) -> io::Result<Result<Head, DecodeError>> {
+pub(super) async fn head_of(found: &JournalFile) -> io::Result<Result<Head, DecodeError>> {
     let start = read_range(found, 0..HEADERS_SIZE).await?.bytes;
     let announced = announced_head_size(&start).filter(|&size| size <= found.size);
     match announced {

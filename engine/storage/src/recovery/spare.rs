@@ -10,8 +10,8 @@ use crate::disk::{Layout, fs};
 use crate::error::Error;
 use crate::journal::GUARD_NAME;
 
-/// Deletes the files that no replay needs, except for one with which the new ring starts. No other
-/// task may have the journal open.
+/// Deletes the files that no replay needs. One stays for the new ring, unless the replay leaves it
+/// two others. No other task may have the journal open.
 pub(super) async fn remove(layout: &Layout, shard: ShardId) -> Result<(), Error> {
     // A file that is kept for an offline log would look unused.
     if fs::exists(&layout.journal(shard).join(GUARD_NAME)).await? {
@@ -23,9 +23,12 @@ pub(super) async fn remove(layout: &Layout, shard: ShardId) -> Result<(), Error>
     // If a power failure undid that file, the previous run would need its journal again.
     fs::sync_dir(layout.path()).await?;
     let files = find_files(layout, shard).await?;
+    let count = files.len();
     let mut spare = chain::find_spare(shard, files, written.sequence.run).await?;
     spare.sort_by_key(|file| file.size);
-    spare.pop();
+    if count - spare.len() < 2 {
+        spare.pop();
+    }
     for file in spare {
         fs::remove_file(&file.path).await?;
         // The last close frees the blocks in the background, which is too late for the retry.

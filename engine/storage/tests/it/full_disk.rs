@@ -194,6 +194,34 @@ fn a_replay_without_a_reserve_takes_the_space_of_spare_journal_files() {
     }
 }
 
+#[test]
+fn a_ring_that_has_wrapped_around_has_spare_files_for_a_replay_without_a_reserve() {
+    on_node(|handle| async move {
+        let dir = Path::new("/disk");
+        let node = open(dir).await.unwrap();
+        // The journal grows after a start. This time is simulated.
+        runtime::sleep(Duration::from_secs(1)).await;
+        let bytes = batch(1, 8_000, 0);
+        while node.store.metrics().checkpoints < 4 {
+            append_durably(&node.log(0), &bytes).await;
+        }
+        for _ in 0..6 {
+            append_durably(&node.log(1), &bytes).await;
+        }
+        node.kill();
+        runtime::remove_file(&dir.join("data/shard-0/reserve"))
+            .await
+            .unwrap();
+        fill(&handle, SpaceLimit::Disk).await;
+        let node = open(dir).await.unwrap();
+        assert_eq!(read_all(&node.log(1)).await.len(), 6);
+        assert_eq!(
+            node.log(0).delete_prefix(offset(50)).await.unwrap(),
+            offset(50)
+        );
+    });
+}
+
 /// Starts on a full disk that has no reserve, as earlier releases left it, and one fault.
 async fn open_without_reserve(handle: &NodeHandle, fault: DiskFault) -> Result<Node, Error> {
     let dir = Path::new("/disk");
