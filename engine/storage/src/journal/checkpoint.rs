@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use runtime::{Queue, TaskGroup};
 
-use super::kept::keep_oldest;
+use super::kept::{keep_oldest, release_unneeded};
 use super::ring::Journal;
 use crate::error::Offline;
 use crate::mutants::{self, Mutant};
@@ -26,9 +26,14 @@ pub(crate) async fn run_checkpoints(
     shared: Rc<Shared>,
     journal: Rc<Journal>,
 ) -> Result<Infallible, Offline> {
+    let mut kept = Vec::new();
     loop {
         let changed = journal.changed.changed();
         shared.check_online()?;
+        if !kept.is_empty() {
+            let released = Box::pin(release_unneeded(&shared, &journal, &mut kept)).await;
+            released.map_err(|error| shared.fail("releasing a journal file", &error))?;
+        }
         let Some((ordinal, logs)) = journal.due_for_checkpoint() else {
             // Keep running while the store is closing, because the last rounds may need a free
             // file.
@@ -44,8 +49,8 @@ pub(crate) async fn run_checkpoints(
             .filter(has_failed_before_checkpoint)
             .collect();
         if !failed.is_empty() {
-            let kept = Box::pin(keep_oldest(&shared, &journal, &failed)).await;
-            kept.map_err(|error| shared.fail("keeping a journal file", &error))?;
+            let file = Box::pin(keep_oldest(&shared, &journal, &failed)).await;
+            kept.push(file.map_err(|error| shared.fail("keeping a journal file", &error))?);
             continue;
         }
         journal.retire_oldest(ordinal);

@@ -13,6 +13,7 @@ use types::{ByteCount, Monotonic};
 
 use super::head::{HEADERS_SIZE, Head};
 use super::ring::{Journal, JournalFile};
+use super::round::small_file_room;
 use crate::config::{StoreOptions, largest_next};
 use crate::disk::{fs, journal_name};
 use crate::format::Sequence;
@@ -32,6 +33,7 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
     let mut retry_at: Option<Monotonic> = None;
     loop {
         delete_undersized(journal).await?;
+        let changed = journal.changed.changed();
         let (size, wanted, needed) = journal.sizes();
         let next = next_file_size(&shared.options, size, needed);
         let may_grow = size < shared.options.journal_size_max.0.max(FILES_MIN * next);
@@ -40,7 +42,7 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
         let stuck = too_small || !journal.has_other();
         let is_paused = retry_at.is_some_and(|it| runtime::now() < it || shared.space.is_full());
         if (size >= wanted || is_paused) && !stuck {
-            journal.changed.changed().await;
+            changed.await;
             continue;
         }
 
@@ -49,7 +51,14 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
             .layout
             .journal(shared.shard)
             .join(journal_name(index));
-        match make_file(shared, &path, index, next).await {
+        let mut made = make_file(shared, &path, index, next).await;
+        // Retention needs the journal to free any space, so a smaller file is better than none.
+        let least = block_ceil(needed + small_file_room(shared.options.journal_file_size) / 2);
+        if stuck && least < next && made.as_ref().is_err_and(runtime::is_disk_full) {
+            fs::remove_if_there(&path).await?;
+            made = make_file(shared, &path, index, least).await;
+        }
+        match made {
             Ok(file) => journal.add_file(file),
             Err(error) if runtime::is_disk_full(&error) => {
                 // The existing ring keeps working, it just wraps around sooner.
@@ -61,8 +70,8 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
                     continue;
                 }
                 if !shared.space.report_full().await? {
-                    // A ring that has no usable file stalls until space is freed.
-                    shared.space.until_not_full().await;
+                    // A ring that has no usable file stalls until space is freed, or it needs less.
+                    runtime::race(shared.space.until_not_full(), changed).await;
                 }
             }
             Err(error) => return Err(error),

@@ -1,16 +1,18 @@
 //! Keeps the journal files that have records of an offline log, without stopping the other logs.
 //!
 //! Such a file cannot be checkpointed, so it leaves the ring unchanged. Before that, a note called
-//! `kept-K` tells the next replay which logs still need `journal-K`. The next run uses the file
-//! again. See docs/formats/journal.md.
+//! `kept-K` tells the next replay which logs still need `journal-K`. The file returns to the ring
+//! when those logs are deleted, or with the next run. See docs/formats/journal.md.
 
 use std::io;
+use std::path::PathBuf;
 use std::rc::Rc;
 
-use types::ByteCount;
+use types::{ByteCount, Incarnation};
 
 use super::head::{Head, head_size, refused_head};
-use super::ring::Journal;
+use super::ring::{Journal, JournalFile};
+use crate::disk::fs;
 use crate::format::Sequence;
 use crate::shared::Shared;
 use crate::state::LogCore;
@@ -26,12 +28,20 @@ pub(crate) fn kept_index(name: &str) -> Option<u64> {
     name.strip_prefix(PREFIX)?.parse().ok()
 }
 
+/// A file that has left the ring.
+pub(super) struct Kept {
+    file: Rc<JournalFile>,
+    note: PathBuf,
+    /// The offline logs that need it.
+    logs: Vec<Incarnation>,
+}
+
 /// Takes the oldest live file out of the ring. All logs but the `failed` ones must be checkpointed.
 pub(super) async fn keep_oldest(
     shared: &Shared,
     journal: &Journal,
     failed: &[Rc<LogCore>],
-) -> io::Result<()> {
+) -> io::Result<Kept> {
     let (index, counters) = journal.oldest();
     let mut ends = Vec::with_capacity(failed.len());
     for core in failed {
@@ -61,7 +71,37 @@ pub(super) async fn keep_oldest(
         .space
         .retry_while_full(|| shared.is_closing(), write)
         .await?;
-    journal.remove_oldest();
+    Ok(Kept {
+        file: journal.remove_oldest(),
+        note: path,
+        logs: failed.iter().map(|it| it.id.incarnation).collect(),
+    })
+}
+
+/// Returns the files to the ring whose logs have all been deleted.
+pub(super) async fn release_unneeded(
+    shared: &Shared,
+    journal: &Journal,
+    kept: &mut Vec<Kept>,
+) -> io::Result<()> {
+    let is_unneeded = |it: &Kept| it.logs.iter().all(|&log| shared.logs.get(log).is_none());
+    while let Some(position) = kept.iter().position(is_unneeded) {
+        let Kept { file, note, .. } = kept.remove(position);
+        let directory = shared.layout.journal(shared.shard);
+        let remove = async || -> io::Result<()> {
+            fs::remove_if_there(&note).await?;
+            if kept.is_empty() {
+                fs::remove_if_there(&directory.join(GUARD_NAME)).await?;
+            }
+            Ok(())
+        };
+        shared
+            .space
+            .retry_while_full(|| shared.is_closing(), remove)
+            .await?;
+        runtime::sync_dir(&directory).await?;
+        journal.take_back(file);
+    }
     Ok(())
 }
 

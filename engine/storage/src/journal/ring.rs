@@ -209,7 +209,7 @@ impl Journal {
         }
     }
 
-    fn notify_changed(&self) {
+    pub(crate) fn notify_changed(&self) {
         self.changed.update(|changes| *changes += 1);
     }
 
@@ -301,8 +301,8 @@ impl Journal {
         }
         let head_size = head_size(ends.len());
         let needed = head_size + chunk_size + BLOCK_SIZE;
-        self.state.borrow_mut().needed_file_size = needed;
-        if self.state.borrow_mut().drop_undersized() {
+        let before = std::mem::replace(&mut self.state.borrow_mut().needed_file_size, needed);
+        if self.state.borrow_mut().drop_undersized() || needed < before {
             self.notify_changed();
         }
         let Some((file, head, ordinal)) = self.take_free(ends) else {
@@ -458,12 +458,24 @@ impl Journal {
     }
 
     /// Takes the oldest live file out of the ring, which then grows by another one.
-    pub(super) fn remove_oldest(&self) {
-        {
+    pub(super) fn remove_oldest(&self) -> Rc<JournalFile> {
+        let file = {
             let state = &mut *self.state.borrow_mut();
             assert!(state.live.len() >= 2);
             let oldest = state.live.pop_front().expect("at least two files are live");
             state.size -= oldest.file.size;
+            oldest.file
+        };
+        self.notify_changed();
+        file
+    }
+
+    /// Adds a file from [`Self::remove_oldest`] again, as if it had just been checkpointed.
+    pub(super) fn take_back(&self, file: Rc<JournalFile>) {
+        {
+            let state = &mut *self.state.borrow_mut();
+            state.size += file.size;
+            state.retired.push((file, state.sequence.counter));
         }
         self.notify_changed();
     }

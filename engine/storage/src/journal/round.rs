@@ -400,11 +400,13 @@ impl Rounds {
     async fn next_file(&mut self) -> Result<(), Offline> {
         self.sync_all().await?;
         self.want_size();
-        let chunk_size = self.room_needed();
+        let mut chunk_size = u64::MAX;
         let mut has_stalled = false;
         loop {
             self.shared.check_online()?;
             let changed = self.journal.changed.changed();
+            // The ring shrinks during the wait if it keeps files for an offline log.
+            chunk_size = chunk_size.min(self.room_needed());
             match self.journal.begin_file(&self.shared, chunk_size).await {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}

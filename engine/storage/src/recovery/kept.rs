@@ -1,11 +1,12 @@
 //! Reads the journal files that the last run has kept for its offline logs (`journal::kept`).
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use types::limits::CLUSTER_PARTITIONS_MAX;
 use types::{ByteCount, ShardId};
 
-use super::chain::{Chain, read_kept};
+use super::chain::{Chain, head_of, read_kept};
 use super::files;
 use super::known_logs::KnownLogs;
 use crate::disk::{Layout, Salvaged, fs, journal_name};
@@ -56,7 +57,13 @@ async fn notes(
         let path = directory.join(&entry.name);
         let read = Salvaged::read_file(layout.path(), &path, size_max).await;
         let bytes = read.map_err(Error::io("read", &path))?.bytes;
-        let note = read_head(&bytes).map_err(|error| error.in_file(path))?;
+        let note = match read_head(&bytes) {
+            Ok(note) => note,
+            Err(error) if may_be_kept(&directory, index, chain).await? => {
+                return Err(error.in_file(path));
+            }
+            Err(_) => continue,
+        };
         if note.sequence.run == chain.head.sequence.run && note.live_from < chain.live_from {
             notes.insert(note.live_from, (index, note));
         }
@@ -64,12 +71,30 @@ async fn notes(
     Ok(notes)
 }
 
-/// Removes the notes of earlier runs. One that reappears after a crash is ignored.
+/// Returns `false` if the head of a journal file shows that the replay needs no note about it.
+async fn may_be_kept(directory: &Path, index: u64, chain: &Chain) -> Result<bool, Error> {
+    let file = files::open(index, directory.join(journal_name(index))).await?;
+    let head = head_of(&file)
+        .await
+        .map_err(Error::io("read", &file.path))?;
+    Ok(head.ok().is_none_or(|it| {
+        it.sequence.run == chain.head.sequence.run
+            && (1..chain.live_from).contains(&it.sequence.counter)
+    }))
+}
+
+/// Durably removes the notes of earlier runs, because a damaged note does not show its run.
 pub(super) async fn remove_notes(layout: &Layout, shard: ShardId) -> Result<(), Error> {
     let directory = layout.journal(shard);
-    let removed = fs::remove_matching(&directory, |name| {
-        name == GUARD_NAME || kept_index(name).is_some()
-    })
-    .await;
-    removed.map_err(Error::io("removal", directory))
+    let is_note = |name: &str| name == GUARD_NAME || kept_index(name).is_some();
+    if !fs::list_dir(&directory)
+        .await?
+        .iter()
+        .any(|it| is_note(&it.name))
+    {
+        return Ok(());
+    }
+    let removed = fs::remove_matching(&directory, is_note).await;
+    removed.map_err(Error::io("removal", &directory))?;
+    fs::sync_dir(&directory).await
 }
