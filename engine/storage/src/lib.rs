@@ -69,7 +69,7 @@ mod state;
 mod store;
 mod transactions;
 
-pub use catalog::{DataDir, DataDirs, UNKNOWN_LOGS_HINT};
+pub use catalog::{DataDir, DataDirs, UNKNOWN_LOGS_HINT, find_old_logs};
 pub use compaction::{CompactionLimits, Compactor};
 pub use config::{Compaction, Durability, LogConfig, StoreOptions};
 pub use damage::{EpochBounds, FoundBatches, Lost, RepairError};

@@ -11,7 +11,7 @@ use runtime::{BlockingWork, Queue, Task, Walk};
 use types::{ByteCount, CollectMap, Incarnation, ShardId};
 
 use crate::config::{LogConfig, StoreOptions};
-use crate::disk::{Layout, fs};
+use crate::disk::{Layout, check_disk, fs};
 use crate::error::{Error, Offline, ReadError};
 use crate::format::LogEnd;
 use crate::journal::{
@@ -198,8 +198,11 @@ impl ShardStore {
         shared.files.evict(incarnation, None);
         shared.indexes.remove_all(incarnation);
         drop((io, segments_lock, syncing, loading));
-        if self.0.journal.is_none() {
+        let Some(journal) = &self.0.journal else {
             return Ok(());
+        };
+        if core.has_kept_frames.get() {
+            journal.notify_changed();
         }
         let directory = shared.layout.log(&core.id);
         if !fs::exists(&directory).await? {
@@ -294,13 +297,8 @@ impl ShardStore {
 
     /// Returns whether the disk fails even the read of a file that belongs to no log.
     pub async fn fails_reads(&self) -> bool {
-        let path = self.0.shared.layout.path().join(crate::disk::META_NAME);
-        let read = async {
-            let file = runtime::File::open(&path, runtime::OpenMode::ReadOnly).await?;
-            file.read_at(0, 1).await
-        };
-        read.await
-            .is_err_and(|error| runtime::is_unreadable(&error))
+        let read = check_disk(self.0.shared.layout.path()).await;
+        read.is_err_and(|error| runtime::is_unreadable(&error))
     }
 
     /// Returns a snapshot of the store's metrics.

@@ -81,7 +81,7 @@ impl DataDirs {
                 Err(error) => Some(Err(error)),
             });
         }
-        let mut ids = listed.clone().unwrap_or_default();
+        let mut ids = listed.unwrap_or_default();
         let opened = |dirs: &[Option<Result<DataDir, Error>>]| -> Vec<Identity> {
             let opened = dirs.iter().flatten().flatten();
             opened.map(DataDir::directory_id).collect()
@@ -98,7 +98,8 @@ impl DataDirs {
                 ids.push(id);
             }
         }
-        if ids.len() > listed.map_or(0, |listed| listed.len()) {
+        // An unchanged list is written too, because one of its copies may be damaged or missing.
+        if !ids.is_empty() {
             let write = async || directories::write(&root, &ids).await;
             with_spare_journals(&root, write).await?; // invariant 2
         }

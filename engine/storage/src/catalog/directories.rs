@@ -10,7 +10,7 @@ use std::path::Path;
 use types::ByteCount;
 
 use super::list;
-use crate::disk::fs;
+use crate::disk::{copies, fs};
 use crate::error::Error;
 use crate::log_id::Identity;
 
@@ -28,14 +28,13 @@ pub(super) async fn read(first: &Path) -> Result<Option<Vec<Identity>>, Error> {
     if !fs::exists(&path).await? {
         return Ok(None);
     }
-    let bytes = fs::read_file(&path, FILE_SIZE_MAX).await?;
-    parse(&bytes, &path).map(Some)
+    copies::read(&path, FILE_SIZE_MAX, parse).await.map(Some)
 }
 
 /// Durably writes the IDs of the other directories.
 pub(super) async fn write(first: &Path, others: &[Identity]) -> Result<(), Error> {
     let path = first.join(FILE_NAME);
-    fs::write_file_durably(&path, &to_bytes(others)).await
+    copies::write(&path, &to_bytes(others)).await
 }
 
 fn to_bytes(others: &[Identity]) -> Vec<u8> {

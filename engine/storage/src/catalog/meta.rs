@@ -8,10 +8,11 @@ use types::{ByteCount, NodeId};
 use zerocopy::little_endian::{I32, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::disk::fs;
+use crate::disk::{Layout, copies, fs};
 use crate::error::Error;
 use crate::format::checksum;
 use crate::log_id::Identity;
+use crate::recovery::read_ends;
 
 /// The format version of the data directory. Version 2 added the journal secret and did not change
 /// this file.
@@ -64,11 +65,21 @@ impl Meta {
         }
     }
 
-    /// Reads the file. Fails if it is damaged, has a newer format, or belongs to another node.
+    /// Reads the file. Fails if both copies are damaged, or if it has a newer format or belongs to
+    /// another node.
     pub(super) async fn read(root: &Path, node: NodeId) -> Result<Self, Error> {
         let path = root.join(FILE_NAME);
-        let bytes = fs::read_file(&path, ByteCount::kib(4)).await?;
-        let meta = parse(&bytes, path, version_of(root).await?)?;
+        let supported = version_of(root).await?;
+        let decode = |bytes: &[u8], from: &Path| {
+            parse(bytes, from.to_owned(), supported).map(|meta| (meta, from != path.as_path()))
+        };
+        let (mut meta, is_copy) = copies::read(&path, ByteCount::kib(4), decode).await?;
+        // Releases up to 0.6.0 do not update the copy.
+        if is_copy
+            && let Ok(Some(ends)) = Box::pin(read_ends(&Layout::new(root.to_path_buf(), 0))).await
+        {
+            meta.generation = meta.generation.max(ends.sequence.run.generation);
+        }
         if meta.node != node {
             return Err(Error::ForeignNode {
                 path: root.into(),
@@ -86,7 +97,7 @@ impl Meta {
 
     pub(super) async fn write_as(&self, root: &Path, version: u32) -> Result<(), Error> {
         let path = root.join(FILE_NAME);
-        fs::write_file_durably(&path, self.to_raw(version).as_bytes()).await
+        copies::write(&path, self.to_raw(version).as_bytes()).await
     }
 
     fn to_raw(self, version: u32) -> RawMeta {

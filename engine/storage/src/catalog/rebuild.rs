@@ -6,7 +6,7 @@
 //! 2. No journal is replayed while `rebuilding/` exists, because only some files may have moved.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use types::{ByteCount, Incarnation};
 use zerocopy::little_endian::U64;
@@ -14,43 +14,78 @@ use zerocopy::little_endian::U64;
 use super::data_dir::DataDir;
 use super::list;
 use super::meta::{DATA_VERSION, LOST_LOGS_NAME, REBUILD_VERSION};
-use crate::disk::{fs, shrink_file};
+use crate::disk::{Layout, copies, fs, shrink_file};
 use crate::error::Error;
 use crate::recovery::with_reclaim;
 
 const STAGING_NAME: &str = "rebuilding";
+
+/// The beginning of the name that this folder gets in `removed/`.
+const KEPT_NAME: &str = "rebuild";
+
+const UNSYNCED_NAME: &str = "unsynced";
 
 const MAGIC: [u8; 8] = *b"rrlogs\n\0";
 
 /// Enough for the maximum number of partitions in a cluster.
 const FILE_SIZE_MAX: ByteCount = ByteCount::mib(64);
 
+/// Returns a folder with the logs that the data directory `root` had before a rebuild, if it has one.
+pub async fn find_old_logs(root: &Path) -> Result<Option<PathBuf>, Error> {
+    let removed = Layout::new(root.to_path_buf(), 0).removed();
+    let listed = fs::list_if_there(&removed).await;
+    let listed = listed.map_err(Error::io("listing", &removed))?;
+    let found = listed.iter().find(|it| it.name.starts_with(KEPT_NAME));
+    Ok(found.map(|it| removed.join(&it.name)))
+}
+
 impl DataDir {
     /// Returns the logs that the node has given up and has yet to report as lost.
     pub async fn lost_logs(&self) -> Result<BTreeSet<Incarnation>, Error> {
         let path = self.layout().path().join(LOST_LOGS_NAME);
-        let read = fs::read_if_there(&path, FILE_SIZE_MAX).await;
-        let Some(bytes) = read.map_err(Error::io("read", &path))? else {
+        if !fs::exists(&path).await? {
             return Ok(BTreeSet::new());
+        }
+        let parse = |bytes: &[u8], path: &Path| -> Result<BTreeSet<Incarnation>, Error> {
+            let logs = list::decode::<U64>(MAGIC, bytes).map_err(|error| error.in_file(path))?;
+            Ok(logs.iter().map(|it| Incarnation(it.get())).collect())
         };
-        let logs = list::decode::<U64>(MAGIC, &bytes).map_err(|error| error.in_file(&path))?;
-        Ok(logs.iter().map(|it| Incarnation(it.get())).collect())
+        copies::read(&path, FILE_SIZE_MAX, parse).await
     }
 
     /// Durably replaces the result of [`Self::lost_logs`].
     pub async fn set_lost_logs(&self, logs: &BTreeSet<Incarnation>) -> Result<(), Error> {
         let root = self.layout().path();
+        let path = root.join(LOST_LOGS_NAME);
         if logs.is_empty() {
             self.set_version(DATA_VERSION).await?;
-            let path = root.join(LOST_LOGS_NAME);
-            let removed = fs::remove_if_there(&path).await;
-            removed.map_err(Error::io("removal", path))?;
+            copies::remove(&path).await?;
             return fs::sync_dir(root).await;
         }
         let logs: Vec<U64> = logs.iter().map(|it| it.0.into()).collect();
-        self.write(LOST_LOGS_NAME, &list::encode(MAGIC, &logs))
-            .await?;
+        let bytes = list::encode(MAGIC, &logs);
+        with_reclaim(root, async || copies::write(&path, &bytes).await).await?;
         self.set_version(REBUILD_VERSION).await
+    }
+
+    /// Returns whether a log may still lack unsynced records that a reported power failure has taken.
+    pub async fn may_lack_records(&self) -> Result<bool, Error> {
+        fs::exists(&self.layout().path().join(UNSYNCED_NAME)).await
+    }
+
+    /// Sets the result of [`Self::may_lack_records`]. Only `true` needs to survive a crash.
+    pub async fn set_may_lack_records(&self, may_lack: bool) -> Result<(), Error> {
+        if may_lack {
+            return self.write(UNSYNCED_NAME, b"\n").await;
+        }
+        if !self.may_lack_records().await? {
+            return Ok(());
+        }
+        let root = self.layout().path();
+        with_reclaim(root, async || {
+            fs::remove_file(&root.join(UNSYNCED_NAME)).await
+        })
+        .await
     }
 
     /// Moves all logs and journals to `removed/`. No store may be open.
@@ -69,7 +104,7 @@ impl DataDir {
             return Ok(());
         }
         Box::pin(with_reclaim(root, async || self.move_logs(&staging).await)).await?;
-        Box::pin(self.keep(&staging, "rebuild")).await
+        Box::pin(self.keep(&staging, KEPT_NAME)).await
     }
 
     async fn move_logs(&self, staging: &Path) -> Result<(), Error> {
@@ -113,7 +148,7 @@ impl DataDir {
         };
         with_reclaim(root, rename).await?;
         fs::sync_dir(&removed).await?;
-        tracing::warn!(path = %to.display(), "kept the old files: delete them once the cluster is healthy, or move them if the disk has no room for a second copy");
+        tracing::warn!(path = %to.display(), "kept the old files, which may have the only copy of some records until all replicas of this node are in sync again (see docs/recovery.md)");
         fs::sync_dir(from.parent().unwrap_or(root)).await
     }
 }

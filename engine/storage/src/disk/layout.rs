@@ -110,6 +110,11 @@ pub(crate) fn root_of(path: &Path) -> &Path {
     path.ancestors().nth(2).unwrap_or(path)
 }
 
+/// Returns the path of the second copy of a small file.
+pub(super) fn copy_of(path: &Path) -> PathBuf {
+    path.with_extension("copy")
+}
+
 /// Returns a segment's file name: its base offset in 20 digits.
 pub(crate) fn segment_name(segment: Offset) -> String {
     format!("{:020}.log", segment.get())

@@ -1,5 +1,6 @@
 //! Access to a data directory: its paths, open files, free space and read buffers.
 
+pub(crate) mod copies;
 mod coverage;
 mod files;
 mod finding;
@@ -26,6 +27,6 @@ pub(crate) use salvage::{Salvaged, confirm_damage};
 pub(crate) use space::{Space, Uncovered};
 pub use space::{SpaceLevel, active_segment_share};
 pub(crate) use unreadable::{
-    read_block, read_dispensable, read_prefix, readable_len, retry_bad_blocks, unless_unreadable,
-    unreadable_records,
+    check_disk, read_block, read_dispensable, read_prefix, readable_len, retry_bad_blocks,
+    unless_unreadable, unreadable_records,
 };

@@ -7,7 +7,7 @@ use runtime::{File, OpenMode, ReadBuffer, is_unreadable};
 use types::size::block_floor;
 use types::{BLOCK_SIZE, ByteCount};
 
-use super::layout::{META_NAME, root_of};
+use super::layout::{META_NAME, copy_of, root_of};
 use crate::mutants::{self, Mutant};
 
 /// Data counts as unreadable once this many reads of it have failed in a row.
@@ -107,9 +107,19 @@ pub(super) async fn unless_unreadable_in<T>(
     Ok(None)
 }
 
-/// Fails if the disk with a data directory cannot read an unrelated file.
-async fn check_disk(root: &Path) -> io::Result<()> {
-    let file = File::open(&root.join(META_NAME), OpenMode::ReadOnly).await?;
+/// Fails if the disk with a data directory can read neither copy of an unrelated file.
+pub(crate) async fn check_disk(root: &Path) -> io::Result<()> {
+    let path = root.join(META_NAME);
+    match read_first_byte(&path).await {
+        Err(error) if is_unreadable(&error) => {
+            read_first_byte(&copy_of(&path)).await.or(Err(error))
+        }
+        read => read,
+    }
+}
+
+async fn read_first_byte(path: &Path) -> io::Result<()> {
+    let file = File::open(path, OpenMode::ReadOnly).await?;
     file.read_at(0, 1).await.map(drop)
 }
 

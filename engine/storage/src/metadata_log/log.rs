@@ -352,10 +352,9 @@ async fn read_stored(layout: &Layout, path: &Path) -> Result<Vec<u8>, Error> {
     // become the only voter of a new quorum.
     let is_erased = read.bytes.iter().all(|&byte| byte == 0)
         && fs::exists(&layout.path().join(REGISTERED_NAME)).await?;
-    match read
-        .unreadable
-        .first()
-        .copied()
+    let unreadable = read.unreadable.first().copied();
+    match unreadable
+        .filter(|&block| !ends_before(&read.bytes, block))
         .or_else(|| is_erased.then_some(0))
     {
         Some(position) => Err(Error::Damaged {
@@ -364,6 +363,15 @@ async fn read_stored(layout: &Layout, path: &Path) -> Result<Vec<u8>, Error> {
         }),
         None => Ok(read.bytes),
     }
+}
+
+/// Returns whether zeros follow the last unit up to `position`, so that no unit reaches that far.
+fn ends_before(bytes: &[u8], position: u64) -> bool {
+    let Ok(Some((_, end))) = read_file(bytes) else {
+        return false;
+    };
+    let gap = bytes.get(ByteCount(end.position).as_usize()..ByteCount(position).as_usize());
+    gap.is_some_and(|it| !it.is_empty() && it.iter().all(|&byte| byte == 0))
 }
 
 /// Writes a whole log to a temporary file and renames it to `path`. The caller must sync the

@@ -34,7 +34,7 @@ pub(crate) async fn write(layout: &Layout, ends: Vec<LogEnd>) -> Result<(), Erro
 }
 
 /// Reads the file. Only the journals of its run have newer data. Returns `None` if no run has written it yet.
-pub(super) async fn read(layout: &Layout) -> Result<Option<Head>, Error> {
+pub(crate) async fn read(layout: &Layout) -> Result<Option<Head>, Error> {
     let path = layout.ends();
     if !fs::exists(&path).await? {
         return Ok(None);

@@ -31,8 +31,6 @@ pub(crate) enum Disposition {
 #[derive(Clone, Debug, Default)]
 pub struct KnownLogs {
     logs: BTreeMap<Incarnation, LogId>,
-    /// The logs whose committed records another replica has too.
-    replicated: BTreeSet<Incarnation>,
     /// Incarnations that were never allocated.
     unused: Vec<Range<Incarnation>>,
     /// The unknown logs, identified by their directory names.
@@ -49,19 +47,11 @@ impl KnownLogs {
         let logs = logs.into_iter().map(|id| (id.incarnation, id));
         Self {
             logs: logs.collect_map(),
-            replicated: BTreeSet::new(),
             unused,
             unknown: BTreeMap::new(),
             tiered: BTreeSet::new(),
             dropped: BTreeMap::new(),
         }
-    }
-
-    /// Names the logs whose committed records another replica has. Any other is the only copy.
-    #[must_use]
-    pub fn with_replicated(mut self, logs: impl IntoIterator<Item = Incarnation>) -> Self {
-        self.replicated.extend(logs);
-        self
     }
 
     /// Names the tiered topics, whose dropped logs the caller must open and delete.
@@ -75,10 +65,6 @@ impl KnownLogs {
     pub fn retain_dropped(&mut self, can_open: impl Fn(Incarnation) -> bool) -> Vec<LogId> {
         self.dropped.retain(|&log, _| can_open(log));
         self.dropped.values().copied().collect()
-    }
-
-    pub(crate) fn is_replicated(&self, incarnation: Incarnation) -> bool {
-        self.replicated.contains(&incarnation)
     }
 
     /// Records the full ID of an unlisted log, since the journal has only its incarnation.

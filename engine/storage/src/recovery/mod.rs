@@ -24,7 +24,7 @@ mod redo;
 mod replay;
 mod spare;
 
-pub(crate) use ends::write as write_ends;
+pub(crate) use ends::{read as read_ends, write as write_ends};
 pub(crate) use files::list_journals;
 pub(crate) use known_logs::Disposition;
 pub(crate) use new_ring::{is_space_short, open_ring};

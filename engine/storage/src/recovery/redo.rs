@@ -102,8 +102,6 @@ pub(crate) struct Redo {
     /// Whether the log was reset and nothing was stored since, so that its old files may still
     /// exist.
     is_reset: bool,
-    /// Whether other replicas can restore unreadable records, so that they may be overwritten.
-    pub(super) is_replicated: bool,
 }
 
 /// A segment that is being redone.
@@ -114,7 +112,6 @@ struct Segment<'a> {
     base: Offset,
     /// The position after its last batch.
     length: u64,
-    is_replicated: bool,
     /// The positions of the unreadable blocks that were found.
     unreadable: RefCell<Vec<u64>>,
 }
@@ -300,12 +297,8 @@ impl Redo {
         }
         while let Err(error) = self.write(directory, end, &mut names, unreadable).await {
             let mut blocks = self.movable_runs().into_iter().map(|it| it.0);
-            match blocks.find(|it| unreadable.contains(it)) {
-                Some(block) if !self.is_replicated => {
-                    self.move_last_run(directory, block.segment, end).await?;
-                }
-                _ => return Err(error),
-            }
+            let block = blocks.find(|it| unreadable.contains(it)).ok_or(error)?;
+            self.move_last_run(directory, block.segment, end).await?;
         }
         if names == Names::Changed && !mutants::is_on(Mutant::DirectoryNotSynced) {
             fs::sync_if_there(directory)
@@ -329,7 +322,7 @@ impl Redo {
     }
 
     /// Gives the last run of a segment a new segment. The unreadable block before it then stays as it
-    /// is, because it has the only copy of its records and the error may pass.
+    /// is, because it may have the only copy of its records and the error may pass.
     async fn move_last_run(
         &mut self,
         directory: &Path,
@@ -413,7 +406,6 @@ impl Redo {
                 log: end.incarnation,
                 base: segment,
                 length,
-                is_replicated: self.is_replicated,
                 unreadable: RefCell::default(),
             };
             let redone = redo_and_end(&target, runs, end).await;
@@ -499,7 +491,11 @@ async fn redo_segment(segment: &Segment<'_>, runs: &[Run]) -> io::Result<()> {
         file.allocate(from, block_ceil(end) - from).await?;
     }
     for run in runs {
-        overlay(segment, run.position, &run.payload).await?;
+        let is_written = overlay(segment, run.position, &run.payload).await?;
+        // A direct write follows any other run, and has synced that run in the segment.
+        if !is_written && run.end() == segment.length {
+            return Err(unreadable_records(run.position));
+        }
     }
     Ok(())
 }
@@ -562,8 +558,9 @@ const PIECE_SIZE: u64 = 1024 * 1024;
 
 /// Writes the concatenated pieces of `payload` at an unaligned position.
 ///
-/// The first and last block are read beforehand if they have other records to preserve.
-async fn overlay(segment: &Segment<'_>, position: u64, payload: &[Bytes]) -> io::Result<()> {
+/// The first and last block are read beforehand if they have other records to preserve. Stops and
+/// returns `false` if one of them is unreadable.
+async fn overlay(segment: &Segment<'_>, position: u64, payload: &[Bytes]) -> io::Result<bool> {
     let size: u64 = payload.iter().map(|bytes| ByteCount::of(bytes).0).sum();
     let end = position + size;
     let mut pieces = payload.iter();
@@ -575,12 +572,15 @@ async fn overlay(segment: &Segment<'_>, position: u64, payload: &[Bytes]) -> io:
         let length = block_ceil(until) - floor;
         let mut buffer = AlignedBuffer::zeroed(ByteCount(length).as_usize());
         if !mutants::is_on(Mutant::PaddedRedo) {
-            if floor < at {
-                copy_block(segment, floor, &mut buffer, 0).await?;
+            if floor < at && !copy_block(segment, floor, &mut buffer, 0).await? {
+                return Ok(false);
             }
             let is_copied = floor < at && length == BLOCK_SIZE;
-            if until < segment.length.min(floor + length) && !is_copied {
-                copy_block(segment, floor, &mut buffer, length - BLOCK_SIZE).await?;
+            if until < segment.length.min(floor + length)
+                && !is_copied
+                && !copy_block(segment, floor, &mut buffer, length - BLOCK_SIZE).await?
+            {
+                return Ok(false);
             }
         }
         let used = ByteCount(at - floor).as_usize()..ByteCount(until - floor).as_usize();
@@ -599,32 +599,26 @@ async fn overlay(segment: &Segment<'_>, position: u64, payload: &[Bytes]) -> io:
         segment.file.write_at(buffer, floor).await?;
         at = until;
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Copies the file's block at `floor + offset` into the buffer. Bytes beyond the end of the file
-/// stay zero. So does an unreadable block of a replicated log, while that of any other is an error.
+/// stay zero. Returns `false` if the block is unreadable.
 async fn copy_block(
     segment: &Segment<'_>,
     floor: u64,
     buffer: &mut AlignedBuffer,
     offset: u64,
-) -> io::Result<()> {
+) -> io::Result<bool> {
     let position = floor + offset;
     let mut rereads = 0;
     let block = loop {
         match read_block(segment.directory, segment.file, position).await? {
             Some(block) => break block,
             None if rereads < REREADS_MAX => rereads += 1,
-            None if segment.is_replicated => {
-                let path = segment.file.path().display();
-                tracing::error!(%path, position, "overwriting unreadable records, which another replica must restore");
-                segment.report(position).await;
-                return Ok(());
-            }
             None => {
                 segment.report(position).await;
-                return Err(unreadable_records(position));
+                return Ok(false);
             }
         }
         runtime::sleep(REREAD_PAUSE).await;
@@ -633,5 +627,5 @@ async fn copy_block(
     let dest = buffer.get_mut(start..start + block.len());
     dest.ok_or(io::ErrorKind::InvalidInput)?
         .copy_from_slice(&block);
-    Ok(())
+    Ok(true)
 }

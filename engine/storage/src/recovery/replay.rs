@@ -120,7 +120,7 @@ pub async fn replay_journals(
     known: &KnownLogs,
     last: Shutdown,
 ) -> Result<Replayed, Error> {
-    // An attempt that fails may have created a lost directory or overwritten an unreadable block,
+    // An attempt that fails may have created a lost directory or avoided an unreadable block,
     // so the next one would not find that damage again.
     let damage = Rc::default();
     let replay = async || replay(layout, journals, known, last, &damage).await;
@@ -263,13 +263,11 @@ async fn redo_all(
     let slots = Semaphore::new(CONCURRENCY);
     let tasks = TaskGroup::new();
     let results = Rc::new(RefCell::new(Vec::with_capacity(redos.len())));
-    for (incarnation, mut redo) in redos {
+    for (incarnation, redo) in redos {
         let (Some(id), Some(mut end)) = (known.find(incarnation), ends.get(&incarnation).copied())
         else {
             continue;
         };
-        // Either may be outdated after a change of the replication factor.
-        redo.is_replicated = end.replicated_watermark.is_some() && known.is_replicated(incarnation);
         let permit = slots.acquire(1).await;
         let directory = layout.log(&id);
         let (results, damage) = (Rc::clone(&results), Rc::clone(damage));

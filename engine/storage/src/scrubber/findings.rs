@@ -3,6 +3,7 @@
 //! Otherwise such damage would be neither reported nor repaired until the next pass.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::time::Duration;
 
 use types::{ByteCount, Incarnation};
@@ -50,9 +51,9 @@ pub async fn tidy_findings(layout: &Layout, replayed: &Replayed) {
 }
 
 /// Lists the logs of a data directory that have a saved place of damage.
-pub async fn logs_with_findings(layout: &Layout) -> BTreeSet<Incarnation> {
-    let findings = Finding::list(layout.path()).await.unwrap_or_default();
-    findings.iter().map(|it| it.log).collect()
+pub async fn logs_with_findings(layout: &Layout) -> io::Result<BTreeSet<Incarnation>> {
+    let findings = Finding::list(layout.path()).await?;
+    Ok(findings.iter().map(|it| it.log).collect())
 }
 
 /// Checks the places that earlier runs have saved for a store's logs, and then saves those of this

@@ -11,6 +11,7 @@ use runtime::{AlignedBuffer, Chunk, File, OpenMode, both_backends};
 use storage::{DataDir, FirstBatch, Log, ReadError, ReadLimits, ReadResult, Watermark};
 use types::{ByteCount, NodeId};
 
+use crate::compaction::compacted;
 use crate::damage::{found_in, only_segment, read};
 use crate::metadata;
 use crate::support::*;
@@ -112,9 +113,12 @@ fn replicas_with_unreadable_blocks_serve_the_rest_and_repair_each_other() {
             read(&node.log(0), 4, 20).await.unwrap().end,
             Some(offset(12))
         );
-        for (number, places) in [(0, [3, 13]), (1, [8, 17])] {
+        // The first log is patched in both known places. The second is rewritten, which must find
+        // its other place by itself, and fetches the known one twice.
+        node.log(1).set_config(compacted(ByteCount::mib(1)));
+        for (number, places, copies) in [(0, &[3, 13][..], 4), (1, &[8], 6)] {
             let log = node.log(number);
-            for from in places {
+            for &from in places {
                 assert_damaged(&read(&log, from, 20).await);
             }
             let copied = Cell::new(0);
@@ -125,7 +129,7 @@ fn replicas_with_unreadable_blocks_serve_the_rest_and_repair_each_other() {
             log.repair(log.damaged_segment().unwrap(), find)
                 .await
                 .unwrap();
-            assert_eq!(copied.get(), 4, "each block has parts of two batches");
+            assert_eq!(copied.get(), copies, "each block has parts of two batches");
             assert_eq!(read_all(&log).await, want);
             assert_eq!(log.fault(), None);
         }
@@ -170,18 +174,43 @@ pub(crate) async fn crash_with_unreadable_end(dir: &Path, watermark: Watermark) 
 }
 
 #[test]
-fn redo_does_not_overwrite_unreadable_records_of_the_only_replica() {
-    on_sim("redo_sole", |dir| async move {
-        crash_with_unreadable_end(&dir, Watermark::Local).await;
-        let node = Node::open(&dir, 2).await;
-        let log = node.log(0);
-        assert_eq!(log.damaged_segment(), Some(offset(0)), "without a read");
-        assert_eq!(read(&log, 0, 21).await.unwrap().end, Some(offset(19)));
-        assert_damaged(&read(&log, 19, 21).await);
-        assert_eq!(read(&log, 20, 21).await.unwrap().end, Some(offset(21)));
-        node.close().await;
-        assert_intact_after_healing(&dir).await;
-    });
+fn redo_does_not_overwrite_unreadable_records() {
+    for watermark in [Watermark::Local, Watermark::Replicated] {
+        on_sim("redo_kept", move |dir| async move {
+            crash_with_unreadable_end(&dir, watermark).await;
+            let node = Node::open(&dir, 2).await;
+            let log = node.log(0);
+            assert_eq!(log.damaged_segment(), Some(offset(0)), "without a read");
+            assert_eq!(read(&log, 0, 21).await.unwrap().end, Some(offset(19)));
+            assert_damaged(&read(&log, 19, 21).await);
+            assert_eq!(read(&log, 20, 21).await.unwrap().end, Some(offset(21)));
+            node.close().await;
+            assert_intact_after_healing(&dir).await;
+        });
+    }
+}
+
+#[test]
+fn redo_skips_an_unreadable_block_that_a_direct_write_has_synced() {
+    for position in [position_of(19), position_of(20)] {
+        on_sim("redo_direct", move |dir| async move {
+            let node = Node::open(&dir, 2).await;
+            for seed in 0..19 {
+                append_durably(&node.log(0), &batch(1, VALUE_SIZE, seed)).await;
+            }
+            node.close().await;
+            let node = Node::open(&dir, 2).await;
+            for size in [VALUE_SIZE, 200_000] {
+                append_durably(&node.log(0), &batch(1, size, 0)).await;
+            }
+            node.kill();
+            spoil(&only_segment(&dir, 0), position);
+            let node = Node::open(&dir, 2).await;
+            assert_eq!(node.log(0).damaged_segment(), Some(offset(0)));
+            node.close().await;
+            assert_intact_after_healing(&dir).await;
+        });
+    }
 }
 
 #[test]
@@ -204,7 +233,7 @@ fn an_unreadable_block_does_not_stop_the_redo_of_a_replicated_log() {
 }
 
 #[test]
-fn a_redo_that_is_retried_on_a_full_disk_reports_the_block_that_it_has_overwritten() {
+fn a_redo_that_is_retried_on_a_full_disk_reports_the_block_that_it_has_avoided() {
     for after in 0..2 {
         on_sim("redo_retried", move |dir| async move {
             crash_with_unreadable_end(&dir, Watermark::Replicated).await;
@@ -336,6 +365,7 @@ fn an_outage_of_the_whole_disk_is_no_damage() {
         let node = written(&dir).await;
         spoil(&only_segment(&dir, 0), 0);
         spoil(&dir.join("data/meta"), 0);
+        spoil(&dir.join("data/meta.copy"), 0);
         let failed = read(&node.log(0), 0, 20).await;
         assert!(matches!(failed, Err(ReadError::Io(_))), "{failed:?}");
         assert_eq!(node.log(0).damaged_segment(), None);
@@ -351,6 +381,7 @@ fn a_block_that_is_known_to_be_unreadable_is_not_read_again() {
         assert_damaged(&read(&node.log(0), 0, 20).await);
         // Another failed read would now look like an outage.
         spoil(&dir.join("data/meta"), 0);
+        spoil(&dir.join("data/meta.copy"), 0);
         assert_damaged(&read(&node.log(0), 0, 20).await);
         node.kill();
     });

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use runtime::sim::this_node;
+use runtime::sim::{DiskError, DiskFault, DiskPlan, Operation, this_node};
 use runtime::testing::on_sim;
 use runtime::{File, OpenMode, both_backends};
 use storage::{DataDir, Error, LogConfig, MetadataLog, Watermark, keep_findings, replay_journals};
@@ -11,6 +11,7 @@ use types::{BLOCK_SIZE, ByteCount, NodeId, ShardId, TimestampMs, VoterId};
 
 use crate::bad_disk::{crash_with_unreadable_end, heal, spoil};
 use crate::damage::{only_segment, read};
+use crate::directories;
 use crate::journal_heads::newest_file;
 use crate::metadata;
 use crate::support::*;
@@ -102,6 +103,90 @@ fn a_segment_is_closed_although_its_last_block_is_unreadable() {
     }
 }
 
+#[test]
+fn a_bad_sector_in_one_copy_of_a_small_file_costs_nothing() {
+    on_sim("copies", |dir| async move {
+        let dirs = directories::open(&dir, &["a"]).await.unwrap();
+        let id = dirs.first().directory_id();
+        let lost = [log_id(0).incarnation].into();
+        dirs.first().set_lost_logs(&lost).await.unwrap();
+        drop(dirs);
+        spoil(&dir.join("first/lost-logs"), 0);
+        // Each start replaces the damaged copies.
+        for (generation, extension) in (2..).zip(["", "copy", ""]) {
+            for name in ["first/meta", "first/directories", "a/meta"] {
+                spoil(&dir.join(name).with_extension(extension), 0);
+            }
+            let dirs = directories::open(&dir, &["a"]).await.unwrap();
+            assert!(dirs.is_complete());
+            assert_eq!(dirs.first().directory_id(), id);
+            assert_eq!(dirs.first().generation(), generation);
+            assert_eq!(dirs.first().lost_logs().await.unwrap(), lost);
+        }
+        spoil(&dir.join("first/directories"), 0);
+        assert!(!directories::open(&dir, &[]).await.unwrap().is_complete());
+    });
+}
+
+#[test]
+fn an_outdated_copy_of_meta_does_not_repeat_a_generation() {
+    on_sim("outdated_copy", |dir| async move {
+        let copy = dir.join("data/meta.copy");
+        Node::open(&dir, 1).await.close().await;
+        let outdated = this_node().content(&copy);
+        Node::open(&dir, 1).await.close().await;
+        runtime::write_file_durably(&copy, &outdated).await.unwrap();
+        spoil(&dir.join("data/meta"), 0);
+        assert_eq!(Node::open(&dir, 1).await.dir.generation(), 3);
+    });
+}
+
+#[test]
+fn a_lock_file_that_cannot_be_overwritten_still_locks() {
+    on_sim("lock", |dir| async move {
+        let fault = DiskFault {
+            path_contains: "/LOCK".to_owned(),
+            ..DiskFault::once(Operation::Write, 0, DiskError::Io)
+        };
+        this_node().set_disk(DiskPlan {
+            faults: vec![fault],
+            ..DiskPlan::default()
+        });
+        let _node = Node::open(&dir, 1).await;
+        let second = DataDir::open(&dir.join("data"), NodeId(1)).await;
+        assert!(matches!(second, Err(Error::Locked { .. })), "{second:?}");
+    });
+}
+
+#[test]
+fn a_bad_sector_in_meta_is_no_outage_of_the_disk() {
+    on_sim("meta", |dir| async move {
+        let node = Node::open(&dir, 1).await;
+        spoil(&dir.join("data/meta"), 0);
+        assert!(!node.store.fails_reads().await);
+    });
+}
+
+#[test]
+fn a_bad_sector_in_the_metadata_log_is_damage_only_up_to_its_last_unit() {
+    for block in 0..6 {
+        on_sim("metadata_tail", move |dir| async move {
+            let data = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
+            let (log, mut content) = metadata::open_log(data.layout()).await;
+            metadata::append(&log, &mut content, &[7; 9_000]);
+            log.sync().await.unwrap();
+            drop(log);
+            spoil(&dir.join("data").join(metadata::FILE), block * BLOCK_SIZE);
+            let opened = MetadataLog::open(data.layout(), metadata::founder()).await;
+            if block < 3 {
+                assert!(matches!(opened, Err(Error::Damaged { .. })), "{block}");
+            } else {
+                assert_eq!(opened.unwrap().1, content);
+            }
+        });
+    }
+}
+
 /// Replays the journal, and ends like a process that is killed before it has saved the result.
 async fn interrupted_start(dir: &Path) {
     let data = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
@@ -112,7 +197,7 @@ async fn interrupted_start(dir: &Path) {
 }
 
 #[test]
-fn a_block_that_an_interrupted_start_has_overwritten_is_not_forgotten() {
+fn a_block_that_an_interrupted_start_has_avoided_is_not_forgotten() {
     on_sim("forgotten", |dir| async move {
         crash_with_unreadable_end(&dir, Watermark::Replicated).await;
         interrupted_start(&dir).await;

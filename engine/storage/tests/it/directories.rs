@@ -14,7 +14,7 @@ use crate::metadata::founder;
 use crate::support::*;
 
 /// Opens the directory `first` and then `others`, in the same order as a broker.
-async fn open(dir: &Path, others: &[&str]) -> Result<DataDirs, Error> {
+pub(crate) async fn open(dir: &Path, others: &[&str]) -> Result<DataDirs, Error> {
     let others: Vec<PathBuf> = others.iter().map(|name| dir.join(name)).collect();
     let first = DataDirs::open_first(&dir.join("first"), &others, NodeId(1)).await?;
     MetadataLog::open(first.layout(), founder()).await?;
@@ -200,9 +200,11 @@ both_backends!(
         );
         let names = ["file", "photos", "foreign", "damaged", "used", "good"];
         drop(open(&dir, &["damaged", "used", "good"]).await.unwrap());
-        runtime::write_file_durably(&dir.join("damaged/meta"), b"x")
-            .await
-            .unwrap();
+        for name in ["damaged/meta", "damaged/meta.copy"] {
+            runtime::write_file_durably(&dir.join(name), b"x")
+                .await
+                .unwrap();
+        }
         let used = DataDir::open(&dir.join("used"), NodeId(1)).await.unwrap();
         let dirs = open(&dir, &names).await.unwrap();
         let found = secondary_results(&dirs);

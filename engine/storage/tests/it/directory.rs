@@ -60,6 +60,13 @@ both_backends!(a_newer_or_damaged_directory_is_rejected, |dir| async move {
     let mut damaged = good;
     damaged[20] ^= 1;
     runtime::write_file_durably(&meta, &damaged).await.unwrap();
+    assert_eq!(
+        DataDir::open(&path, NodeId(1)).await.unwrap().generation(),
+        2
+    );
+    for copy in [meta, path.join("meta.copy")] {
+        runtime::write_file_durably(&copy, &damaged).await.unwrap();
+    }
     let opened = DataDir::open(&path, NodeId(1)).await;
     assert!(matches!(opened, Err(Error::Damaged { .. })), "{opened:?}");
 });

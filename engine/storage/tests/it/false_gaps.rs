@@ -12,6 +12,7 @@ use types::{ByteCount, Offset};
 use crate::bad_disk::write_out;
 use crate::compaction::{compact, compacted, keyed};
 use crate::damage::{found_in, only_segment};
+use crate::follow::copy;
 use crate::support::*;
 
 /// Byte positions within a batch of the fields that the tests corrupt. A flip changes a field
@@ -38,7 +39,7 @@ fn batches(gap: i64) -> Vec<Bytes> {
 async fn write(dir: &Path, logs: u64, batches: &[Bytes]) {
     let node = Node::open(dir, logs).await;
     for log in (0..logs).map(|number| node.log(number)) {
-        let end = log.copy(&batches.concat().into(), NOW).unwrap();
+        let end = copy(&log, &batches.concat().into()).await.unwrap();
         log.durable_to(end).await.unwrap();
         log.start_epoch(epoch(100)).await.unwrap();
     }
@@ -133,7 +134,7 @@ both_backends!(
         let want = stored(&batches.concat());
         let node = Node::open(&dir, 1).await;
         let log = node.log(0);
-        let end = log.copy(&batches.concat().into(), NOW).unwrap();
+        let end = copy(&log, &batches.concat().into()).await.unwrap();
         write_out(&log, end.get() - 1).await;
         let size = ByteCount::of(&batches[0]).0;
         flip(&only_segment(&dir, 0), 2 * size + BASE_OFFSET).await;
@@ -197,7 +198,7 @@ both_backends!(
         let kept = [&all[..3], &all[4..]].concat();
         let node = open().await.unwrap();
         for (log, batches) in [(node.log(0), &all), (node.log(1), &kept)] {
-            let end = log.copy(&batches.concat().into(), NOW).unwrap();
+            let end = copy(&log, &batches.concat().into()).await.unwrap();
             log.durable_to(end).await.unwrap();
         }
         node.close().await;
@@ -261,7 +262,7 @@ both_backends!(
         log.truncate(offset(195)).await.unwrap();
         assert_eq!(log.checksum_before(offset(195)).await.unwrap(), crc(2));
         log.until_writable().await.unwrap();
-        let end = log.copy(&batches[4], NOW).unwrap();
+        let end = copy(&log, &batches[4]).await.unwrap();
         assert_eq!(log.known_checksum_before(end), crc(4));
         node.close().await;
     }

@@ -322,7 +322,7 @@ fn a_full_disk_rejects_appends_serves_reads_and_recovers_after_a_deletion() {
     on_node(|set_disk| async move {
         let dir = PathBuf::from("/disk");
         let config = small_segments(ByteCount::kib(128));
-        let node = Node::open_with(&dir, tiny_reserve(), 1, config)
+        let node = Node::open_with(&dir, tiny_options(), 1, config)
             .await
             .unwrap();
         let log = node.log(0);
@@ -355,7 +355,7 @@ fn a_full_disk_rejects_appends_serves_reads_and_recovers_after_a_deletion() {
             .unwrap();
         let all = read_all(&log).await;
         node.kill();
-        let node = Node::open_with(&dir, tiny_reserve(), 1, config)
+        let node = Node::open_with(&dir, tiny_options(), 1, config)
             .await
             .unwrap();
         let found = read_all(&node.log(0)).await;

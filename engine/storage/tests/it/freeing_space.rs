@@ -66,18 +66,54 @@ enum Remedy {
     RemoveLog,
 }
 
+impl Remedy {
+    fn config(self) -> LogConfig {
+        match self {
+            Self::Size => small_segments(ByteCount::mib(1)),
+            _ => config(),
+        }
+    }
+
+    /// Frees the space of the first log.
+    async fn apply(self, node: &Node) {
+        let log = node.log(0);
+        let applied = async {
+            match self {
+                Self::Age => log.apply_retention(TimestampMs(i64::MAX)).await,
+                Self::Size => {
+                    log.set_config(LogConfig {
+                        retention_size: Some(ByteCount::mib(1)),
+                        ..self.config()
+                    });
+                    log.apply_retention(NOW).await
+                }
+                Self::DeleteRecords => {
+                    let deleted = log.delete_prefix(log.positions().end).await;
+                    deleted.map(|start| assert_eq!(start, log.positions().start))
+                }
+                Self::Reset => {
+                    let first = log.positions().end.advance(10);
+                    log.truncate_fully_and_start_at(first).await
+                }
+                Self::RemoveLog => node.store.remove_log(log_id(0).incarnation).await,
+            }
+        };
+        let applied = runtime::timeout(TIMEOUT, applied).await;
+        applied
+            .expect("the remedy does not wait for space")
+            .unwrap();
+    }
+}
+
 /// Fills the disk with batches of `size` bytes, applies `remedy`, and checks that appends resume.
 ///
 /// Depending on `size`, the last batches go through the journal, or wait for space before it.
 async fn recover(dir: &Path, remedy: Remedy, size: usize, tail_size_max: ByteCount) {
     let options = StoreOptions {
         tail_size_max,
-        ..tiny_reserve()
+        ..tiny_options()
     };
-    let config = match remedy {
-        Remedy::Size => small_segments(ByteCount::mib(1)),
-        _ => config(),
-    };
+    let config = remedy.config();
     let node = Node::open_with(dir, options, 2, config).await.unwrap();
     append_durably(&node.log(1), &batch(1, 10, 0)).await;
     // Give the journal time to grow.
@@ -85,28 +121,7 @@ async fn recover(dir: &Path, remedy: Remedy, size: usize, tail_size_max: ByteCou
     leave_free(ByteCount::mib(8)).await;
     fill_disk(&node, size).await;
     let log = node.log(0);
-    let applied = async {
-        match remedy {
-            Remedy::Age => log.apply_retention(TimestampMs(i64::MAX)).await,
-            Remedy::Size => {
-                log.set_config(LogConfig {
-                    retention_size: Some(ByteCount::mib(1)),
-                    ..config
-                });
-                log.apply_retention(NOW).await
-            }
-            Remedy::DeleteRecords => log.delete_prefix(log.positions().end).await.map(drop),
-            Remedy::Reset => {
-                let first = log.positions().end.advance(10);
-                log.truncate_fully_and_start_at(first).await
-            }
-            Remedy::RemoveLog => node.store.remove_log(log_id(0).incarnation).await,
-        }
-    };
-    let applied = runtime::timeout(TIMEOUT, applied).await;
-    applied
-        .expect("the remedy does not wait for space")
-        .unwrap();
+    remedy.apply(&node).await;
     append_when_accepted(&node.log(1)).await;
     assert!(free().await > ByteCount::mib(1).0);
     if matches!(remedy, Remedy::RemoveLog) {
@@ -129,6 +144,7 @@ fn recover_with(remedy: Remedy) {
         };
         simulation.join(&simulation.spawn_node("node", 1, main));
     }
+    recover_with_full_journal(remedy);
 }
 
 #[test]
@@ -156,10 +172,12 @@ fn removing_a_log_frees_a_full_disk() {
     recover_with(Remedy::RemoveLog);
 }
 
-#[test]
-fn a_deletion_frees_a_disk_that_has_stopped_the_journal() {
-    on_sim("journal", |dir| async move {
-        let node = Node::open(&dir, 2).await;
+/// Like [`recover`], but the tails cannot be written out, so that the journal fills up too.
+fn recover_with_full_journal(remedy: Remedy) {
+    on_sim("journal", move |dir| async move {
+        let node = Node::open_with(&dir, tiny_options(), 2, remedy.config())
+            .await
+            .unwrap();
         let (old, busy) = (node.log(0), node.log(1));
         for seed in 0..20 {
             append_durably(&old, &batch(1, 200_000, seed)).await;
@@ -181,8 +199,10 @@ fn a_deletion_frees_a_disk_that_has_stopped_the_journal() {
             let _stalled = runtime::timeout(Duration::from_secs(1), started).await;
             let _full = append(&busy, &batch(1, 30_000, 0)).await;
         }
-        let deleted = runtime::timeout(TIMEOUT, old.delete_prefix(offset(20))).await;
-        assert_eq!(deleted.unwrap().unwrap(), offset(20));
+        remedy.apply(&node).await;
+        if matches!(remedy, Remedy::Age | Remedy::DeleteRecords) {
+            assert_eq!(old.positions().start, offset(20));
+        }
         append_when_accepted(&busy).await;
         node.close().await;
     });
@@ -192,12 +212,12 @@ fn a_deletion_frees_a_disk_that_has_stopped_the_journal() {
 fn compaction_needs_space_only_for_its_output() {
     on_sim("output", |dir| async move {
         let config = compacted(ByteCount::kib(512));
-        let node = Node::open_with(&dir, tiny_reserve(), 1, config)
+        let node = Node::open_with(&dir, tiny_options(), 1, config)
             .await
             .unwrap();
         fill(&node.log(0), 0, 900, 10).await;
         node.close().await;
-        let node = Node::open_with(&dir, tiny_reserve(), 1, config)
+        let node = Node::open_with(&dir, tiny_options(), 1, config)
             .await
             .unwrap();
         leave_free(ByteCount::kib(128)).await;

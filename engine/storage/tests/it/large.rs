@@ -165,7 +165,8 @@ both_backends!(
     batches_appended_together_bypass_the_journal_and_can_be_truncated_individually,
     |dir| async move {
         let segments = ByteCount::mib(1024);
-        let node = check(&dir, &[], segments).await;
+        let node = Node::open_with(&dir, roomy_reserve(), 2, small_segments(segments));
+        let node = node.await.unwrap();
         let log = node.log(0);
         let mut sent: Vec<Bytes> = (0..6).map(|seed| large(10_000, seed)).collect();
         for batch in &sent {

@@ -42,6 +42,8 @@ mod holes;
 #[cfg(test)]
 mod journal_heads;
 #[cfg(test)]
+mod kept;
+#[cfg(test)]
 mod large;
 #[cfg(test)]
 mod metadata;

@@ -5,6 +5,7 @@ use runtime::both_backends;
 use storage::{AppendError, CopyError, Duplicate, Log, StoreOptions};
 use types::{ByteCount, ProducerEpoch, ProducerId, Sequence};
 
+use crate::follow::copy;
 use crate::support::*;
 use crate::transactions::remove_files;
 
@@ -246,7 +247,10 @@ both_backends!(
         let mut context = context(&second);
         context.now.0 += 1_001;
         let bytes = batch_of(&[NOW.0], 100, 1, Some(producer(0)));
-        second.append(&checked(&bytes), context).unwrap();
+        while let Err(error) = second.append(&checked(&bytes), context) {
+            assert_eq!(error, AppendError::Busy);
+            second.until_writable().await.unwrap();
+        }
         assert_eq!(producer_ids(&second).await, [77]);
         assert_eq!(node.store.metrics().producers, 5);
         node.store.remove_log(log_id(0).incarnation).await.unwrap();
@@ -268,7 +272,7 @@ both_backends!(
                 };
                 let mut bytes = batch_of(&[NOW.0], 100, 1, Some(producer)).to_vec();
                 record::stamp(&mut bytes, offset(at), epoch(0));
-                node.log(0).copy(&bytes.into(), NOW).unwrap();
+                copy(&node.log(0), &bytes.into()).await.unwrap();
             }
             if restarts {
                 node.close().await;

@@ -18,7 +18,13 @@ const RESERVE: &str = "/disk/data/shard-0/reserve";
 const SETTLING: Duration = Duration::from_secs(2);
 
 async fn open(logs: u64) -> Node {
-    Node::open_with(Path::new(DISK), tiny_reserve(), logs, config())
+    Node::open_with(Path::new(DISK), tiny_options(), logs, config())
+        .await
+        .unwrap()
+}
+
+async fn open_roomy(logs: u64) -> Node {
+    Node::open_with(Path::new(DISK), roomy_reserve(), logs, config())
         .await
         .unwrap()
 }
@@ -111,9 +117,9 @@ fn a_replay_uses_the_reserve_of_another_shard_if_its_own_cannot_be_released() {
 #[test]
 fn the_reserve_grows_with_the_tails_and_shrinks_after_them() {
     on_node(|host| async move {
-        let configured = tiny_options().reserve_size.0;
+        let configured = roomy_reserve().reserve_size.0;
         let size = || files_named(&host, RESERVE)[0].1;
-        let node = Node::open(Path::new(DISK), 100).await;
+        let node = open_roomy(100).await;
         assert_eq!(size(), configured);
         for number in 0..100 {
             append(&node.log(number), &batch(1, 10, 0)).await.unwrap();
@@ -133,7 +139,7 @@ fn the_reserve_grows_with_the_tails_and_shrinks_after_them() {
 #[test]
 fn a_full_disk_accepts_a_limited_amount_for_the_transaction_log() {
     on_node(|host| async move {
-        let node = Node::open(Path::new(DISK), 2).await;
+        let node = open_roomy(2).await;
         runtime::sleep(SETTLING).await;
         node.log(1).mark_as_transaction_log();
         host.set_disk(DiskPlan {
@@ -155,7 +161,7 @@ fn a_full_disk_accepts_a_limited_amount_for_the_transaction_log() {
 #[test]
 fn new_shards_start_on_a_full_disk_and_get_their_journals_later() {
     on_node(|host| async move {
-        Node::open(Path::new(DISK), 0).await.close().await;
+        open_roomy(0).await.close().await;
         fill(&host, SpaceLimit::Disk).await;
         let dir = DataDir::open(Path::new("/disk/data"), NodeId(1))
             .await
@@ -173,7 +179,7 @@ fn new_shards_start_on_a_full_disk_and_get_their_journals_later() {
             let opened = ShardStore::open(
                 dir.layout(),
                 shard,
-                tiny_options(),
+                roomy_reserve(),
                 Vec::new(),
                 BlockingWork::new(),
             );

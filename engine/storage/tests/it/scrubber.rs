@@ -146,6 +146,22 @@ fn a_pass_keeps_its_rate_and_its_period_across_restarts() {
 }
 
 #[test]
+fn damage_that_another_shard_has_found_is_checked_at_the_start() {
+    on_sim("other_shard", |dir| async move {
+        let node = filled(&dir).await;
+        flip(&only_segment(&dir, 1), batch_size() + 100).await;
+        scrub_until(&node, SLOW, |it| it.passes > 0).await;
+        node.close().await;
+        let [from, to] = ["data/shard-0", "data/shard-5"].map(|it| dir.join(it));
+        runtime::rename(&from, &to).await.unwrap();
+
+        let node = open(&dir).await;
+        let metrics = scrub_until(&node, SLOW, |_| node.log(1).fault().is_some()).await;
+        assert_eq!(metrics.read_bytes, 0);
+    });
+}
+
+#[test]
 fn damage_that_a_former_shard_of_an_earlier_release_has_found_outlasts_a_crash() {
     on_sim("moved", |dir| async move {
         let node = filled(&dir).await;

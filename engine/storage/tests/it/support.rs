@@ -34,7 +34,7 @@ pub(crate) fn tiny_options() -> StoreOptions {
         index_cache_size_max: ByteCount::kib(64),
         read_buffers_max: ByteCount::mib(6),
         aborted_size_max: ByteCount::mib(1),
-        reserve_size: ByteCount::mib(1),
+        reserve_size: ByteCount::kib(64),
         bytes_per_second_max: None,
         producer_expiry: Duration::from_hours(24),
         producers_max: 1_000,
@@ -43,10 +43,10 @@ pub(crate) fn tiny_options() -> StoreOptions {
     }
 }
 
-/// Like [`tiny_options`], with a reserve that must grow for all but the smallest tails.
-pub(crate) fn tiny_reserve() -> StoreOptions {
+/// Like [`tiny_options`], with a reserve that covers several batches before it has to grow.
+pub(crate) fn roomy_reserve() -> StoreOptions {
     StoreOptions {
-        reserve_size: ByteCount::kib(64),
+        reserve_size: ByteCount::mib(1),
         ..tiny_options()
     }
 }
@@ -76,7 +76,6 @@ pub(crate) fn log_id(number: u64) -> LogId {
 pub(crate) fn known(logs: &[LogId]) -> KnownLogs {
     let unused = Incarnation(1 << 20)..Incarnation(u64::MAX);
     KnownLogs::new(logs.iter().copied(), vec![unused])
-        .with_replicated(logs.iter().map(|it| it.incarnation))
 }
 
 /// A single-shard node, opened in the same order as a broker.

@@ -32,8 +32,11 @@ pub(crate) trait PeerBackend {
     fn execute(&self, request: Forward) -> BackendFuture<Forwarded>;
 
     /// Reads committed batches for a node whose copy is corrupt. Returns `None` if this node does
-    /// not have them.
-    fn read_batches(&self, request: calls::ReadBatches) -> BackendFuture<calls::FoundBatches>;
+    /// not have them, and an error if the operator must look for them.
+    fn read_batches(
+        &self,
+        request: calls::ReadBatches,
+    ) -> BackendFuture<Result<calls::FoundBatches, String>>;
 
     /// Returns the latest leader epoch of a partition that this node knows of.
     fn leader_epoch(&self, partition: TopicPartition) -> Option<LeaderEpoch>;

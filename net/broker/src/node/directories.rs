@@ -45,6 +45,10 @@ pub(super) async fn replay(
     }
     if let Some(peers) = peers {
         Box::pin(rebuild_damaged(data, peers, &mut results)).await?;
+    } else if results[0].1.is_err()
+        && let Err(error) = results.remove(0).1
+    {
+        return Err(StartError::of_standalone(error));
     }
     let mut found = BTreeMap::new();
     for (path, replayed) in results {

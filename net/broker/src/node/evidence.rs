@@ -19,6 +19,8 @@ pub enum MissingEvidence {
     OnlyCopy { topic: String, index: usize },
     #[error("no running node confirms that it has all records of {topic} partition {index}")]
     Unconfirmed { topic: String, index: usize },
+    #[error("it is a standalone node")]
+    Standalone,
     #[error("another of its data directories is offline")]
     DirectoryOffline,
     #[error("no majority of the voters confirms that it has all metadata")]
@@ -31,8 +33,6 @@ pub enum MissingEvidence {
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     pub(super) responses: BTreeMap<NodeId, Holdings>,
-    /// The nodes on which no member of the quorum is running.
-    pub(super) stopped: BTreeSet<NodeId>,
 }
 
 impl Evidence {
@@ -90,12 +90,8 @@ impl Evidence {
             return Err(MissingEvidence::NoMajority);
         }
         // A silent voter may be a candidate in a later term, with a vote that this member would
-        // give again.
-        let is_silent = |node: &NodeId| {
-            *node != own.node()
-                && !self.responses.contains_key(node)
-                && !self.stopped.contains(node)
-        };
+        // give again. A refused connection proves nothing, because a firewall can cause it.
+        let is_silent = |node: &NodeId| *node != own.node() && !self.responses.contains_key(node);
         let mut voters = leader.voters.iter().filter_map(|it| node_of(it.member));
         match voters.find(is_silent) {
             Some(node) if votes(own.get().cast_signed()) => Err(MissingEvidence::SilentVoter(node)),
@@ -130,7 +126,7 @@ mod tests {
         VoterId::new(NodeId(node), [1; 16])
     }
 
-    /// Nodes 1 to 3 of five voters have the whole log of node 1, and node 4 is not running.
+    /// Nodes 1 to 3 of five voters have the whole log of node 1, and node 4 lags.
     fn majority() -> Evidence {
         let voter = |node| VoterAddress {
             member: id(node).get().cast_signed(),
@@ -141,13 +137,12 @@ mod tests {
             damaged_logs: Vec::new(),
             member: voter(node).member,
             term: 7,
-            committed: 20,
+            committed: if node == 4 { 10 } else { 20 },
             leader_end: if node == 1 { 20 } else { -1 },
             voters: (1..=5).map(voter).collect(),
         };
         Evidence {
-            responses: [1, 2, 3].map(|it| (NodeId(it), holdings(it))).into(),
-            stopped: [NodeId(4)].into(),
+            responses: [1, 2, 3, 4].map(|it| (NodeId(it), holdings(it))).into(),
         }
     }
 
@@ -173,7 +168,7 @@ mod tests {
     #[test]
     fn only_a_voter_waits_for_a_silent_voter() {
         let mut evidence = majority();
-        evidence.stopped.clear();
+        evidence.responses.remove(&NodeId(4));
         assert_eq!(
             evidence.check_metadata(id(5)),
             Err(MissingEvidence::SilentVoter(NodeId(4)))

@@ -391,11 +391,10 @@ impl Joined {
         }
         let mut given_up = start.data.first().lost_logs().await?;
         report_lost(&mut message, given_up.iter().map(|it| it.0.cast_signed()));
-        self.service
-            .set_damaged_logs(damaged_logs(node, start.data));
+        let damaged = damaged_logs(node, &self.controller, start.data, &message.unsynced_logs);
+        self.service.set_damaged_logs(Box::pin(damaged).await?);
         // A damaged node that leads the quorum registers nobody until it has this evidence.
-        let has_all =
-            !is_older_copy && message.lost_logs.is_empty() && message.offline_logs.is_empty();
+        let has_all = !is_older_copy && reports_no_loss(&message);
         if has_all && let Some(epoch) = self.epoch_with(&message.directories) {
             self.service.vouch_for(epoch);
         }
@@ -567,6 +566,12 @@ impl Joined {
             level_max: i16::try_from(LEVEL_NEWEST).expect("levels are small"),
         }
     }
+}
+
+fn reports_no_loss(message: &RegisterBroker) -> bool {
+    message.lost_logs.is_empty()
+        && message.offline_logs.is_empty()
+        && message.unsynced_logs.is_empty()
 }
 
 fn report_lost(message: &mut RegisterBroker, logs: impl IntoIterator<Item = i64>) {

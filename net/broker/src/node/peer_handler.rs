@@ -11,6 +11,7 @@ use wire::api::ApiKey;
 use wire::cluster::calls::{self, Forward, Forwarded};
 
 use super::dispatch::Origin;
+use super::rebuild::check_old_logs;
 use super::worker::Worker;
 use crate::api::{Caller, partition_id};
 use crate::controller::{BackendFuture, PeerBackend, offset_from_wire, offset_to_wire};
@@ -54,9 +55,21 @@ impl PeerBackend for PeerHandler {
         Box::pin(async move { execute_forwarded(&worker?, request, local, origin).await })
     }
 
-    fn read_batches(&self, request: calls::ReadBatches) -> BackendFuture<calls::FoundBatches> {
+    fn read_batches(
+        &self,
+        request: calls::ReadBatches,
+    ) -> BackendFuture<Result<calls::FoundBatches, String>> {
         let worker = self.worker.upgrade();
-        Box::pin(async move { read_local_batches(&*worker?, &request).await })
+        Box::pin(async move {
+            let worker = worker?;
+            let found = read_local_batches(&worker, &request).await?;
+            // A recovery would drop these offsets.
+            if request.reads_again && found.outcome == calls::FoundBatches::ABSENT {
+                let id = partition_id(request.topic_id, request.partition)?;
+                return Some(check_old_logs(&worker.shard, id).await.map(|()| found));
+            }
+            Some(Ok(found))
+        })
     }
 
     fn read_metrics(&self, request: calls::ReadMetrics) -> BackendFuture<calls::FoundMetrics> {

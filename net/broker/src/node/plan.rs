@@ -157,6 +157,15 @@ pub enum StartError {
 }
 
 impl StartError {
+    /// Adds the remedy to an error of a standalone node's journal or metadata log, if it is damage.
+    pub(super) fn of_standalone(error: storage::Error) -> Self {
+        if error.is_damage() {
+            Self::not_rebuilt(error, MissingEvidence::Standalone)
+        } else {
+            error.into()
+        }
+    }
+
     pub(super) fn not_rebuilt(damage: storage::Error, missing: MissingEvidence) -> Self {
         Self::NotRebuilt {
             damage: Box::new(damage),

@@ -6,18 +6,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller::image::ReplicaState;
 use peer::Identity;
 use runtime::Queue;
-use storage::{DataDir, DataDirs, Layout, MetadataLog};
+use storage::{DataDir, DataDirs, Durability, Layout, LogId, MetadataLog};
 use types::quorum::LogContent;
-use types::{Incarnation, NodeId, VoterId};
+use types::{Incarnation, NodeId, TopicPartition, VoterId};
 use wire::cluster::calls::QueryHoldings;
 
 use super::evidence::{Evidence, MissingEvidence, node_of};
 use super::plan::StartError;
 use super::worker::Worker;
 use crate::controller::{ControllerDriver, DamagedLogs};
-use crate::rpc::{CallError, ClusterSettings, Dialer, RpcClient, is_refused};
+use crate::mutants::{Mutant, is_on};
+use crate::rpc::{ClusterSettings, Dialer, RpcClient};
 use crate::shard::Shard;
 
 /// The time that the other nodes get to start, elect a controller and replay their journals.
@@ -115,52 +117,114 @@ async fn query(calls: &RpcClient, nodes: &BTreeSet<NodeId>) -> Evidence {
     for (node, response) in runtime::join_all(nodes.iter().copied().map(&ask).collect()).await {
         match response {
             Ok(holdings) => evidence.responses.extend([(node, holdings)]),
-            Err(CallError::Unreachable(error)) if is_refused(&error) => {
-                evidence.stopped.insert(node);
-            }
             Err(error) => tracing::debug!(%node, %error, "a node does not say what it has"),
         }
     }
     evidence
 }
 
-/// Returns the source of the logs that another node must not rely on.
-pub(super) fn damaged_logs(node: &Rc<Worker>, data: &DataDirs) -> DamagedLogs {
+/// Returns the source of the logs that another node must not rely on. `reported` lists those that
+/// this start is about to report as unsynced.
+pub(super) async fn damaged_logs(
+    node: &Rc<Worker>,
+    controller: &Rc<ControllerDriver>,
+    data: &DataDirs,
+    reported: &[i64],
+) -> Result<DamagedLogs, StartError> {
+    // The metadata does not tell a power failure from a killed process, which loses nothing.
+    let has_lost_power = !reported.is_empty()
+        || (data.first().may_lack_records().await?
+            && has_unverified(controller, node.shard.node()));
+    data.first().set_may_lack_records(has_lost_power).await?;
+    let controller = Rc::downgrade(controller);
     let node = Rc::downgrade(node);
     let online = data.all().flat_map(|it| it.1);
     let layouts: Rc<[Layout]> = online.map(|it| it.layout().clone()).collect();
-    Box::new(move || {
+    Ok(Box::new(move || {
         let node = node.upgrade();
+        let controller = controller.upgrade();
         let layouts = Rc::clone(&layouts);
-        Box::pin(async move { list_damaged(&*node?, &layouts).await })
-    })
+        Box::pin(
+            async move { list_damaged(&*node?, &*controller?, &layouts, has_lost_power).await },
+        )
+    }))
 }
 
-async fn list_damaged(node: &Worker, layouts: &[Layout]) -> Option<Vec<i64>> {
+fn has_unverified(controller: &ControllerDriver, own: NodeId) -> bool {
+    let image = controller.image();
+    let partitions = image.topics().flat_map(|it| &it.partitions);
+    let mut replicas = partitions.filter_map(|it| it.replica(own));
+    replicas.any(|it| it.state == ReplicaState::LastKnownEligible)
+}
+
+async fn list_damaged(
+    node: &Worker,
+    controller: &ControllerDriver,
+    layouts: &[Layout],
+    has_lost_power: bool,
+) -> Option<Vec<i64>> {
     let mut logs = Vec::new();
     // A node that has just started has not checked these again yet.
     for layout in layouts {
-        logs.extend(storage::logs_with_findings(layout).await);
+        logs.extend(storage::logs_with_findings(layout).await.ok()?);
     }
     let faulty = |shard: Rc<Shard>, _| async move {
         let mut faulty: Vec<Incarnation> = Vec::new();
+        let mut unsynced: Vec<LogId> = Vec::new();
         for partition in shard.partitions() {
             let log = partition.log();
             // Asking for the size loads the log, which finds its missing segments.
             if Box::pin(log.size()).await.is_err() || log.fault().is_some() {
                 faulty.push(log.id().incarnation);
+            } else if log.was_unsynced() || log.config().durability != Durability::Group {
+                unsynced.push(log.id());
             }
             runtime::yield_if_due().await;
         }
-        faulty
+        (faulty, unsynced)
     };
+    let mut unsynced = Vec::new();
     for reply in node
         .services
         .sharded
         .run_on_all(Queue::Background, faulty)
         .await
     {
-        logs.extend(reply.await.ok()?);
+        let found = reply.await.ok()?;
+        logs.extend(found.0);
+        unsynced.extend(found.1);
+    }
+    let image = controller.image();
+    for id in unsynced {
+        let replica = image
+            .partition(id.partition)
+            .and_then(|it| it.replica(node.shard.node()));
+        if has_lost_power && replica.is_none_or(|it| it.state < ReplicaState::Eligible) {
+            logs.push(id.incarnation);
+        }
     }
     Some(logs.iter().map(|it| it.0.cast_signed()).collect())
+}
+
+/// Fails with advice for the operator if the files from before a rebuild may have records that a
+/// replica lacks. Only a replica that is in sync is known to have copied all of them.
+pub(super) async fn check_old_logs(shard: &Shard, id: TopicPartition) -> Result<(), String> {
+    let is_in_sync = shard
+        .image()
+        .partition(id)
+        .is_some_and(|it| it.isr().any(|node| node == shard.node()));
+    if is_in_sync || is_on(Mutant::RecoveryIgnoresOldLogs) {
+        return Ok(());
+    }
+    for root in &shard.config.data_dirs {
+        let found = storage::find_old_logs(root).await;
+        if let Some(path) = found.map_err(|error| error.to_string())? {
+            return Err(format!(
+                "its files from before a rebuild are in {}: save the records from there, and then \
+                 move that folder out of the data directory (see docs/recovery.md)",
+                path.display()
+            ));
+        }
+    }
+    Ok(())
 }

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use config::{ListenerAddress, NodeConfig};
 use controller::Image;
-use controller::image::{Endpoint, Partition, ReplicaState, Run, Topic};
+use controller::image::{Endpoint, Partition, Run, Topic};
 use controller::request::Registration;
 use runtime::{Either, Listener, Queue, Signal, Task, TaskGroup, Watch, race};
 use server::{Acceptor, ConnectionBounds, IncomingConnection};
@@ -570,7 +570,8 @@ async fn open_controller(
 ) -> Result<Rc<ControllerDriver>, StartError> {
     let metadata = initial_metadata(&plan.config);
     let id = VoterId::new(data.node(), data.directory_id().0);
-    let log = MetadataLog::open(data.layout(), id).await?;
+    let log = MetadataLog::open(data.layout(), id).await;
+    let log = log.map_err(StartError::of_standalone)?;
     // A single member exchanges no messages, so both queues stay empty.
     let [inbox, outbox] = [(); 2].map(|()| Rc::new(MessageQueue::new(MESSAGES_MAX)));
     let quorum = QuorumDriver::open((id, quorum::Generations::default()), log, metadata, outbox)?;
@@ -585,7 +586,6 @@ async fn open_controller(
 
 /// Lists the log of every partition that has a replica on `node`.
 fn known_logs(image: &Image, node: NodeId) -> KnownLogs {
-    let mut replicated = Vec::new();
     let mut logs = Vec::with_capacity(image.partition_count());
     for topic in image.topics() {
         for (entry, index) in topic.partitions.iter().zip(0..) {
@@ -593,10 +593,6 @@ fn known_logs(image: &Image, node: NodeId) -> KnownLogs {
                 continue;
             };
             let partition = PartitionIndex::new(index).expect("counted from zero");
-            let mut others = entry.replicas.iter().filter(|it| it.node != node);
-            if others.any(|it| matches!(it.state, ReplicaState::InSync | ReplicaState::Eligible)) {
-                replicated.push(replica.incarnation);
-            }
             logs.push(LogId {
                 partition: TopicPartition {
                     topic: topic.id,
@@ -608,7 +604,6 @@ fn known_logs(image: &Image, node: NodeId) -> KnownLogs {
     }
     let topics = image.topics().map(|it| it.id);
     KnownLogs::new(logs, image.unused_incarnations().collect())
-        .with_replicated(replicated)
         .with_tiered(topics.filter(|&it| image.tier_id(it).is_some()))
 }
 

@@ -11,7 +11,9 @@ use types::ByteCount;
 use super::Disk;
 use super::file::{File, execute};
 use super::namespace::NodeId;
-use crate::contract::{Denied, DirEntry, DiskSpace, EntryKind, LockError, OpenMode, is_disk_full};
+use crate::contract::{
+    Denied, DirEntry, DiskSpace, EntryKind, LockError, OpenMode, is_disk_full, is_unreadable,
+};
 use crate::sim::context::Context;
 use crate::sim::faults::Operation;
 
@@ -190,13 +192,13 @@ pub(crate) async fn lock_file(path: &Path) -> Result<DirLock, LockError> {
     };
     // The disk's crash count serves as the simulated process ID.
     let pid_line = format!("{}\n", lock.generation + 1);
-    // On a full disk, the lock is held without recording a process ID.
+    // On a full disk or a bad sector, the lock is held without recording a process ID.
     let written = async {
         file.write_bytes(pid_line.as_bytes()).await?;
         file.set_len(ByteCount::of(pid_line.as_bytes()).0).await
     };
     match written.await {
-        Err(error) if !is_disk_full(&error) => Err(error.into()),
+        Err(error) if !is_disk_full(&error) && !is_unreadable(&error) => Err(error.into()),
         Ok(()) | Err(_) => Ok(lock),
     }
 }
