@@ -61,7 +61,6 @@ const NODE_MUTANTS: &[Mutant] = &[
     Mutant::Storage(Storage::DirectoryNotSynced),
     Mutant::Storage(Storage::ChecksumsWithoutSecret),
     Mutant::Storage(Storage::DamagedHeadPassedOver),
-    Mutant::Storage(Storage::BadSectorStopsStart),
     Mutant::Storage(Storage::DirectFrameBeforeSync),
     Mutant::Storage(Storage::FreedBeforeWritten),
     Mutant::Storage(Storage::DeletionToldEarly),
@@ -103,7 +102,6 @@ const CLUSTER_MUTANTS: &[Mutant] = &[
     Mutant::Broker(Broker::SlowLeaderStays),
     Mutant::Broker(Broker::FollowerDisksIgnored),
     Mutant::Broker(Broker::HungReadsIgnored),
-    Mutant::Broker(Broker::RebuildTrustsMetadata),
 ];
 
 /// The mutants that only operations runs catch.
@@ -232,6 +230,9 @@ const REPAIRS_MUTANTS: &[Mutant] = &[
     Mutant::Broker(Broker::FailedReadsIgnored),
     Mutant::Broker(Broker::OtherHistoryCopied),
     Mutant::Broker(Broker::PartialCopyIgnored),
+    Mutant::Storage(Storage::BadSectorStopsStart),
+    Mutant::Broker(Broker::RebuildTrustsMetadata),
+    Mutant::Broker(Broker::RecoveryIgnoresOldLogs),
     Mutant::Storage(Storage::PassedErrorBelieved),
 ];
 

@@ -33,6 +33,8 @@ pub(crate) struct Cluster {
     /// Whether a node has lost synced data. That may stay unnoticed until the data is read, so it
     /// happens once in a cluster's life.
     pub(super) has_lost_data: Cell<bool>,
+    /// Whether a node has had a damaged start since the cluster was last seen healthy.
+    pub(super) is_rebuilding: Cell<bool>,
     /// The batches that have gone bad under a running node.
     pub(super) damaged_batches: RefCell<Vec<StoredBatch>>,
     nodes: Vec<Broker>,
@@ -63,6 +65,7 @@ impl Cluster {
             shard_counts: &[1, 1, 2],
             has_many_shards: rng.clone().fork().fork().fork().fork().percent(20),
             has_lost_data: Cell::new(false),
+            is_rebuilding: Cell::new(false),
             damaged_batches: RefCell::default(),
             nodes: (hosts.into_iter().map(|it| Broker::new(simulation, it))).collect(),
             clients: RefCell::default(),

@@ -58,7 +58,7 @@ faults! {
     BlockedPort: Network, "Other nodes cannot connect.";
     ClockJump: Clock, "The wall clock jumps.";
     BadIndexes: Decay, "Indexes and snapshots of a running node go bad.";
-    BadHeads: Decay, "One block of each of its journal heads goes bad.";
+    BadHeads: Decay, "One copy of each journal head and of `meta` goes bad.";
     FlippedBits: Decay, "Bits flip in its batches.";
     BadSectors: Decay, "Its batches fail with `EIO` until they are rewritten.";
     BadMetadata: Decay, "Its metadata log goes bad, and it restarts later.";

@@ -103,7 +103,9 @@ impl Cluster {
 
     pub(crate) fn can_have(&self, fault: Fault) -> bool {
         let lacks_peer = fault.needs_peer() && self.nodes().count() == 1;
-        !(lacks_peer || (fault.is_damage() && (self.has_lost_data.get() || self.has_decay())))
+        self.is_rebuilding.update(|it| it && !self.is_healthy());
+        let lacks_copy = self.has_lost_data.get() || self.is_rebuilding.get();
+        !(lacks_peer || (fault.is_damage() && (lacks_copy || self.has_decay())))
     }
 
     /// Draws the details of a fault.

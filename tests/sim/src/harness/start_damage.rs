@@ -7,11 +7,14 @@ use runtime::sim::Crash;
 use types::{BLOCK_SIZE, ByteCount, NodeId};
 
 use super::cluster::Cluster;
+use super::damage;
 use super::settings::FIRST_DIRECTORY;
 use crate::rng::Rng;
 
 /// A part of the error of a node that lacks the evidence for a rebuild.
 pub(crate) const REFUSAL: &str = "may have the only copy";
+
+pub(crate) const METADATA_LOG: &str = "/data/metadata/log-00000000000000000000";
 
 /// A node that has a quorum is ready or has exited after this time.
 const VERDICT_TIME_MAX: Duration = Duration::from_secs(25);
@@ -20,9 +23,9 @@ const FLIPPED_BIT: u8 = 0x10;
 
 /// The header of a chunk in a journal file (docs/formats/journal.md).
 #[derive(Clone, Debug)]
-pub(crate) struct Chunk {
-    pub(crate) path: PathBuf,
-    pub(crate) position: u64,
+struct Chunk {
+    path: PathBuf,
+    position: u64,
     length: u64,
     generation: u64,
     counter: u64,
@@ -30,12 +33,24 @@ pub(crate) struct Chunk {
 }
 
 impl Cluster {
-    /// Makes one of the two headers unreadable in each journal file and in `ends`, which must cost
-    /// the next start nothing.
-    pub(super) fn damage_heads(&self, node: NodeId, rng: &mut Rng) {
+    /// Makes one copy unreadable of everything that has two, which must cost the next start nothing.
+    pub(crate) fn damage_heads(&self, node: NodeId, rng: &mut Rng) {
         let host = self.host(node);
         for (path, size) in host.files() {
-            let has_head = (is_journal(&path) || path.ends_with("ends")) && size >= 2 * BLOCK_SIZE;
+            let first = path.with_extension("");
+            if path.extension().is_some_and(|it| it == "copy")
+                && self.node(node).is_ready()
+                && host.files().iter().any(|it| it.0 == first)
+                && [&first, &path]
+                    .iter()
+                    .all(|it| !host.is_damaged(it, 0..size))
+            {
+                let copy = if rng.percent(70) { &first } else { &path };
+                self.spoil(node, copy, 0);
+            }
+            let is_note = path.to_string_lossy().contains("/kept-");
+            let has_head =
+                (is_journal(&path) || is_note || path.ends_with("ends")) && size >= 2 * BLOCK_SIZE;
             if has_head && !host.is_damaged(&path, 0..size) {
                 self.spoil(node, &path, rng.between(0, 2 * BLOCK_SIZE - 1));
             }
@@ -43,8 +58,12 @@ impl Cluster {
     }
 
     /// Restarts a node before it has noticed the damage in its metadata log, and leaves it down.
+    /// Sometimes its operator replaces the log instead.
     pub(super) fn reread_metadata(&self, node: NodeId) {
         self.crash(node, Crash::Process);
+        if self.fork_rng().percent(30) {
+            return self.empty_metadata(node);
+        }
         self.start(node);
         if let Err(error) = self.node(node).wait_ready() {
             (self.context).unexpected(format!(
@@ -54,13 +73,30 @@ impl Cluster {
         self.crash(node, Crash::Process);
     }
 
+    /// Empties the metadata folder of a node that is down, as docs/recovery.md says.
+    pub(crate) fn empty_metadata(&self, node: NodeId) {
+        self.trace_node(node, "has its metadata folder emptied");
+        for (path, _) in self.host(node).files() {
+            if path.parent() == Path::new(METADATA_LOG).parent() {
+                damage::delete(self.host(node), &path);
+            }
+        }
+    }
+
+    /// Makes a chunk unreadable that the next start of a crashed node needs.
+    pub(crate) fn spoil_newest_chunk(&self, node: NodeId) {
+        let newest = self.chunks(node).into_iter().max_by_key(|it| it.counter);
+        let chunk = newest.expect("the node has written a chunk");
+        self.spoil(node, &chunk.path, chunk.position);
+    }
+
     /// Kills nodes, damages them, and starts them. Each must rebuild itself or refuse to start. The
     /// damage then passes, so that a refusal loses nothing. Returns the nodes, which are down.
     pub(super) fn start_damaged(&self, node: NodeId, companions: &[NodeId]) -> Vec<NodeId> {
         let mut rng = self.fork_rng();
         let victims = [&[node], companions].concat();
         let has_healthy_peers = companions.is_empty() && self.is_healthy();
-        self.has_lost_data.set(true);
+        self.is_rebuilding.set(true);
         let mut flipped = Vec::new();
         for &victim in &victims {
             self.crash(victim, Crash::Process);
@@ -128,7 +164,7 @@ impl Cluster {
     }
 
     /// Lists the chunks in a node's journals that the latest run with any has written.
-    pub(crate) fn chunks(&self, node: NodeId) -> Vec<Chunk> {
+    fn chunks(&self, node: NodeId) -> Vec<Chunk> {
         let host = self.host(node);
         let mut chunks = Vec::new();
         for (path, size) in host.files().into_iter().filter(|it| is_journal(&it.0)) {
@@ -171,11 +207,24 @@ impl Cluster {
             return;
         };
         self.trace_node(node, &format!("has exited: {failure}"));
-        let must_start =
-            has_healthy_peers && failure.contains("journal") && self.is_dispensable(node);
-        if must_start || !failure.contains(REFUSAL) {
+        let is_replaceable = if failure.contains(METADATA_LOG) {
+            self.has_spare_voter(node)
+        } else {
+            self.is_dispensable(node)
+        };
+        if (has_healthy_peers && is_replaceable) || !failure.contains(REFUSAL) {
             (self.context).unexpected(format!("node {node} does not rebuild itself: {failure}"));
         }
+    }
+
+    /// Returns whether the other nodes are ready, and have a majority of the votes without this one.
+    fn has_spare_voter(&self, node: NodeId) -> bool {
+        let sees_three = |other| {
+            let controller = self.node(other).controller();
+            controller.is_some_and(|it| it.status().voters.len() >= 3)
+        };
+        self.node(node).config().quorum_voters.len() >= 3
+            && self.others(node).into_iter().all(sees_three)
     }
 
     /// Returns whether every partition has an in-sync replica on another node that is ready.

@@ -61,7 +61,10 @@ impl HeadDamage {
         let Some((path, before)) = self.corrupted() else {
             return Ok(());
         };
-        write(&path, &before).await?;
+        // A power failure removes a file whose name a killed process had not synced.
+        if runtime::exists(&path).await? {
+            write(&path, &before).await?;
+        }
         self.0.take();
         Ok(())
     }

@@ -10,9 +10,8 @@ use super::{Run, TOPIC};
 use crate::checkers::Checked;
 use crate::harness::damage;
 use crate::harness::driver::Driver;
-use crate::harness::start_damage::REFUSAL;
-
-const METADATA_LOG: &str = "/data/metadata/log-00000000000000000000";
+use crate::harness::settings::{Directories, draw_config};
+use crate::harness::start_damage::{METADATA_LOG, REFUSAL};
 
 impl Run {
     /// Returns three voters with two records on these replicas.
@@ -26,9 +25,7 @@ impl Run {
 
     fn spoil_journal(&self, node: i32) {
         self.cluster.crash(NodeId(node), Crash::Process);
-        let chunk = self.cluster.chunks(NodeId(node)).pop().unwrap();
-        self.cluster
-            .spoil(NodeId(node), &chunk.path, chunk.position);
+        self.cluster.spoil_newest_chunk(NodeId(node));
     }
 
     fn spoil_metadata(&self, node: i32) {
@@ -167,6 +164,82 @@ fn a_metadata_log_is_replaced_only_beside_a_majority_and_sole_replicas_stay() ->
     run.assert_refuses(1, "no majority of the voters");
     run.cluster.start_all();
     run.assert_rebuilt(1)
+}
+
+#[test]
+fn a_voter_that_refuses_connections_may_still_hold_a_vote() -> Checked {
+    let run = Run::new(5, &[1, 2, 3, 4, 5])?;
+    run.stop(5)?;
+    run.spoil_metadata(1);
+    run.cluster.start(NodeId(1));
+    run.assert_refuses(1, "voter 5 does not respond");
+    run.cluster.start_all();
+    run.heal()
+}
+
+#[test]
+fn a_replica_without_syncs_is_evidence_unless_it_has_lost_power() -> Checked {
+    for crash in [Crash::Process, Crash::Power] {
+        let run = Run::new(3, &[1, 2, 3])?;
+        for (node, broker) in run.cluster.nodes() {
+            let mut settings = run.cluster.membership(node, &run.cluster.ids());
+            settings.push("min.insync.replicas=2".to_owned());
+            // The damaged node does not know that its peer omits syncs.
+            if node != NodeId(1) {
+                settings.push("durability=os".to_owned());
+            }
+            broker.configure(draw_config(
+                Directories::One,
+                &settings,
+                &mut run.rng.clone(),
+            ));
+        }
+        run.cluster.crash_all(Crash::Process);
+        run.cluster.start_all();
+        run.heal()?;
+        run.create(TOPIC, &[1, 2])?;
+        run.write(1, 0);
+        run.write(1, 1);
+        run.spoil_journal(1);
+        // The second start no longer reports the power failure.
+        for next in [crash, Crash::Process] {
+            run.cluster.crash(NodeId(2), next);
+            run.cluster.start(NodeId(2));
+            run.cluster.node(NodeId(2)).wait_ready()?;
+        }
+        run.cluster.start_all();
+        if crash == Crash::Power {
+            run.assert_refuses(1, "all records of t partition 0");
+        } else {
+            run.assert_rebuilt(1)?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_standalone_node_keeps_its_records_if_its_damaged_metadata_log_is_removed() -> Checked {
+    let run = Run::new(1, &[])?;
+    let host = run.cluster.host(NodeId(1));
+    run.create(TOPIC, &[1])?;
+    run.write(1, 0);
+    run.write(1, 1);
+    run.spoil_metadata(1);
+    run.cluster.start_all();
+    run.assert_refuses(1, "it is a standalone node");
+
+    run.cluster.empty_metadata(NodeId(1));
+    run.cluster.start_all();
+    run.heal()?;
+    let batches = |it: &damage::Segment| record::Batches::new(&host.content(&it.path)).count();
+    assert_eq!(
+        damage::segments(host, "unknown")
+            .iter()
+            .map(batches)
+            .sum::<usize>(),
+        2
+    );
+    Ok(())
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //!
 //! The other scenarios destroy only what another node can replace. This one knows which replica can
 //! still read which record, so it can also damage a sole replica, or all replicas in the same place.
+//! Half of the topics are compacted, and a third have transactions.
 //!
 //! First, a single replica gets flipped bits and bad sectors, or a disk that fails every read. Its
 //! repair may be slow.
@@ -15,10 +16,19 @@
 //!
 //! - No replica serves another record than the acknowledged one.
 //! - A record is dropped only if no replica could read it, and only if it was listed.
+//! - A transaction keeps its result, and a key stays deleted, unless the operator was told otherwise.
 //! - All replicas are intact and in sync afterwards.
+//!
+//! Every fourth seed damages the files that a start reads instead (`run/starts.rs`).
+//!
+//! - A bad sector that holds nothing, or one of two copies, does not stop a start.
+//! - A node rebuilds itself only beside a running, intact peer. Otherwise it exits and says why.
+//! - Neither a replay nor a recovery destroys a record that a node can read again later.
 
 mod client;
 mod disks;
+mod ledger;
+mod producer;
 mod run;
 
 pub(crate) use run::run;

@@ -1,6 +1,5 @@
 //! The course of a repair run: damage that clients must not notice, and then a recovery.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,8 +8,10 @@ use broker::partition::{Partition, Role};
 use runtime::sim::{Crash, DiskError, DiskFault, DiskPlan, Operation, Simulation};
 use types::NodeId;
 
-use super::client::{self, Caller, LEADER, Ledger};
+use super::client::{self, Caller, LEADER};
 use super::disks::{self, Harm};
+use super::ledger::{Compaction, Ledger, Shape};
+use super::producer;
 use crate::checkers::{Checked, fail};
 use crate::harness::caller::Route;
 use crate::harness::cluster::Cluster;
@@ -19,6 +20,8 @@ use crate::harness::driver::Driver;
 use crate::harness::settings::{Directories, draw_config};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
+
+mod starts;
 
 /// The time that each write of a slow repair takes.
 const SLOW_WRITE: Duration = Duration::from_secs(3);
@@ -48,8 +51,17 @@ struct Run {
 pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let mut rng = Rng::new(seed);
     let count = rng.pick(&[1, 2, 2, 2, 3]);
-    let mut run = Run::new(seed, count, rng);
-    let checked = run.execute();
+    let damages_starts = seed % 4 == 3;
+    let mut run = if damages_starts {
+        Run::new(seed, count, rng)
+    } else {
+        Run::shaped(seed, count, Shape::draw(&mut Rng::new(!seed)), rng)
+    };
+    let checked = if damages_starts {
+        run.execute_starts()
+    } else {
+        run.execute()
+    };
     let mut outcome = run.cluster.outcome(checked, verbosity);
     outcome.tally.acknowledged = u64::try_from(run.ledger.offsets().len()).unwrap_or(u64::MAX);
     outcome
@@ -85,20 +97,22 @@ impl Driver for Run {
 }
 
 impl Run {
-    fn new(seed: u64, count: i32, mut rng: Rng) -> Self {
+    fn new(seed: u64, count: i32, rng: Rng) -> Self {
+        Self::shaped(seed, count, Shape::default(), rng)
+    }
+
+    fn shaped(seed: u64, count: i32, shape: Shape, mut rng: Rng) -> Self {
         // The only voter has no replica, so all replicas can be down together.
         let voter = NodeId(count + 1);
         let cluster = Cluster::with_seed(seed, voter.0, &rng);
         for (node, broker) in cluster.nodes() {
             let mut settings = cluster.membership(node, &[voter]);
             settings.push("min.insync.replicas=1".to_owned());
+            settings.push("transaction.state.log.replication.factor=1".to_owned());
             broker.configure(draw_config(Directories::One, &settings, &mut rng));
         }
         Self {
-            ledger: Rc::new(Ledger {
-                context: Rc::clone(&cluster.context),
-                values: RefCell::default(),
-            }),
+            ledger: Rc::new(Ledger::new(&cluster.context, shape)),
             replicas: cluster.others(voter),
             intact: BTreeMap::new(),
             cluster,
@@ -108,6 +122,15 @@ impl Run {
 
     /// Starts the nodes, and writes the first records.
     fn begin(&mut self) -> Checked {
+        let shape = self.ledger.shape;
+        self.cluster
+            .trace(&format!("{:?} have {shape:?}", self.replicas));
+        if shape.has_transactions {
+            // This puts the coordinator's log on the voter, which is never damaged.
+            self.start(&self.cluster.ids()[self.replicas.len()..])?;
+            let mut caller = self.caller();
+            self.finish("finding a coordinator", producer::initialize(&mut caller))?;
+        }
         self.heal()?;
         let caller = self.caller();
         self.finish("creating the topic", client::create(caller, &self.replicas))?;
@@ -229,6 +252,10 @@ impl Run {
         if history == History::Lagging && self.rng.percent(50) {
             self.destroy(away[0], targets[0], Harm::FlippedBit);
         }
+        if self.ledger.shape.compaction == Compaction::RemovesTombstones {
+            // A replica that has missed tombstones keeps its log only if the leader knows of damage.
+            self.verify(present)?;
+        }
         self.start(away)?;
         self.wait(0, 1_500)?;
         self.verify(&replicas)?;
@@ -242,13 +269,13 @@ impl Run {
 
     /// Leaves the replicas that are `away` down, and gives the others records that those lack.
     fn diverge(&mut self, history: History, present: &[NodeId], away: &[NodeId]) -> Checked {
-        let shared = self.ledger.values.borrow().clone();
+        let shared = self.ledger.end();
         self.intact
             .extend(away.iter().map(|&it| (it, self.ledger.offsets())));
         if history == History::Abandoned {
             self.stop(present)?;
             self.write()?;
-            self.ledger.values.replace(shared);
+            self.ledger.abandon(shared);
         }
         self.stop(away)?;
         if history == History::Abandoned {
@@ -362,7 +389,7 @@ impl Run {
 
     fn write(&mut self) -> Checked {
         let caller = self.caller();
-        self.finish("a write", client::write(caller))?;
+        self.finish("a write", producer::write(caller))?;
         self.wait(COMMIT_TIME_MS, COMMIT_TIME_MS)
     }
 
