@@ -65,12 +65,16 @@ const UNSUPPORTED_PREFIXES: &[(&str, &str)] = &[
         "there is no two-phase commit",
     ),
     (
+        "replica.selector.class",
+        "a consumer with client.rack reads from a replica in its rack without it",
+    ),
+    (
         "replica.",
         "followers receive records as soon as they are written",
     ),
     (
         "num.replica.fetchers",
-        "each shard of a follower has a connection to each shard of a leader",
+        "each shard of a follower has its own connection to each leader",
     ),
     (
         "leader.imbalance.per.broker.percentage",

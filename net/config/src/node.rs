@@ -261,8 +261,8 @@ node_keys! {
     journal_size_max: ByteCount = "journal.max.bytes",
         Kind::Integer { min: 4 * MIB, max: BYTES_MAX }, Bytes, Some("67108864");
     /// Whether a shard whose disk is saturated tries to bypass the journal from 32 KiB instead of
-    /// 512 KiB. A trial that gains nothing can lower throughput for a second. With `false`, a
-    /// nearly idle disk does not raise that threshold either.
+    /// 512 KiB. A trial that gains nothing can lower throughput for a second. With `false`, the
+    /// threshold is always 512 KiB, even on a nearly idle disk, where it is otherwise 1.25 MiB.
     has_direct_write_trials: bool = "direct.write.trials.enable", Kind::Boolean, None, Some("true");
     /// The memory per shard for record batches that have not yet been written to their segments. An
     /// additional quarter of this size caches the latest large writes for consumers.

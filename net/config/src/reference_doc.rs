@@ -127,7 +127,8 @@ Kafka's other broker configs have no equivalent and are not returned.
 ";
 
 const OTHERS: &str = "
-Consumer groups have [three configs](groups.md), and client metrics have none. All loggers of a broker use the level in
+Consumer groups have [three configs](groups.md), share groups have [nine](queues.md#configure-a-group), and client
+metrics have none. All loggers of a broker use the level in
 `logging.level`.
 ";
 

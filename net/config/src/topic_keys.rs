@@ -236,7 +236,7 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             unit: Unit::None,
             default: Some("1"),
             doc: "A write with `acks=all` is rejected while fewer replicas than this are in sync. \
-                  If a partition has fewer replicas, all of them must be in sync.",
+                  A value above the replication factor counts as the replication factor.",
         },
     },
     TopicKey {

@@ -257,7 +257,7 @@ impl Rule {
             Self::Shared => "as a set, only items that both have",
             Self::Decompressed => "as they were before compression",
             Self::Lower => {
-                "equal, or lower in Kafka and the end of the returned records in riverrun"
+                "equal; Kafka's may be lower if riverrun's is the end of the returned records"
             }
             Self::When(case) => case.description(),
             Self::Without(names) => return format!("without `{}`", names.join("`, `")),

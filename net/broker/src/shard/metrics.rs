@@ -52,8 +52,8 @@ families! {
     DISK_WAIT = "riverrun_disk_limit_wait_seconds_total", Counter, ["shard", "directory"], "";
     /// Bytes written to segments.
     SEGMENT_BYTES = "riverrun_segment_bytes_total", Counter, ["shard", "directory"], "";
-    /// Size from which a partition's pending batches bypass the journal. It is lower while that
-    /// stores more on a saturated disk.
+    /// Size from which a partition's pending batches bypass the journal. On a saturated disk, the
+    /// shard lowers this size if doing so raises its throughput.
     DIRECT_WRITE_THRESHOLD = "riverrun_direct_write_threshold_bytes", Gauge, ["shard", "directory"], "";
     /// Segments that were found to be corrupt or partly unreadable.
     SEGMENTS_DAMAGED = "riverrun_segments_damaged_total", Counter, ["shard", "directory"],
