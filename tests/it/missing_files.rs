@@ -104,3 +104,27 @@ fn a_segment_that_all_replicas_lack_is_an_error_until_its_loss_is_accepted() {
     let read = nodes.run_ok("consume t --offset beginning --exit", b"");
     assert!(read == format!("{first}{last}later\n"));
 }
+
+#[test]
+fn the_recovery_of_a_compacted_topic_announces_that_keys_may_return() {
+    let mut nodes = start("missing-compacted");
+    nodes.run_ok("topic create t -p 1 -r 2", b"");
+    nodes.run_ok("produce t", b"lost\n");
+    nodes.run_ok("topic alter t -c cleanup.policy=compact", b"");
+    nodes.await_health();
+    for id in 1..=2 {
+        nodes.stop(id);
+        std::fs::remove_file(folder(&nodes.data(id)).join("00000000000000000000.log")).unwrap();
+    }
+    nodes.start_all();
+    for id in 1..=2 {
+        nodes.await_log(id, "segment files are missing");
+    }
+    await_problem(&nodes, "is missing: offsets 0 to 0 cannot be read");
+    let wanted =
+        "t partition 0 is compacted: deleted keys, older values and aborted records may return\n";
+    for flag in ["--dry-run", "--accept-data-loss"] {
+        let text = nodes.run_ok(&format!("topic recover t {flag}"), b"");
+        assert!(text.contains(wanted), "{text}");
+    }
+}

@@ -51,15 +51,20 @@ impl Log {
             return Ok(false);
         }
         let mut absent = Vec::new();
+        let mut unfit = 0;
         for spot in &spots {
             match self.replacement(&open, spot, find).await {
                 Ok(Some(bytes)) if self.overwrite(&open, spot, &bytes).await? => {}
-                Ok(_) => return Ok(false),
+                Ok(Some(_)) => return Ok(false),
+                Ok(None) => unfit += 1,
                 Err(RepairError::NotFound { from }) => absent.push(from),
                 Err(error) => return Err(error),
             }
         }
-        let is_written = absent.len() < spots.len();
+        let is_written = absent.len() + unfit < spots.len();
+        if unfit > 0 && !is_written {
+            return Ok(false);
+        }
         let left = if is_written {
             drop(open);
             self.forget_old_bytes(base).await;
@@ -84,9 +89,16 @@ impl Log {
 
     fn may_patch(&self, base: Offset) -> bool {
         let state = self.core.state.borrow();
-        let may_be_compacted = state.config.compaction.is_some() || state.staged_end.has_gaps;
         let has_holes = state.holes.iter().any(|it| it.segment == base);
-        !(may_be_compacted || has_holes || state.has_doubts() || state.segments.is_missing(base))
+        !(self.may_be_compacted()
+            || has_holes
+            || state.has_doubts()
+            || state.segments.is_missing(base))
+    }
+
+    pub(super) fn may_be_compacted(&self) -> bool {
+        let state = self.core.state.borrow();
+        state.config.compaction.is_some() || state.staged_end.has_gaps
     }
 
     /// Fetches the batches of a spot. Returns `None` unless they fit both the spot and the index.

@@ -61,6 +61,12 @@ impl Log {
         self.core.state.borrow().segments.is_loss_accepted(segment)
     }
 
+    /// Returns whether [`Log::recover`] could bring back records that were deleted, replaced or aborted,
+    /// by dropping a later one, or by taking the batches of a replica that has compacted differently.
+    pub fn may_revert_keys(&self) -> bool {
+        self.may_be_compacted() && self.damaged_segment().is_some()
+    }
+
     /// Like [`Log::verify`], but skips the segments that are not known to be damaged. Returns `None`
     /// after the last one.
     pub async fn verify_damaged(&self, from: Offset) -> Result<Option<VerifiedPiece>, RepairError> {
@@ -349,6 +355,8 @@ impl Log {
             Scope::Whole { .. } => 0,
         };
         self.check_acceptance(base, lost)?;
+        // The replacement for a block that is readable again may be an empty batch.
+        retry_bad_blocks(&open.file.file);
         let directory = shared.layout.log(&core.id);
         let created = Output::create(shared, directory.join(compacted_name(base, number))).await;
         let mut output = created.map_err(|error| self.write_failed(error))?;

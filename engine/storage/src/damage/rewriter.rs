@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use record::{BatchHeader, Batches, CheckedBatch, Producer, check_stored, empty_batch};
-use types::{ByteCount, LeaderEpoch, Offset};
+use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::spots::Spot;
 use crate::compaction::{Output, Segment};
@@ -206,6 +206,7 @@ impl Rewriter {
         let Segment { base, next, length } = self.segment;
         if self.scope != Scope::Damage {
             self.replace(base, next, None, find).await?;
+            self.first_drop = (self.fillers > 0 && self.size_max.is_none()).then_some(0);
             return self.fill(self.end).await;
         }
         let file = &open.file.file;
@@ -348,7 +349,10 @@ impl Rewriter {
             }
             is_same = former == Some(header.crc());
             if header.record_count() == 0 && Producer::of(header).is_none() {
-                let may_be_loss = !self.may_have_gaps || self.accepted.is_some();
+                // A batch that compaction has emptied keeps its timestamp.
+                let may_be_loss = !self.may_have_gaps
+                    || self.accepted.is_some()
+                    || header.max_timestamp() == TimestampMs::NONE;
                 self.fillers += u64::from(may_be_loss && !is_same);
                 // Each replica divides the offsets that it has dropped in its own way.
                 let overlaps = first < self.next || next > until;
@@ -383,6 +387,11 @@ impl Rewriter {
             // that is needed here.
             return Err(Stop::Compacted(from));
         }
+        // The other replica may have dropped listed offsets, and compacted its empty batch away.
+        let is_listed = self
+            .next_lost(wanted)
+            .is_some_and(|it| it.offsets.start < found.next);
+        self.fillers += u64::from(is_listed && self.may_have_gaps && !is_same);
         if !is_same && found.tombstones_removed > from {
             self.tombstones = self.tombstones.max(found.tombstones_removed.min(until));
         }

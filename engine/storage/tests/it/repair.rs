@@ -269,3 +269,84 @@ fn a_recovery_drops_nothing_once_the_acceptance_is_withdrawn() {
         node.close().await;
     });
 }
+
+#[test]
+fn damage_that_needs_a_rewrite_does_not_keep_other_damage_from_being_patched() {
+    on_sim("unfit", |dir| async move {
+        let node = written(&dir).await;
+        damage(&dir, &node, 0, [3, 9, 15]).await;
+        let find = async |from, until| {
+            let mut found = found_in(&node.log(1), from, until).await?;
+            if from == offset(9) {
+                found.batches.clear();
+            }
+            Some(found)
+        };
+        let log = node.log(0);
+        log.repair(offset(0), find).await.unwrap_err();
+        assert_eq!(read(&log, 0, 20).await.unwrap().end, Some(offset(9)));
+        assert_eq!(read(&log, 10, 20).await.unwrap().end, Some(offset(20)));
+        let place = format!("byte {}", position_of(9));
+        assert!(log.fault().unwrap().text.contains(&place));
+        node.close().await;
+    });
+}
+
+#[test]
+fn a_crash_that_leaves_the_padding_of_a_patch_loses_no_record() {
+    on_sim("padded", |dir| async move {
+        let node = written(&dir).await;
+        damage(&dir, &node, 0, [19]).await;
+        recover(&node, 0, &[]).await.unwrap();
+        node.kill();
+        let path = only_segment(&dir, 0);
+        let file = runtime::File::open(&path, runtime::OpenMode::Existing).await;
+        let padded = types::size::block_ceil(position_of(20));
+        file.unwrap().set_len(padded).await.unwrap();
+        let node = Node::open(&dir, 2).await;
+        let log = node.log(0);
+        assert!(read_all(&log).await == read_all(&node.log(1)).await);
+        log.verify(offset(0)).await.unwrap();
+        if log.damaged_segment().is_some() {
+            log.repair(offset(0), async |_, _| None).await.unwrap();
+        }
+        assert!(log.verify(offset(0)).await.unwrap().damage.is_none());
+        assert!(dropped(&log).await.is_empty());
+        node.close().await;
+    });
+}
+
+#[test]
+fn a_compacted_log_that_copies_an_empty_batch_keeps_its_damaged_bytes() {
+    on_sim("compacted_copy", |dir| async move {
+        let node = written(&dir).await;
+        for log in 0..2 {
+            node.log(log).set_config(compacted(ByteCount::mib(1)));
+            damage(&dir, &node, log, [3]).await;
+        }
+        node.log(0).accept_loss();
+        recover(&node, 0, &[lost(3..4)]).await.unwrap();
+        recover(&node, 1, &[]).await.unwrap();
+        assert_eq!(removed("damaged").len(), 2);
+        node.close().await;
+    });
+}
+
+#[test]
+fn a_recovery_that_copies_a_gap_keeps_its_damaged_bytes() {
+    on_sim("copied_gap", |dir| async move {
+        let node = written(&dir).await;
+        let log = node.log(0);
+        log.set_config(compacted(ByteCount::mib(1)));
+        damage(&dir, &node, 0, [3]).await;
+        log.accept_loss();
+        let find = async |from, until| {
+            let mut found = found_in(&node.log(1), from, until).await?;
+            found.batches.clear();
+            Some(found)
+        };
+        log.recover(offset(0), find, &[lost(3..4)]).await.unwrap();
+        assert_eq!(removed("damaged").len(), 1);
+        node.close().await;
+    });
+}

@@ -177,6 +177,16 @@ both_backends!(
         }
         assert_eq!(values_of_gone(&other, 0).await, []);
         log.set_config(compacted(ByteCount::kib(16)));
+        // A recovery does not give up the tombstone because the other replica misses one request.
+        log.accept_loss();
+        let find = async |from, until| {
+            if from < offset(base) {
+                log.refuse_loss();
+                return None;
+            }
+            found_in(&other, from, until).await
+        };
+        log.repair(offset(base), find).await.unwrap_err();
         let find = async |from, until| found_in(&other, from, until).await;
         log.repair(offset(base), find).await.unwrap();
         assert_eq!(values_of_gone(&log, 0).await, []);

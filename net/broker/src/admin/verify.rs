@@ -97,13 +97,15 @@ async fn verify(partition: &Partition, from: Offset) -> Response {
 
 async fn list(shard: &Shard, partition: &Partition, from: Offset) -> Response {
     match list_lost(shard, partition, from).await {
-        Ok((ranges, next)) => {
-            let lost = ranges.into_iter().map(|it| LostRange {
-                first_offset: it.start.get(),
-                end_offset: it.end.get(),
+        Ok(part) => {
+            let lost = part.lost.iter().map(|it| LostRange {
+                first_offset: it.offsets.start.get(),
+                end_offset: it.offsets.end.get(),
             });
             Response {
-                next_offset: next.map_or(-1, Offset::get),
+                next_offset: part.next.map_or(-1, Offset::get),
+                list_id: part.id,
+                may_revert_keys: part.may_revert_keys,
                 lost: lost.collect(),
                 ..Default::default()
             }

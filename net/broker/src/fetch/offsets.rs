@@ -273,7 +273,12 @@ pub(crate) async fn delete_records(
     let mut planned = Vec::new();
     for topic in &body.topics {
         for requested in &topic.partitions {
-            planned.push(plan_deletion(context, &topic.name, requested));
+            planned.push(plan_deletion(
+                context,
+                &topic.name,
+                requested,
+                body.timeout_ms,
+            ));
         }
     }
     reject_duplicates(&mut planned);
@@ -360,16 +365,21 @@ fn plan_deletion(
     context: &RequestContext<'_>,
     topic: &str,
     requested: &delete_records::Partition,
+    timeout_ms: i32,
 ) -> PlannedOp {
     let shard = context.shard;
-    let is_listed = requested.offset == delete_records::ONLY_LISTED_RECORDS;
-    if is_listed || requested.offset == delete_records::ONLY_LOST_RECORDS {
+    let list = Some(requested.offset).filter(|it| delete_records::LIST_IDS.contains(it));
+    if list.is_some() || requested.offset == delete_records::ONLY_LOST_RECORDS {
         // Any replica of any topic may have lost records, so the checks below do not apply.
         let image = shard.image();
         let topic = context.topic_named(op::Delete, &image, topic)?.id;
         let partition = partition_id(topic, requested.partition_index);
         let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        return Ok((partition, PartitionOp::AcceptLoss { is_listed }));
+        if list.is_none() && timeout_ms == delete_records::TIMEOUT_PREFERS_LIST {
+            // Closed connections have made the command take this broker for an earlier release.
+            return Err(ErrorCode::OffsetNotAvailable);
+        }
+        return Ok((partition, PartitionOp::AcceptLoss { list }));
     }
     let partition = locate(context, op::Delete, topic, requested.partition_index, -1)?;
     if is_internal(topic) {

@@ -49,14 +49,16 @@ impl Partition {
 
     /// Lets the repair task drop the offsets that were listed. The command of an earlier release asks
     /// for no list, so that task then makes one.
-    pub(super) async fn accept_loss(&self, is_listed: bool) -> Result<(), PartitionError> {
+    pub(super) async fn accept_loss(&self, list: Option<i64>) -> Result<(), PartitionError> {
         self.prepare_recovery().await?;
-        let listing = match self.damage.listing.take() {
-            _ if !is_listed => Box::new(Listing::starting_at(Offset::ZERO)),
-            Some(listing) if listing.next.is_none() => listing,
-            _ => return Err(PartitionError::NotAvailable),
+        let listing = match list {
+            None => Box::new(Listing::begin(&self.log)),
+            Some(id) => (self.damage.listing.borrow_mut())
+                .take_if(|it| it.id == id && it.is_complete(&self.log))
+                .ok_or(PartitionError::NotAvailable)?,
         };
-        if self.log.accept_loss() > 0 {
+        // Only that task tells the log, because an attempt that it has suspended may still be running.
+        if self.log.damaged_segment().is_some() {
             self.damage.accepted.replace(Some(listing));
         }
         Ok(())

@@ -2,8 +2,9 @@
 
 use std::cell::{Cell, RefCell};
 
-use storage::Lost;
-use types::Offset;
+use storage::{Log, Lost};
+use types::{Monotonic, Offset};
+use wire::messages::delete_records::LIST_IDS;
 
 #[derive(Default)]
 pub(crate) struct DamageState {
@@ -14,6 +15,10 @@ pub(crate) struct DamageState {
     /// Whether the leader has another batch with the same offset and epoch. Epochs then do not show
     /// which of this replica's batches are true copies.
     pub(crate) has_conflict: Cell<bool>,
+    /// Whether the leader is reading its log before a follower discards its own.
+    pub(crate) is_checking: Cell<bool>,
+    /// The time until which it need not do that again.
+    pub(crate) checked_until: Cell<Monotonic>,
     /// The loss that is being listed for an operator.
     pub(crate) listing: RefCell<Option<Box<Listing>>>,
     /// The loss that an operator has accepted, until the repair task takes it.
@@ -23,16 +28,28 @@ pub(crate) struct DamageState {
 /// The offsets that no replica can read.
 #[derive(Debug)]
 pub(crate) struct Listing {
+    /// A random ID, so that an acceptance cannot apply to the list of another command or process.
+    pub(crate) id: i64,
+    /// Whether the operator is told that records which were deleted or replaced may return.
+    pub(crate) may_revert_keys: bool,
     pub(crate) lost: Vec<Lost>,
     /// The offset at which the search continues, or `None` if it is complete.
     pub(crate) next: Option<Offset>,
 }
 
 impl Listing {
-    pub(crate) fn starting_at(offset: Offset) -> Self {
+    pub(crate) fn begin(log: &Log) -> Self {
+        let random = runtime::random_u64().cast_signed();
         Self {
+            id: LIST_IDS.start + random.rem_euclid(LIST_IDS.end - LIST_IDS.start),
+            may_revert_keys: log.may_revert_keys(),
             lost: Vec::new(),
-            next: Some(offset),
+            next: Some(Offset::ZERO),
         }
+    }
+
+    /// Returns whether the operator has been told all that a recovery may do.
+    pub(super) fn is_complete(&self, log: &Log) -> bool {
+        self.next.is_none() && (self.may_revert_keys || !log.may_revert_keys())
     }
 }

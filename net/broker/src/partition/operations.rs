@@ -41,8 +41,8 @@ pub(crate) enum PartitionOp {
     DeleteBelow(Option<Offset>),
     /// Accepts the loss of damaged or missing records that no other replica has.
     AcceptLoss {
-        /// Whether this covers only the offsets that were last listed.
-        is_listed: bool,
+        /// The ID of the list to which this is limited.
+        list: Option<i64>,
     },
     /// Waits until the followers have deleted the records below `start`.
     AwaitLowWatermark {
@@ -269,8 +269,8 @@ impl Partition {
             PartitionOp::DeleteBelow(offset) => {
                 PartitionOpResult::Start(self.delete_below(offset).await?)
             }
-            PartitionOp::AcceptLoss { is_listed } => {
-                self.accept_loss(is_listed).await?;
+            PartitionOp::AcceptLoss { list } => {
+                self.accept_loss(list).await?;
                 // Offset zero means that there is no deletion for the followers to confirm.
                 PartitionOpResult::Start(Offset::ZERO)
             }

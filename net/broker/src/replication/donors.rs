@@ -6,9 +6,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use controller::image::{self, Broker, ReplicaState};
-use record::{BatchHeader, Batches};
+use record::{BatchHeader, Batches, empty_batch};
 use storage::{EpochBounds, FoundBatches, Log, Lost};
-use types::{LeaderEpoch, NodeId, Offset};
+use types::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use wire::cluster::calls::{self, ReadBatches};
 
 use crate::mutants::{Mutant, is_on};
@@ -83,6 +83,8 @@ pub(super) struct Donors<'a> {
     first: Cell<usize>,
     /// Whether no replica was a good choice, after which the attempt stays with one of them.
     is_settled: Cell<bool>,
+    /// Whether the replicas must read their damage again, and report where it ends.
+    reads_again: Cell<bool>,
     /// The time that was spent on calls that have failed.
     pub(super) wasted: Cell<Duration>,
 }
@@ -104,6 +106,7 @@ impl<'a> Donors<'a> {
             active,
             first: Cell::new(0),
             is_settled: Cell::new(false),
+            reads_again: Cell::new(false),
             wasted: Cell::default(),
         }
     }
@@ -128,21 +131,34 @@ impl<'a> Donors<'a> {
             let Ok(Supply::Batches(found)) = asked else {
                 continue;
             };
-            if self.is_settled.get() || self.is_good_choice(&found, from, until) {
+            if self.is_good_choice(&found, from, until) {
                 self.first.set(index);
                 return Some(found);
             }
             fallback.get_or_insert((index, found));
+            if self.is_settled.get() {
+                break;
+            }
         }
-        let fallback = fallback.filter(|it| !(is_any_silent && self.is_dropped(&it.1.batches)));
-        if fallback.is_none() && is_any_silent && self.purpose == Purpose::Recovery {
-            // That replica may have the records by now, so this attempt must not drop them.
+        if is_any_silent {
+            // That replica may have the records or their tombstones, so this attempt must lose neither.
             self.log.refuse_loss();
         }
         let (index, found) = fallback?;
         self.first.set(index);
         self.is_settled.set(self.log.config().compaction.is_some());
-        Some(found)
+        if !self.is_dropped(&found.batches) {
+            return Some(found);
+        }
+        // Copying an empty batch drops records too, so it needs the same evidence as a recovery.
+        self.reads_again.set(true);
+        if !is_any_silent
+            && let Ok(Supply::Batches(found)) = Box::pin(self.ask_all(from, until)).await
+        {
+            return Some(found);
+        }
+        self.log.refuse_loss();
+        None
     }
 
     /// Another replica may have compacted more like this one, or have records that one has dropped.
@@ -152,8 +168,12 @@ impl<'a> Donors<'a> {
 
     /// Returns whether a recovery has put the first batch in the place of lost records.
     fn is_dropped(&self, batches: &[u8]) -> bool {
-        self.log.config().compaction.is_none()
-            && BatchHeader::read(batches).is_ok_and(|it| it.record_count() == 0)
+        // A batch that compaction has emptied keeps its timestamp.
+        BatchHeader::read(batches).is_ok_and(|it| {
+            it.record_count() == 0
+                && (self.log.config().compaction.is_none()
+                    || it.max_timestamp() == TimestampMs::NONE)
+        })
     }
 
     /// Like [`Self::find`], but offsets count as lost only if every replica has said that it lacks them.
@@ -163,8 +183,14 @@ impl<'a> Donors<'a> {
             epoch_min: LeaderEpoch::ZERO,
         };
         let mut failure = None;
+        let mut dropped = None;
         for node in other_replicas(self.shard, self.log) {
             match Box::pin(self.ask(node, from, until)).await {
+                Ok(Supply::Batches(found)) if self.is_dropped(&found.batches) => {
+                    let end = first_batch(&found).map_or(until, |it| it.1);
+                    lost.offsets.end = lost.offsets.end.min(end.max(from.advance(1)));
+                    dropped.get_or_insert(found);
+                }
                 Ok(Supply::Batches(found)) => return Ok(Supply::Batches(found)),
                 Ok(Supply::Nothing(theirs)) => {
                     lost.offsets.end = lost.offsets.end.min(theirs.offsets.end);
@@ -173,10 +199,16 @@ impl<'a> Donors<'a> {
                 Err(source) => failure = Some(Unavailable { node, from, source }),
             }
         }
-        failure.map_or(Ok(Supply::Nothing(lost)), Err)
+        match (failure, dropped) {
+            (Some(failure), _) => Err(failure),
+            (None, Some(found)) => Ok(Supply::Batches(limit_drop(found, lost.offsets))),
+            (None, None) => Ok(Supply::Nothing(lost)),
+        }
     }
 
     async fn ask(&self, node: NodeId, from: Offset, until: Offset) -> Result<Supply, CallError> {
+        // The donor may still truncate whatever is committed only during the call.
+        let high_watermark = self.log.positions().high_watermark;
         let (offer, reached) = match self.call(node, from, until).await? {
             Some(response) => response,
             None => (self.ask_earlier_release(node, from, until).await?, None),
@@ -196,17 +228,15 @@ impl<'a> Donors<'a> {
             let current = Some(entry.leader_epoch);
             let are_current = reached == current && Some(self.log.latest_epoch()) == current;
             let are_in_sync = is_in_sync(entry, node) && is_in_sync(entry, self.shard.node());
-            // A replica that may be elected has all that its leader has committed.
-            let is_committed = is_committed
-                || (entry.leader == Some(self.shard.node())
-                    && entry
-                        .replica(node)
-                        .is_some_and(|it| it.state >= ReplicaState::Eligible)
-                    && found.next <= self.log.positions().high_watermark);
+            let is_vouched = found.next <= high_watermark
+                && has_our_commits(entry, node, self.shard.node(), self.log.latest_epoch());
+            // A follower's metadata may be behind its high watermark, so it still compares epochs.
+            let is_committed =
+                is_committed || (is_vouched && entry.leader == Some(self.shard.node()));
             let trust = match missed {
                 _ if is_on(Mutant::OtherHistoryCopied) => Trust::Matching,
                 _ if are_current || (are_in_sync && is_committed) => Trust::Matching,
-                None if is_committed => Trust::Committed,
+                None if is_committed || is_vouched => Trust::Committed,
                 // The alternative is to drop records that were acknowledged at these offsets.
                 Some(epoch) if is_committed && self.purpose == Purpose::Recovery => {
                     Trust::CommittedBefore(epoch)
@@ -310,7 +340,7 @@ impl<'a> Donors<'a> {
             from: from.get(),
             until: until.get(),
             accepts_part: true,
-            reads_again: self.purpose == Purpose::Recovery,
+            reads_again: self.reads_again.get() || self.purpose == Purpose::Recovery,
         };
         let calls = self.calls.ok_or(CallError::Lost)?;
         let began = runtime::now();
@@ -337,6 +367,39 @@ fn nothing(offsets: Range<Offset>, epoch: Option<LeaderEpoch>, bounds: EpochBoun
         offsets,
         epoch_min: epoch.unwrap_or(LeaderEpoch::ZERO),
     })
+}
+
+/// Returns the epoch and the end offset of the first batch.
+fn first_batch(found: &FoundBatches) -> Option<(LeaderEpoch, Offset)> {
+    let header = BatchHeader::read(&found.batches).ok()?;
+    let count = u32::try_from(header.last_offset_delta()).ok()? + 1;
+    Some((header.leader_epoch()?, header.base_offset().advance(count)))
+}
+
+/// Shortens a leading empty batch to the offsets that every replica lacks.
+fn limit_drop(found: FoundBatches, lost: Range<Offset>) -> FoundBatches {
+    let count = u32::try_from(lost.end.get() - lost.start.get());
+    match (first_batch(&found), count) {
+        (Some((epoch, end)), Ok(count)) if end > lost.end => FoundBatches {
+            batches: empty_batch(lost.start, count, epoch),
+            next: lost.end,
+            ..found
+        },
+        _ => found,
+    }
+}
+
+/// Returns whether a donor has all that the local replica has committed. One that may be elected does,
+/// unless an unclean election has abandoned the local history, which has `reached` some epoch.
+fn has_our_commits(
+    entry: &image::Partition,
+    donor: NodeId,
+    local: NodeId,
+    reached: LeaderEpoch,
+) -> bool {
+    (entry.replica(donor)).is_some_and(|it| it.state >= ReplicaState::Eligible)
+        && missed_election(entry, local, Some(reached)).is_none()
+        && !awaits_recovery_election(entry)
 }
 
 /// Lists the other replicas of a log, with ISR members first.
@@ -410,7 +473,48 @@ fn offer_from_wire(response: calls::FoundBatches, from: Offset) -> Option<Offer>
 
 #[cfg(test)]
 mod tests {
+    use types::{Incarnation, PartitionEpoch};
+
     use super::*;
+
+    #[test]
+    fn an_empty_batch_is_copied_only_up_to_where_another_replica_may_have_records() {
+        let at = |offset| Offset::ZERO.advance(offset);
+        let empty = |first, next| FoundBatches {
+            batches: empty_batch(at(first), next - first, LeaderEpoch::new(3).unwrap()),
+            next: at(next),
+            tombstones_removed: Offset::ZERO,
+        };
+        assert_eq!(limit_drop(empty(4, 9), at(5)..at(7)), empty(5, 7));
+        assert_eq!(limit_drop(empty(4, 9), at(4)..at(9)), empty(4, 9));
+    }
+
+    #[test]
+    fn an_eligible_replica_has_the_commits_of_any_other_that_has_missed_no_unclean_election() {
+        let epoch = |number| LeaderEpoch::new(number).unwrap();
+        for (state, unclean, wanted) in [
+            (ReplicaState::Eligible, 4, true),
+            (ReplicaState::Eligible, 5, false),
+            (ReplicaState::Eligible, 6, false),
+            (ReplicaState::LastKnownEligible, 4, false),
+        ] {
+            let entry = image::Partition {
+                leader: None,
+                leader_epoch: epoch(6),
+                partition_epoch: PartitionEpoch(0),
+                unclean_epoch: Some(epoch(unclean)),
+                replicas: vec![image::Replica {
+                    node: NodeId(1),
+                    incarnation: Incarnation(1),
+                    state,
+                    is_offline: false,
+                    reassignment: None,
+                }],
+            };
+            let found = has_our_commits(&entry, NodeId(1), NodeId(2), epoch(4));
+            assert_eq!(found, wanted, "{state:?}, {unclean}");
+        }
+    }
 
     #[test]
     fn a_batch_needs_more_evidence_the_less_is_known_of_its_replica() {

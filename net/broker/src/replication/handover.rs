@@ -65,8 +65,8 @@ pub(super) struct Incident {
     lacks_copy_since: Option<Monotonic>,
     resigned: Vec<LeaderEpoch>,
     resigned_at: Monotonic,
-    /// The most peers that the replica has had. A further one may be intact.
-    peers_max: usize,
+    /// The number of peers at the last poll. A further one may be intact.
+    peers: usize,
 }
 
 impl Incident {
@@ -79,7 +79,7 @@ impl Incident {
             lacks_copy_since: None,
             resigned: Vec::new(),
             resigned_at: now,
-            peers_max: 0,
+            peers: 0,
         }
     }
 
@@ -97,8 +97,7 @@ impl Incident {
 
     /// Returns the resignation to send now, if any.
     pub(super) fn poll(&mut self, situation: Situation, now: Monotonic) -> Option<Resignation> {
-        if situation.peers > self.peers_max {
-            self.peers_max = situation.peers;
+        if situation.peers > std::mem::replace(&mut self.peers, situation.peers) {
             self.resigned.clear();
         }
         let stall = self.last_failure.stall.take();
@@ -194,6 +193,24 @@ mod tests {
         assert!(incident.is_hopeless(leader(7), at(60_000)));
         assert_eq!(incident.poll(FOLLOWER, at(60_000)), None);
         assert_eq!(incident.poll(leader(9), at(60_000)), RESIGNS);
+    }
+
+    #[test]
+    fn a_leader_resigns_again_when_a_replica_returns_to_the_isr() {
+        let mut incident = Incident::new(at(0));
+        for (epoch, peers, wanted) in [
+            (1, 2, RESIGNS),
+            (3, 1, RESIGNS),
+            (5, 1, RESIGNS),
+            (7, 1, None),
+            (7, 2, RESIGNS),
+        ] {
+            let situation = Situation {
+                peers,
+                ..leader(epoch)
+            };
+            assert_eq!(incident.poll(situation, at(150)), wanted, "{epoch}");
+        }
     }
 
     #[test]

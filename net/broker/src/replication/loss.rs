@@ -1,10 +1,9 @@
 //! Lists the offsets that a recovery would drop: those that no replica can read now.
 
-use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use storage::{Log, ReadError, RepairError};
+use storage::{Log, Lost, ReadError, RepairError};
 use types::Offset;
 
 use super::donors::{Donors, Purpose, Supply, Unavailable};
@@ -30,17 +29,16 @@ pub(crate) enum ListError {
     Interrupted,
 }
 
-/// Begins a partition's list if `from` is zero, and otherwise continues it. Returns the new ranges,
-/// and the offset for the next call unless the list is complete.
+/// Begins a partition's list if `from` is zero, and otherwise continues it. Returns the new part.
 pub(crate) async fn list_lost(
     shard: &Shard,
     partition: &Partition,
     from: Offset,
-) -> Result<(Vec<Range<Offset>>, Option<Offset>), ListError> {
+) -> Result<Listing, ListError> {
     let earlier = partition.damage.listing.take();
     let mut listing = if from == Offset::ZERO {
         partition.prepare_recovery().await?;
-        Box::new(Listing::starting_at(from))
+        Box::new(Listing::begin(partition.log()))
     } else {
         earlier
             .filter(|it| it.next == Some(from))
@@ -53,22 +51,40 @@ pub(crate) async fn list_lost(
     while listing.next.is_some() && runtime::now() < deadline {
         Box::pin(extend(&mut listing, partition.log(), &donors)).await?;
     }
-    let ranges = listing.lost[known..].iter().map(|it| it.offsets.clone());
-    let result = (ranges.collect(), listing.next);
+    let part = Listing {
+        lost: listing.lost[known..].to_vec(),
+        ..*listing
+    };
     partition.damage.listing.replace(Some(listing));
-    Ok(result)
+    Ok(part)
 }
 
-/// Continues a list to its end.
-pub(super) async fn complete(
+/// Continues an accepted list to its end, and returns its ranges, divided wherever the damage of
+/// another replica ends now. A rewrite asks only for the beginning of each range before it drops it.
+pub(super) async fn confirm(
     listing: &mut Listing,
     log: &Log,
     donors: &Donors<'_>,
-) -> Result<(), ListError> {
+) -> Result<Vec<Lost>, ListError> {
     while listing.next.is_some() {
         Box::pin(extend(listing, log, donors)).await?;
     }
-    Ok(())
+    let mut parts = Vec::new();
+    for lost in &listing.lost {
+        let mut from = lost.offsets.start;
+        while from < lost.offsets.end {
+            let next = match Box::pin(donors.ask_all(from, lost.offsets.end)).await? {
+                Supply::Batches(found) => found.next.min(lost.offsets.end),
+                Supply::Nothing(part) => part.offsets.end,
+            };
+            parts.push(Lost {
+                offsets: from..next,
+                epoch_min: lost.epoch_min,
+            });
+            from = next;
+        }
+    }
+    Ok(parts)
 }
 
 /// Reads the next piece of the damaged segments again, and asks the other replicas for its damage.

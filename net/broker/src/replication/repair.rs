@@ -64,17 +64,7 @@ impl Damaged {
             self.accepted_until.set(now.after(ACCEPTANCE_TIME));
             accepted = Some(new);
         }
-        if now >= self.accepted_until.get() {
-            self.partition.log().refuse_loss();
-            return None;
-        }
-        let log = self.partition.log();
-        let segments = log.damaged_segments();
-        if accepted.is_some() && !segments.iter().any(|&it| log.is_loss_accepted(it)) {
-            // The last attempt has suspended the acceptance, because a replica did not respond.
-            log.accept_loss();
-        }
-        accepted
+        accepted.filter(|_| now < self.accepted_until.get())
     }
 
     fn is_due(&self) -> bool {
@@ -148,7 +138,6 @@ impl Repairs {
                 partition.damage.is_awaited.set(false);
                 partition.damage.is_reported.set(false);
                 partition.damage.accepted.take();
-                partition.log().refuse_loss();
             }
             is_damaged
         });
@@ -218,12 +207,16 @@ impl Repairs {
         let donors = Donors::new(&self.shard, self.calls.as_ref(), log, purpose);
         donors.rotate(damaged.incident.borrow().failures);
         let mut reason = None;
-        if let Some(listing) = &mut accepted
-            && let Err(error) = loss::complete(listing, log, &donors).await
-        {
-            reason = log.damaged_segment().map(|it| (it, with_causes(&error)));
+        let mut lost = Vec::new();
+        if let Some(listing) = &mut accepted {
+            match loss::confirm(listing, log, &donors).await {
+                Ok(confirmed) => {
+                    lost = confirmed;
+                    log.accept_loss();
+                }
+                Err(error) => reason = log.damaged_segment().map(|it| (it, with_causes(&error))),
+            }
         }
-        let lost = accepted.as_ref().map_or(&[][..], |it| &it.lost);
         let find = async |from, until| donors.find(from, until).await;
         let mut segments = log.damaged_segments();
         if donors.is_empty() || self.must_stay_incomplete(partition) {
@@ -232,7 +225,7 @@ impl Repairs {
         let mut has_progressed = false;
         for segment in segments {
             let is_loss_accepted = log.is_loss_accepted(segment);
-            match log.recover(segment, &find, lost).await {
+            match log.recover(segment, &find, &lost).await {
                 Ok(()) => {
                     has_progressed = true;
                     if !is_loss_accepted {
@@ -246,6 +239,7 @@ impl Repairs {
                 }
             }
         }
+        log.refuse_loss();
         damaged.accepted.replace(accepted);
         if let Some((segment, reason)) = reason
             && damaged.logged_reason.replace(reason.clone()) != reason

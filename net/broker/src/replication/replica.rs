@@ -11,6 +11,7 @@ mod comparison;
 mod election;
 mod follower;
 mod isolation;
+mod last_copy;
 mod leader;
 mod parked;
 #[cfg(test)]
@@ -196,6 +197,7 @@ impl ReplicaDriver {
     /// Cancels the driver's tasks, because the replica was removed or is now the only one.
     pub(super) fn stop(&self) {
         self.tasks.cancel_all();
+        self.partition.damage.is_checking.set(false);
         self.log().keep_tombstones_from(None);
     }
 

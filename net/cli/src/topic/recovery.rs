@@ -11,12 +11,12 @@ use client::blocking::{Admin, Cluster, Peer};
 use client::{BrokerError, Error};
 use serde_json::{Value, json};
 use types::{ErrorCode, NodeId};
-use wire::messages::delete_records::{ONLY_LISTED_RECORDS, ONLY_LOST_RECORDS};
+use wire::messages::delete_records::ONLY_LOST_RECORDS;
 use wire::messages::verify_replica;
 
 use crate::args::OutputFormat;
 use crate::connect::{find_topic, partitions_of};
-use crate::failure::Failure;
+use crate::failure::{Failure, print_stderr};
 use crate::output::{Report, line, print};
 
 /// The time to retry elections. The controller needs the brokers' log end offsets, which a starting
@@ -32,11 +32,14 @@ const LIST_WAIT: Duration = Duration::from_secs(5);
 /// What a recovery does to the replicas that have a fault.
 #[derive(Default)]
 struct Plan {
-    replicas: Vec<(NodeId, PartitionKey)>,
+    /// Each replica with the offset that accepts its list.
+    replicas: Vec<(NodeId, PartitionKey, i64)>,
     /// The offsets that no replica can read, by partition.
     lost: BTreeMap<i32, Vec<Range<i64>>>,
     /// The brokers whose release cannot list them.
     unlisted: BTreeSet<NodeId>,
+    /// The compacted partitions.
+    may_revert_keys: BTreeSet<i32>,
 }
 
 impl Plan {
@@ -65,7 +68,14 @@ impl Plan {
         let notes = self.unlisted.iter().map(|node| {
             format!("note: broker {node} runs an earlier release, which cannot list what it drops")
         });
-        ranges.chain(notes).map(|it| line(&it)).collect()
+        let reverts = self.may_revert_keys.iter().map(|partition| {
+            format!("{name} partition {partition} is compacted: deleted keys, older values and aborted records may return")
+        });
+        ranges
+            .chain(reverts)
+            .chain(notes)
+            .map(|it| line(&it))
+            .collect()
     }
 
     fn json(&self) -> Value {
@@ -96,7 +106,13 @@ pub(super) fn preview(cluster: &mut Cluster, name: &str) -> Result<Report, Failu
         writeln!(text, "no record of {name} would be dropped")?;
     }
     let partitions: Vec<i32> = keys.iter().map(|it| it.1).collect();
-    let json = json!({ "name": name, "leaderless": partitions, "lost": plan.json(), "unlisted_brokers": plan.unlisted_json() });
+    let json = json!({
+        "name": name,
+        "leaderless": partitions,
+        "lost": plan.json(),
+        "may_revert_keys": plan.may_revert_keys,
+        "unlisted_brokers": plan.unlisted_json(),
+    });
     Ok(Report { text, json })
 }
 
@@ -143,10 +159,12 @@ pub(super) fn recover(
     for (_, partition) in &keys {
         writeln!(text, "{name} partition {partition} has a leader again")?;
     }
-    let plan = plan(cluster, name)?;
-    if matches!(format, OutputFormat::Text) && !plan.replicas.is_empty() {
-        // A closed pipe counts as success, so it must not end the command before its work.
-        let _closed = print(std::mem::take(&mut text) + &plan.text(name, "dropping"));
+    let plan = plan(cluster, name).inspect_err(|_| announce(&text, format))?;
+    if !plan.replicas.is_empty() {
+        announce(
+            &(std::mem::take(&mut text) + &plan.text(name, "dropping")),
+            format,
+        );
     }
     let readable = accept_loss(cluster, name, &plan)?;
     for partition in &readable {
@@ -158,9 +176,20 @@ pub(super) fn recover(
         "recovered": recovered.collect::<Vec<_>>(),
         "readable": readable,
         "lost": plan.json(),
+        "may_revert_keys": plan.may_revert_keys,
         "unlisted_brokers": plan.unlisted_json(),
     });
     Ok(Report { text, json })
+}
+
+/// Prints what the operator must learn even if the command fails afterwards.
+fn announce(text: &str, format: OutputFormat) {
+    if matches!(format, OutputFormat::Text) {
+        // A closed pipe counts as success, so it must not end the command before its work.
+        let _closed = print(text);
+    } else {
+        text.lines().for_each(print_stderr);
+    }
 }
 
 /// Makes each faulty replica read its damage again, and ask the other replicas for it.
@@ -181,12 +210,24 @@ fn plan(cluster: &mut Cluster, name: &str) -> Result<Plan, Failure> {
     }
     let mut plan = Plan::default();
     for (node, key) in faults.into_keys() {
-        if let Some(lost) = list_lost(cluster, node, &key)? {
-            plan.lost.entry(key.1).or_default().extend(lost);
-        } else {
+        let Some(list) = list_lost(cluster, node, &key)? else {
+            let partition = cluster.metadata().partition(name, key.1);
+            if partition.is_some_and(|it| it.replicas.len() > 1) {
+                return Err(format!(
+                    "nothing was dropped: broker {node} does not list its lost records; if it runs release 0.6.0 or \
+                     earlier, upgrade it, because it could drop records that another replica has"
+                )
+                .into());
+            }
             plan.unlisted.insert(node);
-        }
-        plan.replicas.push((node, key));
+            plan.replicas.push((node, key, ONLY_LOST_RECORDS));
+            continue;
+        };
+        let lost = list.lost.iter().map(|it| it.first_offset..it.end_offset);
+        plan.lost.entry(key.1).or_default().extend(lost);
+        plan.may_revert_keys
+            .extend(list.may_revert_keys.then_some(key.1));
+        plan.replicas.push((node, key, list.list_id));
     }
     Ok(plan)
 }
@@ -196,7 +237,7 @@ fn list_lost(
     cluster: &mut Cluster,
     node: NodeId,
     key: &PartitionKey,
-) -> Result<Option<Vec<Range<i64>>>, Failure> {
+) -> Result<Option<verify_replica::Response>, Failure> {
     let (name, partition) = key;
     let mut request = verify_replica::Request {
         topic: name.clone(),
@@ -204,51 +245,62 @@ fn list_lost(
         offset: 0,
         lists_lost: true,
     };
-    let mut lost = Vec::new();
+    let mut list = verify_replica::Response::default();
     let mut was_closed = false;
     let deadline = cluster.now().after(LIST_WAIT);
     while request.offset >= 0 {
-        let response = match cluster.call(Peer::Node(node), &request) {
+        let mut response = match cluster.call(Peer::Node(node), &request) {
             Ok(response) if response.lists_lost => response,
             Err(error @ (Error::Unreachable { .. } | Error::TimedOut { .. })) => {
                 return Err(error.into());
             }
             Err(error) if request.offset > 0 => return Err(error.into()),
-            // A release without this API closes the connection every time.
+            // A release without this API closes the connection every time. A later one that
+            // happens to close it twice refuses the acceptance.
             Err(_) if !std::mem::replace(&mut was_closed, true) => continue,
             Ok(_) | Err(_) => return Ok(None),
         };
-        if let Err(refusal) = BrokerError::check(response.error_code, response.error_message) {
+        if let Err(refusal) = BrokerError::check(response.error_code, response.error_message.take())
+        {
             if !refusal.is_retriable() || cluster.now() >= deadline {
                 return Err(format!("nothing was dropped: {name} partition {partition} cannot be checked on broker {node}: {refusal}; \
-                     `riverrun topic reassign` removes a replica that stays unavailable").into());
+                     as a last resort, `riverrun topic reassign` removes a replica and its records").into());
             }
             cluster.pause();
-            lost.clear();
             request.offset = 0;
-        } else {
-            lost.extend(
-                response
-                    .lost
-                    .iter()
-                    .map(|it| it.first_offset..it.end_offset),
-            );
+        } else if request.offset == 0 {
             request.offset = response.next_offset;
+            list = response;
+        } else if response.list_id == list.list_id {
+            request.offset = response.next_offset;
+            list.lost.append(&mut response.lost);
+        } else {
+            return Err(outdated(node, key));
         }
     }
-    Ok(Some(lost))
+    Ok(Some(list))
+}
+
+fn outdated(node: NodeId, (name, partition): &PartitionKey) -> Failure {
+    format!(
+        "broker {node} has dropped nothing of {name} partition {partition}, because another `topic recover`, a \
+         restart or a lost connection has interrupted its list: run the command again"
+    )
+    .into()
 }
 
 /// Makes each faulty replica drop what it has listed, and waits until it is readable. Returns the
 /// affected partitions.
 fn accept_loss(cluster: &mut Cluster, name: &str, plan: &Plan) -> Result<BTreeSet<i32>, Failure> {
-    for (node, key) in &plan.replicas {
-        let scope = if plan.unlisted.contains(node) {
-            ONLY_LOST_RECORDS
-        } else {
-            ONLY_LISTED_RECORDS
-        };
-        Admin::new(cluster).accept_loss(*node, key, scope)?;
+    for (node, key, scope) in &plan.replicas {
+        match Admin::new(cluster).accept_loss(*node, key, *scope) {
+            Err(Error::Refused { refusal, .. })
+                if refusal.known() == Some(ErrorCode::OffsetNotAvailable) =>
+            {
+                return Err(outdated(*node, key));
+            }
+            accepted => accepted?,
+        }
     }
     let faulty: BTreeSet<PartitionKey> = plan.replicas.iter().map(|it| it.1.clone()).collect();
     let faulty = Vec::from_iter(faulty);

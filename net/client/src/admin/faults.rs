@@ -43,7 +43,7 @@ pub fn faults_described(response: Response) -> BTreeMap<PartitionKey, String> {
 }
 
 /// Builds a request that makes a broker discard those unreadable records of its replica that no
-/// other replica has. `scope` is [`delete_records::ONLY_LISTED_RECORDS`], or
+/// other replica has. `scope` is the ID of its list of them, or
 /// [`delete_records::ONLY_LOST_RECORDS`] for a release that cannot list them.
 pub fn accept_loss((name, partition_index): &PartitionKey, scope: i64) -> delete_records::Request {
     let partitions = vec![delete_records::Partition {
@@ -53,7 +53,7 @@ pub fn accept_loss((name, partition_index): &PartitionKey, scope: i64) -> delete
     let name = name.clone();
     delete_records::Request {
         topics: vec![delete_records::Topic { name, partitions }],
-        timeout_ms: 0,
+        timeout_ms: delete_records::TIMEOUT_PREFERS_LIST,
     }
 }
 

@@ -1,5 +1,7 @@
 //! DeleteRecords (21) advances the log start offset of partitions.
 
+use std::ops::Range;
+
 use crate::schema::{call, message};
 
 call!(DeleteRecords);
@@ -9,9 +11,13 @@ call!(DeleteRecords);
 /// responds with `OFFSET_OUT_OF_RANGE`.
 pub const ONLY_LOST_RECORDS: i64 = -1000;
 
-/// Like [`ONLY_LOST_RECORDS`], but covers only the offsets that the broker has last listed in
-/// response to VerifyReplica. It fails with `OFFSET_NOT_AVAILABLE` if the broker has no such list.
-pub const ONLY_LISTED_RECORDS: i64 = -1001;
+/// Each of these offsets is like [`ONLY_LOST_RECORDS`], but covers only the list to which
+/// VerifyReplica has given that ID. It fails with `OFFSET_NOT_AVAILABLE` if that list is gone.
+pub const LIST_IDS: Range<i64> = -(3 << 48)..-(2 << 48);
+
+/// With this timeout, a broker that can list lost records refuses [`ONLY_LOST_RECORDS`] in the same
+/// way. Releases up to 0.6.0 take it for zero.
+pub const TIMEOUT_PREFERS_LIST: i32 = -1000;
 
 message! {
     pub struct Request {

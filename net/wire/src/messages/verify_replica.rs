@@ -44,6 +44,10 @@ message! {
         /// Whether the broker has understood `lists_lost`, which releases up to 0.6.0 ignore.
         pub lists_lost: bool [0+ tag 0],
         pub lost: Vec<LostRange> [0+ tag 1],
+        /// The offset with which DeleteRecords accepts this list. It is the same for all its parts.
+        pub list_id: i64 [0+ tag 2],
+        /// Whether the log is compacted, so that its recovery can also bring removed records back.
+        pub may_revert_keys: bool [0+ tag 3],
     }
 }
 

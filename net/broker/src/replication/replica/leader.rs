@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use controller::image::ReplicaState;
 use replica::{
     Broker, EpochEnd, Fetch, FetchResponse, Leader, LeaderMarks, LeadershipCheck, Relation,
 };
@@ -157,18 +156,7 @@ impl ReplicaDriver {
         });
     }
 
-    /// Returns whether a follower may have records that are damaged here, and would discard its log on
-    /// learning that it has missed tombstones. It could not copy this one past the damage anyway.
-    fn would_discard_copy(&self, follower: NodeId, fetch: &Fetch) -> bool {
-        let log = self.log();
-        fetch.offset < log.tombstones_removed()
-            && fetch.wants_records
-            && fetch.offset > log.positions().start
-            && log.damaged_segments().iter().any(|&it| it < fetch.offset)
-            && matches!(self.state_of(follower), Some((_, ReplicaState::OutOfSync)))
-    }
-
-    fn leads_in(&self, epoch: LeaderEpoch) -> bool {
+    pub(super) fn leads_in(&self, epoch: LeaderEpoch) -> bool {
         matches!(&*self.machine.borrow(), Machine::Leader(leader) if leader.epoch() == epoch)
     }
 

@@ -1,19 +1,19 @@
-//! The producer, the consumer and the operator of a repair run.
+//! The consumer and the operator of a repair run.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 use client::admin::{self, Election};
-use record::Batches;
+use client::consumer::aborted_filter;
+use record::{Batches, Records};
 use types::{ErrorCode, NodeId};
-use wire::messages::{create_topics, delete_records, produce, verify_replica};
+use wire::messages::{create_topics, verify_replica};
 
+use super::ledger::{Compaction, Content, Ledger, Served};
 use crate::checkers::{Checked, fail};
-use crate::harness::caller::{self, Client, NAMES_VERSION_MAX, Route};
-use crate::harness::context::ClientContext;
-use crate::scenarios::restores::{TOPIC, fetch_request, produce_request};
+use crate::harness::caller::{self, NAMES_VERSION_MAX, Route};
+use crate::scenarios::restores::{TOPIC, fetch_request};
 
 pub(super) const LEADER: Route = Route::Leader(TOPIC, 0);
 
@@ -22,28 +22,20 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 pub(super) type Caller = caller::Caller<Rc<Ledger>>;
 
-pub(super) struct Ledger {
-    pub(super) context: Rc<ClientContext>,
-    /// The beginning of each acknowledged value, by offset.
-    pub(super) values: RefCell<BTreeMap<i64, [u8; 8]>>,
-}
-
-impl Ledger {
-    pub(super) fn offsets(&self) -> BTreeSet<i64> {
-        self.values.borrow().keys().copied().collect()
-    }
-}
-
-impl Client for Ledger {
-    fn context(&self) -> &ClientContext {
-        &self.context
-    }
-}
-
 /// With an index entry for each batch, damage affects only the batches that it touches.
 pub(super) async fn create(mut caller: Caller, replicas: &[NodeId]) {
     let segment_ms = caller.rng.pick(&["300", "3600000"]);
-    let configs = [("index.interval.bytes", "1"), ("segment.ms", segment_ms)];
+    let (policy, segment_ms, retention_ms) = match caller.state.shape.compaction {
+        Compaction::Off => ("delete", segment_ms, "0"),
+        Compaction::KeepsTombstones => ("compact", "300", "3600000"),
+        Compaction::RemovesTombstones => ("compact", "300", "0"),
+    };
+    let configs = [
+        ("index.interval.bytes", "1"),
+        ("segment.ms", segment_ms),
+        ("cleanup.policy", policy),
+        ("delete.retention.ms", retention_ms),
+    ];
     let configs = configs.map(|(name, value)| create_topics::Config {
         name: name.to_owned(),
         value: Some(value.to_owned()),
@@ -68,33 +60,28 @@ pub(super) async fn create(mut caller: Caller, replicas: &[NodeId]) {
     }
 }
 
-/// Writes several batches of one record each.
-pub(super) async fn write(mut caller: Caller) {
-    let mut missing = caller.rng.between(4, 14);
-    while missing > 0 {
-        let value = caller.rng.next_u64().to_be_bytes();
-        let request = produce_request(&value.repeat(caller.rng.pick(&[4, 100, 300, 900])));
-        let succeeds =
-            |it: &produce::Response| it.responses[0].partition_responses[0].error_code == 0;
-        let call = caller.call_route(LEADER, (&request, NAMES_VERSION_MAX), succeeds);
-        if let Some(response) = call.await {
-            let offset = response.responses[0].partition_responses[0].base_offset;
-            caller.state.values.borrow_mut().insert(offset, value);
-            missing -= 1;
-        }
-        caller.back_off().await;
+/// Reads the log like a consumer that must not notice any damage. Returns the acknowledged offsets
+/// that should have a record but have none.
+pub(super) async fn consume(mut caller: Caller, route: Route) -> Checked<Vec<i64>> {
+    let ledger = Rc::clone(&caller.state);
+    let reader = format!("{route:?}");
+    let mut missing = ledger.judge(&reader, &read(&mut caller, &route).await?)?;
+    if ledger.shape.compaction == Compaction::RemovesTombstones {
+        // Compaction may have removed a value and its tombstone between two fetches.
+        let again = ledger.judge(&reader, &read(&mut caller, &route).await?)?;
+        missing
+            .retain(|it| ledger.entries.borrow()[it].content.value.is_some() || again.contains(it));
     }
+    Ok(missing)
 }
 
-/// Reads the log like a consumer that must not notice any damage. Returns the acknowledged offsets
-/// that have no record.
-pub(super) async fn consume(mut caller: Caller, route: Route) -> Checked<Vec<i64>> {
-    let mut unread = caller.state.values.borrow().clone();
-    let end = unread.keys().next_back().map_or(0, |it| it + 1);
+async fn read(caller: &mut Caller, route: &Route) -> Checked<BTreeMap<i64, Served>> {
+    let mut log = BTreeMap::new();
     let mut next = 0;
     let mut progressed = runtime::now();
-    while next < end {
-        let request = fetch_request(next);
+    while next < caller.state.end() {
+        let mut request = fetch_request(next);
+        request.isolation_level = caller.state.shape.has_transactions.into();
         let call = caller.call_route(route.clone(), (&request, NAMES_VERSION_MAX), |_| true);
         let topics = call.await.into_iter().flat_map(|it| it.responses);
         let data = topics
@@ -108,15 +95,37 @@ pub(super) async fn consume(mut caller: Caller, route: Route) -> Checked<Vec<i64
                 format!("a consumer of {route:?} has error {code} at {next} after {waited:?}");
             return fail("unnoticed damage", what);
         }
+        let aborted = data.aborted_transactions;
+        let what = format!(
+            "{route:?} has error {code} at {next}, is stable to {}, and aborts {aborted:?}",
+            data.last_stable_offset
+        );
+        caller.state.context.trace(runtime::now(), &what);
+        let mut filter = aborted_filter(aborted);
         let records = data.records.unwrap_or_default();
         for batch in Batches::new(&records).map_while(Result::ok) {
             let header = batch.header();
             let offset = header.base_offset().get();
-            let is_stored = |value: [u8; 8]| batch.body().windows(8).any(|it| it == value);
-            if header.record_count() > 0 && !unread.remove(&offset).is_none_or(is_stored) {
+            if batch.check_crc().is_err() {
                 return fail(
                     "acknowledged",
-                    format!("{route:?} has another record at {offset}"),
+                    format!("{route:?} serves damage at {offset}"),
+                );
+            }
+            let is_visible = filter.admits(&batch);
+            for record in Records::new(header, batch.body()).map_while(Result::ok) {
+                let mut content = Content::default();
+                if !header.attributes().is_control() {
+                    let value = record.value.and_then(|it| it.first_chunk());
+                    content.key = record.key.and_then(|it| it.first().copied());
+                    content.value = value.map(|it| u64::from_be_bytes(*it));
+                }
+                log.insert(
+                    offset,
+                    Served {
+                        content,
+                        is_visible,
+                    },
                 );
             }
             next = offset + i64::from(header.last_offset_delta()) + 1;
@@ -127,7 +136,9 @@ pub(super) async fn consume(mut caller: Caller, route: Route) -> Checked<Vec<i64
             caller.back_off().await;
         }
     }
-    Ok(unread.into_keys().collect())
+    let what = format!("{route:?} has {:?}", log.keys());
+    caller.state.context.trace(runtime::now(), &what);
+    Ok(log)
 }
 
 fn verify_request(offset: i64, lists_lost: bool) -> verify_replica::Request {
@@ -174,33 +185,58 @@ pub(super) async fn elect(mut caller: Caller, nodes: &[NodeId]) {
 
 /// Lists the lost offsets of each replica, and then accepts their loss. Returns those offsets.
 pub(super) async fn recover(mut caller: Caller, nodes: &[NodeId]) -> BTreeSet<i64> {
-    let mut listed = BTreeSet::new();
+    let mut lists = Vec::new();
     for &node in nodes {
-        let mut offset = 0;
-        while offset >= 0 {
-            let response = caller.call(node, &verify_request(offset, true), 0).await;
-            let what = format!("node {node} lists {response:?}");
-            caller.state.context.trace(runtime::now(), &what);
-            if let Some(part) = response.filter(|it| it.error_code == 0) {
-                listed.extend(
-                    part.lost
-                        .iter()
-                        .flat_map(|it| it.first_offset..it.end_offset),
-                );
-                offset = part.next_offset;
-            } else {
-                offset = 0;
-                caller.back_off().await;
-            }
+        lists.push((node, list(&mut caller, node).await));
+    }
+    let ledger = Rc::clone(&caller.state);
+    let mut listed = BTreeSet::new();
+    while !lists.is_empty() {
+        let (node, shown) = lists.remove(0);
+        if !accept(&mut caller, node, shown.list_id).await {
+            let what = format!("node {node} refuses its list");
+            ledger.context.trace(runtime::now(), &what);
+            lists.push((node, list(&mut caller, node).await));
+            continue;
+        }
+        listed.extend(
+            shown
+                .lost
+                .iter()
+                .flat_map(|it| it.first_offset..it.end_offset),
+        );
+        let may_mix = nodes.len() > 1 && ledger.shape.compaction == Compaction::RemovesTombstones;
+        if may_mix && shown.may_revert_keys {
+            ledger.may_mix_compactions.set(true);
         }
     }
-    let request = admin::accept_loss(&(TOPIC.to_owned(), 0), delete_records::ONLY_LISTED_RECORDS);
-    for &node in nodes {
-        while (caller.call(node, &request, i16::MAX).await)
-            .is_none_or(|it| admin::loss_accepted(&it).is_err())
-        {
+    ledger.listed.borrow_mut().extend(&listed);
+    listed
+}
+
+/// Returns a replica's whole list.
+pub(super) async fn list(caller: &mut Caller, node: NodeId) -> verify_replica::Response {
+    let mut all = verify_replica::Response::default();
+    while all.next_offset >= 0 {
+        let response = caller
+            .call(node, &verify_request(all.next_offset, true), 0)
+            .await;
+        let what = format!("node {node} lists {response:?}");
+        caller.state.context.trace(runtime::now(), &what);
+        if let Some(mut part) = response.filter(|it| it.error_code == 0) {
+            part.lost.append(&mut all.lost);
+            all = part;
+        } else {
+            all = verify_replica::Response::default();
             caller.back_off().await;
         }
     }
-    listed
+    all
+}
+
+/// Returns whether a replica takes the acceptance of a list.
+pub(super) async fn accept(caller: &mut Caller, node: NodeId, list_id: i64) -> bool {
+    let request = admin::accept_loss(&(TOPIC.to_owned(), 0), list_id);
+    let response = caller.call(node, &request, i16::MAX).await;
+    response.is_some_and(|it| admin::loss_accepted(&it).is_ok())
 }

@@ -32,7 +32,8 @@ pub(super) fn harm(host: &NodeHandle, offset: i64, harm: Harm, rng: &mut Rng) ->
         return Vec::new();
     };
     let body = bytes.start + ByteCount::from(BATCH_HEADER_SIZE).0;
-    let position = rng.between(body, bytes.end - 1);
+    // Compaction may have left only the header.
+    let position = rng.between(body.min(bytes.end - 1), bytes.end - 1);
     let affected = match harm {
         Harm::FlippedBit => {
             host.flip_bits(path, position, 1 << rng.between(0, 7));

@@ -252,8 +252,8 @@ impl Run {
         if history == History::Lagging && self.rng.percent(50) {
             self.destroy(away[0], targets[0], Harm::FlippedBit);
         }
-        if self.ledger.shape.compaction == Compaction::RemovesTombstones {
-            // A replica that has missed tombstones keeps its log only if the leader knows of damage.
+        if self.ledger.shape.compaction == Compaction::RemovesTombstones && present.len() > 1 {
+            // A leader with an in-sync follower does not look for damage before another one starts over.
             self.verify(present)?;
         }
         self.start(away)?;

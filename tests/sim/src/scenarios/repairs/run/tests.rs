@@ -1,9 +1,12 @@
 //! Fixed sequences of the steps of a repair run, which stay the same when the draws change.
 
+use wire::messages::delete_records::ONLY_LOST_RECORDS;
+
 use super::*;
 
 const FIRST: NodeId = NodeId(1);
 const SECOND: NodeId = NodeId(2);
+const THIRD: NodeId = NodeId(3);
 
 fn two_replicas() -> Checked<Run> {
     let mut run = Run::new(1, 2, Rng::new(1));
@@ -83,5 +86,130 @@ fn a_recovery_waits_for_a_replica_whose_disk_cannot_tell_what_it_has() -> Checke
         .unwrap_err();
     run.cluster.host(SECOND).set_disk(DiskPlan::default());
     assert!(run.recover()?.is_empty());
+    Ok(())
+}
+
+/// Flips the same bit of a record each time.
+fn toggle(run: &Run, node: NodeId, offset: i64) {
+    let host = run.cluster.host(node);
+    let affected = disks::harm(host, offset, Harm::FlippedBit, &mut Rng::new(1));
+    assert_eq!(affected, [offset]);
+}
+
+/// Damages offset 2 on all replicas. Returns the ID of the first one's list.
+fn damaged_everywhere(count: i32) -> Checked<(Run, i64)> {
+    let mut run = Run::new(1, count, Rng::new(1));
+    run.begin()?;
+    run.write_out()?;
+    let replicas = run.replicas.clone();
+    for &node in &replicas {
+        toggle(&run, node, 2);
+    }
+    assert!(!run.verify(&replicas)?);
+    let id = list(&mut run)?;
+    Ok((run, id))
+}
+
+fn list(run: &mut Run) -> Checked<i64> {
+    let mut caller = run.caller();
+    let list = run.finish("a list", client::list(&mut caller, FIRST))?;
+    assert!(list.lost.iter().any(|it| it.first_offset == 2), "{list:?}");
+    Ok(list.list_id)
+}
+
+fn accept(run: &mut Run, id: i64) -> Checked<bool> {
+    let mut caller = run.caller();
+    run.finish("an acceptance", client::accept(&mut caller, FIRST, id))
+}
+
+#[test]
+fn a_command_cannot_accept_a_loss_that_it_has_not_been_shown() -> Checked {
+    let (mut run, shown) = damaged_everywhere(1)?;
+    toggle(&run, FIRST, 0);
+    let larger = list(&mut run)?;
+    assert!(!accept(&mut run, shown)?);
+    assert!(!accept(&mut run, ONLY_LOST_RECORDS)?);
+    run.wait(1_000, 1_000)?;
+    toggle(&run, FIRST, 0);
+    assert!(accept(&mut run, larger)?);
+    run.await_intact()?;
+    assert_eq!(run.consume(LEADER)?, [2]);
+    Ok(())
+}
+
+#[test]
+fn a_listed_record_is_not_dropped_while_a_replica_is_silent() -> Checked {
+    // The replica fails before the attempt, or between its rehearsal and its rewrite.
+    for delay_ms in [0, 500] {
+        let (mut run, id) = damaged_everywhere(2)?;
+        let slow = DiskError::Delay(Duration::from_secs(1));
+        set_rewrite_fault(&run, FIRST, Some(slow));
+        assert!(accept(&mut run, id)?);
+        run.wait(delay_ms, delay_ms)?;
+        run.cluster.crash(SECOND, Crash::Process);
+        toggle(&run, SECOND, 2);
+        set_rewrite_fault(&run, FIRST, None);
+        run.wait(12_000, 12_000)?;
+        run.heal()?;
+        run.await_intact()?;
+        assert!(run.consume(Route::Node(FIRST))?.is_empty(), "{delay_ms}");
+    }
+    Ok(())
+}
+
+#[test]
+fn an_empty_batch_is_not_copied_while_a_replica_that_may_have_the_record_is_down() -> Checked {
+    let (mut run, id) = damaged_everywhere(3)?;
+    for node in [SECOND, THIRD] {
+        set_rewrite_fault(&run, node, Some(DiskError::Full));
+    }
+    assert!(accept(&mut run, id)?);
+    run.expect("the loss is not accepted", |run| {
+        (run.replica(FIRST)).is_some_and(|it| it.log().fault().is_none())
+    })?;
+    run.stop(&[THIRD])?;
+    toggle(&run, THIRD, 2);
+    for node in [SECOND, THIRD] {
+        set_rewrite_fault(&run, node, None);
+    }
+    run.wait(3_000, 3_000)?;
+    run.heal()?;
+    run.await_intact()?;
+    assert_eq!(run.consume(Route::Node(FIRST))?, [2]);
+    assert!(run.consume(Route::Node(SECOND))?.is_empty());
+    Ok(())
+}
+
+fn set_rewrite_fault(run: &Run, node: NodeId, error: Option<DiskError>) {
+    let fault = error.map(|it| lasting(Operation::Open, ".compacted", it));
+    run.cluster.host(node).set_disk(DiskPlan {
+        faults: Vec::from_iter(fault),
+        ..DiskPlan::default()
+    });
+}
+
+#[test]
+fn a_replica_that_has_missed_tombstones_keeps_its_log_until_the_leader_is_recovered() -> Checked {
+    let shape = Shape {
+        compaction: Compaction::RemovesTombstones,
+        has_transactions: false,
+    };
+    let mut run = Run::shaped(1, 2, shape, Rng::new(1));
+    run.begin()?;
+    let shared = run.ledger.end();
+    run.stop(&[SECOND])?;
+    while run.replica(FIRST).unwrap().log().tombstones_removed().get() <= shared {
+        run.write()?;
+        assert!(run.ledger.end() < 500, "no tombstone is removed");
+    }
+    run.stop(&[FIRST])?;
+    run.start(&[FIRST])?;
+    run.verify(&[FIRST])?;
+    run.wait(500, 500)?;
+    run.harm(FIRST, 0, Harm::BadSector);
+    run.start(&[SECOND])?;
+    run.wait(2_000, 2_000)?;
+    let lost = run.recover()?;
+    assert!(lost.iter().all(|&it| it >= shared), "{lost:?}");
     Ok(())
 }
