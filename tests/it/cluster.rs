@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use types::{ErrorCode, TopicId};
 use wire::api::ApiKey;
-use wire::messages::{delete_records, produce};
+use wire::messages::{delete_records, offset_fetch, produce};
 
 use crate::support::librdkafka::{Producer, TIMEOUT, read_partition};
 use crate::support::nodes::Nodes;
@@ -341,18 +341,23 @@ fn a_leader_that_cannot_repair_resigns_and_intact_records_stay_readable() {
     assert_eq!(nodes.run_ok("consume t --offset 1 --exit", b""), "sound\n");
 }
 
-#[test]
-fn a_coordinator_waits_until_its_log_is_repaired() {
-    let mut nodes = Nodes::reserve("cluster-coordinator", 3);
-    let one = ["offsets.topic.num.partitions=1".to_owned()];
-    (1..=3).for_each(|id| nodes.spawn(id, &one));
+/// Starts three nodes with one offsets partition, in which a group has committed one of two records.
+fn with_commit(name: &str, replicas: usize) -> (Nodes, [String; 2]) {
+    let mut nodes = Nodes::reserve(name, 3);
+    let settings = [
+        "offsets.topic.num.partitions=1".to_owned(),
+        format!("offsets.topic.replication.factor={replicas}"),
+    ];
+    (1..=3).for_each(|id| nodes.spawn(id, &settings));
     (1..=3).for_each(|id| drop(nodes.await_log(id, " ready")));
     nodes.run_ok("topic create t -p 1", b"");
     nodes.run_ok("produce t", b"1\n2\n");
     nodes.run_ok("consume t -g group -n 1", b"");
     nodes.await_health();
-    let topic = "__consumer_offsets";
-    let damaged = node(&nodes.partition(topic)["leader"]).unwrap();
+    (nodes, settings)
+}
+
+fn stop_and_damage_commit(nodes: &mut Nodes, damaged: usize) {
     nodes.stop(damaged);
     // Padding gives the segments of both topics the same size.
     let has_commit = |path: &PathBuf| {
@@ -361,7 +366,15 @@ fn a_coordinator_waits_until_its_log_is_repaired() {
     };
     let mut files = files_below(&nodes.data(damaged).join("logs")).into_iter();
     flip_bit_of(&files.find(has_commit).unwrap(), 100);
-    nodes.spawn(damaged, &one);
+}
+
+#[test]
+fn a_group_keeps_its_offsets_when_a_damaged_replica_becomes_its_coordinator() {
+    let (mut nodes, settings) = with_commit("cluster-next-coordinator", 3);
+    let topic = "__consumer_offsets";
+    let damaged = node(&nodes.partition(topic)["leader"]).unwrap();
+    stop_and_damage_commit(&mut nodes, damaged);
+    nodes.spawn(damaged, &settings);
     nodes.await_health();
     let killed = node(&nodes.partition(topic)["leader"]).unwrap();
     nodes.kill(killed);
@@ -371,6 +384,49 @@ fn a_coordinator_waits_until_its_log_is_repaired() {
     });
     assert_eq!(nodes.run_ok("consume t -g group -n 1", b""), "2\n");
     nodes.await_log(damaged, "repaired a damaged segment");
+}
+
+#[test]
+fn a_coordinator_waits_until_its_log_is_repaired() {
+    let (mut nodes, settings) = with_commit("cluster-coordinator", 2);
+    let topic = "__consumer_offsets";
+    let replicas = nodes.partition(topic)["replicas"].clone();
+    let [damaged, other] = [0, 1].map(|at| node(&replicas[at]).unwrap());
+    // Without the other replica, the damaged node can neither repair its log nor hand it over.
+    nodes.stop(other);
+    nodes.await_partition(topic, |it| it["in_sync"] == json!([damaged]));
+    stop_and_damage_commit(&mut nodes, damaged);
+    nodes.spawn(damaged, &settings);
+    nodes.await_log(damaged, "of this partition are unavailable");
+    nodes.await_partition(topic, |it| node(&it["leader"]) == Some(damaged));
+    let request = offset_fetch::Request {
+        group_id: "group".to_owned(),
+        topics: None,
+        ..offset_fetch::Request::default()
+    };
+    let response = Caller::new(nodes.client_port(damaged).address(), "client").call(&request, 7);
+    assert_eq!(
+        response.error_code,
+        ErrorCode::CoordinatorLoadInProgress.code()
+    );
+    nodes.spawn(other, &settings);
+    nodes.await_log(damaged, "repaired a damaged segment");
+    nodes.await_health();
+    nodes.kill(other);
+    nodes.await_partition(topic, |it| node(&it["leader"]) == Some(damaged));
+    let mut caller = Caller::new(nodes.client_port(damaged).address(), "client");
+    let deadline = Instant::now() + TIMEOUT;
+    let response = loop {
+        let response = caller.call(&request, 7);
+        if response.error_code == 0 {
+            break response;
+        }
+        assert!(Instant::now() < deadline, "{response:?}");
+    };
+    assert_eq!(response.topics[0].partitions[0].committed_offset, 1);
+    nodes.spawn(other, &settings);
+    nodes.await_health();
+    assert_eq!(nodes.run_ok("consume t -g group -n 1", b""), "2\n");
 }
 
 /// Stops both replicas of a partition. The first one returned has one more record than the other.

@@ -112,9 +112,18 @@ async fn assert_lost(log: &Log, lost: &std::ops::Range<i64>) {
     );
 }
 
-async fn repair_from(log: &Log, other: Option<&Log>) {
-    let end = other.map_or_else(|| log.positions().end, |it| it.positions().start);
-    let lost = [lost(0..end.get())];
+async fn repair_from(log: &Log, other: &Log) {
+    while let Some(segment) = log.damaged_segment() {
+        let find = async |from, until| found_in(other, from, until).await;
+        log.repair(segment, find).await.unwrap();
+    }
+    assert_eq!(log.fault(), None);
+}
+
+/// Accepts the loss of just these offsets.
+async fn recover_from(log: &Log, other: Option<&Log>, offsets: std::ops::Range<i64>) {
+    assert!(log.accept_loss() > 0);
+    let lost = [lost(offsets)];
     while let Some(segment) = log.damaged_segment() {
         let find = async |from, until| found_in(other?, from, until).await;
         log.recover(segment, find, &lost).await.unwrap();
@@ -174,7 +183,7 @@ async fn is_damage_until_repaired(dir: &Path, when: When) {
         }
         node = open(&dir).await;
         assert_lost(&node.log(0), lost).await;
-        repair_from(&node.log(0), Some(&node.log(1))).await;
+        repair_from(&node.log(0), &node.log(1)).await;
         node.kill();
         let node = open(&dir).await;
         assert!(
@@ -216,8 +225,7 @@ both_backends!(
             let log = node.log(0);
             let rejected = log.repair(offset(lost.start), async |_, _| None).await;
             assert!(rejected.is_err());
-            assert!(log.accept_loss() > 0);
-            repair_from(&log, None).await;
+            recover_from(&log, None, lost.clone()).await;
             node.kill();
             let node = open(&dir).await;
             let want: Vec<i64> = (0..COUNT + 3).filter(|at| !lost.contains(at)).collect();
@@ -234,8 +242,7 @@ both_backends!(
         let node = with_lost_files(&dir, FileLoss::WithIndexes(&[10, 20]), When::AfterStop).await;
         let (log, other) = (node.log(0), node.log(1));
         other.delete_prefix(offset(17)).await.unwrap();
-        log.accept_loss();
-        repair_from(&log, Some(&other)).await;
+        recover_from(&log, Some(&other), 10..17).await;
         let want: Vec<i64> = (0..10).chain(17..COUNT + 3).collect();
         assert_eq!(offsets(&log).await, want);
         node.close().await;
@@ -255,7 +262,7 @@ both_backends!(
         for log in [&log, &other] {
             log.delete_prefix(offset(12)).await.unwrap();
         }
-        repair_from(&log, Some(&other)).await;
+        repair_from(&log, &other).await;
         assert!(read_all(&log).await == read_all(&other).await);
         let names = file_names(&dir).await;
         assert!(
@@ -336,8 +343,8 @@ both_backends!(
             Some(offset(base))
         );
         assert!(log.read(offset(base), limits).await.is_err());
-        log.accept_loss();
-        repair_from(&log, None).await;
+        let missing = log.verify(offset(base)).await.unwrap();
+        recover_from(&log, None, base..missing.next.get()).await;
         assert_eq!(consume(&log, 0, 10_000).await.last().unwrap().0, 179);
         node.close().await;
     }

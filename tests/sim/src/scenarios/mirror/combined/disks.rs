@@ -109,10 +109,16 @@ impl Combined {
         Ok(())
     }
 
-    /// Returns whether any store with a partition refuses writes.
+    /// Returns whether any store refuses writes, or lacks a part of its reserve whatever it reports. The
+    /// files alone cannot tell, because a full store keeps as much of its reserve as a replay needs.
     pub(super) fn is_full(&self, side: Side, node: NodeId) -> bool {
-        let shards = self.cluster(side).node(node).shards().unwrap_or_default();
+        let broker = self.cluster(side).node(node);
+        let whole = broker.config().disk_reserve.0;
+        let lacks_reserve = broker.host.files().iter().any(|(path, size)| {
+            *size < whole && path.ends_with("reserve") && !path.ends_with("metadata/reserve")
+        });
+        let shards = broker.shards().unwrap_or_default();
         let mut partitions = shards.iter().flat_map(|it| it.partitions());
-        partitions.any(|it| it.log().is_disk_full())
+        lacks_reserve || partitions.any(|it| it.log().is_disk_full())
     }
 }
