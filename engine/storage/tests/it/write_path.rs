@@ -75,8 +75,8 @@ fn a_disk_that_is_limited_by_operations_keeps_using_the_journal() {
         operation_rate: Some(200),
         ..DiskPlan::default()
     };
-    // A trial writes up to 4 % of a period directly. Until their backoff has grown, two may share one.
-    check_journalled(disk, 2..5, (95, 100));
+    // A trial writes up to 4 % of a period directly. In the first, their backoff is still short.
+    check_journalled(disk, 1..5, (95, 100));
 }
 
 #[test]
