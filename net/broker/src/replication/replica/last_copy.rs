@@ -9,12 +9,16 @@ use std::time::Duration;
 use controller::image::ReplicaState;
 use replica::Fetch;
 use runtime::Queue;
+use storage::Log;
 use types::{NodeId, Offset};
 
 use super::ReplicaDriver;
 
 /// The time for which a check of the log counts, within which the follower repeats its fetch.
 const CHECK_VALIDITY: Duration = Duration::from_secs(30);
+
+/// The pause after a check that has failed.
+const CHECK_BACKOFF: Duration = Duration::from_secs(1);
 
 impl ReplicaDriver {
     /// Returns whether a fetch must be rejected for now. A leader that is the only in-sync replica
@@ -48,19 +52,29 @@ impl ReplicaDriver {
     fn check_below(&self, end: Offset) {
         let partition = Rc::clone(&self.partition);
         self.tasks.spawn(Queue::Throughput, async move {
-            let mut next = Offset::ZERO;
-            // The log records whatever damage this finds.
-            while next < end
-                && let Ok(piece) = partition.log().verify(next).await
-                && piece.next > next
-            {
-                next = piece.next;
-            }
             let damage = &partition.damage;
-            damage
-                .checked_until
-                .set(runtime::now().after(CHECK_VALIDITY));
+            if is_readable_below(partition.log(), end).await {
+                damage
+                    .checked_until
+                    .set(runtime::now().after(CHECK_VALIDITY));
+            } else {
+                runtime::sleep(CHECK_BACKOFF).await;
+            }
             damage.is_checking.set(false);
         });
     }
+}
+
+/// Returns whether all batches below `end` were either read or recorded as damaged.
+async fn is_readable_below(log: &Log, end: Offset) -> bool {
+    let mut next = Offset::ZERO;
+    while next < end {
+        match log.verify(next).await {
+            Ok(piece) if piece.has_io_error() => return false,
+            Ok(piece) if piece.next > next => next = piece.next,
+            Ok(_) => break,
+            Err(_) => return false,
+        }
+    }
+    true
 }
