@@ -23,8 +23,6 @@ const STAGING_NAME: &str = "rebuilding";
 /// The beginning of the name that this folder gets in `removed/`.
 const KEPT_NAME: &str = "rebuild";
 
-const UNSYNCED_NAME: &str = "unsynced";
-
 const MAGIC: [u8; 8] = *b"rrlogs\n\0";
 
 /// Enough for the maximum number of partitions in a cluster.
@@ -66,26 +64,6 @@ impl DataDir {
         let bytes = list::encode(MAGIC, &logs);
         with_reclaim(root, async || copies::write(&path, &bytes).await).await?;
         self.set_version(REBUILD_VERSION).await
-    }
-
-    /// Returns whether a log may still lack unsynced records that a reported power failure has taken.
-    pub async fn may_lack_records(&self) -> Result<bool, Error> {
-        fs::exists(&self.layout().path().join(UNSYNCED_NAME)).await
-    }
-
-    /// Sets the result of [`Self::may_lack_records`]. Only `true` needs to survive a crash.
-    pub async fn set_may_lack_records(&self, may_lack: bool) -> Result<(), Error> {
-        if may_lack {
-            return self.write(UNSYNCED_NAME, b"\n").await;
-        }
-        if !self.may_lack_records().await? {
-            return Ok(());
-        }
-        let root = self.layout().path();
-        with_reclaim(root, async || {
-            fs::remove_file(&root.join(UNSYNCED_NAME)).await
-        })
-        .await
     }
 
     /// Moves all logs and journals to `removed/`. No store may be open.

@@ -392,7 +392,7 @@ impl Joined {
         let mut given_up = start.data.first().lost_logs().await?;
         report_lost(&mut message, given_up.iter().map(|it| it.0.cast_signed()));
         let damaged = damaged_logs(node, &self.controller, start.data, &message.unsynced_logs);
-        self.service.set_damaged_logs(Box::pin(damaged).await?);
+        self.service.set_damaged_logs(damaged);
         // A damaged node that leads the quorum registers nobody until it has this evidence.
         let has_all = !is_older_copy && reports_no_loss(&message);
         if has_all && let Some(epoch) = self.epoch_with(&message.directories) {

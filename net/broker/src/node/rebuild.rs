@@ -125,29 +125,27 @@ async fn query(calls: &RpcClient, nodes: &BTreeSet<NodeId>) -> Evidence {
 
 /// Returns the source of the logs that another node must not rely on. `reported` lists those that
 /// this start is about to report as unsynced.
-pub(super) async fn damaged_logs(
+pub(super) fn damaged_logs(
     node: &Rc<Worker>,
     controller: &Rc<ControllerDriver>,
     data: &DataDirs,
     reported: &[i64],
-) -> Result<DamagedLogs, StartError> {
-    // The metadata does not tell a power failure from a killed process, which loses nothing.
-    let has_lost_power = !reported.is_empty()
-        || (data.first().may_lack_records().await?
-            && has_unverified(controller, node.shard.node()));
-    data.first().set_may_lack_records(has_lost_power).await?;
+) -> DamagedLogs {
+    // An earlier start may have reported a power failure, and the metadata does not tell that from a
+    // killed process.
+    let may_lack_records = !reported.is_empty() || has_unverified(controller, node.shard.node());
     let controller = Rc::downgrade(controller);
     let node = Rc::downgrade(node);
     let online = data.all().flat_map(|it| it.1);
     let layouts: Rc<[Layout]> = online.map(|it| it.layout().clone()).collect();
-    Ok(Box::new(move || {
+    Box::new(move || {
         let node = node.upgrade();
         let controller = controller.upgrade();
         let layouts = Rc::clone(&layouts);
         Box::pin(
-            async move { list_damaged(&*node?, &*controller?, &layouts, has_lost_power).await },
+            async move { list_damaged(&*node?, &*controller?, &layouts, may_lack_records).await },
         )
-    }))
+    })
 }
 
 fn has_unverified(controller: &ControllerDriver, own: NodeId) -> bool {
@@ -161,7 +159,7 @@ async fn list_damaged(
     node: &Worker,
     controller: &ControllerDriver,
     layouts: &[Layout],
-    has_lost_power: bool,
+    may_lack_records: bool,
 ) -> Option<Vec<i64>> {
     let mut logs = Vec::new();
     // A node that has just started has not checked these again yet.
@@ -199,7 +197,7 @@ async fn list_damaged(
         let replica = image
             .partition(id.partition)
             .and_then(|it| it.replica(node.shard.node()));
-        if has_lost_power && replica.is_none_or(|it| it.state < ReplicaState::Eligible) {
+        if may_lack_records && replica.is_none_or(|it| it.state < ReplicaState::Eligible) {
             logs.push(id.incarnation);
         }
     }

@@ -178,8 +178,15 @@ fn a_voter_that_refuses_connections_may_still_hold_a_vote() -> Checked {
 }
 
 #[test]
-fn a_replica_without_syncs_is_evidence_unless_it_has_lost_power() -> Checked {
-    for crash in [Crash::Process, Crash::Power] {
+fn a_replica_without_syncs_is_evidence_unless_it_may_have_lost_power() -> Checked {
+    // A second start does not know what the first, perhaps of an earlier release, has reported.
+    let cases: [(&[Crash], bool); 4] = [
+        (&[Crash::Process], true),
+        (&[Crash::Power], false),
+        (&[Crash::Power, Crash::Process], false),
+        (&[Crash::Process, Crash::Process], false),
+    ];
+    for (crashes, is_evidence) in cases {
         let run = Run::new(3, &[1, 2, 3])?;
         for (node, broker) in run.cluster.nodes() {
             let mut settings = run.cluster.membership(node, &run.cluster.ids());
@@ -201,17 +208,16 @@ fn a_replica_without_syncs_is_evidence_unless_it_has_lost_power() -> Checked {
         run.write(1, 0);
         run.write(1, 1);
         run.spoil_journal(1);
-        // The second start no longer reports the power failure.
-        for next in [crash, Crash::Process] {
-            run.cluster.crash(NodeId(2), next);
+        for &crash in crashes {
+            run.cluster.crash(NodeId(2), crash);
             run.cluster.start(NodeId(2));
             run.cluster.node(NodeId(2)).wait_ready()?;
         }
         run.cluster.start_all();
-        if crash == Crash::Power {
-            run.assert_refuses(1, "all records of t partition 0");
-        } else {
+        if is_evidence {
             run.assert_rebuilt(1)?;
+        } else {
+            run.assert_refuses(1, "all records of t partition 0");
         }
     }
     Ok(())
