@@ -1,6 +1,5 @@
 //! The choice between the journal and direct writes, on disks with the limits of a cloud volume.
 
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -14,9 +13,8 @@ use crate::support::*;
 const LOGS: u64 = 8;
 
 /// Appends batches of 16 KB to all logs as fast as the disk allows, and checks the percentage of
-/// them that is journalled in each of some periods of 2 s. Every acknowledged batch must survive.
-fn check_journalled(disk: fn() -> DiskPlan, periods: Range<u64>, (least, most): (u64, u64)) {
-    let Range { start, end } = periods;
+/// them that is journalled once the choice has settled. Every acknowledged batch must survive.
+fn check_journalled(disk: fn() -> DiskPlan, seconds: u64, (least, most): (u64, u64)) {
     on_node(move |set_disk| async move {
         let dir = PathBuf::from("/disk");
         let options = StoreOptions {
@@ -43,13 +41,12 @@ fn check_journalled(disk: fn() -> DiskPlan, periods: Range<u64>, (least, most): 
             let journalled = node.store.metrics().journal_payload_bytes - journalled;
             100 * journalled / ((acknowledged - before) * LOGS * ByteCount::of(&bytes).0)
         };
-        for period in 0..end {
-            let percent = load_for(2).await;
-            assert!(
-                period < start || (least..=most).contains(&percent),
-                "{percent} % is journalled in period {period}"
-            );
-        }
+        load_for(2).await;
+        let percent = load_for(seconds).await;
+        assert!(
+            (least..=most).contains(&percent),
+            "{percent} % is journalled"
+        );
         node.kill();
         let node = open().await.unwrap();
         for number in 0..LOGS {
@@ -66,7 +63,7 @@ fn a_disk_that_is_limited_by_bandwidth_gets_each_byte_once() {
         bandwidth: Some(ByteCount::mib(4)),
         ..DiskPlan::default()
     };
-    check_journalled(disk, 1..2, (0, 0));
+    check_journalled(disk, 2, (0, 0));
 }
 
 #[test]
@@ -75,8 +72,8 @@ fn a_disk_that_is_limited_by_operations_keeps_using_the_journal() {
         operation_rate: Some(200),
         ..DiskPlan::default()
     };
-    // A trial writes up to 4 % of a period directly. In the first, their backoff is still short.
-    check_journalled(disk, 1..5, (95, 100));
+    // A single trial takes a tenth of two seconds, so a short period would depend on its phase.
+    check_journalled(disk, 10, (95, 100));
 }
 
 #[test]
