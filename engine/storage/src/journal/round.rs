@@ -111,7 +111,7 @@ impl Rounds {
             return Ok(());
         }
         match self.deferred.due() {
-            None if self.shared.is_drained() => {}
+            None if self.shared.is_drained() || self.shared.check_online().is_err() => {}
             None => work.await,
             Some(due) => {
                 runtime::race(work, runtime::sleep_until(due)).await;
