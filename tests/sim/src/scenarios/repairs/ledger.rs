@@ -1,4 +1,4 @@
-//! What a repair run has written, and which of it a `read_committed` consumer must find.
+//! Tracks the records of a repair run, and which of them a `read_committed` consumer must find.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
