@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
@@ -27,6 +27,7 @@ pub(crate) struct Cluster {
     processes: Vec<Process>,
     /// Declared after `processes`, so that the data is removed after the brokers have stopped.
     nodes: Vec<Node>,
+    _ports: Ports,
 }
 
 /// The directories, address and placeholder values of one broker.
@@ -51,9 +52,12 @@ impl Cluster {
         runs: &Path,
         interrupt: &Interrupt,
     ) -> Result<Result<Self, BrokerFailure>, Error> {
+        let ports =
+            Ports::reserve(2 * load.nodes()).map_err(Error::file(Path::new("127.0.0.1")))?;
         let mut cluster = Self {
             processes: Vec::new(),
-            nodes: Node::create_all(load.nodes(), build, runs)?,
+            nodes: Node::create_all(&ports.addresses, build, runs)?,
+            _ports: ports,
         };
         for node in &cluster.nodes {
             if let Err(failure) = node.set_up(load, interrupt)? {
@@ -149,9 +153,13 @@ impl Cluster {
 }
 
 impl Node {
-    fn create_all(count: usize, build: &Build, runs: &Path) -> Result<Vec<Self>, Error> {
-        let addresses = free_addresses(2 * count).map_err(Error::file(Path::new("127.0.0.1")))?;
-        let (clients, peers) = addresses.split_at(count);
+    /// Creates one node for every two addresses.
+    fn create_all(
+        addresses: &[SocketAddr],
+        build: &Build,
+        runs: &Path,
+    ) -> Result<Vec<Self>, Error> {
+        let (clients, peers) = addresses.split_at(addresses.len() / 2);
         let voters = peers
             .iter()
             .zip(1..)
@@ -227,11 +235,35 @@ impl Node {
     }
 }
 
-/// Returns distinct loopback addresses with ports that the kernel has just reported as free.
-fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
-    let listeners = (0..count).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
-    let listeners = listeners.collect::<io::Result<Vec<_>>>()?;
-    listeners.iter().map(TcpListener::local_addr).collect()
+/// Loopback addresses with free TCP ports, which no simultaneous run chooses.
+#[derive(Debug, Default)]
+struct Ports {
+    addresses: Vec<SocketAddr>,
+    /// A TCP port must be released before its broker can bind it, so the UDP port of the same number
+    /// serves as the lock.
+    locks: Vec<UdpSocket>,
+}
+
+impl Ports {
+    fn reserve(count: usize) -> io::Result<Self> {
+        let mut ports = Self::default();
+        let mut retries = 1_000_u32;
+        while ports.addresses.len() < count {
+            // The kernel chooses among the ports that it does not prefer for outgoing connections.
+            let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+            match UdpSocket::bind(address) {
+                Ok(lock) => {
+                    ports.addresses.push(address);
+                    ports.locks.push(lock);
+                }
+                Err(error) if error.kind() == io::ErrorKind::AddrInUse && retries > 0 => {
+                    retries -= 1;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(ports)
+    }
 }
 
 /// The state of a listening socket in /proc/net/tcp.
@@ -279,9 +311,17 @@ fn holds(process: u32, sockets: &[String]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::net::TcpListener;
+    use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn simultaneous_runs_get_different_ports() {
+        // Among 400 ports that are merely free, some would almost certainly be the same.
+        let runs: Vec<_> = (0..200).map(|_| Ports::reserve(2).unwrap()).collect();
+        let addresses: BTreeSet<_> = runs.iter().flat_map(|it| &it.addresses).collect();
+        assert_eq!(addresses.len(), 400);
+    }
 
     #[test]
     fn the_listening_process_is_found() {
