@@ -398,6 +398,8 @@ both_backends!(
         const LOGS: u64 = 30;
         let options = StoreOptions {
             open_files_max: 1,
+            // A slow disk would get direct writes, which leave no batch in the journal.
+            write_path_window: None,
             ..tiny_options()
         };
         let node = Node::open_with(&dir, options, LOGS, config())
