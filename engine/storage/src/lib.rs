@@ -33,7 +33,7 @@
 //! # Startup
 //!
 //! 1. The first shard opens the first [`DataDir`] and its [`MetadataLog`], learns which logs exist,
-//!    and opens the other directories.
+//!    and opens the other directories. It finds the ends of the journals ([`DataDir::read_journals`]).
 //! 2. The shards replay the last run's journals into the segments ([`replay_journals`]). The
 //!    results for each directory are merged and persisted ([`DataDir::persist_ends`]).
 //! 3. Every shard opens its [`ShardStore`]s, without reading any log.
@@ -65,6 +65,7 @@ mod scheduling;
 mod scrubber;
 mod segment;
 mod shared;
+mod sizing;
 mod state;
 mod store;
 mod transactions;
@@ -86,7 +87,7 @@ pub use metadata_log::{MetadataLog, join_records, split_records};
 pub use metrics::{CompactionMetrics, ScrubberMetrics, StoreMetrics};
 pub use object::{Block, FOOTER_READ_SIZE, Footer, FooterError, LastBatch, NewObject, Section};
 pub use producers::{ActiveProducer, FirstSequence};
-pub use recovery::{KnownLogs, Replayed, Shutdown, replay_journals};
+pub use recovery::{FoundJournal, KnownLogs, Replayed, Shutdown, replay_journals};
 pub use scrubber::{
     SavedScrubs, ScrubberOptions, keep_findings, logs_with_findings, run_scrubber, tidy_findings,
 };

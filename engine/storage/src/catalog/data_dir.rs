@@ -12,7 +12,7 @@ use crate::disk::{Layout, REGISTERED_NAME, Salvaged, fs, segment_name};
 use crate::error::Error;
 use crate::format::LogEnd;
 use crate::log_id::{Identity, LogId};
-use crate::recovery::{self, Replayed, Shutdown, list_journals};
+use crate::recovery::{self, FoundJournal, Replayed, Shutdown, list_journals};
 use crate::recovery::{Disposition, KnownLogs, with_reclaim, with_reserves, with_spare_journals};
 
 /// Advice that is appended to messages about logs that were moved to `unknown/`.
@@ -239,7 +239,14 @@ impl DataDir {
         journals.is_ok_and(|journals| !journals.is_empty())
     }
 
-    /// Lists the shards that have a journal. All of them must be replayed before any log is opened.
+    /// Finds the end of every journal. All of them must be replayed before any log is opened.
+    ///
+    /// Fails if a journal is damaged or has a newer format, or on an I/O error.
+    pub async fn read_journals(&self) -> Result<Vec<FoundJournal>, Error> {
+        Box::pin(recovery::read_journals(&self.layout, self.shutdown)).await
+    }
+
+    /// Lists the shards that have a journal.
     pub async fn journals(&self) -> Result<Vec<ShardId>, Error> {
         list_journals(&self.layout).await
     }

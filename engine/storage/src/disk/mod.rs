@@ -2,6 +2,7 @@
 
 pub(crate) mod copies;
 mod coverage;
+mod exchange;
 mod files;
 mod finding;
 pub(crate) mod fs;
@@ -13,6 +14,7 @@ mod space;
 mod unreadable;
 
 pub(crate) use coverage::{Priority, debt_max, debt_of};
+pub(crate) use exchange::{Demand, Load, OFFER_SIZE_MAX, Offer, Step, Turn, Urgency};
 pub(crate) use files::{OpenFiles, SPARE_FILES, SegmentFile};
 pub(crate) use finding::Finding;
 pub(crate) use layout::{

@@ -7,7 +7,7 @@ use runtime::sim::{DiskError, DiskFault, DiskPlan, Operation, this_node};
 use runtime::testing::on_sim;
 use runtime::{File, OpenMode, both_backends};
 use storage::{DataDir, Error, LogConfig, MetadataLog, Watermark, keep_findings, replay_journals};
-use types::{BLOCK_SIZE, ByteCount, NodeId, ShardId, TimestampMs, VoterId};
+use types::{BLOCK_SIZE, ByteCount, NodeId, TimestampMs, VoterId};
 
 use crate::bad_disk::{crash_with_unreadable_end, heal, spoil};
 use crate::damage::{only_segment, read};
@@ -191,7 +191,7 @@ fn a_bad_sector_in_the_metadata_log_is_damage_only_up_to_its_last_unit() {
 async fn interrupted_start(dir: &Path) {
     let data = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
     let known = known(&[log_id(0), log_id(1)]);
-    replay_journals(data.layout(), &[ShardId(0)], &known, data.last_shutdown())
+    replay_journals(data.layout(), &data.read_journals().await.unwrap(), &known)
         .await
         .unwrap();
 }

@@ -71,6 +71,9 @@ mod scrubber;
 #[cfg(test)]
 mod segment_age;
 #[cfg(test)]
+mod sizing;
+mod sharing;
+#[cfg(test)]
 mod support;
 #[cfg(test)]
 mod tiering;

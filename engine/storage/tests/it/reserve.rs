@@ -168,9 +168,8 @@ fn new_shards_start_on_a_full_disk_and_get_their_journals_later() {
             .unwrap();
         let replayed = replay_journals(
             dir.layout(),
-            &[ShardId(0)],
+            &dir.read_journals().await.unwrap(),
             &known(&[]),
-            dir.last_shutdown(),
         )
         .await;
         dir.persist_ends(&replayed.unwrap()).await.unwrap();
