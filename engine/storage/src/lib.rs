@@ -69,14 +69,14 @@ mod state;
 mod store;
 mod transactions;
 
-pub use catalog::{DataDir, DataDirs, UNKNOWN_LOGS_HINT, find_old_logs};
+pub use catalog::{DataDir, DataDirs, UNKNOWN_LOGS_HINT, find_old_logs, has_old_log};
 pub use compaction::{CompactionLimits, Compactor};
 pub use config::{Compaction, Durability, LogConfig, StoreOptions};
 pub use damage::{EpochBounds, FoundBatches, Lost, RepairError};
 pub use disk::{Layout, SpaceLevel, UNKNOWN_LOGS, active_segment_share};
 pub use error::{AppendError, CopyError, Error, Offline, ReadError};
 pub use faults::{FaultKind, LogFault};
-pub use format::LogEnd;
+pub use format::{LogEnd, is_loss_batch, loss_batch};
 pub use log::{
     AppendContext, Appended, CompactionPause, Duplicate, Log, ObjectLimits, ProducerTransactions,
     ReadLimits, ReadResult, TimeSearch, TimestampOffset, search_block,
@@ -86,7 +86,7 @@ pub use metadata_log::{MetadataLog, join_records, split_records};
 pub use metrics::{CompactionMetrics, ScrubberMetrics, StoreMetrics};
 pub use object::{Block, FOOTER_READ_SIZE, Footer, FooterError, LastBatch, NewObject, Section};
 pub use producers::{ActiveProducer, FirstSequence};
-pub use recovery::{KnownLogs, Replayed, Shutdown, replay_journals};
+pub use recovery::{KnownLogs, OldFiles, OldLog, Replayed, Shutdown, replay_journals};
 pub use scrubber::{
     SavedScrubs, ScrubberOptions, keep_findings, logs_with_findings, run_scrubber, tidy_findings,
 };

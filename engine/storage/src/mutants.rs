@@ -90,8 +90,12 @@ types::mutants! {
         ReadErrorNotRepaired,
         /// A verification and a recovery do not read a block again that has recently failed.
         PassedErrorBelieved,
+        /// Compaction turns the offsets that a recovery has dropped into an ordinary gap.
+        LossCompactedAway,
         /// An unreadable block in a journal fails the start, even if no replay needs it.
         BadSectorStopsStart,
+        /// The files from before a rebuild return only the records in their segments.
+        SalvageSkipsJournal,
         /// A base offset that fits between its neighbors is not compared with the index.
         MovedOffsetAccepted,
         /// The reserve does not grow with the batches that are only in the journal.
