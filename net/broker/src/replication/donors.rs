@@ -6,9 +6,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use controller::image::{self, Broker, ReplicaState};
-use record::{BatchHeader, Batches, empty_batch};
-use storage::{EpochBounds, FoundBatches, Log, Lost};
-use types::{LeaderEpoch, NodeId, Offset, TimestampMs};
+use record::{BatchHeader, Batches, check_stored};
+use storage::{EpochBounds, FoundBatches, Log, Lost, loss_batch};
+use types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicPartition};
 use wire::cluster::calls::{self, ReadBatches};
 
 use crate::mutants::{Mutant, is_on};
@@ -249,11 +249,14 @@ impl<'a> Donors<'a> {
         if own.is_none() && bounds.known_at > from && self.agrees_at(node, bounds.known_at).await? {
             own = self.own_prefix(&found, from, Trust::Committed);
         }
-        // With an earlier epoch in the empty batch, that replica would keep its abandoned records.
-        Ok(own.map_or_else(
-            || nothing(from..found.next, missed, bounds),
-            Supply::Batches,
-        ))
+        let may_lack_values =
+            missed.is_some() && self.log.may_be_compacted() && !is_on(Mutant::AbandonedGapCopied);
+        Ok(match own {
+            Some(own) if may_lack_values => before_removals(&own, from, self.purpose),
+            Some(own) => Supply::Batches(own),
+            // With an earlier epoch in the empty batch, that replica would keep its abandoned records.
+            None => nothing(from..found.next, missed, bounds),
+        })
     }
 
     /// Returns the leading batches that belong to the local history, if there are any.
@@ -326,37 +329,84 @@ impl<'a> Donors<'a> {
         Ok(first)
     }
 
-    /// Returns a replica's offer and its latest epoch, or `None` if an earlier release refuses.
     async fn call(
         &self,
         node: NodeId,
         from: Offset,
         until: Offset,
     ) -> Result<Option<(Offer, Option<LeaderEpoch>)>, CallError> {
-        let id = self.log.id().partition;
         let request = ReadBatches {
-            topic_id: id.topic,
-            partition: id.partition.get(),
-            from: from.get(),
-            until: until.get(),
-            accepts_part: true,
             reads_again: self.reads_again.get() || self.purpose == Purpose::Recovery,
+            ..batches_request(self.log.id().partition, from..until)
         };
         let calls = self.calls.ok_or(CallError::Lost)?;
         let began = runtime::now();
-        match Box::pin(calls.call(node, &request, READ_TIMEOUT)).await {
-            Ok(response) => {
-                let reached = LeaderEpoch::new(response.reached_epoch);
-                let offer = offer_from_wire(response, from).ok_or(CallError::Malformed)?;
-                Ok(Some((offer, reached)))
-            }
-            Err(CallError::Refused { reason }) if reason == EARLIER_REFUSAL => Ok(None),
-            Err(error) => {
-                self.wasted.update(|sum| sum + runtime::now().since(began));
-                Err(error)
-            }
-        }
+        let offered = request_offer(calls, node, &request).await;
+        offered.inspect_err(|_| self.wasted.update(|sum| sum + runtime::now().since(began)))
     }
+}
+
+/// Returns the request for whatever a replica has at the beginning of a range.
+pub(super) fn batches_request(id: TopicPartition, offsets: Range<Offset>) -> ReadBatches {
+    ReadBatches {
+        topic_id: id.topic,
+        partition: id.partition.get(),
+        from: offsets.start.get(),
+        until: offsets.end.get(),
+        accepts_part: true,
+        reads_again: false,
+    }
+}
+
+/// Returns a replica's offer and its latest epoch, or `None` if an earlier release refuses.
+pub(super) async fn request_offer(
+    calls: &RpcClient,
+    node: NodeId,
+    request: &ReadBatches,
+) -> Result<Option<(Offer, Option<LeaderEpoch>)>, CallError> {
+    match Box::pin(calls.call(node, request, READ_TIMEOUT)).await {
+        Ok(response) => {
+            let reached = LeaderEpoch::new(response.reached_epoch);
+            let offer = Offset::new(request.from).and_then(|it| offer_from_wire(response, it));
+            Ok(Some((offer.ok_or(CallError::Malformed)?, reached)))
+        }
+        Err(CallError::Refused { reason }) if reason == EARLIER_REFUSAL => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Cuts off a replica's batches where its compaction has first removed records, because abandoned
+/// records may have replaced them. A recovery still takes what is left of a batch.
+fn before_removals(found: &FoundBatches, from: Offset, purpose: Purpose) -> Supply {
+    let mut size = 0;
+    let mut next = from;
+    let mut absent_until = found.next;
+    let mut batches = Batches::new(&found.batches);
+    while let Some(batch) = batches.next().and_then(|it| check_stored(it.ok()?).ok()) {
+        let count = batch.header().record_count();
+        let is_whole = count > batch.header().last_offset_delta();
+        if batch.base_offset() > next {
+            absent_until = batch.base_offset();
+            break;
+        }
+        if count == 0 || (!is_whole && purpose == Purpose::Repair) {
+            absent_until = batch.end_offset();
+            break;
+        }
+        size = batches.position();
+        next = batch.end_offset();
+    }
+    if next <= from {
+        return Supply::Nothing(Lost {
+            offsets: from..absent_until.max(from.advance(1)),
+            epoch_min: LeaderEpoch::ZERO,
+        });
+    }
+    Supply::Batches(FoundBatches {
+        batches: found.batches.slice(..size),
+        next,
+        tombstones_removed: found.tombstones_removed,
+    })
 }
 
 /// Gives lost offsets an epoch, unless the local history rules it out. Replicas whose empty batches
@@ -381,7 +431,7 @@ fn limit_drop(found: FoundBatches, lost: Range<Offset>) -> FoundBatches {
     let count = u32::try_from(lost.end.get() - lost.start.get());
     match (first_batch(&found), count) {
         (Some((epoch, end)), Ok(count)) if end > lost.end => FoundBatches {
-            batches: empty_batch(lost.start, count, epoch),
+            batches: loss_batch(lost.start, count, epoch),
             next: lost.end,
             ..found
         },
@@ -481,7 +531,7 @@ mod tests {
     fn an_empty_batch_is_copied_only_up_to_where_another_replica_may_have_records() {
         let at = |offset| Offset::ZERO.advance(offset);
         let empty = |first, next| FoundBatches {
-            batches: empty_batch(at(first), next - first, LeaderEpoch::new(3).unwrap()),
+            batches: loss_batch(at(first), next - first, LeaderEpoch::new(3).unwrap()),
             next: at(next),
             tombstones_removed: Offset::ZERO,
         };
