@@ -230,9 +230,15 @@ const REPAIRS_MUTANTS: &[Mutant] = &[
     Mutant::Broker(Broker::FailedReadsIgnored),
     Mutant::Broker(Broker::OtherHistoryCopied),
     Mutant::Broker(Broker::PartialCopyIgnored),
+    Mutant::Broker(Broker::LastCopyDiscarded),
+    Mutant::Broker(Broker::AbandonedCompactionKept),
+    Mutant::Broker(Broker::AbandonedGapCopied),
+    Mutant::Storage(Storage::LossCompactedAway),
     Mutant::Storage(Storage::BadSectorStopsStart),
     Mutant::Broker(Broker::RebuildTrustsMetadata),
     Mutant::Broker(Broker::RecoveryIgnoresOldLogs),
+    Mutant::Broker(Broker::InSyncSupersedesOldLogs),
+    Mutant::Storage(Storage::SalvageSkipsJournal),
     Mutant::Storage(Storage::PassedErrorBelieved),
 ];
 
