@@ -6,6 +6,7 @@ mod files;
 mod finding;
 pub(crate) mod fs;
 mod layout;
+mod lossy;
 mod read_buffers;
 mod reserve;
 mod salvage;
@@ -21,6 +22,7 @@ pub(crate) use layout::{
     journal_index, journal_name, root_of, segment_name, segment_of, snapshot_name,
 };
 pub use layout::{Layout, UNKNOWN_LOGS};
+pub(crate) use lossy::LossyReader;
 pub(crate) use read_buffers::{ReadBuffers, ReadKind};
 pub(crate) use reserve::{Reserve, shrink_file};
 pub(crate) use salvage::{Salvaged, confirm_damage};

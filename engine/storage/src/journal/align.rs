@@ -26,7 +26,7 @@ use crate::state::take_front;
 /// The log of a padding frame. No release allocates it, or takes it for an unknown log, because the
 /// ranges of unused incarnations exclude their end. The controller's placeholder of the same value
 /// is replaced before it is stored.
-const NO_LOG: Incarnation = Incarnation(u64::MAX);
+pub(crate) const NO_LOG: Incarnation = Incarnation(u64::MAX);
 
 /// The most that aligning one run adds to a chunk: a header, rounding, and the longest padding.
 const OVERHEAD_MAX: usize = 2 * frame_size(1) + 4096;

@@ -31,6 +31,7 @@ mod ring;
 mod round;
 mod version_1;
 
+pub(crate) use align::NO_LOG;
 pub(crate) use checkpoint::{
     checkpoint_log, checkpoint_logs, fail_journal, has_failed_before_checkpoint, run_checkpoints,
 };

@@ -19,6 +19,7 @@ mod files;
 mod kept;
 mod known_logs;
 mod new_ring;
+mod old_files;
 mod reclaim;
 mod redo;
 mod replay;
@@ -31,6 +32,7 @@ pub(crate) use new_ring::{is_space_short, open_ring};
 pub(crate) use reclaim::{with_reclaim, with_reserves, with_spare_journals};
 
 pub use known_logs::KnownLogs;
+pub use old_files::{OldFiles, OldLog};
 pub use replay::{Replayed, replay_journals};
 
 /// The way in which the last run on a data directory ended.

@@ -142,6 +142,21 @@ fn an_outdated_copy_of_meta_does_not_repeat_a_generation() {
 }
 
 #[test]
+fn a_missing_meta_is_replaced_by_its_copy() {
+    on_sim("missing_meta", |dir| async move {
+        let node = with_three_batches(&dir).await;
+        let id = node.dir.directory_id();
+        node.close().await;
+        let meta = dir.join("data/meta");
+        runtime::remove_file(&meta).await.unwrap();
+        let node = Node::open(&dir, 1).await;
+        assert_eq!((node.dir.directory_id(), node.dir.generation()), (id, 2));
+        assert_eq!(read_all(&node.log(0)).await.len(), 3);
+        assert!(runtime::exists(&meta).await.unwrap());
+    });
+}
+
+#[test]
 fn a_lock_file_that_cannot_be_overwritten_still_locks() {
     on_sim("lock", |dir| async move {
         let fault = DiskFault {

@@ -52,6 +52,8 @@ mod metadata_crash;
 #[cfg(test)]
 mod missing;
 #[cfg(test)]
+mod old_files;
+#[cfg(test)]
 mod pooled;
 #[cfg(test)]
 mod power;
