@@ -21,6 +21,7 @@ mod journals;
 mod kept;
 mod known_logs;
 mod new_ring;
+mod old_files;
 mod reclaim;
 mod redo;
 mod replay;
@@ -35,6 +36,7 @@ pub(crate) use reclaim::{with_reclaim, with_reserves, with_spare_journals};
 
 pub use journals::FoundJournal;
 pub use known_logs::KnownLogs;
+pub use old_files::{OldFiles, OldLog};
 pub use replay::{Replayed, replay_journals};
 
 /// The way in which the last run on a data directory ended.
