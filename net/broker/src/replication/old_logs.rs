@@ -22,6 +22,9 @@ use crate::shard::Shard;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_PAUSE: Duration = Duration::from_millis(50);
 
+/// The pause after an error, because the next attempt may read the journals again.
+const ERROR_BACKOFF: Duration = Duration::from_secs(5);
+
 /// The beginning of the fault until all old files have been read.
 const UNREAD: &str = "its files from before a rebuild have not been checked yet";
 
@@ -70,6 +73,7 @@ async fn watch(shard: Rc<Shard>, roots: Vec<PathBuf>) {
     loop {
         let changed = shard.metadata_changed();
         let fault = Box::pin(check(&shard, &roots, &mut folders)).await;
+        let pause = fault.as_ref().map_or(ERROR_BACKOFF, |_| CHECK_PAUSE);
         let fault = fault.unwrap_or_else(|error| {
             let reason = with_causes(&error);
             Some(format!("{UNREAD}: {reason}"))
@@ -79,7 +83,7 @@ async fn watch(shard: Rc<Shard>, roots: Vec<PathBuf>) {
         if is_done {
             return;
         }
-        runtime::sleep(CHECK_PAUSE).await;
+        runtime::sleep(pause).await;
         race(changed, runtime::sleep(CHECK_INTERVAL)).await;
     }
 }
