@@ -87,7 +87,9 @@ pub use metadata_log::{MetadataLog, join_records, split_records};
 pub use metrics::{CompactionMetrics, ScrubberMetrics, StoreMetrics};
 pub use object::{Block, FOOTER_READ_SIZE, Footer, FooterError, LastBatch, NewObject, Section};
 pub use producers::{ActiveProducer, FirstSequence};
-pub use recovery::{FoundJournal, KnownLogs, Replayed, Shutdown, replay_journals};
+pub use recovery::{
+    FoundJournal, KnownLogs, OldFiles, OldLog, Replayed, Shutdown, replay_journals,
+};
 pub use scrubber::{
     SavedScrubs, ScrubberOptions, keep_findings, logs_with_findings, run_scrubber, tidy_findings,
 };

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use record::{BATCH_HEADER_SIZE, Batch, BatchHeader, Batches, check_stored};
 use types::limits::BATCH_SIZE_MAX;
 use types::{ByteCount, Incarnation, Offset};
@@ -15,8 +16,8 @@ use crate::disk::{Layout, LossyReader, fs, journal_index, root_of, segment_name,
 use crate::error::Error;
 use crate::format::{Entry, Frame, LogEnd, Run};
 use crate::journal::{
-    CHUNK_HEADER_SIZE, HEADERS_SIZE, Head, NO_LOG, announced_head_size, chunk_alignment,
-    read_chunk_header, read_frames, read_head,
+    CHUNK_HEADER_SIZE, ChunkCopy, HEADERS_SIZE, Head, NO_LOG, announced_head_size, chunk_alignment,
+    read_chunk_header, read_copies, read_frames, read_head,
 };
 use crate::log_id::LogId;
 use crate::mutants::{self, Mutant};
@@ -64,7 +65,6 @@ impl OldFiles {
             }
         };
         Box::pin(files.visit_frames(&mut apply)).await?;
-        ends.remove(&NO_LOG);
         for name in names_in(&files.layout.logs()).await? {
             if let Some(id) = LogId::from_directory_name(&name) {
                 let log = id.incarnation;
@@ -126,11 +126,13 @@ impl OldFiles {
         Ok(ends)
     }
 
-    /// Visits the frames of all intact chunks. Those of a file without a head may be out of order.
+    /// Visits the frames of all intact chunks. Copies, and the chunks of a file without a head, may
+    /// be repeated or out of order.
     async fn visit_frames(&self, visit: VisitFrame<'_>) -> Result<(), Error> {
         let Some(run) = self.run else {
             return Ok(());
         };
+        let mut copies = BTreeMap::new();
         for (head, path) in &self.journals {
             let mut latest = *head;
             let mut reader = self.reader(path).await?;
@@ -144,13 +146,33 @@ impl OldFiles {
                     latest = header.sequence.counter;
                     let chunk = reader.at(position, header.length.into()).await?;
                     for (frame, payload) in read_frames(&header, chunk).into_iter().flatten() {
-                        visit(header.sequence.counter, frame, payload);
+                        if frame.incarnation == NO_LOG {
+                            let held = read_copies(run, &frame, &Bytes::copy_from_slice(payload));
+                            let held = held.into_iter().flatten().filter(|it| self.is_recent(it));
+                            copies.extend(
+                                held.map(|it| ((it.header.owner, it.header.counter), it.frames)),
+                            );
+                        } else {
+                            visit(header.sequence.counter, frame, payload);
+                        }
                     }
                 }
                 position += chunk_alignment(run);
             }
         }
+        for ((_, counter), frames) in copies {
+            for (frame, payload) in frames {
+                visit(counter, frame, &payload);
+            }
+        }
         Ok(())
+    }
+
+    /// Returns whether a copy follows its owner's newest head. An older one may predate a truncation.
+    fn is_recent(&self, copy: &ChunkCopy) -> bool {
+        let directory = self.layout.journal(copy.header.owner);
+        let mut later = self.journals.iter().filter(|it| it.0 > copy.header.counter);
+        !later.any(|it| it.1.starts_with(&directory))
     }
 
     /// Visits the intact batches of a log in order, until `visit` returns `false`. They begin at or

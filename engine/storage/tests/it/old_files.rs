@@ -12,7 +12,7 @@ use crate::damage::only_segment;
 use crate::journal_heads::newest_file;
 use crate::support::*;
 
-async fn salvage(dir: &Path) -> Vec<Stored> {
+pub(crate) async fn salvage(dir: &Path) -> Vec<Stored> {
     let files = OldFiles::open(&dir.join("data")).await.unwrap();
     let mut found = Vec::new();
     let mut visit = |bytes: &[u8]| {

@@ -74,6 +74,18 @@ both_backends!(
 );
 
 #[test]
+fn a_batch_that_exists_only_as_a_copy_is_salvaged() {
+    on_sim("salvage", |dir| async move {
+        let pair = Pair::open(&dir).await;
+        pair.share().await;
+        let mut wanted = read_all(&pair.node.log(0)).await;
+        wanted.extend(read_all(&pair.log).await);
+        pair.kill();
+        assert_eq!(crate::old_files::salvage(&dir).await, wanted);
+    });
+}
+
+#[test]
 fn a_closed_journal_admits_earlier_releases() {
     on_sim("closed", |dir| async move {
         let pair = Pair::open(&dir).await;
