@@ -112,6 +112,8 @@ pub struct Follower {
     has_reported_progress: bool,
     /// The leader's `tombstones_removed_to` when records were last copied in this epoch.
     copied_with: Option<Offset>,
+    /// The latest unclean election at the time when the log began to copy from an empty state.
+    filled_after: Option<LeaderEpoch>,
     fetch_count: u64,
     /// The offset at which the latest fetch continues, if it has stayed open after a response.
     stream_end: Option<Offset>,
@@ -148,6 +150,7 @@ impl Follower {
             is_eligible: partition.is_eligible,
             has_reported_progress: false,
             copied_with: None,
+            filled_after: None,
             fetch_count: 0,
             stream_end: None,
             reported: (Offset::ZERO, Offset::ZERO),
@@ -332,6 +335,9 @@ impl Follower {
             self.refetched = Some(at.max(leader.log_start).max(self.log.start)..self.log.end);
             Step::Restart { at, keeps_copy }
         } else {
+            if self.log.is_empty() {
+                self.filled_after = self.unclean_epoch;
+            }
             self.copied_with = Some(leader.tombstones_removed_to);
             Step::Append
         };
@@ -432,8 +438,12 @@ impl Follower {
 
     /// Returns whether compaction may have removed values in favor of records that an unclean
     /// election has abandoned. A log that was catching up need not have had those records itself.
-    fn may_lack_values(&self) -> bool {
-        self.log.is_compacted && self.tier.is_none() && !self.is_electable && self.is_new_loss()
+    pub fn may_lack_values(&self) -> bool {
+        self.log.is_compacted
+            && self.tier.is_none()
+            && !self.is_electable
+            && self.is_new_loss()
+            && self.filled_after != self.unclean_epoch
     }
 
     /// Returns the offset at which to truncate a log that diverges from `from` on.

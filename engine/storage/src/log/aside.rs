@@ -66,6 +66,17 @@ impl Log {
         Ok(directory)
     }
 
+    /// Sets the whole log aside, unless that would leave less than a fifth of the disk free.
+    pub async fn set_aside_if_room(&self) -> Result<Option<PathBuf>, Error> {
+        let size = self.size().await?;
+        let space = runtime::disk_space(self.shared.layout.path()).await;
+        let space = space.map_err(ReadError::Io)?;
+        if space.free.0.saturating_sub(size.0) < space.total.0 / 5 {
+            return Ok(None);
+        }
+        self.set_aside(Offset::ZERO).await.map(Some)
+    }
+
     /// Creates the directory for the copies, durably.
     pub(crate) async fn create_removed_dir(&self) -> Result<PathBuf, Error> {
         let truncations = self.core.state.borrow().truncations;

@@ -33,6 +33,9 @@ use crate::shard::Shard;
 /// The delay before retrying a failed load, if the log may still be repaired or recovered.
 const LOAD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A sole replica that stays damaged waits this many times as long, because it needs an operator.
+const SOLE_RETRY_INTERVALS: usize = 60;
+
 /// The part of a driver that is specific to one kind of coordinator.
 pub(crate) trait Feature: Sized + 'static {
     const TOPIC: &str;
@@ -212,7 +215,14 @@ impl<F: Feature> Driver<F> {
             }
             // Neither a repair nor a recovery can finish while compaction is paused.
             drop(pause);
-            runtime::sleep(LOAD_RETRY_INTERVAL).await;
+            for _ in 0..SOLE_RETRY_INTERVALS {
+                runtime::sleep(LOAD_RETRY_INTERVAL).await;
+                if self.partition.is_replicated()
+                    || self.partition.log().damaged_segment().is_none()
+                {
+                    break;
+                }
+            }
         }
     }
 

@@ -1,12 +1,13 @@
 //! Asks the other replicas of a partition for the batches that this one cannot read, and accepts
 //! only those of its own history.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use controller::image::{self, Broker, ReplicaState};
-use record::{BatchHeader, Batches, check_stored};
+use record::{BatchHeader, Batches};
 use storage::{EpochBounds, FoundBatches, Log, Lost, loss_batch};
 use types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicPartition};
 use wire::cluster::calls::{self, ReadBatches};
@@ -34,6 +35,9 @@ pub(crate) struct Unavailable {
 /// What a replica, or all of them, can supply at the beginning of a range.
 pub(super) enum Supply {
     Batches(FoundBatches),
+    /// One batch that lacks records which abandoned ones may have replaced. Its offsets count as
+    /// lost, although a recovery keeps what is left.
+    Remnant(FoundBatches),
     Nothing(Lost),
 }
 
@@ -85,6 +89,8 @@ pub(super) struct Donors<'a> {
     is_settled: Cell<bool>,
     /// Whether the replicas must read their damage again, and report where it ends.
     reads_again: Cell<bool>,
+    /// The last response of each replica whose gaps divide it into many offers, with its first offset.
+    divided: RefCell<BTreeMap<NodeId, (Offset, FoundBatches)>>,
     /// The time that was spent on calls that have failed.
     pub(super) wasted: Cell<Duration>,
 }
@@ -107,6 +113,7 @@ impl<'a> Donors<'a> {
             first: Cell::new(0),
             is_settled: Cell::new(false),
             reads_again: Cell::new(false),
+            divided: RefCell::default(),
             wasted: Cell::default(),
         }
     }
@@ -123,11 +130,13 @@ impl<'a> Donors<'a> {
     /// Returns the first batches of a range from any replica that can supply them.
     pub(super) async fn find(&self, from: Offset, until: Offset) -> Option<FoundBatches> {
         let mut fallback = None;
+        let mut has_remnant = false;
         let mut is_any_silent = self.active.len() < other_replicas(self.shard, self.log).len();
         for step in 0..self.active.len() {
             let index = (self.first.get() + step) % self.active.len();
             let asked = Box::pin(self.ask(self.active[index], from, until)).await;
             is_any_silent |= asked.is_err();
+            has_remnant |= matches!(asked, Ok(Supply::Remnant(_)));
             let Ok(Supply::Batches(found)) = asked else {
                 continue;
             };
@@ -144,16 +153,20 @@ impl<'a> Donors<'a> {
             // That replica may have the records or their tombstones, so this attempt must lose neither.
             self.log.refuse_loss();
         }
-        let (index, found) = fallback?;
-        self.first.set(index);
-        self.is_settled.set(self.log.config().compaction.is_some());
-        if !self.is_dropped(&found.batches) {
-            return Some(found);
+        if let Some((index, found)) = fallback {
+            self.first.set(index);
+            self.is_settled.set(self.log.config().compaction.is_some());
+            if !self.is_dropped(&found.batches) {
+                return Some(found);
+            }
+        } else if !has_remnant {
+            return None;
         }
-        // Copying an empty batch drops records too, so it needs the same evidence as a recovery.
+        // An empty batch or a remnant drops records too, so it needs the same evidence as a recovery.
         self.reads_again.set(true);
         if !is_any_silent
-            && let Ok(Supply::Batches(found)) = Box::pin(self.ask_all(from, until)).await
+            && let Ok(Supply::Batches(found) | Supply::Remnant(found)) =
+                Box::pin(self.ask_all(from, until)).await
         {
             return Some(found);
         }
@@ -184,6 +197,7 @@ impl<'a> Donors<'a> {
         };
         let mut failure = None;
         let mut dropped = None;
+        let mut remnants = Vec::new();
         for node in other_replicas(self.shard, self.log) {
             match Box::pin(self.ask(node, from, until)).await {
                 Ok(Supply::Batches(found)) if self.is_dropped(&found.batches) => {
@@ -192,6 +206,7 @@ impl<'a> Donors<'a> {
                     dropped.get_or_insert(found);
                 }
                 Ok(Supply::Batches(found)) => return Ok(Supply::Batches(found)),
+                Ok(Supply::Remnant(found)) => remnants.push(found),
                 Ok(Supply::Nothing(theirs)) => {
                     lost.offsets.end = lost.offsets.end.min(theirs.offsets.end);
                     lost.epoch_min = lost.epoch_min.max(theirs.epoch_min);
@@ -199,14 +214,21 @@ impl<'a> Donors<'a> {
                 Err(source) => failure = Some(Unavailable { node, from, source }),
             }
         }
-        match (failure, dropped) {
-            (Some(failure), _) => Err(failure),
-            (None, Some(found)) => Ok(Supply::Batches(limit_drop(found, lost.offsets))),
-            (None, None) => Ok(Supply::Nothing(lost)),
+        let remnant = remnants.into_iter().max_by_key(|it| it.batches.len());
+        match (failure, remnant, dropped) {
+            (Some(failure), ..) => Err(failure),
+            (None, Some(found), _) => Ok(Supply::Remnant(found)),
+            (None, None, Some(found)) => Ok(Supply::Batches(limit_drop(found, lost.offsets))),
+            (None, None, None) => Ok(Supply::Nothing(lost)),
         }
     }
 
     async fn ask(&self, node: NodeId, from: Offset, until: Offset) -> Result<Supply, CallError> {
+        if let Some((first, found)) = self.divided.borrow().get(&node)
+            && (*first..found.next).contains(&from)
+        {
+            return Ok(before_removals(found, from..until, self.purpose));
+        }
         // The donor may still truncate whatever is committed only during the call.
         let high_watermark = self.log.positions().high_watermark;
         let (offer, reached) = match self.call(node, from, until).await? {
@@ -252,7 +274,11 @@ impl<'a> Donors<'a> {
         let may_lack_values =
             missed.is_some() && self.log.may_be_compacted() && !is_on(Mutant::AbandonedGapCopied);
         Ok(match own {
-            Some(own) if may_lack_values => before_removals(&own, from, self.purpose),
+            Some(own) if may_lack_values => {
+                let supply = before_removals(&own, from..until, self.purpose);
+                self.divided.borrow_mut().insert(node, (from, own));
+                supply
+            }
             Some(own) => Supply::Batches(own),
             // With an earlier epoch in the empty batch, that replica would keep its abandoned records.
             None => nothing(from..found.next, missed, bounds),
@@ -375,37 +401,47 @@ pub(super) async fn request_offer(
     }
 }
 
-/// Cuts off a replica's batches where its compaction has first removed records, because abandoned
-/// records may have replaced them. A recovery still takes what is left of a batch.
-fn before_removals(found: &FoundBatches, from: Offset, purpose: Purpose) -> Supply {
-    let mut size = 0;
-    let mut next = from;
-    let mut absent_until = found.next;
-    let mut batches = Batches::new(&found.batches);
-    while let Some(batch) = batches.next().and_then(|it| check_stored(it.ok()?).ok()) {
-        let count = batch.header().record_count();
-        let is_whole = count > batch.header().last_offset_delta();
-        if batch.base_offset() > next {
-            absent_until = batch.base_offset();
-            break;
-        }
-        if count == 0 || (!is_whole && purpose == Purpose::Repair) {
-            absent_until = batch.end_offset();
-            break;
-        }
-        size = batches.position();
-        next = batch.end_offset();
-    }
-    if next <= from {
-        return Supply::Nothing(Lost {
-            offsets: from..absent_until.max(from.advance(1)),
-            epoch_min: LeaderEpoch::ZERO,
-        });
-    }
-    Supply::Batches(FoundBatches {
-        batches: found.batches.slice(..size),
+/// Returns a replica's batches in a range, up to where its compaction has first removed records,
+/// because abandoned records may have replaced them.
+fn before_removals(found: &FoundBatches, offsets: Range<Offset>, purpose: Purpose) -> Supply {
+    let Range { start, end } = offsets;
+    let part = |bytes: Range<usize>, next| FoundBatches {
+        batches: found.batches.slice(bytes),
         next,
         tombstones_removed: found.tombstones_removed,
+    };
+    let mut bytes = 0..0;
+    let mut next = start;
+    let mut absent_until = found.next;
+    let mut batches = Batches::new(&found.batches);
+    while let Some(Ok(batch)) = batches.next() {
+        let header = batch.header();
+        let first = header.base_offset();
+        let after = first.advance(header.last_offset_delta().unsigned_abs() + 1);
+        if after <= start {
+            bytes = batches.position()..batches.position();
+            continue;
+        }
+        if first > next || first >= end {
+            absent_until = first;
+            break;
+        }
+        if header.record_count() <= header.last_offset_delta() {
+            if next == start && header.record_count() > 0 && purpose == Purpose::Recovery {
+                return Supply::Remnant(part(bytes.start..batches.position(), after));
+            }
+            absent_until = after;
+            break;
+        }
+        bytes.end = batches.position();
+        next = after;
+    }
+    if next > start {
+        return Supply::Batches(part(bytes, next));
+    }
+    Supply::Nothing(Lost {
+        offsets: start..absent_until.min(end),
+        epoch_min: LeaderEpoch::ZERO,
     })
 }
 

@@ -129,6 +129,7 @@ pub(super) struct ReplicaDriver {
     lookups: Lookups,
     inspection: Cell<Inspection>,
     checked: Cell<Option<Progress>>,
+    check_backoff: Cell<Duration>,
     backlog: Backlog,
     /// The time of the next scheduled wakeup.
     timer: Cell<Option<Monotonic>>,
@@ -164,6 +165,7 @@ impl ReplicaDriver {
             lookups: Lookups::default(),
             inspection: Cell::new(Inspection::NotStarted),
             checked: Cell::new(None),
+            check_backoff: Cell::new(RETRY_AFTER),
             backlog: Backlog::default(),
             timer: Cell::new(None),
             failure: Cell::default(),
@@ -661,6 +663,7 @@ impl ReplicaDriver {
             Machine::Waiting | Machine::Leader(_) => (None, None),
         };
         let refetch = refetched.map(|(offsets, leader)| Refetch {
+            is_whole_log: matches!(step, Step::Restart { .. }),
             offsets,
             leader,
             epoch,

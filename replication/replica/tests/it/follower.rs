@@ -499,6 +499,15 @@ fn a_compacted_log_that_has_missed_an_unclean_election_is_copied_again_even_afte
         assert_eq!(next_step(&mut follower), Step::Append);
         assert_eq!(follower.refetched(), None);
     }
+    // Only another unclean election interrupts the new copy.
+    let mut later = committed.clone();
+    for (leader_epoch, unclean, want) in [(6, 5, Step::Append), (7, 7, restart(0))] {
+        later.leader_epoch = leader_epoch;
+        later.unclean_epoch = Some(epoch(unclean));
+        follower.step_completed(compacted(60), at(1));
+        follower.update_metadata(&later.partition(), at(1));
+        assert_eq!(next_step(&mut follower), want);
+    }
     assert_eq!(next_step(&mut start(compacted(80))), Step::Append);
     assert_eq!(next_step(&mut start(log(79, 79))), Step::Append);
 }

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use record::{BATCH_HEADER_SIZE, Batches, check_stored};
 use runtime::{Either, Semaphore, race};
-use storage::{FirstBatch, FoundBatches, ReadLimits, is_loss_batch};
-use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, Offset};
+use storage::{FirstBatch, FoundBatches, ReadLimits};
+use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, TimestampMs};
 
-use super::{RETRY_AFTER, ReplicaDriver};
+use super::{Machine, RETRY_AFTER, ReplicaDriver};
 use crate::mutants::{Mutant, is_on};
 use crate::partition::Offer;
 use crate::replication::donors::{batches_request, request_offer};
@@ -26,10 +26,15 @@ const DOWNLOADS_MAX: u64 = 4;
 /// may have decayed meanwhile.
 const PAUSE_MAX: Duration = Duration::from_mins(1);
 
+/// The longest pause after a failed check. Each attempt also wastes the response to a fetch.
+const BACKOFF_MAX: Duration = Duration::from_secs(4);
+
 /// The connections for the checks of one shard.
 pub(in super::super) struct Downloads {
     calls: RpcClient,
     permits: Semaphore,
+    /// Lets one log at a time use the free space for a backup.
+    backups: Semaphore,
 }
 
 impl Downloads {
@@ -37,12 +42,14 @@ impl Downloads {
         Self {
             calls: RpcClient::new(dialer),
             permits: Semaphore::new(DOWNLOADS_MAX),
+            backups: Semaphore::new(1),
         }
     }
 }
 
 /// The records that a follower is about to remove, and the leader that must supply them again.
 pub(super) struct Refetch {
+    pub(super) is_whole_log: bool,
     pub(super) offsets: Range<Offset>,
     pub(super) leader: NodeId,
     pub(super) epoch: LeaderEpoch,
@@ -79,13 +86,37 @@ impl ReplicaDriver {
             let checked = self.check_leader(refetch).await;
             if let Err(error) = &checked {
                 self.log_failure(error);
-                runtime::sleep(RETRY_AFTER).await;
+                let backoff = self.check_backoff.get();
+                self.check_backoff.set(BACKOFF_MAX.min(backoff * 2));
+                runtime::sleep(backoff).await;
+            } else if refetch.is_whole_log {
+                Box::pin(self.back_up_second_copy()).await;
             }
             checked.is_ok()
         };
         // An election must not wait for the check.
         let raced = race(self.interrupted(), Box::pin(checking)).await;
         matches!(raced, Either::Right(true))
+    }
+
+    /// After an unclean election all followers start over at once, so the leader would have the only
+    /// copy for a while. A lack of space must not keep them from catching up, though.
+    async fn back_up_second_copy(&self) {
+        let is_needed = matches!(&*self.machine.borrow(), Machine::Follower(it) if it.may_lack_values())
+            && (self.image.borrow().partition(self.id())).is_some_and(|it| it.isr().count() == 1);
+        let downloads = self.host.upgrade().and_then(|it| it.downloads());
+        let Some(downloads) = downloads.filter(|_| is_needed) else {
+            return;
+        };
+        let _permit = downloads.backups.acquire(1).await;
+        let partition = self.id();
+        match self.log().set_aside_if_room().await {
+            Ok(Some(directory)) => {
+                tracing::warn!(%partition, directory = %directory.display(), "backed up a compacted log before copying it again: the backup is needed only until this replica is in sync");
+            }
+            Ok(None) => tracing::warn!(%partition, "no room to back up a compacted log"),
+            Err(error) => tracing::warn!(%partition, %error, "cannot back up a compacted log"),
+        }
     }
 
     async fn check_leader(&self, refetch: &Refetch) -> Result<(), Unconfirmed> {
@@ -98,6 +129,7 @@ impl ReplicaDriver {
                 (earlier.take()).is_some_and(|it| runtime::now().since(it.at) > PAUSE_MAX);
             let reached = self.check_piece(refetch, next).await?;
             next = if is_stale { start } else { reached };
+            self.check_backoff.set(RETRY_AFTER);
             let at = runtime::now();
             self.checked.set(Some(Progress {
                 epoch,
@@ -116,7 +148,13 @@ impl ReplicaDriver {
         let downloads = self.host.upgrade().and_then(|it| it.downloads());
         let downloads = downloads.ok_or(CallError::Lost)?;
         let permit = downloads.permits.acquire(1).await;
-        let request = batches_request(self.id(), from..end);
+        let is_committed = from < refetch.high_watermark;
+        let until = if is_committed {
+            end.min(refetch.high_watermark)
+        } else {
+            end
+        };
+        let request = batches_request(self.id(), from..until);
         let (next, lacking) =
             match request_offer(&downloads.calls, refetch.leader, &request).await? {
                 Some((Offer::Committed(found) | Offer::Unconfirmed(found), _)) => (
@@ -124,7 +162,7 @@ impl ReplicaDriver {
                     losses(&found).ok_or(Unconfirmed::Unreadable(from))?,
                 ),
                 // Releases up to 0.6.0 serve only committed records, which may take this follower.
-                None if refetch.high_watermark < end => (end, Vec::from_iter(Some(from..end))),
+                None if !is_committed => (end, Vec::from_iter(Some(from..end))),
                 Some((Offer::Absent(..), _)) | None => return Err(Unconfirmed::Unreadable(from)),
             };
         drop(permit);
@@ -154,12 +192,13 @@ impl ReplicaDriver {
     }
 }
 
-/// Returns the offsets that a recovery has dropped, or `None` if a batch is damaged.
+/// Returns the offsets that a recovery may have dropped, or `None` if a batch is damaged.
 fn losses(found: &FoundBatches) -> Option<Vec<Range<Offset>>> {
     let mut losses = Vec::new();
     for batch in Batches::new(&found.batches) {
         let batch = check_stored(batch.ok()?).ok()?;
-        if is_loss_batch(batch.header()) {
+        // Releases up to 0.6.0 write no loss batches.
+        if batch.header().record_count() == 0 && batch.max_timestamp() == TimestampMs::NONE {
             losses.push(batch.base_offset()..batch.end_offset());
         }
     }

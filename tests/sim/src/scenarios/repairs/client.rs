@@ -81,7 +81,8 @@ pub(super) async fn consume(mut caller: Caller, route: Route) -> Checked<Vec<i64
     Ok(missing)
 }
 
-/// Returns the records of a log, and adds the offsets of its loss batches to `dropped`.
+/// Returns the records of a log, and adds to `dropped` the offsets at which a recovery may have left
+/// a loss batch or the remnant of a batch.
 async fn read(
     caller: &mut Caller,
     route: &Route,
@@ -132,7 +133,7 @@ async fn read(
                     content.value = value.map(|it| u64::from_be_bytes(*it));
                 }
                 log.insert(
-                    offset,
+                    record.offset.get(),
                     Served {
                         content,
                         is_visible,
@@ -140,7 +141,8 @@ async fn read(
                 );
             }
             next = offset + i64::from(header.last_offset_delta()) + 1;
-            dropped.extend((offset..next).filter(|_| storage::is_loss_batch(header)));
+            let may_show_loss = storage::is_loss_batch(header) || header.record_count() > 0;
+            dropped.extend((offset..next).filter(|_| may_show_loss));
             progressed = runtime::now();
         }
         if records.is_empty() {

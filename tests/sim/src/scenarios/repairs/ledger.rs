@@ -39,7 +39,7 @@ impl Shape {
     }
 }
 
-/// The only record of a batch. A marker has neither a key nor a value.
+/// A record. A marker has neither a key nor a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Content {
     /// Only a compacted topic has keys.

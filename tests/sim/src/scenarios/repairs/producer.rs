@@ -86,24 +86,30 @@ async fn append(caller: &mut Caller, producer: Option<Producer>) -> i64 {
     let key =
         (caller.state.shape.compaction != Compaction::Off).then(|| rng.pick(b"aabbcdefghijk"));
     let value = Some(rng.next_u64()).filter(|_| key.is_none() || rng.percent(75));
-    put(caller, producer, Content { key, value }).await
+    put(caller, producer, &[Content { key, value }]).await
 }
 
-/// Writes one record, and returns its offset.
-pub(super) async fn put(caller: &mut Caller, producer: Option<Producer>, content: Content) -> i64 {
+/// Writes one batch, and returns its base offset.
+pub(super) async fn put(
+    caller: &mut Caller,
+    producer: Option<Producer>,
+    records: &[Content],
+) -> i64 {
     let count = caller.rng.pick(&[4, 100, 300, 900]);
-    let value = content.value.map(|it| it.to_be_bytes().repeat(count));
     let mut builder = BatchBuilder::new(Compression::None);
     if let Some(producer) = producer {
         builder = builder.with_producer(producer).transactional();
     }
-    let record = NewRecord {
-        timestamp: runtime::wall_clock(),
-        key: content.key.as_ref().map(std::slice::from_ref),
-        value: value.as_deref(),
-        headers: &[],
-    };
-    builder.push(&record).expect("the record is small");
+    for content in records {
+        let value = content.value.map(|it| it.to_be_bytes().repeat(count));
+        let record = NewRecord {
+            timestamp: runtime::wall_clock(),
+            key: content.key.as_ref().map(std::slice::from_ref),
+            value: value.as_deref(),
+            headers: &[],
+        };
+        builder.push(&record).expect("the record is small");
+    }
     let mut request = produce_request(&[]);
     request.transactional_id = producer.map(|_| ID.to_owned());
     request.topic_data[0].partition_data[0].records = builder.build().ok();
@@ -111,12 +117,14 @@ pub(super) async fn put(caller: &mut Caller, producer: Option<Producer>, content
         it.responses[0].partition_responses[0].error_code
     });
     let offset = response.await.responses[0].partition_responses[0].base_offset;
-    let entry = Entry {
-        content,
-        ..Entry::default()
-    };
-    trace(caller, &format!("{offset} is {:?}", entry.content));
-    caller.state.entries.borrow_mut().insert(offset, entry);
+    for (offset, &content) in (offset..).zip(records) {
+        let entry = Entry {
+            content,
+            ..Entry::default()
+        };
+        trace(caller, &format!("{offset} is {:?}", entry.content));
+        caller.state.entries.borrow_mut().insert(offset, entry);
+    }
     caller.back_off().await;
     offset
 }

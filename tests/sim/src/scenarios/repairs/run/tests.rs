@@ -203,7 +203,7 @@ fn put(run: &mut Run, key: u8) -> Checked<i64> {
         key: Some(key),
         value: Some(run.rng.next_u64()),
     };
-    run.finish("a write", producer::put(&mut caller, None, content))
+    run.finish("a write", producer::put(&mut caller, None, &[content]))
 }
 
 fn await_compaction(run: &mut Run) -> Checked {
@@ -260,6 +260,15 @@ fn replaced_by_abandoned() -> Checked<(Run, i64)> {
 fn a_replica_gets_back_a_value_that_an_abandoned_record_has_replaced() -> Checked {
     let (mut run, _) = replaced_by_abandoned()?;
     run.heal()?;
+    let has_backup = run
+        .cluster
+        .host(SECOND)
+        .files()
+        .into_iter()
+        .any(|(path, _)| {
+            path.starts_with("/data/removed") && path.ends_with("00000000000000000000.log")
+        });
+    assert!(has_backup);
     assert!(run.consume(Route::Node(SECOND))?.is_empty());
     Ok(())
 }
@@ -340,6 +349,47 @@ fn a_coordinator_loads_once_the_only_replica_of_its_log_is_recovered() -> Checke
         run.damage_transaction_log()?;
         run.write()?;
         assert!(run.consume(LEADER)?.is_empty());
+    }
+    Ok(())
+}
+
+#[test]
+fn a_recovery_lists_the_remnant_of_a_batch_and_prefers_a_whole_copy() -> Checked {
+    for count in [2, 3] {
+        let (mut run, _) = compacted(count, Compaction::KeepsTombstones)?;
+        let replicas = run.replicas.clone();
+        let records = b"pqr".map(|key| Content {
+            key: Some(key),
+            value: Some(1),
+        });
+        let mut caller = run.caller();
+        let first = run.finish("a write", producer::put(&mut caller, None, &records))?;
+        run.write()?;
+        run.stop(&replicas[2..])?;
+        let shared = put(&mut run, b's')? + 1;
+        run.stop(&[FIRST])?;
+        put(&mut run, b'q')?;
+        await_compaction(&mut run)?;
+        run.stop(&[SECOND])?;
+        run.ledger.abandon(shared);
+        run.start(&[FIRST])?;
+        let caller = run.caller();
+        run.finish("an unclean election", client::elect(caller, &[FIRST]))?;
+        await_compaction(&mut run)?;
+        set_rewrite_fault(&run, FIRST, Some(DiskError::Full));
+        toggle(&run, FIRST, first);
+        run.start(&replicas[1..])?;
+        run.verify(&replicas)?;
+        let caller = run.caller();
+        run.finish("the recovery", client::recover(caller, &[FIRST]))?;
+        set_rewrite_fault(&run, FIRST, None);
+        run.await_intact()?;
+        let lost = Vec::from_iter((count == 2).then_some(first + 1));
+        assert_eq!(
+            run.ledger.listed.borrow().contains(&(first + 1)),
+            count == 2
+        );
+        assert_eq!(run.consume(LEADER)?, lost);
     }
     Ok(())
 }
