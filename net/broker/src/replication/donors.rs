@@ -91,6 +91,8 @@ pub(super) struct Donors<'a> {
     reads_again: Cell<bool>,
     /// The last response of each replica whose gaps divide it into many offers, with its first offset.
     divided: RefCell<BTreeMap<NodeId, (Offset, FoundBatches)>>,
+    /// The offsets whose loss the operator has accepted, in order.
+    pub(super) lost: Vec<Lost>,
     /// The time that was spent on calls that have failed.
     pub(super) wasted: Cell<Duration>,
 }
@@ -114,6 +116,7 @@ impl<'a> Donors<'a> {
             is_settled: Cell::new(false),
             reads_again: Cell::new(false),
             divided: RefCell::default(),
+            lost: Vec::new(),
             wasted: Cell::default(),
         }
     }
@@ -136,7 +139,7 @@ impl<'a> Donors<'a> {
             let index = (self.first.get() + step) % self.active.len();
             let asked = Box::pin(self.ask(self.active[index], from, until)).await;
             is_any_silent |= asked.is_err();
-            has_remnant |= matches!(asked, Ok(Supply::Remnant(_)));
+            has_remnant |= matches!(asked, Ok(Supply::Remnant(_))) && self.is_listed(from);
             let Ok(Supply::Batches(found)) = asked else {
                 continue;
             };
@@ -172,6 +175,13 @@ impl<'a> Donors<'a> {
         }
         self.log.refuse_loss();
         None
+    }
+
+    fn is_listed(&self, offset: Offset) -> bool {
+        let index = self.lost.partition_point(|it| it.offsets.end <= offset);
+        self.lost
+            .get(index)
+            .is_some_and(|it| it.offsets.contains(&offset))
     }
 
     /// Another replica may have compacted more like this one, or have records that one has dropped.

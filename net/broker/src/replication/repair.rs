@@ -205,14 +205,13 @@ impl Repairs {
         let purpose = accepted
             .as_ref()
             .map_or(Purpose::Repair, |_| Purpose::Recovery);
-        let donors = Donors::new(&self.shard, self.calls.as_ref(), log, purpose);
+        let mut donors = Donors::new(&self.shard, self.calls.as_ref(), log, purpose);
         donors.rotate(damaged.incident.borrow().failures);
         let mut reason = None;
-        let mut lost = Vec::new();
         if let Some(listing) = &mut accepted {
             match self.confirm(listing, partition, &donors).await {
                 Ok(confirmed) => {
-                    lost = confirmed;
+                    donors.lost = confirmed;
                     log.accept_loss();
                 }
                 Err(error) => reason = log.damaged_segment().map(|it| (it, error)),
@@ -226,7 +225,7 @@ impl Repairs {
         let mut has_progressed = false;
         for segment in segments {
             let is_loss_accepted = log.is_loss_accepted(segment);
-            match log.recover(segment, &find, &lost).await {
+            match log.recover(segment, &find, &donors.lost).await {
                 Ok(()) => {
                     has_progressed = true;
                     if !is_loss_accepted {

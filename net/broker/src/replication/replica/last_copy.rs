@@ -112,7 +112,7 @@ impl ReplicaDriver {
         let partition = self.id();
         match self.log().set_aside_if_room().await {
             Ok(Some(directory)) => {
-                tracing::warn!(%partition, directory = %directory.display(), "backed up a compacted log before copying it again: the backup is needed only until this replica is in sync");
+                tracing::warn!(%partition, directory = %directory.display(), "backed up a compacted log before copying it again (see docs/repair.md)");
             }
             Ok(None) => tracing::warn!(%partition, "no room to back up a compacted log"),
             Err(error) => tracing::warn!(%partition, %error, "cannot back up a compacted log"),
