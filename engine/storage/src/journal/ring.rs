@@ -42,10 +42,9 @@ pub(crate) struct LiveFile {
     pub(crate) logs: Vec<Rc<LogCore>>,
 }
 
-/// The file, position and sequence number allocated to a chunk.
+/// The position in the current file and the sequence number that are allocated to a chunk.
 #[derive(Debug)]
 pub(crate) struct Slot {
-    pub(crate) file: Rc<JournalFile>,
     pub(crate) position: u64,
     pub(crate) sequence: Sequence,
     pub(crate) live_from: u64,
@@ -112,7 +111,6 @@ impl State {
         let live = self.live.back().expect("a ring has a current file");
         assert!(self.position <= live.file.size);
         Slot {
-            file: Rc::clone(&live.file),
             position,
             sequence: self.sequence,
             live_from: self.live_from(),

@@ -524,9 +524,10 @@ impl Rounds {
         }
         let mut chunk_size = u64::MAX;
         let mut has_stalled = false;
+        let journal = Rc::clone(&self.journal);
         loop {
             self.shared.check_online()?;
-            let changed = self.journal.changed.changed();
+            let changed = journal.changed.changed();
             let held = held_copies(&self.shared);
             // The ring shrinks during the wait if it keeps files for an offline log.
             chunk_size = chunk_size.min(self.room_needed(copies::room_for(&held), is_too_small));

@@ -22,7 +22,7 @@ mod pace_tests;
 mod write_path;
 
 pub(crate) use bucket::Class;
-pub(crate) use budget::{DiskBudget, InFlight};
+pub(crate) use budget::DiskBudget;
 pub(crate) use forecast::Forecast;
 pub(crate) use limits::{Resource, Settings, WINDOW};
 pub(crate) use pace::{LINGER_BYTES_MAX, Linger, Round};
