@@ -62,6 +62,7 @@ struct Process {
     replayed: Watch<Option<(Layout, Replayed)>>,
     /// The stores that have passed their audit.
     stores: RefCell<BTreeMap<ShardId, Weak<ShardStore>>>,
+    is_ready: Watch<bool>,
     is_closing: Cell<bool>,
     /// Whether each store that has closed did so without an error.
     closed: RefCell<BTreeMap<ShardId, bool>>,
@@ -73,7 +74,7 @@ pub(super) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let ledger = Rc::new(Ledger::default());
     let node = simulation.spawn_node("stores", 1, |_: Mesh<(), ()>| async {});
     simulation.join(&node);
-    let failures = rng.between(4, 8);
+    let failures = rng.between(6, 10);
     for number in 0..=failures {
         let process = Rc::new(Process::draw(&ledger, &mut rng));
         let mut driver = Driver {
@@ -141,6 +142,7 @@ impl Driver<'_> {
             return Ok(());
         }
         self.set_disk();
+        process.is_ready.set(true);
         self.expect_progress(4)?;
         for _ in 0..self.rng.between(0, 3) {
             self.simulation.resume(self.node);
@@ -285,12 +287,15 @@ impl Driver<'_> {
 impl Process {
     fn draw(ledger: &Rc<Ledger>, rng: &mut Rng) -> Self {
         let epoch = Epoch {
-            shards: rng.pick(&[2, 3, 4, 6, 12]),
+            shards: rng.pick(&[2, 3, 4, 4, 6, 6, 12]),
             options: StoreOptions {
                 syncs_per_second_max: rng.pick(&[None, Some(0), Some(500)]),
+                // Otherwise the shards would mostly wait for their checkpoints.
+                bytes_per_second_max: Some(0),
+                operations_per_second_max: Some(0),
                 ..script::options(rng)
             },
-            synced_logs: rng.pick(&[LOGS, LOGS, LOGS - 1, LOGS / 2]),
+            synced_logs: rng.pick(&[LOGS, LOGS, LOGS - 1, LOGS - 2]),
             pause_us_max: rng.pick(&[2_000, 8_000]),
             large_percent: rng.pick(&[0, 0, 3]),
         };
@@ -300,6 +305,7 @@ impl Process {
             rng: RefCell::new(rng.fork()),
             replayed: Watch::new(None),
             stores: RefCell::default(),
+            is_ready: Watch::new(false),
             is_closing: Cell::new(false),
             closed: RefCell::default(),
         }
@@ -396,6 +402,7 @@ impl Process {
             .log(log_id(number).incarnation)
             .expect("the store has the log");
         let mut rng = self.rng.borrow_mut().fork();
+        self.is_ready.wait_until(|it| *it).await;
         while !self.is_closing.get() {
             let is_large = rng.percent(self.epoch.large_percent);
             let size_max = if is_large { 50_000 } else { 500 };
