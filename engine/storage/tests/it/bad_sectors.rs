@@ -149,6 +149,7 @@ fn a_missing_meta_is_replaced_by_its_copy() {
         node.close().await;
         let meta = dir.join("data/meta");
         runtime::remove_file(&meta).await.unwrap();
+        spoil(&dir.join("data/clean"), 0);
         let node = Node::open(&dir, 1).await;
         assert_eq!((node.dir.directory_id(), node.dir.generation()), (id, 2));
         assert_eq!(read_all(&node.log(0)).await.len(), 3);
