@@ -9,8 +9,8 @@ use types::size::block_ceil;
 
 use crate::config::{StoreOptions, journalled_size_max};
 
-/// What each active log should gather between two writes to its segment.
-const GATHERED_SIZE: u64 = 128 * 1024;
+/// The room in the ring and in memory for each active log. It is written before it has used all.
+const GATHERED_SIZE: u64 = 256 * 1024;
 
 /// A replay reads the rings and writes them again. Each of the two should take at most this long.
 const REPLAY_SECONDS: u64 = 3;
@@ -71,9 +71,9 @@ pub(crate) fn used_ring_size(options: &StoreOptions) -> u64 {
     options.journal_file_size.0 * USED_FILES
 }
 
-/// Returns the size to which a ring may grow. Checkpoints begin when half of that is in use.
+/// Returns the size to which a ring may grow.
 pub(crate) fn ring_size(options: &StoreOptions, load: RingLoad) -> u64 {
-    let for_logs = (tails_size(load.active_logs) * 2).min(options.ring_size_max());
+    let for_logs = tails_size(load.active_logs).min(options.ring_size_max());
     let for_stall = (load.stalled_size * 2).min(options.journal_size_max.0);
     let mut size = for_logs.max(for_stall);
     if options.journal_size_extra.is_some() {
@@ -81,6 +81,16 @@ pub(crate) fn ring_size(options: &StoreOptions, load: RingLoad) -> u64 {
         size = size.min(replayed / u64::from(options.shards));
     }
     size.max(used_ring_size(options))
+}
+
+/// Returns the live bytes from which a ring is checkpointed. The rest must hold two files or more
+/// for the rounds in the meantime.
+pub(crate) fn live_size_max(ring_size: u64, live_files: usize) -> u64 {
+    if live_files < 6 {
+        ring_size / 2
+    } else {
+        ring_size / 3 * 2
+    }
 }
 
 /// Returns whether a ring of `size` bytes may grow beyond its usual limit.

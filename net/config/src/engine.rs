@@ -41,7 +41,7 @@ impl NodeConfig {
             tail_size_max: share(self.tail_memory_max),
             journal_size_extra: match self.given("journal.max.bytes") {
                 Some(_) => None,
-                None => Some(ByteCount(2 * share(self.tail_memory_extra).0)),
+                None => Some(share(self.tail_memory_extra)),
             },
             tail_size_extra: share(self.tail_memory_extra),
             open_files_max: self.segment_files_max / stores,

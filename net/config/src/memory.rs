@@ -13,7 +13,7 @@ const SCALE_MIN: u64 = 80;
 const PRODUCER_SIZE: u64 = 600;
 
 /// Spare memory raises the tails of all shards in a data directory to this size.
-const DIRECTORY_TAILS_SIZE: ByteCount = ByteCount::mib(256);
+const DIRECTORY_TAILS_SIZE: ByteCount = ByteCount::mib(384);
 
 /// A part of each shard's memory that is reserved for one purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,8 +213,8 @@ mod tests {
 
     #[test]
     fn a_large_budget_leaves_the_pools_at_their_defaults() {
-        let (config, default) = (fitted(&[], 8, 16 << 10), NodeConfig::default());
-        assert_eq!(config.pools_size(8), default.pools_size(8));
+        let (config, default) = (fitted(&[], 12, 32 << 10), NodeConfig::default());
+        assert_eq!(config.pools_size(12), default.pools_size(12));
         assert_eq!(config.store_options(), default.store_options());
     }
 
@@ -225,11 +225,11 @@ mod tests {
             let journal = options.journal_size_extra.unwrap_or(ByteCount::ZERO);
             [options.tail_size_extra, journal].map(|it| it.0 >> 20)
         };
-        assert_eq!(extra(&[], 1, 16 << 10), [224, 448]);
-        assert_eq!(extra(&[], 4, 16 << 10), [32, 64]);
-        assert_eq!(extra(&["data.dir=a,b"], 4, 16 << 10), [48, 96]);
+        assert_eq!(extra(&[], 1, 16 << 10), [352, 352]);
+        assert_eq!(extra(&[], 4, 16 << 10), [64, 64]);
+        assert_eq!(extra(&["data.dir=a,b"], 4, 16 << 10), [80, 80]);
         assert_eq!(extra(&[], 1, 512), [0, 0]);
-        assert_eq!(extra(&["journal.max.bytes=64MiB"], 1, 16 << 10), [224, 0]);
+        assert_eq!(extra(&["journal.max.bytes=64MiB"], 1, 16 << 10), [352, 0]);
         assert_eq!(extra(&["tail.memory.max.bytes=32MiB"], 1, 16 << 10), [0, 0]);
         for limit_mib in (1_024..4_096).step_by(64) {
             let config = fitted(&[], 1, limit_mib);

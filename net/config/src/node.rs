@@ -272,7 +272,7 @@ node_keys! {
     /// The memory per shard for record batches that have not yet been written to their segments. An
     /// additional quarter of this size caches the latest large writes for consumers. If not set,
     /// a node with spare memory and many active partitions raises it, until all shards together
-    /// have 256 MiB for each data directory.
+    /// have 384 MiB for each data directory.
     tail_memory_max: ByteCount = "tail.memory.max.bytes",
         Kind::Integer { min: 8 * MIB, max: BYTES_MAX }, Bytes, Some("33554432");
     /// The maximum number of segment files that each shard keeps open. The broker lowers this value

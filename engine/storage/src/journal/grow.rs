@@ -168,7 +168,7 @@ pub(crate) async fn make_file(
         }
         let zeros = AlignedBuffer::zeroed(ByteCount(length).as_usize());
         file.write_at(zeros, position).await?;
-        (shared.layout.budget()).end_write(write, runtime::now(), Pass::Journal, length);
+        (shared.layout.budget()).end_write(write, runtime::now(), Pass::Fill, length);
         position += length;
         runtime::yield_if_due().await;
     }

@@ -131,15 +131,15 @@ impl State {
         full + self.position
     }
 
-    /// Returns whether half of the ring is live and there is a full file to checkpoint. A ring that
+    /// Returns whether much of the ring is live and there is a full file to checkpoint. A ring that
     /// keeps up with its growth counts with the size that it may reach.
     fn is_checkpoint_due(&self) -> bool {
         let size = if self.free.is_empty() {
-            self.size
+            self.size / 2
         } else {
-            self.size.max(self.wanted_size)
+            crate::sizing::live_size_max(self.size.max(self.wanted_size), self.live.len())
         };
-        self.live.len() >= 2 && self.live_size() >= size / 2
+        self.live.len() >= 2 && self.live_size() >= size
     }
 
     /// Removes free files that can no longer hold a head and the largest chunk, because logs were

@@ -22,7 +22,7 @@ const GAIN_PERCENT: u64 = 130;
 /// A new baseline slows producers down for a moment, so it is left out unless the disk is this busy.
 const REMEASURED_PERCENT: u64 = 90;
 
-/// The kinds of write that carry batches.
+/// The kinds of write that storing batches takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pass {
     /// The first and the second write of a journalled batch.
@@ -30,6 +30,8 @@ pub(crate) enum Pass {
     WriteOut,
     /// The only write of a batch.
     Direct,
+    /// The zeros of a new journal file.
+    Fill,
 }
 
 /// What the disk has been doing since the last call.
@@ -72,6 +74,7 @@ struct Sample {
     journal: u64,
     write_out: u64,
     direct: u64,
+    fill: u64,
 }
 
 impl Sample {
@@ -81,23 +84,25 @@ impl Sample {
         self.journal += other.journal;
         self.write_out += other.write_out;
         self.direct += other.direct;
+        self.fill += other.fill;
     }
 
     fn written(self) -> u64 {
-        self.journal + self.write_out + self.direct
+        self.journal + self.write_out + self.direct + self.fill
     }
 
+    /// Zeros count as the journalled batches that the disk could have written instead.
     fn stored(self) -> u64 {
-        self.journal.midpoint(self.write_out) + self.direct
+        self.journal.midpoint(self.write_out + self.fill) + self.direct
     }
 
     fn is_busy(self, percent: u64) -> bool {
         self.busy.as_micros() * 100 >= self.length.as_micros() * u128::from(percent)
     }
 
-    /// Returns whether the tails from before the switch to direct writes took much of the disk.
+    /// Returns whether work from before the switch to direct writes took much of the disk.
     fn is_draining(self) -> bool {
-        let drained = self.write_out.saturating_sub(self.journal);
+        let drained = self.write_out.saturating_sub(self.journal) + self.fill;
         drained * 100 > self.written() * (100 - SATURATED_PERCENT)
     }
 
@@ -137,6 +142,7 @@ impl WritePath {
             Pass::Journal => self.sample.journal += size,
             Pass::WriteOut => self.sample.write_out += size,
             Pass::Direct => self.sample.direct += size,
+            Pass::Fill => self.sample.fill += size,
         }
     }
 
@@ -170,6 +176,9 @@ impl WritePath {
     }
 
     fn is_saturated(&self, sample: Sample) -> bool {
+        if sample.fill > sample.written() / 2 {
+            return false;
+        }
         let Some(disk) = self.known else {
             return sample.is_busy(SATURATED_PERCENT);
         };
@@ -195,6 +204,11 @@ impl WritePath {
         }
         if is_trial {
             self.backoff.fail(now, window);
+            // A trial that has slowed a busy disk down counts twice.
+            let is_slower = !sample.exceeds(self.baseline, 100, |it| it.length);
+            if is_slower && sample.is_busy(SATURATED_PERCENT) {
+                self.backoff.fail(now, window);
+            }
         } else {
             self.backoff = Backoff::default();
         }

@@ -384,6 +384,7 @@ pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
         (segments, state.offsets.written(), state.truncations)
     };
     for segment in segments {
+        let write = shared.layout.budget().begin_write(runtime::now());
         shared.admit(0).await;
         let opened = shared.open_segment(core, segment).await;
         let file = match opened {
@@ -399,6 +400,7 @@ pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
             .sync_data()
             .await
             .map_err(|error| shared.fail("segment sync", &error))?;
+        (shared.layout.budget()).end_write(write, runtime::now(), Pass::WriteOut, 0);
     }
     // A sync that began before a truncation does not cover the records now at those offsets.
     if core.state.borrow().truncations == truncations {

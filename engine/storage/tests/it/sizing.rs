@@ -23,6 +23,7 @@ fn check_load(logs: u64, capacity: ByteCount, check: fn(&StoreMetrics) -> bool) 
         let options = StoreOptions {
             journal_size_extra: Some(ByteCount::mib(7)),
             tail_size_extra: ByteCount::mib(7),
+            write_path_window: None,
             ..tiny_options()
         };
         let open = || Node::open_with(Path::new("/disk"), options, logs, config());
