@@ -37,6 +37,11 @@ async fn with_seven_batches(dir: &Path) -> Vec<Stored> {
     }
     let all = read_all(&node.log(0)).await;
     node.kill();
+    // The store may have written the last three already.
+    let segment = only_segment(dir, 0);
+    let mut bytes = this_node().content(&segment);
+    bytes.truncate(4 * batch(1, 3_000, 0).len());
+    runtime::write_file_durably(&segment, &bytes).await.unwrap();
     all
 }
 
