@@ -16,7 +16,7 @@ use crate::{Monotonic, ShardId};
 const STACK_WORDS: usize = 16 * 1024;
 
 /// The shards of a model. Each appends so many chunks, one after another without waiting.
-const CHUNKS: [u64; 3] = [1, 2, 1];
+const CHUNKS: [u64; 3] = [2, 1, 3];
 
 pub fn every_chunk_is_synced_before_it_is_acknowledged() {
     run(2, None);
@@ -27,7 +27,18 @@ pub fn a_chunk_that_does_not_fit_gets_another_writer() {
 }
 
 pub fn a_hung_shard_stops_no_other() {
-    run(2, Some(ShardId(1)));
+    run(2, Some(Hang::Waiting));
+}
+
+pub fn a_hung_write_gives_up_its_copies() {
+    run(2, Some(Hang::Writing));
+}
+
+/// Who stops for ever: shard 1 when it waits, or any shard when it writes for others.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Hang {
+    Waiting,
+    Writing,
 }
 
 struct Directory {
@@ -36,8 +47,7 @@ struct Directory {
     disk: Mutex<BTreeSet<(ShardId, u64)>>,
     /// The number of copies that fit into a write.
     room: u64,
-    /// This shard stops for ever at its first wait or write.
-    hung: Option<ShardId>,
+    hung: Option<Hang>,
 }
 
 struct Bell(OwnedFd);
@@ -48,7 +58,7 @@ impl Wake for Bell {
     }
 }
 
-fn run(room: u64, hung: Option<ShardId>) {
+fn run(room: u64, hung: Option<Hang>) {
     let mut exchange = Exchange::default();
     // A write that does not end leaves room for only one more, so that three shards have to share.
     let demand = Demand {
@@ -111,8 +121,16 @@ impl Directory {
                         load: Load::default(),
                     });
                 }
-                _ if self.hung == Some(shard) => return,
-                Step::Wait(linger) if self.hung.is_some() => now = linger.until,
+                Step::Wait(_) if self.hung == Some(Hang::Waiting) && shard == ShardId(1) => return,
+                Step::Write(turn)
+                    if self.hung == Some(Hang::Writing) && !turn.copies.is_empty() =>
+                {
+                    return;
+                }
+                Step::Wait(linger) if self.hung.is_some() => {
+                    loom::thread::yield_now();
+                    now = linger.until;
+                }
                 Step::Wait(_) => bell.wait(),
                 Step::Write(turn) => {
                     built = total.min(built + 1);
@@ -126,6 +144,7 @@ impl Directory {
     }
 
     fn write(&self, shard: ShardId, built: u64, now: Monotonic, turn: &Turn) {
+        loom::thread::yield_now();
         self.locked(|exchange| {
             // This is the latest moment at which the write can reach the disk.
             let mut disk = self.disk.lock().unwrap();

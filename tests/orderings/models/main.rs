@@ -52,6 +52,7 @@ const MODELS: &[(&str, fn())] = &[
         journal::a_chunk_that_does_not_fit_gets_another_writer,
     ),
     ("hung", journal::a_hung_shard_stops_no_other),
+    ("overdue", journal::a_hung_write_gives_up_its_copies),
 ];
 
 const DOORBELL: &str = "engine/runtime/src/uring/mesh/doorbell.rs";
