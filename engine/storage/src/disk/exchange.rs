@@ -479,7 +479,7 @@ impl Exchange {
 
     fn first_overdue(&self, now: Monotonic) -> Monotonic {
         let first = self.writes.iter().map(|it| it.overdue_at).min();
-        first.unwrap_or(now.after(self.timeout()))
+        first.unwrap_or_else(|| now.after(self.timeout()))
     }
 
     fn member(&mut self, shard: ShardId) -> &mut Member {

@@ -133,7 +133,7 @@ impl Rounds {
             }
             return Ok(());
         }
-        match self.deferred.due().or(self.offered.due()) {
+        match self.deferred.due().or_else(|| self.offered.due()) {
             _ if self.shared.is_drained() || self.shared.check_online().is_err() => {}
             None => work.await,
             Some(due) => {

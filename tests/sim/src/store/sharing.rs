@@ -92,7 +92,9 @@ pub(super) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
         simulation.restart(&node, move |mesh: Mesh<(), ()>| {
             Rc::clone(&process).main(mesh.id())
         });
-        if let Err(what) = driver.drive(number == failures).and(driver.crash()) {
+        let driven = driver.drive(number == failures);
+        let crashed = driver.crash();
+        if let Err(what) = driven.and(crashed) {
             ledger.failure.borrow_mut().get_or_insert(what);
         }
         if ledger.failure.borrow().is_some() {
