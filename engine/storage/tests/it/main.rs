@@ -72,9 +72,9 @@ mod restarts;
 mod scrubber;
 #[cfg(test)]
 mod segment_age;
+mod sharing;
 #[cfg(test)]
 mod sizing;
-mod sharing;
 #[cfg(test)]
 mod support;
 #[cfg(test)]
