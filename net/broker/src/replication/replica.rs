@@ -14,6 +14,7 @@ mod isolation;
 mod last_copy;
 mod leader;
 mod parked;
+mod refetch;
 #[cfg(test)]
 mod tests;
 mod tiered;
@@ -35,10 +36,10 @@ use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition}
 
 use self::backlog::Backlog;
 use self::comparison::Lookups;
-pub(super) use self::last_copy::Downloads;
-use self::last_copy::{Progress, Refetch};
 pub(super) use self::parked::NextRead;
 use self::parked::Parked;
+pub(super) use self::refetch::Downloads;
+use self::refetch::{Progress, Refetch};
 use super::buffers::Records;
 use super::conditions::durability;
 use super::contact::{Contact, Handover};

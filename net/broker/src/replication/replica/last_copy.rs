@@ -5,22 +5,19 @@
 //! it. The download is not stored, so it needs no disk space.
 
 use std::ops::Range;
-use std::rc::Rc;
 use std::time::Duration;
 
 use record::{BATCH_HEADER_SIZE, Batches, check_stored};
-use runtime::{Either, Semaphore, race};
+use runtime::{Either, race};
 use storage::{FirstBatch, FoundBatches, ReadLimits};
-use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, TimestampMs};
+use types::{ByteCount, Offset, TimestampMs};
 
+use super::refetch::{Progress, Refetch};
 use super::{Machine, RETRY_AFTER, ReplicaDriver};
 use crate::mutants::{Mutant, is_on};
 use crate::partition::Offer;
 use crate::replication::donors::{batches_request, request_offer};
-use crate::rpc::{CallError, Dialer, RpcClient};
-
-/// The limit on a shard's concurrent downloads, each of about 1 MiB.
-const DOWNLOADS_MAX: u64 = 4;
+use crate::rpc::CallError;
 
 /// A check that was held up for this long starts over once it can continue, because the leader's disk
 /// may have decayed meanwhile.
@@ -28,42 +25,6 @@ const PAUSE_MAX: Duration = Duration::from_mins(1);
 
 /// The longest pause after a failed check. Each attempt also wastes the response to a fetch.
 const BACKOFF_MAX: Duration = Duration::from_secs(4);
-
-/// The connections for the checks of one shard.
-pub(in super::super) struct Downloads {
-    calls: RpcClient,
-    permits: Semaphore,
-    /// Lets one log at a time use the free space for a backup.
-    backups: Semaphore,
-}
-
-impl Downloads {
-    pub(in super::super) fn new(dialer: Rc<Dialer>) -> Self {
-        Self {
-            calls: RpcClient::new(dialer),
-            permits: Semaphore::new(DOWNLOADS_MAX),
-            backups: Semaphore::new(1),
-        }
-    }
-}
-
-/// The records that a follower is about to remove, and the leader that must supply them again.
-pub(super) struct Refetch {
-    pub(super) is_whole_log: bool,
-    pub(super) offsets: Range<Offset>,
-    pub(super) leader: NodeId,
-    pub(super) epoch: LeaderEpoch,
-    pub(super) high_watermark: Offset,
-}
-
-/// The place at which an unfinished check continues.
-#[derive(Clone, Copy)]
-pub(super) struct Progress {
-    epoch: LeaderEpoch,
-    next: Offset,
-    end: Offset,
-    at: Monotonic,
-}
 
 #[derive(Debug, thiserror::Error)]
 enum Unconfirmed {
