@@ -179,7 +179,10 @@ on_shards!(calls_to_a_stopped_shard_fail, super::a_shard_ends_early);
 async fn a_wakeup_crosses_shards(mesh: Mesh<std::task::Waker, ()>) {
     if mesh.id() == ShardId(0) {
         for _ in 0..2 * (SHARDS - 1) {
-            let (_, waker, _responder) = mesh.incoming().await.unwrap();
+            let (_, waker, _responder) = mesh
+                .incoming()
+                .await
+                .expect("the other shard sends its waker");
             waker.wake();
         }
         return;

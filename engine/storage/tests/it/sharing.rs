@@ -26,10 +26,12 @@ impl Pair {
             syncs_per_second_max: Some(20),
             ..roomy_reserve()
         };
-        let node = Node::open_with(dir, options, 1, config()).await.unwrap();
+        let node = Node::open_with(dir, options, 1, config())
+            .await
+            .expect("the disk has no faults");
         let work = BlockingWork::new();
         let second = ShardStore::open(node.dir.layout(), ShardId(1), options, Vec::new(), work);
-        let second = second.await.unwrap();
+        let second = second.await.expect("the disk has no faults");
         let log = second.create_log(log_id(1), config());
         Self { node, second, log }
     }
@@ -40,14 +42,14 @@ impl Pair {
         for seed in 0..1_000 {
             append(&self.node.log(0), &batch(1, 10, seed))
                 .await
-                .unwrap();
+                .expect("the disk has no faults");
             runtime::yield_now().await;
             let appended = append_durably(&self.log, &batch(1, 10, seed)).await;
             if self.second.shared_chunks() > before {
-                return usize::try_from(appended.end.get()).unwrap();
+                return usize::try_from(appended.end.get()).expect("the offset is small");
             }
         }
-        panic!("the stores never share a sync");
+        unreachable!("the stores never share a sync");
     }
 
     fn kill(self) {
