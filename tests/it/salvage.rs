@@ -16,7 +16,7 @@ fn salvage(nodes: &Nodes, args: &str) -> Output {
 #[test]
 fn salvaged_records_can_be_produced_again() {
     let mut nodes = Nodes::start("salvage", 1);
-    nodes.run_ok("topic create t copy -p 1", b"");
+    nodes.run_ok("topic create t copy -p 1 -r 1", b"");
     nodes.run_ok("produce t", b"first\nsecond\n");
     nodes.run_ok("produce t -f json -z zstd", RECORD.as_bytes());
     nodes.run_ok("produce t", b"fourth\nfifth\n");
