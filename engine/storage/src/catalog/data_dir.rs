@@ -1,5 +1,6 @@
 //! A single data directory: its lock, its generation, and its journals and logs.
 
+use std::cell::Cell;
 use std::io;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
@@ -8,11 +9,11 @@ use runtime::{DirLock, File, LockError, OpenMode};
 use types::{ByteCount, Incarnation, NodeId, ShardId};
 
 use super::meta::{self, Meta};
-use crate::disk::{Layout, REGISTERED_NAME, Salvaged, fs, segment_name};
+use crate::disk::{Layout, REGISTERED_NAME, Salvaged, copies, fs, segment_name};
 use crate::error::Error;
 use crate::format::LogEnd;
 use crate::log_id::{Identity, LogId};
-use crate::recovery::{self, Replayed, Shutdown, list_journals};
+use crate::recovery::{self, FoundJournal, Replayed, Shutdown, list_journals};
 use crate::recovery::{Disposition, KnownLogs, with_reclaim, with_reserves, with_spare_journals};
 
 /// Advice that is appended to messages about logs that were moved to `unknown/`.
@@ -30,6 +31,7 @@ pub struct DataDir {
     shutdown: Shutdown,
     /// The machine's current boot ID, or zero if it is unknown.
     boot: u64,
+    pub(super) has_removed: Cell<bool>,
     _lock: DirLock,
 }
 
@@ -49,7 +51,8 @@ impl DataDir {
         node: NodeId,
         cluster: Option<Identity>,
     ) -> Result<Self, Error> {
-        let state = probe(path).await?;
+        let listed = list_root(path).await?;
+        let state = classify(path, &listed)?;
         if state == DirState::Empty {
             fs::create_dir_all(path).await?;
             sync_ancestors(path).await?;
@@ -94,7 +97,9 @@ impl DataDir {
         }
         // A run that was killed may have left directory entries that are not durable yet.
         fs::sync_dir(&logs).await?;
+        let has_removed = listed.iter().any(|it| layout.removed().ends_with(&it.name));
         Ok(Self {
+            has_removed: Cell::new(has_removed),
             layout,
             meta,
             shutdown,
@@ -239,7 +244,14 @@ impl DataDir {
         journals.is_ok_and(|journals| !journals.is_empty())
     }
 
-    /// Lists the shards that have a journal. All of them must be replayed before any log is opened.
+    /// Finds the end of every journal. All of them must be replayed before any log is opened.
+    ///
+    /// Fails if a journal is damaged or has a newer format, or on an I/O error.
+    pub async fn read_journals(&self) -> Result<Vec<FoundJournal>, Error> {
+        Box::pin(recovery::read_journals(&self.layout, self.shutdown)).await
+    }
+
+    /// Lists the shards that have a journal.
     pub async fn journals(&self) -> Result<Vec<ShardId>, Error> {
         list_journals(&self.layout).await
     }
@@ -391,9 +403,19 @@ pub(super) enum DirState {
 /// Determines the state of `path` without writing anything. Fails with [`Error::NotADataDirectory`]
 /// if it contains unrelated files.
 pub(super) async fn probe(path: &Path) -> Result<DirState, Error> {
+    classify(path, &list_root(path).await?)
+}
+
+async fn list_root(path: &Path) -> Result<Vec<runtime::DirEntry>, Error> {
     let listed = fs::list_if_there(path).await;
-    let listed = listed.map_err(Error::io("listing", path))?;
-    if listed.iter().any(|entry| entry.name == meta::FILE_NAME) {
+    listed.map_err(Error::io("listing", path))
+}
+
+fn classify(path: &Path, listed: &[runtime::DirEntry]) -> Result<DirState, Error> {
+    if listed
+        .iter()
+        .any(|it| copies::is_either(meta::FILE_NAME, &it.name))
+    {
         return Ok(DirState::Initialized);
     }
     // These entries come from an interrupted first start or from a freshly formatted disk.

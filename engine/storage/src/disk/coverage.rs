@@ -53,6 +53,15 @@ impl Coverage {
         }
     }
 
+    /// Raises the configured size, up to `limit`, until half of the allowance holds two appends of
+    /// `size` bytes.
+    pub(super) fn for_append(mut self, size: u64, limit: ByteCount) -> Self {
+        if size * 16 > self.configured {
+            self.configured = (size * 16).next_power_of_two().min(limit.0);
+        }
+        self
+    }
+
     /// Returns the space that the next start needs. The table counts twice, because the file with the
     /// ends may grow by its size, and the start after that writes a second copy.
     pub(super) fn replay(self) -> u64 {

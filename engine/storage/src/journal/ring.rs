@@ -42,10 +42,9 @@ pub(crate) struct LiveFile {
     pub(crate) logs: Vec<Rc<LogCore>>,
 }
 
-/// The file, position and sequence number allocated to a chunk.
+/// The position in the current file and the sequence number that are allocated to a chunk.
 #[derive(Debug)]
 pub(crate) struct Slot {
-    pub(crate) file: Rc<JournalFile>,
     pub(crate) position: u64,
     pub(crate) sequence: Sequence,
     pub(crate) live_from: u64,
@@ -112,7 +111,6 @@ impl State {
         let live = self.live.back().expect("a ring has a current file");
         assert!(self.position <= live.file.size);
         Slot {
-            file: Rc::clone(&live.file),
             position,
             sequence: self.sequence,
             live_from: self.live_from(),
@@ -133,9 +131,15 @@ impl State {
         full + self.position
     }
 
-    /// Returns whether half of the ring is live and there is a full file to checkpoint.
+    /// Returns whether much of the ring is live and there is a full file to checkpoint. A ring that
+    /// keeps up with its growth counts with the size that it may reach.
     fn is_checkpoint_due(&self) -> bool {
-        self.live.len() >= 2 && self.live_size() >= self.size / 2
+        let size = if self.free.is_empty() {
+            self.size / 2
+        } else {
+            crate::sizing::live_size_max(self.size.max(self.wanted_size), self.live.len())
+        };
+        self.live.len() >= 2 && self.live_size() >= size
     }
 
     /// Removes free files that can no longer hold a head and the largest chunk, because logs were
@@ -373,7 +377,26 @@ impl Journal {
     /// Cancels pending growth when the disk is full.
     pub(crate) fn stop_wanting(&self) {
         let mut state = self.state.borrow_mut();
+        let was_due = state.is_checkpoint_due();
         state.wanted_size = state.size;
+        let is_new = !was_due && state.is_checkpoint_due();
+        drop(state);
+        if is_new {
+            self.notify_changed();
+        }
+    }
+
+    pub(super) fn free_count(&self) -> usize {
+        self.state.borrow().free.len()
+    }
+
+    /// Returns the size of the ring's smallest file.
+    pub(super) fn file_size_min(&self) -> u64 {
+        let state = self.state.borrow();
+        let live = state.live.iter().map(|live| &live.file);
+        let retired = state.retired.iter().map(|(file, _)| file);
+        let files = state.free.iter().chain(retired).chain(live);
+        files.map(|file| file.size).min().unwrap_or(0)
     }
 
     /// Returns whether a file of the needed size is free.

@@ -15,6 +15,9 @@ use crate::segment::{FirstBatch, open_at};
 /// The maximum size of one file, which is also the amount held in memory.
 const FILE_SIZE_MAX: ByteCount = ByteCount::mib(16);
 
+/// The space that an optional copy leaves free, or a fifth of the disk if that is less.
+const SPARE_SIZE: ByteCount = ByteCount::mib(8192);
+
 impl Log {
     /// Durably copies the batches from the one that contains `from` on, and returns the directory
     /// with the copies.
@@ -64,6 +67,17 @@ impl Log {
             next = read.end.unwrap_or(end);
         }
         Ok(directory)
+    }
+
+    /// Sets the whole log aside, unless that would leave too little of the disk free.
+    pub async fn set_aside_if_room(&self) -> Result<Option<PathBuf>, Error> {
+        let size = self.size().await?;
+        let space = runtime::disk_space(self.shared.layout.path()).await;
+        let space = space.map_err(ReadError::Io)?;
+        if space.free.0.saturating_sub(size.0) < SPARE_SIZE.0.min(space.total.0 / 5) {
+            return Ok(None);
+        }
+        self.set_aside(Offset::ZERO).await.map(Some)
     }
 
     /// Creates the directory for the copies, durably.

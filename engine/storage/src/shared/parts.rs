@@ -17,7 +17,8 @@ use crate::disk::{Layout, OpenFiles, ReadBuffers, SegmentFile, Space};
 use crate::error::Offline;
 use crate::index::IndexCache;
 use crate::metrics::StoreMetrics;
-use crate::scheduling::LINGER_BYTES_MAX;
+use crate::scheduling::Class;
+use crate::sizing::first_reserve_size;
 use crate::state::{LogCore, TailSize};
 
 /// The state of a shard's store, except for its tasks and its journal.
@@ -63,17 +64,22 @@ impl Shared {
         options: StoreOptions,
         blocking_work: BlockingWork,
     ) -> Self {
+        layout.budget().configure(options.budget_settings());
         Self {
             counters: RefCell::default(),
             files: OpenFiles::new(options.open_files_max),
             indexes: IndexCache::new(options.index_cache_size_max),
-            space: Space::new(layout.reserve(shard), options.reserve_size),
+            space: Space::new(
+                layout.reserve(shard),
+                first_reserve_size(&options),
+                options.reserve_size,
+            ),
             blocking_work,
             reads: ReadBuffers::new(options.read_buffers_max),
             logs: Logs::new(&options),
             tails: Tails::new(&options),
             queues: Queues::new(),
-            writes: Writes::new(&options),
+            writes: Writes::new(layout.clone()),
             status: Status {
                 offline: Watch::new(None),
                 reason: OnceCell::new(),
@@ -122,21 +128,33 @@ impl Shared {
         })
     }
 
-    /// Waits until the data directory has bandwidth for a read or write of `size` bytes.
+    /// Waits until the disk's budget allows a read or write of `size` bytes. A sync has size zero.
     pub(crate) async fn admit(&self, size: u64) {
+        self.admit_as(Class::Foreground, size).await;
+    }
+
+    /// Like [`Self::admit`], for work that no client waits for.
+    pub(crate) async fn admit_background(&self, size: u64) {
+        self.admit_as(Class::Background, size).await;
+    }
+
+    async fn admit_as(&self, class: Class, size: u64) {
         let now = runtime::now();
-        let stated = self.options.bytes_per_second_max;
-        let start = self.layout.scheduler().admit(now, size, stated);
+        let start = self.layout.budget().admit(now, class, size);
         if start > now && !self.is_closing() {
             runtime::sleep_until(start).await;
             self.count(|counters| counters.bandwidth_wait_time += start.since(now));
         }
     }
 
-    /// Charges the data directory's bandwidth for a write that starts at once.
+    /// Charges the disk's budget for an index or a snapshot. The next piece waits in its place.
+    pub(crate) fn add_small_write(&self) {
+        (self.layout.budget()).admit(runtime::now(), Class::Foreground, 0);
+    }
+
+    /// Charges the disk's budget for an unsynced write that starts at once.
     pub(crate) fn add_journal_write(&self, now: Monotonic, size: u64) {
-        let stated = self.options.bytes_per_second_max;
-        self.layout.scheduler().add_journal_write(now, size, stated);
+        self.layout.budget().add_journal_write(now, size);
     }
 
     /// Takes the whole store offline after a failed write or sync, which is never retried.
@@ -193,12 +211,10 @@ impl Shared {
     pub(crate) fn end_direct(&self, core: &Rc<LogCore>) {
         core.state.borrow_mut().direct.is_writing = false;
         self.writes.end_direct();
-        let urgency = if self.writes.expects_direct_frames() {
-            0
-        } else {
-            LINGER_BYTES_MAX
-        };
-        self.queues.enqueue_pending(core, urgency);
+        self.queues.enqueue_pending(core, 0);
+        if !self.writes.expects_direct_frames() {
+            self.queues.backlog.hurry();
+        }
     }
 
     /// Returns whether the store is closing and has nothing left to journal.

@@ -159,6 +159,26 @@ fn a_full_disk_accepts_a_limited_amount_for_the_transaction_log() {
 }
 
 #[test]
+fn a_small_reserve_still_lets_a_transaction_end_and_the_node_start() {
+    on_node(|host| async move {
+        let node = with_young_logs(2).await;
+        node.log(1).mark_as_transaction_log();
+        host.set_disk(DiskPlan {
+            capacity: ByteCount::ZERO,
+            ..DiskPlan::default()
+        });
+        while append(&node.log(0), &batch(1, 5_000, 0)).await.is_ok() {}
+        runtime::sleep(SETTLING).await;
+        append_durably(&node.log(1), &batch(1, 100, 0)).await;
+        node.kill();
+        host.set_disk(DiskPlan::default());
+        fill(&host, SpaceLimit::Disk).await;
+        let node = open(2).await;
+        assert_eq!(read_all(&node.log(1)).await.len(), 2);
+    });
+}
+
+#[test]
 fn new_shards_start_on_a_full_disk_and_get_their_journals_later() {
     on_node(|host| async move {
         open_roomy(0).await.close().await;
@@ -168,9 +188,8 @@ fn new_shards_start_on_a_full_disk_and_get_their_journals_later() {
             .unwrap();
         let replayed = replay_journals(
             dir.layout(),
-            &[ShardId(0)],
+            &dir.read_journals().await.unwrap(),
             &known(&[]),
-            dir.last_shutdown(),
         )
         .await;
         dir.persist_ends(&replayed.unwrap()).await.unwrap();

@@ -16,6 +16,7 @@ use types::{Incarnation, Monotonic, Offset, TopicPartition};
 use super::donors::{Donors, Purpose, awaits_recovery_election};
 use super::handover::{Failure, Incident, Situation};
 use super::loss;
+use super::old_logs::check_old_logs;
 use crate::causes::with_causes;
 use crate::controller::ControllerClient;
 use crate::mutants::{Mutant, is_on};
@@ -204,17 +205,16 @@ impl Repairs {
         let purpose = accepted
             .as_ref()
             .map_or(Purpose::Repair, |_| Purpose::Recovery);
-        let donors = Donors::new(&self.shard, self.calls.as_ref(), log, purpose);
+        let mut donors = Donors::new(&self.shard, self.calls.as_ref(), log, purpose);
         donors.rotate(damaged.incident.borrow().failures);
         let mut reason = None;
-        let mut lost = Vec::new();
         if let Some(listing) = &mut accepted {
-            match loss::confirm(listing, log, &donors).await {
+            match self.confirm(listing, partition, &donors).await {
                 Ok(confirmed) => {
-                    lost = confirmed;
+                    donors.lost = confirmed;
                     log.accept_loss();
                 }
-                Err(error) => reason = log.damaged_segment().map(|it| (it, with_causes(&error))),
+                Err(error) => reason = log.damaged_segment().map(|it| (it, error)),
             }
         }
         let find = async |from, until| donors.find(from, until).await;
@@ -225,7 +225,7 @@ impl Repairs {
         let mut has_progressed = false;
         for segment in segments {
             let is_loss_accepted = log.is_loss_accepted(segment);
-            match log.recover(segment, &find, &lost).await {
+            match log.recover(segment, &find, &donors.lost).await {
                 Ok(()) => {
                     has_progressed = true;
                     if !is_loss_accepted {
@@ -258,6 +258,22 @@ impl Repairs {
             failure.cost = now.since(began).saturating_sub(donors.wasted.get());
             incident.failed(failure, now);
         }
+    }
+
+    /// Returns the offsets to drop, or the reason why none may be dropped.
+    async fn confirm(
+        &self,
+        listing: &mut Listing,
+        partition: &Partition,
+        donors: &Donors<'_>,
+    ) -> Result<Vec<storage::Lost>, String> {
+        let lost = loss::confirm(listing, partition.log(), donors).await;
+        let lost = lost.map_err(|error| with_causes(&error))?;
+        // The command of an earlier release asks for no list, which would have been refused.
+        if !lost.is_empty() {
+            check_old_logs(&self.shard, partition.id()).await?;
+        }
+        Ok(lost)
     }
 
     /// After a partial repair, such a log would win the election with records that no replica has.

@@ -17,7 +17,7 @@ use wire::cluster::calls;
 use super::buffers::{Buffers, Records};
 use super::fetcher::{Followers, ReplicaFetcher};
 use super::messages::{Detour, FetchRequest, Mailbox};
-use super::replica::{ReplicaDriver, ReplicaHost};
+use super::replica::{Downloads, ReplicaDriver, ReplicaHost};
 use super::throttle::{Throttle, ThrottleSchedule};
 use crate::controller::ControllerClient;
 use crate::partition::Partition;
@@ -52,6 +52,7 @@ pub(crate) struct Replicas {
     handover_revision: Cell<u64>,
     /// Set when replication starts.
     dialer: OnceCell<Rc<Dialer>>,
+    downloads: OnceCell<Rc<Downloads>>,
     is_started: Cell<bool>,
     drivers: RefCell<BTreeMap<TopicPartition, Rc<ReplicaDriver>>>,
     fetchers: RefCell<BTreeMap<NodeId, Rc<ReplicaFetcher>>>,
@@ -93,6 +94,7 @@ impl Replicas {
             leader_changes: Cell::new(0),
             handover_revision: Cell::new(0),
             dialer: OnceCell::new(),
+            downloads: OnceCell::new(),
             is_started: Cell::new(false),
             drivers: RefCell::default(),
             fetchers: RefCell::default(),
@@ -462,6 +464,12 @@ impl ReplicaHost for Replicas {
             Some(carrier) => self.detour(request, Detour::Fetch { carrier, leader }),
             None => fetcher.enqueue(request),
         }
+    }
+
+    fn downloads(&self) -> Option<Rc<Downloads>> {
+        let dialer = self.dialer.get()?;
+        let create = || Rc::new(Downloads::new(Rc::clone(dialer)));
+        Some(Rc::clone(self.downloads.get_or_init(create)))
     }
 
     fn propose(&self, id: TopicPartition, proposal: &Proposal) {

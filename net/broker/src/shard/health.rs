@@ -38,6 +38,8 @@ pub(crate) enum Cause {
     KeptLog,
     /// The listener for other nodes refuses connections. This too is only for `cluster health`.
     FullListener,
+    /// The files from before a rebuild are still needed. This too is only for `cluster health`.
+    OldLogs,
 }
 
 impl Cause {
@@ -55,6 +57,7 @@ impl Cause {
             Self::MissingClaim => "missing_claim",
             Self::KeptLog => "kept_log",
             Self::FullListener => "full_listener",
+            Self::OldLogs => "old_logs",
         }
     }
 
@@ -132,6 +135,8 @@ pub(crate) struct NodeHealth {
     staleness_ms: AtomicU64,
     is_withdrawn: AtomicBool,
     is_listener_full: AtomicBool,
+    /// The reason for [`Cause::OldLogs`].
+    old_logs: Mutex<Option<String>>,
     /// The faults of this node and those that the controller has reported of others.
     faults: Mutex<Vec<NodeFault>>,
 }
@@ -152,6 +157,7 @@ impl NodeHealth {
             staleness_ms: AtomicU64::new(0),
             is_withdrawn: AtomicBool::new(false),
             is_listener_full: AtomicBool::new(false),
+            old_logs: Mutex::default(),
             faults: Mutex::default(),
         }
     }
@@ -293,6 +299,14 @@ impl NodeHealth {
 
     pub(crate) fn set_listener_full(&self, is_full: bool) {
         self.is_listener_full.store(is_full, Relaxed);
+    }
+
+    pub(crate) fn old_logs(&self) -> Option<String> {
+        lock(&self.old_logs).clone()
+    }
+
+    pub(crate) fn set_old_logs(&self, reason: Option<String>) {
+        *lock(&self.old_logs) = reason;
     }
 
     pub(crate) fn set_refused(&self, shard: ShardId, refused: BTreeSet<TopicPartition>) {

@@ -58,12 +58,10 @@ impl Cluster {
     }
 
     /// Restarts a node before it has noticed the damage in its metadata log, and leaves it down.
-    /// Sometimes its operator replaces the log instead.
+    /// Sometimes its operator then replaces the log as well.
     pub(super) fn reread_metadata(&self, node: NodeId) {
         self.crash(node, Crash::Process);
-        if self.fork_rng().percent(30) {
-            return self.empty_metadata(node);
-        }
+        let is_emptied = self.fork_rng().percent(30);
         self.start(node);
         if let Err(error) = self.node(node).wait_ready() {
             (self.context).unexpected(format!(
@@ -71,6 +69,9 @@ impl Cluster {
             ));
         }
         self.crash(node, Crash::Process);
+        if is_emptied {
+            self.empty_metadata(node);
+        }
     }
 
     /// Empties the metadata folder of a node that is down, as docs/recovery.md says.

@@ -1,80 +1,167 @@
 //! Keeps a follower from discarding what may be the last intact copy of some records.
 //!
-//! A follower that learns of tombstones that it has missed discards its log, and copies the leader's.
-//! It could not copy past damage anyway, so a damaged leader rejects its fetches instead.
+//! Before a follower removes records to fetch them again, it downloads and checks the leader's version
+//! of all of them. Until that succeeds, its log stays in place, where repairs and recoveries can use
+//! it. The download is not stored, so it needs no disk space.
 
-use std::rc::Rc;
+use std::ops::Range;
 use std::time::Duration;
 
-use controller::image::ReplicaState;
-use replica::Fetch;
-use runtime::Queue;
-use storage::Log;
-use types::{NodeId, Offset};
+use record::{BATCH_HEADER_SIZE, Batches, check_stored};
+use runtime::{Either, race};
+use storage::{FirstBatch, FoundBatches, ReadLimits};
+use types::{ByteCount, Offset, TimestampMs};
 
-use super::ReplicaDriver;
+use super::refetch::{Progress, Refetch};
+use super::{Machine, RETRY_AFTER, ReplicaDriver};
+use crate::mutants::{Mutant, is_on};
+use crate::partition::Offer;
+use crate::replication::donors::{batches_request, request_offer};
+use crate::rpc::CallError;
 
-/// The time for which a check of the log counts, within which the follower repeats its fetch.
-const CHECK_VALIDITY: Duration = Duration::from_secs(30);
+/// A check that was held up for this long starts over once it can continue, because the leader's disk
+/// may have decayed meanwhile.
+const PAUSE_MAX: Duration = Duration::from_mins(1);
 
-/// The pause after a check that has failed.
-const CHECK_BACKOFF: Duration = Duration::from_secs(1);
+/// The longest pause after a failed check. Each attempt also wastes the response to a fetch.
+const BACKOFF_MAX: Duration = Duration::from_secs(4);
+
+#[derive(Debug, thiserror::Error)]
+enum Unconfirmed {
+    #[error("it keeps its log, because the leader cannot read offset {0} (see docs/repair.md)")]
+    Unreadable(Offset),
+    #[error("it keeps its log until the leader has shown that it can read the same offsets")]
+    Call(#[from] CallError),
+    #[error("it cannot back up records that the leader may lack")]
+    Backup(#[from] storage::Error),
+}
 
 impl ReplicaDriver {
-    /// Returns whether a fetch must be rejected for now. A leader that is the only in-sync replica
-    /// first reads its log, because it may not have noticed its damage.
-    pub(super) fn would_discard_copy(&self, follower: NodeId, fetch: &Fetch) -> bool {
-        let log = self.log();
-        let removed = log.tombstones_removed();
-        let would_discard = fetch.offset < removed
-            && fetch.wants_records
-            && fetch.offset > log.positions().start
-            && self.leads_in(fetch.leader_epoch)
-            && matches!(self.state_of(follower), Some((_, ReplicaState::OutOfSync)));
-        if !would_discard {
-            return false;
-        }
-        if log.damaged_segments().iter().any(|&it| it < fetch.offset) {
+    /// Returns whether the leader has supplied all the records. If not, the follower must give up its
+    /// step and decide again.
+    pub(super) async fn confirm_refetch(&self, refetch: &Refetch) -> bool {
+        if is_on(Mutant::LastCopyDiscarded) {
             return true;
         }
-        let is_copying = (self.sent_marks.borrow().get(&follower))
-            .is_some_and(|it| it.marks.tombstones_removed_to == removed);
-        let is_alone =
-            (self.image.borrow().partition(self.id())).is_some_and(|it| it.isr().count() == 1);
-        let is_checked = runtime::now() < self.partition.damage.checked_until.get();
-        let must_check = is_alone && !is_copying && !is_checked;
-        if must_check && !self.partition.damage.is_checking.replace(true) {
-            self.check_below(removed);
-        }
-        must_check
+        let checking = async {
+            let checked = self.check_leader(refetch).await;
+            if let Err(error) = &checked {
+                self.log_failure(error);
+                let backoff = self.check_backoff.get();
+                self.check_backoff.set(BACKOFF_MAX.min(backoff * 2));
+                runtime::sleep(backoff).await;
+            } else if refetch.is_whole_log {
+                Box::pin(self.back_up_second_copy()).await;
+            }
+            checked.is_ok()
+        };
+        // An election must not wait for the check.
+        let raced = race(self.interrupted(), Box::pin(checking)).await;
+        matches!(raced, Either::Right(true))
     }
 
-    fn check_below(&self, end: Offset) {
-        let partition = Rc::clone(&self.partition);
-        self.tasks.spawn(Queue::Throughput, async move {
-            let damage = &partition.damage;
-            if is_readable_below(partition.log(), end).await {
-                damage
-                    .checked_until
-                    .set(runtime::now().after(CHECK_VALIDITY));
-            } else {
-                runtime::sleep(CHECK_BACKOFF).await;
+    /// After an unclean election all followers start over at once, so the leader would have the only
+    /// copy for a while. A lack of space must not keep them from catching up, though.
+    async fn back_up_second_copy(&self) {
+        let is_needed = matches!(&*self.machine.borrow(), Machine::Follower(it) if it.may_lack_values())
+            && (self.image.borrow().partition(self.id())).is_some_and(|it| it.isr().count() == 1);
+        let downloads = self.host.upgrade().and_then(|it| it.downloads());
+        let Some(downloads) = downloads.filter(|_| is_needed) else {
+            return;
+        };
+        let _permit = downloads.backups.acquire(1).await;
+        let partition = self.id();
+        match self.log().set_aside_if_room().await {
+            Ok(Some(directory)) => {
+                tracing::warn!(%partition, directory = %directory.display(), "backed up a compacted log before copying it again (see docs/repair.md)");
             }
-            damage.is_checking.set(false);
+            Ok(None) => tracing::warn!(%partition, "no room to back up a compacted log"),
+            Err(error) => tracing::warn!(%partition, %error, "cannot back up a compacted log"),
+        }
+    }
+
+    async fn check_leader(&self, refetch: &Refetch) -> Result<(), Unconfirmed> {
+        let Range { start, end } = refetch.offsets;
+        let epoch = refetch.epoch;
+        let mut earlier = (self.checked.get()).filter(|it| (it.epoch, it.end) == (epoch, end));
+        let mut next = earlier.map_or(start, |it| it.next.max(start));
+        while next < end {
+            let is_stale =
+                (earlier.take()).is_some_and(|it| runtime::now().since(it.at) > PAUSE_MAX);
+            let reached = self.check_piece(refetch, next).await?;
+            next = if is_stale { start } else { reached };
+            self.check_backoff.set(RETRY_AFTER);
+            let at = runtime::now();
+            self.checked.set(Some(Progress {
+                epoch,
+                next,
+                end,
+                at,
+            }));
+        }
+        self.checked.set(None);
+        Ok(())
+    }
+
+    /// Checks the leader's first batches from an offset on, and returns their end.
+    async fn check_piece(&self, refetch: &Refetch, from: Offset) -> Result<Offset, Unconfirmed> {
+        let end = refetch.offsets.end;
+        let downloads = self.host.upgrade().and_then(|it| it.downloads());
+        let downloads = downloads.ok_or(CallError::Lost)?;
+        let permit = downloads.permits.acquire(1).await;
+        let is_committed = from < refetch.high_watermark;
+        let until = if is_committed {
+            end.min(refetch.high_watermark)
+        } else {
+            end
+        };
+        let request = batches_request(self.id(), from..until);
+        let (next, lacking) =
+            match request_offer(&downloads.calls, refetch.leader, &request).await? {
+                Some((Offer::Committed(found) | Offer::Unconfirmed(found), _)) => (
+                    found.next,
+                    losses(&found).ok_or(Unconfirmed::Unreadable(from))?,
+                ),
+                // Releases up to 0.6.0 serve only committed records, which may take this follower.
+                None if !is_committed => (end, Vec::from_iter(Some(from..end))),
+                Some((Offer::Absent(..), _)) | None => return Err(Unconfirmed::Unreadable(from)),
+            };
+        drop(permit);
+        for offsets in lacking {
+            Box::pin(self.back_up(offsets.start.max(from)..offsets.end.min(end))).await?;
+        }
+        Ok(next)
+    }
+
+    /// Copies the local records at some offsets to `removed/`, even if they are damaged.
+    async fn back_up(&self, offsets: Range<Offset>) -> Result<(), storage::Error> {
+        let Range { start, end } = offsets;
+        let limits = ReadLimits {
+            size_max: ByteCount::kib(4),
+            until: end,
+            first_batch: FirstBatch::Whole,
+        };
+        let read = self.log().read(start, limits).await;
+        let is_empty = read.is_ok_and(|it| {
+            it.size.as_usize() <= BATCH_HEADER_SIZE && it.end.is_none_or(|next| next >= end)
         });
+        if !is_empty {
+            let directory = self.log().set_aside_between(start, end).await?;
+            tracing::warn!(partition = %self.id(), %start, %end, directory = %directory.display(), "backed up records that the leader may lack");
+        }
+        Ok(())
     }
 }
 
-/// Returns whether all batches below `end` were either read or recorded as damaged.
-async fn is_readable_below(log: &Log, end: Offset) -> bool {
-    let mut next = Offset::ZERO;
-    while next < end {
-        match log.verify(next).await {
-            Ok(piece) if piece.has_io_error() => return false,
-            Ok(piece) if piece.next > next => next = piece.next,
-            Ok(_) => break,
-            Err(_) => return false,
+/// Returns the offsets that a recovery may have dropped, or `None` if a batch is damaged.
+fn losses(found: &FoundBatches) -> Option<Vec<Range<Offset>>> {
+    let mut losses = Vec::new();
+    for batch in Batches::new(&found.batches) {
+        let batch = check_stored(batch.ok()?).ok()?;
+        // Releases up to 0.6.0 write no loss batches.
+        if batch.header().record_count() == 0 && batch.max_timestamp() == TimestampMs::NONE {
+            losses.push(batch.base_offset()..batch.end_offset());
         }
     }
-    true
+    Some(losses)
 }
