@@ -27,7 +27,7 @@ const IDLE_FILES: u64 = 16;
 
 /// The shards divide this reserve at first, down to a minimum for each.
 const RESERVES_MIB: u64 = 96;
-const RESERVE_MIB_MIN: u64 = 2;
+const RESERVE_MIB_MIN: u64 = 3;
 
 /// What the size of a shard's ring depends on.
 #[derive(Clone, Copy, Debug)]

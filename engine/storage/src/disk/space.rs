@@ -82,8 +82,6 @@ pub(crate) struct Space {
     /// A mutex for resizing the reserve.
     resizing: Semaphore,
     coverage: Cell<Coverage>,
-    /// The size to which large appends raise a reserve that has started with less.
-    usual_size: ByteCount,
     wanted: Cell<Option<Wanted>>,
     /// The highest debt since the reserve could last shrink.
     debt_max: Cell<u64>,
@@ -117,10 +115,9 @@ impl Drop for Waiting<'_> {
 impl Space {
     pub(crate) fn new(reserve: PathBuf, size: ByteCount, usual_size: ByteCount) -> Self {
         Self {
-            usual_size,
             reserve: Reserve::new(reserve, size),
             resizing: Semaphore::new(1),
-            coverage: Cell::new(Coverage::new(size)),
+            coverage: Cell::new(Coverage::new(size, usual_size)),
             wanted: Cell::new(None),
             debt_max: Cell::new(0),
             shrink_at: Cell::new(Monotonic::ZERO),
@@ -148,7 +145,7 @@ impl Space {
             return is_accepted.then_some(()).ok_or(Uncovered::Full);
         }
         // The larger size counts only once the file has it, or a full disk would release nothing.
-        let raised = self.coverage.get().for_append(size, self.usual_size);
+        let raised = self.coverage.get().for_append(size);
         if raised.to_admit(size, priority) <= self.reserve.held() {
             self.coverage.set(raised);
             return Ok(());
@@ -200,7 +197,7 @@ impl Space {
     }
 
     fn wanted_coverage(&self) -> Coverage {
-        (self.coverage.get()).for_append(self.wanted_size(), self.usual_size)
+        (self.coverage.get()).for_append(self.wanted_size())
     }
 
     fn wanted_size(&self) -> u64 {

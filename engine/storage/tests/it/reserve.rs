@@ -3,13 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bytes::BytesMut;
 use runtime::BlockingWork;
 use runtime::sim::{DiskError, DiskFault, DiskPlan, NodeHandle, Operation, SpaceLimit};
-use storage::{AppendError, DataDir, ShardStore, replay_journals};
-use types::{ByteCount, NodeId, ShardId};
+use storage::{AppendError, CopyError, DataDir, ShardStore, StoreOptions, replay_journals};
+use types::{ByteCount, NodeId, ShardId, TransactionResult};
 
 use crate::full_disk::{fill, on_node};
 use crate::support::*;
+use crate::transactions;
 
 const DISK: &str = "/disk";
 const RESERVE: &str = "/disk/data/shard-0/reserve";
@@ -176,6 +178,43 @@ fn a_small_reserve_still_lets_a_transaction_end_and_the_node_start() {
         let node = open(2).await;
         assert_eq!(read_all(&node.log(1)).await.len(), 2);
     });
+}
+
+#[test]
+fn a_follower_among_many_shards_reaches_a_marker_behind_its_first_large_batch() {
+    for (shards, restarts) in [(13, false), (32, false), (32, true), (64, false)] {
+        on_node(move |host| async move {
+            let options = StoreOptions {
+                shards,
+                ..StoreOptions::default()
+            };
+            let start = || Node::open_with(Path::new(DISK), options, 1, config());
+            let mut node = start().await.unwrap();
+            transactions::write(&node.log(0), 7, "open").await;
+            runtime::sleep(SETTLING).await;
+            if restarts {
+                node.kill();
+                node = start().await.unwrap();
+                runtime::sleep(SETTLING).await;
+            }
+            let log = node.log(0);
+            fill(&host, SpaceLimit::Disk).await;
+            let mut large = BytesMut::from(&batch(1, 1_048_000, 0)[..]);
+            record::stamp(&mut large, offset(1), epoch(0));
+            let large = large.freeze();
+            while let Err(error) = log.copy(&large, NOW) {
+                assert!(matches!(error, CopyError::Busy), "{shards}: {error}");
+                log.until_writable().await.unwrap();
+            }
+            assert!(log.is_disk_full());
+            transactions::end(&log, 7, 0, TransactionResult::Abort).await;
+            assert_eq!(log.open_transaction_count(), 0);
+            drop(log);
+            node.kill();
+            let node = start().await.unwrap();
+            assert_eq!(read_all(&node.log(0)).await.len(), 3);
+        });
+    }
 }
 
 #[test]
