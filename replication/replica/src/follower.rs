@@ -438,7 +438,7 @@ impl Follower {
 
     /// Returns whether compaction may have removed values in favor of records that an unclean
     /// election has abandoned. A log that was catching up need not have had those records itself.
-    pub fn may_lack_values(&self) -> bool {
+    fn may_lack_values(&self) -> bool {
         self.log.is_compacted
             && self.tier.is_none()
             && !self.is_electable

@@ -1,6 +1,7 @@
 //! Saves a copy of records that are about to be truncated because a replica without them was
 //! elected.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use types::size::block_floor;
@@ -31,8 +32,35 @@ impl Log {
 
     /// Like [`Log::set_aside`], but stops at `end`, which must not exceed the log end offset.
     pub async fn set_aside_between(&self, from: Offset, end: Offset) -> Result<PathBuf, Error> {
-        let start = self.core.state.borrow().offsets.start();
         let directory = self.create_removed_dir().await?;
+        self.copy_between(from, end, &directory).await?;
+        Ok(directory)
+    }
+
+    /// Sets aside one of several ascending ranges, and advances `saved_to`. Returns `None` if an
+    /// earlier call has covered the range, because damage made it copy the rest of a segment.
+    pub async fn set_aside_next(
+        &self,
+        offsets: Range<Offset>,
+        saved_to: &mut Offset,
+    ) -> Result<Option<PathBuf>, Error> {
+        let from = offsets.start.max(*saved_to);
+        if from >= offsets.end {
+            return Ok(None);
+        }
+        let directory = self.create_removed_dir().await?;
+        *saved_to = self.copy_between(from, offsets.end, &directory).await?;
+        Ok(Some(directory))
+    }
+
+    /// Returns the offset at which the copy ends, which may be after `end`.
+    async fn copy_between(
+        &self,
+        from: Offset,
+        end: Offset,
+        directory: &Path,
+    ) -> Result<Offset, Error> {
+        let start = self.core.state.borrow().offsets.start();
         let mut next = from.max(start);
         while next < end {
             let limits = ReadLimits {
@@ -51,7 +79,7 @@ impl Log {
                         .map(|it| it.next);
                     next = match missing.filter(|&after| after > next) {
                         Some(after) => after,
-                        None => self.copy_damaged(segment, position, &directory).await?,
+                        None => self.copy_damaged(segment, position, directory).await?,
                     };
                     continue;
                 }
@@ -66,7 +94,7 @@ impl Log {
             fs::write_file_durably(&path, &batches).await?;
             next = read.end.unwrap_or(end);
         }
-        Ok(directory)
+        Ok(next)
     }
 
     /// Sets the whole log aside, unless that would leave too little of the disk free.

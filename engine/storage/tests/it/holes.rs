@@ -140,6 +140,21 @@ both_backends!(
 );
 
 both_backends!(
+    the_damaged_rest_of_a_segment_is_set_aside_once_for_all_its_ranges,
+    |dir| async move {
+        let node = replicas(&dir, 7, LENGTH).await;
+        let log = node.log(0);
+        let mut saved_to = offset(0);
+        for (first, is_copied, end) in [(2, true, 3), (7, true, 12), (9, false, 12)] {
+            let copy = log.set_aside_next(offset(first)..offset(first + 1), &mut saved_to);
+            assert_eq!(copy.await.unwrap().is_some(), is_copied);
+            assert_eq!(saved_to, offset(end));
+        }
+        node.close().await;
+    }
+);
+
+both_backends!(
     a_log_can_be_truncated_after_damage_and_repaired_later,
     |dir| async move {
         let node = replicas(&dir, 8, VALUE).await;

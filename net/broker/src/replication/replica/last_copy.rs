@@ -13,7 +13,7 @@ use storage::{FirstBatch, FoundBatches, ReadLimits};
 use types::{ByteCount, Offset, TimestampMs};
 
 use super::refetch::{Progress, Refetch};
-use super::{Machine, RETRY_AFTER, ReplicaDriver};
+use super::{RETRY_AFTER, ReplicaDriver};
 use crate::mutants::{Mutant, is_on};
 use crate::partition::Offer;
 use crate::replication::donors::{batches_request, request_offer};
@@ -26,6 +26,9 @@ const PAUSE_MAX: Duration = Duration::from_mins(1);
 /// The longest pause after a failed check. Each attempt also wastes the response to a fetch.
 const BACKOFF_MAX: Duration = Duration::from_secs(4);
 
+/// A failed backup waits for this multiple of its duration, because it may have written a whole segment.
+const BACKUP_COST_FACTOR: u32 = 10;
+
 #[derive(Debug, thiserror::Error)]
 enum Unconfirmed {
     #[error("it keeps its log, because the leader cannot read offset {0} (see docs/repair.md)")]
@@ -33,7 +36,10 @@ enum Unconfirmed {
     #[error("it keeps its log until the leader has shown that it can read the same offsets")]
     Call(#[from] CallError),
     #[error("it cannot back up records that the leader may lack")]
-    Backup(#[from] storage::Error),
+    Backup {
+        source: storage::Error,
+        cost: Duration,
+    },
 }
 
 impl ReplicaDriver {
@@ -49,7 +55,11 @@ impl ReplicaDriver {
                 self.log_failure(error);
                 let backoff = self.check_backoff.get();
                 self.check_backoff.set(BACKOFF_MAX.min(backoff * 2));
-                runtime::sleep(backoff).await;
+                let pause = match error {
+                    Unconfirmed::Backup { cost, .. } => backoff.max(*cost * BACKUP_COST_FACTOR),
+                    Unconfirmed::Unreadable(_) | Unconfirmed::Call(_) => backoff,
+                };
+                runtime::sleep(pause).await;
             } else if refetch.is_whole_log {
                 Box::pin(self.back_up_second_copy()).await;
             }
@@ -60,11 +70,11 @@ impl ReplicaDriver {
         matches!(raced, Either::Right(true))
     }
 
-    /// After an unclean election all followers start over at once, so the leader would have the only
-    /// copy for a while. A lack of space must not keep them from catching up, though.
+    /// Without another in-sync replica, the leader would have the only copy for a while, and may be
+    /// damaged after the check. A lack of space must not keep the follower from catching up, though.
     async fn back_up_second_copy(&self) {
-        let is_needed = matches!(&*self.machine.borrow(), Machine::Follower(it) if it.may_lack_values())
-            && (self.image.borrow().partition(self.id())).is_some_and(|it| it.isr().count() == 1);
+        let is_needed =
+            (self.image.borrow().partition(self.id())).is_some_and(|it| it.isr().count() == 1);
         let downloads = self.host.upgrade().and_then(|it| it.downloads());
         let Some(downloads) = downloads.filter(|_| is_needed) else {
             return;
@@ -85,11 +95,17 @@ impl ReplicaDriver {
         let epoch = refetch.epoch;
         let mut earlier = (self.checked.get()).filter(|it| (it.epoch, it.end) == (epoch, end));
         let mut next = earlier.map_or(start, |it| it.next.max(start));
+        let mut saved_to = start;
         while next < end {
             let is_stale =
                 (earlier.take()).is_some_and(|it| runtime::now().since(it.at) > PAUSE_MAX);
-            let reached = self.check_piece(refetch, next).await?;
-            next = if is_stale { start } else { reached };
+            let reached = self.check_piece(refetch, next, &mut saved_to).await?;
+            if is_stale {
+                next = start;
+                saved_to = start;
+            } else {
+                next = reached;
+            }
             self.check_backoff.set(RETRY_AFTER);
             let at = runtime::now();
             self.checked.set(Some(Progress {
@@ -104,7 +120,12 @@ impl ReplicaDriver {
     }
 
     /// Checks the leader's first batches from an offset on, and returns their end.
-    async fn check_piece(&self, refetch: &Refetch, from: Offset) -> Result<Offset, Unconfirmed> {
+    async fn check_piece(
+        &self,
+        refetch: &Refetch,
+        from: Offset,
+        saved_to: &mut Offset,
+    ) -> Result<Offset, Unconfirmed> {
         let end = refetch.offsets.end;
         let downloads = self.host.upgrade().and_then(|it| it.downloads());
         let downloads = downloads.ok_or(CallError::Lost)?;
@@ -127,14 +148,23 @@ impl ReplicaDriver {
                 Some((Offer::Absent(..), _)) | None => return Err(Unconfirmed::Unreadable(from)),
             };
         drop(permit);
+        let began = runtime::now();
         for offsets in lacking {
-            Box::pin(self.back_up(offsets.start.max(from)..offsets.end.min(end))).await?;
+            let offsets = offsets.start.max(from)..offsets.end.min(end);
+            if let Err(source) = Box::pin(self.back_up(offsets, saved_to)).await {
+                let cost = runtime::now().since(began);
+                return Err(Unconfirmed::Backup { source, cost });
+            }
         }
         Ok(next)
     }
 
     /// Copies the local records at some offsets to `removed/`, even if they are damaged.
-    async fn back_up(&self, offsets: Range<Offset>) -> Result<(), storage::Error> {
+    async fn back_up(
+        &self,
+        offsets: Range<Offset>,
+        saved_to: &mut Offset,
+    ) -> Result<(), storage::Error> {
         let Range { start, end } = offsets;
         let limits = ReadLimits {
             size_max: ByteCount::kib(4),
@@ -145,8 +175,7 @@ impl ReplicaDriver {
         let is_empty = read.is_ok_and(|it| {
             it.size.as_usize() <= BATCH_HEADER_SIZE && it.end.is_none_or(|next| next >= end)
         });
-        if !is_empty {
-            let directory = self.log().set_aside_between(start, end).await?;
+        if !is_empty && let Some(directory) = self.log().set_aside_next(offsets, saved_to).await? {
             tracing::warn!(partition = %self.id(), %start, %end, directory = %directory.display(), "backed up records that the leader may lack");
         }
         Ok(())

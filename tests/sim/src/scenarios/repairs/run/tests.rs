@@ -210,20 +210,44 @@ fn await_compaction(run: &mut Run) -> Checked {
     run.wait(2 * COMPACTION_TIME_MS, 2 * COMPACTION_TIME_MS)
 }
 
+/// Leaves some replicas down until the others have removed later tombstones. Returns their log end.
+fn miss_tombstones(run: &mut Run, present: &[NodeId], away: &[NodeId]) -> Checked<i64> {
+    let shared = run.ledger.end();
+    run.stop(away)?;
+    for &node in present {
+        while run.replica(node).unwrap().log().tombstones_removed().get() <= shared {
+            run.write()?;
+            assert!(run.ledger.end() < 500, "no tombstone is removed");
+        }
+    }
+    Ok(shared)
+}
+
+fn has_backup(run: &Run, node: NodeId) -> bool {
+    run.cluster.host(node).files().into_iter().any(|(path, _)| {
+        path.starts_with("/data/removed") && path.ends_with("00000000000000000000.log")
+    })
+}
+
+#[test]
+fn a_replica_that_starts_over_backs_up_its_log_if_only_the_leader_is_in_sync() -> Checked {
+    for (count, present) in [(2, &[FIRST][..]), (3, &[FIRST, THIRD][..])] {
+        let (mut run, _) = compacted(count, Compaction::RemovesTombstones)?;
+        miss_tombstones(&mut run, present, &[SECOND])?;
+        run.heal()?;
+        assert_eq!(has_backup(&run, SECOND), count == 2);
+        assert!(run.consume(Route::Node(SECOND))?.is_empty());
+    }
+    Ok(())
+}
+
 #[test]
 fn a_replica_that_has_missed_tombstones_keeps_the_last_copy_of_unnoticed_damage() -> Checked {
     for (count, harm) in [(2, Harm::BadSector), (3, Harm::FlippedBit)] {
         let (mut run, offset) = compacted(count, Compaction::RemovesTombstones)?;
         let replicas = run.replicas.clone();
         let (present, away) = replicas.split_at(replicas.len() - 1);
-        let shared = run.ledger.end();
-        run.stop(away)?;
-        for &node in present {
-            while run.replica(node).unwrap().log().tombstones_removed().get() <= shared {
-                run.write()?;
-                assert!(run.ledger.end() < 500, "no tombstone is removed");
-            }
-        }
+        let shared = miss_tombstones(&mut run, present, away)?;
         run.stop(present)?;
         run.start(present)?;
         await_compaction(&mut run)?;
@@ -260,15 +284,7 @@ fn replaced_by_abandoned() -> Checked<(Run, i64)> {
 fn a_replica_gets_back_a_value_that_an_abandoned_record_has_replaced() -> Checked {
     let (mut run, _) = replaced_by_abandoned()?;
     run.heal()?;
-    let has_backup = run
-        .cluster
-        .host(SECOND)
-        .files()
-        .into_iter()
-        .any(|(path, _)| {
-            path.starts_with("/data/removed") && path.ends_with("00000000000000000000.log")
-        });
-    assert!(has_backup);
+    assert!(has_backup(&run, SECOND));
     assert!(run.consume(Route::Node(SECOND))?.is_empty());
     Ok(())
 }
