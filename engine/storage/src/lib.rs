@@ -37,7 +37,8 @@
 //! 2. The shards replay the last run's journals into the segments ([`replay_journals`]). The
 //!    results for each directory are merged and persisted ([`DataDir::persist_ends`]).
 //! 3. Every shard opens its [`ShardStore`]s, without reading any log.
-//! 4. The journals of shards that no longer exist are removed ([`DataDir::retire_journals`]).
+//! 4. The new journals are recorded ([`DataDir::record_journals`]), and those of shards that no
+//!    longer exist are removed ([`DataDir::retire_journals`]).
 
 #![deny(clippy::indexing_slicing)]
 

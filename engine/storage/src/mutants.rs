@@ -19,12 +19,20 @@ types::mutants! {
         CopiesNotReplayed,
         /// Recovery looks for copies only in the newest file, even if that has no chunk yet.
         CopiesBeforeHeadIgnored,
+        /// Recovery drops a damaged last write, although another journal's head says that it was synced.
+        SyncedWriteTakenForTorn,
+        /// Recovery takes a missing journal for one that the last run never began.
+        MissingJournalIgnored,
         /// A chunk is offered although an earlier one is only in the page cache.
         OfferAfterDeferredChunk,
         /// A chunk is offered although earlier releases would still replay its journal.
         OfferWithoutGuard,
         /// Shards wait for the write of another without a deadline.
         HungWriterAwaited,
+        /// No piece waits long for the disk's budget, so many tasks together exceed its limits.
+        LongQueueExceedsLimit,
+        /// Other work does not leave room for the journal's writes.
+        JournalNotCharged,
         /// A checkpoint frees journal files without syncing the segments.
         CheckpointWithoutSegmentSync,
         /// A stale but valid chunk in a recycled file is accepted as the next one.

@@ -117,6 +117,7 @@ impl Directory {
                     offer = Some(Offer {
                         owner: shard,
                         counter: built,
+                        acknowledged: synced,
                         bytes: Arc::new([0]),
                         load: Load::default(),
                     });
@@ -144,6 +145,9 @@ impl Directory {
     }
 
     fn write(&self, shard: ShardId, built: u64, now: Monotonic, turn: &Turn) {
+        for copy in &turn.copies {
+            self.acknowledge(copy.owner, copy.acknowledged);
+        }
         loom::thread::yield_now();
         self.locked(|exchange| {
             // This is the latest moment at which the write can reach the disk.

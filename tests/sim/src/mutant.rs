@@ -61,6 +61,8 @@ const NODE_MUTANTS: &[Mutant] = &[
     Mutant::Storage(Storage::ClosingHeadDropsCopies),
     Mutant::Storage(Storage::CopiesNotReplayed),
     Mutant::Storage(Storage::CopiesBeforeHeadIgnored),
+    Mutant::Storage(Storage::SyncedWriteTakenForTorn),
+    Mutant::Storage(Storage::MissingJournalIgnored),
     Mutant::Storage(Storage::OfferAfterDeferredChunk),
     Mutant::Storage(Storage::OfferWithoutGuard),
     Mutant::Storage(Storage::HungWriterAwaited),
@@ -391,7 +393,9 @@ mod tests {
             Storage::UploadUnchecked,
             Storage::StateKeepsOpenTransactions,
         ];
-        let elsewhere = of_transactions.len() + of_tiering.len();
+        // The tests of the capacity model catch these.
+        let of_budget = [Storage::LongQueueExceedsLimit, Storage::JournalNotCharged];
+        let elsewhere = of_transactions.len() + of_tiering.len() + of_budget.len();
         assert_eq!(storage.count() + elsewhere, Storage::ALL.len());
         let broker = all().filter(|it| matches!(it, Mutant::Broker(_)));
         assert_eq!(broker.count(), Broker::ALL.len());

@@ -275,6 +275,21 @@ impl DataDir {
         Ok(())
     }
 
+    /// Records which journals this run has begun, so that the next start notices the loss of one.
+    ///
+    /// Must be called after every store of this run is open, and before any accepts an append.
+    pub async fn record_journals(&self) -> Result<(), Error> {
+        let record = async || recovery::record_journals(&self.layout).await;
+        match Box::pin(with_reserves(self.layout.path(), record)).await {
+            // The node must start, or nothing could be deleted.
+            Err(error) if error.is_disk_full() => {
+                tracing::warn!(%error, "the disk is full: the next start may not notice a missing journal");
+                Ok(())
+            }
+            recorded => recorded,
+        }
+    }
+
     /// Removes the journals of all shards numbered `shards` or higher.
     ///
     /// Must be called after every store of this run is open, because only then do the new journals
@@ -374,9 +389,10 @@ impl DataDir {
         with_reserves(self.layout.path(), remove).await
     }
 
-    /// Removes the leftovers of earlier runs: the journals of shards that no longer exist, and
-    /// deleted logs.
+    /// Records this run's journals, and removes the leftovers of earlier runs: the journals of shards
+    /// that no longer exist, and deleted logs.
     pub(super) async fn clean_up(&self, shards: u16, known: &KnownLogs) -> Result<(), Error> {
+        self.record_journals().await?;
         self.retire_journals(shards).await?;
         self.remove_deleted_logs(known).await
     }

@@ -42,6 +42,8 @@ const DOUBLINGS_MAX: u32 = 6;
 pub(crate) struct Offer {
     pub(crate) owner: ShardId,
     pub(crate) counter: u64,
+    /// A counter up to which the owner's chunks are synced. Recovery must find them all.
+    pub(crate) acknowledged: u64,
     pub(crate) bytes: Arc<[u8]>,
     pub(crate) load: Load,
 }
@@ -278,6 +280,11 @@ impl Exchange {
         }
     }
 
+    /// Returns the counter up to which each shard's own journal is synced, or 0 if it has none.
+    pub(crate) fn written(&self) -> Vec<u64> {
+        self.members.iter().map(|it| it.written).collect()
+    }
+
     /// Returns the copies in a shard's journal that a replay may still need (rule 2).
     pub(crate) fn held(&mut self, shard: ShardId) -> Vec<Offer> {
         self.release_written(shard);
@@ -397,7 +404,8 @@ impl Exchange {
                 is_copied || offer.owner == shard
             });
         }
-        for offer in &turn.copies {
+        for offer in &mut turn.copies {
+            offer.acknowledged = offer.acknowledged.max(self.synced(offer.owner));
             turn.load.appends += offer.load.appends;
             turn.load.size += offer.load.size;
         }
@@ -557,6 +565,7 @@ mod tests {
         let offer = Offer {
             owner: OWNER,
             counter,
+            acknowledged: 1,
             bytes: vec![0; 600].into(),
             load: Load::default(),
         };
@@ -590,6 +599,20 @@ mod tests {
         assert_eq!(exchange.synced(OWNER), 0);
         exchange.end_turn(ShardId(0), at(300), &first);
         assert_eq!(exchange.synced(OWNER), 3);
+    }
+
+    #[test]
+    fn a_copy_vouches_for_the_chunks_that_were_synced_before_its_write() {
+        for (has_ended, acknowledged) in [(false, 1), (true, 2)] {
+            let exchange = &mut Exchange::default();
+            offer(exchange, 2);
+            let first = write(exchange, 0, 0);
+            offer(exchange, 3);
+            if has_ended {
+                exchange.end_turn(ShardId(0), at(200), &first);
+            }
+            assert_eq!(write(exchange, 1, 200).copies[0].acknowledged, acknowledged);
+        }
     }
 
     #[test]

@@ -40,7 +40,7 @@ pub(crate) struct CopyHeader {
     pub(crate) owner: ShardId,
     /// The chunk's counter in the journal of its owner.
     pub(crate) counter: u64,
-    /// The owner's newest counter that was synced in any journal when the chunk was built.
+    /// The owner's newest counter that was synced in any journal before this copy was written.
     pub(crate) acknowledged: u64,
 }
 
@@ -84,8 +84,16 @@ pub(super) fn frame_of(copies: &[Offer]) -> Option<Draft> {
         was_unsynced: false,
         replicated_watermark: None,
     };
-    let pieces: Vec<&[u8]> = copies.iter().map(|it| &*it.bytes).collect();
-    let payload = Bytes::from(pieces.concat());
+    let mut payload: Vec<u8> = Vec::with_capacity(copies.iter().map(|it| it.bytes.len()).sum());
+    for copy in copies {
+        let (mut raw, frames) =
+            RawCopy::read_from_prefix(&copy.bytes).expect("a copy has a header");
+        // More may have been synced while the copy waited for this write.
+        raw.acknowledged = copy.acknowledged.into();
+        payload.extend_from_slice(raw.as_bytes());
+        payload.extend_from_slice(frames);
+    }
+    let payload = Bytes::from(payload);
     Some(data(NO_LOG, extent, VecDeque::from([payload.into()])))
 }
 
@@ -171,10 +179,15 @@ mod tests {
             let CopyHeader { owner, counter, .. } = header;
             let sequence = Sequence { run: RUN, counter };
             let frames = frames.iter().flat_map(|it| it.0.header(sequence, 0, 0));
+            let offered = CopyHeader {
+                acknowledged: 8,
+                ..header
+            };
             Offer {
                 owner,
                 counter,
-                bytes: header.encode(&frames.collect::<Vec<u8>>()),
+                acknowledged: header.acknowledged,
+                bytes: offered.encode(&frames.collect::<Vec<u8>>()),
                 load: Load::default(),
             }
         };

@@ -179,6 +179,7 @@ pub(crate) async fn make_file(
         },
         live_from: 0,
         ends: Vec::new(),
+        synced: Vec::new(),
     };
     let mut buffer = AlignedBuffer::zeroed(ByteCount(HEADERS_SIZE).as_usize());
     unused.write(&mut buffer);

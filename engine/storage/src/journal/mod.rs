@@ -21,6 +21,8 @@
 //! 6. A chunk is also durable once a copy is synced in another shard's journal, if all earlier chunks
 //!    are durable (`disk::exchange`). Until its own journal has it, that shard repeats the copy in the
 //!    first chunk after each head (`round`). Rules 2 and 3 count only a journal's own syncs.
+//! 7. A head says how far every journal of the directory is synced (`ring`). It thus replaces the copies
+//!    that are no longer repeated with the proof that their owners' writes were not torn.
 
 mod align;
 mod checkpoint;

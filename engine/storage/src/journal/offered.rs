@@ -103,6 +103,7 @@ impl Offered {
         Offer {
             owner,
             counter,
+            acknowledged: header.acknowledged,
             bytes,
             load: Load { appends, size },
         }

@@ -309,7 +309,9 @@ impl Journal {
         if self.state.borrow_mut().drop_undersized() || needed < before {
             self.notify_changed();
         }
-        let Some((file, head, ordinal)) = self.take_free(ends) else {
+        // This covers every copy that the caller will not repeat (rule 7).
+        let synced = shared.layout.exchange(|it| it.written());
+        let Some((file, head, ordinal)) = self.take_free(ends, synced) else {
             return Ok(false);
         };
         let mut buffer = AlignedBuffer::zeroed(ByteCount(head_size).as_usize());
@@ -335,7 +337,11 @@ impl Journal {
         Ok(true)
     }
 
-    fn take_free(&self, ends: Vec<LogEnd>) -> Option<(Rc<JournalFile>, Head, u64)> {
+    fn take_free(
+        &self,
+        ends: Vec<LogEnd>,
+        synced: Vec<u64>,
+    ) -> Option<(Rc<JournalFile>, Head, u64)> {
         let state = &mut *self.state.borrow_mut();
         // Rule 2: everything before the head is synced.
         assert_eq!(state.durable_through, state.sequence.counter);
@@ -351,6 +357,7 @@ impl Journal {
             sequence: state.sequence,
             live_from: state.live_from(),
             ends,
+            synced,
         };
         Some((file, head, ordinal))
     }

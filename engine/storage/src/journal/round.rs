@@ -43,7 +43,7 @@ struct DeferredSync {
 /// Runs the rounds of a shard until its store is closed. Fails if the store goes offline.
 pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Result<(), Offline> {
     let mut rounds = Rounds {
-        held_size_max: held_size_max(&shared, &journal),
+        held_size_max: (journal.live_size() > 0).then(|| held_size_max(&shared, &journal)),
         shared: Rc::clone(&shared),
         journal,
         deferred: Deferred::default(),
@@ -108,7 +108,9 @@ struct Rounds {
     offered: Offered,
     guard: Guard,
     wakeup: Wakeup,
-    held_size_max: u64,
+    /// `None` if a full disk has delayed the journal's first head. The `ends` file then does not list
+    /// the journal, so other shards must not rely on it.
+    held_size_max: Option<u64>,
     /// Whether the last chunk had no room for some appends, which the backlog no longer counts.
     has_remainder: bool,
     /// Shortly after a synced chunk, even appends that need no sync wait for their turn. Others are
@@ -212,7 +214,7 @@ impl Rounds {
             wants_turn: self.offered.is_due_soon(now),
             is_limited: self.is_limited,
             room: self.room().saturating_sub(copies::OVERHEAD),
-            held_size_max: self.held_size_max,
+            held_size_max: self.held_size_max.unwrap_or(0),
         }
     }
 
@@ -560,7 +562,9 @@ impl Rounds {
 
     /// Writes the first chunk of a file, if other shards still need copies from the last one (rule 6).
     async fn repeat_copies(&mut self, held: &[Offer]) -> Result<(), Offline> {
-        self.held_size_max = held_size_max(&self.shared, &self.journal);
+        if let Some(size) = &mut self.held_size_max {
+            *size = held_size_max(&self.shared, &self.journal);
+        }
         self.has_repeated = !held.is_empty();
         match copies::frame_of(held) {
             Some(frame) if !mutants::is_on(Mutant::CopiesNotRepeated) => {

@@ -263,6 +263,13 @@ pub(super) async fn head_of(found: &JournalFile) -> io::Result<Result<Head, Deco
     }
 }
 
+/// Returns whether a file has the remains of a head. An empty or zeroed file has none.
+pub(super) async fn has_damaged_head(found: &JournalFile) -> io::Result<bool> {
+    let start = read_range(found, 0..HEADERS_SIZE).await?;
+    let is_blank = start.unreadable.is_empty() && start.bytes.iter().all(|&it| it == 0);
+    Ok(!is_blank && head_of(found).await?.is_err())
+}
+
 async fn read_range(found: &JournalFile, range: Range<u64>) -> io::Result<Salvaged> {
     Salvaged::read(root_of(&found.path), &found.file, range).await
 }
@@ -509,6 +516,7 @@ mod tests {
             sequence,
             live_from: 1,
             ends: Vec::new(),
+            synced: Vec::new(),
         };
         head.write(&mut bytes);
         for &at in positions {

@@ -14,7 +14,7 @@ use super::{Shutdown, ends};
 use crate::disk::{Layout, confirm_damage};
 use crate::error::Error;
 use crate::format::Run;
-use crate::journal::{ChunkCopy, read_copies};
+use crate::journal::{ChunkCopy, Head, read_copies};
 use crate::mutants::{self, Mutant};
 
 /// The number of journals that are read concurrently.
@@ -58,7 +58,8 @@ async fn read_all(
     shards: &[ShardId],
     last: Shutdown,
 ) -> Result<Vec<FoundJournal>, Error> {
-    let run = ends::read(layout).await?.map(|it| it.sequence.run);
+    let ends = ends::read(layout).await?;
+    let run = ends.as_ref().map(|it| it.sequence.run);
     let mut journals = Vec::new();
     let mut copies: BTreeMap<ShardId, Copies> = BTreeMap::new();
     for some in shards.chunks(CONCURRENCY) {
@@ -68,7 +69,11 @@ async fn read_all(
             journals.push(journal);
             for copy in held {
                 let of_owner = copies.entry(copy.header.owner).or_default();
-                of_owner.insert(copy.header.counter, copy);
+                // Of two copies of a chunk, the later one may know of more acknowledgements.
+                let known = of_owner.get(&copy.header.counter);
+                if known.is_none_or(|it| it.header.acknowledged < copy.header.acknowledged) {
+                    of_owner.insert(copy.header.counter, copy);
+                }
             }
         }
     }
@@ -79,14 +84,67 @@ async fn read_all(
             extend(layout, journal, copies)?;
         }
     }
-    match copies.first_key_value() {
-        Some((&owner, _)) => Err(missing(layout, owner)),
-        None => Ok(journals),
+    if let Some((&owner, _)) = copies.first_key_value() {
+        return Err(missing(layout, owner));
     }
+    for (shard, counter) in synced_counters(ends.as_ref(), &journals) {
+        let journal = journals.iter().find(|it| it.shard == shard);
+        check_synced(
+            layout,
+            shard,
+            journal.and_then(|it| it.chain.as_ref()),
+            counter,
+        )
+        .await?;
+    }
+    Ok(journals)
 }
 
-/// Returns the error for an owner of copies that has no head, which it had synced before any chunk.
+/// Returns the highest counter of each journal that `ends` or a head knows to be synced (rule 7).
+fn synced_counters(ends: Option<&Head>, journals: &[FoundJournal]) -> BTreeMap<ShardId, u64> {
+    let chains = journals.iter().filter_map(|it| it.chain.as_ref());
+    let mut highest: BTreeMap<ShardId, u64> = BTreeMap::new();
+    for head in chains.map(|it| &it.head).chain(ends) {
+        for (shard, &counter) in (0..).map(ShardId).zip(&head.synced) {
+            let known = highest.entry(shard).or_default();
+            *known = counter.max(*known);
+        }
+    }
+    highest.retain(|_, counter| *counter > 0);
+    highest
+}
+
+/// Fails if a journal does not reach a counter that was synced in it.
+async fn check_synced(
+    layout: &Layout,
+    shard: ShardId,
+    chain: Option<&Chain>,
+    counter: u64,
+) -> Result<(), Error> {
+    if let Some(chain) = chain {
+        if chain.last.counter < counter && !mutants::is_on(Mutant::SyncedWriteTakenForTorn) {
+            return Err(chain.damaged(shard, chain.end));
+        }
+        return Ok(());
+    }
+    // The first head only repeats `ends`, and the search for damage has found no chunk after it.
+    if counter == 1 {
+        for file in find_files(layout, shard).await? {
+            let is_damaged = chain::has_damaged_head(&file).await;
+            if is_damaged.map_err(Error::io("read", &file.path))? {
+                return Ok(());
+            }
+        }
+    }
+    if mutants::is_on(Mutant::MissingJournalIgnored) {
+        return Ok(());
+    }
+    Err(missing(layout, shard))
+}
+
+/// Returns the error for a journal that has no head, although the last run had synced one.
 fn missing(layout: &Layout, shard: ShardId) -> Error {
+    tracing::warn!(path = %layout.journal(shard).display(), "the journal that the last run has written is missing");
     Error::JournalDamaged {
         shard,
         path: layout.journal(shard),

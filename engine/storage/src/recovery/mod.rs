@@ -5,7 +5,7 @@
 //! 1. That run's newest head, and the chunks that follow it without a gap. Only the newest file may
 //!    have a torn tail, or a torn head with nothing after it. A gap before data that was synced
 //!    later is damage, which is reported and never truncated away. Copies in the journals of other
-//!    shards may continue the chunks.
+//!    shards may continue the journal, and their heads and `ends` say how far it must reach.
 //! 2. Every frame from the oldest needed file on. Its payload overwrites exactly its range of the
 //!    segment, unless it was written there directly.
 //! 3. The log end according to the journal. Anything after it in a segment is truncated, and the
@@ -27,7 +27,7 @@ mod redo;
 mod replay;
 mod spare;
 
-pub(crate) use ends::{read as read_ends, write as write_ends};
+pub(crate) use ends::{read as read_ends, record_journals, write as write_ends};
 pub(crate) use files::list_journals;
 pub(crate) use journals::read_journals;
 pub(crate) use known_logs::Disposition;

@@ -71,7 +71,10 @@ pub(crate) async fn open_ring(shared: &Shared, is_space_short: bool) -> Result<J
         Either::Left(begun) => begun,
         Either::Right(Err(error)) => return Err(error),
     };
-    if !begun.map_err(Error::io("write of the head", layout.journal(shared.shard)))? {
+    if begun.map_err(Error::io("write of the head", layout.journal(shared.shard)))? {
+        let (_, counter) = journal.current();
+        layout.exchange(|it| it.record_written(shared.shard, counter));
+    } else {
         tracing::warn!(shard = %shared.shard, directory = %layout.path().display(), "the disk is full: this shard has no journal until space is free or `cores` is lowered");
     }
     journal.want(idle_ring_size(&shared.options));

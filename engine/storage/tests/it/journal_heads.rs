@@ -102,3 +102,35 @@ both_backends!(
         node.close().await;
     }
 );
+
+both_backends!(a_lost_journal_is_reported, |dir| async move {
+    for loss in ["folder", "files", "content"] {
+        let dir = dir.join(loss);
+        append_and_kill(&dir, 3).await;
+        let shard = dir.join("data/shard-0");
+        runtime::rename(&shard, &dir.join("away")).await.unwrap();
+        if loss != "folder" {
+            runtime::create_dir_all(&shard).await.unwrap();
+        }
+        if loss == "content" {
+            for (name, size) in [("journal-0", 0), ("journal-1", 65_536)] {
+                let zeros = vec![0; size];
+                runtime::write_file_durably(&shard.join(name), &zeros)
+                    .await
+                    .unwrap();
+            }
+        }
+        let opened = Node::open_with(&dir, tiny_options(), 1, config()).await;
+        assert!(
+            matches!(opened, Err(Error::JournalDamaged { path, .. }) if path == shard),
+            "{loss}"
+        );
+        if loss != "folder" {
+            runtime::remove_dir_all(&shard).await.unwrap();
+        }
+        runtime::rename(&dir.join("away"), &shard).await.unwrap();
+        let node = Node::open(&dir, 1).await;
+        assert_eq!(read_all(&node.log(0)).await.len(), 3);
+        node.close().await;
+    }
+});

@@ -32,6 +32,10 @@ impl Pair {
         let work = BlockingWork::new();
         let second = ShardStore::open(node.dir.layout(), ShardId(1), options, Vec::new(), work);
         let second = second.await.expect("the disk has no faults");
+        node.dir
+            .record_journals()
+            .await
+            .expect("the disk has no faults");
         let log = second.create_log(log_id(1), config());
         Self { node, second, log }
     }
@@ -60,6 +64,24 @@ impl Pair {
 
 fn guard(dir: &Path) -> PathBuf {
     dir.join("data/shard-1/journal-4294967294")
+}
+
+/// Flips a bit in the last chunk of the second store.
+async fn damage_last_chunk(dir: &Path) {
+    let path = dir.join("data/shard-1/journal-0");
+    let bytes = runtime::read_file(&path, ByteCount::mib(1))
+        .await
+        .expect("the file exists");
+    let last = bytes.chunks(64).rposition(|it| it.starts_with(b"rrch"));
+    flip(&path, ByteCount::from(last.expect("it has a chunk") * 64).0).await;
+}
+
+/// Returns the shard whose journal a start reports as damaged.
+async fn damaged_shard(dir: &Path) -> Option<ShardId> {
+    match Node::open_with(dir, roomy_reserve(), 2, config()).await {
+        Err(Error::JournalDamaged { shard, .. }) => Some(shard),
+        _ => None,
+    }
 }
 
 both_backends!(
@@ -120,18 +142,8 @@ fn a_copy_proves_that_the_last_chunk_of_its_owner_is_damaged() {
         let pair = Pair::open(&dir).await;
         pair.share().await;
         pair.kill();
-        let path = dir.join("data/shard-1/journal-0");
-        let bytes = runtime::read_file(&path, ByteCount::mib(1)).await.unwrap();
-        let last = bytes.chunks(64).rposition(|it| it.starts_with(b"rrch"));
-        flip(&path, ByteCount::from(last.unwrap() * 64).0).await;
-        let opened = Node::open_with(&dir, roomy_reserve(), 2, config()).await;
-        assert!(matches!(
-            opened,
-            Err(Error::JournalDamaged {
-                shard: ShardId(1),
-                ..
-            })
-        ));
+        damage_last_chunk(&dir).await;
+        assert_eq!(damaged_shard(&dir).await, Some(ShardId(1)));
     });
 }
 
@@ -147,4 +159,52 @@ fn a_copy_proves_that_the_journal_of_its_owner_is_missing() {
         let opened = Node::open_with(&dir, roomy_reserve(), 2, config()).await;
         assert!(matches!(opened, Err(Error::JournalDamaged { .. })));
     });
+}
+
+#[test]
+fn the_missing_journal_of_a_store_that_holds_a_copy_is_reported() {
+    on_sim("holder", |dir| async move {
+        let pair = Pair::open(&dir).await;
+        pair.share().await;
+        pair.kill();
+        runtime::remove_dir_all(&dir.join("data/shard-0"))
+            .await
+            .unwrap();
+        assert_eq!(damaged_shard(&dir).await, Some(ShardId(0)));
+    });
+}
+
+#[test]
+fn a_copy_restores_the_damaged_last_write_of_its_owner() {
+    on_sim("restored", |dir| async move {
+        let pair = Pair::open(&dir).await;
+        let count = pair.share().await;
+        runtime::sleep(Duration::from_secs(2)).await;
+        pair.kill();
+        damage_last_chunk(&dir).await;
+        let node = Node::open(&dir, 2).await;
+        assert_eq!(read_all(&node.log(1)).await.len(), count);
+    });
+}
+
+#[test]
+fn a_head_that_drops_a_copy_proves_that_the_last_write_of_its_owner_is_damaged() {
+    for closes in [false, true] {
+        on_sim("dropped", move |dir| async move {
+            let pair = Pair::open(&dir).await;
+            pair.share().await;
+            runtime::sleep(Duration::from_secs(2)).await;
+            if closes {
+                pair.node.store.close().await.unwrap();
+            } else {
+                // Each takes a block, so the first store overwrites its whole ring.
+                for seed in 0..300 {
+                    append_durably(&pair.node.log(0), &batch(1, 10, seed)).await;
+                }
+            }
+            pair.kill();
+            damage_last_chunk(&dir).await;
+            assert_eq!(damaged_shard(&dir).await, Some(ShardId(1)));
+        });
+    }
 }

@@ -126,6 +126,7 @@ impl Node {
         let turn = blocking_work.clone();
         let store = ShardStore::open(dir.layout(), ShardId(0), options, logs, turn).await?;
         store.report_damage(&replayed);
+        dir.record_journals().await?;
         dir.retire_journals(1).await?;
         dir.remove_deleted_logs(&known).await?;
         store.claim_reserve().await;

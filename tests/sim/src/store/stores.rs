@@ -102,6 +102,7 @@ impl Stores {
             let (shard, store) = opened.pop().await.expect("the queue is never closed");
             stores.insert(shard, store?);
         }
+        directory.record_journals().await?;
         directory.retire_journals(count).await?;
         directory.remove_deleted_logs(&known).await?;
         runtime::join_all(stores.values().map(ShardStore::claim_reserve).collect()).await;
