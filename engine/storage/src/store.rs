@@ -309,6 +309,11 @@ impl ShardStore {
         self.0.shared.counters.borrow().shared_chunks
     }
 
+    /// Returns [`StoreMetrics::syncs`] without the cost of all metrics.
+    pub fn syncs(&self) -> u64 {
+        self.0.shared.counters.borrow().syncs
+    }
+
     /// Returns a snapshot of the store's metrics.
     pub fn metrics(&self) -> StoreMetrics {
         let Inner {

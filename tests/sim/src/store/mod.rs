@@ -10,7 +10,7 @@
 //! and is truncated partly or fully. In others, files are deleted and the disk fills up
 //! ([`upkeep`]). Every third seed also runs three [`compacted`] replicas with transactions.
 //! Every fourth restarts many young logs on a [`full_disk`], and another fourth hangs shards that
-//! are [`sharing`] their syncs.
+//! are [`sharing`] their syncs, and adds [`journal_damage`] to their crashes.
 //!
 //! ```text
 //!   driver ── starts, crashes, closes ──► stores (DataDir, replay, ShardStore, Log)
@@ -23,6 +23,7 @@ mod driver;
 mod forgery;
 mod full_disk;
 mod head_damage;
+mod journal_damage;
 mod keyed;
 mod model;
 mod replicas;

@@ -3,6 +3,8 @@
 //! Each store runs on a shard of its own, so that one can hang between any two of its steps. The others
 //! must go on, even through their whole ring and their shutdown. A crash then tears the writes in
 //! flight, and the next start, with another number of shards, must find all that was durable.
+//!
+//! Each process may also meet a failed write or sync, and one [`Trouble`].
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -14,10 +16,11 @@ use std::time::Duration;
 use runtime::sim::{Crash, DiskError, DiskFault, DiskPlan, NodeHandle, Operation, Simulation};
 use runtime::{BlockingWork, Mesh, Watch};
 use storage::{
-    DataDir, Durability, Layout, LogConfig, OpenLog, Replayed, ShardStore, StoreOptions,
+    DataDir, Durability, Layout, Log, LogConfig, OpenLog, Replayed, ShardStore, StoreOptions,
 };
 use types::{ByteCount, NodeId, Offset, ShardId};
 
+use super::journal_damage::JournalDamage;
 use super::script;
 use super::stores::{self, OFFER_GUARD, log_id};
 use crate::checkers::Violation;
@@ -52,6 +55,16 @@ struct Epoch {
     pause_us_max: u64,
     /// The share of batches that may be too large to be shared.
     large_percent: u64,
+    trouble: Option<Trouble>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Trouble {
+    Truncations,
+    /// A cancelled truncation takes log 0 offline, so that shard 0 has to keep its journal files.
+    OfflineLog,
+    FullDisk,
+    JournalDamage,
 }
 
 /// What the shards of one process share.
@@ -62,6 +75,10 @@ struct Process {
     replayed: Watch<Option<(Layout, Replayed)>>,
     /// The stores that have passed their audit.
     stores: RefCell<BTreeMap<ShardId, Weak<ShardStore>>>,
+    /// The number of stores that have begun their journals.
+    opened: Watch<u16>,
+    /// The new ends of the logs whose truncation may or may not be durable.
+    truncating: RefCell<BTreeMap<u64, Offset>>,
     is_ready: Watch<bool>,
     is_closing: Cell<bool>,
     /// Whether each store that has closed did so without an error.
@@ -85,6 +102,8 @@ pub(super) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
             verbosity,
             hung: None,
             failing: None,
+            needs_power_failure: false,
+            damage: None,
         };
         driver.print(&format!("{:?}", process.epoch));
         node.set_shards(process.epoch.shards);
@@ -94,7 +113,7 @@ pub(super) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
         });
         let driven = driver.drive(number == failures);
         let crashed = driver.crash();
-        if let Err(what) = driven.and(crashed) {
+        if let Err(what) = driven.and(crashed).and_then(|()| driver.check_damage()) {
             ledger.failure.borrow_mut().get_or_insert(what);
         }
         if ledger.failure.borrow().is_some() {
@@ -125,8 +144,11 @@ struct Driver<'a> {
     rng: Rng,
     verbosity: Verbosity,
     hung: Option<ShardId>,
-    /// The shard whose journal gets a write error.
+    /// The shard whose journal gets a write or sync error.
     failing: Option<ShardId>,
+    /// Whether the next start must not find anything in the page cache.
+    needs_power_failure: bool,
+    damage: Option<JournalDamage>,
 }
 
 impl Driver<'_> {
@@ -149,14 +171,18 @@ impl Driver<'_> {
         for _ in 0..self.rng.between(0, 3) {
             self.simulation.resume(self.node);
             self.take_steps();
-            let hung = self.any_shard();
-            self.print(&format!("shard {hung} hangs"));
-            self.simulation.pause_shard(self.node, hung);
-            self.hung = Some(hung);
+            let shard = self.any_shard();
+            self.hang(shard);
             let rounds = self.rng.pick(&[1, 1, 4, 16]);
             self.expect_progress(rounds)?;
         }
-        if self.rng.percent(25) {
+        match process.epoch.trouble {
+            Some(Trouble::OfflineLog) => self.expect_progress(16)?,
+            Some(Trouble::FullDisk) => self.fill_disk(),
+            Some(Trouble::JournalDamage) => self.plan_damage()?,
+            Some(Trouble::Truncations) | None => {}
+        }
+        if self.rng.percent(25) && process.epoch.trouble != Some(Trouble::FullDisk) {
             return self.close();
         }
         self.take_steps();
@@ -169,16 +195,68 @@ impl Driver<'_> {
         Ok(())
     }
 
+    fn hang(&mut self, shard: ShardId) {
+        self.print(&format!("shard {shard} hangs"));
+        self.simulation.pause_shard(self.node, shard);
+        self.hung = Some(shard);
+    }
+
+    /// Leaves little or no space for the rest of the process. Appends may then be refused or wait.
+    fn fill_disk(&mut self) {
+        let used: u64 = self.node.files().iter().map(|it| it.1).sum();
+        let capacity = ByteCount(used + self.rng.pick(&[0, 100_000]));
+        self.print("the disk fills");
+        self.node.set_disk(DiskPlan {
+            capacity,
+            ..DiskPlan::default()
+        });
+        (self.simulation).run_for(Duration::from_millis(self.rng.between(1, 100)));
+    }
+
+    /// Tries to hang a shard right after it has written chunks that others had synced for it. The others
+    /// then go on, and may drop their copies.
+    fn plan_damage(&mut self) -> Result<(), String> {
+        self.simulation.resume(self.node);
+        let shard = self.any_shard();
+        let store = self.process.stores.borrow()[&shard].upgrade();
+        let store = store.expect("the store is open");
+        let shared = store.shared_chunks();
+        let is_shared = || store.shared_chunks() > shared;
+        let _not_shared = (self.simulation).run_until(Duration::from_millis(20), is_shared);
+        self.process.record_durable();
+        let durable = self.process.ledger.durable.borrow().clone();
+        self.damage = Some(JournalDamage::plan(self.node, shard, durable));
+        self.needs_power_failure = true;
+        let syncs = store.syncs();
+        let _not_written =
+            (self.simulation).run_until(Duration::from_millis(50), || store.syncs() > syncs);
+        self.hang(shard);
+        let rounds = self.rng.pick(&[0, 4, 16, 32]);
+        self.expect_progress(rounds)
+    }
+
+    fn check_damage(&mut self) -> Result<(), String> {
+        if let Some(damage) = self.damage.take() {
+            let outcome = damage.check(self.simulation, self.node, &mut self.rng)?;
+            self.print(&outcome);
+        }
+        Ok(())
+    }
+
     fn close(&self) -> Result<(), String> {
         self.print("the stores close");
         self.process.is_closing.set(true);
         let closed = &self.process.closed;
         let running = usize::from(self.process.epoch.shards) - usize::from(self.hung.is_some());
         self.expect("the shutdown", TIMEOUT, || closed.borrow().len() == running)?;
+        let keeping = self
+            .process
+            .offline_log()
+            .map(|it| self.process.shard_of(it));
         match closed
             .borrow()
             .iter()
-            .find(|it| !*it.1 && Some(*it.0) != self.failing)
+            .find(|it| !*it.1 && ![self.failing, keeping].contains(&Some(*it.0)))
         {
             Some((shard, _)) => Err(format!("shard {shard} fails to close")),
             None => Ok(()),
@@ -186,10 +264,17 @@ impl Driver<'_> {
     }
 
     fn set_disk(&mut self) {
-        self.failing = self.rng.percent(15).then(|| self.any_shard());
+        self.failing = self.rng.percent(25).then(|| self.any_shard());
+        let (operation, after_max) = self.rng.pick(&[
+            (Operation::Write, 20),
+            (Operation::Write, 20),
+            (Operation::Sync, 5),
+        ]);
+        // After a failed sync, the page cache has chunks that the disk lacks (docs/exceptions.md).
+        self.needs_power_failure = self.failing.is_some() && operation == Operation::Sync;
         let fault = self.failing.map(|shard| DiskFault {
             path_contains: format!("/shard-{shard}/journal-"),
-            ..DiskFault::once(Operation::Write, self.rng.between(0, 20), DiskError::Io)
+            ..DiskFault::once(operation, self.rng.between(0, after_max), DiskError::Io)
         });
         let plan = DiskPlan {
             faults: fault.into_iter().collect(),
@@ -216,8 +301,10 @@ impl Driver<'_> {
     /// Waits so many times until the healthy shards have acknowledged all that they had.
     fn expect_progress(&self, rounds: u64) -> Result<(), String> {
         let process = &self.process;
-        let is_healthy =
-            |&log: &u64| ![self.hung, self.failing].contains(&Some(process.shard_of(log)));
+        let is_healthy = |&log: &u64| {
+            ![self.hung, self.failing].contains(&Some(process.shard_of(log)))
+                && process.offline_log() != Some(log)
+        };
         for _ in 0..rounds {
             self.simulation.run_for(Duration::from_millis(1));
             let logs = (0..LOGS).filter(is_healthy);
@@ -228,7 +315,7 @@ impl Driver<'_> {
                 let is_done = || {
                     process
                         .positions(log)
-                        .is_some_and(|it| it.acknowledged >= end)
+                        .is_some_and(|it| it.acknowledged >= end.min(it.end))
                 };
                 self.expect(&format!("an append to log {log}"), APPEND_TIME_MAX, is_done)?;
             }
@@ -259,7 +346,11 @@ impl Driver<'_> {
             !process.closed.borrow().contains_key(shard)
                 && store.upgrade().is_some_and(|it| it.shared_chunks() > 0)
         });
-        let crash = self.rng.pick(&[Crash::Process, Crash::Power, Crash::Power]);
+        let crash = if self.needs_power_failure || self.rng.percent(55) {
+            Crash::Power
+        } else {
+            Crash::Process
+        };
         self.print(&format!(
             "{crash:?} after {} shared chunks",
             process.shared_chunks()
@@ -270,6 +361,12 @@ impl Driver<'_> {
             process.ledger.cached.take();
         }
         let files = self.node.files();
+        if files
+            .iter()
+            .any(|it| it.0.to_string_lossy().contains("/kept-"))
+        {
+            self.print("there are kept files");
+        }
         for shard in owners.keys() {
             let guard = format!("shard-{shard}/{OFFER_GUARD}");
             if !files.iter().any(|it| it.0.ends_with(&guard)) {
@@ -300,6 +397,15 @@ impl Process {
             synced_logs: rng.pick(&[LOGS, LOGS, LOGS - 1, LOGS - 2]),
             pause_us_max: rng.pick(&[2_000, 8_000]),
             large_percent: rng.pick(&[0, 0, 3]),
+            trouble: rng.percent(60).then(|| {
+                rng.pick(&[
+                    Trouble::Truncations,
+                    Trouble::OfflineLog,
+                    Trouble::FullDisk,
+                    Trouble::JournalDamage,
+                    Trouble::JournalDamage,
+                ])
+            }),
         };
         Self {
             ledger: Rc::clone(ledger),
@@ -307,6 +413,8 @@ impl Process {
             rng: RefCell::new(rng.fork()),
             replayed: Watch::new(None),
             stores: RefCell::default(),
+            opened: Watch::new(0),
+            truncating: RefCell::default(),
             is_ready: Watch::new(false),
             is_closing: Cell::new(false),
             closed: RefCell::default(),
@@ -322,7 +430,7 @@ impl Process {
 
     /// Returns only with an error.
     async fn work(&self, shard: ShardId) -> Result<(), Box<dyn Error>> {
-        let _directory = if shard == ShardId(0) {
+        let directory = if shard == ShardId(0) {
             let directory = DataDir::open(Path::new(stores::DIRECTORY), NodeId(1)).await?;
             let replayed =
                 stores::replay(&directory, &stores::known(LOGS), self.epoch.shards).await?;
@@ -350,6 +458,12 @@ impl Process {
             BlockingWork::new(),
         );
         let store = Rc::new(store.await?);
+        self.opened.update(|count| *count += 1);
+        if let Some(directory) = &directory {
+            self.opened.wait_until(|it| *it == self.epoch.shards).await;
+            directory.record_journals().await?;
+            directory.retire_journals(self.epoch.shards).await?;
+        }
         for number in mine() {
             self.audit(&store, number).await?;
         }
@@ -409,14 +523,46 @@ impl Process {
             let is_large = rng.percent(self.epoch.large_percent);
             let size_max = if is_large { 50_000 } else { 500 };
             if let Ok(crc) = stores::append_random(&log, size_max, &mut rng).await {
-                let mut appended = self.ledger.appended.borrow_mut();
-                appended.entry(number).or_default().push(crc);
+                (self.ledger.appended.borrow_mut())
+                    .entry(number)
+                    .or_default()
+                    .push(crc);
+                // An unfinished truncation that had changed anything would have taken the log offline.
+                self.truncating.borrow_mut().remove(&number);
+                let truncates = self.epoch.trouble == Some(Trouble::Truncations) && rng.percent(10);
+                if truncates || self.offline_log() == Some(number) {
+                    Box::pin(self.truncate(&log, number, &mut rng)).await;
+                }
             }
             runtime::sleep(Duration::from_micros(
                 rng.between(1, self.epoch.pause_us_max),
             ))
             .await;
         }
+    }
+
+    async fn truncate(&self, log: &Log, number: u64, rng: &mut Rng) {
+        let end = log.positions().end;
+        let to = Offset::new(end.get() - rng.pick(&[1, 1, 3])).unwrap_or(Offset::ZERO);
+        let mut limit = TIMEOUT;
+        if self.offline_log() == Some(number) && log.durable_to(end).await.is_ok() {
+            limit = Duration::from_micros(rng.between(1, 3_000));
+        }
+        self.truncating.borrow_mut().insert(number, to);
+        if matches!(
+            runtime::timeout(limit, Box::pin(log.truncate(to))).await,
+            Ok(Ok(()))
+        ) {
+            let kept = usize::try_from(to.get()).expect("the offset is small");
+            (self.ledger.appended.borrow_mut())
+                .entry(number)
+                .or_default()
+                .truncate(kept);
+        }
+    }
+
+    fn offline_log(&self) -> Option<u64> {
+        (self.epoch.trouble == Some(Trouble::OfflineLog)).then_some(0)
     }
 
     fn shard_of(&self, log: u64) -> ShardId {
@@ -431,14 +577,16 @@ impl Process {
     fn record_durable(&self) {
         for log in 0..LOGS {
             if let Some(positions) = self.positions(log) {
+                let cut = self.truncating.borrow().get(&log).copied();
+                let kept = cut.unwrap_or(positions.end);
                 self.ledger
                     .durable
                     .borrow_mut()
-                    .insert(log, positions.durable);
+                    .insert(log, positions.durable.min(kept));
                 self.ledger
                     .cached
                     .borrow_mut()
-                    .insert(log, positions.acknowledged);
+                    .insert(log, positions.acknowledged.min(kept));
             }
         }
     }
