@@ -392,9 +392,10 @@ impl DataDir {
     /// Records this run's journals, and removes the leftovers of earlier runs: the journals of shards
     /// that no longer exist, and deleted logs.
     pub(super) async fn clean_up(&self, shards: u16, known: &KnownLogs) -> Result<(), Error> {
-        self.record_journals().await?;
-        self.retire_journals(shards).await?;
-        self.remove_deleted_logs(known).await
+        // The removals come first because they free space, but their failure must not skip the record.
+        let retired = self.retire_journals(shards).await;
+        let removed = self.remove_deleted_logs(known).await;
+        retired.and(removed).and(self.record_journals().await)
     }
 
     /// Writes the clean shutdown marker.

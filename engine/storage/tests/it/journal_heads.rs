@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use runtime::sim::{DiskError, DiskFault, DiskPlan, Operation, this_node};
+use runtime::testing::on_sim;
 use runtime::{AlignedBuffer, File, OpenMode, both_backends};
 use storage::Error;
 use types::ByteCount;
@@ -134,3 +136,29 @@ both_backends!(a_lost_journal_is_reported, |dir| async move {
         node.close().await;
     }
 });
+
+#[test]
+fn a_failed_write_of_either_header_of_the_ends_file_loses_nothing() {
+    for (after, error) in [(0, DiskError::Io), (1, DiskError::Io), (0, DiskError::Full)] {
+        on_sim("recording", move |dir| async move {
+            append_and_kill(&dir, 3).await;
+            let node = Node::open(&dir, 1).await;
+            let fault = DiskFault {
+                path_contains: "/ends".to_owned(),
+                times: u64::MAX,
+                ..DiskFault::once(Operation::Write, after, error)
+            };
+            this_node().set_disk(DiskPlan {
+                faults: vec![fault],
+                ..DiskPlan::default()
+            });
+            let recorded = node.dir.record_journals().await;
+            assert_eq!(recorded.is_ok(), error == DiskError::Full);
+            node.kill();
+            this_node().set_disk(DiskPlan::default());
+            corrupt(&dir.join("data/ends"), std::iter::once(after)).await;
+            let node = Node::open(&dir, 1).await;
+            assert_eq!(read_all(&node.log(0)).await.len(), 3);
+        });
+    }
+}
