@@ -243,6 +243,7 @@ const REPAIRS_MUTANTS: &[Mutant] = &[
     Mutant::Broker(Broker::OtherHistoryCopied),
     Mutant::Broker(Broker::PartialCopyIgnored),
     Mutant::Broker(Broker::LastCopyDiscarded),
+    Mutant::Broker(Broker::RepairAwaitsFollowers),
     Mutant::Broker(Broker::AbandonedCompactionKept),
     Mutant::Broker(Broker::AbandonedGapCopied),
     Mutant::Storage(Storage::LossCompactedAway),

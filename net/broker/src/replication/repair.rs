@@ -20,7 +20,7 @@ use super::old_logs::check_old_logs;
 use crate::causes::with_causes;
 use crate::controller::ControllerClient;
 use crate::mutants::{Mutant, is_on};
-use crate::partition::{Listing, Partition};
+use crate::partition::{Listing, Partition, Role};
 use crate::rpc::RpcClient;
 use crate::shard::{GATHER_TIME, Shard};
 
@@ -217,7 +217,13 @@ impl Repairs {
                 Err(error) => reason = log.damaged_segment().map(|it| (it, error)),
             }
         }
-        let find = async |from, until| donors.find(from, until).await;
+        // A recovery is exempt, because it would take a withheld copy for a lost one.
+        let stalled = stalled_leadership(partition).filter(|_| purpose == Purpose::Repair);
+        log.set_repairs_uncommitted(stalled.is_some());
+        let find = async |from, until| {
+            let found = donors.find(from, until).await;
+            found.filter(|_| stalled.is_none_or(|it| it == partition.role()))
+        };
         let mut segments = log.damaged_segments();
         if donors.is_empty() || self.must_stay_incomplete(partition) {
             segments.retain(|&it| log.is_loss_accepted(it));
@@ -241,12 +247,8 @@ impl Repairs {
         }
         log.refuse_loss();
         damaged.accepted.replace(accepted);
-        if let Some((segment, reason)) = reason
-            && damaged.logged_reason.replace(reason.clone()) != reason
-        {
-            let id = partition.id();
-            let topic = self.shard.topic_name(id.topic);
-            tracing::warn!(topic, partition = %id.partition, %segment, reason, "a damaged segment cannot be repaired yet");
+        if let Some((segment, reason)) = reason {
+            self.log_failure(damaged, segment, &reason);
         }
         let now = runtime::now();
         let mut incident = damaged.incident.borrow_mut();
@@ -286,6 +288,14 @@ impl Repairs {
             && log.lost_suffix().is_some()
     }
 
+    fn log_failure(&self, damaged: &Damaged, segment: Offset, reason: &str) {
+        if damaged.logged_reason.replace(reason.to_owned()) != reason {
+            let id = damaged.partition.id();
+            let topic = self.shard.topic_name(id.topic);
+            tracing::warn!(topic, partition = %id.partition, %segment, reason, "a damaged segment cannot be repaired yet");
+        }
+    }
+
     fn log_repair(&self, id: TopicPartition, segment: Offset) {
         let topic = self.shard.topic_name(id.topic);
         // The damage itself is logged after a short delay, and this message should follow it.
@@ -294,6 +304,16 @@ impl Repairs {
             tracing::info!(topic, partition = %id.partition, %segment, "repaired a damaged segment with records of other replicas");
         });
     }
+}
+
+/// Returns the role of a leader whose high watermark may be waiting for its repair. The followers of a
+/// compacted log do not start over, and so do not join the ISR, until it can read their offsets.
+fn stalled_leadership(partition: &Partition) -> Option<Role> {
+    let is_stalled = partition.role() != Role::Follower
+        && partition.check_min_isr().is_err()
+        && partition.log().may_be_compacted()
+        && !is_on(Mutant::RepairAwaitsFollowers);
+    is_stalled.then(|| partition.role())
 }
 
 /// Sends resignations to the controller. Callers repeat them for as long as the cause persists.

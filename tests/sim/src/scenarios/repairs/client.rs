@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::admin::{self, Election};
+use client::admin::{self, ConfigChange, ConfigResource, Election};
 use client::consumer::aborted_filter;
 use record::{Batches, Records};
 use types::{ErrorCode, NodeId};
@@ -56,6 +56,22 @@ pub(super) async fn create(mut caller: Caller, replicas: &[NodeId]) {
     };
     while caller.describe_topic(TOPIC).await.is_none() {
         caller.call_any(&request).await;
+        caller.back_off().await;
+    }
+}
+
+/// Changes a config of the topic.
+pub(super) async fn configure(mut caller: Caller, name: &str, value: &str) {
+    let change = ConfigChange {
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    };
+    let request = admin::alter_configs(&ConfigResource::Topic(TOPIC.to_owned()), &[change]);
+    loop {
+        let response = caller.call_any(&request).await;
+        if response.is_some_and(|it| it.responses.iter().all(|it| it.error_code == 0)) {
+            return;
+        }
         caller.back_off().await;
     }
 }

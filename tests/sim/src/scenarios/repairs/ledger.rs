@@ -79,6 +79,8 @@ pub(super) struct Ledger {
     pub(super) mixed: RefCell<BTreeSet<i64>>,
     /// The latest instance of the transactional producer.
     pub(super) producer: Cell<Option<Producer>>,
+    /// The `acks` of the next writes.
+    pub(super) acks: Cell<i16>,
 }
 
 impl Client for Ledger {
@@ -98,6 +100,7 @@ impl Ledger {
             unreadable: RefCell::default(),
             mixed: RefCell::default(),
             producer: Cell::new(None),
+            acks: Cell::new(-1),
         }
     }
 

@@ -111,6 +111,7 @@ pub(super) async fn put(
         builder.push(&record).expect("the record is small");
     }
     let mut request = produce_request(&[]);
+    request.acks = caller.state.acks.get();
     request.transactional_id = producer.map(|_| ID.to_owned());
     request.topic_data[0].partition_data[0].records = builder.build().ok();
     let response = insist(caller, LEADER, (&request, PRODUCE_VERSION), |it| {

@@ -23,6 +23,7 @@ use crate::rng::Rng;
 
 mod coordinator;
 mod old_logs;
+mod stall;
 mod starts;
 
 /// The time that each write of a slow repair takes.
@@ -169,6 +170,8 @@ impl Run {
             self.damage_transaction_log()?;
             self.write()?;
             self.audit(&listed)?;
+        } else if self.is_compacted() && self.replicas.len() > 1 {
+            self.damage_stalled_leader()?;
         }
         Ok(())
     }

@@ -190,20 +190,11 @@ fn compacted(count: i32, compaction: Compaction) -> Checked<(Run, i64)> {
     let mut run = Run::shaped(1, count, shape, Rng::new(1));
     run.begin()?;
     // With these neighbors, damage to the value includes no gap.
-    put(&mut run, b'w')?;
-    let offset = put(&mut run, b'x')?;
-    put(&mut run, b'y')?;
+    run.put(b'w')?;
+    let offset = run.put(b'x')?;
+    run.put(b'y')?;
     run.write()?;
     Ok((run, offset))
-}
-
-fn put(run: &mut Run, key: u8) -> Checked<i64> {
-    let mut caller = run.caller();
-    let content = Content {
-        key: Some(key),
-        value: Some(run.rng.next_u64()),
-    };
-    run.finish("a write", producer::put(&mut caller, None, &[content]))
 }
 
 fn await_compaction(run: &mut Run) -> Checked {
@@ -268,7 +259,7 @@ fn replaced_by_abandoned() -> Checked<(Run, i64)> {
     let (mut run, offset) = compacted(2, Compaction::KeepsTombstones)?;
     let shared = run.ledger.end();
     run.stop(&[FIRST])?;
-    put(&mut run, b'x')?;
+    run.put(b'x')?;
     await_compaction(&mut run)?;
     run.stop(&[SECOND])?;
     assert!(!disks::offsets(run.cluster.host(SECOND)).contains(&offset));
@@ -382,9 +373,9 @@ fn a_recovery_lists_the_remnant_of_a_batch_and_prefers_a_whole_copy() -> Checked
         let first = run.finish("a write", producer::put(&mut caller, None, &records))?;
         run.write()?;
         run.stop(&replicas[2..])?;
-        let shared = put(&mut run, b's')? + 1;
+        let shared = run.put(b's')? + 1;
         run.stop(&[FIRST])?;
-        put(&mut run, b'q')?;
+        run.put(b'q')?;
         await_compaction(&mut run)?;
         run.stop(&[SECOND])?;
         run.ledger.abandon(shared);
@@ -406,6 +397,15 @@ fn a_recovery_lists_the_remnant_of_a_batch_and_prefers_a_whole_copy() -> Checked
             count == 2
         );
         assert_eq!(run.consume(LEADER)?, lost);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_leader_repairs_a_segment_that_it_cannot_commit_before_its_followers_start_over() -> Checked {
+    for count in [2, 3] {
+        let (mut run, _) = compacted(count, Compaction::KeepsTombstones)?;
+        run.damage_stalled_leader()?;
     }
     Ok(())
 }
