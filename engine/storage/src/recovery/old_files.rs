@@ -185,22 +185,47 @@ impl OldFiles {
     ) -> Result<(), Error> {
         let journaled = Box::pin(self.journaled(log.end.incarnation)).await?;
         let mut pending = journaled.iter().peekable();
-        for (segment, path) in self.segments(log, from).await? {
-            let mut reader = self.reader(&path).await?;
+        let segments = self.segments(log, from).await?;
+        for (&segment, path) in &segments {
+            let mut reader = self.reader(path).await?;
             let mut position = 0;
+            // The end of the batch before this position, unless that batch is damaged.
+            let mut previous = Some(segment);
             while position < reader.size() {
                 let Some(batch) = batch_at(&mut reader, segment, position).await? else {
                     position += 1;
+                    previous = None;
                     continue;
                 };
-                position += ByteCount::of(batch.bytes()).0;
-                let first = batch.header().base_offset();
+                let mut first = batch.header().base_offset();
+                let count = batch.header().last_offset_delta().unsigned_abs() + 1;
+                let mut batch = batch.bytes().to_vec();
+                position += ByteCount::of(&batch).0;
+                // No checksum covers a base offset, so a batch must fit between its neighbors.
+                if let Some(expected) = previous.filter(|&it| it != first) {
+                    let later = expected.advance(count)..;
+                    let following = batch_at(&mut reader, segment, position).await?;
+                    // The journal may still have batches from within a gap.
+                    let in_journal = journaled.range(later.clone()).next();
+                    let bounds = [
+                        following.map(|it| it.header().base_offset()),
+                        segments.range(later.clone()).next().map(|it| *it.0),
+                        in_journal.filter(|_| !log.end.has_gaps).map(|it| *it.0),
+                        Some(log.end.end()).filter(|_| !log.end.has_gaps),
+                    ];
+                    let overlaps = |it: Offset| later.contains(&it) && it < first.advance(count);
+                    if first < expected || bounds.into_iter().flatten().any(overlaps) {
+                        first = expected;
+                        batch[..size_of::<i64>()].copy_from_slice(&first.get().to_be_bytes());
+                    }
+                }
+                previous = Some(first.advance(count));
                 while let Some((_, bytes)) = pending.next_if(|it| *it.0 <= first) {
                     if !visit(bytes) {
                         return Ok(());
                     }
                 }
-                if !journaled.contains_key(&first) && !visit(batch.bytes()) {
+                if !journaled.contains_key(&first) && !visit(&batch) {
                     return Ok(());
                 }
             }

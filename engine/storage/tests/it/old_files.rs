@@ -77,6 +77,19 @@ fn a_flipped_bit_in_any_field_of_a_batch_costs_no_other_batch() {
 }
 
 #[test]
+fn a_batch_with_a_damaged_base_offset_returns_in_its_place() {
+    on_sim("old_offsets", |dir| async move {
+        let all = with_seven_batches(&dir).await;
+        let size = u64::try_from(batch(1, 3_000, 0).len()).unwrap();
+        for position in (0..4).flat_map(|it| it * size + 4..it * size + 8) {
+            flip(&only_segment(&dir, 0), position).await;
+            assert!(salvage(&dir).await == all, "{position}");
+            flip(&only_segment(&dir, 0), position).await;
+        }
+    });
+}
+
+#[test]
 fn a_chunk_from_an_earlier_lap_of_the_ring_replaces_no_batch() {
     on_sim("old_laps", |dir| async move {
         let node = Node::open(&dir, 1).await;
