@@ -36,7 +36,7 @@ enum Verdict {
     /// The partition lacks those from this offset on, which the old log had not seen committed.
     Uncommitted(Offset),
     Unchecked,
-    /// The node has no replica to compare them with.
+    /// Their replica was removed from the node.
     Moved,
     /// The partition may lack committed ones, from this offset on if it is known.
     Dropped(Option<Offset>),
@@ -191,7 +191,9 @@ impl Watched {
                 Verdict::Superseded
             };
         };
-        if entry.replica(shard.node()).is_none() {
+        // A recovery may have dropped records before a replica was added here again.
+        let own = entry.replica(shard.node());
+        if own.is_none_or(|it| it.incarnation != self.id.incarnation) {
             return Verdict::Moved;
         }
         if entry.isr().all(|it| it != shard.node()) {

@@ -197,6 +197,27 @@ mod tests {
     }
 
     #[test]
+    fn old_files_are_still_needed_after_their_replica_has_left_and_returned() -> Checked {
+        let nodes = [NodeId(1), NodeId(2)];
+        let mut run = Run::new(1, 2, Rng::new(1));
+        run.begin()?;
+        run.cluster.crash(nodes[0], Crash::Process);
+        run.cluster.spoil_newest_chunk(nodes[0]);
+        run.heal()?;
+        for replicas in [&nodes[1..], &nodes[..]] {
+            let key = (crate::scenarios::restores::TOPIC.to_owned(), 0);
+            let targets = [(key, Some(replicas.to_vec()))];
+            let request = admin::reassign(&targets.into(), Run::PATIENCE);
+            let mut caller = run.caller();
+            run.finish("a move", caller.call_any(&request))?;
+            run.wait(3_000, 3_000)?;
+            assert_eq!(run.replica(nodes[0]).is_some(), replicas.len() == 2);
+            run.expect_fault(nodes[0], "has left this node")?;
+        }
+        Ok(())
+    }
+
+    #[test]
     fn old_files_stop_a_recovery_even_after_the_replica_has_caught_up() -> Checked {
         let nodes = [NodeId(1), NodeId(2)];
         let mut run = Run::new(1, 2, Rng::new(1));
