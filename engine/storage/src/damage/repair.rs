@@ -173,10 +173,11 @@ impl Log {
             return Err(RepairError::Changed);
         }
         let name = segment_name(base);
+        let number = shared.files.next_number(&shared.layout);
         let aside = self
             .create_removed_dir()
             .await?
-            .join(format!("{name}.unreadable"));
+            .join(format!("{name}.{number}.unreadable"));
         let moved = runtime::rename(&directory.join(name), &aside).await;
         moved.map_err(ReadError::Io)?;
         drop(segments_lock);

@@ -90,8 +90,7 @@ impl Log {
                 let bytes = chunk.read().await.map_err(ReadError::Io)?;
                 batches.extend_from_slice(&bytes);
             }
-            let path = directory.join(segment_name(next));
-            fs::write_file_durably(&path, &batches).await?;
+            write_copy(directory, &segment_name(next), &batches).await?;
             next = read.end.unwrap_or(end);
         }
         Ok(next)
@@ -136,9 +135,9 @@ impl Log {
             let size = FILE_SIZE_MAX.min(ByteCount(length - position));
             let read = read_prefix(&open.file.file, position, size.as_usize()).await;
             let bytes = read.map_err(ReadError::Io)?;
-            let path = directory.join(format!("{}.{position}.damaged", segment_name(segment)));
+            let name = format!("{}.{position}.damaged", segment_name(segment));
             if !bytes.is_empty() {
-                fs::write_file_durably(&path, &bytes).await?;
+                write_copy(directory, &name, &bytes).await?;
             }
             position += ByteCount::of(&bytes).0;
             if bytes.len() < size.as_usize() {
@@ -147,5 +146,23 @@ impl Log {
             }
         }
         Ok(open.index.end.offset)
+    }
+}
+
+/// Writes a file without losing an earlier copy of other records that has the same name. The new one
+/// then goes into a folder that is named after its checksum, so that retries add no files.
+async fn write_copy(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), Error> {
+    let path = directory.join(name);
+    let earlier = fs::read_if_there(&path, FILE_SIZE_MAX.max(ByteCount::of(bytes))).await;
+    match earlier.map(Option::unwrap_or_default) {
+        Ok(earlier) if bytes.starts_with(&earlier) => fs::write_file_durably(&path, bytes).await,
+        // An interrupted attempt may not have synced it.
+        Ok(earlier) if earlier.starts_with(bytes) => fs::write_file_durably(&path, &earlier).await,
+        Ok(_) | Err(_) => {
+            let folder = directory.join(format!("{:08x}", crc32c::crc32c(bytes)));
+            fs::create_dir_all(&folder).await?;
+            fs::sync_dir(directory).await?;
+            fs::write_file_durably(&folder.join(name), bytes).await
+        }
     }
 }
