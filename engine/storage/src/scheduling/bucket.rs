@@ -8,13 +8,13 @@ use std::time::Duration;
 use types::Monotonic;
 
 use super::limits::earlier;
+use crate::mutants::{self, Mutant};
 
 /// Unused time is kept for this long, so that a writer can make up for its syncs.
 const BURST_TIME: Duration = Duration::from_millis(5);
 
-/// No piece waits longer, even if that exceeds the limit. A longer wait would look like a faulty
-/// disk, and cancelled reads could leave a debt without bound.
-pub(super) const WAIT_MAX: Duration = Duration::from_millis(200);
+/// Unless the queue is longer, its pieces make up for at most this much of more urgent work.
+const DEBT_MAX: Duration = Duration::from_millis(200);
 
 /// A piece pays for at most this many times its cost in more urgent work. The journal thus leaves a
 /// quarter of the limit, which it needs for its own checkpoints. Clients leave a quarter of the rest.
@@ -52,19 +52,31 @@ impl Bucket {
             ),
         };
         other.settle(now);
-        other.class_debt = (other.class_debt + cost).min(WAIT_MAX);
+        other.class_debt = (other.class_debt + cost).min(other.debt_max(now));
         own.settle(now);
         let start = own.free_at.max(now);
         let cost = cost + pay(&mut own.class_debt, yielded_max);
         let cost = cost + pay(&mut own.journal_debt, cost * DEBT_FACTOR);
-        own.free_at = own.free_at.after(cost).min(now.after(WAIT_MAX));
+        own.free_at = own.free_at.after(cost);
+        if mutants::is_on(Mutant::LongQueueExceedsLimit) {
+            own.free_at = own.free_at.min(now.after(DEBT_MAX));
+        }
         start
+    }
+
+    /// Takes back the cost of a piece that no longer waits, so that only waiting tasks form the queue.
+    pub(super) fn cancel(&mut self, class: Class, cost: Duration) {
+        let own = match class {
+            Class::Foreground => &mut self.foreground,
+            Class::Background => &mut self.background,
+        };
+        own.free_at = earlier(own.free_at, cost);
     }
 
     pub(super) fn add_journal_write(&mut self, now: Monotonic, cost: Duration) {
         for queue in [&mut self.foreground, &mut self.background] {
             queue.settle(now);
-            queue.journal_debt = (queue.journal_debt + cost).min(WAIT_MAX);
+            queue.journal_debt = (queue.journal_debt + cost).min(queue.debt_max(now));
         }
     }
 }
@@ -80,6 +92,10 @@ struct Queue {
 }
 
 impl Queue {
+    fn debt_max(&self, now: Monotonic) -> Duration {
+        DEBT_MAX.max(self.free_at.since(now))
+    }
+
     /// Pays the debts from the time that no piece has used.
     fn settle(&mut self, now: Monotonic) {
         for debt in [&mut self.journal_debt, &mut self.class_debt] {

@@ -4,14 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use types::{ByteCount, Monotonic};
+use types::{BLOCK_SIZE, ByteCount, Monotonic};
 
 use super::bucket::{Bucket, Class};
-use super::estimator::{Context, Estimator, LIGHT_SIZE_MAX, SMALL_SIZE_MAX, STALL_MIN};
+use super::estimator::{Context, Estimator, LIGHT_SIZE_MAX, SMALL_SIZE_MAX};
 use super::limits::{Resource, Settings, TRIAL_WINDOWS, WINDOW, rate, time_for};
 use super::naps::Naps;
-use super::pace::{Linger, Pacer, Round};
+use super::pace::{LINGER_BYTES_MAX, Linger, Pacer, Round};
 use super::write_path::{Activity, Pass, WritePath};
+use crate::mutants::{self, Mutant};
 
 /// Cloud volumes count a larger request as several operations.
 const OPERATION_SIZE: u64 = 256 * 1024;
@@ -81,7 +82,7 @@ impl DiskBudget {
 
     pub(crate) fn end_round(&mut self, write: InFlight, round: Round) {
         let now = round.ended;
-        if (1..SMALL_SIZE_MAX).contains(&round.size) {
+        if has_small_appends(round) {
             self.small_until = now.after(WINDOW * TRIAL_WINDOWS);
         }
         self.end_write(write, now, Pass::Journal, round.size);
@@ -106,10 +107,7 @@ impl DiskBudget {
     pub(crate) fn admit(&mut self, now: Monotonic, class: Class, size: u64) -> Monotonic {
         self.advance(now, size);
         let mut start = now;
-        for (resource, amount) in [
-            (Resource::Operations, operations_for(size)),
-            (Resource::Bytes, size),
-        ] {
+        for (resource, amount) in amounts_for(size) {
             if let Some((bucket, cost)) = self.charge(resource, amount) {
                 let allowed_at = bucket.admit(now, class, cost);
                 start = start.max(allowed_at);
@@ -120,6 +118,20 @@ impl DiskBudget {
         }
         self.work_at = self.work_at.max(start);
         start
+    }
+
+    /// Withdraws a piece that has been admitted and has not reached its start time.
+    pub(crate) fn cancel(&mut self, class: Class, size: u64) {
+        for (resource, amount) in amounts_for(size) {
+            if let Some((bucket, cost)) = self.cost_of(resource, amount) {
+                bucket.cancel(class, cost);
+            }
+        }
+    }
+
+    /// Returns whether any limit applies to work other than the journal's.
+    pub(crate) fn limits_work(&self) -> bool {
+        self.limit(Resource::Operations).is_some() || self.limit(Resource::Bytes).is_some()
     }
 
     /// Records the start of a write to a segment, whose pieces must still be admitted.
@@ -146,7 +158,7 @@ impl DiskBudget {
             size /= count(&self.writes).max(1);
         }
         if let Some(limit) = self.limit(Resource::Bytes) {
-            size = size.min(limit / rate(1, STALL_MIN));
+            size = size.min(limit / rate(1, self.estimator.piece_time()).max(1));
         }
         ((size / OPERATION_SIZE).max(1) * OPERATION_SIZE).min(size_max)
     }
@@ -193,7 +205,9 @@ impl DiskBudget {
     fn add_journal_cost(&mut self, now: Monotonic, operations: u64, size: u64) {
         self.advance(now, size);
         for (resource, amount) in [(Resource::Operations, operations), (Resource::Bytes, size)] {
-            if let Some((bucket, cost)) = self.charge(resource, amount) {
+            if let Some((bucket, cost)) = self.charge(resource, amount)
+                && !mutants::is_on(Mutant::JournalNotCharged)
+            {
                 bucket.add_journal_write(now, cost);
             }
         }
@@ -202,13 +216,24 @@ impl DiskBudget {
     /// Counts operations or bytes. If they are limited, returns their bucket and their cost.
     fn charge(&mut self, resource: Resource, amount: u64) -> Option<(&mut Bucket, Duration)> {
         self.estimator.add_use(resource, amount);
-        let limit = self.limit(resource).filter(|_| amount > 0)?;
+        self.cost_of(resource, amount)
+    }
+
+    fn cost_of(&mut self, resource: Resource, amount: u64) -> Option<(&mut Bucket, Duration)> {
+        let limit = self.limit(resource);
         let bucket = if resource == Resource::Bytes {
             &mut self.bytes
         } else {
             &mut self.operations
         };
-        Some((bucket, time_for(amount, limit)))
+        let Some(limit) = limit else {
+            // A later limit must not inherit the queue of one that was lifted.
+            *bucket = Bucket::default();
+            return None;
+        };
+        // Even a limit that lacks its unit lets a piece pass every second.
+        let cost = time_for(amount, limit).min(WINDOW * TRIAL_WINDOWS);
+        (amount > 0).then_some((bucket, cost))
     }
 
     /// A probe and a trial of direct writes would spoil each other's measurement.
@@ -240,6 +265,19 @@ impl DiskBudget {
         };
         self.path.advance(now, activity);
     }
+}
+
+/// Many shards or a slow disk gather small appends into a larger round.
+fn has_small_appends(round: Round) -> bool {
+    let size_max = (round.carried * BLOCK_SIZE).clamp(SMALL_SIZE_MAX, LINGER_BYTES_MAX);
+    (1..size_max).contains(&round.size)
+}
+
+fn amounts_for(size: u64) -> [(Resource, u64); 2] {
+    [
+        (Resource::Operations, operations_for(size)),
+        (Resource::Bytes, size),
+    ]
 }
 
 fn operations_for(size: u64) -> u64 {

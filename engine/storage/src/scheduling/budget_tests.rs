@@ -5,7 +5,7 @@ use std::time::Duration;
 use runtime::sim::Throttle;
 use types::Monotonic;
 
-use super::bucket::{Class, WAIT_MAX};
+use super::bucket::Class;
 use super::budget::DiskBudget;
 use super::limits::{Resource, Settings};
 use super::pace::Round;
@@ -145,6 +145,15 @@ fn there_is_no_limit_on_a_fast_disk_or_without_small_appends() {
 }
 
 #[test]
+fn a_slow_disk_that_is_never_idle_keeps_a_limit_that_helps() {
+    let mut disk = queue(125);
+    let slow = |now, size| disk(now, size) + if size == 4096 { 9_000 } else { 0 };
+    let (_, latencies) = run_all(slow, 100, None);
+    let p90 = latencies[latencies.len() * 9 / 10];
+    assert!(p90 < 30_000, "{p90} us");
+}
+
+#[test]
 fn a_limit_that_does_not_help_is_lifted() {
     let mut disk = queue(125);
     let slow_syncs = |now, size| disk(now, size) + if size == 4096 { 20_000 } else { 0 };
@@ -176,6 +185,20 @@ fn writers_divide_a_mebibyte_only_beside_small_appends() {
     for (count, size) in [(8, MIB / 4), (2, MIB / 2), (1, MIB)] {
         writers.truncate(count);
         assert_eq!(budget.piece_size(at(100), MIB), size);
+    }
+}
+
+#[test]
+fn small_appends_are_recognized_in_a_round_of_many_shards() {
+    for (carried, is_small) in [(32, true), (4, false)] {
+        let mut budget = with_bandwidth(None);
+        let write = budget.begin_round(at(0), MIB / 16);
+        let round = Round {
+            carried,
+            ..round(0, 100, MIB / 16)
+        };
+        budget.end_round(write, round);
+        assert_eq!(budget.is_light(at(100)), !is_small);
     }
 }
 
@@ -227,12 +250,25 @@ fn a_journal_that_takes_all_bandwidth_starves_nothing() {
 }
 
 #[test]
-fn pieces_that_never_end_delay_others_for_a_bounded_time() {
+fn cancelled_pieces_leave_no_queue_and_no_piece_costs_over_a_second() {
     let mut budget = with_bandwidth(Some(1));
+    assert_eq!(budget.admit(at(0), Class::Foreground, MIB), at(0));
     for _ in 0..1_000 {
-        assert!(budget.admit(at(0), Class::Foreground, MIB) <= at(0).after(WAIT_MAX));
+        assert_eq!(budget.admit(at(0), Class::Foreground, MIB), at(SECOND));
+        budget.cancel(Class::Foreground, MIB);
     }
     assert_eq!(budget.admit(at(SECOND), Class::Foreground, MIB), at(SECOND));
+}
+
+#[test]
+fn a_stated_limit_holds_for_any_number_of_tasks_and_they_take_turns() {
+    let settings = Settings {
+        bytes: Some(100 * MIB),
+        ..Settings::default()
+    };
+    let pieces = pieces_of(settings, [(Class::Foreground, 100); 800]);
+    // Each task has started 5 of the 4,000 pieces, and is waiting with another.
+    assert_eq!(pieces, [6; 800]);
 }
 
 fn with_bandwidth(bytes: Option<u64>) -> DiskBudget {

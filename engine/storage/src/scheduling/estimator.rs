@@ -14,7 +14,7 @@ use super::limits::{Backoff, PerResource, Resource, TRIAL_WINDOWS, WINDOW, rate}
 use super::pace::{INTERVAL_MAX, LINGER_BYTES_MAX, Round, smooth};
 
 /// A round is a stall if it takes this long, and this many times as long as usual.
-pub(super) const STALL_MIN: Duration = Duration::from_millis(3);
+const STALL_MIN: Duration = Duration::from_millis(3);
 const STALL_FACTOR: u32 = 3;
 
 /// The estimator acts once the stalls that have not been forgiven add up to this.
@@ -60,6 +60,8 @@ pub(super) struct Estimator {
     probe: Option<(Resource, Monotonic)>,
     /// The moving average of the time of a round that has the disk to itself.
     usual_time: Duration,
+    /// The time of the fastest round, which is known even if other work never pauses.
+    least_time: Option<Duration>,
     last_ended: Monotonic,
     last_stall_ended: Monotonic,
     stalls: Option<Stalls>,
@@ -133,6 +135,11 @@ impl Estimator {
         self.stated[resource].is_some()
     }
 
+    /// Returns the time for which one piece of other work may delay a round without stalling it.
+    pub(super) fn piece_time(&self) -> Duration {
+        STALL_MIN.max(self.usual_time * STALL_FACTOR / 2)
+    }
+
     /// Returns the limit that is being probed.
     pub(super) fn probed(&self, now: Monotonic) -> Option<Resource> {
         let (resource, until) = self.probe?;
@@ -179,8 +186,15 @@ impl Estimator {
         let began = round.due.map_or(round.began, |due| due.min(round.began));
         // Parallel rounds report the same stall.
         let took = round.ended.since(began.max(self.last_stall_ended));
+        let own_time = round.ended.since(round.began);
+        let least_time = self
+            .least_time
+            .unwrap_or(STALL_MIN * STALL_FACTOR)
+            .min(own_time);
+        self.least_time = Some(least_time);
         let stall_min = if context.is_beside_work {
-            self.usual_time.max(STALL_MIN) * STALL_FACTOR
+            // A round may queue behind two pieces.
+            (least_time.max(STALL_MIN) + STALL_MIN * 2).max(self.usual_time * STALL_FACTOR)
         } else {
             let stall_min = STALL_MIN.max(self.usual_time * STALL_FACTOR);
             self.usual_time = smooth(self.usual_time, took.min(stall_min));

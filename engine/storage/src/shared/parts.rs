@@ -4,6 +4,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::fmt;
 use std::io;
 use std::rc::Rc;
+use std::time::Duration;
 
 use runtime::{BlockingWork, Watch};
 use types::{Monotonic, Offset, ShardId};
@@ -20,6 +21,9 @@ use crate::metrics::StoreMetrics;
 use crate::scheduling::Class;
 use crate::sizing::first_reserve_size;
 use crate::state::{LogCore, TailSize};
+
+/// The interval at which a task checks whether it still has to wait for the disk's budget.
+const QUEUE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The state of a shard's store, except for its tasks and its journal.
 pub(crate) struct Shared {
@@ -47,6 +51,27 @@ struct Status {
     is_closing: Cell<bool>,
     unblocked: Watch<u64>,
     faults: Watch<u64>,
+}
+
+/// A place in the queue of the disk's budget, which a cancelled task gives back.
+struct Place<'a> {
+    layout: &'a Layout,
+    /// The class and the size of the piece, until it starts.
+    waiting: Option<(Class, u64)>,
+}
+
+impl Place<'_> {
+    fn keep(&mut self) {
+        self.waiting = None;
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        if let Some((class, size)) = self.waiting {
+            self.layout.budget().cancel(class, size);
+        }
+    }
 }
 
 impl fmt::Debug for Shared {
@@ -141,10 +166,27 @@ impl Shared {
     async fn admit_as(&self, class: Class, size: u64) {
         let now = runtime::now();
         let start = self.layout.budget().admit(now, class, size);
-        if start > now && !self.is_closing() {
-            runtime::sleep_until(start).await;
-            self.count(|counters| counters.bandwidth_wait_time += start.since(now));
+        if start <= now || self.is_closing() {
+            return;
         }
+        let mut place = Place {
+            layout: &self.layout,
+            waiting: Some((class, size)),
+        };
+        while start > runtime::now().after(QUEUE_CHECK_INTERVAL) {
+            runtime::sleep(QUEUE_CHECK_INTERVAL).await;
+            self.count(|counters| counters.bandwidth_wait_time += QUEUE_CHECK_INTERVAL);
+            // A long queue must not look like a hung disk.
+            self.writes.record_direct_progress();
+            let is_stopping = self.is_closing() || self.check_online().is_err();
+            if is_stopping || !self.layout.budget().limits_work() {
+                return;
+            }
+        }
+        let rest = start.since(runtime::now());
+        runtime::sleep_until(start).await;
+        place.keep();
+        self.count(|counters| counters.bandwidth_wait_time += rest);
     }
 
     /// Charges the disk's budget for an index or a snapshot. The next piece waits in its place.
