@@ -230,8 +230,6 @@ impl Exchange {
             None if can_follow || self.writes.len() < WRITES_MAX => {
                 self.lead(shard, now, demand, budget)
             }
-            // The linger follows the load of all shards, and would leave a fast disk idle.
-            _ if is_roomy && demand.may_offer => Step::Write(self.begin(shard, 0)),
             _ => self.go_alone(shard, now, demand, budget),
         }
     }
@@ -588,26 +586,6 @@ mod tests {
             step(exchange, 4, 0, Some(OFFER_SIZE_MAX + 1)),
             Step::Write(_)
         ));
-    }
-
-    #[test]
-    fn a_large_write_lingers_on_a_fast_disk_only_under_a_limit() {
-        for is_limited in [false, true] {
-            let exchange = &mut Exchange::default();
-            let fast = write(exchange, 0, 0);
-            exchange.end_turn(ShardId(0), at(20), &fast);
-            let size = OFFER_SIZE_MAX + 1;
-            let demand = Demand {
-                pending: Some(Load { appends: 1, size }),
-                may_offer: true,
-                is_limited,
-                ..Demand::default()
-            };
-            let budget = |_| Some(wait_until(at(100), u64::MAX));
-            exchange.step(ShardId(0), at(20), demand, budget);
-            let second = exchange.step(ShardId(1), at(20), demand, budget);
-            assert_eq!(matches!(second, Step::Wait(_)), is_limited);
-        }
     }
 
     #[test]

@@ -25,7 +25,7 @@ use super::ring::{ChunkPosition, Journal};
 use crate::disk::{Demand, Load, OFFER_SIZE_MAX, Offer, Step, Turn, Urgency, fs};
 use crate::error::Offline;
 use crate::mutants::{self, Mutant};
-use crate::scheduling::{LINGER_BYTES_MAX, Linger, Resource, Round};
+use crate::scheduling::{LINGER_BYTES_MAX, Linger, Pacer, Round};
 use crate::shared::Shared;
 
 /// The interval at which a shard that waits for the owners of its copies looks again.
@@ -55,6 +55,8 @@ pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Resu
         paced_until: Monotonic::ZERO,
         has_repeated: false,
         is_limited: false,
+        is_napping: false,
+        pacer: Pacer::default(),
     };
     (shared.layout).exchange(|it| it.join(shared.shard, rounds.wakeup.waker()));
     loop {
@@ -100,6 +102,10 @@ fn held_size_max(shared: &Shared, journal: &Journal) -> u64 {
 }
 
 /// At most one of `deferred` and `offered` has chunks.
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent facts about the last write"
+)]
 struct Rounds {
     shared: Rc<Shared>,
     journal: Rc<Journal>,
@@ -120,6 +126,9 @@ struct Rounds {
     has_repeated: bool,
     /// Whether the disk had a limit on operations or syncs at the last write.
     is_limited: bool,
+    is_napping: bool,
+    /// Spaces out this shard's rounds while the disk has no such limit.
+    pacer: Pacer,
 }
 
 impl Rounds {
@@ -166,11 +175,13 @@ impl Rounds {
     /// Waits until the shard may write. Returns `None` if other shards have synced all its work.
     async fn next_turn(&mut self) -> Result<Option<Turn>, Offline> {
         let shared = Rc::clone(&self.shared);
+        let mut due = None;
         if !self.has_offers_to_finish() {
             if !shared.queues.pending.needs_sync() && runtime::coarse_now() >= self.paced_until {
                 return Ok(Some(Turn::default()));
             }
             self.linger_for_direct_writes().await;
+            due = self.linger_under_load().await;
         }
         let mut offer = None;
         loop {
@@ -181,13 +192,21 @@ impl Rounds {
                 if let Some((offer, urgency)) = offer.take() {
                     exchange.offer(offer, urgency);
                 }
-                let budget = |waiting| shared.layout.budget().linger(now, waiting);
+                let budget = |waiting| {
+                    let budget = shared.layout.budget();
+                    budget
+                        .linger(now, waiting)
+                        .filter(|_| budget.limits_rounds())
+                };
                 let step = exchange.step(shared.shard, now, demand, budget);
                 (step, exchange.synced(shared.shard))
             });
             self.complete_offers(synced);
             match step {
-                Step::Write(turn) => return Ok(Some(turn)),
+                Step::Write(mut turn) => {
+                    turn.due = turn.due.or(due);
+                    return Ok(Some(turn));
+                }
                 Step::Offer => offer = self.offer().map(|it| (it, demand.urgency)),
                 Step::Wait(linger) => self.linger(linger, self.wakeup.wait()).await,
                 Step::Idle => return Ok(None),
@@ -245,6 +264,19 @@ impl Rounds {
             self.linger(linger, std::future::pending()).await;
             backlog.hurry();
         }
+    }
+
+    /// Without a limit, a shard lingers for its own load only, so that busy shards do not wait for each
+    /// other. Returns the deadline.
+    async fn linger_under_load(&self) -> Option<Monotonic> {
+        if self.is_limited || self.urgency() != Urgency::Normal {
+            return None;
+        }
+        let waiting = self.shared.queues.backlog.count();
+        let mut linger = self.pacer.linger(runtime::now(), waiting, false)?;
+        linger.naps &= self.is_napping;
+        self.linger(linger, std::future::pending()).await;
+        Some(linger.until)
     }
 
     async fn linger(&self, linger: Linger, woken: impl Future<Output = ()>) {
@@ -347,23 +379,26 @@ impl Rounds {
             self.complete(deferred);
         }
         let ended = runtime::now();
-        self.is_limited = shared.layout.exchange(|exchange| {
+        let round = Round {
+            due: turn.due,
+            began,
+            ended,
+            size: turn.load.size,
+            carried: turn.load.appends,
+            arrived: shared.queues.backlog.count(),
+        };
+        shared.layout.exchange(|exchange| {
             exchange.record_written(shared.shard, counter);
-            let others = exchange.end_turn(shared.shard, ended, turn);
-            let round = Round {
-                due: turn.due,
-                began,
-                ended,
-                size: turn.load.size,
-                carried: turn.load.appends,
-                arrived: shared.queues.backlog.count() + others,
-            };
+            let arrived = round.arrived + exchange.end_turn(shared.shard, ended, turn);
             // The next writer must see this round in the budget.
             let mut budget = shared.layout.budget();
-            budget.end_round(in_flight, round);
-            (budget.limit(Resource::Syncs)).is_some()
-                || budget.limit(Resource::Operations).is_some()
+            budget.end_round(in_flight, Round { arrived, ..round });
+            self.is_limited = budget.limits_rounds();
+            self.is_napping = budget.is_napping(ended);
         });
+        let copied: u64 = turn.copies.iter().map(|it| it.load.appends).sum();
+        let carried = round.carried - copied;
+        self.pacer.end(Round { carried, ..round }, Duration::ZERO);
         if !offered.is_empty() {
             self.complete(offered);
         }

@@ -129,6 +129,11 @@ impl DiskBudget {
         }
     }
 
+    /// Returns whether syncs are scarce, so that all shards must follow [`Self::linger`].
+    pub(crate) fn limits_rounds(&self) -> bool {
+        self.limit(Resource::Syncs).is_some() || self.limit(Resource::Operations).is_some()
+    }
+
     /// Returns whether any limit applies to work other than the journal's.
     pub(crate) fn limits_work(&self) -> bool {
         self.limit(Resource::Operations).is_some() || self.limit(Resource::Bytes).is_some()

@@ -25,5 +25,5 @@ pub(crate) use bucket::Class;
 pub(crate) use budget::DiskBudget;
 pub(crate) use forecast::Forecast;
 pub(crate) use limits::{Resource, Settings, WINDOW};
-pub(crate) use pace::{LINGER_BYTES_MAX, Linger, Round};
+pub(crate) use pace::{LINGER_BYTES_MAX, Linger, Pacer, Round};
 pub(crate) use write_path::Pass;

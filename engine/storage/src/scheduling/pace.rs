@@ -43,7 +43,7 @@ const DIRECT_LINGER: Duration = Duration::from_millis(2);
 /// The number of rounds in a period of [`Clients`].
 const CLIENTS_ROUNDS: u32 = 128;
 
-/// A write to the journal that has been synced. Its counts cover all shards.
+/// A write to the journal that has been synced. For the budget, its counts cover all shards.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Round {
     /// The deadline of its linger. A pause of the whole machine may delay the start beyond it.
@@ -89,9 +89,9 @@ impl Linger {
     }
 }
 
-/// Paces the rounds of all journals in a directory.
+/// Paces the rounds of one journal, or under a limit those of all journals in a directory.
 #[derive(Debug, Default)]
-pub(super) struct Pacer {
+pub(crate) struct Pacer {
     /// The times from which the load and the limit on syncs allow the next round.
     next_token_at: Monotonic,
     allowed_at: Monotonic,
@@ -112,7 +112,7 @@ pub(super) struct Pacer {
 impl Pacer {
     /// Returns the conditions to wait for, or `None` if the round should start immediately. A stated
     /// limit holds even if all clients are waiting.
-    pub(super) fn linger(&self, now: Monotonic, waiting: u64, is_stated: bool) -> Option<Linger> {
+    pub(crate) fn linger(&self, now: Monotonic, waiting: u64, is_stated: bool) -> Option<Linger> {
         let count = if is_stated {
             u64::MAX
         } else {
@@ -143,7 +143,7 @@ impl Pacer {
         }
     }
 
-    pub(super) fn end(&mut self, round: Round, interval: Duration) {
+    pub(crate) fn end(&mut self, round: Round, interval: Duration) {
         let Round { began, carried, .. } = round;
         if round.size < LINGER_BYTES_MAX && round.due.is_none_or(|due| began < due) {
             // Later rounds must not pay for a long series of early ones, so those return their tokens.
