@@ -25,7 +25,7 @@ use super::ring::{ChunkPosition, Journal};
 use crate::disk::{Demand, Load, OFFER_SIZE_MAX, Offer, Step, Turn, Urgency, fs};
 use crate::error::Offline;
 use crate::mutants::{self, Mutant};
-use crate::scheduling::{LINGER_BYTES_MAX, Linger, Pacer, Round};
+use crate::scheduling::{GATHERING_MAX, LINGER_BYTES_MAX, Linger, Pacer, Round};
 use crate::shared::Shared;
 
 /// The interval at which a shard that waits for the owners of its copies looks again.
@@ -179,6 +179,10 @@ impl Rounds {
         if !self.has_offers_to_finish() {
             if !shared.queues.pending.needs_sync() && runtime::coarse_now() >= self.paced_until {
                 return Ok(Some(Turn::default()));
+            }
+            let backlog = &shared.queues.backlog;
+            if backlog.is_unfinished() && !self.has_remainder {
+                runtime::race(backlog.until_finished(), runtime::sleep(GATHERING_MAX)).await;
             }
             self.linger_for_direct_writes().await;
             due = self.linger_under_load().await;

@@ -15,7 +15,7 @@ use super::write_path::{Activity, Pass, WritePath};
 use crate::mutants::{self, Mutant};
 
 /// Cloud volumes count a larger request as several operations.
-const OPERATION_SIZE: u64 = 256 * 1024;
+pub(crate) const OPERATION_SIZE: u64 = 256 * 1024;
 
 /// Counts a write as being in flight until it is dropped, which needs neither the lock nor a clock.
 #[derive(Debug)]

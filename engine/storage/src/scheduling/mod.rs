@@ -22,8 +22,8 @@ mod pace_tests;
 mod write_path;
 
 pub(crate) use bucket::Class;
-pub(crate) use budget::DiskBudget;
+pub(crate) use budget::{DiskBudget, OPERATION_SIZE};
 pub(crate) use forecast::Forecast;
 pub(crate) use limits::{Resource, Settings, WINDOW};
-pub(crate) use pace::{LINGER_BYTES_MAX, Linger, Pacer, Round};
+pub(crate) use pace::{GATHERING_MAX, LINGER_BYTES_MAX, Linger, Pacer, Round};
 pub(crate) use write_path::Pass;

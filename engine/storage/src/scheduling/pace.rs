@@ -37,8 +37,8 @@ const SMOOTHING: u32 = 16;
 /// A round starts without lingering once this many bytes are waiting.
 pub(crate) const LINGER_BYTES_MAX: u64 = 128 * 1024;
 
-/// The longest that the frame of a direct write waits for those of others.
-const DIRECT_LINGER: Duration = Duration::from_millis(2);
+/// The longest that a round waits for work in progress: direct writes, or the rest of a request.
+pub(crate) const GATHERING_MAX: Duration = Duration::from_millis(2);
 
 /// The number of rounds in a period of [`Clients`].
 const CLIENTS_ROUNDS: u32 = 128;
@@ -72,7 +72,7 @@ impl Linger {
     /// Waits for the direct writes in progress. The last one ends the wait.
     pub(crate) fn for_direct_writes(now: Monotonic) -> Self {
         Self {
-            until: now.after(DIRECT_LINGER),
+            until: now.after(GATHERING_MAX),
             count: u64::MAX,
             naps: false,
         }

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use runtime::Watch;
 
-use crate::scheduling::LINGER_BYTES_MAX;
+use crate::scheduling::{LINGER_BYTES_MAX, OPERATION_SIZE};
 
 /// Counts the appends and control entries that are waiting for the next round, and wakes a
 /// lingering round.
@@ -16,6 +16,20 @@ pub(crate) struct Backlog {
     /// The count that a lingering round is waiting for.
     wanted: Cell<Option<u64>>,
     enough: Watch<()>,
+    /// The appends of the requests that have yielded, and will then append more.
+    unfinished: Watch<u64>,
+}
+
+/// Counts appends as those of an unfinished request until it is dropped.
+pub(crate) struct Unfinished<'a> {
+    total: &'a Watch<u64>,
+    appends: u64,
+}
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        self.total.set(self.total.get() - self.appends);
+    }
 }
 
 impl Backlog {
@@ -26,6 +40,7 @@ impl Backlog {
             is_urgent: Cell::new(false),
             wanted: Cell::new(None),
             enough: Watch::new(()),
+            unfinished: Watch::new(0),
         }
     }
 
@@ -79,7 +94,44 @@ impl Backlog {
         }
     }
 
+    pub(crate) fn mark_unfinished(&self, appends: u64) -> Unfinished<'_> {
+        let total = &self.unfinished;
+        total.set(total.get() + appends);
+        Unfinished { total, appends }
+    }
+
+    /// Returns whether a round would complete no request, and has room in one disk operation.
+    pub(crate) fn is_unfinished(&self) -> bool {
+        (1..=self.unfinished.get()).contains(&self.count()) && self.size() < OPERATION_SIZE
+    }
+
+    pub(crate) async fn until_finished(&self) {
+        while self.is_unfinished() {
+            self.unfinished.changed().await;
+        }
+    }
+
     fn is_enough(&self, count: u64) -> bool {
         self.count.get() >= count || self.bytes.get() >= LINGER_BYTES_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_waits_only_for_small_requests_that_are_all_unfinished() {
+        let backlog = Backlog::new();
+        backlog.record(4_000);
+        drop(backlog.mark_unfinished(1));
+        assert!(!backlog.is_unfinished());
+        let _first = backlog.mark_unfinished(1);
+        assert!(backlog.is_unfinished());
+        backlog.record(100);
+        assert!(!backlog.is_unfinished(), "another request is complete");
+        backlog.record(OPERATION_SIZE);
+        let _second = backlog.mark_unfinished(2);
+        assert!(!backlog.is_unfinished(), "the operation is full");
     }
 }
