@@ -207,16 +207,20 @@ impl OldFiles {
                     let following = batch_at(&mut reader, segment, position).await?;
                     // The journal may still have batches from within a gap.
                     let in_journal = journaled.range(later.clone()).next();
+                    let precedes_journal =
+                        in_journal.is_some() && !journaled.contains_key(&expected);
                     let bounds = [
                         following.map(|it| it.header().base_offset()),
                         segments.range(later.clone()).next().map(|it| *it.0),
                         in_journal.filter(|_| !log.end.has_gaps).map(|it| *it.0),
-                        Some(log.end.end()).filter(|_| !log.end.has_gaps),
+                        Some(log.end.end()).filter(|_| !log.end.has_gaps || precedes_journal),
                     ];
                     let overlaps = |it: Offset| later.contains(&it) && it < first.advance(count);
                     if first < expected || bounds.into_iter().flatten().any(overlaps) {
                         first = expected;
-                        batch[..size_of::<i64>()].copy_from_slice(&first.get().to_be_bytes());
+                        if let Some(field) = batch.first_chunk_mut() {
+                            *field = first.get().to_be_bytes();
+                        }
                     }
                 }
                 previous = Some(first.advance(count));

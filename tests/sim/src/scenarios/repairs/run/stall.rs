@@ -23,7 +23,9 @@ impl Run {
         self.put(b'S')?;
         self.stop(away)?;
         self.ledger.abandon(shared);
-        self.harm(elected[0], target, Harm::FlippedBit);
+        if self.harm(elected[0], target, Harm::FlippedBit) != [target] {
+            return fail(REPAIR, format!("no segment has {target} after a stop"));
+        }
         self.start(elected)?;
         let caller = self.caller();
         self.finish("an unclean election", client::elect(caller, elected))?;
