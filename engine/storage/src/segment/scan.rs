@@ -556,7 +556,7 @@ impl<'a> Scanner<'a> {
 
     async fn admit(&self, size: u64) {
         if let Some(shared) = self.scheduler.filter(|_| size >= SCHEDULED_SIZE_MIN) {
-            shared.admit(size).await;
+            shared.admit_read(size).await;
         }
     }
 

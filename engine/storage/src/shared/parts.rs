@@ -25,6 +25,9 @@ use crate::state::{LogCore, TailSize};
 /// The interval at which a task checks whether it still has to wait for the disk's budget.
 const QUEUE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
+/// A read starts after this time even if that exceeds a limit, because its fetch would soon fail.
+const READ_WAIT_MAX: Duration = Duration::from_secs(2);
+
 /// The state of a shard's store, except for its tasks and its journal.
 pub(crate) struct Shared {
     pub(crate) layout: Layout,
@@ -153,17 +156,28 @@ impl Shared {
         })
     }
 
-    /// Waits until the disk's budget allows a read or write of `size` bytes. A sync has size zero.
+    /// Waits until the disk's budget allows a write of `size` bytes. A sync has size zero.
     pub(crate) async fn admit(&self, size: u64) {
-        self.admit_as(Class::Foreground, size).await;
+        let keeps_waiting = |_| {
+            // A long queue must not look like a hung disk.
+            self.writes.record_direct_progress();
+            true
+        };
+        self.admit_as(Class::Foreground, size, keeps_waiting).await;
+    }
+
+    /// Like [`Self::admit`], for a read that a request waits for.
+    pub(crate) async fn admit_read(&self, size: u64) {
+        self.admit_as(Class::Foreground, size, |waited| waited < READ_WAIT_MAX)
+            .await;
     }
 
     /// Like [`Self::admit`], for work that no client waits for.
     pub(crate) async fn admit_background(&self, size: u64) {
-        self.admit_as(Class::Background, size).await;
+        self.admit_as(Class::Background, size, |_| true).await;
     }
 
-    async fn admit_as(&self, class: Class, size: u64) {
+    async fn admit_as(&self, class: Class, size: u64, keeps_waiting: impl Fn(Duration) -> bool) {
         let now = runtime::now();
         let start = self.layout.budget().admit(now, class, size);
         if start <= now || self.is_closing() {
@@ -176,10 +190,9 @@ impl Shared {
         while start > runtime::now().after(QUEUE_CHECK_INTERVAL) {
             runtime::sleep(QUEUE_CHECK_INTERVAL).await;
             self.count(|counters| counters.bandwidth_wait_time += QUEUE_CHECK_INTERVAL);
-            // A long queue must not look like a hung disk.
-            self.writes.record_direct_progress();
             let is_stopping = self.is_closing() || self.check_online().is_err();
-            if is_stopping || !self.layout.budget().limits_work() {
+            let is_over = is_stopping || !keeps_waiting(runtime::now().since(now));
+            if is_over || !self.layout.budget().limits_work() {
                 return;
             }
         }
