@@ -188,7 +188,7 @@ fn a_follower_among_many_shards_reaches_a_marker_behind_its_first_large_batch() 
                 shards,
                 ..StoreOptions::default()
             };
-            let start = || Node::open_with(Path::new(DISK), options, 1, config());
+            let start = || Node::open_with(Path::new(DISK), options, 2, config());
             let mut node = start().await.unwrap();
             transactions::write(&node.log(0), 7, "open").await;
             runtime::sleep(SETTLING).await;
@@ -199,7 +199,10 @@ fn a_follower_among_many_shards_reaches_a_marker_behind_its_first_large_batch() 
             }
             let log = node.log(0);
             fill(&host, SpaceLimit::Disk).await;
-            let mut large = BytesMut::from(&batch(1, 1_048_000, 0)[..]);
+            // The store only notices the full disk when its reserve has to grow.
+            let large = batch(1, 1_048_000, 0);
+            assert_eq!(append(&node.log(1), &large).await, Err(AppendError::Full));
+            let mut large = BytesMut::from(&large[..]);
             record::stamp(&mut large, offset(1), epoch(0));
             let large = large.freeze();
             while let Err(error) = log.copy(&large, NOW) {
