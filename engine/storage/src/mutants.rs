@@ -23,6 +23,8 @@ types::mutants! {
         SyncedWriteTakenForTorn,
         /// Recovery takes a missing journal for one that the last run never began.
         MissingJournalIgnored,
+        /// A full journal file does not record that another one follows it.
+        FullFileNotSealed,
         /// A chunk is offered although an earlier one is only in the page cache.
         OfferAfterDeferredChunk,
         /// A chunk is offered although earlier releases would still replay its journal.

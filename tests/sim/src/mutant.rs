@@ -63,6 +63,7 @@ const NODE_MUTANTS: &[Mutant] = &[
     Mutant::Storage(Storage::CopiesBeforeHeadIgnored),
     Mutant::Storage(Storage::SyncedWriteTakenForTorn),
     Mutant::Storage(Storage::MissingJournalIgnored),
+    Mutant::Storage(Storage::FullFileNotSealed),
     Mutant::Storage(Storage::OfferAfterDeferredChunk),
     Mutant::Storage(Storage::OfferWithoutGuard),
     Mutant::Storage(Storage::HungWriterAwaited),

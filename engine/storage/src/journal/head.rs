@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use types::limits::SHARDS_MAX;
 use types::size::block_ceil;
-use types::{BLOCK_SIZE, ByteCount, Incarnation, LeaderEpoch, Offset};
+use types::{BLOCK_SIZE, ByteCount, Incarnation, LeaderEpoch, Offset, ShardId};
 use zerocopy::little_endian::{I32, I64, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -81,7 +81,7 @@ pub(crate) struct Head {
     /// The end of every log of the shard, as of the last chunk before this head.
     pub(crate) ends: Vec<LogEnd>,
     /// For each shard, a counter that was synced in its own journal before this head, or 0. A journal
-    /// that ends earlier is damaged.
+    /// that ends earlier is damaged. In a sealed file, the shard's own counter is that of the next head.
     pub(crate) synced: Vec<u64>,
 }
 
@@ -141,6 +141,17 @@ impl RawHead {
         ByteCount(self.entry_count.get().into()).as_usize()
     }
 
+    /// Returns the header with its last checksums, followed by the synced counters.
+    fn encode(mut self, synced: &[U64]) -> Vec<u8> {
+        assert!(synced.len() <= usize::from(SHARDS_MAX));
+        self.synced_count = u32::try_from(synced.len())
+            .expect("there are few shards")
+            .into();
+        self.synced_crc = crc32c::crc32c(synced.as_bytes()).into();
+        self.crc = checksum(self.sequence().crc_seed(), &self, &[]);
+        [self.as_bytes(), synced.as_bytes()].concat()
+    }
+
     fn version_checksum(&self) -> u32 {
         let (covered, _) = self.as_bytes().split_at(60);
         crc32c::crc32c(covered)
@@ -166,15 +177,9 @@ impl Head {
         raw.live_from = self.live_from.into();
         raw.version_crc = raw.version_checksum().into();
         raw.secret = secret;
-        let synced: Vec<U64> = self.synced.iter().map(|&it| it.into()).collect();
-        assert!(synced.len() <= usize::from(SHARDS_MAX));
-        raw.synced_count = u32::try_from(synced.len())
-            .expect("there are few shards")
-            .into();
-        raw.synced_crc = crc32c::crc32c(synced.as_bytes()).into();
         raw.table_crc = crc32c::crc32c_append(self.sequence.crc_seed(), table).into();
-        raw.crc = checksum(raw.sequence().crc_seed(), &raw, &[]);
-        let encoded = [raw.as_bytes(), synced.as_bytes()].concat();
+        let synced: Vec<U64> = self.synced.iter().map(|&it| it.into()).collect();
+        let encoded = raw.encode(&synced);
         for copy in 0..2 {
             let start = ByteCount(copy * BLOCK_SIZE).as_usize();
             let header = bytes.get_mut(start..start + encoded.len());
@@ -208,6 +213,18 @@ impl Head {
             synced: synced.iter().map(|it| it.get()).collect(),
         })
     }
+}
+
+/// Returns the header in `block` with `next` as the synced counter of its own `shard`.
+///
+/// Panics if the header is not valid.
+pub(super) fn sealed_header(block: &[u8], shard: ShardId, next: u64) -> Vec<u8> {
+    let (raw, synced) = headers(block).next().expect("this run has encoded it");
+    let index = usize::from(shard.0);
+    let mut synced = synced.to_vec();
+    synced.resize(synced.len().max(index + 1), U64::new(0));
+    *synced.get_mut(index).expect("the list has been extended") = U64::new(next);
+    raw.encode(&synced)
 }
 
 /// Returns the content of a file that every reader of journal files refuses as too new.
@@ -337,6 +354,19 @@ mod tests {
             bytes[4096 + at] ^= 1 << (at % 8);
             assert_eq!(Head::read(&bytes), Err(DecodeError::INVALID), "byte {at}");
         }
+    }
+
+    #[test]
+    fn a_torn_seal_leaves_the_head_as_it_was() {
+        let mut bytes = written(&head());
+        let header = sealed_header(&bytes[..4096], ShardId(200), 50);
+        bytes[..512].copy_from_slice(&header[..512]);
+        assert_eq!(Head::read(&bytes), Ok(head()));
+        bytes[..header.len()].copy_from_slice(&header);
+        let mut sealed = head();
+        sealed.synced.resize(200, 0);
+        sealed.synced.push(50);
+        assert_eq!(Head::read(&bytes), Ok(sealed));
     }
 
     #[test]

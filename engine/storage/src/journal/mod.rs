@@ -23,6 +23,8 @@
 //!    first chunk after each head (`round`). Rules 2 and 3 count only a journal's own syncs.
 //! 7. A head says how far every journal of the directory is synced (`ring`). It thus replaces the copies
 //!    that are no longer repeated with the proof that their owners' writes were not torn.
+//! 8. Once a head is synced, the previous file gets its counter (`seal`). No chunk after that head is
+//!    durable earlier, so recovery notices the loss of a newest file that has durable chunks.
 
 mod align;
 mod checkpoint;
@@ -39,6 +41,7 @@ mod offered;
 mod read;
 mod ring;
 mod round;
+mod seal;
 mod version_1;
 
 pub(crate) use align::NO_LOG;

@@ -83,6 +83,8 @@ struct State {
     retired: Vec<(Rc<JournalFile>, u64)>,
     /// Files that a replay may need, oldest first. The last one is being written.
     live: VecDeque<LiveFile>,
+    /// The first block of the current file, for its seal.
+    header: Vec<u8>,
     /// The index for the name of the next new file.
     next_index: u64,
     next_ordinal: u64,
@@ -198,6 +200,7 @@ impl Journal {
             undersized: Vec::new(),
             retired: others.into_iter().map(|file| (Rc::new(file), 0)).collect(),
             live: VecDeque::new(),
+            header: Vec::new(),
             next_index,
             next_ordinal: 0,
             sequence: Sequence { run, counter: 0 },
@@ -290,6 +293,13 @@ impl Journal {
         (Rc::clone(&live.file), state.sequence.counter)
     }
 
+    /// Returns the current file and its first block, or `None` before the first head.
+    pub(super) fn current_header(&self) -> Option<(Rc<JournalFile>, Vec<u8>)> {
+        let state = self.state.borrow();
+        let live = state.live.back()?;
+        Some((Rc::clone(&live.file), state.header.clone()))
+    }
+
     /// Starts using a free file, by writing and syncing a head with the ends of all logs.
     ///
     /// The caller must have synced every chunk, and must not allocate any meanwhile. Returns
@@ -316,6 +326,7 @@ impl Journal {
         };
         let mut buffer = AlignedBuffer::zeroed(ByteCount(head_size).as_usize());
         head.write(&mut buffer);
+        let header = buffer.split_at(ByteCount(BLOCK_SIZE).as_usize()).0.to_vec();
         let should_abort = || shared.is_closing();
         let space = &shared.space;
         space
@@ -323,6 +334,7 @@ impl Journal {
             .await?;
         {
             let state = &mut *self.state.borrow_mut();
+            state.header = header;
             state.position = head_size;
             state.durable_through = head.sequence.counter;
             state.free_retired(head.sequence.counter);

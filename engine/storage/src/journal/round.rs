@@ -22,6 +22,7 @@ use super::guard::Guard;
 use super::head::head_size;
 use super::offered::{self, Offered};
 use super::ring::{ChunkPosition, Journal};
+use super::seal::Seal;
 use crate::disk::{Demand, Load, OFFER_SIZE_MAX, Offer, Step, Turn, Urgency, fs};
 use crate::error::Offline;
 use crate::mutants::{self, Mutant};
@@ -50,6 +51,7 @@ pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Resu
         deferred_sync: None,
         offered: Offered::default(),
         guard: Guard::new(),
+        seal: Seal::new(),
         wakeup: Wakeup::default(),
         has_remainder: false,
         paced_until: Monotonic::ZERO,
@@ -113,6 +115,7 @@ struct Rounds {
     deferred_sync: Option<DeferredSync>,
     offered: Offered,
     guard: Guard,
+    seal: Seal,
     wakeup: Wakeup,
     /// `None` if a full disk has delayed the journal's first head. The `ends` file then does not list
     /// the journal, so other shards must not rely on it.
@@ -232,6 +235,7 @@ impl Rounds {
             urgency: self.urgency(),
             may_offer: is_in_order
                 && !must_write
+                && self.seal.is_done()
                 && !self.offered.is_full()
                 && self.guard.is_available(&self.shared, now),
             wants_turn: self.offered.is_due_soon(now),
@@ -376,9 +380,11 @@ impl Rounds {
         let (current, counter) = self.journal.current();
         if self.deferred.is_empty() {
             self.write(built, Synced::Yes).await?;
+            self.wait_for_seal().await?;
         } else {
             self.write(built, Synced::No).await?;
             self.check(shared.writes.awaited(current.file.sync_data()).await)?;
+            self.wait_for_seal().await?;
             let deferred = self.deferred.take();
             self.complete(deferred);
         }
@@ -451,6 +457,13 @@ impl Rounds {
         self.check(self.shared.writes.awaited(written).await)
     }
 
+    async fn wait_for_seal(&self) -> Result<(), Offline> {
+        if self.seal.is_done() {
+            return Ok(());
+        }
+        self.check(self.shared.writes.awaited(self.seal.wait()).await)
+    }
+
     fn check(&self, result: io::Result<()>) -> Result<(), Offline> {
         result.map_err(|error| self.shared.fail("journal write or sync", &error))
     }
@@ -491,7 +504,11 @@ impl Rounds {
 
     fn begin_deferred_sync(&mut self) {
         let (written, counter) = self.journal.current();
-        let sync = async move { written.file.sync_data().await };
+        let sealed = self.seal.wait();
+        let sync = async move {
+            written.file.sync_data().await?;
+            sealed.await
+        };
         self.deferred_sync = Some(DeferredSync {
             task: runtime::spawn(Queue::Latency, sync),
             began: runtime::now(),
@@ -527,8 +544,9 @@ impl Rounds {
         self.complete(staged);
     }
 
-    /// Syncs every chunk written so far.
+    /// Syncs every chunk written so far, and the seal of the previous file.
     async fn sync_all(&mut self) -> Result<(), Offline> {
+        self.shared.writes.awaited(self.seal.finish()).await;
         self.finish_deferred_sync().await?;
         if !self.deferred.is_empty() {
             self.begin_deferred_sync();
@@ -566,6 +584,7 @@ impl Rounds {
         let mut chunk_size = u64::MAX;
         let mut has_stalled = false;
         let journal = Rc::clone(&self.journal);
+        let previous = journal.current_header();
         loop {
             self.shared.check_online()?;
             let changed = journal.changed.changed();
@@ -573,7 +592,14 @@ impl Rounds {
             // The ring shrinks during the wait if it keeps files for an offline log.
             chunk_size = chunk_size.min(self.room_needed(copies::room_for(&held), is_too_small));
             match self.journal.begin_file(&self.shared, chunk_size).await {
-                Ok(true) => return self.repeat_copies(&held).await,
+                Ok(true) => {
+                    if let Some((file, header)) = previous {
+                        let (_, next) = journal.current();
+                        self.seal
+                            .begin(Rc::clone(&self.shared), file, &header, next);
+                    }
+                    return self.repeat_copies(&held).await;
+                }
                 Ok(false) => {}
                 Err(error) => return Err(self.shared.fail("journal head", &error)),
             }

@@ -50,9 +50,18 @@ pub(crate) struct Chain {
     /// The newest file, and the position after its last valid chunk.
     path: PathBuf,
     pub(crate) end: u64,
+    /// The counter of the chunk after that position, if it has a valid header but invalid frames.
+    torn: Option<u64>,
 }
 
 impl Chain {
+    /// Logs the loss of a last chunk with invalid frames, unless a copy has replaced it.
+    pub(super) fn warn_if_torn(&self) {
+        if let Some(chunk) = self.torn.filter(|&it| it > self.last.counter) {
+            tracing::warn!(path = %self.path.display(), position = self.end, chunk, "dropping the journal's last write: either a crash has interrupted it, or it is damaged and its acknowledged records are lost");
+        }
+    }
+
     /// Returns the error for damage in the newest file.
     pub(super) fn damaged(&self, shard: ShardId, position: u64) -> Error {
         Error::JournalDamaged {
@@ -73,6 +82,8 @@ struct FileChunks {
     end: u64,
     /// Whether an unreadable block is where another chunk would be.
     may_continue: bool,
+    /// The counter of the next chunk, if only its header is valid.
+    torn: Option<u64>,
 }
 
 /// The files of one run's journal.
@@ -137,6 +148,7 @@ pub(crate) async fn read_newest(
         last: newest.last,
         path: newest_file.path,
         end: newest.end,
+        torn: newest.torn,
     }))
 }
 
@@ -263,13 +275,6 @@ pub(super) async fn head_of(found: &JournalFile) -> io::Result<Result<Head, Deco
     }
 }
 
-/// Returns whether a file has the remains of a head. An empty or zeroed file has none.
-pub(super) async fn has_damaged_head(found: &JournalFile) -> io::Result<bool> {
-    let start = read_range(found, 0..HEADERS_SIZE).await?;
-    let is_blank = start.unreadable.is_empty() && start.bytes.iter().all(|&it| it == 0);
-    Ok(!is_blank && head_of(found).await?.is_err())
-}
-
 async fn read_range(found: &JournalFile, range: Range<u64>) -> io::Result<Salvaged> {
     Salvaged::read(root_of(&found.path), &found.file, range).await
 }
@@ -313,13 +318,16 @@ async fn read_chunks(head: &Head, file: &JournalFile) -> io::Result<FileChunks> 
         live_from: head.live_from,
         end: first_chunk(head),
         may_continue: false,
+        torn: None,
     };
     while let Some((position, header)) = next_chunk(&chunks, &mut window).await? {
         let Some(chunk) = window.at(position, header.length.into()).await? else {
+            chunks.torn = Some(header.sequence.counter);
             break;
         };
         let chunk = Bytes::copy_from_slice(chunk);
         let Some(frames) = read_frames(&header, &chunk) else {
+            chunks.torn = Some(header.sequence.counter);
             break;
         };
         let owned = |(frame, payload): (Frame, &[u8])| ReadFrame {
@@ -583,6 +591,20 @@ mod tests {
                 let file = crate::recovery::files::open(0, path.clone()).await.unwrap();
                 let spare = find_spare(ShardId(0), vec![file], run).await.unwrap();
                 assert_eq!(spare.len(), count);
+            }
+        });
+    }
+
+    #[test]
+    fn a_last_chunk_with_invalid_frames_is_noticed() {
+        runtime::testing::on_sim("torn", |dir| async move {
+            let path = dir.join("journal-0");
+            let run = Run::begin(1);
+            for (mask, torn) in [(0, None), (1, Some(3))] {
+                let mut bytes = file(run, &[8_192, 12_288]);
+                bytes[12_288 + CHUNK_HEADER_SIZE + 8] ^= mask;
+                let chain = read(&path, run, Shutdown::Unclean, &bytes).await;
+                assert_eq!(chain.unwrap().unwrap().torn, torn);
             }
         });
     }

@@ -89,13 +89,11 @@ async fn read_all(
     }
     for (shard, counter) in synced_counters(ends.as_ref(), &journals) {
         let journal = journals.iter().find(|it| it.shard == shard);
-        check_synced(
-            layout,
-            shard,
-            journal.and_then(|it| it.chain.as_ref()),
-            counter,
-        )
-        .await?;
+        let chain = journal.and_then(|it| it.chain.as_ref());
+        check_synced(layout, shard, chain, counter)?;
+    }
+    for chain in journals.iter().filter_map(|it| it.chain.as_ref()) {
+        chain.warn_if_torn();
     }
     Ok(journals)
 }
@@ -115,26 +113,21 @@ fn synced_counters(ends: Option<&Head>, journals: &[FoundJournal]) -> BTreeMap<S
 }
 
 /// Fails if a journal does not reach a counter that was synced in it.
-async fn check_synced(
+fn check_synced(
     layout: &Layout,
     shard: ShardId,
     chain: Option<&Chain>,
     counter: u64,
 ) -> Result<(), Error> {
     if let Some(chain) = chain {
+        // A sealed file is not the newest (rule 8). If it lacks no chunk, the error must not name it.
+        if chain.head.synced.get(usize::from(shard.0)) == Some(&chain.last.next().counter) {
+            return Err(missing(layout, shard));
+        }
         if chain.last.counter < counter && !mutants::is_on(Mutant::SyncedWriteTakenForTorn) {
             return Err(chain.damaged(shard, chain.end));
         }
         return Ok(());
-    }
-    // The first head only repeats `ends`, and the search for damage has found no chunk after it.
-    if counter == 1 {
-        for file in find_files(layout, shard).await? {
-            let is_damaged = chain::has_damaged_head(&file).await;
-            if is_damaged.map_err(Error::io("read", &file.path))? {
-                return Ok(());
-            }
-        }
     }
     if mutants::is_on(Mutant::MissingJournalIgnored) {
         return Ok(());
@@ -142,9 +135,9 @@ async fn check_synced(
     Err(missing(layout, shard))
 }
 
-/// Returns the error for a journal that has no head, although the last run had synced one.
+/// Returns the error for a journal that lacks a head that the last run had synced.
 fn missing(layout: &Layout, shard: ShardId) -> Error {
-    tracing::warn!(path = %layout.journal(shard).display(), "the journal that the last run has written is missing");
+    tracing::warn!(path = %layout.journal(shard).display(), "a journal file that the last run has written is missing or has lost its head");
     Error::JournalDamaged {
         shard,
         path: layout.journal(shard),

@@ -17,7 +17,7 @@ use crate::metadata;
 use crate::support::*;
 
 /// Returns a node whose journal has a head of four blocks, and then three chunks of one block each.
-async fn with_three_batches(dir: &Path) -> Node {
+pub(crate) async fn with_three_batches(dir: &Path) -> Node {
     let node = Node::open(dir, 1).await;
     for seed in 0..3 {
         append_durably(&node.log(0), &batch(1, 3_000, seed)).await;

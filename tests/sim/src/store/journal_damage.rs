@@ -1,4 +1,5 @@
-//! Damages the newest writes of a journal after a power failure, or removes the journal.
+//! Damages the newest writes of a journal after a power failure, or removes the journal or its newest
+//! file.
 //!
 //! A replay may take a damaged last write for a torn one. But it must find every record that was durable
 //! before that write, or else report the damage. The disk is restored afterwards, so that the run can
@@ -6,17 +7,42 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use runtime::Mesh;
 use runtime::sim::{Crash, DiskImage, DiskPlan, NodeHandle, Simulation};
+use runtime::{File, Mesh, OpenMode};
 use storage::Error;
-use types::{Offset, ShardId};
+use types::{ByteCount, Offset, ShardId};
 
+use super::head_damage::newest_head;
 use super::stores;
 use crate::harness::start_damage::{Chunk, chunks};
 use crate::rng::Rng;
+
+/// What happens to the newest file of a journal.
+#[derive(Clone, Copy, Debug)]
+enum Loss {
+    Removed,
+    Emptied,
+    Zeroed,
+}
+
+impl Loss {
+    async fn apply(self, folder: &Path) -> io::Result<()> {
+        let Some((path, _)) = newest_head(folder).await? else {
+            return Ok(());
+        };
+        let size = match self {
+            Self::Removed => return runtime::remove_file(&path).await,
+            Self::Emptied => 0,
+            Self::Zeroed => File::open(&path, OpenMode::Existing).await?.size().await?,
+        };
+        let zeros = vec![0; ByteCount(size).as_usize()];
+        runtime::write_file_durably(&path, &zeros).await
+    }
+}
 
 pub(super) struct JournalDamage {
     folder: PathBuf,
@@ -57,8 +83,28 @@ impl JournalDamage {
             format!("a flipped bit at {position} of {chunk:?}")
         };
         let logs = self.durable.last_key_value().map_or(0, |it| it.0 + 1);
-        let replayed = replay(simulation, node, logs);
+        let replayed = replay(simulation, node, logs, None);
         node.restore_disk(&intact);
+        let first = self.judge(&damage, replayed)?;
+
+        let kind = rng
+            .clone()
+            .pick(&[Loss::Removed, Loss::Emptied, Loss::Zeroed]);
+        let replayed = replay(simulation, node, logs, Some((kind, self.folder.clone())));
+        node.restore_disk(&intact);
+        let damage = format!(
+            "the loss of the newest file in {} ({kind:?})",
+            self.folder.display()
+        );
+        let second = self.judge(&damage, replayed)?;
+        Ok(format!("{first}, and {second}"))
+    }
+
+    fn judge(
+        &self,
+        damage: &str,
+        replayed: Result<Vec<Option<Offset>>, Error>,
+    ) -> Result<String, String> {
         let ends = match replayed {
             Ok(ends) => ends,
             Err(Error::JournalDamaged { .. }) => return Ok(format!("{damage} is reported")),
@@ -94,13 +140,20 @@ fn replay(
     simulation: &Simulation,
     node: &NodeHandle,
     logs: u64,
+    newest: Option<(Loss, PathBuf)>,
 ) -> Result<Vec<Option<Offset>>, Error> {
     let result = Rc::new(RefCell::new(None));
     let shared = Rc::clone(&result);
     node.set_shards(1);
     simulation.restart(node, move |_: Mesh<(), ()>| {
         let shared = Rc::clone(&shared);
+        let newest = newest.clone();
         async move {
+            if let Some((kind, folder)) = newest {
+                Box::pin(kind.apply(&folder))
+                    .await
+                    .expect("the disk has no faults");
+            }
             let ends = Box::pin(stores::inspect(1, logs)).await;
             shared.replace(Some(ends));
         }
