@@ -81,7 +81,7 @@ pub use faults::{FaultKind, LogFault};
 pub use format::{LogEnd, is_loss_batch, loss_batch};
 pub use log::{
     AppendContext, Appended, CompactionPause, Duplicate, Log, ObjectLimits, ProducerTransactions,
-    ReadLimits, ReadResult, TimeSearch, TimestampOffset, search_block,
+    ReadLimits, ReadResult, RefetchNote, TimeSearch, TimestampOffset, search_block,
 };
 pub use log_id::{Identity, LogId};
 pub use metadata_log::{MetadataLog, join_records, split_records};

@@ -65,6 +65,8 @@ types::mutants! {
         PartialCopyIgnored,
         /// A follower discards records without having seen that its leader can supply them again.
         LastCopyDiscarded,
+        /// A follower keeps no note of the records that it removes to fetch them again.
+        RefetchForgotten,
         /// A leader repairs nothing above its high watermark, although its followers wait for that.
         RepairAwaitsFollowers,
         /// A log stays in use although it was compacted against abandoned records.

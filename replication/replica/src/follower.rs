@@ -94,7 +94,8 @@ enum State {
 /// 6. A stream only appends, and only at the log end offset. Anything else ends it, and takes a new
 ///    fetch.
 /// 7. A compacted log that has missed an unclean election is copied again, unless it ends exactly
-///    where the leader's epoch begins without having been truncated.
+///    where the leader's epoch begins without having been truncated, or the caller has found all
+///    of the leader's records in it.
 #[derive(Debug)]
 pub struct Follower {
     epoch: LeaderEpoch,
@@ -112,7 +113,8 @@ pub struct Follower {
     has_reported_progress: bool,
     /// The leader's `tombstones_removed_to` when records were last copied in this epoch.
     copied_with: Option<Offset>,
-    /// The latest unclean election at the time when the log began to copy from an empty state.
+    /// The latest unclean election at the time when the log began to copy from an empty state,
+    /// or was found complete.
     filled_after: Option<LeaderEpoch>,
     fetch_count: u64,
     /// The offset at which the latest fetch continues, if it has stayed open after a response.
@@ -422,6 +424,10 @@ impl Follower {
         {
             return true;
         }
+        self.has_missed_tombstones(leader)
+    }
+
+    fn has_missed_tombstones(&self, leader: &LeaderMarks) -> bool {
         let removed_to = leader.tombstones_removed_to;
         let is_new = self.copied_with.is_none_or(|known| {
             known < removed_to && !mutants::is_on(Mutant::MissedTombstoneIgnored)
@@ -459,6 +465,21 @@ impl Follower {
     /// have their last intact copy, so the caller must first see that the leader can supply them.
     pub fn refetched(&self) -> Option<Range<Offset>> {
         self.refetched.clone().filter(|it| !it.is_empty())
+    }
+
+    /// Returns whether the current step, a restart, is unnecessary if the log has every record that
+    /// the leader has at the [`Self::refetched`] offsets.
+    pub fn may_keep_log(&self) -> bool {
+        self.may_lack_values()
+            && self.leader_marks.is_some_and(|it| {
+                self.log.start <= it.log_start && !self.has_missed_tombstones(&it)
+            })
+    }
+
+    /// Reports that the condition of [`Self::may_keep_log`] holds. The caller then completes the
+    /// step without executing it.
+    pub fn keep_log(&mut self) {
+        self.filled_after = self.unclean_epoch;
     }
 
     /// Returns whether the log is empty and may restart at a lower offset to match the leader's log

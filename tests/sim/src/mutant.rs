@@ -244,6 +244,7 @@ const REPAIRS_MUTANTS: &[Mutant] = &[
     Mutant::Broker(Broker::OtherHistoryCopied),
     Mutant::Broker(Broker::PartialCopyIgnored),
     Mutant::Broker(Broker::LastCopyDiscarded),
+    Mutant::Broker(Broker::RefetchForgotten),
     Mutant::Broker(Broker::RepairAwaitsFollowers),
     Mutant::Broker(Broker::AbandonedCompactionKept),
     Mutant::Broker(Broker::AbandonedGapCopied),

@@ -1,6 +1,7 @@
 //! The paths and file names in a data directory.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use types::{Offset, ShardId};
@@ -29,6 +30,7 @@ pub struct Layout {
     root: PathBuf,
     budget: Arc<Mutex<DiskBudget>>,
     exchange: Arc<Mutex<Exchange>>,
+    backup_size: Arc<AtomicU64>,
     run: Run,
 }
 
@@ -40,6 +42,7 @@ impl Layout {
             root,
             budget: Arc::default(),
             exchange: Arc::default(),
+            backup_size: Arc::default(),
             run,
         }
     }
@@ -66,6 +69,11 @@ impl Layout {
             waker.wake();
         }
         result
+    }
+
+    /// Returns the bytes that the optional backups in progress on all shards have claimed.
+    pub(crate) fn backup_size(&self) -> &AtomicU64 {
+        &self.backup_size
     }
 
     /// Returns the current run, which all journals in the directory share.

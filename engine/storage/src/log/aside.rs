@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use types::size::block_floor;
 use types::{BLOCK_SIZE, ByteCount, Offset};
@@ -19,6 +20,35 @@ const FILE_SIZE_MAX: ByteCount = ByteCount::mib(16);
 /// The space that an optional copy leaves free, or a fifth of the disk if that is less.
 const SPARE_SIZE: ByteCount = ByteCount::mib(8192);
 
+/// A backup's share of the free space, which other shards must not count on until it is dropped.
+struct Claim<'a> {
+    total: &'a AtomicU64,
+    size: u64,
+    /// The size of the claims that were there first.
+    earlier: u64,
+}
+
+impl<'a> Claim<'a> {
+    fn new(total: &'a AtomicU64, size: u64) -> Self {
+        let earlier = total.fetch_add(size, Ordering::SeqCst);
+        Self {
+            total,
+            size,
+            earlier,
+        }
+    }
+
+    fn fits(&self, free: ByteCount, disk_size: ByteCount) -> bool {
+        free.0.saturating_sub(self.earlier + self.size) >= SPARE_SIZE.0.min(disk_size.0 / 5)
+    }
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.size, Ordering::SeqCst);
+    }
+}
+
 impl Log {
     /// Durably copies the batches from the one that contains `from` on, and returns the directory
     /// with the copies.
@@ -33,7 +63,7 @@ impl Log {
     /// Like [`Log::set_aside`], but stops at `end`, which must not exceed the log end offset.
     pub async fn set_aside_between(&self, from: Offset, end: Offset) -> Result<PathBuf, Error> {
         let directory = self.create_removed_dir().await?;
-        self.copy_between(from, end, &directory).await?;
+        self.copy_between(from, end, &directory, &|_| ()).await?;
         Ok(directory)
     }
 
@@ -49,7 +79,9 @@ impl Log {
             return Ok(None);
         }
         let directory = self.create_removed_dir().await?;
-        *saved_to = self.copy_between(from, offsets.end, &directory).await?;
+        *saved_to = self
+            .copy_between(from, offsets.end, &directory, &|_| ())
+            .await?;
         Ok(Some(directory))
     }
 
@@ -59,6 +91,7 @@ impl Log {
         from: Offset,
         end: Offset,
         directory: &Path,
+        on_progress: &dyn Fn(Offset),
     ) -> Result<Offset, Error> {
         let start = self.core.state.borrow().offsets.start();
         let mut next = from.max(start);
@@ -81,6 +114,7 @@ impl Log {
                         Some(after) => after,
                         None => self.copy_damaged(segment, position, directory).await?,
                     };
+                    on_progress(next);
                     continue;
                 }
                 read => read?,
@@ -92,19 +126,32 @@ impl Log {
             }
             write_copy(directory, &segment_name(next), &batches).await?;
             next = read.end.unwrap_or(end);
+            on_progress(next);
         }
         Ok(next)
     }
 
-    /// Sets the whole log aside, unless that would leave too little of the disk free.
-    pub async fn set_aside_if_room(&self) -> Result<Option<PathBuf>, Error> {
-        let size = self.size().await?;
+    /// Like [`Log::set_aside`], unless that would leave too little of the disk free. `on_progress`
+    /// gets the offsets from which a cancelled call can be resumed.
+    pub async fn set_aside_if_room(
+        &self,
+        from: Offset,
+        on_progress: &dyn Fn(Offset),
+    ) -> Result<Option<PathBuf>, Error> {
+        let end = self.positions().end;
+        let all = self.size_on_disk_from(Offset::ZERO).await?;
+        let saved = all.saturating_sub(self.size_on_disk_from(from).await?);
+        let size = self.size().await?.0.saturating_sub(saved);
+        let claim = Claim::new(self.shared.layout.backup_size(), size);
         let space = runtime::disk_space(self.shared.layout.path()).await;
         let space = space.map_err(ReadError::Io)?;
-        if space.free.0.saturating_sub(size.0) < SPARE_SIZE.0.min(space.total.0 / 5) {
+        if !claim.fits(space.free, space.total) {
             return Ok(None);
         }
-        self.set_aside(Offset::ZERO).await.map(Some)
+        let directory = self.create_removed_dir().await?;
+        self.copy_between(from, end, &directory, on_progress)
+            .await?;
+        Ok(Some(directory))
     }
 
     /// Creates the directory for the copies, durably.
@@ -164,5 +211,22 @@ async fn write_copy(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), Er
             fs::sync_dir(directory).await?;
             fs::write_file_durably(&folder.join(name), bytes).await
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn concurrent_backups_together_leave_a_fifth_of_the_disk_free() {
+        let total = AtomicU64::new(0);
+        let fits = |claim: &Claim<'_>| claim.fits(ByteCount(500), ByteCount(1_000));
+        let first = Claim::new(&total, 200);
+        assert!(fits(&first));
+        assert!(!fits(&Claim::new(&total, 101)));
+        assert!(fits(&Claim::new(&total, 100)));
+        drop(first);
+        assert!(fits(&Claim::new(&total, 300)));
     }
 }

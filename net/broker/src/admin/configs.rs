@@ -254,7 +254,7 @@ fn node_faults(shard: &Shard) -> String {
     let full = health.is_listener_full();
     let full = full.then(|| Cause::FullListener.of(shard.node(), full_listener_reason()));
     let old = health
-        .old_logs()
+        .old_logs_fault()
         .map(|it| Cause::OldLogs.of(shard.node(), it));
     let faults = kept
         .into_iter()

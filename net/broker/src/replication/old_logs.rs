@@ -246,7 +246,11 @@ impl Watched {
 }
 
 /// Returns the end of an epoch in the local replica, or `None` if that cannot be read.
-async fn epoch_end(shard: &Shard, id: TopicPartition, epoch: LeaderEpoch) -> Option<EpochEnd> {
+pub(super) async fn epoch_end(
+    shard: &Shard,
+    id: TopicPartition,
+    epoch: LeaderEpoch,
+) -> Option<EpochEnd> {
     let read = move |shard: Rc<Shard>| async move {
         let partition = shard.partition(id)?;
         let found = Box::pin(partition.log().epoch_end(epoch)).await.ok()?;

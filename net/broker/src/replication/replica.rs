@@ -8,6 +8,7 @@
 mod append;
 mod backlog;
 mod comparison;
+mod completeness;
 mod election;
 mod follower;
 mod isolation;
@@ -31,7 +32,7 @@ use replica::{
     Proposal, Relation, Step, TierMarks,
 };
 use runtime::{Queue, TaskGroup, Watch};
-use storage::{Log, ReadError};
+use storage::{Log, ReadError, RefetchNote};
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
 
 use self::backlog::Backlog;
@@ -68,6 +69,9 @@ pub(super) trait ReplicaHost {
 
     /// Returns `None` until replication has started.
     fn downloads(&self) -> Option<Rc<Downloads>>;
+
+    /// Reports a fault if the partition loses the records of a note.
+    fn watch_refetch(&self, note: RefetchNote);
 
     /// Proposes an ISR change to the controller.
     fn propose(&self, id: TopicPartition, proposal: &Proposal);

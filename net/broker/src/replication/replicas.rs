@@ -10,13 +10,14 @@ use controller::Image;
 use controller::image::ReplicaState;
 use replica::{Broker, Fetch, FetchResponse, LeadershipCheck, Peers, Proposal};
 use runtime::{LocalQueue, Queue, TaskGroup, Watch, race};
-use storage::ShardStore;
+use storage::{RefetchNote, ShardStore};
 use types::{ByteCount, Monotonic, NodeId, Offset, ShardId, TopicPartition};
 use wire::cluster::calls;
 
 use super::buffers::{Buffers, Records};
 use super::fetcher::{Followers, ReplicaFetcher};
 use super::messages::{Detour, FetchRequest, Mailbox};
+use super::refetch_notes::watch_note;
 use super::replica::{Downloads, ReplicaDriver, ReplicaHost};
 use super::throttle::{Throttle, ThrottleSchedule};
 use crate::controller::ControllerClient;
@@ -39,6 +40,7 @@ pub(crate) type OnRoleChange = Box<dyn Fn(&Rc<Partition>)>;
 /// A shard's state for all partitions that have more than one replica.
 pub(crate) struct Replicas {
     this: Weak<Self>,
+    owner: Weak<Shard>,
     node: NodeId,
     shard: ShardId,
     shards: u16,
@@ -75,7 +77,7 @@ pub(crate) struct Replicas {
 
 impl Replicas {
     pub(crate) fn new(
-        shard: &Shard,
+        shard: &Rc<Shard>,
         controller: &Rc<ControllerClient>,
         schedule: Sharded<ThrottleSchedule>,
         on_role_change: OnRoleChange,
@@ -84,6 +86,7 @@ impl Replicas {
         let pool = config.pool_size(Pool::Replication, shards);
         Rc::new_cyclic(|this| Self {
             this: Weak::clone(this),
+            owner: Rc::downgrade(shard),
             node: shard.node(),
             shard: shard.id(),
             shards,
@@ -470,6 +473,12 @@ impl ReplicaHost for Replicas {
         let dialer = self.dialer.get()?;
         let create = || Rc::new(Downloads::new(Rc::clone(dialer)));
         Some(Rc::clone(self.downloads.get_or_init(create)))
+    }
+
+    fn watch_refetch(&self, note: RefetchNote) {
+        if let Some(shard) = self.owner.upgrade() {
+            watch_note(&shard, note);
+        }
     }
 
     fn propose(&self, id: TopicPartition, proposal: &Proposal) {

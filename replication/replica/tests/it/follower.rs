@@ -513,6 +513,37 @@ fn a_compacted_log_that_has_missed_an_unclean_election_is_copied_again_even_afte
 }
 
 #[test]
+fn a_complete_log_is_kept_after_an_unclean_election_unless_it_has_missed_tombstones() {
+    let mut committed = Committed::new(2, 1, 1);
+    committed.unclean_epoch = Some(epoch(5));
+    let compacted = LogMarks {
+        is_compacted: true,
+        ..log(70, 70)
+    };
+    for (removed_to, want) in [(70, Step::Append), (71, restart(0))] {
+        let marks = LeaderMarks {
+            epoch_start: offset(80),
+            tombstones_removed_to: offset(removed_to),
+            ..leader_marks(80)
+        };
+        let mut follower = Follower::new(
+            &committed.partition(),
+            compacted,
+            offset(0),
+            TIMEOUTS,
+            at(0),
+        );
+        let fetch = follower.poll(at(1)).unwrap();
+        assert_eq!(follower.matched(&fetch, &marks, at(1)), Some(restart(0)));
+        assert_eq!(follower.may_keep_log(), want == Step::Append);
+        follower.keep_log();
+        follower.step_completed(compacted, at(2));
+        let fetch = follower.poll(at(2)).unwrap();
+        assert_eq!(follower.matched(&fetch, &marks, at(2)), Some(want));
+    }
+}
+
+#[test]
 pub(crate) fn a_log_inherits_the_log_start_and_epoch_of_its_leader() {
     let (mut follower, first) = follower();
     let marks = LeaderMarks {

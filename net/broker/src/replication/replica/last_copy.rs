@@ -2,7 +2,8 @@
 //!
 //! Before a follower removes records to fetch them again, it downloads and checks the leader's version
 //! of all of them. Until that succeeds, its log stays in place, where repairs and recoveries can use
-//! it. The download is not stored, so it needs no disk space.
+//! it. The download is not stored, so it needs no disk space. It may also show that the log lacks
+//! nothing, and need not be removed at all.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -12,8 +13,9 @@ use runtime::{Either, race};
 use storage::{FirstBatch, FoundBatches, ReadLimits};
 use types::{ByteCount, Offset, TimestampMs};
 
+use super::completeness::has_records;
 use super::refetch::{Progress, Refetch};
-use super::{RETRY_AFTER, ReplicaDriver};
+use super::{Machine, RETRY_AFTER, ReplicaDriver};
 use crate::mutants::{Mutant, is_on};
 use crate::partition::Offer;
 use crate::replication::donors::{batches_request, request_offer};
@@ -35,6 +37,8 @@ enum Unconfirmed {
     Unreadable(Offset),
     #[error("it keeps its log until the leader has shown that it can read the same offsets")]
     Call(#[from] CallError),
+    #[error("it keeps its log, because it cannot write a note of the records that it removes")]
+    Note(#[source] storage::Error),
     #[error("it cannot back up records that the leader may lack")]
     Backup {
         source: storage::Error,
@@ -43,36 +47,60 @@ enum Unconfirmed {
 }
 
 impl ReplicaDriver {
-    /// Returns whether the leader has supplied all the records. If not, the follower must give up its
-    /// step and decide again.
+    /// Returns whether the records are to be removed now. If not, the follower must give up its step
+    /// and decide again.
     pub(super) async fn confirm_refetch(&self, refetch: &Refetch) -> bool {
         if is_on(Mutant::LastCopyDiscarded) {
             return true;
         }
         let checking = async {
-            let checked = self.check_leader(refetch).await;
+            let checked = Box::pin(self.prepare_refetch(refetch)).await;
             if let Err(error) = &checked {
                 self.log_failure(error);
                 let backoff = self.check_backoff.get();
                 self.check_backoff.set(BACKOFF_MAX.min(backoff * 2));
                 let pause = match error {
                     Unconfirmed::Backup { cost, .. } => backoff.max(*cost * BACKUP_COST_FACTOR),
-                    Unconfirmed::Unreadable(_) | Unconfirmed::Call(_) => backoff,
+                    Unconfirmed::Unreadable(_) | Unconfirmed::Call(_) | Unconfirmed::Note(_) => {
+                        backoff
+                    }
                 };
                 runtime::sleep(pause).await;
-            } else if refetch.is_whole_log {
-                Box::pin(self.back_up_second_copy()).await;
             }
-            checked.is_ok()
+            checked.unwrap_or(false)
         };
         // An election must not wait for the check.
         let raced = race(self.interrupted(), Box::pin(checking)).await;
         matches!(raced, Either::Right(true))
     }
 
+    /// Returns `false` if the log turns out to be complete. A cancelled call keeps its progress.
+    async fn prepare_refetch(&self, refetch: &Refetch) -> Result<bool, Unconfirmed> {
+        let progress = Box::pin(self.check_leader(refetch)).await?;
+        if progress.may_keep {
+            tracing::info!(partition = %self.id(), "keeping a compacted log after an unclean election: it lacks none of the leader's records");
+            if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
+                follower.keep_log();
+            }
+        } else {
+            if refetch.is_whole_log && progress.backed_up_to < progress.end {
+                Box::pin(self.back_up_second_copy(progress)).await;
+            }
+            if !is_on(Mutant::RefetchForgotten) {
+                let noted = Box::pin(self.log().note_refetch(progress.end, refetch.epoch)).await;
+                let note = noted.map_err(Unconfirmed::Note)?;
+                if let Some(host) = self.host.upgrade() {
+                    host.watch_refetch(note);
+                }
+            }
+        }
+        self.checked.set(None);
+        Ok(!progress.may_keep)
+    }
+
     /// Without another in-sync replica, the leader would have the only copy for a while, and may be
     /// damaged after the check. A lack of space must not keep the follower from catching up, though.
-    async fn back_up_second_copy(&self) {
+    async fn back_up_second_copy(&self, progress: Progress) {
         let is_needed =
             (self.image.borrow().partition(self.id())).is_some_and(|it| it.isr().count() == 1);
         let downloads = self.host.upgrade().and_then(|it| it.downloads());
@@ -81,7 +109,18 @@ impl ReplicaDriver {
         };
         let _permit = downloads.backups.acquire(1).await;
         let partition = self.id();
-        match self.log().set_aside_if_room().await {
+        let on_progress = |backed_up_to: Offset| {
+            self.checked.set(Some(Progress {
+                at: runtime::now(),
+                backed_up_to,
+                ..progress
+            }));
+        };
+        let saved = self
+            .log()
+            .set_aside_if_room(progress.backed_up_to, &on_progress)
+            .await;
+        match saved {
             Ok(Some(directory)) => {
                 tracing::warn!(%partition, directory = %directory.display(), "backed up a compacted log before copying it again (see docs/repair.md)");
             }
@@ -90,42 +129,47 @@ impl ReplicaDriver {
         }
     }
 
-    async fn check_leader(&self, refetch: &Refetch) -> Result<(), Unconfirmed> {
+    async fn check_leader(&self, refetch: &Refetch) -> Result<Progress, Unconfirmed> {
         let Range { start, end } = refetch.offsets;
         let epoch = refetch.epoch;
-        let mut earlier = (self.checked.get()).filter(|it| (it.epoch, it.end) == (epoch, end));
-        let mut next = earlier.map_or(start, |it| it.next.max(start));
+        let may_keep = refetch.is_whole_log
+            && matches!(&*self.machine.borrow(), Machine::Follower(it) if it.may_keep_log());
+        let now = runtime::now();
+        let earlier = (self.checked.get()).filter(|it| (it.epoch, it.end) == (epoch, end));
+        let mut progress = Progress {
+            epoch,
+            next: earlier.map_or(start, |it| it.next.max(start)),
+            end,
+            at: now,
+            may_keep: may_keep && earlier.is_none_or(|it| it.may_keep),
+            backed_up_to: earlier.map_or(Offset::ZERO, |it| it.backed_up_to),
+        };
+        let mut is_stale = earlier.is_some_and(|it| now.since(it.at) > PAUSE_MAX);
         let mut saved_to = start;
-        while next < end {
-            let is_stale =
-                (earlier.take()).is_some_and(|it| runtime::now().since(it.at) > PAUSE_MAX);
-            let reached = self.check_piece(refetch, next, &mut saved_to).await?;
-            if is_stale {
-                next = start;
+        while progress.next < end || is_stale {
+            if progress.next < end {
+                self.check_piece(refetch, &mut progress, &mut saved_to)
+                    .await?;
+            }
+            if std::mem::take(&mut is_stale) {
+                progress.next = start;
                 saved_to = start;
-            } else {
-                next = reached;
             }
             self.check_backoff.set(RETRY_AFTER);
-            let at = runtime::now();
-            self.checked.set(Some(Progress {
-                epoch,
-                next,
-                end,
-                at,
-            }));
+            progress.at = runtime::now();
+            self.checked.set(Some(progress));
         }
-        self.checked.set(None);
-        Ok(())
+        Ok(progress)
     }
 
-    /// Checks the leader's first batches from an offset on, and returns their end.
+    /// Checks the leader's next batches, and advances `progress` to their end.
     async fn check_piece(
         &self,
         refetch: &Refetch,
-        from: Offset,
+        progress: &mut Progress,
         saved_to: &mut Offset,
-    ) -> Result<Offset, Unconfirmed> {
+    ) -> Result<(), Unconfirmed> {
+        let from = progress.next;
         let end = refetch.offsets.end;
         let downloads = self.host.upgrade().and_then(|it| it.downloads());
         let downloads = downloads.ok_or(CallError::Lost)?;
@@ -139,12 +183,19 @@ impl ReplicaDriver {
         let request = batches_request(self.id(), from..until);
         let (next, lacking) =
             match request_offer(&downloads.calls, refetch.leader, &request).await? {
-                Some((Offer::Committed(found) | Offer::Unconfirmed(found), _)) => (
-                    found.next,
-                    losses(&found).ok_or(Unconfirmed::Unreadable(from))?,
-                ),
+                Some((Offer::Committed(found) | Offer::Unconfirmed(found), _)) => {
+                    let lacking = losses(&found).ok_or(Unconfirmed::Unreadable(from))?;
+                    if progress.may_keep {
+                        progress.may_keep =
+                            Box::pin(has_records(self.log(), &found.batches, end)).await;
+                    }
+                    (found.next, lacking)
+                }
                 // Releases up to 0.6.0 serve only committed records, which may take this follower.
-                None if !is_committed => (end, Vec::from_iter(Some(from..end))),
+                None if !is_committed => {
+                    progress.may_keep = false;
+                    (end, Vec::from_iter(Some(from..end)))
+                }
                 Some((Offer::Absent(..), _)) | None => return Err(Unconfirmed::Unreadable(from)),
             };
         drop(permit);
@@ -156,7 +207,8 @@ impl ReplicaDriver {
                 return Err(Unconfirmed::Backup { source, cost });
             }
         }
-        Ok(next)
+        progress.next = next;
+        Ok(())
     }
 
     /// Copies the local records at some offsets to `removed/`, even if they are damaged.

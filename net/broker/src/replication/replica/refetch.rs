@@ -15,7 +15,7 @@ const DOWNLOADS_MAX: u64 = 4;
 pub(in super::super) struct Downloads {
     pub(super) calls: RpcClient,
     pub(super) permits: Semaphore,
-    /// Lets one log at a time use the free space for a backup.
+    /// Lets one log at a time use memory for a backup.
     pub(super) backups: Semaphore,
 }
 
@@ -38,11 +38,14 @@ pub(super) struct Refetch {
     pub(super) high_watermark: Offset,
 }
 
-/// The place at which an unfinished check continues.
+/// The place at which an unfinished check or backup continues.
 #[derive(Clone, Copy)]
 pub(super) struct Progress {
     pub(super) epoch: LeaderEpoch,
     pub(super) next: Offset,
     pub(super) end: Offset,
     pub(super) at: Monotonic,
+    /// Whether the log can be kept, as far as the offsets below `next` show.
+    pub(super) may_keep: bool,
+    pub(super) backed_up_to: Offset,
 }

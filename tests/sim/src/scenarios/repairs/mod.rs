@@ -23,6 +23,9 @@
 //!
 //! A run with transactions ends with damage to the transaction log (`run/coordinator.rs`).
 //!
+//! Another compacted run ends with the loss of the leader's disk while a follower copies its log
+//! again (`run/refetch.rs`). The follower reports a fault if, and only if, records are lost.
+//!
 //! Every fourth seed damages the files that a start reads instead (`run/starts.rs`).
 //!
 //! - A bad sector that holds nothing, or one of two copies, does not stop a start.

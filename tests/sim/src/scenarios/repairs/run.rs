@@ -23,6 +23,7 @@ use crate::rng::Rng;
 
 mod coordinator;
 mod old_logs;
+mod refetch;
 mod stall;
 mod starts;
 
@@ -172,6 +173,8 @@ impl Run {
             self.audit(&listed)?;
         } else if self.is_compacted() && self.replicas.len() > 1 {
             self.damage_stalled_leader()?;
+            let failure = refetch::SecondFailure::draw(&mut self.rng);
+            self.lose_leader_during_refetch(failure)?;
         }
         Ok(())
     }

@@ -121,12 +121,12 @@ impl Run {
         Ok(folder)
     }
 
-    fn find_file(&self, node: NodeId, prefix: &str) -> Option<PathBuf> {
+    pub(super) fn find_file(&self, node: NodeId, prefix: &str) -> Option<PathBuf> {
         let mut paths = self.cluster.host(node).files().into_iter().map(|it| it.0);
         paths.find(|it| it.to_string_lossy().starts_with(prefix))
     }
 
-    fn expect_fault(&mut self, node: NodeId, reason: &str) -> Checked {
+    pub(super) fn expect_fault(&mut self, node: NodeId, reason: &str) -> Checked {
         self.await_faults(node, reason, &|it| it.contains(reason))
     }
 
@@ -135,7 +135,7 @@ impl Run {
     }
 
     /// Asks a node what `cluster health` does, until it gives the right response.
-    fn await_faults(
+    pub(super) fn await_faults(
         &mut self,
         node: NodeId,
         wanted: &str,

@@ -43,7 +43,7 @@ impl Run {
         Ok(())
     }
 
-    fn configure(&mut self, name: &str, value: &str) -> Checked {
+    pub(super) fn configure(&mut self, name: &str, value: &str) -> Checked {
         let caller = self.caller();
         self.finish(
             "a change of a config",

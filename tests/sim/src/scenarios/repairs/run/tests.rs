@@ -409,3 +409,40 @@ fn a_leader_repairs_a_segment_that_it_cannot_commit_before_its_followers_start_o
     }
     Ok(())
 }
+
+#[test]
+fn a_replica_whose_compaction_has_removed_nothing_keeps_its_log() -> Checked {
+    let mut run = two_replicas()?;
+    run.configure("min.compaction.lag.ms", "3600000")?;
+    run.configure("cleanup.policy", "compact")?;
+    run.put(b'x')?;
+    run.abandon_value(b'x')?;
+    run.heal()?;
+    assert!(!has_backup(&run, SECOND));
+    assert!(run.consume(Route::Node(SECOND))?.is_empty());
+    run.expect("a note outlives the copy", |run| {
+        run.find_file(SECOND, "/data/removed/refetch-").is_none()
+    })
+}
+
+#[test]
+fn the_loss_of_records_that_a_replica_was_copying_again_is_reported() -> Checked {
+    for (awaits_discard, has_room_for_backup, restarts_follower) in [
+        (true, true, false),
+        (true, false, true),
+        (false, true, true),
+    ] {
+        let (mut run, _) = compacted(2, Compaction::KeepsTombstones)?;
+        let failure = refetch::SecondFailure {
+            awaits_discard,
+            has_room_for_backup,
+            restarts_follower,
+        };
+        assert!(run.lose_leader_during_refetch(failure)?, "{failure:?}");
+        assert_eq!(
+            has_backup(&run, SECOND),
+            awaits_discard && has_room_for_backup
+        );
+    }
+    Ok(())
+}
