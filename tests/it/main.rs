@@ -50,7 +50,6 @@ mod quotas;
 mod replication;
 mod restores;
 mod rollbacks;
-mod salvage;
 mod scrubber;
 mod service;
 mod support;

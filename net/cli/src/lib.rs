@@ -41,7 +41,6 @@ mod progress;
 mod quota;
 mod recover_quorum;
 mod run;
-mod salvage;
 mod secret_files;
 mod shard;
 mod start;

@@ -39,7 +39,6 @@ mod schema;
 mod secrets;
 mod security;
 mod server_properties;
-mod setting;
 mod share_keys;
 mod sources;
 #[cfg(test)]

@@ -33,7 +33,6 @@ mod simulation;
 mod supervisor;
 mod task;
 mod throttle;
-mod wakeup;
 mod world;
 
 pub use cipher::SimulatedCipher;
@@ -62,4 +61,3 @@ pub(crate) use task::{
     BackgroundThreads, Task, fill_random, in_background, offload, spawn_named, yield_if_due,
     yield_if_due as yield_after_slice, yield_if_due as yield_briefly_if_due, yield_now,
 };
-pub(crate) use wakeup::Wakeup;

@@ -79,7 +79,6 @@ mod tcp;
 mod timers;
 mod turn;
 mod turn_stats;
-mod wakeup;
 mod watchdog;
 
 #[cfg(test)]
@@ -112,4 +111,3 @@ pub(crate) use task::{
     yield_now,
 };
 pub(crate) use tcp::{Accepted, Listener, ReadHalf, Traffic, WriteHalf, connect};
-pub(crate) use wakeup::Wakeup;

@@ -96,8 +96,7 @@ impl Log {
             || state.segments.is_missing(base))
     }
 
-    /// Returns whether the log is configured for compaction, or has been compacted earlier.
-    pub fn may_be_compacted(&self) -> bool {
+    pub(super) fn may_be_compacted(&self) -> bool {
         let state = self.core.state.borrow();
         state.config.compaction.is_some() || state.staged_end.has_gaps
     }

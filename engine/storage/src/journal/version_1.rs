@@ -113,7 +113,6 @@ pub(super) fn read_head(bytes: &[u8]) -> Result<Head, DecodeError> {
         ends: ends
             .collect::<Option<Vec<_>>>()
             .ok_or(DecodeError::INVALID)?,
-        synced: Vec::new(),
     })
 }
 
@@ -231,7 +230,6 @@ mod tests {
             },
             live_from: 8,
             ends: vec![LogEnd::empty(Incarnation(1)), end],
-            synced: Vec::new(),
         }
     }
 

@@ -1,7 +1,6 @@
 //! The state that all tasks of a store share.
 
 mod aborted;
-mod backlog;
 pub(crate) mod health;
 mod log_counts;
 mod logs;

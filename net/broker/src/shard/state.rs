@@ -357,8 +357,7 @@ impl Shard {
                 logs.push((id, configs.of(topic).log()));
             }
         }
-        let mut options = self.config.store_options();
-        options.shards = self.mesh.shards();
+        let options = self.config.store_options();
         let work = &self.blocking_work;
         let stores = Stores::open(self.id(), options, &directories, logs, work).await?;
         let opened = self.stores.set(stores);

@@ -115,6 +115,10 @@ impl ReplicaDriver {
             return;
         }
         self.lookups.supersede(from.node, &fetch);
+        if self.would_discard_copy(from.node, &fetch) {
+            self.respond_now(&fetch, None, mailbox);
+            return;
+        }
         let checksum = fetch
             .last_checksum
             .and_then(|_| self.log().known_checksum_before(fetch.offset));
@@ -152,7 +156,7 @@ impl ReplicaDriver {
         });
     }
 
-    fn leads_in(&self, epoch: LeaderEpoch) -> bool {
+    pub(super) fn leads_in(&self, epoch: LeaderEpoch) -> bool {
         matches!(&*self.machine.borrow(), Machine::Leader(leader) if leader.epoch() == epoch)
     }
 
