@@ -226,8 +226,11 @@ async fn reopen(path: &Path) -> (DataDir, ShardStore, Vec<Rc<Log>>) {
         .expect("the directory opens");
     let ids = (0..PARTITIONS).map(log_id);
     let known = KnownLogs::new(ids.clone(), Vec::new());
-    let journals = dir.journals().await.expect("the directory can be listed");
-    let replayed = replay_journals(dir.layout(), &journals, &known, dir.last_shutdown()).await;
+    let journals = dir
+        .read_journals()
+        .await
+        .expect("the directory can be listed");
+    let replayed = replay_journals(dir.layout(), &journals, &known).await;
     let replayed = replayed.expect("nothing is damaged");
     let logs = ids.clone().map(|id| OpenLog {
         id,

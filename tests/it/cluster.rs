@@ -12,6 +12,7 @@ use wire::messages::{delete_records, offset_fetch, produce};
 
 use crate::support::librdkafka::{Producer, TIMEOUT, read_partition};
 use crate::support::nodes::Nodes;
+use crate::support::raw::{self, Raw};
 use crate::support::requests::{fetch_request, produce_request};
 use crate::support::{Broker, Caller, Port, Scratch};
 
@@ -384,6 +385,31 @@ fn a_group_keeps_its_offsets_when_a_damaged_replica_becomes_its_coordinator() {
     });
     assert_eq!(nodes.run_ok("consume t -g group -n 1", b""), "2\n");
     nodes.await_log(damaged, "repaired a damaged segment");
+}
+
+#[test]
+fn a_coordinator_that_is_cut_off_closes_even_a_new_connection() {
+    let (mut nodes, _) = with_commit("cluster-stale-coordinator", 3);
+    let last = node(&nodes.partition("__consumer_offsets")["leader"]).unwrap();
+    let address = nodes.client_port(last).address();
+    let stays_open = || {
+        let mut connection = Raw::connect(address);
+        connection.send_frame(&raw::request(10, 0, 1, b"\0\x05group"));
+        assert!(connection.frame().is_some());
+        connection.send_frame(&raw::api_versions(2));
+        connection.frame().is_some()
+    };
+    assert!(stays_open());
+    for other in (1..=3).filter(|it| *it != last) {
+        nodes.kill(other);
+    }
+    nodes.await_log(last, "refusing clients");
+    // That line may be about a partition of another shard.
+    let deadline = Instant::now() + TIMEOUT;
+    while stays_open() {
+        assert!(Instant::now() < deadline, "the node keeps its clients");
+        std::thread::sleep(Duration::from_millis(50));
+    }
 }
 
 #[test]

@@ -50,6 +50,7 @@ mod quotas;
 mod replication;
 mod restores;
 mod rollbacks;
+mod salvage;
 mod scrubber;
 mod service;
 mod support;

@@ -12,7 +12,7 @@
 //! | `sleep_until` | `async fn(Monotonic)`. Returns immediately if the deadline has passed. |
 //! | `allow_naps_until` | `fn(Monotonic)` |
 //! | `offload`, `in_background` | `async fn<T: Send + 'static>(impl FnOnce() -> T + Send + 'static) -> T` |
-//! | `BackgroundThreads` | Like the public type. |
+//! | `BackgroundThreads`, `Wakeup` | Like the public types. |
 //! | `now`, `coarse_now` | `fn() -> Monotonic` |
 //! | `busy_time` | `fn() -> Duration` |
 //! | `wall_clock` | `fn() -> TimestampMs` |

@@ -78,6 +78,7 @@ mod tcp;
 pub mod testing;
 mod topology;
 mod waiters;
+mod wakeup;
 mod walk;
 mod watch;
 
@@ -137,5 +138,6 @@ pub use task::{
 };
 pub use tcp::{Accepted, ChunkWriter, Connection, Listener, Traffic, bind_retrying, connect};
 pub use topology::Cpu;
+pub use wakeup::Wakeup;
 pub use walk::Walk;
 pub use watch::Watch;

@@ -1,5 +1,6 @@
 //! Settings per log ([`LogConfig`]) and per shard ([`StoreOptions`]).
 
+use std::ops::Range;
 use std::time::Duration;
 
 use record::{Batch, Compression, Records, TimestampType};
@@ -8,6 +9,7 @@ use types::size::block_ceil;
 use types::{BLOCK_SIZE, ByteCount, TimestampMs};
 
 use crate::disk::SPARE_FILES;
+use crate::scheduling::{Settings, WINDOW};
 
 /// The guarantee that an acknowledgement gives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -103,6 +105,8 @@ impl Default for LogConfig {
 /// The resource limits of one shard's store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreOptions {
+    /// The number of stores in the data directory, which is at least one.
+    pub shards: u16,
     /// The size of the first journal files. Later ones double in size up to
     /// `journal_file_size_max`.
     pub journal_file_size: ByteCount,
@@ -111,6 +115,11 @@ pub struct StoreOptions {
     pub journal_size_max: ByteCount,
     /// The memory for batches that are not yet written to their segments.
     pub tail_size_max: ByteCount,
+    /// What the journal may take beyond its limit while many logs are active. With `None`, the limit
+    /// is an operator's, and a slow disk does not lower it either.
+    pub journal_size_extra: Option<ByteCount>,
+    /// What the tails may take beyond their limit while many logs are active.
+    pub tail_size_extra: ByteCount,
     /// The maximum number of open segment files.
     pub open_files_max: usize,
     /// The memory for cached segment indexes.
@@ -121,6 +130,8 @@ pub struct StoreOptions {
     pub aborted_size_max: ByteCount,
     /// The least disk space that is reserved for a full disk. The reserve grows with the tails.
     pub reserve_size: ByteCount,
+    /// Whether one of many shards reserves less until it gets large batches.
+    pub divides_reserve: bool,
     /// The bandwidth of the data directory for all shards, or zero for no limit. With `None`, it is
     /// found from the disk's stalls.
     pub bytes_per_second_max: Option<u64>,
@@ -135,9 +146,27 @@ pub struct StoreOptions {
     /// The limit on the rounds of all journals in the data directory, or zero for no limit. With
     /// `None`, it is found from the disk's stalls.
     pub syncs_per_second_max: Option<u32>,
+    /// The same for all reads, writes and syncs.
+    pub operations_per_second_max: Option<u32>,
+    /// Whether shards nap during lingers while the machine is being paused.
+    pub allows_naps: bool,
 }
 
 impl StoreOptions {
+    pub(crate) fn ring_size_max(&self) -> u64 {
+        self.journal_size_max.0 + self.journal_size_extra.map_or(0, |it| it.0)
+    }
+
+    pub(crate) fn budget_settings(&self) -> Settings {
+        Settings {
+            syncs: self.syncs_per_second_max.map(u64::from),
+            operations: self.operations_per_second_max.map(u64::from),
+            bytes: self.bytes_per_second_max,
+            write_path_window: self.write_path_window,
+            allows_naps: self.allows_naps,
+        }
+    }
+
     /// Returns the maximum number of file descriptors that the store uses: for segments, for the
     /// journal, and briefly for indexes, snapshots and directories.
     pub fn descriptors_max(&self) -> u64 {
@@ -153,20 +182,26 @@ impl StoreOptions {
 impl Default for StoreOptions {
     fn default() -> Self {
         Self {
+            shards: 1,
             journal_file_size: ByteCount::mib(4),
             journal_file_size_max: ByteCount::mib(16),
             journal_size_max: ByteCount::mib(64),
             tail_size_max: ByteCount::mib(32),
+            journal_size_extra: Some(ByteCount::ZERO),
+            tail_size_extra: ByteCount::ZERO,
             open_files_max: 1_024,
             index_cache_size_max: ByteCount::mib(8),
             read_buffers_max: ByteCount::mib(24),
             aborted_size_max: ByteCount::mib(16),
             reserve_size: ByteCount::mib(16),
+            divides_reserve: true,
             bytes_per_second_max: None,
             producer_expiry: Duration::from_hours(24),
             producers_max: 200_000,
-            write_path_window: Some(Duration::from_millis(500)),
+            write_path_window: Some(WINDOW),
             syncs_per_second_max: None,
+            operations_per_second_max: None,
+            allows_naps: true,
         }
     }
 }
@@ -175,6 +210,12 @@ impl Default for StoreOptions {
 /// Larger batches are written directly to their segment.
 pub(crate) fn journalled_size_max(file_size: ByteCount) -> u64 {
     file_size.0 / 2
+}
+
+/// Returns the threshold for direct writes on a saturated disk and the usual one, which are 32 KiB
+/// and 512 KiB with the default journal files.
+pub(crate) fn direct_sizes(file_size: ByteCount) -> Range<u64> {
+    file_size.0 / 128..file_size.0 / 8
 }
 
 /// Returns the size from which batches are kept in huge pages, which is 32 KiB with the default
@@ -200,7 +241,7 @@ pub(crate) fn largest_next(options: &StoreOptions, ring_size: u64) -> u64 {
 /// Returns the number of files in a fully grown ring.
 fn file_count_max(options: &StoreOptions) -> u64 {
     let (mut count, mut size) = (0, 0);
-    while size < options.journal_size_max.0 {
+    while size < options.ring_size_max() {
         size += largest_next(options, size);
         count += 1;
     }

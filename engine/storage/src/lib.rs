@@ -33,11 +33,12 @@
 //! # Startup
 //!
 //! 1. The first shard opens the first [`DataDir`] and its [`MetadataLog`], learns which logs exist,
-//!    and opens the other directories.
+//!    and opens the other directories. It finds the ends of the journals ([`DataDir::read_journals`]).
 //! 2. The shards replay the last run's journals into the segments ([`replay_journals`]). The
 //!    results for each directory are merged and persisted ([`DataDir::persist_ends`]).
 //! 3. Every shard opens its [`ShardStore`]s, without reading any log.
-//! 4. The journals of shards that no longer exist are removed ([`DataDir::retire_journals`]).
+//! 4. The new journals are recorded ([`DataDir::record_journals`]), and those of shards that no
+//!    longer exist are removed ([`DataDir::retire_journals`]).
 
 #![deny(clippy::indexing_slicing)]
 
@@ -65,28 +66,31 @@ mod scheduling;
 mod scrubber;
 mod segment;
 mod shared;
+mod sizing;
 mod state;
 mod store;
 mod transactions;
 
-pub use catalog::{DataDir, DataDirs, UNKNOWN_LOGS_HINT, find_old_logs};
+pub use catalog::{DataDir, DataDirs, UNKNOWN_LOGS_HINT, find_old_logs, has_old_log};
 pub use compaction::{CompactionLimits, Compactor};
 pub use config::{Compaction, Durability, LogConfig, StoreOptions};
 pub use damage::{EpochBounds, FoundBatches, Lost, RepairError};
 pub use disk::{Layout, SpaceLevel, UNKNOWN_LOGS, active_segment_share};
 pub use error::{AppendError, CopyError, Error, Offline, ReadError};
 pub use faults::{FaultKind, LogFault};
-pub use format::LogEnd;
+pub use format::{LogEnd, is_loss_batch, loss_batch};
 pub use log::{
     AppendContext, Appended, CompactionPause, Duplicate, Log, ObjectLimits, ProducerTransactions,
-    ReadLimits, ReadResult, TimeSearch, TimestampOffset, search_block,
+    ReadLimits, ReadResult, RefetchNote, TimeSearch, TimestampOffset, search_block,
 };
 pub use log_id::{Identity, LogId};
 pub use metadata_log::{MetadataLog, join_records, split_records};
 pub use metrics::{CompactionMetrics, ScrubberMetrics, StoreMetrics};
 pub use object::{Block, FOOTER_READ_SIZE, Footer, FooterError, LastBatch, NewObject, Section};
 pub use producers::{ActiveProducer, FirstSequence};
-pub use recovery::{KnownLogs, Replayed, Shutdown, replay_journals};
+pub use recovery::{
+    FoundJournal, KnownLogs, OldFiles, OldLog, Replayed, Shutdown, replay_journals,
+};
 pub use scrubber::{
     SavedScrubs, ScrubberOptions, keep_findings, logs_with_findings, run_scrubber, tidy_findings,
 };

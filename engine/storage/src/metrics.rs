@@ -10,9 +10,11 @@ use types::{Latencies, Monotonic, TimestampMs};
 pub struct StoreMetrics {
     /// The store's data directory.
     pub directory: PathBuf,
-    /// Journal rounds, each of which writes one chunk.
+    /// Journal rounds, each of which is one write.
     pub rounds: u64,
     pub syncs: u64,
+    /// Chunks that were acknowledged after the sync of another shard.
+    pub shared_chunks: u64,
     /// Bytes written to the journal, padding included.
     pub journal_written_bytes: u64,
     /// Payload bytes written to the journal.
@@ -28,10 +30,13 @@ pub struct StoreMetrics {
     pub journal_stalls: u64,
     /// The data directory's current limits, which are stated or found.
     pub syncs_per_second_max: Option<u64>,
+    pub operations_per_second_max: Option<u64>,
     pub bytes_per_second_max: Option<u64>,
+    /// Whether shards nap while the directory's rounds linger.
+    pub is_napping: bool,
     /// The total time for which rounds have lingered.
     pub linger_time: Duration,
-    /// The total time for which reads and writes have waited for the I/O scheduler.
+    /// The total time for which reads and writes have waited for the disk's budget.
     pub bandwidth_wait_time: Duration,
     /// Journal files that were checkpointed.
     pub checkpoints: u64,

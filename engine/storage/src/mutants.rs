@@ -5,6 +5,36 @@ types::mutants! {
     pub enum Mutant {
         /// Appends are acknowledged before the journal's sync.
         AcknowledgeBeforeSync,
+        /// A shard reports the copies in its write before that write is synced.
+        CopyAcknowledgedBeforeSync,
+        /// A synced copy also acknowledges the earlier chunks of its shard.
+        CopiesAcknowledgedOutOfOrder,
+        /// A chunk with a synced copy counts as synced in its own journal.
+        CopyCountsAsWritten,
+        /// A new journal file does not repeat the copies that are still needed.
+        CopiesNotRepeated,
+        /// A closing store empties its journal although that has the only copy of a chunk.
+        ClosingHeadDropsCopies,
+        /// Recovery ignores the copies in other journals.
+        CopiesNotReplayed,
+        /// Recovery looks for copies only in the newest file, even if that has no chunk yet.
+        CopiesBeforeHeadIgnored,
+        /// Recovery drops a damaged last write, although another journal's head says that it was synced.
+        SyncedWriteTakenForTorn,
+        /// Recovery takes a missing journal for one that the last run never began.
+        MissingJournalIgnored,
+        /// A full journal file does not record that another one follows it.
+        FullFileNotSealed,
+        /// A chunk is offered although an earlier one is only in the page cache.
+        OfferAfterDeferredChunk,
+        /// A chunk is offered although earlier releases would still replay its journal.
+        OfferWithoutGuard,
+        /// Shards wait for the write of another without a deadline.
+        HungWriterAwaited,
+        /// No piece waits long for the disk's budget, so many tasks together exceed its limits.
+        LongQueueExceedsLimit,
+        /// Other work does not leave room for the journal's writes.
+        JournalNotCharged,
         /// A checkpoint frees journal files without syncing the segments.
         CheckpointWithoutSegmentSync,
         /// A stale but valid chunk in a recycled file is accepted as the next one.
@@ -90,8 +120,12 @@ types::mutants! {
         ReadErrorNotRepaired,
         /// A verification and a recovery do not read a block again that has recently failed.
         PassedErrorBelieved,
+        /// Compaction turns the offsets that a recovery has dropped into an ordinary gap.
+        LossCompactedAway,
         /// An unreadable block in a journal fails the start, even if no replay needs it.
         BadSectorStopsStart,
+        /// The files from before a rebuild return only the records in their segments.
+        SalvageSkipsJournal,
         /// A base offset that fits between its neighbors is not compared with the index.
         MovedOffsetAccepted,
         /// The reserve does not grow with the batches that are only in the journal.

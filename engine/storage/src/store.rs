@@ -16,7 +16,7 @@ use crate::error::{Error, Offline, ReadError};
 use crate::format::LogEnd;
 use crate::journal::{
     Journal, checkpoint_logs, fail_journal, has_failed_before_checkpoint, head_size,
-    run_checkpoints, run_growth, run_rounds,
+    release_copies, run_checkpoints, run_growth, run_rounds,
 };
 use crate::log::{Log, limit_aborted, load};
 use crate::log_id::LogId;
@@ -255,10 +255,13 @@ impl ShardStore {
             runtime::yield_if_due().await;
         }
         tasks.borrow_mut().clear();
-        journal.retire_all();
-        let begun = journal.begin_file(shared, 0).await;
-        if let Err(error) = begun {
-            return Err(shared.fail("journal head", &error).into());
+        // Otherwise the next start replays the journal, and finds the copies there.
+        if release_copies(shared).await {
+            journal.retire_all();
+            let begun = journal.begin_file(shared, 0).await;
+            if let Err(error) = begun {
+                return Err(shared.fail("journal head", &error).into());
+            }
         }
         shared.take_offline(Offline::Closed, "closed".to_owned());
         logs.borrow_mut().clear();
@@ -301,6 +304,16 @@ impl ShardStore {
         read.is_err_and(|error| runtime::is_unreadable(&error))
     }
 
+    /// Returns [`StoreMetrics::shared_chunks`] without the cost of all metrics.
+    pub fn shared_chunks(&self) -> u64 {
+        self.0.shared.counters.borrow().shared_chunks
+    }
+
+    /// Returns [`StoreMetrics::syncs`] without the cost of all metrics.
+    pub fn syncs(&self) -> u64 {
+        self.0.shared.counters.borrow().syncs
+    }
+
     /// Returns a snapshot of the store's metrics.
     pub fn metrics(&self) -> StoreMetrics {
         let Inner {
@@ -313,10 +326,7 @@ impl ShardStore {
             metrics.journal_live_bytes = journal.live_size();
         }
         metrics.direct_size_min = shared.writes.direct_size_min(&shared.options);
-        let stated = shared.options.syncs_per_second_max;
-        metrics.syncs_per_second_max = shared.layout.sync_limit().limit(stated);
-        let stated = shared.options.bytes_per_second_max;
-        metrics.bytes_per_second_max = shared.layout.scheduler().limit(stated);
+        shared.writes.report_budget(&mut metrics);
         metrics.tail_bytes = shared.tails.size();
         metrics.tail_memory_bytes = shared.tails.memory();
         metrics.index_cache_bytes = shared.indexes.size();

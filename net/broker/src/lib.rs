@@ -28,4 +28,4 @@ mod share;
 mod tiering;
 mod transactions;
 
-pub use storage::SpaceLevel;
+pub use storage::{OldFiles, OldLog, SpaceLevel};

@@ -9,6 +9,8 @@ types::mutants! {
         RebuildTrustsMetadata,
         /// A recovery drops records that a node has set aside for a rebuild and could not copy again.
         RecoveryIgnoresOldLogs,
+        /// The files from before a rebuild count as dispensable as soon as the replica is in sync.
+        InSyncSupersedesOldLogs,
 
         /// Followers are not notified when retention advances the log start offset.
         NewLogStartNotSent,
@@ -61,6 +63,16 @@ types::mutants! {
         OtherHistoryCopied,
         /// A replica that has only the beginning of a damaged range counts as having none of it.
         PartialCopyIgnored,
+        /// A follower discards records without having seen that its leader can supply them again.
+        LastCopyDiscarded,
+        /// A follower keeps no note of the records that it removes to fetch them again.
+        RefetchForgotten,
+        /// A leader repairs nothing above its high watermark, although its followers wait for that.
+        RepairAwaitsFollowers,
+        /// A log stays in use although it was compacted against abandoned records.
+        AbandonedCompactionKept,
+        /// A repair copies the gaps of a replica that was compacted against abandoned records.
+        AbandonedGapCopied,
         /// A leader that is cut off from all other nodes keeps serving.
         IsolatedLeaderServes,
         /// A leader without a controller stops serving although its followers are there.

@@ -41,6 +41,7 @@ mod progress;
 mod quota;
 mod recover_quorum;
 mod run;
+mod salvage;
 mod secret_files;
 mod shard;
 mod start;

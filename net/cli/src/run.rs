@@ -22,6 +22,7 @@ use crate::produce::{self, Produce};
 use crate::profile::{self, Profile};
 use crate::quota::{self, Quota};
 use crate::recover_quorum::{self, RecoverQuorum};
+use crate::salvage::{self, Salvage};
 use crate::start::{self, Dev, Serve};
 use crate::top::{self, Top};
 use crate::topic::{self, Topic};
@@ -55,6 +56,8 @@ pub(crate) enum Command {
     /// Make a stopped node the only voter of the controller quorum, after a majority is permanently
     /// lost
     RecoverQuorum(RecoverQuorum),
+    /// Print the records that are left beside a damaged journal, as JSON for `produce`
+    Salvage(Salvage),
     /// Create, list, describe, alter, trim and delete topics on any Kafka cluster
     Topic(Topic),
     /// List, describe, set and unset client quotas on any Kafka cluster
@@ -105,6 +108,7 @@ pub fn run(args: Args) -> ExitCode {
         Command::Dev(dev) => start::dev(&dev),
         Command::Serve(serve) => start::serve(&serve),
         Command::RecoverQuorum(serve) => recover_quorum::run(&serve),
+        Command::Salvage(command) => salvage::run(command),
         Command::Topic(command) => topic::run(&command),
         Command::Quota(command) => quota::run(&command),
         Command::Acl(command) => acl::run(&command),

@@ -39,18 +39,27 @@ impl NodeConfig {
             journal_file_size_max,
             journal_size_max: self.journal_size_max,
             tail_size_max: share(self.tail_memory_max),
+            journal_size_extra: match self.given("journal.max.bytes") {
+                Some(_) => None,
+                None => Some(share(self.tail_memory_extra)),
+            },
+            tail_size_extra: share(self.tail_memory_extra),
             open_files_max: self.segment_files_max / stores,
             index_cache_size_max: share(self.index_cache_max),
             read_buffers_max: share(self.read_buffers_max()),
             aborted_size_max: share(self.aborted_size_max()),
             reserve_size: self.disk_reserve,
-            bytes_per_second_max: (self.disk_syncs_per_second == Some(0)).then_some(0),
+            divides_reserve: self.given("disk.reserve.bytes").is_none(),
+            bytes_per_second_max: self.disk_bytes_per_second.map(|it| it.0),
             producer_expiry: self.producer_expiry,
             producers_max: self.producers_max / stores,
             write_path_window: default
                 .write_path_window
                 .filter(|_| self.has_direct_write_trials),
             syncs_per_second_max: self.disk_syncs_per_second,
+            operations_per_second_max: self.disk_operations_per_second,
+            allows_naps: self.allows_naps,
+            ..default
         }
     }
 }
@@ -94,6 +103,26 @@ mod tests {
     fn the_trials_of_direct_writes_can_be_turned_off() {
         let config = NodeConfig::parse("", &["direct.write.trials.enable=false"]).unwrap();
         assert_eq!(config.store_options().write_path_window, None);
+    }
+
+    #[test]
+    fn the_limits_of_a_disk_and_naps_can_be_set() {
+        let settings = [
+            "disk.max.operations.per.second=2700",
+            "disk.max.bytes.per.second=112MiB",
+            "shards.naps.enable=false",
+        ];
+        let options = NodeConfig::parse("", &settings).unwrap().store_options();
+        assert_eq!(options.operations_per_second_max, Some(2_700));
+        assert_eq!(options.bytes_per_second_max, Some(112 << 20));
+        assert!(!options.allows_naps);
+    }
+
+    #[test]
+    fn many_shards_divide_the_reserve_unless_it_is_set() {
+        let config = NodeConfig::parse("", &["disk.reserve.bytes=16MiB"]).unwrap();
+        assert!(!config.store_options().divides_reserve);
+        assert!(NodeConfig::default().store_options().divides_reserve);
     }
 
     #[test]

@@ -39,6 +39,7 @@ mod schema;
 mod secrets;
 mod security;
 mod server_properties;
+mod setting;
 mod share_keys;
 mod sources;
 #[cfg(test)]

@@ -12,6 +12,9 @@ const SCALE_MIN: u64 = 80;
 /// pending snapshot.
 const PRODUCER_SIZE: u64 = 600;
 
+/// Spare memory raises the tails of all shards in a data directory to this size.
+const DIRECTORY_TAILS_SIZE: ByteCount = ByteCount::mib(384);
+
 /// A part of each shard's memory that is reserved for one purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pool {
@@ -79,7 +82,7 @@ impl NodeConfig {
             Pool::Requests => self.request_memory_max,
             // One share for journaled batches, one for batches too large for the journal, and a
             // quarter for the latest large writes.
-            Pool::Tail => ByteCount(self.tail_memory_max.0 / 4 * 9),
+            Pool::Tail => ByteCount(self.tail_memory_max.0 / 4 * 9 + self.tail_memory_extra.0),
             Pool::Indexes => self.index_cache_max,
             Pool::Reads => self.read_buffers_max(),
             Pool::FetchSessions | Pool::Watchlists | Pool::Replication => {
@@ -115,7 +118,7 @@ impl NodeConfig {
 
     /// Sets the memory budget for a process that may use `limit`, and shrinks the pools that are
     /// not explicitly configured until all pools fit in half of the budget. The other half is for
-    /// partitions, connections and the process itself.
+    /// partitions, connections and the process itself. The tails get what the pools leave over.
     pub fn fit_memory(&mut self, shards: u16, limit: Option<ByteCount>) {
         // The kernel charges socket buffers and its own structures to the same limit.
         let of_limit = limit.map(|limit| ByteCount(limit.0 / 8 * 7));
@@ -128,6 +131,18 @@ impl NodeConfig {
         let left = (budget.0 / 2).saturating_sub(fixed);
         let scale = left.saturating_mul(FULL_SCALE) / (full - fixed).max(1);
         *self = self.with_scale(scale.clamp(SCALE_MIN, FULL_SCALE));
+        if self.given("tail.memory.max.bytes").is_none() {
+            let shards = u64::from(shards);
+            let wanted = DIRECTORY_TAILS_SIZE.0 * ByteCount::from(self.data_dirs.len()).0 / shards;
+            let spare = (budget.0 / 2).saturating_sub(full) / shards;
+            let extra = wanted.saturating_sub(self.tail_memory_max.0).min(spare);
+            self.tail_memory_extra = ByteCount(extra);
+        }
+    }
+
+    /// Keeps the tails, and so the journals, at their usual limits.
+    pub fn forgo_spare_memory(&mut self) {
+        self.tail_memory_extra = ByteCount::ZERO;
     }
 
     /// Logs the budget that [`NodeConfig::fit_memory`] has set.
@@ -198,9 +213,28 @@ mod tests {
 
     #[test]
     fn a_large_budget_leaves_the_pools_at_their_defaults() {
-        let (config, default) = (fitted(&[], 4, 16 << 10), NodeConfig::default());
-        assert_eq!(config.pools_size(4), default.pools_size(4));
+        let (config, default) = (fitted(&[], 12, 32 << 10), NodeConfig::default());
+        assert_eq!(config.pools_size(12), default.pools_size(12));
         assert_eq!(config.store_options(), default.store_options());
+    }
+
+    #[test]
+    fn spare_memory_goes_to_the_tails_and_the_journal_unless_their_keys_are_set() {
+        let extra = |settings: &[&str], shards, limit_mib| {
+            let options = fitted(settings, shards, limit_mib).store_options();
+            let journal = options.journal_size_extra.unwrap_or(ByteCount::ZERO);
+            [options.tail_size_extra, journal].map(|it| it.0 >> 20)
+        };
+        assert_eq!(extra(&[], 1, 16 << 10), [352, 352]);
+        assert_eq!(extra(&[], 4, 16 << 10), [64, 64]);
+        assert_eq!(extra(&["data.dir=a,b"], 4, 16 << 10), [80, 80]);
+        assert_eq!(extra(&[], 1, 512), [0, 0]);
+        assert_eq!(extra(&["journal.max.bytes=64MiB"], 1, 16 << 10), [352, 0]);
+        assert_eq!(extra(&["tail.memory.max.bytes=32MiB"], 1, 16 << 10), [0, 0]);
+        for limit_mib in (1_024..4_096).step_by(64) {
+            let config = fitted(&[], 1, limit_mib);
+            assert!(config.pools_size(1).0 <= config.memory_max.unwrap().0 / 2);
+        }
     }
 
     #[test]

@@ -16,6 +16,7 @@ use super::kind::{Kind, Unit, Value};
 use super::listeners::ListenerAddress;
 use super::remote_keys::{RATE_KEYS, REMOTE_KEYS, RemoteConfig};
 use super::security::Security;
+use super::setting::Setting;
 use super::share_keys::{SHARE_KEYS, ShareDefaults};
 use super::topic_keys::TOPIC_KEYS;
 use super::voters::Voter;
@@ -93,6 +94,8 @@ macro_rules! node_keys {
             /// The size of the memory pools after fitting them to the budget, in thousandths of
             /// their defaults.
             pub(super) pool_scale: u64,
+            /// The spare memory that each shard's tails may use while many partitions are active.
+            pub(super) tail_memory_extra: ByteCount,
             /// A warning for each key whose value was out of reach.
             pub(super) adjusted: BTreeMap<&'static str, String>,
             /// The text of every explicitly set key, including topic defaults.
@@ -109,6 +112,7 @@ macro_rules! node_keys {
                     remote: RemoteConfig::new(|name| self::value(&given, name)),
                     replication_window: None,
                     pool_scale: FULL_SCALE,
+                    tail_memory_extra: ByteCount::ZERO,
                     adjusted: BTreeMap::new(),
                     given,
                 }
@@ -257,15 +261,18 @@ node_keys! {
     io_memory: ByteCount = "io.memory.bytes",
         Kind::Integer { min: MIB, max: BYTES_MAX }, Bytes, Some("2097152");
     /// The maximum size of each shard's journal in each data directory. This limits how much data
-    /// is replayed after a restart.
+    /// is replayed after a restart. If not set, it rises together with `tail.memory.max.bytes`, but
+    /// all journals stay within what the disk writes in about three seconds.
     journal_size_max: ByteCount = "journal.max.bytes",
         Kind::Integer { min: 4 * MIB, max: BYTES_MAX }, Bytes, Some("67108864");
-    /// Whether a shard whose disk is saturated tries to bypass the journal from 32 KiB instead of
+    /// Whether a node whose disk is saturated tries to bypass the journal from 32 KiB instead of
     /// 512 KiB. A trial that gains nothing can lower throughput for a second. With `false`, the
     /// threshold is always 512 KiB, even on a nearly idle disk, where it is otherwise 1.25 MiB.
     has_direct_write_trials: bool = "direct.write.trials.enable", Kind::Boolean, None, Some("true");
     /// The memory per shard for record batches that have not yet been written to their segments. An
-    /// additional quarter of this size caches the latest large writes for consumers.
+    /// additional quarter of this size caches the latest large writes for consumers. If not set,
+    /// a node with spare memory and many active partitions raises it, until all shards together
+    /// have 384 MiB for each data directory.
     tail_memory_max: ByteCount = "tail.memory.max.bytes",
         Kind::Integer { min: 8 * MIB, max: BYTES_MAX }, Bytes, Some("33554432");
     /// The maximum number of segment files that each shard keeps open. The broker lowers this value
@@ -275,15 +282,29 @@ node_keys! {
     /// The memory per shard for cached segment indexes.
     index_cache_max: ByteCount = "index.cache.max.bytes",
         Kind::Integer { min: MIB, max: BYTES_MAX }, Bytes, Some("8388608");
-    /// The maximum rate of journal syncs in each data directory, for all shards together. A sync of
-    /// 128 KiB or more does not wait for it. If not set, the broker finds the rate that the disk
-    /// sustains without stalls. With 0, it limits neither syncs nor bandwidth. `riverrun doctor`
-    /// suggests a value.
+    /// The reads, writes and syncs per second that each data directory may use. A request counts
+    /// once for each 256 KiB. If not set, the broker finds the limit from the disk's stalls. With 0,
+    /// there is none.
+    disk_operations_per_second: Option<u32> = "disk.max.operations.per.second",
+        Kind::Integer { min: 0, max: COUNT_MAX }, None, None;
+    /// The bandwidth that each data directory may use for reads and writes together. If not set, the
+    /// broker finds the limit from the disk's stalls. With 0, there is none. With both this limit
+    /// and one on operations or syncs, the broker never probes the disk.
+    disk_bytes_per_second: Option<ByteCount> = "disk.max.bytes.per.second",
+        Kind::Integer { min: 0, max: BYTES_MAX }, Bytes, None;
+    /// Whether shards wake less often while the host keeps pausing the virtual machine. That can
+    /// end the pauses, and can delay a request by 1 ms.
+    allows_naps: bool = "shards.naps.enable", Kind::Boolean, None, Some("true");
+    /// The maximum rate of journal syncs in each data directory. A sync of 128 KiB or more does not
+    /// wait for it. If not set, it is a third of `disk.max.operations.per.second`, or else the broker
+    /// finds the rate that the disk sustains without stalls. With 0, the broker looks for no limit
+    /// of any kind. `riverrun doctor` suggests a value.
     disk_syncs_per_second: Option<u32> = "disk.max.syncs.per.second",
         Kind::Integer { min: 0, max: COUNT_MAX }, None, None;
     /// The least disk space that each shard reserves in each data directory, so that it can restart,
     /// delete records and end transactions on a full disk. The reserve grows as needed to cover the
-    /// records that are only in the journal.
+    /// records that are only in the journal. If not set, more than 6 shards reserve less until
+    /// they receive large batches.
     disk_reserve: ByteCount = "disk.reserve.bytes",
         Kind::Integer { min: 0, max: BYTES_MAX }, Bytes, Some("16777216");
     /// The maximum number of incremental fetch sessions. Additional clients fetch without a
@@ -536,148 +557,6 @@ impl Default for NodeConfig {
     }
 }
 
-/// Converts a key's value to the type of its field.
-trait Setting {
-    /// Panics if the key's kind does not match the field's type, or if a required field has no
-    /// default. A test constructs every field to rule this out.
-    fn from_value(value: Option<Value>) -> Self;
-}
-
-fn number<T: TryFrom<i64>>(value: Option<&Value>) -> Option<T> {
-    match value {
-        Some(&Value::Integer(number)) => T::try_from(number).ok(),
-        _ => None,
-    }
-}
-
-macro_rules! number_setting {
-    ($($type:ty),+) => {$(
-        impl Setting for $type {
-            fn from_value(value: Option<Value>) -> Self {
-                number(value.as_ref()).expect("the key is a number in the field's range")
-            }
-        }
-
-        impl Setting for Option<$type> {
-            fn from_value(value: Option<Value>) -> Self {
-                number(value.as_ref())
-            }
-        }
-    )+};
-}
-
-number_setting!(u16, u32, usize);
-
-impl Setting for NodeId {
-    fn from_value(value: Option<Value>) -> Self {
-        Self(number(value.as_ref()).expect("the key is a 32-bit number"))
-    }
-}
-
-impl Setting for ByteCount {
-    fn from_value(value: Option<Value>) -> Self {
-        Self(number(value.as_ref()).expect("the key is a number that is not negative"))
-    }
-}
-
-impl Setting for Option<ByteCount> {
-    fn from_value(value: Option<Value>) -> Self {
-        number(value.as_ref()).map(ByteCount)
-    }
-}
-
-impl Setting for Duration {
-    fn from_value(value: Option<Value>) -> Self {
-        Self::from_millis(number(value.as_ref()).expect("the key is a number that is not negative"))
-    }
-}
-
-impl Setting for bool {
-    fn from_value(value: Option<Value>) -> Self {
-        value == Some(Value::Boolean(true))
-    }
-}
-
-impl Setting for Option<bool> {
-    fn from_value(value: Option<Value>) -> Self {
-        value.map(|value| value == Value::Boolean(true))
-    }
-}
-
-impl Setting for Option<String> {
-    fn from_value(value: Option<Value>) -> Self {
-        match value {
-            Some(Value::Text(text)) => Some(text),
-            _ => None,
-        }
-    }
-}
-
-impl Setting for Vec<PathBuf> {
-    fn from_value(value: Option<Value>) -> Self {
-        match value {
-            Some(Value::Paths(paths)) => Some(paths),
-            _ => None,
-        }
-        .expect("the key is a list of paths with a default")
-    }
-}
-
-impl Setting for Option<PathBuf> {
-    fn from_value(value: Option<Value>) -> Self {
-        match value {
-            Some(Value::Paths(paths)) => paths.into_iter().next(),
-            _ => None,
-        }
-    }
-}
-
-impl Setting for Vec<&'static str> {
-    fn from_value(value: Option<Value>) -> Self {
-        match value {
-            Some(Value::List(words)) => words,
-            _ => Self::new(),
-        }
-    }
-}
-
-impl Setting for Vec<Voter> {
-    fn from_value(value: Option<Value>) -> Self {
-        match value {
-            Some(Value::Voters(voters)) => voters,
-            _ => Self::new(),
-        }
-    }
-}
-
-impl Setting for Vec<ListenerAddress> {
-    fn from_value(value: Option<Value>) -> Self {
-        match value {
-            Some(Value::Listeners(listeners)) => listeners,
-            _ => Self::new(),
-        }
-    }
-}
-
-impl Setting for Option<Address> {
-    fn from_value(value: Option<Value>) -> Self {
-        match value {
-            Some(Value::Address(address)) => Some(address),
-            _ => None,
-        }
-    }
-}
-
-impl Setting for &'static str {
-    fn from_value(value: Option<Value>) -> Self {
-        match value {
-            Some(Value::Choice(word)) => Some(word),
-            _ => None,
-        }
-        .expect("the key is a choice with a default")
-    }
-}
-
 impl Setting for ConsoleAccess {
     fn from_value(value: Option<Value>) -> Self {
         match value {
@@ -717,7 +596,7 @@ mod tests {
     fn keys_are_few_and_have_unique_names() {
         let names: BTreeSet<_> = keys().map(|key| key.name).collect();
         assert_eq!(names.len(), keys().count());
-        assert!(NODE_KEYS.len() <= 90, "{}", NODE_KEYS.len());
+        assert!(NODE_KEYS.len() <= 93, "{}", NODE_KEYS.len());
         assert!(TOPIC_KEYS.len() <= 20, "{}", TOPIC_KEYS.len());
     }
 

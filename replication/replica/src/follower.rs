@@ -1,5 +1,6 @@
 //! The follower of one partition. It decides when to fetch, append and truncate.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use types::{LeaderEpoch, Monotonic, NodeId, Offset};
@@ -92,6 +93,9 @@ enum State {
 ///    leader or the tier has confirmed the last of them.
 /// 6. A stream only appends, and only at the log end offset. Anything else ends it, and takes a new
 ///    fetch.
+/// 7. A compacted log that has missed an unclean election is copied again, unless it ends exactly
+///    where the leader's epoch begins without having been truncated, or the caller has found all
+///    of the leader's records in it.
 #[derive(Debug)]
 pub struct Follower {
     epoch: LeaderEpoch,
@@ -109,6 +113,9 @@ pub struct Follower {
     has_reported_progress: bool,
     /// The leader's `tombstones_removed_to` when records were last copied in this epoch.
     copied_with: Option<Offset>,
+    /// The latest unclean election at the time when the log began to copy from an empty state,
+    /// or was found complete.
+    filled_after: Option<LeaderEpoch>,
     fetch_count: u64,
     /// The offset at which the latest fetch continues, if it has stayed open after a response.
     stream_end: Option<Offset>,
@@ -117,6 +124,7 @@ pub struct Follower {
     /// The backoff for the next failed fetch.
     backoff: Duration,
     presumed_loss: Option<Halted>,
+    refetched: Option<Range<Offset>>,
     state: State,
     timeouts: FetchTimeouts,
 }
@@ -144,11 +152,13 @@ impl Follower {
             is_eligible: partition.is_eligible,
             has_reported_progress: false,
             copied_with: None,
+            filled_after: None,
             fetch_count: 0,
             stream_end: None,
             reported: (Offset::ZERO, Offset::ZERO),
             backoff: timeouts.initial_backoff,
             presumed_loss: None,
+            refetched: None,
             state: State::Idle(now),
             timeouts,
         }
@@ -324,8 +334,12 @@ impl Follower {
             Step::Truncate { to, keeps_copy }
         } else if self.is_outdated(leader) || (is_first && self.may_skip_tiered()) {
             let (at, keeps_copy) = (self.restart_offset(leader), false);
+            self.refetched = Some(at.max(leader.log_start).max(self.log.start)..self.log.end);
             Step::Restart { at, keeps_copy }
         } else {
+            if self.log.is_empty() {
+                self.filled_after = self.unclean_epoch;
+            }
             self.copied_with = Some(leader.tombstones_removed_to);
             Step::Append
         };
@@ -405,6 +419,15 @@ impl Follower {
             let lowest = self.restart_offset(leader).max(leader.log_start);
             return may_restart && self.log.start > lowest;
         }
+        // No replica joins the ISR below the start of the epoch, so invariant 4 holds.
+        if self.copied_with.is_none() && self.may_lack_values() && self.log.end < leader.epoch_start
+        {
+            return true;
+        }
+        self.has_missed_tombstones(leader)
+    }
+
+    fn has_missed_tombstones(&self, leader: &LeaderMarks) -> bool {
         let removed_to = leader.tombstones_removed_to;
         let is_new = self.copied_with.is_none_or(|known| {
             known < removed_to && !mutants::is_on(Mutant::MissedTombstoneIgnored)
@@ -417,6 +440,46 @@ impl Follower {
             leader.high_watermark.max(leader.epoch_start)
         };
         is_new && self.log.end < removed_to.min(cap)
+    }
+
+    /// Returns whether compaction may have removed values in favor of records that an unclean
+    /// election has abandoned. A log that was catching up need not have had those records itself.
+    fn may_lack_values(&self) -> bool {
+        self.log.is_compacted
+            && self.tier.is_none()
+            && !self.is_electable
+            && self.is_new_loss()
+            && self.filled_after != self.unclean_epoch
+    }
+
+    /// Returns the offset at which to truncate a log that diverges from `from` on.
+    ///
+    /// A log that must be copied again gives up one more offset. It then ends below the leader's
+    /// epoch, which shows that need even after a crash (invariant 7).
+    pub fn truncation_offset(&self, from: Offset) -> Offset {
+        let is_marked = from > self.log.start && self.may_lack_values();
+        Offset::new(from.get() - i64::from(is_marked)).unwrap_or(from)
+    }
+
+    /// Returns the offsets that the current step removes only to fetch them again. This replica may
+    /// have their last intact copy, so the caller must first see that the leader can supply them.
+    pub fn refetched(&self) -> Option<Range<Offset>> {
+        self.refetched.clone().filter(|it| !it.is_empty())
+    }
+
+    /// Returns whether the current step, a restart, is unnecessary if the log has every record that
+    /// the leader has at the [`Self::refetched`] offsets.
+    pub fn may_keep_log(&self) -> bool {
+        self.may_lack_values()
+            && self.leader_marks.is_some_and(|it| {
+                self.log.start <= it.log_start && !self.has_missed_tombstones(&it)
+            })
+    }
+
+    /// Reports that the condition of [`Self::may_keep_log`] holds. The caller then completes the
+    /// step without executing it.
+    pub fn keep_log(&mut self) {
+        self.filled_after = self.unclean_epoch;
     }
 
     /// Returns whether the log is empty and may restart at a lower offset to match the leader's log
@@ -460,6 +523,9 @@ impl Follower {
             let at = self.restart_offset(leader);
             Step::Restart { at, keeps_copy }
         } else {
+            let shared_end = to;
+            let to = self.truncation_offset(shared_end);
+            self.refetched = Some(to.max(leader.log_start)..shared_end);
             Step::Truncate { to, keeps_copy }
         }))
     }
@@ -578,6 +644,7 @@ impl Follower {
     /// state in `log`.
     pub fn step_completed(&mut self, log: LogMarks, now: Monotonic) {
         self.presumed_loss = None;
+        self.refetched = None;
         self.high_watermark = self.high_watermark.min(log.end).max(log.start);
         self.update_log(log);
         if self.state == State::Writing {

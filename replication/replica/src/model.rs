@@ -109,6 +109,8 @@ pub struct LogMarks {
     pub reached_epoch: Option<LeaderEpoch>,
     /// Compaction may have removed tombstones below this offset.
     pub tombstones_removed_to: Offset,
+    /// Whether compaction may have removed records, here or on a replica that supplied them.
+    pub is_compacted: bool,
 }
 
 impl LogMarks {

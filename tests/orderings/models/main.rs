@@ -16,13 +16,14 @@
 // The product's files find their imports under these names.
 extern crate self as types;
 mod stubs;
-use stubs::{ShardId, contract, limits};
+use stubs::{Monotonic, ShardId, contract, limits, mutants, scheduling};
 
 #[path = "../../../engine/runtime/src/semaphore.rs"]
 mod semaphore;
 #[path = "../../../engine/runtime/src/waiters.rs"]
 mod waiters;
 
+mod journal;
 mod page_cache;
 mod uring;
 mod watchlist;
@@ -42,6 +43,16 @@ const MODELS: &[(&str, fn())] = &[
     ("stop", uring::a_stop_fails_only_unanswered_calls),
     ("fetch", watchlist::a_fetch_sees_every_change),
     ("fill", page_cache::no_page_is_sent_while_it_is_read),
+    (
+        "offers",
+        journal::every_chunk_is_synced_before_it_is_acknowledged,
+    ),
+    (
+        "leftover",
+        journal::a_chunk_that_does_not_fit_gets_another_writer,
+    ),
+    ("hung", journal::a_hung_shard_stops_no_other),
+    ("overdue", journal::a_hung_write_gives_up_its_copies),
 ];
 
 const DOORBELL: &str = "engine/runtime/src/uring/mesh/doorbell.rs";

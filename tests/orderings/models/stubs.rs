@@ -1,11 +1,47 @@
-//! Stand-ins for what the mesh imports. None of them takes part in its protocol.
+//! Stand-ins for what the product's files import. None of them takes part in a protocol.
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+use std::time::Duration;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShardId(pub u16);
 
 impl ShardId {
     pub fn index(self) -> usize {
         self.0.into()
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Monotonic(Duration);
+
+impl Monotonic {
+    pub fn since(self, earlier: Self) -> Duration {
+        self.0.saturating_sub(earlier.0)
+    }
+
+    pub fn after(self, duration: Duration) -> Self {
+        Self(self.0 + duration)
+    }
+}
+
+pub mod scheduling {
+    #[derive(Clone, Copy, Debug)]
+    pub struct Linger {
+        pub until: super::Monotonic,
+        pub count: u64,
+        pub naps: bool,
+    }
+}
+
+pub mod mutants {
+    #[derive(Clone, Copy)]
+    pub enum Mutant {
+        CopiesAcknowledgedOutOfOrder,
+        HungWriterAwaited,
+    }
+
+    pub fn is_on(_: Mutant) -> bool {
+        false
     }
 }
 

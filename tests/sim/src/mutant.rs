@@ -54,6 +54,19 @@ const NODE_MUTANTS: &[Mutant] = &[
     Mutant::Broker(Broker::AppendWaitsWithoutLimit),
     Mutant::Broker(Broker::MarkerWaitsWithoutLimit),
     Mutant::Broker(Broker::RefusedPlainBatchOvertaken),
+    Mutant::Storage(Storage::CopyAcknowledgedBeforeSync),
+    Mutant::Storage(Storage::CopiesAcknowledgedOutOfOrder),
+    Mutant::Storage(Storage::CopyCountsAsWritten),
+    Mutant::Storage(Storage::CopiesNotRepeated),
+    Mutant::Storage(Storage::ClosingHeadDropsCopies),
+    Mutant::Storage(Storage::CopiesNotReplayed),
+    Mutant::Storage(Storage::CopiesBeforeHeadIgnored),
+    Mutant::Storage(Storage::SyncedWriteTakenForTorn),
+    Mutant::Storage(Storage::MissingJournalIgnored),
+    Mutant::Storage(Storage::FullFileNotSealed),
+    Mutant::Storage(Storage::OfferAfterDeferredChunk),
+    Mutant::Storage(Storage::OfferWithoutGuard),
+    Mutant::Storage(Storage::HungWriterAwaited),
     Mutant::Storage(Storage::PaddedRedo),
     Mutant::Storage(Storage::TailExceedsReserve),
     Mutant::Storage(Storage::FullDiskReleasesDebt),
@@ -230,9 +243,17 @@ const REPAIRS_MUTANTS: &[Mutant] = &[
     Mutant::Broker(Broker::FailedReadsIgnored),
     Mutant::Broker(Broker::OtherHistoryCopied),
     Mutant::Broker(Broker::PartialCopyIgnored),
+    Mutant::Broker(Broker::LastCopyDiscarded),
+    Mutant::Broker(Broker::RefetchForgotten),
+    Mutant::Broker(Broker::RepairAwaitsFollowers),
+    Mutant::Broker(Broker::AbandonedCompactionKept),
+    Mutant::Broker(Broker::AbandonedGapCopied),
+    Mutant::Storage(Storage::LossCompactedAway),
     Mutant::Storage(Storage::BadSectorStopsStart),
     Mutant::Broker(Broker::RebuildTrustsMetadata),
     Mutant::Broker(Broker::RecoveryIgnoresOldLogs),
+    Mutant::Broker(Broker::InSyncSupersedesOldLogs),
+    Mutant::Storage(Storage::SalvageSkipsJournal),
     Mutant::Storage(Storage::PassedErrorBelieved),
 ];
 
@@ -375,7 +396,9 @@ mod tests {
             Storage::UploadUnchecked,
             Storage::StateKeepsOpenTransactions,
         ];
-        let elsewhere = of_transactions.len() + of_tiering.len();
+        // The tests of the capacity model catch these.
+        let of_budget = [Storage::LongQueueExceedsLimit, Storage::JournalNotCharged];
+        let elsewhere = of_transactions.len() + of_tiering.len() + of_budget.len();
         assert_eq!(storage.count() + elsewhere, Storage::ALL.len());
         let broker = all().filter(|it| matches!(it, Mutant::Broker(_)));
         assert_eq!(broker.count(), Broker::ALL.len());

@@ -33,6 +33,7 @@ mod simulation;
 mod supervisor;
 mod task;
 mod throttle;
+mod wakeup;
 mod world;
 
 pub use cipher::SimulatedCipher;
@@ -61,3 +62,4 @@ pub(crate) use task::{
     BackgroundThreads, Task, fill_random, in_background, offload, spawn_named, yield_if_due,
     yield_if_due as yield_after_slice, yield_if_due as yield_briefly_if_due, yield_now,
 };
+pub(crate) use wakeup::Wakeup;

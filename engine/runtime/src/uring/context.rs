@@ -133,6 +133,14 @@ pub(super) fn record_end() {
     ENDED.set(true);
 }
 
+/// Returns whether work that this thread has offloaded to glommio may still be running.
+pub(super) fn may_have_offloaded_work() -> bool {
+    CONTEXT.with(|context| {
+        let reactor = context.get().and_then(|it| it.reactor.as_ref());
+        reactor.is_some_and(|it| it.may_get_result())
+    })
+}
+
 /// Returns whether this thread's executor has stopped.
 pub(super) fn has_ended() -> bool {
     ENDED.get()

@@ -10,9 +10,10 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::task::{Wake, Waker};
 use std::thread;
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ use super::{clock, sys};
 use crate::job_hook;
 use crate::oneshot::{Sender, oneshot};
 use crate::pending::Pending;
+use crate::watch::Watch;
 
 /// The threads of one pool. With two, one slow job such as a directory sync does not block the
 /// rest.
@@ -84,6 +86,8 @@ pub(super) struct FileThreads {
     directories: RefCell<Vec<Arc<Pool>>>,
     others: Arc<Pool>,
     waiting: RefCell<BTreeMap<u64, Sender<()>>>,
+    /// The flags that other threads set by reporting their numbers.
+    signals: RefCell<BTreeMap<u64, Weak<Watch<bool>>>>,
     next_number: Cell<u64>,
     finished: Arc<Finished>,
 }
@@ -102,6 +106,7 @@ impl FileThreads {
             directories: RefCell::default(),
             others: Pool::new("files", None, THREADS_MAX, Priority::Files),
             waiting: RefCell::default(),
+            signals: RefCell::default(),
             next_number: Cell::new(0),
             finished: Arc::new(Finished {
                 numbers: Mutex::default(),
@@ -180,6 +185,16 @@ impl FileThreads {
         outcome.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
+    /// Returns a waker with which any thread can have the shard set a flag.
+    pub(super) fn waker_for(&self, flag: &Rc<Watch<bool>>) -> Waker {
+        let number = self.next_number.replace(self.next_number.get() + 1);
+        let mut signals = self.signals.borrow_mut();
+        signals.retain(|_, flag| flag.strong_count() > 0);
+        signals.insert(number, Rc::downgrade(flag));
+        let finished = Arc::clone(&self.finished);
+        Waker::from(Arc::new(Signal { finished, number }))
+    }
+
     /// Wakes the tasks whose jobs have finished, and returns their number.
     pub(super) fn collect(&self) -> usize {
         let has_any = &self.finished.has_any;
@@ -195,6 +210,9 @@ impl FileThreads {
             let done = self.waiting.borrow_mut().remove(number);
             // The caller may have stopped waiting.
             done.map(|done| done.send(()).ok());
+            if let Some(flag) = self.signals.borrow().get(number).and_then(Weak::upgrade) {
+                flag.set(true);
+            }
         }
         numbers.len()
     }
@@ -208,6 +226,17 @@ impl Finished {
             self.has_any.store(true, Ordering::Release);
         }
         sys::event_add(self.eventfd.as_fd(), 1).expect("the counter does not overflow");
+    }
+}
+
+struct Signal {
+    finished: Arc<Finished>,
+    number: u64,
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.finished.add(self.number);
     }
 }
 

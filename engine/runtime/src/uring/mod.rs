@@ -79,6 +79,7 @@ mod tcp;
 mod timers;
 mod turn;
 mod turn_stats;
+mod wakeup;
 mod watchdog;
 
 #[cfg(test)]
@@ -111,3 +112,4 @@ pub(crate) use task::{
     yield_now,
 };
 pub(crate) use tcp::{Accepted, Listener, ReadHalf, Traffic, WriteHalf, connect};
+pub(crate) use wakeup::Wakeup;

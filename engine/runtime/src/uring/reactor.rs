@@ -26,6 +26,8 @@ pub(super) struct Reactor {
     ready: BufferedFile,
     /// The number of pending operations that only the reactor can complete.
     pending: Cell<usize>,
+    /// The same, including those that nobody waits for any more.
+    uncollected: Cell<u64>,
 }
 
 impl Reactor {
@@ -36,12 +38,18 @@ impl Reactor {
         Ok(Self {
             ready: sys::ring_file(event),
             pending: Cell::new(0),
+            uncollected: Cell::new(0),
         })
     }
 
     /// Returns whether an operation is pending, in which case the shard must sleep in the reactor.
     pub(super) fn is_needed(&self) -> bool {
         self.pending.get() > 0
+    }
+
+    /// Returns whether one of glommio's threads may still deliver a result.
+    pub(super) fn may_get_result(&self) -> bool {
+        self.uncollected.get() > 0
     }
 
     /// Returns whether the reactor must run, given that it last ran `away` ago.
@@ -71,7 +79,9 @@ impl Reactor {
         let reactor = Rc::clone(self);
         async move {
             let guard = PendingGuard::new(reactor);
+            guard.0.uncollected.update(|count| count + 1);
             let result = operation.await;
+            guard.0.uncollected.update(|count| count - 1);
             drop(guard);
             result
         }

@@ -258,6 +258,11 @@ where
     });
     let ended = catch_unwind(run);
     context::record_end();
+    if context::may_have_offloaded_work() {
+        // glommio's threads panic if their executor is gone, which would abort a clean stop.
+        #[expect(clippy::mem_forget, reason = "the process is about to exit")]
+        std::mem::forget(executor);
+    }
     match ended {
         Ok(Ok(())) => report(Event::Ended),
         Ok(Err(error)) => report(Event::Failed(error)),

@@ -174,3 +174,29 @@ async fn a_shard_ends_early(mesh: Mesh<u64, u64>) {
 }
 
 on_shards!(calls_to_a_stopped_shard_fail, super::a_shard_ends_early);
+
+/// Shard 0 wakes each of the others twice, and sends them nothing else.
+async fn a_wakeup_crosses_shards(mesh: Mesh<std::task::Waker, ()>) {
+    if mesh.id() == ShardId(0) {
+        for _ in 0..2 * (SHARDS - 1) {
+            let (_, waker, _responder) = mesh
+                .incoming()
+                .await
+                .expect("the other shard sends its waker");
+            waker.wake();
+        }
+        return;
+    }
+    let wakeup = runtime::Wakeup::default();
+    for _ in 0..2 {
+        let early = runtime::race(wakeup.wait(), async {}).await;
+        assert_eq!(early, runtime::Either::Right(()));
+        mesh.notify(ShardId(0), wakeup.waker()).await;
+        wakeup.wait().await;
+    }
+}
+
+on_shards!(
+    a_task_is_woken_once_from_another_shard,
+    super::a_wakeup_crosses_shards
+);

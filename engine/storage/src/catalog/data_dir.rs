@@ -1,5 +1,6 @@
 //! A single data directory: its lock, its generation, and its journals and logs.
 
+use std::cell::Cell;
 use std::io;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
@@ -8,11 +9,11 @@ use runtime::{DirLock, File, LockError, OpenMode};
 use types::{ByteCount, Incarnation, NodeId, ShardId};
 
 use super::meta::{self, Meta};
-use crate::disk::{Layout, REGISTERED_NAME, Salvaged, fs, segment_name};
+use crate::disk::{Layout, REGISTERED_NAME, Salvaged, copies, fs, segment_name};
 use crate::error::Error;
 use crate::format::LogEnd;
 use crate::log_id::{Identity, LogId};
-use crate::recovery::{self, Replayed, Shutdown, list_journals};
+use crate::recovery::{self, FoundJournal, Replayed, Shutdown, list_journals};
 use crate::recovery::{Disposition, KnownLogs, with_reclaim, with_reserves, with_spare_journals};
 
 /// Advice that is appended to messages about logs that were moved to `unknown/`.
@@ -30,6 +31,7 @@ pub struct DataDir {
     shutdown: Shutdown,
     /// The machine's current boot ID, or zero if it is unknown.
     boot: u64,
+    pub(super) has_removed: Cell<bool>,
     _lock: DirLock,
 }
 
@@ -49,7 +51,8 @@ impl DataDir {
         node: NodeId,
         cluster: Option<Identity>,
     ) -> Result<Self, Error> {
-        let state = probe(path).await?;
+        let listed = list_root(path).await?;
+        let state = classify(path, &listed)?;
         if state == DirState::Empty {
             fs::create_dir_all(path).await?;
             sync_ancestors(path).await?;
@@ -94,7 +97,9 @@ impl DataDir {
         }
         // A run that was killed may have left directory entries that are not durable yet.
         fs::sync_dir(&logs).await?;
+        let has_removed = listed.iter().any(|it| layout.removed().ends_with(&it.name));
         Ok(Self {
+            has_removed: Cell::new(has_removed),
             layout,
             meta,
             shutdown,
@@ -239,7 +244,14 @@ impl DataDir {
         journals.is_ok_and(|journals| !journals.is_empty())
     }
 
-    /// Lists the shards that have a journal. All of them must be replayed before any log is opened.
+    /// Finds the end of every journal. All of them must be replayed before any log is opened.
+    ///
+    /// Fails if a journal is damaged or has a newer format, or on an I/O error.
+    pub async fn read_journals(&self) -> Result<Vec<FoundJournal>, Error> {
+        Box::pin(recovery::read_journals(&self.layout, self.shutdown)).await
+    }
+
+    /// Lists the shards that have a journal.
     pub async fn journals(&self) -> Result<Vec<ShardId>, Error> {
         list_journals(&self.layout).await
     }
@@ -261,6 +273,21 @@ impl DataDir {
         let found = list_logs(&self.layout.logs()).await?;
         replayed.find_lost(&found.iter().map(|id| id.incarnation).collect());
         Ok(())
+    }
+
+    /// Records which journals this run has begun, so that the next start notices the loss of one.
+    ///
+    /// Must be called after every store of this run is open, and before any accepts an append.
+    pub async fn record_journals(&self) -> Result<(), Error> {
+        let record = async || recovery::record_journals(&self.layout).await;
+        match Box::pin(with_reserves(self.layout.path(), record)).await {
+            // The node must start, or nothing could be deleted.
+            Err(error) if error.is_disk_full() => {
+                tracing::warn!(%error, "the disk is full: the next start may not notice a missing journal");
+                Ok(())
+            }
+            recorded => recorded,
+        }
     }
 
     /// Removes the journals of all shards numbered `shards` or higher.
@@ -362,11 +389,13 @@ impl DataDir {
         with_reserves(self.layout.path(), remove).await
     }
 
-    /// Removes the leftovers of earlier runs: the journals of shards that no longer exist, and
-    /// deleted logs.
+    /// Records this run's journals, and removes the leftovers of earlier runs: the journals of shards
+    /// that no longer exist, and deleted logs.
     pub(super) async fn clean_up(&self, shards: u16, known: &KnownLogs) -> Result<(), Error> {
-        self.retire_journals(shards).await?;
-        self.remove_deleted_logs(known).await
+        // The removals come first because they free space, but their failure must not skip the record.
+        let retired = self.retire_journals(shards).await;
+        let removed = self.remove_deleted_logs(known).await;
+        retired.and(removed).and(self.record_journals().await)
     }
 
     /// Writes the clean shutdown marker.
@@ -391,9 +420,19 @@ pub(super) enum DirState {
 /// Determines the state of `path` without writing anything. Fails with [`Error::NotADataDirectory`]
 /// if it contains unrelated files.
 pub(super) async fn probe(path: &Path) -> Result<DirState, Error> {
+    classify(path, &list_root(path).await?)
+}
+
+async fn list_root(path: &Path) -> Result<Vec<runtime::DirEntry>, Error> {
     let listed = fs::list_if_there(path).await;
-    let listed = listed.map_err(Error::io("listing", path))?;
-    if listed.iter().any(|entry| entry.name == meta::FILE_NAME) {
+    listed.map_err(Error::io("listing", path))
+}
+
+fn classify(path: &Path, listed: &[runtime::DirEntry]) -> Result<DirState, Error> {
+    if listed
+        .iter()
+        .any(|it| copies::is_either(meta::FILE_NAME, &it.name))
+    {
         return Ok(DirState::Initialized);
     }
     // These entries come from an interrupted first start or from a freshly formatted disk.

@@ -186,8 +186,8 @@ impl DataDirs {
         Ok(())
     }
 
-    /// Removes the journals of shards that no longer exist, and deleted logs, from every directory.
-    /// Must be called after every store of this run is open.
+    /// Records this run's journals in every directory, and removes those of shards that no longer
+    /// exist, and deleted logs. Must be called after every store of this run is open.
     ///
     /// Only errors in the first directory are returned. In the others, the leftovers stay until the
     /// next start.
@@ -199,7 +199,7 @@ impl DataDirs {
             {
                 let path = secondary.path.display();
                 let error: &dyn std::error::Error = &error;
-                tracing::warn!(directory = %path, error, "files of earlier runs could not be deleted");
+                tracing::warn!(directory = %path, error, "the new journals could not be recorded, or files of earlier runs could not be deleted");
             }
         }
         Ok(())

@@ -13,4 +13,4 @@ mod sole_leaders;
 
 pub use data_dir::{DataDir, UNKNOWN_LOGS_HINT};
 pub use data_dirs::DataDirs;
-pub use rebuild::find_old_logs;
+pub use rebuild::{find_old_logs, has_old_log};

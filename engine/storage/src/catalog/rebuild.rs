@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use types::{ByteCount, Incarnation};
+use types::{ByteCount, Incarnation, TopicPartition};
 use zerocopy::little_endian::U64;
 
 use super::data_dir::DataDir;
@@ -16,6 +16,7 @@ use super::list;
 use super::meta::{DATA_VERSION, LOST_LOGS_NAME, REBUILD_VERSION};
 use crate::disk::{Layout, copies, fs, shrink_file};
 use crate::error::Error;
+use crate::log_id::LogId;
 use crate::recovery::with_reclaim;
 
 const STAGING_NAME: &str = "rebuilding";
@@ -28,16 +29,30 @@ const MAGIC: [u8; 8] = *b"rrlogs\n\0";
 /// Enough for the maximum number of partitions in a cluster.
 const FILE_SIZE_MAX: ByteCount = ByteCount::mib(64);
 
-/// Returns a folder with the logs that the data directory `root` had before a rebuild, if it has one.
-pub async fn find_old_logs(root: &Path) -> Result<Option<PathBuf>, Error> {
+/// Returns the folders with the logs that the data directory `root` had before its rebuilds.
+pub async fn find_old_logs(root: &Path) -> Result<Vec<PathBuf>, Error> {
     let removed = Layout::new(root.to_path_buf(), 0).removed();
     let listed = fs::list_if_there(&removed).await;
     let listed = listed.map_err(Error::io("listing", &removed))?;
-    let found = listed.iter().find(|it| it.name.starts_with(KEPT_NAME));
-    Ok(found.map(|it| removed.join(&it.name)))
+    let found = listed.iter().filter(|it| it.name.starts_with(KEPT_NAME));
+    Ok(found.map(|it| removed.join(&it.name)).collect())
+}
+
+/// Returns whether a folder from [`find_old_logs`] has a directory for a log of this partition.
+pub async fn has_old_log(folder: &Path, partition: TopicPartition) -> Result<bool, Error> {
+    let listed = fs::list_dir(&Layout::new(folder.to_path_buf(), 0).logs()).await?;
+    let mut logs = listed
+        .iter()
+        .filter_map(|it| LogId::from_directory_name(&it.name));
+    Ok(logs.any(|it| it.partition == partition))
 }
 
 impl DataDir {
+    /// Returns whether `removed/` exists at the end of the start.
+    pub fn has_removed_files(&self) -> bool {
+        self.has_removed.get()
+    }
+
     /// Returns the logs that the node has given up and has yet to report as lost.
     pub async fn lost_logs(&self) -> Result<BTreeSet<Incarnation>, Error> {
         let path = self.layout().path().join(LOST_LOGS_NAME);
@@ -125,8 +140,9 @@ impl DataDir {
             moved.map_err(Error::io("rename", from))
         };
         with_reclaim(root, rename).await?;
+        self.has_removed.set(true);
         fs::sync_dir(&removed).await?;
-        tracing::warn!(path = %to.display(), "kept the old files, which may have the only copy of some records until all replicas of this node are in sync again (see docs/recovery.md)");
+        tracing::warn!(path = %to.display(), "kept the old files, which may have the only copy of some records until `riverrun cluster health` succeeds (see docs/recovery.md)");
         fs::sync_dir(from.parent().unwrap_or(root)).await
     }
 }

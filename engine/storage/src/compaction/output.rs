@@ -66,7 +66,7 @@ impl Output {
 
     async fn write_blocks(&mut self, bytes: &[u8]) -> io::Result<()> {
         let size = block_ceil(ByteCount::of(bytes).0);
-        self.shared.admit(size).await;
+        self.shared.admit_background(size).await;
         self.check_free_space(size).await?;
         self.file.write_at(fs::padded(bytes), self.position).await?;
         self.position += block_floor(ByteCount::of(bytes).0);

@@ -238,7 +238,7 @@ impl Pass<'_> {
         }
         let intact = pieces.intact_length.saturating_sub(pieces.position);
         let len = ByteCount(size.min(intact)).as_usize();
-        self.shared.admit(size).await;
+        self.shared.admit_background(size).await;
         let read = read_prefix(&pieces.file.file, pieces.position, len).await;
         let mut piece = read.map_err(ReadError::Io)?.into_bytes();
         if let Some(open) = &pieces.open {

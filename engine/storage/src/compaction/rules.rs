@@ -16,6 +16,7 @@
 //! | the last marker of a producer | the producer's epoch and latest decision |
 //! | the first one of a leader epoch | the end of the previous epoch |
 //! | the last one of a file | the offset at which a reader continues |
+//! | a loss batch | that a recovery has dropped these offsets |
 
 use std::sync::Arc;
 
@@ -28,6 +29,7 @@ use types::{Offset, TimestampMs};
 
 use super::keys::KeyMap;
 use super::transactions::{AbortedBatches, Unfinished, transactional_producer};
+use crate::format::is_loss_batch;
 use crate::mutants::{self, Mutant};
 
 /// The inputs for a pass's decisions. It is `Send`, because the work runs on a helper thread.
@@ -141,7 +143,10 @@ impl Rules {
         let header = batch.header();
         let is_anchor = is_last || self.is_anchor(batch);
         if header.record_count() == 0 {
-            return Ok(if is_anchor {
+            let shows_loss = is_loss_batch(header)
+                && batch.end_offset() > self.start
+                && !mutants::is_on(Mutant::LossCompactedAway);
+            return Ok(if is_anchor || shows_loss {
                 Verdict::Keep
             } else {
                 Verdict::Discard

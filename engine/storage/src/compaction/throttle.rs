@@ -11,7 +11,7 @@ use types::Monotonic;
 const REST_FACTOR: u32 = 4;
 
 /// The longest time that one piece of work is charged for. A longer piece has mostly waited for the
-/// I/O scheduler, the disk or the core, and has thus given way already.
+/// disk's budget, the disk or the core, and has thus given way already.
 const WORK_MAX: Duration = Duration::from_millis(2);
 
 /// The compaction throttle of one shard.

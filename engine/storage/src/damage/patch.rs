@@ -96,7 +96,8 @@ impl Log {
             || state.segments.is_missing(base))
     }
 
-    pub(super) fn may_be_compacted(&self) -> bool {
+    /// Returns whether the log is configured for compaction, or has been compacted earlier.
+    pub fn may_be_compacted(&self) -> bool {
         let state = self.core.state.borrow();
         state.config.compaction.is_some() || state.staged_end.has_gaps
     }

@@ -56,6 +56,12 @@ impl Log {
         self.core.state.borrow_mut().segments.refuse_loss();
     }
 
+    /// Sets whether [`Log::repair`] also takes a segment that ends above the high watermark. That is
+    /// safe only on a leader, whose history no other replica's commits can contradict.
+    pub fn set_repairs_uncommitted(&self, is_allowed: bool) {
+        self.repairs_uncommitted.set(is_allowed);
+    }
+
     /// Returns whether [`Log::accept_loss`] applies to a segment.
     pub fn is_loss_accepted(&self, segment: Offset) -> bool {
         self.core.state.borrow().segments.is_loss_accepted(segment)
@@ -167,10 +173,11 @@ impl Log {
             return Err(RepairError::Changed);
         }
         let name = segment_name(base);
+        let number = shared.files.next_number(&shared.layout);
         let aside = self
             .create_removed_dir()
             .await?
-            .join(format!("{name}.unreadable"));
+            .join(format!("{name}.{number}.unreadable"));
         let moved = runtime::rename(&directory.join(name), &aside).await;
         moved.map_err(ReadError::Io)?;
         drop(segments_lock);
@@ -311,7 +318,7 @@ impl Log {
     fn committed_segment(&self, base: Offset) -> Option<Segment> {
         let state = self.core.state.borrow();
         // The high watermark may be stuck before records that no follower can fetch.
-        let until = if state.segments.is_loss_accepted(base) {
+        let until = if state.segments.is_loss_accepted(base) || self.repairs_uncommitted.get() {
             state.offsets.durable()
         } else {
             state.offsets.high_watermark()

@@ -11,6 +11,7 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 use super::spots::Spot;
 use crate::compaction::{Output, Segment};
 use crate::error::ReadError;
+use crate::format::{is_loss_batch, loss_batch};
 use crate::index::{IndexTail, Indexed};
 use crate::log::Log;
 use crate::producers::{ProducerBatch, Producers};
@@ -132,6 +133,8 @@ pub(super) struct Rewriter {
     pub(super) tombstones: Offset,
     /// The number of offsets whose records are lost.
     pub(super) lost: u64,
+    /// The end of the last lost offsets so far.
+    lost_until: Offset,
     /// The number of empty batches from replicas that may have dropped the records.
     fillers: u64,
     /// The position of the first bytes of the old file whose records the new one lacks.
@@ -172,6 +175,7 @@ impl Rewriter {
             restores_transactions: false,
             tombstones: Offset::ZERO,
             lost: 0,
+            lost_until: Offset::ZERO,
             fillers: 0,
             first_drop: None,
             end: segment.next,
@@ -244,7 +248,10 @@ impl Rewriter {
                     }
                     let state = log.core.state.borrow();
                     let has_bytes = state.segments.missing(base).is_none_or(|it| it.next < end);
-                    if has_bytes && self.lost + self.fillers > dropped {
+                    // A recovery also takes batches that another history has compacted.
+                    let may_lack_records = self.lost + self.fillers > dropped
+                        || (self.may_have_gaps && state.segments.is_loss_accepted(base));
+                    if has_bytes && may_lack_records {
                         self.first_drop.get_or_insert(position);
                     }
                 }
@@ -281,9 +288,11 @@ impl Rewriter {
                 .map(|it| it.offsets.start)
                 .filter(|&it| it > wanted);
             let limit = before_lost.map_or(until, |it| it.min(until));
+            // A compacted log can have too many lost ranges to begin a file for each.
+            let continues = self.may_have_gaps && lost.is_some() && before_lost.is_none();
             let may_end = self
                 .size_max
-                .filter(|_| self.length > 0 && self.next == wanted);
+                .filter(|_| self.length > 0 && self.next == wanted && !continues);
             let found = match may_end {
                 Some(size_max) if self.length >= size_max => None,
                 _ => find(wanted, limit)
@@ -302,6 +311,7 @@ impl Rewriter {
                 self.epoch = self.epoch.max(lost.epoch_min);
                 let available = lost.offsets.end.min(until);
                 self.lost += available.since(wanted).unwrap_or(0);
+                self.lost_until = available;
                 (wanted, is_after_gap) = (available, true);
             } else {
                 return Err(Stop::NotFound(wanted));
@@ -350,9 +360,8 @@ impl Rewriter {
             is_same = former == Some(header.crc());
             if header.record_count() == 0 && Producer::of(header).is_none() {
                 // A batch that compaction has emptied keeps its timestamp.
-                let may_be_loss = !self.may_have_gaps
-                    || self.accepted.is_some()
-                    || header.max_timestamp() == TimestampMs::NONE;
+                let may_be_loss =
+                    !self.may_have_gaps || header.max_timestamp() == TimestampMs::NONE;
                 self.fillers += u64::from(may_be_loss && !is_same);
                 // Each replica divides the offsets that it has dropped in its own way.
                 let overlaps = first < self.next || next > until;
@@ -360,6 +369,9 @@ impl Rewriter {
                     self.epoch = header
                         .leader_epoch()
                         .map_or(self.epoch, |it| it.max(self.epoch));
+                    if is_loss_batch(header) {
+                        self.lost_until = next.min(until);
+                    }
                     self.fill(next.min(until)).await?;
                     continue;
                 }
@@ -387,11 +399,8 @@ impl Rewriter {
             // that is needed here.
             return Err(Stop::Compacted(from));
         }
-        // The other replica may have dropped listed offsets, and compacted its empty batch away.
-        let is_listed = self
-            .next_lost(wanted)
-            .is_some_and(|it| it.offsets.start < found.next);
-        self.fillers += u64::from(is_listed && self.may_have_gaps && !is_same);
+        // If no batch has followed the lost offsets, they must still not become a gap.
+        self.fill(self.lost_until).await?;
         if !is_same && found.tombstones_removed > from {
             self.tombstones = self.tombstones.max(found.tombstones_removed.min(until));
         }
@@ -413,10 +422,15 @@ impl Rewriter {
             let later = epochs()
                 .map(|(_, start)| start)
                 .find(|&start| start > first);
-            let count = later.map_or(until, |start| start.min(until)).get() - first.get();
+            let is_lost = first < self.lost_until;
+            let ends = later.into_iter().chain(is_lost.then_some(self.lost_until));
+            let count = ends.fold(until, Offset::min).get() - first.get();
             let count = i32::try_from(count).unwrap_or(i32::MAX).cast_unsigned();
-
-            let bytes = empty_batch(first, count, epoch);
+            let bytes = if is_lost {
+                loss_batch(first, count, epoch)
+            } else {
+                empty_batch(first, count, epoch)
+            };
             self.put(&bytes, epoch, first.advance(count)).await?;
             self.producers.record_gap(self.next);
         }

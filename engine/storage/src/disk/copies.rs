@@ -1,8 +1,9 @@
 //! Stores two copies of the small files without which a node cannot start.
 //!
 //! The second copy is a file of its own, so that releases up to 0.6.0 still read the first. Only
-//! the first decides whether the file exists.
+//! the first decides whether an optional file exists.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use runtime::is_unreadable;
@@ -20,7 +21,8 @@ pub(crate) async fn write(path: &Path, content: &[u8]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Parses a file, or its second copy if it is damaged. If both fail, returns the first error.
+/// Parses a file, or its second copy if it is damaged or missing. If both fail, returns the first
+/// error.
 pub(crate) async fn read<T>(
     path: &Path,
     size_max: ByteCount,
@@ -36,6 +38,11 @@ pub(crate) async fn read<T>(
     }
 }
 
+/// Returns whether `found` is the name of either copy of the file `name`.
+pub(crate) fn is_either(name: &str, found: &str) -> bool {
+    found == name || copy_of(Path::new(name)) == Path::new(found)
+}
+
 /// Removes both copies, without syncing their directory.
 pub(crate) async fn remove(path: &Path) -> Result<(), Error> {
     for path in [path.to_owned(), copy_of(path)] {
@@ -46,5 +53,6 @@ pub(crate) async fn remove(path: &Path) -> Result<(), Error> {
 }
 
 fn is_lost(error: &Error) -> bool {
-    error.is_damage() || matches!(error, Error::Io { source, .. } if is_unreadable(source))
+    error.is_damage()
+        || matches!(error, Error::Io { source, .. } if is_unreadable(source) || source.kind() == ErrorKind::NotFound)
 }

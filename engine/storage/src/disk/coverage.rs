@@ -9,7 +9,8 @@
 //!
 //! The allowance and the working space are each a quarter of the configured size. On a full disk,
 //! transactions end from the allowance, and the working space is released for write-outs, deletions
-//! and compaction. All sizes are in bytes.
+//! and compaction. A reserve that has started below its usual size has a larger allowance, so that a
+//! follower can still copy a large batch. All sizes are in bytes.
 
 use types::size::block_ceil;
 use types::{BLOCK_SIZE, ByteCount};
@@ -23,12 +24,15 @@ const SMALL_FILES_SIZE: u64 = 8 * BLOCK_SIZE;
 /// The most that the metadata log preallocates, which it may do before the journals are replayed.
 const METADATA_STEP: u64 = 256 * 1024;
 
+/// The space for a batch of the default `message.max.bytes`, and for small ones around it.
+const LARGE_BATCH_SIZE: u64 = 1280 * 1024;
+
 /// Decides how much of the reserve a batch may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
     /// It is refused on a full disk.
     Ordinary,
-    /// A follower needs it to reach the marker of an open transaction. It may use half of the allowance.
+    /// A follower needs it to reach the marker of an open transaction. It may use a part of the allowance.
     BeforeMarker,
     /// It ends a transaction, which retention cannot pass. It may use the whole allowance.
     EndsTransaction,
@@ -38,6 +42,8 @@ pub(crate) enum Priority {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Coverage {
     configured: u64,
+    /// The size to which large appends raise a reserve that has started with less.
+    usual: u64,
     /// The space that the accepted batches still need in their segments.
     pub(super) debt: u64,
     /// The size of the table with the ends of the store's logs.
@@ -45,12 +51,22 @@ pub(super) struct Coverage {
 }
 
 impl Coverage {
-    pub(super) fn new(configured: ByteCount) -> Self {
+    pub(super) fn new(configured: ByteCount, usual: ByteCount) -> Self {
         Self {
             configured: configured.0,
+            usual: usual.0,
             debt: 0,
             table: 0,
         }
+    }
+
+    /// Raises the configured size, up to the usual one, until an eighth of it holds two appends of
+    /// `size` bytes.
+    pub(super) fn for_append(mut self, size: u64) -> Self {
+        if size * 16 > self.configured {
+            self.configured = (size * 16).next_power_of_two().min(self.usual);
+        }
+        self
     }
 
     /// Returns the space that the next start needs. The table counts twice, because the file with the
@@ -60,7 +76,12 @@ impl Coverage {
     }
 
     fn allowance(self) -> u64 {
-        self.configured / 4
+        let for_followers = LARGE_BATCH_SIZE.min(self.usual / 8);
+        (self.configured / 4).max(for_followers + self.for_markers())
+    }
+
+    fn for_markers(self) -> u64 {
+        self.configured / 8
     }
 
     pub(super) fn kept_when_full(self) -> u64 {
@@ -70,8 +91,8 @@ impl Coverage {
     /// Returns the reserve with which `size` more bytes of debt can be accepted.
     pub(super) fn to_admit(self, size: u64, priority: Priority) -> u64 {
         let left = match priority {
-            Priority::Ordinary => 2 * self.allowance(),
-            Priority::BeforeMarker => self.allowance() / 2,
+            Priority::Ordinary => self.allowance() + self.configured / 4,
+            Priority::BeforeMarker => self.for_markers(),
             Priority::EndsTransaction => 0,
         };
         self.replay() + size + left
@@ -137,11 +158,13 @@ mod tests {
 
     #[test]
     fn every_size_of_the_reserve_covers_the_replay() {
-        for configured in [0, 1, 16, 1024].map(ByteCount::mib) {
-            for debt in [0, 4_096, 32 << 20, 1 << 40] {
+        for configured in [0, 1, 3, 16, 1024].map(ByteCount::mib) {
+            let usual = configured.max(ByteCount::mib(16));
+            let cases = [0, 4_096, 32 << 20, 1 << 40].map(|it| [(it, configured), (it, usual)]);
+            for (debt, usual) in cases.into_iter().flatten() {
                 let it = Coverage {
                     debt,
-                    ..Coverage::new(configured)
+                    ..Coverage::new(configured, usual)
                 };
                 let sizes = [
                     debt,

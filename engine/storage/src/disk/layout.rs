@@ -1,13 +1,15 @@
 //! The paths and file names in a data directory.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use types::{Offset, ShardId};
 
+use super::exchange::Exchange;
 use crate::format::Run;
 use crate::log_id::LogId;
-use crate::scheduling::{IoScheduler, SyncLimit};
+use crate::scheduling::DiskBudget;
 
 /// The subdirectory for logs that are missing from the metadata.
 pub const UNKNOWN_LOGS: &str = "unknown";
@@ -26,9 +28,10 @@ pub(crate) const REGISTERED_NAME: &str = "registered";
 #[derive(Clone, Debug)]
 pub struct Layout {
     root: PathBuf,
-    scheduler: Arc<Mutex<IoScheduler>>,
+    budget: Arc<Mutex<DiskBudget>>,
+    exchange: Arc<Mutex<Exchange>>,
+    backup_size: Arc<AtomicU64>,
     run: Run,
-    sync_limit: Arc<Mutex<SyncLimit>>,
 }
 
 impl Layout {
@@ -37,16 +40,11 @@ impl Layout {
         let run = Run::begin(generation);
         Self {
             root,
-            scheduler: Arc::new(Mutex::new(IoScheduler::new())),
+            budget: Arc::default(),
+            exchange: Arc::default(),
+            backup_size: Arc::default(),
             run,
-            sync_limit: Arc::new(Mutex::new(SyncLimit::new())),
         }
-    }
-
-    /// Locks the limit that all shards share. It is held only for arithmetic, which costs a round
-    /// far less than a message would.
-    pub(crate) fn sync_limit(&self) -> MutexGuard<'_, SyncLimit> {
-        runtime::lock_shared(&self.sync_limit)
     }
 
     /// Returns the data directory.
@@ -54,9 +52,28 @@ impl Layout {
         &self.root
     }
 
-    /// Locks the scheduler that all shards share.
-    pub(crate) fn scheduler(&self) -> MutexGuard<'_, IoScheduler> {
-        runtime::lock_shared(&self.scheduler)
+    /// Locks the budget that all shards share. It is held only for arithmetic, which costs a round
+    /// far less than a message would.
+    pub(crate) fn budget(&self) -> MutexGuard<'_, DiskBudget> {
+        runtime::lock_shared(&self.budget)
+    }
+
+    /// Uses the exchange that all shards share, and then wakes those that it has news for. `work` may
+    /// lock the budget, but must not block.
+    pub(crate) fn exchange<T>(&self, work: impl FnOnce(&mut Exchange) -> T) -> T {
+        let mut exchange = runtime::lock_shared(&self.exchange);
+        let result = work(&mut exchange);
+        let woken = exchange.take_woken();
+        drop(exchange);
+        for waker in woken {
+            waker.wake();
+        }
+        result
+    }
+
+    /// Returns the bytes that the optional backups in progress on all shards have claimed.
+    pub(crate) fn backup_size(&self) -> &AtomicU64 {
+        &self.backup_size
     }
 
     /// Returns the current run, which all journals in the directory share.

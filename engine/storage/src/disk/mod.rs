@@ -2,10 +2,12 @@
 
 pub(crate) mod copies;
 mod coverage;
+mod exchange;
 mod files;
 mod finding;
 pub(crate) mod fs;
 mod layout;
+mod lossy;
 mod read_buffers;
 mod reserve;
 mod salvage;
@@ -13,6 +15,7 @@ mod space;
 mod unreadable;
 
 pub(crate) use coverage::{Priority, debt_max, debt_of};
+pub(crate) use exchange::{Demand, Load, OFFER_SIZE_MAX, Offer, Step, Turn, Urgency};
 pub(crate) use files::{OpenFiles, SPARE_FILES, SegmentFile};
 pub(crate) use finding::Finding;
 pub(crate) use layout::{
@@ -21,6 +24,7 @@ pub(crate) use layout::{
     journal_index, journal_name, root_of, segment_name, segment_of, snapshot_name,
 };
 pub use layout::{Layout, UNKNOWN_LOGS};
+pub(crate) use lossy::LossyReader;
 pub(crate) use read_buffers::{ReadBuffers, ReadKind};
 pub(crate) use reserve::{Reserve, shrink_file};
 pub(crate) use salvage::{Salvaged, confirm_damage};

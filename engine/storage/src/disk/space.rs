@@ -113,11 +113,11 @@ impl Drop for Waiting<'_> {
 }
 
 impl Space {
-    pub(crate) fn new(reserve: PathBuf, size: ByteCount) -> Self {
+    pub(crate) fn new(reserve: PathBuf, size: ByteCount, usual_size: ByteCount) -> Self {
         Self {
             reserve: Reserve::new(reserve, size),
             resizing: Semaphore::new(1),
-            coverage: Cell::new(Coverage::new(size)),
+            coverage: Cell::new(Coverage::new(size, usual_size)),
             wanted: Cell::new(None),
             debt_max: Cell::new(0),
             shrink_at: Cell::new(Monotonic::ZERO),
@@ -136,15 +136,18 @@ impl Space {
 
     /// Checks that the reserve covers `size` more bytes of debt. If not, it is asked to grow.
     pub(crate) fn admit(&self, size: u64, priority: Priority) -> Result<(), Uncovered> {
-        let is_covered = self.coverage.get().to_admit(size, priority) <= self.reserve.held();
         if self.is_full() {
+            let is_covered = self.coverage.get().to_admit(size, priority) <= self.reserve.held();
             if !self.is_claimed.get() {
                 self.wake();
             }
             let is_accepted = is_covered && priority != Priority::Ordinary;
             return is_accepted.then_some(()).ok_or(Uncovered::Full);
         }
-        if is_covered {
+        // The larger size counts only once the file has it, or a full disk would release nothing.
+        let raised = self.coverage.get().for_append(size);
+        if raised.to_admit(size, priority) <= self.reserve.held() {
+            self.coverage.set(raised);
             return Ok(());
         }
         let known = self.wanted.get();
@@ -191,6 +194,10 @@ impl Space {
         if !self.is_due.get() {
             self.is_due.set(true);
         }
+    }
+
+    fn wanted_coverage(&self) -> Coverage {
+        (self.coverage.get()).for_append(self.wanted_size())
     }
 
     fn wanted_size(&self) -> u64 {
@@ -276,8 +283,7 @@ impl Space {
                     .await?;
             }
         } else if self
-            .coverage
-            .get()
+            .wanted_coverage()
             .to_admit(self.wanted_size(), Priority::Ordinary)
             <= self.reserve.held()
         {
@@ -304,7 +310,7 @@ impl Space {
 
     /// Makes room for ordinary appends. Returns `false` if the disk lacks the space.
     async fn grow(&self, leaves_headroom: bool) -> io::Result<bool> {
-        let mut coverage = self.coverage.get();
+        let mut coverage = self.wanted_coverage();
         coverage.debt += self.wanted_size();
         if self.reserve.held() >= coverage.growth_threshold() {
             return Ok(true);
@@ -323,7 +329,7 @@ impl Space {
             return Ok(());
         }
         self.shrink_at.set(now.after(SHRINK_INTERVAL));
-        let mut coverage = self.coverage.get();
+        let mut coverage = self.wanted_coverage();
         coverage.debt = self.debt_max.replace(coverage.debt) + self.wanted_size();
         self.reserve.shrink(coverage.target()).await
     }

@@ -111,7 +111,7 @@ pub(super) async fn unless_unreadable_in<T>(
 pub(crate) async fn check_disk(root: &Path) -> io::Result<()> {
     let path = root.join(META_NAME);
     match read_first_byte(&path).await {
-        Err(error) if is_unreadable(&error) => {
+        Err(error) if is_unreadable(&error) || error.kind() == io::ErrorKind::NotFound => {
             read_first_byte(&copy_of(&path)).await.or(Err(error))
         }
         read => read,

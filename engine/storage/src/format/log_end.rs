@@ -67,6 +67,11 @@ impl LogEnd {
         self.incarnation
     }
 
+    /// Returns the log start offset.
+    pub fn start(&self) -> Offset {
+        self.start
+    }
+
     /// Returns the log end offset.
     pub fn end(&self) -> Offset {
         self.next

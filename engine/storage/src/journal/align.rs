@@ -26,7 +26,7 @@ use crate::state::take_front;
 /// The log of a padding frame. No release allocates it, or takes it for an unknown log, because the
 /// ranges of unused incarnations exclude their end. The controller's placeholder of the same value
 /// is replaced before it is stored.
-const NO_LOG: Incarnation = Incarnation(u64::MAX);
+pub(crate) const NO_LOG: Incarnation = Incarnation(u64::MAX);
 
 /// The most that aligning one run adds to a chunk: a header, rounding, and the longest padding.
 const OVERHEAD_MAX: usize = 2 * frame_size(1) + 4096;
@@ -113,7 +113,7 @@ fn padding(extent: Extent, position: usize) -> Option<Draft> {
 }
 
 /// Returns a data frame with a short payload, and the other fields of `extent`.
-fn data(incarnation: Incarnation, extent: Extent, payload: VecDeque<Piece>) -> Draft {
+pub(super) fn data(incarnation: Incarnation, extent: Extent, payload: VecDeque<Piece>) -> Draft {
     let pieces = || payload.iter().map(|piece| &piece[..]);
     let size = size_of_extent(pieces().map(<[u8]>::len).sum());
     let entry = Entry::Data(Extent { size, ..extent });

@@ -17,7 +17,7 @@ use crate::state::LogCore;
 /// The number of logs that are written out and synced concurrently.
 const CONCURRENCY: u64 = 8;
 
-/// Checkpoints the oldest file whenever half of the ring is in use. Returns only when the store
+/// Checkpoints the oldest file whenever much of the ring is in use. Returns only when the store
 /// goes offline.
 ///
 /// A file that has records of a log that cannot be written out leaves the ring instead, and is kept
@@ -69,26 +69,39 @@ pub(crate) async fn checkpoint_logs(
     logs: Vec<Rc<LogCore>>,
 ) -> Result<(), Offline> {
     let slots = runtime::Semaphore::new(CONCURRENCY);
-    let tasks = TaskGroup::new();
-    for core in logs {
-        let permit = slots.acquire(1).await;
-        let shared = Rc::clone(shared);
-        tasks.spawn(Queue::Background, async move {
-            if let Err(why) = checkpoint_log(&shared, &core).await {
-                // A log that was removed needs no checkpoint, and a failure of the store is
-                // detected below.
-                tracing::debug!(log = %core.id, %why, "not checkpointed");
-            }
-            drop(permit);
-        });
+    // Once all logs are written, the file system needs only one commit for all their syncs.
+    for is_written in [false, true] {
+        let tasks = TaskGroup::new();
+        for core in logs.iter().map(Rc::clone) {
+            let permit = slots.acquire(1).await;
+            let shared = Rc::clone(shared);
+            tasks.spawn(Queue::Background, async move {
+                let done = if is_written {
+                    sync_written(&shared, &core).await
+                } else {
+                    write_durable(&shared, &core).await
+                };
+                if let Err(why) = done {
+                    // A log that was removed needs no checkpoint, and a failure of the store is
+                    // detected below.
+                    tracing::debug!(log = %core.id, %why, "not checkpointed");
+                }
+                drop(permit);
+            });
+        }
+        tasks.join_all().await;
     }
-    tasks.join_all().await;
     shared.check_online()
 }
 
 /// Writes out one log and syncs its segments, so that its durable records no longer depend on the
 /// journal.
 pub(crate) async fn checkpoint_log(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
+    write_durable(shared, core).await?;
+    sync_written(shared, core).await
+}
+
+async fn write_durable(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
     // A truncation or compaction must be applied to the files before its journal frame is dropped.
     loop {
         let changed = shared.unblocked();
@@ -100,7 +113,10 @@ pub(crate) async fn checkpoint_log(shared: &Rc<Shared>, core: &Rc<LogCore>) -> R
     }
     // Records that become durable later are left to the next checkpoint.
     let until = core.state.borrow().offsets.durable();
-    segment::write_out(shared, core, until).await?;
+    segment::write_out(shared, core, until).await
+}
+
+async fn sync_written(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
     if !mutants::is_on(Mutant::CheckpointWithoutSegmentSync) {
         segment::sync(shared, core).await?;
     }

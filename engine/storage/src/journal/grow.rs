@@ -11,19 +11,26 @@ use runtime::{AlignedBuffer, File, OpenMode};
 use types::size::block_ceil;
 use types::{ByteCount, Monotonic};
 
+use super::encode::small_file_room;
 use super::head::{HEADERS_SIZE, Head};
 use super::ring::{Journal, JournalFile};
-use super::round::small_file_room;
 use crate::config::{StoreOptions, largest_next};
 use crate::disk::{fs, journal_name};
 use crate::format::Sequence;
+use crate::scheduling::Pass;
 use crate::shared::Shared;
+use crate::sizing::{
+    RingLoad, first_file_size, has_space_for_extra, idle_ring_size, ring_size, used_ring_size,
+};
 
 /// The size of one write, in bytes.
 const PIECE_SIZE: u64 = 1024 * 1024;
 
 /// A ring with very large heads may have this many files even if that exceeds its size limit.
 const FILES_MIN: u64 = 4;
+
+/// A ring grows only this far ahead of its rounds, because filling a file takes bandwidth.
+const SPARE_FILES_MAX: usize = 2;
 
 /// The pause after an optional file did not fit. Each attempt may fill the disk for a moment.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
@@ -36,13 +43,19 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
         let changed = journal.changed.changed();
         let (size, wanted, needed) = journal.sizes();
         let next = next_file_size(&shared.options, size, needed);
-        let may_grow = size < shared.options.journal_size_max.0.max(FILES_MIN * next);
+        let may_grow = size < shared.options.ring_size_max().max(FILES_MIN * next);
         let too_small =
             may_grow && !journal.has_free() && needed > largest_next(&shared.options, size);
         let stuck = too_small || !journal.has_other();
-        let is_paused = retry_at.is_some_and(|it| runtime::now() < it || shared.space.is_full());
-        if (size >= wanted || is_paused) && !stuck {
+        let is_paused = shared.space.is_full() || retry_at.is_some_and(|it| runtime::now() < it);
+        let is_ahead =
+            size >= used_ring_size(&shared.options) && journal.free_count() >= SPARE_FILES_MAX;
+        if (size >= wanted || is_paused || is_ahead) && !stuck {
             changed.await;
+            continue;
+        }
+        if !stuck && !has_space(shared, size).await {
+            journal.stop_wanting();
             continue;
         }
 
@@ -51,12 +64,13 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
             .layout
             .journal(shared.shard)
             .join(journal_name(index));
-        let mut made = make_file(shared, &path, index, next).await;
+        let is_urgent = || !journal.has_free();
+        let mut made = make_file(shared, &path, index, next, is_urgent).await;
         // Retention needs the journal to free any space, so a smaller file is better than none.
         let least = block_ceil(needed + small_file_room(shared.options.journal_file_size) / 2);
         if stuck && least < next && made.as_ref().is_err_and(runtime::is_disk_full) {
             fs::remove_if_there(&path).await?;
-            made = make_file(shared, &path, index, least).await;
+            made = make_file(shared, &path, index, least, is_urgent).await;
         }
         match made {
             Ok(file) => journal.add_file(file),
@@ -79,6 +93,30 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
     }
 }
 
+/// Sizes the ring for its load, after a round has filled a file. `stalled_size` is the size of the
+/// ring if that round has to wait for a free file, and otherwise zero.
+pub(super) fn want_size(shared: &Shared, journal: &Journal, stalled_size: u64) {
+    if shared.space.is_full() {
+        // The ring cannot grow, and a larger goal would put off its checkpoints.
+        return;
+    }
+    let load = RingLoad {
+        active_logs: journal.active_logs(),
+        stalled_size,
+        bytes_per_second: shared.layout.budget().peak_bytes_per_second(),
+    };
+    journal.want(ring_size(&shared.options, load));
+}
+
+async fn has_space(shared: &Shared, ring_size: u64) -> bool {
+    let options = &shared.options;
+    if ring_size < options.journal_size_max.0.max(used_ring_size(options)) {
+        return true;
+    }
+    let space = runtime::disk_space(shared.layout.path()).await;
+    space.is_ok_and(|it| has_space_for_extra(options, ring_size, it))
+}
+
 /// Deletes undersized files. The directory is not synced, because a file that reappears after a
 /// crash is simply deleted again.
 async fn delete_undersized(journal: &Journal) -> io::Result<()> {
@@ -91,7 +129,11 @@ async fn delete_undersized(journal: &Journal) -> io::Result<()> {
 /// Returns the size of the next file. If the usual size is too small, a quarter is added to the
 /// needed size, so that the next new log does not outgrow the file.
 fn next_file_size(options: &StoreOptions, ring_size: u64, needed: u64) -> u64 {
-    let usual = largest_next(options, ring_size);
+    let usual = if ring_size < idle_ring_size(options) {
+        block_ceil(first_file_size(options))
+    } else {
+        largest_next(options, ring_size)
+    };
     if needed <= usual {
         usual
     } else {
@@ -103,22 +145,30 @@ fn next_file_size(options: &StoreOptions, ring_size: u64, needed: u64) -> u64 {
 /// overwriting it changes no file system metadata.
 ///
 /// The file starts with a head that marks it as unused, so a file without a valid head always
-/// indicates a torn write or damage.
+/// indicates a torn write or damage. While a round may be waiting for it, it does not wait for the
+/// disk's budget.
 pub(crate) async fn make_file(
     shared: &Shared,
     path: &Path,
     index: u64,
     size: u64,
+    is_urgent: impl Fn() -> bool,
 ) -> io::Result<JournalFile> {
     let file = File::open(path, OpenMode::Create).await?;
     file.allocate(0, size).await?;
     let mut position = 0;
     while position < size {
-        let length = PIECE_SIZE.min(size - position);
+        let piece_size = (shared.layout.budget()).piece_size(runtime::now(), PIECE_SIZE);
+        let length = piece_size.min(size - position);
+        let write = shared.layout.budget().begin_write(runtime::now());
+        if is_urgent() {
+            shared.add_journal_write(runtime::now(), length);
+        } else {
+            shared.admit(length).await;
+        }
         let zeros = AlignedBuffer::zeroed(ByteCount(length).as_usize());
-        // A round may be waiting for this file.
-        shared.add_journal_write(runtime::now(), length);
         file.write_at(zeros, position).await?;
+        (shared.layout.budget()).end_write(write, runtime::now(), Pass::Fill, length);
         position += length;
         runtime::yield_if_due().await;
     }
@@ -129,6 +179,7 @@ pub(crate) async fn make_file(
         },
         live_from: 0,
         ends: Vec::new(),
+        synced: Vec::new(),
     };
     let mut buffer = AlignedBuffer::zeroed(ByteCount(HEADERS_SIZE).as_usize());
     unused.write(&mut buffer);

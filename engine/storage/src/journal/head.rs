@@ -2,13 +2,14 @@
 //! came into use.
 //!
 //! Everything is stored twice, so that damage to one block loses nothing: two header blocks come
-//! first, then two copies of the end table, each padded to whole blocks. See
-//! docs/formats/journal.md.
+//! first, then two copies of the end table, each padded to whole blocks. Each header block also says
+//! how far the directory's journals were synced. See docs/formats/journal.md.
 
 use std::ops::Range;
 
+use types::limits::SHARDS_MAX;
 use types::size::block_ceil;
-use types::{BLOCK_SIZE, ByteCount, Incarnation, LeaderEpoch, Offset};
+use types::{BLOCK_SIZE, ByteCount, Incarnation, LeaderEpoch, Offset, ShardId};
 use zerocopy::little_endian::{I32, I64, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -42,7 +43,8 @@ struct RawHead {
     reserved_2: [u8; 20],
     version_crc: U32,
     secret: [u8; 16],
-    reserved_3: [u8; 8],
+    synced_count: U32,
+    synced_crc: U32,
     table_crc: U32,
     crc: U32,
 }
@@ -78,6 +80,9 @@ pub(crate) struct Head {
     pub(crate) live_from: u64,
     /// The end of every log of the shard, as of the last chunk before this head.
     pub(crate) ends: Vec<LogEnd>,
+    /// For each shard, a counter that was synced in its own journal before this head, or 0. A journal
+    /// that ends earlier is damaged. In a sealed file, the shard's own counter is that of the next head.
+    pub(crate) synced: Vec<u64>,
 }
 
 /// Returns the size of a head in bytes, rounded up to whole blocks.
@@ -99,21 +104,25 @@ fn table_range(entry_count: usize, copy: u64) -> Range<usize> {
 /// Reads the size of a head from its first [`HEADERS_SIZE`] bytes. Returns `None` if they contain
 /// no valid header.
 pub(crate) fn announced_size(bytes: &[u8]) -> Option<u64> {
-    let sizes = headers(bytes).map(|raw| head_size(raw.rows()));
+    let sizes = headers(bytes).map(|(raw, _)| head_size(raw.rows()));
     sizes.max()
 }
 
-/// Returns the valid headers.
+/// Returns the valid headers, with the synced counters that follow them.
 ///
 /// The two differ if a crash happened between their writes, which leaves one from the file's
 /// previous use.
-fn headers(bytes: &[u8]) -> impl Iterator<Item = RawHead> {
+fn headers(bytes: &[u8]) -> impl Iterator<Item = (RawHead, &[U64])> {
     let block = ByteCount(BLOCK_SIZE).as_usize();
     let copies = bytes.chunks(block).take(2);
     copies.filter_map(|copy| {
-        let (raw, _) = RawHead::read_from_prefix(copy).ok()?;
+        let (raw, rest) = RawHead::read_from_prefix(copy).ok()?;
+        let count = ByteCount(raw.synced_count.get().into()).as_usize();
+        let (synced, _) = <[U64]>::ref_from_prefix_with_elems(rest, count).ok()?;
         let is_head = raw.magic == MAGIC && raw.version.get() == JOURNAL_VERSION;
-        (is_head && raw.crc == checksum(raw.sequence().crc_seed(), &raw, &[])).then_some(raw)
+        let is_intact = raw.crc == checksum(raw.sequence().crc_seed(), &raw, &[])
+            && raw.synced_crc.get() == crc32c::crc32c(synced.as_bytes());
+        (is_head && is_intact).then_some((raw, synced))
     })
 }
 
@@ -130,6 +139,17 @@ impl RawHead {
 
     fn rows(&self) -> usize {
         ByteCount(self.entry_count.get().into()).as_usize()
+    }
+
+    /// Returns the header with its last checksums, followed by the synced counters.
+    fn encode(mut self, synced: &[U64]) -> Vec<u8> {
+        assert!(synced.len() <= usize::from(SHARDS_MAX));
+        self.synced_count = u32::try_from(synced.len())
+            .expect("there are few shards")
+            .into();
+        self.synced_crc = crc32c::crc32c(synced.as_bytes()).into();
+        self.crc = checksum(self.sequence().crc_seed(), &self, &[]);
+        [self.as_bytes(), synced.as_bytes()].concat()
     }
 
     fn version_checksum(&self) -> u32 {
@@ -158,12 +178,13 @@ impl Head {
         raw.version_crc = raw.version_checksum().into();
         raw.secret = secret;
         raw.table_crc = crc32c::crc32c_append(self.sequence.crc_seed(), table).into();
-        raw.crc = checksum(raw.sequence().crc_seed(), &raw, &[]);
+        let synced: Vec<U64> = self.synced.iter().map(|&it| it.into()).collect();
+        let encoded = raw.encode(&synced);
         for copy in 0..2 {
             let start = ByteCount(copy * BLOCK_SIZE).as_usize();
-            let header = bytes.get_mut(start..start + size_of::<RawHead>());
+            let header = bytes.get_mut(start..start + encoded.len());
             let header = header.expect("the buffer fits the headers");
-            header.copy_from_slice(raw.as_bytes());
+            header.copy_from_slice(&encoded);
             let dest = bytes.get_mut(table_range(self.ends.len(), copy));
             let dest = dest.expect("the buffer fits the tables");
             dest.copy_from_slice(table);
@@ -176,20 +197,34 @@ impl Head {
             let supported = JOURNAL_VERSION;
             return Err(DecodeError::NewerFormat { found, supported });
         }
-        let mut headers: Vec<RawHead> = headers(bytes).collect();
-        headers.sort_by_key(|raw| std::cmp::Reverse((raw.generation.get(), raw.counter.get())));
-        let found = headers.iter().find_map(|raw| {
+        let mut headers: Vec<_> = headers(bytes).collect();
+        headers
+            .sort_by_key(|(raw, _)| std::cmp::Reverse((raw.generation.get(), raw.counter.get())));
+        let found = headers.iter().find_map(|(raw, synced)| {
             let copies = (0..2).filter_map(|copy| bytes.get(table_range(raw.rows(), copy)));
             let mut tables = copies.filter_map(|table| read_table(raw, table));
-            Some((raw, tables.next()?))
+            Some((raw, synced, tables.next()?))
         });
-        let (raw, ends) = found.ok_or(DecodeError::INVALID)?;
+        let (raw, synced, ends) = found.ok_or(DecodeError::INVALID)?;
         Ok(Self {
             sequence: raw.sequence(),
             live_from: raw.live_from.get(),
             ends,
+            synced: synced.iter().map(|it| it.get()).collect(),
         })
     }
+}
+
+/// Returns the header in `block` with `next` as the synced counter of its own `shard`.
+///
+/// Panics if the header is not valid.
+pub(super) fn sealed_header(block: &[u8], shard: ShardId, next: u64) -> Vec<u8> {
+    let (raw, synced) = headers(block).next().expect("this run has encoded it");
+    let index = usize::from(shard.0);
+    let mut synced = synced.to_vec();
+    synced.resize(synced.len().max(index + 1), U64::new(0));
+    *synced.get_mut(index).expect("the list has been extended") = U64::new(next);
+    raw.encode(&synced)
 }
 
 /// Returns the content of a file that every reader of journal files refuses as too new.
@@ -258,7 +293,7 @@ fn end(raw: &RawEnd) -> Option<LogEnd> {
     })
 }
 
-const _: () = assert!(size_of::<RawHead>() as u64 <= BLOCK_SIZE);
+const _: () = assert!(size_of::<RawHead>() as u64 + 8 * SHARDS_MAX as u64 <= BLOCK_SIZE);
 
 #[cfg(test)]
 mod tests {
@@ -282,6 +317,7 @@ mod tests {
             },
             live_from: 8,
             ends: vec![LogEnd::empty(Incarnation(1)), end],
+            synced: Vec::new(),
         }
     }
 
@@ -302,6 +338,35 @@ mod tests {
     fn the_golden_head_is_read() {
         let then = crate::golden::golden("journal_head_v2.bin", &written(&head()));
         assert_eq!(Head::read(&then), Ok(head()));
+    }
+
+    #[test]
+    fn the_synced_counters_of_all_shards_need_one_intact_copy() {
+        let mut head = head();
+        head.synced = (1..=u64::from(SHARDS_MAX)).collect();
+        let intact = written(&head);
+        assert_eq!(intact[80..84], [0, 1, 0, 0]);
+        assert_eq!(intact[96..105], [1, 0, 0, 0, 0, 0, 0, 0, 2]);
+        for at in 80..96 + 8 * head.synced.len() {
+            let mut bytes = intact.clone();
+            bytes[at] ^= 1 << (at % 8);
+            assert_eq!(Head::read(&bytes).as_ref(), Ok(&head), "byte {at}");
+            bytes[4096 + at] ^= 1 << (at % 8);
+            assert_eq!(Head::read(&bytes), Err(DecodeError::INVALID), "byte {at}");
+        }
+    }
+
+    #[test]
+    fn a_torn_seal_leaves_the_head_as_it_was() {
+        let mut bytes = written(&head());
+        let header = sealed_header(&bytes[..4096], ShardId(200), 50);
+        bytes[..512].copy_from_slice(&header[..512]);
+        assert_eq!(Head::read(&bytes), Ok(head()));
+        bytes[..header.len()].copy_from_slice(&header);
+        let mut sealed = head();
+        sealed.synced.resize(200, 0);
+        sealed.synced.push(50);
+        assert_eq!(Head::read(&bytes), Ok(sealed));
     }
 
     #[test]

@@ -56,6 +56,7 @@ pub(super) async fn keep_oldest(
         },
         live_from: *counters.start(),
         ends,
+        synced: Vec::new(),
     };
     let mut bytes = vec![0; ByteCount(head_size(failed.len())).as_usize()];
     note.write(&mut bytes);

@@ -18,24 +18,41 @@
 //! 4. Waiters are woken only after the sync that covers their data (`round`).
 //! 5. Directly written batches are synced in their segment before their frame is staged
 //!    (`segment::direct`).
+//! 6. A chunk is also durable once a copy is synced in another shard's journal, if all earlier chunks
+//!    are durable (`disk::exchange`). Until its own journal has it, that shard repeats the copy in the
+//!    first chunk after each head (`round`). Rules 2 and 3 count only a journal's own syncs.
+//! 7. A head says how far every journal of the directory is synced (`ring`). It thus replaces the copies
+//!    that are no longer repeated with the proof that their owners' writes were not torn.
+//! 8. Once a head is synced, the previous file gets its counter (`seal`). No chunk after that head is
+//!    durable earlier, so recovery notices the loss of a newest file that has durable chunks.
 
 mod align;
 mod checkpoint;
 mod chunk;
+mod copies;
+mod deferred;
 mod draft;
+mod encode;
 mod grow;
+mod guard;
 mod head;
 mod kept;
+mod offered;
 mod read;
 mod ring;
 mod round;
+mod seal;
 mod version_1;
 
+pub(crate) use align::NO_LOG;
 pub(crate) use checkpoint::{
     checkpoint_log, checkpoint_logs, fail_journal, has_failed_before_checkpoint, run_checkpoints,
 };
 pub(crate) use chunk::{CHUNK_HEADER_SIZE, ChunkHeader};
+pub(crate) use copies::{ChunkCopy, read_copies};
+pub(crate) use encode::{chunk_size_max, small_file_room};
 pub(crate) use grow::{make_file, run_growth};
+pub(crate) use guard::OFFER_GUARD_NAME;
 pub(crate) use head::{HEADERS_SIZE, Head, head_size};
 pub(crate) use kept::{GUARD_NAME, kept_index};
 pub(crate) use read::{
@@ -43,4 +60,4 @@ pub(crate) use read::{
     read_frames, read_head,
 };
 pub(crate) use ring::{Journal, JournalFile};
-pub(crate) use round::{chunk_size_max, run_rounds, small_file_room};
+pub(crate) use round::{release_copies, run_rounds};

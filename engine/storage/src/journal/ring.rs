@@ -42,10 +42,9 @@ pub(crate) struct LiveFile {
     pub(crate) logs: Vec<Rc<LogCore>>,
 }
 
-/// The file, position and sequence number allocated to a chunk.
+/// The position in the current file and the sequence number that are allocated to a chunk.
 #[derive(Debug)]
 pub(crate) struct Slot {
-    pub(crate) file: Rc<JournalFile>,
     pub(crate) position: u64,
     pub(crate) sequence: Sequence,
     pub(crate) live_from: u64,
@@ -84,6 +83,8 @@ struct State {
     retired: Vec<(Rc<JournalFile>, u64)>,
     /// Files that a replay may need, oldest first. The last one is being written.
     live: VecDeque<LiveFile>,
+    /// The first block of the current file, for its seal.
+    header: Vec<u8>,
     /// The index for the name of the next new file.
     next_index: u64,
     next_ordinal: u64,
@@ -112,7 +113,6 @@ impl State {
         let live = self.live.back().expect("a ring has a current file");
         assert!(self.position <= live.file.size);
         Slot {
-            file: Rc::clone(&live.file),
             position,
             sequence: self.sequence,
             live_from: self.live_from(),
@@ -133,9 +133,15 @@ impl State {
         full + self.position
     }
 
-    /// Returns whether half of the ring is live and there is a full file to checkpoint.
+    /// Returns whether much of the ring is live and there is a full file to checkpoint. A ring that
+    /// keeps up with its growth counts with the size that it may reach.
     fn is_checkpoint_due(&self) -> bool {
-        self.live.len() >= 2 && self.live_size() >= self.size / 2
+        let size = if self.free.is_empty() {
+            self.size / 2
+        } else {
+            crate::sizing::live_size_max(self.size.max(self.wanted_size), self.live.len())
+        };
+        self.live.len() >= 2 && self.live_size() >= size
     }
 
     /// Removes free files that can no longer hold a head and the largest chunk, because logs were
@@ -194,6 +200,7 @@ impl Journal {
             undersized: Vec::new(),
             retired: others.into_iter().map(|file| (Rc::new(file), 0)).collect(),
             live: VecDeque::new(),
+            header: Vec::new(),
             next_index,
             next_ordinal: 0,
             sequence: Sequence { run, counter: 0 },
@@ -286,6 +293,13 @@ impl Journal {
         (Rc::clone(&live.file), state.sequence.counter)
     }
 
+    /// Returns the current file and its first block, or `None` before the first head.
+    pub(super) fn current_header(&self) -> Option<(Rc<JournalFile>, Vec<u8>)> {
+        let state = self.state.borrow();
+        let live = state.live.back()?;
+        Some((Rc::clone(&live.file), state.header.clone()))
+    }
+
     /// Starts using a free file, by writing and syncing a head with the ends of all logs.
     ///
     /// The caller must have synced every chunk, and must not allocate any meanwhile. Returns
@@ -305,11 +319,14 @@ impl Journal {
         if self.state.borrow_mut().drop_undersized() || needed < before {
             self.notify_changed();
         }
-        let Some((file, head, ordinal)) = self.take_free(ends) else {
+        // This covers every copy that the caller will not repeat (rule 7).
+        let synced = shared.layout.exchange(|it| it.written());
+        let Some((file, head, ordinal)) = self.take_free(ends, synced) else {
             return Ok(false);
         };
         let mut buffer = AlignedBuffer::zeroed(ByteCount(head_size).as_usize());
         head.write(&mut buffer);
+        let header = buffer.split_at(ByteCount(BLOCK_SIZE).as_usize()).0.to_vec();
         let should_abort = || shared.is_closing();
         let space = &shared.space;
         space
@@ -317,6 +334,7 @@ impl Journal {
             .await?;
         {
             let state = &mut *self.state.borrow_mut();
+            state.header = header;
             state.position = head_size;
             state.durable_through = head.sequence.counter;
             state.free_retired(head.sequence.counter);
@@ -331,7 +349,11 @@ impl Journal {
         Ok(true)
     }
 
-    fn take_free(&self, ends: Vec<LogEnd>) -> Option<(Rc<JournalFile>, Head, u64)> {
+    fn take_free(
+        &self,
+        ends: Vec<LogEnd>,
+        synced: Vec<u64>,
+    ) -> Option<(Rc<JournalFile>, Head, u64)> {
         let state = &mut *self.state.borrow_mut();
         // Rule 2: everything before the head is synced.
         assert_eq!(state.durable_through, state.sequence.counter);
@@ -347,6 +369,7 @@ impl Journal {
             sequence: state.sequence,
             live_from: state.live_from(),
             ends,
+            synced,
         };
         Some((file, head, ordinal))
     }
@@ -373,7 +396,26 @@ impl Journal {
     /// Cancels pending growth when the disk is full.
     pub(crate) fn stop_wanting(&self) {
         let mut state = self.state.borrow_mut();
+        let was_due = state.is_checkpoint_due();
         state.wanted_size = state.size;
+        let is_new = !was_due && state.is_checkpoint_due();
+        drop(state);
+        if is_new {
+            self.notify_changed();
+        }
+    }
+
+    pub(super) fn free_count(&self) -> usize {
+        self.state.borrow().free.len()
+    }
+
+    /// Returns the size of the ring's smallest file.
+    pub(super) fn file_size_min(&self) -> u64 {
+        let state = self.state.borrow();
+        let live = state.live.iter().map(|live| &live.file);
+        let retired = state.retired.iter().map(|(file, _)| file);
+        let files = state.free.iter().chain(retired).chain(live);
+        files.map(|file| file.size).min().unwrap_or(0)
     }
 
     /// Returns whether a file of the needed size is free.

@@ -1,57 +1,36 @@
 //! Group commit. A round collects the pending data of all logs into one chunk, writes and syncs it,
 //! and then wakes the waiters.
 //!
-//! Only one round is in flight at a time. Appends that arrive meanwhile form the next round.
+//! A shard has only one round in flight at a time. Appends that arrive meanwhile form the next round.
+//! If another shard of the directory is about to write, small chunks join its round instead
+//! (`disk::exchange`).
 
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::{AlignedBuffer, Either, Gather, Queue, Synced, Task, WriteBuffer};
-use types::size::{block_ceil, block_floor};
+use runtime::{Either, Queue, Synced, Task, Wakeup};
+use types::size::block_floor;
 use types::{BLOCK_SIZE, ByteCount, Monotonic};
 
-use super::align::{Room, align};
-use super::chunk::{CHUNK_ALIGNMENT, CHUNK_HEADER_SIZE};
-use super::draft::{self, Budget, Draft, Left, Staged};
-use super::ring::{ChunkPosition, Journal, Slot};
-use crate::config::{aligned_size_min, journalled_size_max};
+use super::copies;
+use super::deferred::{self, Deferred};
+use super::draft::{Draft, Staged};
+use super::encode::{self, Built, Chunk, chunk_size_max, empty_chunk, small_file_room};
+use super::grow::want_size;
+use super::guard::Guard;
+use super::head::head_size;
+use super::offered::{self, Offered};
+use super::ring::{ChunkPosition, Journal};
+use super::seal::Seal;
+use crate::disk::{Demand, Load, OFFER_SIZE_MAX, Offer, Step, Turn, Urgency, fs};
 use crate::error::Offline;
-use crate::format::{frame_padding, frame_size};
 use crate::mutants::{self, Mutant};
-use crate::scheduling::{Linger, Pass, Round, RoundPacer};
+use crate::scheduling::{GATHERING_MAX, LINGER_BYTES_MAX, Linger, Pacer, Round};
 use crate::shared::Shared;
 
-/// The maximum size of a chunk, unless a single batch is larger.
-const CHUNK_SIZE_MAX: usize = 1024 * 1024;
-
-/// The ring should have twice this much space for each log with frames in the current file.
-const RING_SIZE_PER_LOG: u64 = 64 * 1024;
-
-/// Returns the space that a chunk with the largest batch takes in its file.
-pub(crate) fn chunk_size_max(file_size: ByteCount) -> u64 {
-    let overhead = ByteCount::from(CHUNK_HEADER_SIZE + frame_size(0)).0;
-    block_ceil(journalled_size_max(file_size) + overhead)
-}
-
-/// Returns the space for chunks in the small files with which a new shard starts on a full disk.
-pub(crate) fn small_file_room(file_size: ByteCount) -> u64 {
-    block_ceil(file_size.0 / 32).max(4 * BLOCK_SIZE)
-}
-
-/// The content of a chunk before it is encoded.
-struct Chunk {
-    drafts: Vec<Draft>,
-    staged: Vec<Staged>,
-}
-
-/// An encoded chunk, padded to whole blocks.
-struct Built {
-    slot: Slot,
-    buffer: WriteBuffer,
-    /// The end of the chunk in the buffer, rounded up to the chunk alignment.
-    end: usize,
-}
+/// The interval at which a shard that waits for the owners of its copies looks again.
+const RELEASE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// An in-flight sync of deferred chunks.
 struct DeferredSync {
@@ -64,45 +43,103 @@ struct DeferredSync {
 
 /// Runs the rounds of a shard until its store is closed. Fails if the store goes offline.
 pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Result<(), Offline> {
-    let pacer = RoundPacer::new(shared.options.syncs_per_second_max);
     let mut rounds = Rounds {
-        shared,
+        held_size_max: (journal.live_size() > 0).then(|| held_size_max(&shared, &journal)),
+        shared: Rc::clone(&shared),
         journal,
         deferred: Deferred::default(),
         deferred_sync: None,
-        pacer,
+        offered: Offered::default(),
+        guard: Guard::new(),
+        seal: Seal::new(),
+        wakeup: Wakeup::default(),
         has_remainder: false,
+        paced_until: Monotonic::ZERO,
+        has_repeated: false,
+        is_limited: false,
+        is_napping: false,
+        pacer: Pacer::default(),
     };
+    (shared.layout).exchange(|it| it.join(shared.shard, rounds.wakeup.waker()));
     loop {
         rounds.wait().await?;
-        rounds.shared.check_online()?;
-        if rounds.shared.queues.pending.is_empty() {
+        shared.check_online()?;
+        if shared.queues.pending.is_empty() && !rounds.has_offers_to_finish() {
             rounds.sync_deferred().await?;
-            if rounds.shared.is_drained() {
-                return Ok(());
+            if shared.is_drained() && rounds.is_all_synced() {
+                let removed = Box::pin(rounds.guard.remove(&shared)).await;
+                return removed.map_err(|error| shared.fail("journal guard", &error));
             }
             continue;
         }
-        let due = rounds.linger().await;
-        rounds.round(due).await?;
+        if let Some(turn) = rounds.next_turn().await? {
+            rounds.round(turn).await?;
+        }
         rounds.sync_deferred().await?;
         runtime::yield_briefly_if_due().await;
     }
 }
 
+/// Waits until no replay needs the copies in a store's journal. Returns `false` if one of their
+/// owners has failed or hangs.
+pub(crate) async fn release_copies(shared: &Shared) -> bool {
+    let deadline = runtime::now().after(offered::AGE_MAX * 2);
+    while !held_copies(shared).is_empty() && !mutants::is_on(Mutant::ClosingHeadDropsCopies) {
+        if runtime::now() >= deadline {
+            return false;
+        }
+        runtime::sleep(RELEASE_INTERVAL).await;
+    }
+    true
+}
+
+fn held_copies(shared: &Shared) -> Vec<Offer> {
+    shared.layout.exchange(|it| it.held(shared.shard))
+}
+
+/// Returns the size of the copies that any file of the ring has room to repeat.
+fn held_size_max(shared: &Shared, journal: &Journal) -> u64 {
+    let room = (journal.file_size_min()).saturating_sub(head_size(shared.logs.count()));
+    room.min(shared.options.journal_file_size.0) / 4
+}
+
+/// At most one of `deferred` and `offered` has chunks.
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent facts about the last write"
+)]
 struct Rounds {
     shared: Rc<Shared>,
     journal: Rc<Journal>,
     deferred: Deferred,
     deferred_sync: Option<DeferredSync>,
-    pacer: RoundPacer,
+    offered: Offered,
+    guard: Guard,
+    seal: Seal,
+    wakeup: Wakeup,
+    /// `None` if a full disk has delayed the journal's first head. The `ends` file then does not list
+    /// the journal, so other shards must not rely on it.
+    held_size_max: Option<u64>,
     /// Whether the last chunk had no room for some appends, which the backlog no longer counts.
     has_remainder: bool,
+    /// Shortly after a synced chunk, even appends that need no sync wait for their turn. Others are
+    /// likely to join them, and a sync costs two operations after a deferred chunk.
+    paced_until: Monotonic,
+    /// Whether the current file begins with repeated copies.
+    has_repeated: bool,
+    /// Whether the disk had a limit on operations or syncs at the last write.
+    is_limited: bool,
+    is_napping: bool,
+    /// Spaces out this shard's rounds while the disk has no such limit.
+    pacer: Pacer,
 }
 
 impl Rounds {
-    /// Waits until there is work, a deferred sync completes, or the next deferred sync is due.
+    /// Waits until there is work, a deferred sync completes, or earlier chunks are due.
     async fn wait(&mut self) -> Result<(), Offline> {
+        if self.has_offers_to_finish() {
+            return Ok(());
+        }
         let work = self.shared.queues.pending.wait();
         if let Some(sync) = &mut self.deferred_sync {
             if let Either::Left(synced) = runtime::race(&mut sync.task, work).await {
@@ -110,8 +147,8 @@ impl Rounds {
             }
             return Ok(());
         }
-        match self.deferred.due() {
-            None if self.shared.is_drained() || self.shared.check_online().is_err() => {}
+        match self.deferred.due().or_else(|| self.offered.due()) {
+            _ if self.shared.is_drained() || self.shared.check_online().is_err() => {}
             None => work.await,
             Some(due) => {
                 runtime::race(work, runtime::sleep_until(due)).await;
@@ -120,181 +157,311 @@ impl Rounds {
         Ok(())
     }
 
-    /// On a busy shard or a limited disk, gives more appends time to join the round. Returns the
-    /// deadline of that wait.
-    async fn linger(&self) -> Option<Monotonic> {
+    fn has_offers_to_finish(&self) -> bool {
+        self.offered.has_unsynced() || self.must_write_offered()
+    }
+
+    /// Returns whether the offered chunks cannot wait for a later round of this shard.
+    fn must_write_offered(&self) -> bool {
+        let is_due = |due| self.has_remainder || self.shared.is_closing() || runtime::now() >= due;
+        self.offered.due().is_some_and(is_due)
+    }
+
+    fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty() || self.deferred_sync.is_some()
+    }
+
+    fn is_all_synced(&self) -> bool {
+        self.offered.is_empty() && !self.has_deferred()
+    }
+
+    /// Waits until the shard may write. Returns `None` if other shards have synced all its work.
+    async fn next_turn(&mut self) -> Result<Option<Turn>, Offline> {
+        let shared = Rc::clone(&self.shared);
+        let mut due = None;
+        if !self.has_offers_to_finish() {
+            if !shared.queues.pending.needs_sync() && runtime::coarse_now() >= self.paced_until {
+                return Ok(Some(Turn::default()));
+            }
+            let backlog = &shared.queues.backlog;
+            if backlog.is_unfinished() && !self.has_remainder {
+                runtime::race(backlog.until_finished(), runtime::sleep(GATHERING_MAX)).await;
+            }
+            self.linger_for_direct_writes().await;
+            due = self.linger_under_load().await;
+        }
+        let mut offer = None;
+        loop {
+            shared.check_online()?;
+            let now = runtime::now();
+            let demand = self.demand(now);
+            let (step, synced) = shared.layout.exchange(|exchange| {
+                if let Some((offer, urgency)) = offer.take() {
+                    exchange.offer(offer, urgency);
+                }
+                let budget = |waiting| {
+                    let budget = shared.layout.budget();
+                    budget
+                        .linger(now, waiting)
+                        .filter(|_| budget.limits_rounds())
+                };
+                let step = exchange.step(shared.shard, now, demand, budget);
+                (step, exchange.synced(shared.shard))
+            });
+            self.complete_offers(synced);
+            match step {
+                Step::Write(mut turn) => {
+                    turn.due = turn.due.or(due);
+                    return Ok(Some(turn));
+                }
+                Step::Offer => offer = self.offer().map(|it| (it, demand.urgency)),
+                Step::Wait(linger) => self.linger(linger, self.wakeup.wait()).await,
+                Step::Idle => return Ok(None),
+            }
+        }
+    }
+
+    fn demand(&self, now: Monotonic) -> Demand {
         let backlog = &self.shared.queues.backlog;
-        if self.shared.is_closing() || self.has_remainder {
+        let must_write = self.must_write_offered();
+        // Recovery stops at the first missing chunk, so a copy is of no use after an unsynced one.
+        let is_in_order = !self.has_deferred() || mutants::is_on(Mutant::OfferAfterDeferredChunk);
+        let load = Load {
+            appends: backlog.count(),
+            size: backlog.size(),
+        };
+        Demand {
+            pending: (must_write || !self.shared.queues.pending.is_empty()).then_some(load),
+            urgency: self.urgency(),
+            may_offer: is_in_order
+                && !must_write
+                && self.seal.is_done()
+                && !self.offered.is_full()
+                && self.guard.is_available(&self.shared, now),
+            wants_turn: self.offered.is_due_soon(now),
+            is_limited: self.is_limited,
+            room: self.room().saturating_sub(copies::OVERHEAD),
+            held_size_max: self.held_size_max.unwrap_or(0),
+        }
+    }
+
+    fn urgency(&self) -> Urgency {
+        let backlog = &self.shared.queues.backlog;
+        if self.shared.is_closing() || self.has_remainder || backlog.size() >= LINGER_BYTES_MAX {
+            Urgency::Now
+        } else if backlog.is_urgent() {
+            Urgency::Soon
+        } else {
+            Urgency::Normal
+        }
+    }
+
+    /// Returns the space for the next chunk in the current file.
+    fn room(&self) -> u64 {
+        block_floor(self.journal.remaining())
+    }
+
+    /// On a saturated disk, lets the frames of several direct writes share a chunk.
+    async fn linger_for_direct_writes(&self) {
+        let backlog = &self.shared.queues.backlog;
+        if backlog.size() == 0
+            && self.urgency() == Urgency::Normal
+            && self.shared.writes.expects_direct_frames()
+        {
+            let linger = Linger::for_direct_writes(runtime::now());
+            self.linger(linger, std::future::pending()).await;
+            backlog.hurry();
+        }
+    }
+
+    /// Without a limit, a shard lingers for its own load only, so that busy shards do not wait for each
+    /// other. Returns the deadline.
+    async fn linger_under_load(&self) -> Option<Monotonic> {
+        if self.is_limited || self.urgency() != Urgency::Normal {
             return None;
         }
-        let now = runtime::now();
-        let linger = if self.shared.writes.expects_direct_frames() && !backlog.has_payload() {
-            Linger::for_direct_writes(now)
-        } else {
-            self.pacer.linger(now, backlog.count())?
-        };
-        backlog.linger(linger).await;
-        let waited = runtime::now().since(now);
-        self.shared.count(|counters| counters.linger_time += waited);
+        let waiting = self.shared.queues.backlog.count();
+        let mut linger = self.pacer.linger(runtime::now(), waiting, false)?;
+        linger.naps &= self.is_napping;
+        self.linger(linger, std::future::pending()).await;
         Some(linger.until)
     }
 
-    async fn round(&mut self, due: Option<Monotonic>) -> Result<(), Offline> {
-        let carried = self.shared.queues.backlog.take();
-        let chunk = self.collect();
-        self.has_remainder = !self.shared.queues.pending.is_empty();
-        if chunk.drafts.is_empty() {
-            if !self.shared.queues.pending.is_empty() {
-                self.next_file().await?;
-            }
-            return Ok(());
+    async fn linger(&self, linger: Linger, woken: impl Future<Output = ()>) {
+        let backlog = &self.shared.queues.backlog;
+        let began = (backlog.count() > 0).then(runtime::now);
+        let news = runtime::race(woken, backlog.until_enough(linger.count));
+        self.shared.writes.linger_round(linger, news).await;
+        if let Some(began) = began {
+            let waited = runtime::now().since(began);
+            self.shared.count(|counters| counters.linger_time += waited);
         }
-        let began = runtime::now();
-        let payload: usize = chunk.drafts.iter().map(Draft::payload_size).sum();
-        let payload = ByteCount::from(payload);
-        let defers = may_defer(&chunk.staged);
-        let built = self.build(chunk.drafts, defers);
-        self.shared.count(|counters| {
-            counters.rounds += 1;
-            counters.journal_written_bytes += built.buffer.size().0;
-            counters.copied_bytes += built.buffer.copied_size().0;
-            counters.journal_payload_bytes += payload.0;
-        });
-        // Deferred chunks share their blocks.
-        let size = if defers { payload } else { built.buffer.size() };
-        self.shared.add_journal_write(began, size.0);
-        if defers {
-            return self.defer(built, chunk.staged).await;
-        }
-        if mutants::is_on(Mutant::AcknowledgeBeforeSync) {
-            for staged in &chunk.staged {
-                staged
-                    .core
-                    .journaled(staged.end, staged.truncations, Synced::Yes);
-            }
-        }
-        let counter = built.slot.sequence.counter;
-        // Recovery stops at the first missing chunk, so all earlier chunks must be synced along
-        // with this one.
-        self.finish_deferred_sync().await?;
-        let measured = self.shared.writes.measure(Pass::OneOfTwo, payload.0);
-        if self.deferred.is_empty() {
-            self.write(&built.slot, built.buffer, Synced::Yes).await?;
-        } else {
-            self.write(&built.slot, built.buffer, Synced::No).await?;
-            let synced = built.slot.file.file.sync_data();
-            self.check(self.shared.writes.awaited(synced).await)?;
-            let deferred = self.deferred.take();
-            self.complete(deferred);
-        }
-        measured.finish();
-        let ended = runtime::now();
-        let round = Round {
-            due,
-            began,
-            ended,
-            size: payload.0,
-            carried,
-            arrived: self.shared.queues.backlog.count(),
-            busy_time: runtime::busy_time(),
-        };
-        self.pacer
-            .record(round, &mut self.shared.layout.sync_limit());
-        self.end_sync(counter, ended.since(began), chunk.staged);
-        let layout = &self.shared.layout;
-        layout.scheduler().observe_round(began, ended, payload.0);
-        Ok(())
     }
 
-    /// Takes as many frames from the pending logs as fit into one chunk and the current file.
-    fn collect(&self) -> Chunk {
-        let block = ByteCount(BLOCK_SIZE).as_usize();
-        let remaining = ByteCount(self.journal.remaining()).as_usize() / block * block;
-        let remaining = remaining.saturating_sub(CHUNK_HEADER_SIZE);
-        let mut budget = Budget {
-            size: remaining.min(CHUNK_SIZE_MAX - CHUNK_HEADER_SIZE),
-            first_size: remaining,
-        };
-        let ordinal = self.journal.ordinal();
-        let mut chunk = Chunk {
-            drafts: Vec::new(),
-            staged: Vec::new(),
-        };
-        while let Some(core) = self.shared.queues.pending.take() {
-            let is_new =
-                core.state.borrow().journal_files.back().map(|file| file.0) != Some(ordinal);
-            // On a full disk, a direct write could wait for space, and markers would wait for it.
-            let direct_size_min = (!self.shared.space.is_full())
-                .then(|| crate::segment::direct_size_min(&self.shared, &core));
-            let (staged, left) = draft::take(
-                &core,
-                ordinal,
-                direct_size_min,
-                &mut budget,
-                &mut chunk.drafts,
-            );
-            if staged.is_some() && is_new {
-                self.journal.record_log(&core);
-            }
-            chunk.staged.extend(staged);
-            match left {
-                Left::Nothing => core.state.borrow_mut().queued.pending = false,
-                Left::Direct => {
-                    core.state.borrow_mut().queued.pending = false;
-                    self.shared.enqueue_direct(&core);
-                }
-                Left::More => {
-                    self.shared.queues.pending.push_front(core);
-                    break;
-                }
-            }
+    /// Turns the pending work into a chunk for another shard's write, if that is possible now.
+    fn offer(&mut self) -> Option<Offer> {
+        if !self.guard.ensure(&self.shared) {
+            return None;
         }
+        let appends = self.shared.queues.backlog.take();
+        // The backlog counts neither headers nor the batches that have waited for a direct write.
+        let chunk = self.collect(self.room().min(2 * OFFER_SIZE_MAX));
+        let shard = self.shared.shard;
+        (!chunk.drafts.is_empty()).then(|| self.offered.add(&self.journal, shard, chunk, appends))
+    }
+
+    /// Completes the offered chunks up to the counter `synced`.
+    fn complete_offers(&mut self, synced: u64) {
+        while let Some(staged) = self.offered.pop_synced(synced) {
+            if mutants::is_on(Mutant::CopyCountsAsWritten) {
+                self.journal.mark_synced(synced);
+            }
+            self.shared.count(|counters| counters.shared_chunks += 1);
+            self.complete(staged);
+        }
+    }
+
+    fn collect(&mut self, room: u64) -> Chunk {
+        let chunk = encode::collect(&self.shared, &self.journal, room);
+        self.has_remainder = !self.shared.queues.pending.is_empty();
+        self.paced_until = if chunk.needs_sync() {
+            runtime::coarse_now().after(deferred::AGE_MAX)
+        } else {
+            Monotonic::ZERO
+        };
+        (self.shared).count(|counters| counters.journal_payload_bytes += chunk.payload_size());
         chunk
     }
 
-    /// Encodes the frames for one write. A deferred chunk is preceded by the existing content of its
-    /// first block.
-    fn build(&self, drafts: Vec<Draft>, defers: bool) -> Built {
-        let (start, before) = if defers {
+    async fn round(&mut self, mut turn: Turn) -> Result<(), Offline> {
+        turn.load.appends += self.shared.queues.backlog.take();
+        let copies = copies::frame_of(&turn.copies);
+        let reserved = ByteCount::from(copies.as_ref().map_or(0, Draft::size)).0;
+        let mut chunk = self.collect(self.room() - reserved);
+        turn.load.size += chunk.payload_size();
+        chunk.drafts.extend(copies);
+        // A deferred chunk must not be acknowledged before the offered ones that precede it.
+        let follows_unsynced = !chunk.drafts.is_empty() && self.offered.has_unsynced();
+        let has_waiters = chunk.needs_sync() || reserved > 0 || turn.has_withdrawn;
+        if has_waiters || follows_unsynced || self.must_write_offered() {
+            return self.commit(chunk, &turn).await;
+        }
+        if turn.shared_since.is_some() {
+            let now = runtime::now();
+            (self.shared.layout).exchange(|it| it.cancel_turn(self.shared.shard, now));
+        }
+        if !chunk.drafts.is_empty() {
+            self.defer(chunk).await?;
+        } else if self.has_remainder {
+            Box::pin(self.next_file()).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes a chunk, and syncs it with all earlier ones. After a failure, the other shards find the
+    /// turn overdue.
+    async fn commit(&mut self, chunk: Chunk, turn: &Turn) -> Result<(), Offline> {
+        let shared = Rc::clone(&self.shared);
+        let began = runtime::now();
+        let built = self.build(chunk.drafts, Synced::Yes);
+        let offered = self.offered.take();
+        let in_flight = (shared.layout.budget()).begin_round(began, built.buffer.size().0);
+        if mutants::is_on(Mutant::AcknowledgeBeforeSync) {
+            for staged in offered.iter().chain(&chunk.staged) {
+                (staged.core).journaled(staged.end, staged.truncations, Synced::Yes);
+            }
+        }
+        if mutants::is_on(Mutant::CopyAcknowledgedBeforeSync) {
+            (shared.layout).exchange(|it| it.end_turn(shared.shard, began, turn));
+        }
+        // Recovery stops at the first missing chunk, so all earlier chunks must be synced along
+        // with this one.
+        self.finish_deferred_sync().await?;
+        let (current, counter) = self.journal.current();
+        if self.deferred.is_empty() {
+            self.write(built, Synced::Yes).await?;
+            self.wait_for_seal().await?;
+        } else {
+            self.write(built, Synced::No).await?;
+            self.check(shared.writes.awaited(current.file.sync_data()).await)?;
+            self.wait_for_seal().await?;
+            let deferred = self.deferred.take();
+            self.complete(deferred);
+        }
+        let ended = runtime::now();
+        let round = Round {
+            due: turn.due,
+            began,
+            ended,
+            size: turn.load.size,
+            carried: turn.load.appends,
+            arrived: shared.queues.backlog.count(),
+        };
+        shared.layout.exchange(|exchange| {
+            exchange.record_written(shared.shard, counter);
+            let arrived = round.arrived + exchange.end_turn(shared.shard, ended, turn);
+            // The next writer must see this round in the budget.
+            let mut budget = shared.layout.budget();
+            budget.end_round(in_flight, Round { arrived, ..round });
+            self.is_limited = budget.limits_rounds();
+            self.is_napping = budget.is_napping(ended);
+        });
+        let copied: u64 = turn.copies.iter().map(|it| it.load.appends).sum();
+        let carried = round.carried - copied;
+        self.pacer.end(Round { carried, ..round }, Duration::ZERO);
+        if !offered.is_empty() {
+            self.complete(offered);
+        }
+        self.end_sync(counter, ended.since(began), chunk.staged);
+        Ok(())
+    }
+
+    /// Encodes one write. It begins with the offered chunks, or for a deferred chunk with the existing
+    /// content of its first block.
+    fn build(&self, drafts: Vec<Draft>, synced: Synced) -> Built {
+        let (start, before) = if !self.offered.is_empty() {
+            (ChunkPosition::Adjacent, &self.offered.bytes[..])
+        } else if synced == Synced::Cached {
             (self.deferred.next_position(), &self.deferred.block[..])
         } else {
             (ChunkPosition::NextBlock, &[][..])
         };
-        let room = Room {
-            start: before.len() + CHUNK_HEADER_SIZE,
-            size: ByteCount(self.journal.remaining()).as_usize() - CHUNK_HEADER_SIZE,
-        };
-        let pooled_min = aligned_size_min(self.shared.options.journal_file_size);
-        let drafts = align(drafts, room, ByteCount(pooled_min).as_usize());
-        let length = CHUNK_HEADER_SIZE + drafts.iter().map(Draft::size).sum::<usize>();
-        let slot = self.journal.allocate(ByteCount::from(length).0, start);
-        let mut header = [0; CHUNK_HEADER_SIZE];
-        slot.header(length, drafts.len()).write(&mut header);
-        let header_of = |it: &Draft| it.frame.header(slot.sequence, it.payload_size(), it.crc);
-        let headers: Vec<_> = drafts.iter().map(header_of).collect();
-        let mut gather = Gather::with_capacity(2 + 3 * drafts.len());
-        gather.copy(before);
-        gather.copy(&header);
-        for (draft, header) in drafts.iter().zip(&headers) {
-            gather.copy(header);
-            for piece in &draft.payload {
-                gather.push(piece);
+        let built = if drafts.is_empty() {
+            Built {
+                position: self.offered.position,
+                buffer: fs::padded(before).into(),
+                end: before.len(),
             }
-            gather.copy(frame_padding(draft.payload_size()));
-        }
-        let (buffer, used) = (gather.finish(), before.len() + length);
-        let alignment = ByteCount(CHUNK_ALIGNMENT).as_usize();
-        let end = used.next_multiple_of(alignment);
-        Built { slot, buffer, end }
+        } else {
+            encode::build(&self.shared, &self.journal, drafts, start, before)
+        };
+        self.shared.count(|counters| {
+            counters.rounds += 1;
+            counters.journal_written_bytes += built.buffer.size().0;
+            counters.copied_bytes += built.buffer.copied_size().0;
+        });
+        built
     }
 
-    /// Writes the blocks that hold a chunk.
-    async fn write(&self, slot: &Slot, buffer: WriteBuffer, synced: Synced) -> Result<(), Offline> {
+    async fn write(&self, built: Built, synced: Synced) -> Result<(), Offline> {
         let should_abort = || self.shared.is_closing();
-        let position = block_floor(slot.position);
-        let (space, file) = (&self.shared.space, &slot.file.file);
-        let written = space.write(should_abort, file, buffer, position, synced);
+        let (current, _) = self.journal.current();
+        let space = &self.shared.space;
+        let written = space.write(
+            should_abort,
+            &current.file,
+            built.buffer,
+            built.position,
+            synced,
+        );
         self.check(self.shared.writes.awaited(written).await)
+    }
+
+    async fn wait_for_seal(&self) -> Result<(), Offline> {
+        if self.seal.is_done() {
+            return Ok(());
+        }
+        self.check(self.shared.writes.awaited(self.seal.wait()).await)
     }
 
     fn check(&self, result: io::Result<()>) -> Result<(), Offline> {
@@ -302,17 +469,20 @@ impl Rounds {
     }
 
     /// Writes a chunk to the page cache and acknowledges it.
-    async fn defer(&mut self, built: Built, staged: Vec<Staged>) -> Result<(), Offline> {
-        let Built { slot, buffer, end } = built;
-        let block = buffer.copy_last_block(end % ByteCount(BLOCK_SIZE).as_usize());
-        let size = buffer.size().0;
-        self.write(&slot, buffer, Synced::Cached).await?;
-        for staged in &staged {
-            staged
-                .core
-                .journaled(staged.end, staged.truncations, Synced::Cached);
+    async fn defer(&mut self, chunk: Chunk) -> Result<(), Offline> {
+        // Deferred chunks share their blocks.
+        (self.shared).add_journal_write(runtime::now(), chunk.payload_size());
+        let built = self.build(chunk.drafts, Synced::Cached);
+        let unsynced = self.offered.take();
+        assert!(unsynced.is_empty());
+        let block = (built.buffer).copy_last_block(built.end % ByteCount(BLOCK_SIZE).as_usize());
+        let size = built.buffer.size().0;
+        self.write(built, Synced::Cached).await?;
+        for staged in &chunk.staged {
+            (staged.core).journaled(staged.end, staged.truncations, Synced::Cached);
         }
-        self.deferred.add(runtime::now(), size, staged, &block);
+        self.deferred
+            .add(runtime::now(), size, chunk.staged, &block);
         Ok(())
     }
 
@@ -334,7 +504,11 @@ impl Rounds {
 
     fn begin_deferred_sync(&mut self) {
         let (written, counter) = self.journal.current();
-        let sync = async move { written.file.sync_data().await };
+        let sealed = self.seal.wait();
+        let sync = async move {
+            written.file.sync_data().await?;
+            sealed.await
+        };
         self.deferred_sync = Some(DeferredSync {
             task: runtime::spawn(Queue::Latency, sync),
             began: runtime::now(),
@@ -355,6 +529,7 @@ impl Rounds {
     fn end_deferred_sync(&mut self, synced: io::Result<()>) -> Result<(), Offline> {
         let sync = self.deferred_sync.take().expect("a sync is in flight");
         self.check(synced)?;
+        (self.shared.layout).exchange(|it| it.record_written(self.shared.shard, sync.counter));
         self.end_sync(sync.counter, runtime::now().since(sync.began), sync.staged);
         Ok(())
     }
@@ -367,11 +542,11 @@ impl Rounds {
             counters.sync_latencies.record(took);
         });
         self.complete(staged);
-        self.shared.tails.relieve_pressure(&self.shared.queues);
     }
 
-    /// Syncs every chunk written so far.
+    /// Syncs every chunk written so far, and the seal of the previous file.
     async fn sync_all(&mut self) -> Result<(), Offline> {
+        self.shared.writes.awaited(self.seal.finish()).await;
         self.finish_deferred_sync().await?;
         if !self.deferred.is_empty() {
             self.begin_deferred_sync();
@@ -394,51 +569,91 @@ impl Rounds {
                 }
             }
         }
+        self.shared.tails.relieve_pressure(&self.shared.queues);
     }
 
     /// Switches to the next file, waiting for one if none is free.
     async fn next_file(&mut self) -> Result<(), Offline> {
         self.sync_all().await?;
-        self.want_size();
+        want_size(&self.shared, &self.journal, 0);
+        let mut is_too_small = self.journal.active_logs() == 0;
+        if is_too_small && self.has_repeated && self.shared.space.is_full() {
+            // There is no space for a larger file, but the batch may fit once the copies are gone.
+            is_too_small = !release_copies(&self.shared).await;
+        }
         let mut chunk_size = u64::MAX;
         let mut has_stalled = false;
+        let journal = Rc::clone(&self.journal);
+        let previous = journal.current_header();
         loop {
             self.shared.check_online()?;
-            let changed = self.journal.changed.changed();
+            let changed = journal.changed.changed();
+            let held = held_copies(&self.shared);
             // The ring shrinks during the wait if it keeps files for an offline log.
-            chunk_size = chunk_size.min(self.room_needed());
+            chunk_size = chunk_size.min(self.room_needed(copies::room_for(&held), is_too_small));
             match self.journal.begin_file(&self.shared, chunk_size).await {
-                Ok(true) => return Ok(()),
+                Ok(true) => {
+                    if let Some((file, header)) = previous {
+                        let (_, next) = journal.current();
+                        self.seal
+                            .begin(Rc::clone(&self.shared), file, &header, next);
+                    }
+                    return self.repeat_copies(&held).await;
+                }
                 Ok(false) => {}
                 Err(error) => return Err(self.shared.fail("journal head", &error)),
             }
             if let Some(slot) = self.journal.allocate_last_block() {
-                let counter = slot.sequence.counter;
-                let buffer = empty_chunk(&slot);
-                self.write(&slot, buffer, Synced::Yes).await?;
-                self.journal.mark_synced(counter);
+                self.write(empty_chunk(&slot), Synced::Yes).await?;
+                self.journal.mark_synced(slot.sequence.counter);
                 continue;
             }
             if !has_stalled {
                 has_stalled = true;
                 self.shared.count(|counters| counters.journal_stalls += 1);
                 let (size, _, _) = self.journal.sizes();
-                self.want_up_to(size * 2);
+                want_size(&self.shared, &self.journal, size);
             }
             let stopped = runtime::race(self.shared.until_offline(), self.until_stuck_in_close());
-            runtime::race(changed, stopped).await;
+            let news = runtime::race(changed, stopped);
+            if held.is_empty() {
+                news.await;
+            } else {
+                // A smaller file may do once the copies are released.
+                runtime::race(news, runtime::sleep(offered::AGE_MAX)).await;
+            }
+        }
+    }
+
+    /// Writes the first chunk of a file, if other shards still need copies from the last one (rule 6).
+    async fn repeat_copies(&mut self, held: &[Offer]) -> Result<(), Offline> {
+        if let Some(size) = &mut self.held_size_max {
+            *size = held_size_max(&self.shared, &self.journal);
+        }
+        self.has_repeated = !held.is_empty();
+        match copies::frame_of(held) {
+            Some(frame) if !mutants::is_on(Mutant::CopiesNotRepeated) => {
+                let chunk = Chunk {
+                    drafts: vec![frame],
+                    staged: Vec::new(),
+                };
+                self.commit(chunk, &Turn::default()).await
+            }
+            _ => Ok(()),
         }
     }
 
     /// Returns the space for chunks that the next file must have. A ring keeps using small files until it
     /// has two usual ones, or until a batch does not even fit an empty file.
-    fn room_needed(&self) -> u64 {
+    fn room_needed(&self, for_copies: u64, is_too_small: bool) -> u64 {
         let file_size = self.shared.options.journal_file_size;
-        if self.journal.sizes().0 < 2 * file_size.0 && self.journal.active_logs() > 0 {
+        if is_too_small {
+            chunk_size_max(file_size) + for_copies
+        } else if self.journal.sizes().0 < 2 * file_size.0 {
             // The other half lets the head grow.
-            small_file_room(file_size) / 2
+            for_copies.max(small_file_room(file_size) / 2)
         } else {
-            chunk_size_max(file_size)
+            for_copies.max(chunk_size_max(file_size))
         }
     }
 
@@ -449,92 +664,5 @@ impl Rounds {
             shared.unblocked().await;
         }
         shared.fail("journal growth", &io::ErrorKind::StorageFull.into());
-    }
-
-    /// Requests a ring that is large enough for each active log to accumulate a worthwhile write
-    /// between checkpoints.
-    fn want_size(&self) {
-        let logs =
-            u64::try_from(self.journal.active_logs()).expect("the log count fits in 64 bits");
-        self.want_up_to(logs * RING_SIZE_PER_LOG * 2);
-    }
-
-    fn want_up_to(&self, size: u64) {
-        let size_max = self.shared.options.journal_size_max.0;
-        self.journal.want(size.min(size_max));
-    }
-}
-
-/// Returns whether no append or control entry in a round waits for its sync.
-fn may_defer(staged: &[Staged]) -> bool {
-    let waits =
-        |staged: &Staged| staged.core.state.borrow().needs_sync() || !staged.done.is_empty();
-    !staged.iter().any(waits)
-}
-
-/// Builds a chunk without frames, whose only purpose is to advance `live_from`.
-fn empty_chunk(slot: &Slot) -> WriteBuffer {
-    let mut buffer = AlignedBuffer::zeroed(ByteCount(BLOCK_SIZE).as_usize());
-    slot.header(CHUNK_HEADER_SIZE, 0).write(&mut buffer);
-    buffer.into()
-}
-
-/// The longest time for which a deferred chunk waits for its sync to start.
-const AGE_MAX: Duration = Duration::from_millis(50);
-
-/// The number of deferred bytes that triggers a sync.
-const SIZE_MAX: u64 = 1024 * 1024;
-
-/// The chunks that were written to the page cache since the last sync began. No append waits for
-/// their sync.
-///
-/// Each such chunk directly follows the previous one, in the same block, so that a small round
-/// costs only a copy and the disk receives many rounds at once. A block is never rewritten once its
-/// sync has begun.
-#[derive(Debug, Default)]
-struct Deferred {
-    /// The time at which the first chunk was written, or `None` if there are no chunks.
-    since: Option<Monotonic>,
-    size: u64,
-    staged: Vec<Staged>,
-    /// The used part of the last block, which precedes the next chunk.
-    block: Vec<u8>,
-}
-
-impl Deferred {
-    fn is_empty(&self) -> bool {
-        self.since.is_none()
-    }
-
-    fn next_position(&self) -> ChunkPosition {
-        if self.is_empty() {
-            ChunkPosition::NextBlock
-        } else {
-            ChunkPosition::Adjacent
-        }
-    }
-
-    /// Adds a chunk of `size` bytes. `block` is the new content of the last block.
-    fn add(&mut self, now: Monotonic, size: u64, staged: Vec<Staged>, block: &[u8]) {
-        self.since.get_or_insert(now);
-        self.size += size;
-        self.staged.extend(staged);
-        self.block.clear();
-        self.block.extend_from_slice(block);
-    }
-
-    /// Returns the deadline for starting a sync.
-    fn due(&self) -> Option<Monotonic> {
-        self.since.map(|since| since.after(AGE_MAX))
-    }
-
-    /// Returns whether the unsynced data has reached the amount that a power failure may lose.
-    fn is_full(&self) -> bool {
-        self.size >= SIZE_MAX
-    }
-
-    /// Takes all chunks for a sync that is about to start.
-    fn take(&mut self) -> Vec<Staged> {
-        std::mem::take(self).staged
     }
 }

@@ -113,6 +113,7 @@ pub(super) fn read_head(bytes: &[u8]) -> Result<Head, DecodeError> {
         ends: ends
             .collect::<Option<Vec<_>>>()
             .ok_or(DecodeError::INVALID)?,
+        synced: Vec::new(),
     })
 }
 
@@ -230,6 +231,7 @@ mod tests {
             },
             live_from: 8,
             ends: vec![LogEnd::empty(Incarnation(1)), end],
+            synced: Vec::new(),
         }
     }
 

@@ -48,6 +48,13 @@ impl Log {
         })
     }
 
+    /// Like [`runtime::yield_if_due`], for a request that has made `appends` appends and has more. A
+    /// round does not start for those alone, because the response needs another one anyway.
+    pub async fn yield_within_request(&self, appends: u64) {
+        let _unfinished = self.shared.queues.backlog.mark_unfinished(appends);
+        runtime::yield_if_due().await;
+    }
+
     /// Appends a marker, which ends its producer's open transaction if there is one.
     ///
     /// The caller decides whether the marker is repeated or late. Fails like [`Log::append`].

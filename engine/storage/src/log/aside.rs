@@ -1,7 +1,9 @@
 //! Saves a copy of records that are about to be truncated because a replica without them was
 //! elected.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use types::size::block_floor;
 use types::{BLOCK_SIZE, ByteCount, Offset};
@@ -14,6 +16,38 @@ use crate::segment::{FirstBatch, open_at};
 
 /// The maximum size of one file, which is also the amount held in memory.
 const FILE_SIZE_MAX: ByteCount = ByteCount::mib(16);
+
+/// The space that an optional copy leaves free, or a fifth of the disk if that is less.
+const SPARE_SIZE: ByteCount = ByteCount::mib(8192);
+
+/// A backup's share of the free space, which other shards must not count on until it is dropped.
+struct Claim<'a> {
+    total: &'a AtomicU64,
+    size: u64,
+    /// The size of the claims that were there first.
+    earlier: u64,
+}
+
+impl<'a> Claim<'a> {
+    fn new(total: &'a AtomicU64, size: u64) -> Self {
+        let earlier = total.fetch_add(size, Ordering::SeqCst);
+        Self {
+            total,
+            size,
+            earlier,
+        }
+    }
+
+    fn fits(&self, free: ByteCount, disk_size: ByteCount) -> bool {
+        free.0.saturating_sub(self.earlier + self.size) >= SPARE_SIZE.0.min(disk_size.0 / 5)
+    }
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.size, Ordering::SeqCst);
+    }
+}
 
 impl Log {
     /// Durably copies the batches from the one that contains `from` on, and returns the directory
@@ -28,8 +62,38 @@ impl Log {
 
     /// Like [`Log::set_aside`], but stops at `end`, which must not exceed the log end offset.
     pub async fn set_aside_between(&self, from: Offset, end: Offset) -> Result<PathBuf, Error> {
-        let start = self.core.state.borrow().offsets.start();
         let directory = self.create_removed_dir().await?;
+        self.copy_between(from, end, &directory, &|_| ()).await?;
+        Ok(directory)
+    }
+
+    /// Sets aside one of several ascending ranges, and advances `saved_to`. Returns `None` if an
+    /// earlier call has covered the range, because damage made it copy the rest of a segment.
+    pub async fn set_aside_next(
+        &self,
+        offsets: Range<Offset>,
+        saved_to: &mut Offset,
+    ) -> Result<Option<PathBuf>, Error> {
+        let from = offsets.start.max(*saved_to);
+        if from >= offsets.end {
+            return Ok(None);
+        }
+        let directory = self.create_removed_dir().await?;
+        *saved_to = self
+            .copy_between(from, offsets.end, &directory, &|_| ())
+            .await?;
+        Ok(Some(directory))
+    }
+
+    /// Returns the offset at which the copy ends, which may be after `end`.
+    async fn copy_between(
+        &self,
+        from: Offset,
+        end: Offset,
+        directory: &Path,
+        on_progress: &dyn Fn(Offset),
+    ) -> Result<Offset, Error> {
+        let start = self.core.state.borrow().offsets.start();
         let mut next = from.max(start);
         while next < end {
             let limits = ReadLimits {
@@ -48,8 +112,9 @@ impl Log {
                         .map(|it| it.next);
                     next = match missing.filter(|&after| after > next) {
                         Some(after) => after,
-                        None => self.copy_damaged(segment, position, &directory).await?,
+                        None => self.copy_damaged(segment, position, directory).await?,
                     };
+                    on_progress(next);
                     continue;
                 }
                 read => read?,
@@ -59,11 +124,34 @@ impl Log {
                 let bytes = chunk.read().await.map_err(ReadError::Io)?;
                 batches.extend_from_slice(&bytes);
             }
-            let path = directory.join(segment_name(next));
-            fs::write_file_durably(&path, &batches).await?;
+            write_copy(directory, &segment_name(next), &batches).await?;
             next = read.end.unwrap_or(end);
+            on_progress(next);
         }
-        Ok(directory)
+        Ok(next)
+    }
+
+    /// Like [`Log::set_aside`], unless that would leave too little of the disk free. `on_progress`
+    /// gets the offsets from which a cancelled call can be resumed.
+    pub async fn set_aside_if_room(
+        &self,
+        from: Offset,
+        on_progress: &dyn Fn(Offset),
+    ) -> Result<Option<PathBuf>, Error> {
+        let end = self.positions().end;
+        let all = self.size_on_disk_from(Offset::ZERO).await?;
+        let saved = all.saturating_sub(self.size_on_disk_from(from).await?);
+        let size = self.size().await?.0.saturating_sub(saved);
+        let claim = Claim::new(self.shared.layout.backup_size(), size);
+        let space = runtime::disk_space(self.shared.layout.path()).await;
+        let space = space.map_err(ReadError::Io)?;
+        if !claim.fits(space.free, space.total) {
+            return Ok(None);
+        }
+        let directory = self.create_removed_dir().await?;
+        self.copy_between(from, end, &directory, on_progress)
+            .await?;
+        Ok(Some(directory))
     }
 
     /// Creates the directory for the copies, durably.
@@ -94,9 +182,9 @@ impl Log {
             let size = FILE_SIZE_MAX.min(ByteCount(length - position));
             let read = read_prefix(&open.file.file, position, size.as_usize()).await;
             let bytes = read.map_err(ReadError::Io)?;
-            let path = directory.join(format!("{}.{position}.damaged", segment_name(segment)));
+            let name = format!("{}.{position}.damaged", segment_name(segment));
             if !bytes.is_empty() {
-                fs::write_file_durably(&path, &bytes).await?;
+                write_copy(directory, &name, &bytes).await?;
             }
             position += ByteCount::of(&bytes).0;
             if bytes.len() < size.as_usize() {
@@ -105,5 +193,40 @@ impl Log {
             }
         }
         Ok(open.index.end.offset)
+    }
+}
+
+/// Writes a file without losing an earlier copy of other records that has the same name. The new one
+/// then goes into a folder that is named after its checksum, so that retries add no files.
+async fn write_copy(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), Error> {
+    let path = directory.join(name);
+    let earlier = fs::read_if_there(&path, FILE_SIZE_MAX.max(ByteCount::of(bytes))).await;
+    match earlier.map(Option::unwrap_or_default) {
+        Ok(earlier) if bytes.starts_with(&earlier) => fs::write_file_durably(&path, bytes).await,
+        // An interrupted attempt may not have synced it.
+        Ok(earlier) if earlier.starts_with(bytes) => fs::write_file_durably(&path, &earlier).await,
+        Ok(_) | Err(_) => {
+            let folder = directory.join(format!("{:08x}", crc32c::crc32c(bytes)));
+            fs::create_dir_all(&folder).await?;
+            fs::sync_dir(directory).await?;
+            fs::write_file_durably(&folder.join(name), bytes).await
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn concurrent_backups_together_leave_a_fifth_of_the_disk_free() {
+        let total = AtomicU64::new(0);
+        let fits = |claim: &Claim<'_>| claim.fits(ByteCount(500), ByteCount(1_000));
+        let first = Claim::new(&total, 200);
+        assert!(fits(&first));
+        assert!(!fits(&Claim::new(&total, 101)));
+        assert!(fits(&Claim::new(&total, 100)));
+        drop(first);
+        assert!(fits(&Claim::new(&total, 300)));
     }
 }

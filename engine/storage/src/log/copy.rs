@@ -83,6 +83,10 @@ impl Log {
         match self.check_space(sizes, segments_max(&state, batches), priority) {
             Ok(()) => Ok(()),
             Err(Uncovered::Growing) => Err(CopyError::Busy),
+            // After a start, only a load shows whether a transaction is open.
+            Err(Uncovered::Full) if state.lacks_transactions() && state.needs_load() => {
+                Err(CopyError::Busy)
+            }
             Err(Uncovered::Full) => Err(CopyError::Full),
         }
     }

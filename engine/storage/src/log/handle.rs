@@ -37,6 +37,8 @@ pub struct Log {
     pub(super) ends_transactions: Cell<bool>,
     /// The segment and position of the last damage that a repair has not found again.
     pub(crate) dismissed: Cell<Option<(Offset, u64)>>,
+    /// See [`Log::set_repairs_uncommitted`].
+    pub(crate) repairs_uncommitted: Cell<bool>,
 }
 
 impl fmt::Debug for Log {
@@ -56,6 +58,7 @@ impl Log {
             unverified: Cell::new(None),
             ends_transactions: Cell::new(false),
             dismissed: Cell::new(None),
+            repairs_uncommitted: Cell::new(false),
         }
     }
 

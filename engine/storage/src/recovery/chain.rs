@@ -5,6 +5,7 @@
 
 use std::io;
 use std::ops::Range;
+use std::path::PathBuf;
 
 use bytes::{Buf, Bytes, BytesMut};
 use types::{BLOCK_SIZE, ByteCount, ShardId};
@@ -30,7 +31,7 @@ pub(crate) struct ReadFrame {
 }
 
 /// The content of a journal.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Chain {
     /// The newest head.
     pub(crate) head: Head,
@@ -42,6 +43,33 @@ pub(crate) struct Chain {
     pub(crate) newest: Vec<ReadFrame>,
     /// The frames before the newest head that may not be in the segments yet, in order.
     pub(crate) older: Vec<ReadFrame>,
+    /// Whether `oldest_ends` and `older` have been read.
+    pub(crate) is_complete: bool,
+    /// The sequence number of the last chunk, or of the newest head if none follows it.
+    pub(crate) last: Sequence,
+    /// The newest file, and the position after its last valid chunk.
+    path: PathBuf,
+    pub(crate) end: u64,
+    /// The counter of the chunk after that position, if it has a valid header but invalid frames.
+    torn: Option<u64>,
+}
+
+impl Chain {
+    /// Logs the loss of a last chunk with invalid frames, unless a copy has replaced it.
+    pub(super) fn warn_if_torn(&self) {
+        if let Some(chunk) = self.torn.filter(|&it| it > self.last.counter) {
+            tracing::warn!(path = %self.path.display(), position = self.end, chunk, "dropping the journal's last write: either a crash has interrupted it, or it is damaged and its acknowledged records are lost");
+        }
+    }
+
+    /// Returns the error for damage in the newest file.
+    pub(super) fn damaged(&self, shard: ShardId, position: u64) -> Error {
+        Error::JournalDamaged {
+            shard,
+            path: self.path.clone(),
+            position,
+        }
+    }
 }
 
 struct FileChunks {
@@ -54,6 +82,8 @@ struct FileChunks {
     end: u64,
     /// Whether an unreadable block is where another chunk would be.
     may_continue: bool,
+    /// The counter of the next chunk, if only its header is valid.
+    torn: Option<u64>,
 }
 
 /// The files of one run's journal.
@@ -66,10 +96,10 @@ struct Files {
     unused: Vec<JournalFile>,
 }
 
-/// Reads the journal that `run` wrote to these files. Returns `None` if the run never started it.
+/// Reads the newest of the files that `run` wrote. Returns `None` if it never started the journal.
 ///
 /// Fails with [`Error::JournalDamaged`] if data that had been synced is missing.
-pub(crate) async fn read_chain(
+pub(crate) async fn read_newest(
     shard: ShardId,
     files: Vec<JournalFile>,
     run: Run,
@@ -108,40 +138,55 @@ pub(crate) async fn read_chain(
         }
         check_headless(shard, &headless, missing).await?;
     }
+    Ok(Some(Chain {
+        oldest_ends: head.ends.clone(),
+        live_from: newest.live_from,
+        is_complete: newest.live_from == head.sequence.counter,
+        head,
+        newest: newest.frames,
+        older: Vec::new(),
+        last: newest.last,
+        path: newest_file.path,
+        end: newest.end,
+        torn: newest.torn,
+    }))
+}
+
+/// Completes a chain with the files before its newest one. Fails like [`read_newest`].
+pub(super) async fn read_older(
+    shard: ShardId,
+    files: Vec<JournalFile>,
+    chain: &mut Chain,
+) -> Result<(), Error> {
+    let newest = chain.head.sequence;
+    let mut needed = sort(files, newest.run).await?.begun;
     // Files before the newest `live_from` may already have been overwritten (rule 3).
-    let live_from = newest.live_from;
-    let mut older = Vec::new();
+    needed.retain(|(head, _)| (chain.live_from..newest.counter).contains(&head.sequence.counter));
     let mut expected = Sequence {
-        counter: live_from,
-        ..head.sequence
+        counter: chain.live_from,
+        ..newest
     };
-    let is_needed = |found: &(Head, JournalFile)| found.0.sequence.counter >= live_from;
-    let needed: Vec<(Head, JournalFile)> = begun.into_iter().filter(is_needed).collect();
-    let mut last_file = &newest_file;
-    let mut last_end = 0;
+    // Everything before the newest head was synced before that head was written, so any gap there
+    // is damage.
+    let mut gap = chain.damaged(shard, 0);
     for (head, file) in &needed {
         if head.sequence != expected {
-            return Err(damaged(shard, last_file, last_end));
+            return Err(gap);
         }
         let chunks = read_chunks(head, file).await;
         let chunks = chunks.map_err(Error::io("read", &file.path))?;
-        older.extend(chunks.frames);
+        chain.older.extend(chunks.frames);
         expected = chunks.last.next();
-        (last_file, last_end) = (file, chunks.end);
+        gap = damaged(shard, file, chunks.end);
     }
-    // Everything before the newest head was synced before that head was written, so any gap there
-    // is damage.
-    if head.sequence != expected {
-        return Err(damaged(shard, last_file, last_end));
+    if newest != expected {
+        return Err(gap);
     }
-    let oldest = needed.first().map_or(&head, |(head, _)| head);
-    Ok(Some(Chain {
-        oldest_ends: oldest.ends.clone(),
-        live_from,
-        head,
-        newest: newest.frames,
-        older,
-    }))
+    if let Some((oldest, _)) = needed.into_iter().next() {
+        chain.oldest_ends = oldest.ends;
+    }
+    chain.is_complete = true;
+    Ok(())
 }
 
 /// Returns the files of a journal that no replay of `run` needs. A file that may be damaged counts
@@ -273,13 +318,16 @@ async fn read_chunks(head: &Head, file: &JournalFile) -> io::Result<FileChunks> 
         live_from: head.live_from,
         end: first_chunk(head),
         may_continue: false,
+        torn: None,
     };
     while let Some((position, header)) = next_chunk(&chunks, &mut window).await? {
         let Some(chunk) = window.at(position, header.length.into()).await? else {
+            chunks.torn = Some(header.sequence.counter);
             break;
         };
         let chunk = Bytes::copy_from_slice(chunk);
         let Some(frames) = read_frames(&header, &chunk) else {
+            chunks.torn = Some(header.sequence.counter);
             break;
         };
         let owned = |(frame, payload): (Frame, &[u8])| ReadFrame {
@@ -476,6 +524,7 @@ mod tests {
             sequence,
             live_from: 1,
             ends: Vec::new(),
+            synced: Vec::new(),
         };
         head.write(&mut bytes);
         for &at in positions {
@@ -524,7 +573,7 @@ mod tests {
             file,
             size: ByteCount::of(bytes).0,
         };
-        read_chain(ShardId(0), vec![found], run, last).await
+        read_newest(ShardId(0), vec![found], run, last).await
     }
 
     #[test]
@@ -542,6 +591,20 @@ mod tests {
                 let file = crate::recovery::files::open(0, path.clone()).await.unwrap();
                 let spare = find_spare(ShardId(0), vec![file], run).await.unwrap();
                 assert_eq!(spare.len(), count);
+            }
+        });
+    }
+
+    #[test]
+    fn a_last_chunk_with_invalid_frames_is_noticed() {
+        runtime::testing::on_sim("torn", |dir| async move {
+            let path = dir.join("journal-0");
+            let run = Run::begin(1);
+            for (mask, torn) in [(0, None), (1, Some(3))] {
+                let mut bytes = file(run, &[8_192, 12_288]);
+                bytes[12_288 + CHUNK_HEADER_SIZE + 8] ^= mask;
+                let chain = read(&path, run, Shutdown::Unclean, &bytes).await;
+                assert_eq!(chain.unwrap().unwrap().torn, torn);
             }
         });
     }

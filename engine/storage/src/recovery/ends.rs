@@ -6,10 +6,15 @@
 //! journals of earlier runs obsolete.
 //!
 //! The file is a journal head without chunks. Its run identifies the valid journals, and its
-//! counter is zero. See docs/formats/journal.md.
+//! counter is zero. Once the stores are open, it also lists their journals, so that a lost one does not
+//! pass for one that the run never began. See docs/formats/journal.md.
 
-use types::ByteCount;
+use std::io;
+use std::path::Path;
+
+use runtime::{File, OpenMode};
 use types::limits::CLUSTER_PARTITIONS_MAX;
+use types::{BLOCK_SIZE, ByteCount};
 
 use crate::disk::{Layout, Salvaged, fs};
 use crate::error::{DecodeError, Error};
@@ -25,12 +30,39 @@ pub(crate) async fn write(layout: &Layout, ends: Vec<LogEnd>) -> Result<(), Erro
         },
         live_from: 0,
         ends,
+        synced: Vec::new(),
     };
+    fs::write_file_durably(&layout.ends(), &encode(&head)).await
+}
+
+/// Durably adds the journals that this run has begun to its file. This needs no free space, unless the
+/// file system copies on write.
+pub(crate) async fn record_journals(layout: &Layout) -> Result<(), Error> {
+    let head = read(layout)
+        .await?
+        .filter(|it| it.sequence.run == layout.run());
+    let mut head = head.ok_or_else(|| missing(layout))?;
+    head.synced = layout.exchange(|it| it.written());
+    let path = layout.ends();
+    let written = overwrite_headers(&path, &encode(&head)).await;
+    written.map_err(Error::io("write", &path))
+}
+
+/// Writes one header block after the other, so that a crash can tear only one.
+async fn overwrite_headers(path: &Path, head: &[u8]) -> io::Result<()> {
+    let (block, _) = head.split_at(ByteCount(BLOCK_SIZE).as_usize());
+    let file = File::open(path, OpenMode::Existing).await?;
+    for position in [0, BLOCK_SIZE] {
+        file.write_at_synced(fs::padded(block), position).await?;
+    }
+    file.close().await
+}
+
+fn encode(head: &Head) -> Vec<u8> {
     let size = ByteCount(head_size(head.ends.len())).as_usize();
     let mut bytes = vec![0; size];
     head.write(&mut bytes);
-    let path = layout.ends();
-    fs::write_file_durably(&path, &bytes).await
+    bytes
 }
 
 /// Reads the file. Only the journals of its run have newer data. Returns `None` if no run has written it yet.

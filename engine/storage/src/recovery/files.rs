@@ -7,7 +7,7 @@ use types::ShardId;
 
 use crate::disk::{Layout, fs, journal_index};
 use crate::error::Error;
-use crate::journal::{GUARD_NAME, JournalFile};
+use crate::journal::{GUARD_NAME, JournalFile, OFFER_GUARD_NAME};
 
 /// Lists the shards that have a journal directory.
 pub(crate) async fn list_journals(layout: &Layout) -> Result<Vec<ShardId>, Error> {
@@ -25,11 +25,16 @@ pub(crate) async fn find_files(layout: &Layout, shard: ShardId) -> Result<Vec<Jo
     let listed = fs::list_if_there(&directory).await;
     let listed = listed.map_err(Error::io("listing", &directory))?;
     let found = listed.iter().filter_map(|entry| {
-        let index = journal_index(&entry.name).filter(|_| entry.name != GUARD_NAME)?;
+        let index = journal_index(&entry.name).filter(|_| !is_guard(&entry.name))?;
         Some(open(index, directory.join(&entry.name)))
     });
     let opened = runtime::join_all(found.collect()).await;
     opened.into_iter().collect()
+}
+
+/// Returns whether a file exists only so that earlier releases refuse its journal.
+pub(super) fn is_guard(name: &str) -> bool {
+    [GUARD_NAME, OFFER_GUARD_NAME].contains(&name)
 }
 
 pub(super) async fn open(index: u64, path: PathBuf) -> Result<JournalFile, Error> {

@@ -11,7 +11,7 @@ use super::files;
 use super::known_logs::KnownLogs;
 use crate::disk::{Layout, Salvaged, fs, journal_name};
 use crate::error::Error;
-use crate::journal::{GUARD_NAME, Head, head_size, kept_index, read_head};
+use crate::journal::{Head, head_size, kept_index, read_head};
 
 /// Puts the frames of the offline logs in front of a chain, unless those logs are deleted.
 pub(super) async fn prepend(
@@ -83,10 +83,10 @@ async fn may_be_kept(directory: &Path, index: u64, chain: &Chain) -> Result<bool
     }))
 }
 
-/// Durably removes the notes of earlier runs, because a damaged note does not show its run.
+/// Durably removes the guards and notes of earlier runs. A damaged note would not show its run.
 pub(super) async fn remove_notes(layout: &Layout, shard: ShardId) -> Result<(), Error> {
     let directory = layout.journal(shard);
-    let is_note = |name: &str| name == GUARD_NAME || kept_index(name).is_some();
+    let is_note = |name: &str| files::is_guard(name) || kept_index(name).is_some();
     if !fs::list_dir(&directory)
         .await?
         .iter()

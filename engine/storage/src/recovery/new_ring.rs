@@ -19,9 +19,7 @@ use crate::disk::{fs, journal_name};
 use crate::error::Error;
 use crate::journal::{Journal, JournalFile, chunk_size_max, head_size, make_file, small_file_room};
 use crate::shared::Shared;
-
-/// The number of files in a new ring, each of the initial size.
-const FIRST_FILES: u64 = 4;
+use crate::sizing::{first_file_size, idle_ring_size};
 
 /// Returns whether the journals of some shards could take the space that others need to restart.
 pub(crate) async fn is_space_short(shared: &Shared) -> bool {
@@ -45,12 +43,11 @@ pub(crate) async fn open_ring(shared: &Shared, is_space_short: bool) -> Result<J
         find_files(layout, shared.shard).await
     };
     let mut found = with_reserves(layout.path(), find).await?;
-    let usual = shared.options.journal_file_size.0;
     let overhead = head_size(shared.logs.count()) + BLOCK_SIZE;
     let fits = |file: &JournalFile, room: u64| file.size >= overhead + room;
     let mut room = chunk_size_max(shared.options.journal_file_size);
     if !is_space_short && !found.iter().any(|it| fits(it, room)) {
-        let size = usual.max(overhead + room);
+        let size = first_file_size(&shared.options).max(overhead + room);
         found.extend(create(shared, next_index(&found), size, 0).await?);
     }
     if !found.iter().any(|it| fits(it, room)) {
@@ -74,10 +71,13 @@ pub(crate) async fn open_ring(shared: &Shared, is_space_short: bool) -> Result<J
         Either::Left(begun) => begun,
         Either::Right(Err(error)) => return Err(error),
     };
-    if !begun.map_err(Error::io("write of the head", layout.journal(shared.shard)))? {
+    if begun.map_err(Error::io("write of the head", layout.journal(shared.shard)))? {
+        let (_, counter) = journal.current();
+        layout.exchange(|it| it.record_written(shared.shard, counter));
+    } else {
         tracing::warn!(shard = %shared.shard, directory = %layout.path().display(), "the disk is full: this shard has no journal until space is free or `cores` is lowered");
     }
-    journal.want(usual * FIRST_FILES);
+    journal.want(idle_ring_size(&shared.options));
     Ok(journal)
 }
 
@@ -107,7 +107,7 @@ async fn create(
         if left > 0 && has_less_free(shared, size + left).await {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let made = make_file(shared, &path, index, block_ceil(size)).await?;
+        let made = make_file(shared, &path, index, block_ceil(size), || true).await?;
         // Other shards create their files at the same time.
         if left > 0 && has_less_free(shared, left).await {
             made.file.set_len(0).await?;

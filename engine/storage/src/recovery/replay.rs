@@ -7,10 +7,10 @@ use std::rc::Rc;
 use runtime::{Queue, Semaphore, TaskGroup};
 use types::{CollectMap, Incarnation, ShardId};
 
-use super::Shutdown;
-use super::chain::{self, Chain, ReadFrame};
+use super::chain::{Chain, ReadFrame};
 use super::ends;
-use super::files::find_files;
+use super::files::list_journals;
+use super::journals::{FoundJournal, read_older};
 use super::kept;
 use super::known_logs::KnownLogs;
 use super::reclaim::with_all_reserves;
@@ -26,7 +26,7 @@ const CONCURRENCY: u64 = 16;
 
 /// The number of directly written bytes that are verified at startup. These are the newest ones,
 /// which a disk that ignores syncs would lose. Verifying all of them would make startup time
-/// proportional to their size.
+/// proportional to their size. The journals of a directory divide this amount.
 const CHECKED_SIZE_MAX: u64 = 128 * 1024 * 1024;
 
 /// The source of a log's end. The journal wins, because it is written later.
@@ -106,47 +106,50 @@ impl Replayed {
     }
 }
 
-/// Replays the last run's journals of the given shards into the segments, and syncs them.
+/// Replays some of the last run's journals into the segments, and syncs them.
 ///
 /// Every journal must be replayed, on any shard, before a log is opened. Frames of logs that are
-/// deleted according to `known` are skipped. `last` is
-/// [`DataDir::last_shutdown`](crate::DataDir::last_shutdown). All data written since the last
-/// checkpoints is read into memory.
+/// deleted according to `known` are skipped. All data written since the last checkpoints is read
+/// into memory.
 ///
 /// Fails if a journal is damaged or has a newer format, or on an I/O error. Retrying is safe.
 pub async fn replay_journals(
     layout: &Layout,
-    journals: &[ShardId],
+    journals: &[FoundJournal],
     known: &KnownLogs,
-    last: Shutdown,
 ) -> Result<Replayed, Error> {
     // An attempt that fails may have created a lost directory or avoided an unreadable block,
     // so the next one would not find that damage again.
     let damage = Rc::default();
-    let replay = async || replay(layout, journals, known, last, &damage).await;
-    let mut replayed = with_all_reserves(layout.path(), journals, replay).await?;
+    let replay = async || replay(layout, journals, known, &damage).await;
+    let shards: Vec<ShardId> = journals.iter().map(FoundJournal::shard).collect();
+    let mut replayed = with_all_reserves(layout.path(), &shards, replay).await?;
     replayed.merge(damage.take());
     Ok(replayed)
 }
 
 async fn replay(
     layout: &Layout,
-    journals: &[ShardId],
+    journals: &[FoundJournal],
     known: &KnownLogs,
-    last: Shutdown,
     damage: &Rc<RefCell<Replayed>>,
 ) -> Result<Replayed, Error> {
     let mut replayed = Replayed::default();
     let Some(written) = Box::pin(confirm_damage(async || ends::read(layout).await)).await? else {
-        check_unused(layout, journals).await?;
+        if journals.iter().any(|it| it.chain.is_some()) {
+            return Err(ends::missing(layout));
+        }
         return Ok(replayed);
     };
     replayed.record_ends_file(&written, known);
-    for &shard in journals {
+    let count = types::ByteCount::from(list_journals(layout).await?.len()).0;
+    let checked_size = CHECKED_SIZE_MAX / count.max(1);
+    for journal in journals {
+        let shard = journal.shard;
         let read = async || {
-            let files = find_files(layout, shard).await?;
-            let mut found = chain::read_chain(shard, files, written.sequence.run, last).await?;
+            let mut found = journal.chain.clone();
             if let Some(chain) = &mut found {
+                read_older(layout, shard, chain).await?;
                 kept::prepend(layout, shard, known, chain).await?;
             }
             Ok::<_, Error>(found)
@@ -156,7 +159,7 @@ async fn replay(
             // segments.
             continue;
         };
-        let Some((mut ends, redos)) = collect(&chain, known) else {
+        let Some((mut ends, redos)) = collect(&chain, known, checked_size) else {
             // The frames contradict the end table.
             return Err(Error::JournalDamaged {
                 shard,
@@ -172,29 +175,19 @@ async fn replay(
     Ok(replayed)
 }
 
-/// Checks that there are no journal files. If there are, the missing `ends` file was lost.
-async fn check_unused(layout: &Layout, journals: &[ShardId]) -> Result<(), Error> {
-    for &shard in journals {
-        if !find_files(layout, shard).await?.is_empty() {
-            return Err(ends::missing(layout));
-        }
-    }
-    Ok(())
-}
-
 type Ends = BTreeMap<Incarnation, LogEnd>;
 type Redos = BTreeMap<Incarnation, Redo>;
 
 /// Groups the frames by log, and applies them to each log's end.
 ///
 /// A log that is not in the newest head was removed before it, unless it has a later frame.
-fn collect(chain: &Chain, known: &KnownLogs) -> Option<(Ends, Redos)> {
+fn collect(chain: &Chain, known: &KnownLogs, checked_size: u64) -> Option<(Ends, Redos)> {
     let is_wanted = |incarnation: &Incarnation| known.find(*incarnation).is_some();
     let table: Ends = by_incarnation(&chain.head.ends, is_wanted);
     let in_table = |incarnation: &Incarnation| table.contains_key(incarnation);
     let mut ends = by_incarnation(&chain.oldest_ends, in_table);
     let mut redos = Redos::new();
-    let mut unchecked = direct_size(chain).saturating_sub(CHECKED_SIZE_MAX);
+    let mut unchecked = direct_size(chain).saturating_sub(checked_size);
     let mut add_frame = |ends: &mut Ends, read: &ReadFrame| {
         let check = if unchecked == 0 {
             Check::Now

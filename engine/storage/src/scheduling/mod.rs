@@ -1,16 +1,29 @@
-//! The adaptive choices of the write path: when a write starts, and what bypasses the journal.
+//! The budget of a disk: when a write starts, and what bypasses the journal (decision 0073). No
+//! module here does I/O or reads a clock.
+//!
+//! ```text
+//!   budget ─┬─ estimator    finds the limits that are not stated
+//!           ├─ bucket       divides one limit among the journal, clients and background work
+//!           ├─ pace         spaces out the journal's rounds
+//!           └─ write_path   chooses between the journal and direct writes
+//! ```
 
-mod bandwidth;
+mod bucket;
+mod budget;
+#[cfg(test)]
+mod budget_tests;
+mod estimator;
 mod forecast;
-mod io_scheduler;
+mod limits;
+mod naps;
 mod pace;
 #[cfg(test)]
 mod pace_tests;
-mod sync_limit;
 mod write_path;
 
+pub(crate) use bucket::Class;
+pub(crate) use budget::{DiskBudget, OPERATION_SIZE};
 pub(crate) use forecast::Forecast;
-pub(crate) use io_scheduler::IoScheduler;
-pub(crate) use pace::{Backlog, LINGER_BYTES_MAX, Linger, Round, RoundPacer};
-pub(crate) use sync_limit::SyncLimit;
-pub(crate) use write_path::{Pass, WritePath};
+pub(crate) use limits::{Resource, Settings, WINDOW};
+pub(crate) use pace::{GATHERING_MAX, LINGER_BYTES_MAX, Linger, Pacer, Round};
+pub(crate) use write_path::Pass;

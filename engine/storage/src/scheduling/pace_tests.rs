@@ -5,8 +5,9 @@ use std::time::Duration;
 use runtime::sim::{PausingHost, Throttle};
 use types::Monotonic;
 
-use super::pace::{Round, RoundPacer};
-use super::sync_limit::SyncLimit;
+use super::budget::DiskBudget;
+use super::limits::{Resource, Settings};
+use super::pace::{Linger, Round};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -74,8 +75,36 @@ fn round(began: Monotonic, ended: Monotonic, carried: u64) -> Round {
         size: 100,
         carried,
         arrived: 0,
-        busy_time: Duration::ZERO,
     }
+}
+
+fn with_syncs(syncs: Option<u64>) -> DiskBudget {
+    let mut budget = DiskBudget::default();
+    budget.configure(Settings {
+        syncs,
+        allows_naps: true,
+        ..Settings::default()
+    });
+    budget
+}
+
+fn until(until: Monotonic) -> Linger {
+    Linger {
+        until,
+        count: 0,
+        naps: false,
+    }
+}
+
+fn record(budget: &mut DiskBudget, round: Round) {
+    if round
+        .due
+        .is_some_and(|due| until(due).shows_pause(round.began, Duration::ZERO))
+    {
+        budget.record_pause(round.began);
+    }
+    let write = budget.begin_round(round.began, 4096);
+    budget.end_round(write, round);
 }
 
 /// The result of a load.
@@ -107,14 +136,8 @@ fn at(us: u64) -> Monotonic {
 }
 
 /// Simulates appends that arrive at fixed times, independently of responses.
-fn open_loop(arrivals: &[Monotonic], disk: impl Disk) -> Outcome {
-    open_loop_at(0, arrivals, disk)
-}
-
-/// The same on a shard that is awake for a percentage of the time.
-fn open_loop_at(busy: u32, arrivals: &[Monotonic], mut disk: impl Disk) -> Outcome {
-    let mut pacer = RoundPacer::new(None);
-    let mut limit = SyncLimit::new();
+fn open_loop(arrivals: &[Monotonic], mut disk: impl Disk) -> Outcome {
+    let mut budget = with_syncs(None);
     let mut outcome = Outcome::default();
     let mut next = 0;
     let mut free = Monotonic::ZERO;
@@ -122,8 +145,8 @@ fn open_loop_at(busy: u32, arrivals: &[Monotonic], mut disk: impl Disk) -> Outco
         let arrived_by =
             |now: Monotonic| next + arrivals[next..].iter().take_while(|&&at| at <= now).count();
         let mut began = free.max(arrivals[next]);
-        if let Some(linger) = pacer.linger(began, (arrived_by(began) - next) as u64) {
-            let complete = next + usize::try_from(linger.count).unwrap() - 1;
+        if let Some(linger) = budget.linger(began, (arrived_by(began) - next) as u64) {
+            let complete = next.saturating_add(usize::try_from(linger.count).unwrap() - 1);
             let complete = arrivals.get(complete).copied().unwrap_or(linger.until);
             began = linger.until.min(complete).max(began);
             outcome.delayed.push(began);
@@ -138,10 +161,9 @@ fn open_loop_at(busy: u32, arrivals: &[Monotonic], mut disk: impl Disk) -> Outco
         }
         let round = Round {
             arrived: (arrived_by(ended) - next - carried) as u64,
-            busy_time: ended.since_start() * busy / 100,
             ..round(began, ended, carried as u64)
         };
-        pacer.record(round, &mut limit);
+        record(&mut budget, round);
         next += carried;
         outcome.rounds += 1;
         free = ended;
@@ -190,15 +212,6 @@ fn a_shard_that_delays_its_rounds_lingers_at_a_lower_rate() {
     let waits_for_shard = Duration::from_micros(250);
     let outcome = open_loop(&arrivals, steady(SYNC + waits_for_shard));
     assert!(outcome.rounds < 1_300, "{}", outcome.rounds);
-}
-
-#[test]
-fn a_busy_shard_lingers_up_to_twice_as_long() {
-    let (many, few) = (arrivals(40_000, 0..1), arrivals(5_000, 0..1));
-    let rounds = [50, 100].map(|busy| open_loop_at(busy, &many, steady(SYNC * 2)).rounds);
-    assert!((1_000..1_200).contains(&rounds[0]), "{rounds:?}");
-    assert!((500..700).contains(&rounds[1]), "{rounds:?}");
-    assert_eq!(open_loop_at(100, &few, steady(SYNC * 2)).delayed.len(), 0);
 }
 
 #[test]
@@ -294,31 +307,58 @@ fn stalls_that_no_limit_prevents_hardly_raise_the_median() {
 }
 
 /// Returns the rounds in the third second, of journals whose next append comes at once.
-fn rounds_of(journals: usize, stated: Option<u32>, clients: u64, mut disk: impl Disk) -> u32 {
-    let mut limit = SyncLimit::new();
-    let mut journals = vec![(Monotonic::ZERO, RoundPacer::new(stated)); journals];
+fn rounds_of(journals: usize, stated: Option<u64>, clients: u64, mut disk: impl Disk) -> u32 {
+    let mut budget = with_syncs(stated);
+    let mut journals = vec![(Monotonic::ZERO, None); journals];
     let mut rounds = 0;
     loop {
-        let (began, pacer) = journals.iter_mut().min_by_key(|it| it.0).unwrap();
+        let (began, due) = journals.iter_mut().min_by_key(|it| it.0).unwrap();
         if *began >= at(3_000_000) {
             return rounds;
         }
         rounds += u32::from(*began >= at(2_000_000));
         let ended = disk(*began);
-        pacer.record(round(*began, ended, clients), &mut limit);
-        *began = pacer.linger(ended, 1).map_or(ended, |it| it.until);
+        record(
+            &mut budget,
+            Round {
+                due: *due,
+                ..round(*began, ended, clients)
+            },
+        );
+        *due = budget.linger(ended, 1).map(|it| it.until);
+        *began = due.unwrap_or(ended);
     }
 }
 
 #[test]
 fn the_journals_of_a_directory_share_its_limit() {
-    for journals in [1, 4] {
+    // With many journals that do not share their syncs, the limit that is found has a wider margin.
+    for (journals, found_min) in [(1, 600), (4, 600), (32, 400)] {
         let stated = rounds_of(journals, Some(800), 1, steady(SYNC));
         assert!((799..=801).contains(&stated), "{stated}");
         let found = rounds_of(journals, None, 2, capped(1_000));
-        assert!((600..900).contains(&found), "{found}");
+        assert!((found_min..900).contains(&found), "{journals}: {found}");
     }
     assert_eq!(rounds_of(1, Some(0), 2, capped(1_000)), 1_000);
+}
+
+#[test]
+fn journals_that_wait_for_the_same_deadline_share_the_limit() {
+    for journals in [4, 32] {
+        let mut budget = with_syncs(Some(800));
+        let mut began = Monotonic::ZERO;
+        for _ in 0..800 / journals {
+            let round = Round {
+                due: Some(began),
+                ..round(began, began.after(SYNC), 1)
+            };
+            (0..journals).for_each(|_| record(&mut budget, round));
+            // An urgent round cancels no debt of the others.
+            record(&mut budget, Round { due: None, ..round });
+            began = budget.linger(round.ended, 1).unwrap().until;
+        }
+        assert_eq!(began, at(1_000_000));
+    }
 }
 
 #[test]
@@ -329,46 +369,43 @@ fn a_limit_that_was_found_hardly_slows_a_client_that_waits_for_each_response() {
 
 #[test]
 fn a_pause_during_a_linger_counts_as_a_stall() {
-    let mut pacer = RoundPacer::new(None);
-    let mut limit = SyncLimit::new();
+    let mut budget = with_syncs(None);
     let mut now = Monotonic::ZERO;
     for index in 1..550 {
         let due = Some(now);
         let began = now.after(MS * 10 * u32::from(index % 100 == 0));
         now = began.after(SYNC);
-        pacer.record(
+        record(
+            &mut budget,
             Round {
                 due,
                 ..round(began, now, 2)
             },
-            &mut limit,
         );
     }
-    assert!(pacer.linger(now, 1).is_some());
-    assert!((2_500..2_800).contains(&limit.limit(None).unwrap()));
-    assert_eq!(limit.limit(Some(0)), None);
+    assert!(budget.linger(now, 1).is_some());
+    assert!((2_500..2_800).contains(&budget.limit(Resource::Syncs).unwrap()));
 }
 
 /// Returns whether a journal at a stated limit naps after some seconds, if every 100th linger of
 /// the first second ends late by `pause`, and every 100th sync takes `stall` longer.
 fn naps_after(seconds: u64, pause: Duration, stall: Duration) -> bool {
-    let mut pacer = RoundPacer::new(Some(1_000));
-    let mut limit = SyncLimit::new();
+    let mut budget = with_syncs(Some(1_000));
     let mut now = Monotonic::ZERO;
     let mut rounds = 0;
     while now < at(seconds * 1_000_000) {
         rounds += 1;
         let is_hit = u32::from(rounds % 100 == 0 && now < at(1_000_000));
-        let due = pacer.linger(now, 1).map(|it| it.until);
+        let due = budget.linger(now, 1).map(|it| it.until);
         let began = due.unwrap_or(now).after(pause * is_hit);
         now = began.after(SYNC + stall * is_hit);
         let round = Round {
             due,
             ..round(began, now, 8)
         };
-        pacer.record(round, &mut limit);
+        record(&mut budget, round);
     }
-    pacer.linger(now, 1).unwrap().naps
+    budget.linger(now, 1).unwrap().naps
 }
 
 #[test]
@@ -379,10 +416,33 @@ fn only_pauses_of_the_machine_lead_to_naps_and_only_for_a_time() {
 }
 
 #[test]
+fn a_long_turn_is_not_taken_for_a_pause() {
+    assert!(until(at(0)).shows_pause(at(5_000), SYNC));
+    assert!(!until(at(0)).shows_pause(at(5_000), MS * 5));
+}
+
+#[test]
+fn naps_need_two_separate_pauses_and_can_be_turned_off() {
+    for (allows_naps, gap_us, naps) in [
+        (true, 100_000, true),
+        (true, 50, false),
+        (false, 100_000, false),
+    ] {
+        let mut budget = DiskBudget::default();
+        budget.configure(Settings {
+            allows_naps,
+            ..Settings::default()
+        });
+        budget.record_pause(at(0));
+        budget.record_pause(at(gap_us));
+        assert_eq!(budget.is_napping(at(gap_us)), naps);
+    }
+}
+
+#[test]
 fn a_shard_does_not_nap_while_all_its_clients_fit_into_each_round() {
     for (arrived, naps) in [(0, false), (2, true)] {
-        let mut pacer = RoundPacer::new(None);
-        let mut limit = SyncLimit::new();
+        let mut budget = with_syncs(None);
         let mut now = Monotonic::ZERO;
         for index in 1..550 {
             let due = Some(now);
@@ -393,9 +453,9 @@ fn a_shard_does_not_nap_while_all_its_clients_fit_into_each_round() {
                 arrived,
                 ..round(began, now, 8)
             };
-            pacer.record(round, &mut limit);
+            record(&mut budget, round);
         }
-        assert_eq!(pacer.linger(now, 1).unwrap().naps, naps);
+        assert_eq!(budget.linger(now, 1).unwrap().naps, naps);
     }
 }
 
@@ -476,8 +536,7 @@ fn occasional_stalls_do_not_prolong_a_hold() {
 #[test]
 fn closed_loop_clients_share_rounds_without_waiting_for_a_deadline() {
     for clients in [1, 2, 7, 64] {
-        let mut pacer = RoundPacer::new(None);
-        let mut limit = SyncLimit::new();
+        let mut budget = with_syncs(None);
         let mut free = Monotonic::ZERO;
         let mut sends: Vec<_> = (0..clients).map(at).collect();
         let mut appends = 0;
@@ -485,7 +544,7 @@ fn closed_loop_clients_share_rounds_without_waiting_for_a_deadline() {
             sends.sort_unstable();
             let sent_by = |now| sends.partition_point(|&at| at <= now) as u64;
             let mut began = free.max(sends[0]);
-            if let Some(linger) = pacer.linger(began, sent_by(began)) {
+            if let Some(linger) = budget.linger(began, sent_by(began)) {
                 assert!(linger.count <= clients, "{clients} clients");
                 let complete = sends[usize::try_from(linger.count).unwrap() - 1];
                 began = linger.until.min(complete);
@@ -496,7 +555,7 @@ fn closed_loop_clients_share_rounds_without_waiting_for_a_deadline() {
                 arrived: sent_by(free) - carried,
                 ..round(began, free, carried)
             };
-            pacer.record(round, &mut limit);
+            record(&mut budget, round);
             appends += carried;
             // The clients send again shortly after their responses, one after another.
             for (order, send) in (0..carried).zip(&mut sends) {

@@ -1,21 +1,17 @@
-//! Decides from which size a log's pending batches bypass the journal (decision 0031).
+//! Decides for a whole disk whether batches of medium size bypass the journal (decision 0031).
 //!
 //! The journal writes every byte twice but needs few operations, and a direct write is the
 //! opposite. Which is faster depends on whether the disk runs out of bandwidth or of operations
-//! first, and a cloud volume reveals that only under load. So when the disk is saturated, the store
-//! tries a lower threshold, and keeps it only if clearly more data gets through.
-//!
-//! All shards share the disk, and one that tries alone gains little, because the others take the
-//! bandwidth that it saves. Windows and trials therefore begin at multiples of their period on the
-//! node's clock, which keeps the shards in step without any messages.
-//!
-//! Without a window (`direct.write.trials.enable=false`), there are no trials.
+//! first. If both limits are stated, that is arithmetic. Otherwise a saturated disk tries a lower
+//! threshold, and keeps it only if clearly more data gets through.
 
 use std::time::Duration;
 
-use types::{ByteCount, Monotonic};
+use types::Monotonic;
 
-/// The disk is saturated if a write was in flight for this percentage of a window. Producers that
+use super::limits::{Backoff, KnownDisk, TRIAL_WINDOWS, rate};
+
+/// The disk is saturated from this percentage of its time or its stated bandwidth. Producers that
 /// wait for their responses leave even a saturated disk idle for part of the time.
 const SATURATED_PERCENT: u64 = 75;
 
@@ -23,259 +19,223 @@ const SATURATED_PERCENT: u64 = 75;
 /// and a limit on bandwidth gives nearly 200.
 const GAIN_PERCENT: u64 = 130;
 
-/// Below this percentage of the journal's rate, the journal can carry the load again.
-const LIGHT_LOAD_PERCENT: u64 = 60;
-
-/// The following durations are in windows. The journal is measured for this long before a trial.
-const BASELINE: u32 = 2;
-
-/// A trial succeeds once this many windows show a gain, and fails after as many in a row without.
-const TRIAL_WINDOWS: u32 = 2;
-
-/// After a successful trial, the journal returns after this many windows in a row without a gain.
-const MISSES_MAX: u32 = 4;
-
-/// The wait after a failed trial, which doubles with each failure.
-const BACKOFF_MIN: u32 = 8;
-const BACKOFF_MAX: u32 = 256;
-
-/// A saturated disk has its baseline measured again after this long, because its limits may change.
-const BASELINE_AGE_MAX: u32 = 256;
-
-/// That slows producers down for a moment, so it is left out unless the disk is this busy.
+/// A new baseline slows producers down for a moment, so it is left out unless the disk is this busy.
 const REMEASURED_PERCENT: u64 = 90;
 
-/// The kinds of write that carry batches.
+/// The kinds of write that storing batches takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pass {
-    /// One of the two writes of a journalled batch.
-    OneOfTwo,
+    /// The first and the second write of a journalled batch.
+    Journal,
+    WriteOut,
     /// The only write of a batch.
     Direct,
+    /// The zeros of a new journal file.
+    Fill,
 }
 
-/// Measures a store's writes, and chooses the threshold for direct writes.
-#[derive(Debug)]
-pub(crate) struct WritePath {
+/// What the disk has been doing since the last call.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Activity {
+    pub(super) is_writing: bool,
+    pub(super) is_probing: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct WritePath {
     window: Option<Duration>,
-    began: Monotonic,
+    known: Option<KnownDisk>,
     sample: Sample,
     /// The time up to which the sample has been counted.
     counted_to: Monotonic,
-    in_flight: u32,
-    mode: Mode,
-    backoff: u32,
+    /// The sum and the number of the consecutive windows in which the journal saturated the disk.
+    baseline: Sample,
+    saturated: u32,
+    direct: Option<Direct>,
+    backoff: Backoff,
+}
+
+/// The number of windows in a row without a gain, and the total number with one.
+#[derive(Clone, Copy, Debug, Default)]
+struct Direct {
+    misses: u32,
+    gains: u32,
+    /// The wait until the baseline is measured again, because a disk's limits may change.
+    renewal: Backoff,
 }
 
 /// The measurements of one window or of several.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Sample {
     length: Duration,
     /// The time during which a write was in flight.
     busy: Duration,
-    /// Twice the bytes stored, so that each pass adds a whole number.
-    half_bytes: u64,
+    /// The bytes of each pass.
+    journal: u64,
+    write_out: u64,
+    direct: u64,
+    fill: u64,
 }
 
 impl Sample {
-    fn plus(self, other: Self) -> Self {
-        Self {
-            length: self.length + other.length,
-            busy: self.busy + other.busy,
-            half_bytes: self.half_bytes + other.half_bytes,
-        }
+    fn add(&mut self, other: Self) {
+        self.length += other.length;
+        self.busy += other.busy;
+        self.journal += other.journal;
+        self.write_out += other.write_out;
+        self.direct += other.direct;
+        self.fill += other.fill;
+    }
+
+    fn written(self) -> u64 {
+        self.journal + self.write_out + self.direct + self.fill
+    }
+
+    /// Zeros count as the journalled batches that the disk could have written instead.
+    fn stored(self) -> u64 {
+        self.journal.midpoint(self.write_out + self.fill) + self.direct
     }
 
     fn is_busy(self, percent: u64) -> bool {
         self.busy.as_micros() * 100 >= self.length.as_micros() * u128::from(percent)
     }
 
+    /// Returns whether work from before the switch to direct writes took much of the disk.
+    fn is_draining(self) -> bool {
+        let drained = self.write_out.saturating_sub(self.journal) + self.fill;
+        drained * 100 > self.written() * (100 - SATURATED_PERCENT)
+    }
+
     /// Returns whether this sample stored more than `percent` of the baseline's bytes, per unit of
     /// the given kind of time.
     fn exceeds(self, baseline: Self, percent: u64, time: fn(Self) -> Duration) -> bool {
         let scaled = |sample: Self, other: Self, percent: u64| {
-            u128::from(sample.half_bytes) * time(other).as_micros() * u128::from(percent)
+            u128::from(sample.stored()) * time(other).as_micros() * u128::from(percent)
         };
         scaled(self, baseline, 100) > scaled(baseline, self, percent)
-    }
-
-    /// Returns whether direct writes stored clearly more than the journal did, or
-    /// at least `load_percent` as much with clearly less of the disk's time.
-    fn shows_gain(self, baseline: Self, load_percent: u64) -> bool {
-        let has_rate = |percent| self.exceeds(baseline, percent, |it| it.length);
-        let has_capacity = self.exceeds(baseline, GAIN_PERCENT, |it| it.busy);
-        has_rate(GAIN_PERCENT) || (has_capacity && has_rate(load_percent))
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Mode {
-    Journal {
-        /// The number of consecutive saturated windows, and their sum. A single window says little,
-        /// because a throttled disk allows a burst after each pause.
-        saturated: u32,
-        sum: Sample,
-        trial_at: Monotonic,
-    },
-    Direct {
-        /// The journal on the saturated disk.
-        baseline: Sample,
-        since: Monotonic,
-        /// The number of windows in a row without a gain, and the total number with one.
-        misses: u32,
-        gains: u32,
-    },
-}
-
-impl Mode {
-    fn journal(trial_at: Monotonic) -> Self {
-        Self::Journal {
-            saturated: 0,
-            sum: Sample::default(),
-            trial_at,
-        }
     }
 }
 
 impl WritePath {
-    pub(crate) fn new(window: Option<Duration>) -> Self {
+    /// Without a window, the threshold is never lowered.
+    pub(super) fn new(window: Option<Duration>, known: Option<KnownDisk>) -> Self {
         Self {
             window,
-            began: Monotonic::ZERO,
-            sample: Sample::default(),
-            counted_to: Monotonic::ZERO,
-            in_flight: 0,
-            mode: Mode::journal(Monotonic::ZERO),
-            backoff: BACKOFF_MIN,
+            known,
+            ..Self::default()
         }
     }
 
-    /// Returns the size from which a log's pending batches are written directly. With the default
-    /// journal files of 4 MiB, it is 512 KiB or 32 KiB.
-    pub(crate) fn direct_size_min(&self, journal_file_size: ByteCount) -> u64 {
-        match self.mode {
-            Mode::Journal { .. } => journal_file_size.0 / 8,
-            Mode::Direct { .. } => journal_file_size.0 / 128,
+    /// A direct write takes two operations and saves half of the bytes, so on a known disk it pays
+    /// from the bytes of one operation.
+    pub(super) fn lowered_size_min(&self) -> Option<u64> {
+        let size = self.known.map_or(0, |it| it.bytes_per_operation);
+        self.direct.map(|_| size)
+    }
+
+    pub(super) fn is_on_trial(&self) -> bool {
+        self.direct.is_some_and(|it| it.gains < TRIAL_WINDOWS)
+    }
+
+    pub(super) fn add(&mut self, pass: Pass, size: u64) {
+        match pass {
+            Pass::Journal => self.sample.journal += size,
+            Pass::WriteOut => self.sample.write_out += size,
+            Pass::Direct => self.sample.direct += size,
+            Pass::Fill => self.sample.fill += size,
         }
     }
 
-    /// Returns whether the threshold is lowered because the disk is saturated.
-    pub(crate) fn is_lowered(&self) -> bool {
-        matches!(self.mode, Mode::Direct { .. })
-    }
-
-    /// Records the start of a write.
-    pub(crate) fn begin(&mut self, now: Monotonic) {
-        self.advance(now);
-        self.in_flight += 1;
-    }
-
-    /// Records that a write in flight has stored `size` bytes of batches.
-    pub(crate) fn add(&mut self, now: Monotonic, pass: Pass, size: u64) {
-        self.sample.half_bytes += match pass {
-            Pass::OneOfTwo => size,
-            Pass::Direct => 2 * size,
-        };
-        self.advance(now);
-    }
-
-    /// Records the end of a write, whether or not it succeeded.
-    pub(crate) fn end(&mut self) {
-        self.in_flight -= 1;
-    }
-
-    fn advance(&mut self, now: Monotonic) {
-        if self.in_flight > 0 {
-            self.sample.busy += now.since(self.counted_to);
+    pub(super) fn advance(&mut self, now: Monotonic, activity: Activity) {
+        let passed = now.since(self.counted_to);
+        // Shards may report out of order.
+        self.counted_to = self.counted_to.max(now);
+        self.sample.length += passed;
+        if activity.is_writing {
+            self.sample.busy += passed;
         }
-        self.counted_to = now;
-        self.sample.length = now.since(self.began);
-        let has_ended = |&window: &Duration| now >= next_period(self.began, window);
-        let Some(window) = self.window.filter(has_ended) else {
+        let Some(window) = self.window.filter(|&it| self.sample.length >= it) else {
             return;
         };
-        self.began = now;
         let sample = std::mem::take(&mut self.sample);
-        self.mode = self.next_mode(now, window, sample);
-    }
-
-    /// Judges the window that has just ended.
-    fn next_mode(&mut self, now: Monotonic, window: Duration, sample: Sample) -> Mode {
-        let is_saturated = sample.is_busy(SATURATED_PERCENT);
-        match self.mode {
-            Mode::Journal { trial_at, .. } if !is_saturated || now < trial_at => {
-                Mode::journal(trial_at)
+        if let Some(direct) = self.direct {
+            self.direct = self.judge(direct, sample, window);
+        } else if !self.is_saturated(sample) || !self.backoff.is_over(now) || activity.is_probing {
+            self.saturated = 0;
+        } else {
+            if self.saturated == 0 {
+                self.baseline = Sample::default();
             }
-            Mode::Journal {
-                saturated,
-                sum,
-                trial_at,
-            } if saturated + 1 < BASELINE => Mode::Journal {
-                saturated: saturated + 1,
-                sum: sum.plus(sample),
-                trial_at,
-            },
-            Mode::Journal { sum, .. } => Mode::Direct {
-                baseline: sum.plus(sample),
-                since: now,
-                misses: 0,
-                gains: 0,
-            },
-            Mode::Direct {
-                baseline,
-                since,
-                misses,
-                gains,
-            } => {
-                let is_trial = gains < TRIAL_WINDOWS;
-                let load = if is_trial { 100 } else { LIGHT_LOAD_PERCENT };
-                let misses_max = if is_trial { TRIAL_WINDOWS } else { MISSES_MAX };
-                let is_old = now >= next_period(since, window * BASELINE_AGE_MAX);
-                if is_old && sample.is_busy(REMEASURED_PERCENT) {
-                    Mode::journal(now)
-                } else if sample.shows_gain(baseline, load) {
-                    Mode::Direct {
-                        baseline,
-                        since,
-                        misses: 0,
-                        gains: gains.saturating_add(1),
-                    }
-                } else if misses + 1 < misses_max && sample.length < window * misses_max {
-                    Mode::Direct {
-                        baseline,
-                        since,
-                        misses: misses + 1,
-                        gains,
-                    }
-                } else if is_trial {
-                    let wait = window * self.backoff;
-                    self.backoff = BACKOFF_MAX.min(2 * self.backoff);
-                    Mode::journal(next_period(now, wait))
-                } else {
-                    self.backoff = BACKOFF_MIN;
-                    Mode::journal(now)
-                }
+            self.baseline.add(sample);
+            self.saturated = (self.saturated + 1) % TRIAL_WINDOWS;
+            if self.saturated == 0 {
+                let direct = self.direct.insert(Direct::default());
+                direct.renewal.start(now, window, u32::MAX);
             }
         }
     }
-}
 
-/// Returns the first multiple of `period` that is at least half a period after `from`.
-fn next_period(from: Monotonic, period: Duration) -> Monotonic {
-    let earliest = from.after(period / 2).since_start().as_micros();
-    let micros = earliest.next_multiple_of(period.as_micros().max(1));
-    Monotonic::from_start(Duration::from_micros(
-        u64::try_from(micros).unwrap_or(u64::MAX),
-    ))
+    fn is_saturated(&self, sample: Sample) -> bool {
+        if sample.fill > sample.written() / 2 {
+            return false;
+        }
+        let Some(disk) = self.known else {
+            return sample.is_busy(SATURATED_PERCENT);
+        };
+        rate(sample.written(), sample.length) >= disk.bytes_per_second / 100 * SATURATED_PERCENT
+    }
+
+    /// Judges a window of direct writes. Returns `None` if the journal takes over again.
+    fn judge(&mut self, mut direct: Direct, sample: Sample, window: Duration) -> Option<Direct> {
+        let now = self.counted_to;
+        let is_trial = self.is_on_trial();
+        let misses_max = TRIAL_WINDOWS * if is_trial { 1 } else { 2 };
+        if self.shows_gain(sample) {
+            direct.misses = 0;
+            direct.gains = direct.gains.saturating_add(1);
+        } else if !sample.is_draining() {
+            direct.misses += 1;
+        }
+        let is_old = direct.renewal.is_over(now)
+            && sample.is_busy(REMEASURED_PERCENT)
+            && self.known.is_none();
+        if direct.misses < misses_max && sample.length < window * misses_max && !is_old {
+            return Some(direct);
+        }
+        if is_trial {
+            self.backoff.fail(now, window);
+            // A trial that has slowed a busy disk down counts twice.
+            let is_slower = !sample.exceeds(self.baseline, 100, |it| it.length);
+            if is_slower && sample.is_busy(SATURATED_PERCENT) {
+                self.backoff.fail(now, window);
+            }
+        } else {
+            self.backoff = Backoff::default();
+        }
+        None
+    }
+
+    /// Returns whether direct writes stored clearly more than the journal did, or a load that would
+    /// saturate the journal with clearly less of the disk.
+    fn shows_gain(&self, sample: Sample) -> bool {
+        let has_rate = |percent| sample.exceeds(self.baseline, percent, |it| it.length);
+        if self.known.is_some() {
+            return has_rate(SATURATED_PERCENT);
+        }
+        let load = if self.is_on_trial() {
+            100
+        } else {
+            SATURATED_PERCENT
+        };
+        let has_capacity = sample.exceeds(self.baseline, GAIN_PERCENT, |it| it.busy);
+        has_rate(GAIN_PERCENT) || (has_capacity && has_rate(load))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const WINDOW: Duration = Duration::from_millis(500);
-    const STEP: Duration = Duration::from_millis(10);
-    const FILE: ByteCount = ByteCount::mib(4);
+    use crate::scheduling::limits::WINDOW;
 
     /// A disk that stores `journal` or `direct` MB/s, depending on the path.
     struct Disk {
@@ -285,10 +245,17 @@ mod tests {
         direct: u64,
     }
 
+    fn activity(is_writing: bool) -> Activity {
+        Activity {
+            is_writing,
+            is_probing: false,
+        }
+    }
+
     impl Disk {
         fn new(journal: u64, direct: u64) -> Self {
             Self {
-                path: WritePath::new(Some(WINDOW)),
+                path: WritePath::new(Some(WINDOW), None),
                 now: Monotonic::ZERO,
                 journal,
                 direct,
@@ -296,7 +263,7 @@ mod tests {
         }
 
         fn is_direct(&self) -> bool {
-            self.path.direct_size_min(FILE) == 32 * 1024
+            self.path.lowered_size_min().is_some()
         }
 
         /// Offers `load` MB/s. Returns the percentage of the time with direct writes, and the
@@ -308,15 +275,15 @@ mod tests {
                 let (pass, capacity, passes) = if is_direct {
                     (Pass::Direct, self.direct, 1)
                 } else {
-                    (Pass::OneOfTwo, self.journal, 2)
+                    (Pass::Journal, self.journal, 2)
                 };
                 let stored = load.min(capacity);
                 let busy = Duration::from_micros(10_000 * stored / capacity);
-                self.path.begin(self.now);
+                self.path.advance(self.now, activity(false));
                 let size = passes * stored * 10_000;
-                self.path.add(self.now.after(busy), pass, size);
-                self.path.end();
-                self.now = self.now.after(STEP);
+                self.path.add(pass, size);
+                self.path.advance(self.now.after(busy), activity(true));
+                self.now = self.now.after(Duration::from_millis(10));
                 direct_steps += u64::from(is_direct);
                 switches += u64::from(is_direct != self.is_direct());
             }
@@ -329,7 +296,7 @@ mod tests {
         let mut disk = Disk::new(65, 125);
         assert_eq!(disk.run(1_000, 2).1, 1);
         assert_eq!(disk.run(1_000, 60), (100, 0));
-        // The baseline is measured again about every two minutes.
+        // The baseline is measured again about every four minutes.
         assert_eq!(disk.run(1_000, 600).0, 99);
     }
 
@@ -346,7 +313,7 @@ mod tests {
     #[test]
     fn without_a_window_the_threshold_never_changes() {
         let mut disk = Disk::new(65, 125);
-        disk.path = WritePath::new(None);
+        disk.path = WritePath::new(None, None);
         assert_eq!(disk.run(1_000, 600), (0, 0));
     }
 
@@ -375,17 +342,37 @@ mod tests {
     }
 
     #[test]
-    fn shards_that_became_saturated_at_different_times_soon_try_together() {
-        let (mut early, mut late) = (Disk::new(65, 70), Disk::new(65, 70));
-        late.run(1, 3);
-        early.run(1_000, 30);
-        late.run(1_000, 27);
-        let mut trials = 0;
-        for _ in 0..600 {
-            trials += early.run(1_000, 1).1;
-            late.run(1_000, 1);
-            assert_eq!(early.is_direct(), late.is_direct(), "{:?}", early.now);
+    fn a_trial_waits_until_the_tails_are_written_out() {
+        let mut disk = Disk::new(65, 125);
+        while !disk.is_direct() {
+            disk.now = disk.now.after(WINDOW);
+            disk.path.add(Pass::Journal, 62_000_000);
+            disk.path.advance(disk.now, activity(true));
         }
-        assert!(trials > 0);
+        for _ in 0..4 {
+            disk.now = disk.now.after(WINDOW);
+            disk.path.add(Pass::WriteOut, 62_000_000);
+            disk.path.advance(disk.now, activity(true));
+        }
+        assert_eq!(disk.run(1_000, 10), (100, 0));
+    }
+
+    #[test]
+    fn stated_limits_replace_the_trials() {
+        let known = |journal| {
+            let disk = KnownDisk {
+                bytes_per_second: 125_000_000,
+                bytes_per_operation: 40_000,
+            };
+            Disk {
+                path: WritePath::new(Some(WINDOW), Some(disk)),
+                ..Disk::new(journal, 125)
+            }
+        };
+        assert_eq!(known(30).run(1_000, 600), (0, 0));
+        let mut disk = known(62);
+        assert_eq!(disk.run(1_000, 600), (99, 1));
+        assert_eq!(disk.path.lowered_size_min(), Some(40_000));
+        assert_eq!(disk.run(20, 600), (0, 1));
     }
 }

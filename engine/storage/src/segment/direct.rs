@@ -19,7 +19,7 @@ use types::size::block_floor;
 use types::{ByteCount, Offset};
 
 use super::write::{Stop, close_written, piece_size, prepare, while_full, write_blocks, write_out};
-use crate::config::journalled_size_max;
+use crate::config::{direct_sizes, journalled_size_max};
 use crate::format::Entry;
 use crate::mutants::{self, Mutant};
 use crate::scheduling::{Forecast, Pass};
@@ -38,13 +38,22 @@ const LIGHT_DISK_SIZE_MIN: u64 = 1280 * 1024;
 /// higher while the disk has bandwidth to spare.
 pub(crate) fn direct_size_min(shared: &Shared, core: &LogCore) -> u64 {
     let options = &shared.options;
+    let sizes = direct_sizes(options.journal_file_size);
+    let is_small = {
+        let state = core.state.borrow();
+        let (staged, end) = (&state.staged_end, state.active.at);
+        staged.segment == end.segment && end.position.abs_diff(staged.position) < sizes.start
+    };
+    // This keeps small appends away from the lock that all shards share.
+    if is_small {
+        return sizes.end;
+    }
     let usual = shared.writes.direct_size_min(options);
-    // The first condition keeps small appends away from the lock that all shards share.
-    let is_raised = core.state.borrow().tail.size() >= usual
+    let is_raised = usual == sizes.end
+        && core.state.borrow().tail.size() >= usual
         && options.write_path_window.is_some()
         && (usual..=journalled_size_max(options.journal_file_size)).contains(&LIGHT_DISK_SIZE_MIN)
-        && !shared.writes.is_lowered()
-        && (shared.layout.scheduler()).is_light(runtime::now(), options.bytes_per_second_max);
+        && shared.layout.budget().is_light(runtime::now());
     if is_raised {
         LIGHT_DISK_SIZE_MIN
     } else {
@@ -192,8 +201,7 @@ async fn write_run(
         .collect();
     let (mut position, end) = (block_floor(at.position), at.position + size);
     let mut partial = Vec::new();
-    let measured = shared.writes.measure(Pass::Direct, size);
-    let _writer = shared.layout.scheduler().add_writer();
+    let write = shared.layout.budget().begin_write(runtime::now());
     while position < end {
         core.check_online()?;
         let size = piece_size(shared).min(end - position);
@@ -203,10 +211,11 @@ async fn write_run(
         position += size;
     }
     if !mutants::is_on(Mutant::DirectFrameBeforeSync) {
+        shared.admit(0).await;
         let synced = file.file.sync_data().await;
         synced.map_err(|error| shared.fail("segment sync", &error))?;
     }
-    measured.finish();
+    (shared.layout.budget()).end_write(write, runtime::now(), Pass::Direct, size);
     Ok(DirectRun {
         first: first.first,
         crc: bodies().fold(0, record::crc_append_batch),

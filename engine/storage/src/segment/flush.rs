@@ -206,6 +206,7 @@ async fn flush_index(shared: &Shared, core: &LogCore, segment: Offset) -> Result
         return Ok(());
     }
     let path = shared.layout.log(&core.id).join(index_name(segment));
+    shared.add_small_write();
     let write = async || write_index(&path, key, flushed, &entries).await;
     let written = shared.write_optional(write).await;
     if !written.map_err(|error| shared.fail("index write", &error))? {
@@ -494,6 +495,7 @@ async fn write_snapshot(
 ) -> Result<(), Offline> {
     let name = snapshot_name(snapshot.sequence);
     let path = shared.layout.log(&core.id).join(name);
+    shared.add_small_write();
     let write = async || fs::write_unsynced(&path, &snapshot.to_bytes()).await;
     let written = shared.write_snapshot(write).await;
     written.map_err(|error| shared.fail("snapshot write", &error))?;

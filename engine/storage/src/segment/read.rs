@@ -268,7 +268,7 @@ async fn read_uncached(
     let with_header = length + ByteCount::from(BATCH_HEADER_SIZE).0;
     let wanted = ByteCount(with_header.min(open.index.end.position - start.position)).as_usize();
     let epoch = open.index.floor(start.offset).await?.epoch;
-    shared.admit(length).await;
+    shared.admit_read(length).await;
     let mut read = read_to_send(&open.file.file, start.position, wanted, limits.caching).await?;
     let end = if skips_check(core, start.offset) && read.bytes.len() == wanted {
         end

@@ -30,7 +30,7 @@ const PIECE_SIZE: u64 = 256 * 1024;
 /// A larger batch is validated in pieces of this size, and never held in memory as a whole.
 const HELD_SIZE_MAX: u64 = 1024 * 1024;
 
-/// A smaller read is a lookup, which does not wait for the I/O scheduler.
+/// A smaller read is a lookup, which does not wait for the disk's budget.
 const SCHEDULED_SIZE_MIN: u64 = 64 * 1024;
 
 /// The reason why a scan stopped early.
@@ -195,7 +195,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Makes large reads wait for the store's I/O scheduler.
+    /// Makes large reads wait for the disk's budget.
     pub(crate) fn with_scheduler(mut self, shared: &'a Shared) -> Self {
         self.scheduler = Some(shared);
         self
@@ -556,7 +556,7 @@ impl<'a> Scanner<'a> {
 
     async fn admit(&self, size: u64) {
         if let Some(shared) = self.scheduler.filter(|_| size >= SCHEDULED_SIZE_MIN) {
-            shared.admit(size).await;
+            shared.admit_read(size).await;
         }
     }
 

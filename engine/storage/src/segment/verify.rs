@@ -112,7 +112,7 @@ pub(crate) async fn verify_piece(
     }
     piece.size = scanner.position().saturating_sub(start.position);
     // The size is known only now, so the wait delays the next piece.
-    shared.admit(piece.size).await;
+    shared.admit_background(piece.size).await;
     if version(core) != before {
         return Ok(piece);
     }

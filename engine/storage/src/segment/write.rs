@@ -85,7 +85,6 @@ pub(super) async fn while_full(
 async fn write_below(shared: &Rc<Shared>, core: &Rc<LogCore>, until: Offset) -> Result<(), Stop> {
     // Only one write per log may be in flight, on any path.
     let permit = core.locks.io().await;
-    let _writer = shared.layout.scheduler().add_writer();
     loop {
         core.check_online()?;
         complete_direct_write(shared, core);
@@ -154,9 +153,7 @@ fn stop(shared: &Shared, core: &LogCore, what: &str, error: io::Error) -> Stop {
 
 /// Returns the size of one write, which is a multiple of the block size.
 pub(super) fn piece_size(shared: &Shared) -> u64 {
-    let stated = shared.options.bytes_per_second_max;
-    let limited = shared.layout.scheduler().piece_size(stated);
-    limited.map_or(PIECE_SIZE_MAX, |size| size.min(PIECE_SIZE_MAX))
+    (shared.layout.budget()).piece_size(runtime::now(), PIECE_SIZE_MAX)
 }
 
 fn take_run(core: &LogCore, until: Offset, size_max: u64) -> Option<Run> {
@@ -218,9 +215,9 @@ async fn write_run(shared: &Rc<Shared>, core: &Rc<LogCore>, run: Run) -> Result<
     let end = position + run.size;
     let mut pieces = run.batches;
     pieces.push_front(Bytes::from(partial).into());
-    let measured = shared.writes.measure(Pass::OneOfTwo, run.size);
+    let write = shared.layout.budget().begin_write(runtime::now());
     let rest = write_blocks(shared, core, &file, &pieces, block_floor(position)).await?;
-    measured.finish();
+    (shared.layout.budget()).end_write(write, runtime::now(), Pass::WriteOut, run.size);
     let released = {
         let mut state = core.state.borrow_mut();
         state.written_at.position = end;
@@ -387,6 +384,8 @@ pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
         (segments, state.offsets.written(), state.truncations)
     };
     for segment in segments {
+        let write = shared.layout.budget().begin_write(runtime::now());
+        shared.admit(0).await;
         let opened = shared.open_segment(core, segment).await;
         let file = match opened {
             Ok(file) => file,
@@ -401,6 +400,7 @@ pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
             .sync_data()
             .await
             .map_err(|error| shared.fail("segment sync", &error))?;
+        (shared.layout.budget()).end_write(write, runtime::now(), Pass::WriteOut, 0);
     }
     // A sync that began before a truncation does not cover the records now at those offsets.
     if core.state.borrow().truncations == truncations {

@@ -1,6 +1,7 @@
 //! The state that all tasks of a store share.
 
 mod aborted;
+mod backlog;
 pub(crate) mod health;
 mod log_counts;
 mod logs;

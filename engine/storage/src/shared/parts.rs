@@ -4,6 +4,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::fmt;
 use std::io;
 use std::rc::Rc;
+use std::time::Duration;
 
 use runtime::{BlockingWork, Watch};
 use types::{Monotonic, Offset, ShardId};
@@ -17,8 +18,15 @@ use crate::disk::{Layout, OpenFiles, ReadBuffers, SegmentFile, Space};
 use crate::error::Offline;
 use crate::index::IndexCache;
 use crate::metrics::StoreMetrics;
-use crate::scheduling::LINGER_BYTES_MAX;
+use crate::scheduling::Class;
+use crate::sizing::first_reserve_size;
 use crate::state::{LogCore, TailSize};
+
+/// The interval at which a task checks whether it still has to wait for the disk's budget.
+const QUEUE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A read starts after this time even if that exceeds a limit, because its fetch would soon fail.
+const READ_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The state of a shard's store, except for its tasks and its journal.
 pub(crate) struct Shared {
@@ -48,6 +56,27 @@ struct Status {
     faults: Watch<u64>,
 }
 
+/// A place in the queue of the disk's budget, which a cancelled task gives back.
+struct Place<'a> {
+    layout: &'a Layout,
+    /// The class and the size of the piece, until it starts.
+    waiting: Option<(Class, u64)>,
+}
+
+impl Place<'_> {
+    fn keep(&mut self) {
+        self.waiting = None;
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        if let Some((class, size)) = self.waiting {
+            self.layout.budget().cancel(class, size);
+        }
+    }
+}
+
 impl fmt::Debug for Shared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Shared")
@@ -63,17 +92,22 @@ impl Shared {
         options: StoreOptions,
         blocking_work: BlockingWork,
     ) -> Self {
+        layout.budget().configure(options.budget_settings());
         Self {
             counters: RefCell::default(),
             files: OpenFiles::new(options.open_files_max),
             indexes: IndexCache::new(options.index_cache_size_max),
-            space: Space::new(layout.reserve(shard), options.reserve_size),
+            space: Space::new(
+                layout.reserve(shard),
+                first_reserve_size(&options),
+                options.reserve_size,
+            ),
             blocking_work,
             reads: ReadBuffers::new(options.read_buffers_max),
             logs: Logs::new(&options),
             tails: Tails::new(&options),
             queues: Queues::new(),
-            writes: Writes::new(&options),
+            writes: Writes::new(layout.clone()),
             status: Status {
                 offline: Watch::new(None),
                 reason: OnceCell::new(),
@@ -122,21 +156,60 @@ impl Shared {
         })
     }
 
-    /// Waits until the data directory has bandwidth for a read or write of `size` bytes.
+    /// Waits until the disk's budget allows a write of `size` bytes. A sync has size zero.
     pub(crate) async fn admit(&self, size: u64) {
-        let now = runtime::now();
-        let stated = self.options.bytes_per_second_max;
-        let start = self.layout.scheduler().admit(now, size, stated);
-        if start > now && !self.is_closing() {
-            runtime::sleep_until(start).await;
-            self.count(|counters| counters.bandwidth_wait_time += start.since(now));
-        }
+        let keeps_waiting = |_| {
+            // A long queue must not look like a hung disk.
+            self.writes.record_direct_progress();
+            true
+        };
+        self.admit_as(Class::Foreground, size, keeps_waiting).await;
     }
 
-    /// Charges the data directory's bandwidth for a write that starts at once.
+    /// Like [`Self::admit`], for a read that a request waits for.
+    pub(crate) async fn admit_read(&self, size: u64) {
+        self.admit_as(Class::Foreground, size, |waited| waited < READ_WAIT_MAX)
+            .await;
+    }
+
+    /// Like [`Self::admit`], for work that no client waits for.
+    pub(crate) async fn admit_background(&self, size: u64) {
+        self.admit_as(Class::Background, size, |_| true).await;
+    }
+
+    async fn admit_as(&self, class: Class, size: u64, keeps_waiting: impl Fn(Duration) -> bool) {
+        let now = runtime::now();
+        let start = self.layout.budget().admit(now, class, size);
+        if start <= now || self.is_closing() {
+            return;
+        }
+        let mut place = Place {
+            layout: &self.layout,
+            waiting: Some((class, size)),
+        };
+        while start > runtime::now().after(QUEUE_CHECK_INTERVAL) {
+            runtime::sleep(QUEUE_CHECK_INTERVAL).await;
+            self.count(|counters| counters.bandwidth_wait_time += QUEUE_CHECK_INTERVAL);
+            let is_stopping = self.is_closing() || self.check_online().is_err();
+            let is_over = is_stopping || !keeps_waiting(runtime::now().since(now));
+            if is_over || !self.layout.budget().limits_work() {
+                return;
+            }
+        }
+        let rest = start.since(runtime::now());
+        runtime::sleep_until(start).await;
+        place.keep();
+        self.count(|counters| counters.bandwidth_wait_time += rest);
+    }
+
+    /// Charges the disk's budget for an index or a snapshot. The next piece waits in its place.
+    pub(crate) fn add_small_write(&self) {
+        (self.layout.budget()).admit(runtime::now(), Class::Foreground, 0);
+    }
+
+    /// Charges the disk's budget for an unsynced write that starts at once.
     pub(crate) fn add_journal_write(&self, now: Monotonic, size: u64) {
-        let stated = self.options.bytes_per_second_max;
-        self.layout.scheduler().add_journal_write(now, size, stated);
+        self.layout.budget().add_journal_write(now, size);
     }
 
     /// Takes the whole store offline after a failed write or sync, which is never retried.
@@ -193,12 +266,10 @@ impl Shared {
     pub(crate) fn end_direct(&self, core: &Rc<LogCore>) {
         core.state.borrow_mut().direct.is_writing = false;
         self.writes.end_direct();
-        let urgency = if self.writes.expects_direct_frames() {
-            0
-        } else {
-            LINGER_BYTES_MAX
-        };
-        self.queues.enqueue_pending(core, urgency);
+        self.queues.enqueue_pending(core, 0);
+        if !self.writes.expects_direct_frames() {
+            self.queues.backlog.hurry();
+        }
     }
 
     /// Returns whether the store is closing and has nothing left to journal.

@@ -6,9 +6,9 @@ use std::rc::Rc;
 
 use runtime::{Watch, oneshot};
 
+use super::backlog::Backlog;
 use crate::error::Offline;
 use crate::format::Entry;
-use crate::scheduling::Backlog;
 use crate::state::{Control, LogCore};
 
 /// A log is written out once its tail reaches this size, because a large write costs little more
@@ -116,6 +116,14 @@ impl WorkQueue {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.items.borrow().is_empty()
+    }
+
+    /// Returns whether any of the logs has work that waits for a sync.
+    pub(crate) fn needs_sync(&self) -> bool {
+        self.items.borrow().iter().any(|core| {
+            let state = core.state.borrow();
+            state.needs_sync() || !state.controls.is_empty()
+        })
     }
 
     /// Waits until the queue has an item or [`WorkQueue::wake`] is called.

@@ -10,6 +10,7 @@ use types::{ByteCount, Offset};
 
 use super::queues::Queues;
 use crate::config::StoreOptions;
+use crate::sizing::tails_size;
 use crate::state::{Content, LogCore, LogState, Recent, TailBatch, TailSize};
 
 /// The largest pool, which bounds the search for free blocks.
@@ -25,6 +26,9 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 /// nearly empty therefore stay within the budget.
 pub(crate) struct Tails {
     size_max: u64,
+    size_extra: u64,
+    /// The highest number of logs that have recently had a tail.
+    active_logs: Cell<usize>,
     size: Cell<TailSize>,
     /// Logs with a non-empty tail, ordered by the age of its first batch.
     oldest: RefCell<VecDeque<Rc<LogCore>>>,
@@ -38,6 +42,8 @@ impl Tails {
         let size_max = options.tail_size_max.0;
         Self {
             size_max,
+            size_extra: options.tail_size_extra.0,
+            active_logs: Cell::new(0),
             size: Cell::default(),
             oldest: RefCell::default(),
             recent: RefCell::default(),
@@ -77,6 +83,8 @@ impl Tails {
         if !state.queued.oldest && state.tail.size() > 0 {
             state.queued.oldest = true;
             self.oldest.borrow_mut().push_back(Rc::clone(core));
+            let count = self.oldest.borrow().len();
+            self.active_logs.update(|it| it.max(count));
         }
     }
 
@@ -93,7 +101,13 @@ impl Tails {
 
     /// Returns whether the tails have memory for another batch that goes through the journal.
     pub(crate) fn has_memory(&self) -> bool {
-        self.size.get().journalled_memory() < self.size_max
+        self.size.get().journalled_memory() < self.journalled_max()
+    }
+
+    /// Only many logs get the extra memory. A few would fill it with large batches, for which the
+    /// pool has no room.
+    fn journalled_max(&self) -> u64 {
+        tails_size(self.active_logs.get()).clamp(self.size_max, self.size_max + self.size_extra)
     }
 
     /// Returns whether the tails have memory for another directly written batch.
@@ -124,12 +138,15 @@ impl Tails {
     /// This is called after each round, which makes more of the tails durable, and after each
     /// write-out, because all appends may be blocked by then.
     pub(crate) fn relieve_pressure(&self, queues: &Queues) {
-        if self.size.get().journalled_memory() <= self.size_max / 4 * 3
-            || !queues.write_outs.is_empty()
+        let size_max = self.journalled_max();
+        if self.size.get().journalled_memory() <= size_max / 4 * 3 || !queues.write_outs.is_empty()
         {
             return;
         }
-        self.write_out_oldest(queues, self.size_max / 4);
+        // The limit falls more slowly than write-outs free memory, so that no append waits for that.
+        let count = self.oldest.borrow().len();
+        self.active_logs.update(|it| count.max(it - it / 8));
+        self.write_out_oldest(queues, size_max / 4);
     }
 
     /// Queues the logs with the oldest durable tails for write-out, until they have `memory` bytes.

@@ -1,16 +1,18 @@
-//! The writes that a store has in flight, which reveal a hung disk and choose the write path.
+//! The writes that a store has in flight, which reveal a hung disk, and their lingers.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 
 use runtime::Watch;
 use types::Monotonic;
 
-use crate::config::StoreOptions;
-use crate::scheduling::{Pass, WritePath};
+use crate::config::{StoreOptions, direct_sizes};
+use crate::disk::Layout;
+use crate::metrics::StoreMetrics;
+use crate::scheduling::{Linger, Resource};
 
 /// The progress of a store's writes, as reported by its rounds, write-outs and direct writes.
 pub(crate) struct Writes {
-    path: RefCell<WritePath>,
+    layout: Layout,
     /// The start time of the journal write in flight.
     journal_since: Cell<Option<Monotonic>>,
     /// The number of direct writes that are queued or in progress.
@@ -24,9 +26,9 @@ pub(crate) struct Writes {
 }
 
 impl Writes {
-    pub(super) fn new(options: &StoreOptions) -> Self {
+    pub(super) fn new(layout: Layout) -> Self {
         Self {
-            path: RefCell::new(WritePath::new(options.write_path_window)),
+            layout,
             journal_since: Cell::new(None),
             direct_count: Cell::new(0),
             lingering: Cell::new(0),
@@ -43,21 +45,36 @@ impl Writes {
         result
     }
 
-    /// Measures a write of `size` bytes of batches.
-    pub(crate) fn measure(&self, pass: Pass, size: u64) -> MeasuredWrite<'_> {
-        self.path.borrow_mut().begin(runtime::now());
-        MeasuredWrite {
-            path: &self.path,
-            pass,
-            size,
+    /// Waits until a round's deadline or until `enough` completes, and notices a paused machine.
+    pub(crate) async fn linger_round(&self, linger: Linger, enough: impl Future) {
+        let busy_time = runtime::busy_time();
+        let is_ahead = runtime::now() < linger.until;
+        if let Some(end) = linger.nap_end() {
+            runtime::allow_naps_until(end);
+        }
+        runtime::race(enough, runtime::sleep_until(linger.until)).await;
+        if linger.naps {
+            runtime::allow_naps_until(Monotonic::ZERO);
+        }
+        let now = runtime::now();
+        if is_ahead && linger.shows_pause(now, runtime::busy_time().saturating_sub(busy_time)) {
+            self.layout.budget().record_pause(now);
         }
     }
 
     /// Returns the size from which a log's pending batches are written directly to its segment.
     pub(crate) fn direct_size_min(&self, options: &StoreOptions) -> u64 {
-        self.path
-            .borrow()
-            .direct_size_min(options.journal_file_size)
+        let sizes = direct_sizes(options.journal_file_size);
+        let lowered = self.layout.budget().lowered_size_min();
+        lowered.map_or(sizes.end, |it| it.clamp(sizes.start, sizes.end))
+    }
+
+    pub(crate) fn report_budget(&self, metrics: &mut StoreMetrics) {
+        let budget = self.layout.budget();
+        metrics.syncs_per_second_max = budget.limit(Resource::Syncs);
+        metrics.operations_per_second_max = budget.limit(Resource::Operations);
+        metrics.bytes_per_second_max = budget.limit(Resource::Bytes);
+        metrics.is_napping = budget.is_napping(runtime::now());
     }
 
     pub(super) fn begin_direct(&self) {
@@ -83,7 +100,7 @@ impl Writes {
 
     /// Returns whether the threshold for direct writes is lowered because the disk is saturated.
     pub(crate) fn is_lowered(&self) -> bool {
-        self.path.borrow().is_lowered()
+        self.layout.budget().lowered_size_min().is_some()
     }
 
     pub(crate) fn direct_count(&self) -> usize {
@@ -123,27 +140,5 @@ pub(crate) struct Lingering<'a>(&'a Cell<usize>);
 impl Drop for Lingering<'_> {
     fn drop(&mut self) {
         self.0.update(|count| count - 1);
-    }
-}
-
-/// A write that is in flight.
-pub(crate) struct MeasuredWrite<'a> {
-    path: &'a RefCell<WritePath>,
-    pass: Pass,
-    size: u64,
-}
-
-impl MeasuredWrite<'_> {
-    /// Records that the write has succeeded.
-    pub(crate) fn finish(self) {
-        let mut path = self.path.borrow_mut();
-        path.add(runtime::now(), self.pass, self.size);
-    }
-}
-
-impl Drop for MeasuredWrite<'_> {
-    // A cancelled task may be dropped without a clock.
-    fn drop(&mut self) {
-        self.path.borrow_mut().end();
     }
 }

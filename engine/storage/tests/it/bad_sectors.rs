@@ -7,7 +7,7 @@ use runtime::sim::{DiskError, DiskFault, DiskPlan, Operation, this_node};
 use runtime::testing::on_sim;
 use runtime::{File, OpenMode, both_backends};
 use storage::{DataDir, Error, LogConfig, MetadataLog, Watermark, keep_findings, replay_journals};
-use types::{BLOCK_SIZE, ByteCount, NodeId, ShardId, TimestampMs, VoterId};
+use types::{BLOCK_SIZE, ByteCount, NodeId, TimestampMs, VoterId};
 
 use crate::bad_disk::{crash_with_unreadable_end, heal, spoil};
 use crate::damage::{only_segment, read};
@@ -17,7 +17,7 @@ use crate::metadata;
 use crate::support::*;
 
 /// Returns a node whose journal has a head of four blocks, and then three chunks of one block each.
-async fn with_three_batches(dir: &Path) -> Node {
+pub(crate) async fn with_three_batches(dir: &Path) -> Node {
     let node = Node::open(dir, 1).await;
     for seed in 0..3 {
         append_durably(&node.log(0), &batch(1, 3_000, seed)).await;
@@ -142,6 +142,22 @@ fn an_outdated_copy_of_meta_does_not_repeat_a_generation() {
 }
 
 #[test]
+fn a_missing_meta_is_replaced_by_its_copy() {
+    on_sim("missing_meta", |dir| async move {
+        let node = with_three_batches(&dir).await;
+        let id = node.dir.directory_id();
+        node.close().await;
+        let meta = dir.join("data/meta");
+        runtime::remove_file(&meta).await.unwrap();
+        spoil(&dir.join("data/clean"), 0);
+        let node = Node::open(&dir, 1).await;
+        assert_eq!((node.dir.directory_id(), node.dir.generation()), (id, 2));
+        assert_eq!(read_all(&node.log(0)).await.len(), 3);
+        assert!(runtime::exists(&meta).await.unwrap());
+    });
+}
+
+#[test]
 fn a_lock_file_that_cannot_be_overwritten_still_locks() {
     on_sim("lock", |dir| async move {
         let fault = DiskFault {
@@ -191,7 +207,7 @@ fn a_bad_sector_in_the_metadata_log_is_damage_only_up_to_its_last_unit() {
 async fn interrupted_start(dir: &Path) {
     let data = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
     let known = known(&[log_id(0), log_id(1)]);
-    replay_journals(data.layout(), &[ShardId(0)], &known, data.last_shutdown())
+    replay_journals(data.layout(), &data.read_journals().await.unwrap(), &known)
         .await
         .unwrap();
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use runtime::{BlockingWork, both_backends};
 use storage::{
     AppendError, DataDir, DataDirs, Error, FirstBatch, MetadataLog, Offline, OpenLog, ReadError,
-    ReadLimits, Replayed, ShardStore, Shutdown, replay_journals,
+    ReadLimits, Replayed, ShardStore, replay_journals,
 };
 use types::{ByteCount, LeaderEpoch, NodeId, ShardId};
 
@@ -269,10 +269,12 @@ both_backends!(
             .register_in_journal();
         node.store.create_log(log_id(2), config());
         append_durably(&node.log(0), &batch(1, 10, 1)).await;
-        let layout = node.dir.layout().clone();
         node.kill();
+        let data = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
+        let journals = data.read_journals().await.unwrap();
         let known = known(&[0, 1, 2].map(log_id));
-        let replayed = replay_journals(&layout, &[ShardId(0)], &known, Shutdown::Unclean).await;
+        let replayed = replay_journals(data.layout(), &journals, &known).await;
+        drop(data);
         let replayed = replayed.unwrap();
         let is_known = |number| replayed.end_of(log_id(number).incarnation).is_some();
         assert_eq!([0, 1, 2].map(is_known), [true, true, false]);

@@ -24,11 +24,9 @@ async fn start() -> usize {
     let mut dirs = DataDirs::open(dir, &others).await.unwrap();
     assert!(dirs.is_complete());
     let known = KnownLogs::new([log_id(0)], Vec::new());
-    let journals = dirs.first().journals().await.unwrap();
+    let journals = dirs.first().read_journals().await.unwrap();
     let layout = dirs.first().layout().clone();
-    let replayed = replay_journals(&layout, &journals, &known, dirs.first().last_shutdown())
-        .await
-        .unwrap();
+    let replayed = replay_journals(&layout, &journals, &known).await.unwrap();
     let replayed = dirs
         .persist_ends(first, Ok(replayed), &known)
         .await

@@ -301,6 +301,37 @@ fn a_batch_too_large_for_the_reserve_waits_for_space() {
     });
 }
 
+#[test]
+fn a_stop_ends_if_a_full_disk_takes_the_store_offline_during_a_round() {
+    on_node(|handle| async move {
+        let dir = PathBuf::from("/disk");
+        let node = open(&dir).await.unwrap();
+        for number in 0..2 {
+            append_durably(&node.log(number), &batch(1, 10, 0)).await;
+        }
+        node.log(1).mark_as_transaction_log();
+        fill(&handle, SpaceLimit::Disk).await;
+        append(&node.log(0), &batch(1, 4_000_000, 0)).await.unwrap();
+        runtime::sleep(Duration::from_secs(2)).await;
+        // The direct write gives up while this round is still waiting for the disk.
+        let delay = DiskError::Delay(Duration::from_secs(3));
+        handle.set_disk(DiskPlan {
+            capacity: ByteCount::ZERO,
+            faults: vec![DiskFault {
+                path_contains: "/journal-".to_owned(),
+                ..DiskFault::once(Operation::Write, 0, delay)
+            }],
+            ..DiskPlan::default()
+        });
+        append(&node.log(1), &batch(1, 10, 0)).await.unwrap();
+        let closed = runtime::timeout(Duration::from_mins(1), node.store.close()).await;
+        assert!(closed.expect("the stop ends").is_err());
+        node.kill();
+        handle.set_disk(DiskPlan::default());
+        assert_eq!(read_all(&open(&dir).await.unwrap().log(0)).await.len(), 1);
+    });
+}
+
 /// Returns a disk plan in which one `operation` fails with a full disk, after `after` successful
 /// ones. This simulates a disk that has space again once the reserve is released.
 fn full_once(operation: Operation, after: u64) -> DiskPlan {

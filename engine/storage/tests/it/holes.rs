@@ -140,6 +140,47 @@ both_backends!(
 );
 
 both_backends!(
+    the_damaged_rest_of_a_segment_is_set_aside_once_for_all_its_ranges,
+    |dir| async move {
+        let node = replicas(&dir, 7, LENGTH).await;
+        let log = node.log(0);
+        let mut saved_to = offset(0);
+        for (first, is_copied, end) in [(2, true, 3), (7, true, 12), (9, false, 12)] {
+            let copy = log.set_aside_next(offset(first)..offset(first + 1), &mut saved_to);
+            assert_eq!(copy.await.unwrap().is_some(), is_copied);
+            assert_eq!(saved_to, offset(end));
+        }
+        node.close().await;
+    }
+);
+
+both_backends!(
+    a_copy_replaces_no_earlier_one_of_other_bytes,
+    |dir| async move {
+        let node = replicas(&dir, 7, LENGTH).await;
+        let log = node.log(0);
+        let directory = log.set_aside(offset(7)).await.unwrap();
+        let name = runtime::list_dir(&directory).await.unwrap().remove(0).name;
+        let content = async |folder: &Path| {
+            let path = folder.join(&name);
+            runtime::read_file(&path, ByteCount::mib(1)).await.unwrap()
+        };
+        let first = content(&directory).await;
+        let size = ByteCount::of(&numbered(0)).0;
+        flip(&only_segment(&dir, 0), 7 * size + VALUE).await;
+        for _ in 0..2 {
+            assert_eq!(log.set_aside(offset(7)).await.unwrap(), directory);
+        }
+        assert_eq!(content(&directory).await, first);
+        let mut others = runtime::list_dir(&directory).await.unwrap();
+        others.retain(|it| it.name != name);
+        assert_eq!(others.len(), 1);
+        assert_ne!(content(&directory.join(&others[0].name)).await, first);
+        node.close().await;
+    }
+);
+
+both_backends!(
     a_log_can_be_truncated_after_damage_and_repaired_later,
     |dir| async move {
         let node = replicas(&dir, 8, VALUE).await;

@@ -1,11 +1,15 @@
 //! Corruption in the head of a journal file never causes silent loss of acknowledged data.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use runtime::{AlignedBuffer, File, OpenMode, both_backends};
-use storage::Error;
-use types::ByteCount;
+use runtime::sim::{DiskError, DiskFault, DiskPlan, Operation, this_node};
+use runtime::testing::on_sim;
+use runtime::{AlignedBuffer, BlockingWork, File, OpenMode, both_backends};
+use storage::{DataDir, Error, OpenLog, ShardStore, replay_journals};
+use types::{ByteCount, NodeId, ShardId};
 
+use crate::bad_sectors::with_three_batches;
 use crate::support::*;
 
 /// The size of a journal head in blocks for a shard with few logs: two headers and two tables.
@@ -53,6 +57,35 @@ async fn append_and_kill(dir: &Path, batches: u64) {
     node.kill();
 }
 
+/// Interrupts a start before `ends` lists its journal. A later crash cannot tear the first head.
+async fn kill_after_first_head(dir: &Path) {
+    let data = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
+    let id = log_id(0);
+    let journals = data.read_journals().await.unwrap();
+    let replayed = replay_journals(data.layout(), &journals, &known(&[id]))
+        .await
+        .unwrap();
+    data.persist_ends(&replayed).await.unwrap();
+    let logs = vec![OpenLog {
+        id,
+        config: config(),
+        end: replayed.end_of(id.incarnation),
+    }];
+    let work = BlockingWork::new();
+    let store = ShardStore::open(data.layout(), ShardId(0), tiny_options(), logs, work).await;
+    drop((store.unwrap(), data));
+    runtime::testing::finish_file_operations();
+}
+
+async fn assert_loss_is_reported(dir: &Path) {
+    let opened = Node::open_with(dir, tiny_options(), 1, config()).await;
+    let error = opened.err();
+    assert!(
+        matches!(&error, Some(Error::JournalDamaged { path, .. }) if path.ends_with("shard-0")),
+        "{error:?}"
+    );
+}
+
 both_backends!(
     one_corrupt_block_in_the_newest_head_loses_nothing,
     |dir| async move {
@@ -90,8 +123,7 @@ both_backends!(
     a_newest_head_with_no_chunks_after_it_may_be_torn,
     |dir| async move {
         append_and_kill(&dir, 50).await;
-        let node = Node::open(&dir, 1).await;
-        node.kill();
+        kill_after_first_head(&dir).await;
         corrupt(&newest_file(&dir).await, 0..HEAD_BLOCKS).await;
         let node = Node::open(&dir, 1).await;
         assert_eq!(read_all(&node.log(0)).await.len(), 50);
@@ -102,3 +134,139 @@ both_backends!(
         node.close().await;
     }
 );
+
+both_backends!(a_lost_journal_is_reported, |dir| async move {
+    for loss in ["folder", "files", "content"] {
+        let dir = dir.join(loss);
+        append_and_kill(&dir, 3).await;
+        let shard = dir.join("data/shard-0");
+        runtime::rename(&shard, &dir.join("away")).await.unwrap();
+        if loss != "folder" {
+            runtime::create_dir_all(&shard).await.unwrap();
+        }
+        if loss == "content" {
+            for (name, size) in [("journal-0", 0), ("journal-1", 65_536)] {
+                let zeros = vec![0; size];
+                runtime::write_file_durably(&shard.join(name), &zeros)
+                    .await
+                    .unwrap();
+            }
+        }
+        let opened = Node::open_with(&dir, tiny_options(), 1, config()).await;
+        assert!(
+            matches!(opened, Err(Error::JournalDamaged { path, .. }) if path == shard),
+            "{loss}"
+        );
+        if loss != "folder" {
+            runtime::remove_dir_all(&shard).await.unwrap();
+        }
+        runtime::rename(&dir.join("away"), &shard).await.unwrap();
+        let node = Node::open(&dir, 1).await;
+        assert_eq!(read_all(&node.log(0)).await.len(), 3);
+        node.close().await;
+    }
+});
+
+both_backends!(a_lost_newest_file_is_reported, |dir| async move {
+    // The ring has wrapped around after 150 batches.
+    for batches in [30, 150] {
+        let dir = dir.join(batches.to_string());
+        append_and_kill(&dir, batches).await;
+        let newest = newest_file(&dir).await;
+        runtime::rename(&newest, &dir.join("away")).await.unwrap();
+        assert_loss_is_reported(&dir).await;
+        for size in [0, 256 * 1024] {
+            let zeros = vec![0; size];
+            runtime::write_file_durably(&newest, &zeros).await.unwrap();
+            assert_loss_is_reported(&dir).await;
+        }
+        runtime::rename(&dir.join("away"), &newest).await.unwrap();
+        let node = Node::open(&dir, 1).await;
+        let count = read_all(&node.log(0)).await.len();
+        assert_eq!(u64::try_from(count).unwrap(), batches);
+        node.close().await;
+    }
+});
+
+#[test]
+fn a_damaged_spare_file_does_not_hide_the_loss_of_the_first() {
+    on_sim("spare", |dir| async move {
+        with_three_batches(&dir).await.kill();
+        let shard = dir.join("data/shard-0");
+        runtime::remove_file(&shard.join("journal-0"))
+            .await
+            .unwrap();
+        corrupt(&shard.join("journal-1"), 0..2).await;
+        assert_loss_is_reported(&dir).await;
+    });
+}
+
+/// Fills the first file, and kills the node once a batch in the second is durable. The seal's writes
+/// meet `error`.
+async fn switch_files_and_kill(dir: &Path, error: DiskError) {
+    let node = with_three_batches(dir).await;
+    let first = dir.join("data/shard-0/journal-0");
+    let blocks = ByteCount::of(&this_node().content(&first)).0 / 4096;
+    // Each batch takes a block, and the last block is reserved.
+    for seed in HEAD_BLOCKS + 3..blocks - 1 {
+        append_durably(&node.log(0), &batch(1, 10, seed)).await;
+    }
+    assert_eq!(newest_file(dir).await, first);
+    this_node().set_disk(DiskPlan {
+        faults: vec![DiskFault {
+            path_contains: "/journal-0".to_owned(),
+            times: u64::MAX,
+            ..DiskFault::once(Operation::Write, 0, error)
+        }],
+        ..DiskPlan::default()
+    });
+    append_durably(&node.log(0), &batch(1, 10, 0)).await;
+    assert_ne!(newest_file(dir).await, first);
+    node.kill();
+    this_node().set_disk(DiskPlan::default());
+}
+
+#[test]
+fn the_first_batch_of_a_file_waits_for_the_seal_of_the_previous_one() {
+    on_sim("slow_seal", |dir| async move {
+        switch_files_and_kill(&dir, DiskError::Delay(Duration::from_secs(1))).await;
+        let newest = newest_file(&dir).await;
+        runtime::remove_file(&newest).await.unwrap();
+        assert_loss_is_reported(&dir).await;
+    });
+}
+
+#[test]
+fn a_seal_that_finds_the_disk_full_blocks_no_append() {
+    on_sim("full_seal", |dir| async move {
+        switch_files_and_kill(&dir, DiskError::Full).await;
+        let node = Node::open(&dir, 1).await;
+        assert_eq!(read_all(&node.log(0)).await.len(), 60);
+    });
+}
+
+#[test]
+fn a_failed_write_of_either_header_of_the_ends_file_loses_nothing() {
+    for (after, error) in [(0, DiskError::Io), (1, DiskError::Io), (0, DiskError::Full)] {
+        on_sim("recording", move |dir| async move {
+            append_and_kill(&dir, 3).await;
+            let node = Node::open(&dir, 1).await;
+            let fault = DiskFault {
+                path_contains: "/ends".to_owned(),
+                times: u64::MAX,
+                ..DiskFault::once(Operation::Write, after, error)
+            };
+            this_node().set_disk(DiskPlan {
+                faults: vec![fault],
+                ..DiskPlan::default()
+            });
+            let recorded = node.dir.record_journals().await;
+            assert_eq!(recorded.is_ok(), error == DiskError::Full);
+            node.kill();
+            this_node().set_disk(DiskPlan::default());
+            corrupt(&dir.join("data/ends"), std::iter::once(after)).await;
+            let node = Node::open(&dir, 1).await;
+            assert_eq!(read_all(&node.log(0)).await.len(), 3);
+        });
+    }
+}

@@ -52,6 +52,8 @@ mod metadata_crash;
 #[cfg(test)]
 mod missing;
 #[cfg(test)]
+mod old_files;
+#[cfg(test)]
 mod pooled;
 #[cfg(test)]
 mod power;
@@ -70,6 +72,9 @@ mod restarts;
 mod scrubber;
 #[cfg(test)]
 mod segment_age;
+mod sharing;
+#[cfg(test)]
+mod sizing;
 #[cfg(test)]
 mod support;
 #[cfg(test)]

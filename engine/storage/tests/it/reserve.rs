@@ -3,13 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bytes::BytesMut;
 use runtime::BlockingWork;
 use runtime::sim::{DiskError, DiskFault, DiskPlan, NodeHandle, Operation, SpaceLimit};
-use storage::{AppendError, DataDir, ShardStore, replay_journals};
-use types::{ByteCount, NodeId, ShardId};
+use storage::{AppendError, CopyError, DataDir, ShardStore, StoreOptions, replay_journals};
+use types::{ByteCount, NodeId, ShardId, TransactionResult};
 
 use crate::full_disk::{fill, on_node};
 use crate::support::*;
+use crate::transactions;
 
 const DISK: &str = "/disk";
 const RESERVE: &str = "/disk/data/shard-0/reserve";
@@ -159,6 +161,66 @@ fn a_full_disk_accepts_a_limited_amount_for_the_transaction_log() {
 }
 
 #[test]
+fn a_small_reserve_still_lets_a_transaction_end_and_the_node_start() {
+    on_node(|host| async move {
+        let node = with_young_logs(2).await;
+        node.log(1).mark_as_transaction_log();
+        host.set_disk(DiskPlan {
+            capacity: ByteCount::ZERO,
+            ..DiskPlan::default()
+        });
+        while append(&node.log(0), &batch(1, 5_000, 0)).await.is_ok() {}
+        runtime::sleep(SETTLING).await;
+        append_durably(&node.log(1), &batch(1, 100, 0)).await;
+        node.kill();
+        host.set_disk(DiskPlan::default());
+        fill(&host, SpaceLimit::Disk).await;
+        let node = open(2).await;
+        assert_eq!(read_all(&node.log(1)).await.len(), 2);
+    });
+}
+
+#[test]
+fn a_follower_among_many_shards_reaches_a_marker_behind_its_first_large_batch() {
+    for (shards, restarts) in [(13, false), (32, false), (32, true), (64, false)] {
+        on_node(move |host| async move {
+            let options = StoreOptions {
+                shards,
+                ..StoreOptions::default()
+            };
+            let start = || Node::open_with(Path::new(DISK), options, 2, config());
+            let mut node = start().await.unwrap();
+            transactions::write(&node.log(0), 7, "open").await;
+            runtime::sleep(SETTLING).await;
+            if restarts {
+                node.kill();
+                node = start().await.unwrap();
+                runtime::sleep(SETTLING).await;
+            }
+            let log = node.log(0);
+            fill(&host, SpaceLimit::Disk).await;
+            // The store only notices the full disk when its reserve has to grow.
+            let large = batch(1, 1_048_000, 0);
+            assert_eq!(append(&node.log(1), &large).await, Err(AppendError::Full));
+            let mut large = BytesMut::from(&large[..]);
+            record::stamp(&mut large, offset(1), epoch(0));
+            let large = large.freeze();
+            while let Err(error) = log.copy(&large, NOW) {
+                assert!(matches!(error, CopyError::Busy), "{shards}: {error}");
+                log.until_writable().await.unwrap();
+            }
+            assert!(log.is_disk_full());
+            transactions::end(&log, 7, 0, TransactionResult::Abort).await;
+            assert_eq!(log.open_transaction_count(), 0);
+            drop(log);
+            node.kill();
+            let node = start().await.unwrap();
+            assert_eq!(read_all(&node.log(0)).await.len(), 3);
+        });
+    }
+}
+
+#[test]
 fn new_shards_start_on_a_full_disk_and_get_their_journals_later() {
     on_node(|host| async move {
         open_roomy(0).await.close().await;
@@ -168,9 +230,8 @@ fn new_shards_start_on_a_full_disk_and_get_their_journals_later() {
             .unwrap();
         let replayed = replay_journals(
             dir.layout(),
-            &[ShardId(0)],
+            &dir.read_journals().await.unwrap(),
             &known(&[]),
-            dir.last_shutdown(),
         )
         .await;
         dir.persist_ends(&replayed.unwrap()).await.unwrap();

@@ -30,9 +30,9 @@ fn a_log_survives_a_crash_while_it_moves_to_another_shard() {
 
         // Shard 0 begins a journal without the log, and its new shard never begins one.
         let dir = DataDir::open(&path.join("data"), NodeId(1)).await.unwrap();
-        let journals = dir.journals().await.unwrap();
+        let journals = dir.read_journals().await.unwrap();
         let known = known(&[log_id(0)]);
-        let replayed = replay_journals(dir.layout(), &journals, &known, dir.last_shutdown()).await;
+        let replayed = replay_journals(dir.layout(), &journals, &known).await;
         dir.persist_ends(&replayed.unwrap()).await.unwrap();
         let work = BlockingWork::new();
         let store = ShardStore::open(dir.layout(), ShardId(0), tiny_options(), vec![], work).await;

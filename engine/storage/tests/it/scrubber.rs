@@ -153,7 +153,14 @@ fn damage_that_another_shard_has_found_is_checked_at_the_start() {
         scrub_until(&node, SLOW, |it| it.passes > 0).await;
         node.close().await;
         let [from, to] = ["data/shard-0", "data/shard-5"].map(|it| dir.join(it));
-        runtime::rename(&from, &to).await.unwrap();
+        runtime::create_dir_all(&to).await.unwrap();
+        for entry in runtime::list_dir(&from).await.unwrap() {
+            if !entry.name.starts_with("journal-") {
+                runtime::rename(&from.join(&entry.name), &to.join(&entry.name))
+                    .await
+                    .unwrap();
+            }
+        }
 
         let node = open(&dir).await;
         let metrics = scrub_until(&node, SLOW, |_| node.log(1).fault().is_some()).await;

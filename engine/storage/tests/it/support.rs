@@ -39,7 +39,7 @@ pub(crate) fn tiny_options() -> StoreOptions {
         producer_expiry: Duration::from_hours(24),
         producers_max: 1_000,
         write_path_window: Some(Duration::from_millis(250)),
-        syncs_per_second_max: None,
+        ..StoreOptions::default()
     }
 }
 
@@ -78,6 +78,15 @@ pub(crate) fn known(logs: &[LogId]) -> KnownLogs {
     KnownLogs::new(logs.iter().copied(), vec![unused])
 }
 
+/// On a real disk, the machine's load would decide which path a test's batches take.
+fn without_probes_of_real_disks(mut options: StoreOptions) -> StoreOptions {
+    if runtime::io_backend().is_some() {
+        options.write_path_window = options.write_path_window.map(|_| Duration::from_hours(1));
+        options.syncs_per_second_max.get_or_insert(0);
+    }
+    options
+}
+
 /// A single-shard node, opened in the same order as a broker.
 pub(crate) struct Node {
     pub(crate) dir: DataDir,
@@ -98,13 +107,13 @@ impl Node {
         logs: u64,
         config: LogConfig,
     ) -> Result<Self, Error> {
+        let options = without_probes_of_real_disks(options);
         let path = path.join("data");
         let dir = DataDir::open(&path, NodeId(1)).await?;
         let logs: Vec<LogId> = (0..logs).map(log_id).collect();
         let known = known(&logs);
-        let journals = dir.journals().await?;
-        let replayed =
-            replay_journals(dir.layout(), &journals, &known, dir.last_shutdown()).await?;
+        let journals = dir.read_journals().await?;
+        let replayed = replay_journals(dir.layout(), &journals, &known).await?;
         dir.persist_ends(&replayed).await?;
         storage::tidy_findings(dir.layout(), &replayed).await;
         let open = |id: &LogId| OpenLog {
@@ -117,6 +126,7 @@ impl Node {
         let turn = blocking_work.clone();
         let store = ShardStore::open(dir.layout(), ShardId(0), options, logs, turn).await?;
         store.report_damage(&replayed);
+        dir.record_journals().await?;
         dir.retire_journals(1).await?;
         dir.remove_deleted_logs(&known).await?;
         store.claim_reserve().await;

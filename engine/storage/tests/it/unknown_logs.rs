@@ -21,8 +21,8 @@ fn metadata(logs: u64, allocated: std::ops::Range<u64>) -> KnownLogs {
 async fn start(dir: &Path, mut known: KnownLogs, logs: u64) -> (Node, Option<Incarnation>) {
     let dir = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
     let named = dir.scan_logs(&mut known).await.unwrap();
-    let journals = dir.journals().await.unwrap();
-    let replayed = replay_journals(dir.layout(), &journals, &known, dir.last_shutdown()).await;
+    let journals = dir.read_journals().await.unwrap();
+    let replayed = replay_journals(dir.layout(), &journals, &known).await;
     let replayed = replayed.unwrap();
     dir.persist_ends(&replayed).await.unwrap();
     dir.set_unknown_aside(&known, &replayed).await.unwrap();

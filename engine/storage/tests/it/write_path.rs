@@ -14,7 +14,7 @@ const LOGS: u64 = 8;
 
 /// Appends batches of 16 KB to all logs as fast as the disk allows, and checks the percentage of
 /// them that is journalled once the choice has settled. Every acknowledged batch must survive.
-fn check_journalled(disk: fn() -> DiskPlan, seconds: u64, (least, most): (u64, u64)) {
+fn check_journalled(disk: fn() -> DiskPlan, periods: &'static [u64], (least, most): (u64, u64)) {
     on_node(move |set_disk| async move {
         let dir = PathBuf::from("/disk");
         let options = StoreOptions {
@@ -42,11 +42,13 @@ fn check_journalled(disk: fn() -> DiskPlan, seconds: u64, (least, most): (u64, u
             100 * journalled / ((acknowledged - before) * LOGS * ByteCount::of(&bytes).0)
         };
         load_for(2).await;
-        let percent = load_for(seconds).await;
-        assert!(
-            (least..=most).contains(&percent),
-            "{percent} % is journalled"
-        );
+        for &seconds in periods {
+            let percent = load_for(seconds).await;
+            assert!(
+                (least..=most).contains(&percent),
+                "{percent} % of {seconds} s is journalled"
+            );
+        }
         node.kill();
         let node = open().await.unwrap();
         for number in 0..LOGS {
@@ -63,7 +65,7 @@ fn a_disk_that_is_limited_by_bandwidth_gets_each_byte_once() {
         bandwidth: Some(ByteCount::mib(4)),
         ..DiskPlan::default()
     };
-    check_journalled(disk, 2, (0, 0));
+    check_journalled(disk, &[2], (0, 0));
 }
 
 #[test]
@@ -72,8 +74,7 @@ fn a_disk_that_is_limited_by_operations_keeps_using_the_journal() {
         operation_rate: Some(200),
         ..DiskPlan::default()
     };
-    // A single trial takes a tenth of two seconds, so a short period would depend on its phase.
-    check_journalled(disk, 10, (95, 100));
+    check_journalled(disk, &[2, 10], (95, 100));
 }
 
 #[test]

@@ -253,7 +253,14 @@ fn node_faults(shard: &Shard) -> String {
     });
     let full = health.is_listener_full();
     let full = full.then(|| Cause::FullListener.of(shard.node(), full_listener_reason()));
-    let faults = kept.into_iter().chain(full).chain(shard.node_faults());
+    let old = health
+        .old_logs_fault()
+        .map(|it| Cause::OldLogs.of(shard.node(), it));
+    let faults = kept
+        .into_iter()
+        .chain(old)
+        .chain(full)
+        .chain(shard.node_faults());
     let faults =
         faults.map(|it| json!({ "node": it.node_id, "cause": it.cause, "reason": it.reason }));
     faults.collect::<Value>().to_string()

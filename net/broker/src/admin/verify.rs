@@ -12,7 +12,7 @@ use crate::api::{
     partition_error_code, respond,
 };
 use crate::partition::{Partition, PartitionError};
-use crate::replication::list_lost;
+use crate::replication::{check_old_logs, list_lost};
 use crate::shard::Shard;
 
 /// Handles VerifyReplica.
@@ -96,7 +96,15 @@ async fn verify(partition: &Partition, from: Offset) -> Response {
 }
 
 async fn list(shard: &Shard, partition: &Partition, from: Offset) -> Response {
-    match list_lost(shard, partition, from).await {
+    let listed = list_lost(shard, partition, from).await;
+    let mut listed = listed.map_err(|error| error_text(&error));
+    if listed.as_ref().is_ok_and(|it| !it.lost.is_empty())
+        && let Err(reason) = check_old_logs(shard, partition.id()).await
+    {
+        partition.damage.listing.take();
+        listed = Err(reason);
+    }
+    match listed {
         Ok(part) => {
             let lost = part.lost.iter().map(|it| LostRange {
                 first_offset: it.offsets.start.get(),
@@ -110,8 +118,8 @@ async fn list(shard: &Shard, partition: &Partition, from: Offset) -> Response {
                 ..Default::default()
             }
         }
-        Err(error) => Response {
-            error_message: Some(error_text(&error)),
+        Err(reason) => Response {
+            error_message: Some(reason),
             error_code: ErrorCode::ReplicaNotAvailable.code(),
             ..Default::default()
         },

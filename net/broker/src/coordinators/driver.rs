@@ -30,8 +30,11 @@ use crate::causes::with_causes;
 use crate::partition::{Partition, Role};
 use crate::shard::Shard;
 
-/// The delay before retrying a failed load, if other replicas can repair the log.
+/// The delay before retrying a failed load, if the log may still be repaired or recovered.
 const LOAD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A sole replica that stays damaged waits this many times as long, because it needs an operator.
+const SOLE_RETRY_INTERVALS: usize = 60;
 
 /// The part of a driver that is specific to one kind of coordinator.
 pub(crate) trait Feature: Sized + 'static {
@@ -183,8 +186,8 @@ impl<F: Feature> Driver<F> {
         self.waiters.take();
     }
 
-    /// Builds the state machine with `replay`. Never returns if the log's only replica is
-    /// unreadable.
+    /// Builds the state machine with `replay`. Never returns if the log's only replica is offline,
+    /// or has intact records that cannot be replayed.
     ///
     /// Compaction is paused meanwhile, because it could remove the tombstone of a record that was
     /// already replayed.
@@ -204,14 +207,22 @@ impl<F: Feature> Driver<F> {
                 let (partition, reason) = (self.partition.id(), with_causes(&error));
                 tracing::error!(%partition, reason, "the {} of this partition are unavailable", F::CONTENTS);
             }
-            if !self.partition.is_replicated() {
+            let may_recover = self.partition.is_online() && self.partition.log().fault().is_some();
+            if !self.partition.is_replicated() && !may_recover {
                 self.stop();
                 // Keep compaction paused on a log that cannot be read.
                 return std::future::pending().await;
             }
-            // Repair from another replica cannot run while compaction is paused.
+            // Neither a repair nor a recovery can finish while compaction is paused.
             drop(pause);
-            runtime::sleep(LOAD_RETRY_INTERVAL).await;
+            for _ in 0..SOLE_RETRY_INTERVALS {
+                runtime::sleep(LOAD_RETRY_INTERVAL).await;
+                if self.partition.is_replicated()
+                    || self.partition.log().damaged_segment().is_none()
+                {
+                    break;
+                }
+            }
         }
     }
 

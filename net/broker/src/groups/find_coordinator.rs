@@ -15,6 +15,7 @@ use crate::api::{
     Address, HandlerResult, RequestContext, address, decode, on, op, outcome, respond,
 };
 use crate::controller::require_level;
+use crate::mutants::{self, Mutant};
 use crate::shard::Shard;
 
 /// The first version that takes several keys.
@@ -144,6 +145,15 @@ fn leader(
         }
         return Err((ErrorCode::CoordinatorNotAvailable, None));
     };
+    // librdkafka reconnects to the same node at once, and only turns to another if it repeats this
+    // request while it has no connection. Even a new connection is therefore closed. An error would
+    // make it repeat the request too late.
+    if node == shard.node()
+        && partition.is_some_and(|it| shard.refuses(it))
+        && !mutants::is_on(Mutant::StaleMetadataKeepsClients)
+    {
+        session.close_after_response();
+    }
     Ok((node, address(shard, session, (node, broker))))
 }
 

@@ -263,8 +263,8 @@ mod tests {
         let config = Rc::new(TopicConfig::effective(&node, &Image::empty(), &topic));
         let dir = DataDir::open(Path::new("/data"), NodeId(1)).await.unwrap();
         let known = KnownLogs::new([id], vec![Incarnation(2)..Incarnation(u64::MAX)]);
-        let journals = dir.journals().await.unwrap();
-        let replayed = replay_journals(dir.layout(), &journals, &known, dir.last_shutdown());
+        let journals = dir.read_journals().await.unwrap();
+        let replayed = replay_journals(dir.layout(), &journals, &known);
         let replayed = replayed.await.unwrap();
         dir.persist_ends(&replayed).await.unwrap();
         let log = OpenLog {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use runtime::{PeerGone, Queue};
 use storage::{DataDir, DataDirs, KnownLogs, Replayed, SavedScrubs};
-use types::ShardId;
 
 use super::evidence::MissingEvidence;
 use super::plan::StartError;
@@ -143,19 +142,18 @@ async fn start_replays(
     known: &Arc<KnownLogs>,
 ) -> Result<Vec<PendingReplay>, storage::Error> {
     dir.finish_setting_aside().await?;
-    let all = dir.journals().await?;
+    let mut all = dir.read_journals().await?;
     let mut replies = Vec::new();
     for peer in shard.router.all() {
-        let is_assigned = |journal: &ShardId| journal.0 % shard.router.shards() == peer.0;
-        let journals: Vec<ShardId> = all.iter().copied().filter(is_assigned).collect();
+        let assigned = all.extract_if(.., |it| it.shard().0 % shard.router.shards() == peer.0);
+        let journals: Vec<_> = assigned.collect();
         if journals.is_empty() {
             continue;
         }
-        let (layout, known, last_shutdown) =
-            (dir.layout().clone(), Arc::clone(known), dir.last_shutdown());
-        let replay = move |_| async move {
-            storage::replay_journals(&layout, &journals, &known, last_shutdown).await
-        };
+        let layout = dir.layout().clone();
+        let known = Arc::clone(known);
+        let replay =
+            move |_| async move { storage::replay_journals(&layout, &journals, &known).await };
         replies.push(shard.run_on(peer, Queue::Latency, replay).await);
     }
     Ok(replies)

@@ -11,11 +11,11 @@ use wire::api::ApiKey;
 use wire::cluster::calls::{self, Forward, Forwarded};
 
 use super::dispatch::Origin;
-use super::rebuild::check_old_logs;
 use super::worker::Worker;
 use crate::api::{Caller, partition_id};
 use crate::controller::{BackendFuture, PeerBackend, offset_from_wire, offset_to_wire};
 use crate::partition::{PartitionOp, PartitionOpResult};
+use crate::replication::check_old_logs;
 use crate::shard::{execute_on, timestamps_of_all};
 
 /// The memory budget for the response to a forwarded request.

@@ -11,14 +11,13 @@ use peer::Identity;
 use runtime::Queue;
 use storage::{DataDir, DataDirs, Durability, Layout, LogId, MetadataLog};
 use types::quorum::LogContent;
-use types::{Incarnation, NodeId, TopicPartition, VoterId};
+use types::{Incarnation, NodeId, VoterId};
 use wire::cluster::calls::QueryHoldings;
 
 use super::evidence::{Evidence, MissingEvidence, node_of};
 use super::plan::StartError;
 use super::worker::Worker;
 use crate::controller::{ControllerDriver, DamagedLogs};
-use crate::mutants::{Mutant, is_on};
 use crate::rpc::{ClusterSettings, Dialer, RpcClient};
 use crate::shard::Shard;
 
@@ -202,27 +201,4 @@ async fn list_damaged(
         }
     }
     Some(logs.iter().map(|it| it.0.cast_signed()).collect())
-}
-
-/// Fails with advice for the operator if the files from before a rebuild may have records that a
-/// replica lacks. Only a replica that is in sync is known to have copied all of them.
-pub(super) async fn check_old_logs(shard: &Shard, id: TopicPartition) -> Result<(), String> {
-    let is_in_sync = shard
-        .image()
-        .partition(id)
-        .is_some_and(|it| it.isr().any(|node| node == shard.node()));
-    if is_in_sync || is_on(Mutant::RecoveryIgnoresOldLogs) {
-        return Ok(());
-    }
-    for root in &shard.config.data_dirs {
-        let found = storage::find_old_logs(root).await;
-        if let Some(path) = found.map_err(|error| error.to_string())? {
-            return Err(format!(
-                "its files from before a rebuild are in {}: save the records from there, and then \
-                 move that folder out of the data directory (see docs/recovery.md)",
-                path.display()
-            ));
-        }
-    }
-    Ok(())
 }

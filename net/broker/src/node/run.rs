@@ -47,7 +47,7 @@ use crate::controller::{
 };
 use crate::http::{Admin, Console, Pages, Sources};
 use crate::mutants::{Mutant, is_on};
-use crate::replication::{Conditions, start_replication};
+use crate::replication::{Conditions, start_replication, watch_old_logs, watch_refetch_notes};
 use crate::shard::{OpenParams, Placement, Shard, ShardMesh, ShardRequest, ShardResponse};
 
 /// The time for which a node keeps responding after its controlled shutdown.
@@ -549,6 +549,8 @@ async fn register(
                 newest_log,
             };
             joined.register(node, start).await?;
+            Box::pin(watch_old_logs(shard, data)).await;
+            Box::pin(watch_refetch_notes(shard, data)).await;
         }
     }
     Ok(())

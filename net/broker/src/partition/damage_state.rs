@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 
 use storage::{Log, Lost};
-use types::{Monotonic, Offset};
+use types::Offset;
 use wire::messages::delete_records::LIST_IDS;
 
 #[derive(Default)]
@@ -15,10 +15,6 @@ pub(crate) struct DamageState {
     /// Whether the leader has another batch with the same offset and epoch. Epochs then do not show
     /// which of this replica's batches are true copies.
     pub(crate) has_conflict: Cell<bool>,
-    /// Whether the leader is reading its log before a follower discards its own.
-    pub(crate) is_checking: Cell<bool>,
-    /// The time until which it need not do that again.
-    pub(crate) checked_until: Cell<Monotonic>,
     /// The loss that is being listed for an operator.
     pub(crate) listing: RefCell<Option<Box<Listing>>>,
     /// The loss that an operator has accepted, until the repair task takes it.

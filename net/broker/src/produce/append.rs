@@ -218,20 +218,24 @@ pub(super) async fn append_each(shard: &Shard, parts: &[AppendPart]) -> Results 
     let now = runtime::wall_clock();
     let mut outcomes = Vec::with_capacity(parts.len());
     for part in parts {
-        // The callers yield between requests if there is a next one.
-        if !outcomes.is_empty() {
-            runtime::yield_if_due().await;
-        }
-        let result = match shard.partition(part.partition) {
+        let partition = shard.partition(part.partition);
+        let result = match &partition {
             Some(partition) => {
                 let first_sequence = order::first_sequence(shard, part);
                 let append = pin!(partition.append(&part.records, now, first_sequence));
-                append_in_time(shard, &partition, part.deadline, append).await
+                append_in_time(shard, partition, part.deadline, append).await
             }
             None => Err(missing(shard, part.partition)),
         };
         order::record_result(shard, part, &result);
         outcomes.push(result);
+        let appends = ByteCount::from(outcomes.len()).0;
+        match &partition {
+            // The callers yield between requests if there is a next one.
+            _ if outcomes.len() == parts.len() => {}
+            Some(partition) => partition.log().yield_within_request(appends).await,
+            None => runtime::yield_if_due().await,
+        }
     }
     outcomes
 }

@@ -1,14 +1,15 @@
 //! Asks the other replicas of a partition for the batches that this one cannot read, and accepts
 //! only those of its own history.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use controller::image::{self, Broker, ReplicaState};
-use record::{BatchHeader, Batches, empty_batch};
-use storage::{EpochBounds, FoundBatches, Log, Lost};
-use types::{LeaderEpoch, NodeId, Offset, TimestampMs};
+use record::{BatchHeader, Batches};
+use storage::{EpochBounds, FoundBatches, Log, Lost, loss_batch};
+use types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicPartition};
 use wire::cluster::calls::{self, ReadBatches};
 
 use crate::mutants::{Mutant, is_on};
@@ -34,6 +35,9 @@ pub(crate) struct Unavailable {
 /// What a replica, or all of them, can supply at the beginning of a range.
 pub(super) enum Supply {
     Batches(FoundBatches),
+    /// One batch that lacks records which abandoned ones may have replaced. Its offsets count as
+    /// lost, although a recovery keeps what is left.
+    Remnant(FoundBatches),
     Nothing(Lost),
 }
 
@@ -85,6 +89,10 @@ pub(super) struct Donors<'a> {
     is_settled: Cell<bool>,
     /// Whether the replicas must read their damage again, and report where it ends.
     reads_again: Cell<bool>,
+    /// The last response of each replica whose gaps divide it into many offers, with its first offset.
+    divided: RefCell<BTreeMap<NodeId, (Offset, FoundBatches)>>,
+    /// The offsets whose loss the operator has accepted, in order.
+    pub(super) lost: Vec<Lost>,
     /// The time that was spent on calls that have failed.
     pub(super) wasted: Cell<Duration>,
 }
@@ -107,6 +115,8 @@ impl<'a> Donors<'a> {
             first: Cell::new(0),
             is_settled: Cell::new(false),
             reads_again: Cell::new(false),
+            divided: RefCell::default(),
+            lost: Vec::new(),
             wasted: Cell::default(),
         }
     }
@@ -123,11 +133,13 @@ impl<'a> Donors<'a> {
     /// Returns the first batches of a range from any replica that can supply them.
     pub(super) async fn find(&self, from: Offset, until: Offset) -> Option<FoundBatches> {
         let mut fallback = None;
+        let mut has_remnant = false;
         let mut is_any_silent = self.active.len() < other_replicas(self.shard, self.log).len();
         for step in 0..self.active.len() {
             let index = (self.first.get() + step) % self.active.len();
             let asked = Box::pin(self.ask(self.active[index], from, until)).await;
             is_any_silent |= asked.is_err();
+            has_remnant |= matches!(asked, Ok(Supply::Remnant(_))) && self.is_listed(from);
             let Ok(Supply::Batches(found)) = asked else {
                 continue;
             };
@@ -144,21 +156,32 @@ impl<'a> Donors<'a> {
             // That replica may have the records or their tombstones, so this attempt must lose neither.
             self.log.refuse_loss();
         }
-        let (index, found) = fallback?;
-        self.first.set(index);
-        self.is_settled.set(self.log.config().compaction.is_some());
-        if !self.is_dropped(&found.batches) {
-            return Some(found);
+        if let Some((index, found)) = fallback {
+            self.first.set(index);
+            self.is_settled.set(self.log.config().compaction.is_some());
+            if !self.is_dropped(&found.batches) {
+                return Some(found);
+            }
+        } else if !has_remnant {
+            return None;
         }
-        // Copying an empty batch drops records too, so it needs the same evidence as a recovery.
+        // An empty batch or a remnant drops records too, so it needs the same evidence as a recovery.
         self.reads_again.set(true);
         if !is_any_silent
-            && let Ok(Supply::Batches(found)) = Box::pin(self.ask_all(from, until)).await
+            && let Ok(Supply::Batches(found) | Supply::Remnant(found)) =
+                Box::pin(self.ask_all(from, until)).await
         {
             return Some(found);
         }
         self.log.refuse_loss();
         None
+    }
+
+    fn is_listed(&self, offset: Offset) -> bool {
+        let index = self.lost.partition_point(|it| it.offsets.end <= offset);
+        self.lost
+            .get(index)
+            .is_some_and(|it| it.offsets.contains(&offset))
     }
 
     /// Another replica may have compacted more like this one, or have records that one has dropped.
@@ -184,6 +207,7 @@ impl<'a> Donors<'a> {
         };
         let mut failure = None;
         let mut dropped = None;
+        let mut remnants = Vec::new();
         for node in other_replicas(self.shard, self.log) {
             match Box::pin(self.ask(node, from, until)).await {
                 Ok(Supply::Batches(found)) if self.is_dropped(&found.batches) => {
@@ -192,6 +216,7 @@ impl<'a> Donors<'a> {
                     dropped.get_or_insert(found);
                 }
                 Ok(Supply::Batches(found)) => return Ok(Supply::Batches(found)),
+                Ok(Supply::Remnant(found)) => remnants.push(found),
                 Ok(Supply::Nothing(theirs)) => {
                     lost.offsets.end = lost.offsets.end.min(theirs.offsets.end);
                     lost.epoch_min = lost.epoch_min.max(theirs.epoch_min);
@@ -199,14 +224,21 @@ impl<'a> Donors<'a> {
                 Err(source) => failure = Some(Unavailable { node, from, source }),
             }
         }
-        match (failure, dropped) {
-            (Some(failure), _) => Err(failure),
-            (None, Some(found)) => Ok(Supply::Batches(limit_drop(found, lost.offsets))),
-            (None, None) => Ok(Supply::Nothing(lost)),
+        let remnant = remnants.into_iter().max_by_key(|it| it.batches.len());
+        match (failure, remnant, dropped) {
+            (Some(failure), ..) => Err(failure),
+            (None, Some(found), _) => Ok(Supply::Remnant(found)),
+            (None, None, Some(found)) => Ok(Supply::Batches(limit_drop(found, lost.offsets))),
+            (None, None, None) => Ok(Supply::Nothing(lost)),
         }
     }
 
     async fn ask(&self, node: NodeId, from: Offset, until: Offset) -> Result<Supply, CallError> {
+        if let Some((first, found)) = self.divided.borrow().get(&node)
+            && (*first..found.next).contains(&from)
+        {
+            return Ok(before_removals(found, from..until, self.purpose));
+        }
         // The donor may still truncate whatever is committed only during the call.
         let high_watermark = self.log.positions().high_watermark;
         let (offer, reached) = match self.call(node, from, until).await? {
@@ -249,11 +281,18 @@ impl<'a> Donors<'a> {
         if own.is_none() && bounds.known_at > from && self.agrees_at(node, bounds.known_at).await? {
             own = self.own_prefix(&found, from, Trust::Committed);
         }
-        // With an earlier epoch in the empty batch, that replica would keep its abandoned records.
-        Ok(own.map_or_else(
-            || nothing(from..found.next, missed, bounds),
-            Supply::Batches,
-        ))
+        let may_lack_values =
+            missed.is_some() && self.log.may_be_compacted() && !is_on(Mutant::AbandonedGapCopied);
+        Ok(match own {
+            Some(own) if may_lack_values => {
+                let supply = before_removals(&own, from..until, self.purpose);
+                self.divided.borrow_mut().insert(node, (from, own));
+                supply
+            }
+            Some(own) => Supply::Batches(own),
+            // With an earlier epoch in the empty batch, that replica would keep its abandoned records.
+            None => nothing(from..found.next, missed, bounds),
+        })
     }
 
     /// Returns the leading batches that belong to the local history, if there are any.
@@ -326,37 +365,94 @@ impl<'a> Donors<'a> {
         Ok(first)
     }
 
-    /// Returns a replica's offer and its latest epoch, or `None` if an earlier release refuses.
     async fn call(
         &self,
         node: NodeId,
         from: Offset,
         until: Offset,
     ) -> Result<Option<(Offer, Option<LeaderEpoch>)>, CallError> {
-        let id = self.log.id().partition;
         let request = ReadBatches {
-            topic_id: id.topic,
-            partition: id.partition.get(),
-            from: from.get(),
-            until: until.get(),
-            accepts_part: true,
             reads_again: self.reads_again.get() || self.purpose == Purpose::Recovery,
+            ..batches_request(self.log.id().partition, from..until)
         };
         let calls = self.calls.ok_or(CallError::Lost)?;
         let began = runtime::now();
-        match Box::pin(calls.call(node, &request, READ_TIMEOUT)).await {
-            Ok(response) => {
-                let reached = LeaderEpoch::new(response.reached_epoch);
-                let offer = offer_from_wire(response, from).ok_or(CallError::Malformed)?;
-                Ok(Some((offer, reached)))
-            }
-            Err(CallError::Refused { reason }) if reason == EARLIER_REFUSAL => Ok(None),
-            Err(error) => {
-                self.wasted.update(|sum| sum + runtime::now().since(began));
-                Err(error)
-            }
-        }
+        let offered = request_offer(calls, node, &request).await;
+        offered.inspect_err(|_| self.wasted.update(|sum| sum + runtime::now().since(began)))
     }
+}
+
+/// Returns the request for whatever a replica has at the beginning of a range.
+pub(super) fn batches_request(id: TopicPartition, offsets: Range<Offset>) -> ReadBatches {
+    ReadBatches {
+        topic_id: id.topic,
+        partition: id.partition.get(),
+        from: offsets.start.get(),
+        until: offsets.end.get(),
+        accepts_part: true,
+        reads_again: false,
+    }
+}
+
+/// Returns a replica's offer and its latest epoch, or `None` if an earlier release refuses.
+pub(super) async fn request_offer(
+    calls: &RpcClient,
+    node: NodeId,
+    request: &ReadBatches,
+) -> Result<Option<(Offer, Option<LeaderEpoch>)>, CallError> {
+    match Box::pin(calls.call(node, request, READ_TIMEOUT)).await {
+        Ok(response) => {
+            let reached = LeaderEpoch::new(response.reached_epoch);
+            let offer = Offset::new(request.from).and_then(|it| offer_from_wire(response, it));
+            Ok(Some((offer.ok_or(CallError::Malformed)?, reached)))
+        }
+        Err(CallError::Refused { reason }) if reason == EARLIER_REFUSAL => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns a replica's batches in a range, up to where its compaction has first removed records,
+/// because abandoned records may have replaced them.
+fn before_removals(found: &FoundBatches, offsets: Range<Offset>, purpose: Purpose) -> Supply {
+    let Range { start, end } = offsets;
+    let part = |bytes: Range<usize>, next| FoundBatches {
+        batches: found.batches.slice(bytes),
+        next,
+        tombstones_removed: found.tombstones_removed,
+    };
+    let mut bytes = 0..0;
+    let mut next = start;
+    let mut absent_until = found.next;
+    let mut batches = Batches::new(&found.batches);
+    while let Some(Ok(batch)) = batches.next() {
+        let header = batch.header();
+        let first = header.base_offset();
+        let after = first.advance(header.last_offset_delta().unsigned_abs() + 1);
+        if after <= start {
+            bytes = batches.position()..batches.position();
+            continue;
+        }
+        if first > next || first >= end {
+            absent_until = first;
+            break;
+        }
+        if header.record_count() <= header.last_offset_delta() {
+            if next == start && header.record_count() > 0 && purpose == Purpose::Recovery {
+                return Supply::Remnant(part(bytes.start..batches.position(), after));
+            }
+            absent_until = after;
+            break;
+        }
+        bytes.end = batches.position();
+        next = after;
+    }
+    if next > start {
+        return Supply::Batches(part(bytes, next));
+    }
+    Supply::Nothing(Lost {
+        offsets: start..absent_until.min(end),
+        epoch_min: LeaderEpoch::ZERO,
+    })
 }
 
 /// Gives lost offsets an epoch, unless the local history rules it out. Replicas whose empty batches
@@ -381,7 +477,7 @@ fn limit_drop(found: FoundBatches, lost: Range<Offset>) -> FoundBatches {
     let count = u32::try_from(lost.end.get() - lost.start.get());
     match (first_batch(&found), count) {
         (Some((epoch, end)), Ok(count)) if end > lost.end => FoundBatches {
-            batches: empty_batch(lost.start, count, epoch),
+            batches: loss_batch(lost.start, count, epoch),
             next: lost.end,
             ..found
         },
@@ -481,7 +577,7 @@ mod tests {
     fn an_empty_batch_is_copied_only_up_to_where_another_replica_may_have_records() {
         let at = |offset| Offset::ZERO.advance(offset);
         let empty = |first, next| FoundBatches {
-            batches: empty_batch(at(first), next - first, LeaderEpoch::new(3).unwrap()),
+            batches: loss_batch(at(first), next - first, LeaderEpoch::new(3).unwrap()),
             next: at(next),
             tombstones_removed: Offset::ZERO,
         };

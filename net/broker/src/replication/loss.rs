@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use storage::{Log, Lost, ReadError, RepairError};
-use types::Offset;
+use types::{LeaderEpoch, Offset};
 
 use super::donors::{Donors, Purpose, Supply, Unavailable};
 use crate::partition::{Listing, Partition, PartitionError};
@@ -74,7 +74,7 @@ pub(super) async fn confirm(
         let mut from = lost.offsets.start;
         while from < lost.offsets.end {
             let next = match Box::pin(donors.ask_all(from, lost.offsets.end)).await? {
-                Supply::Batches(found) => found.next.min(lost.offsets.end),
+                Supply::Batches(found) | Supply::Remnant(found) => found.next.min(lost.offsets.end),
                 Supply::Nothing(part) => part.offsets.end,
             };
             parts.push(Lost {
@@ -101,6 +101,13 @@ async fn extend(listing: &mut Listing, log: &Log, donors: &Donors<'_>) -> Result
         Some((first, ReadError::Corrupt { .. })) if first < piece.next => {
             match donors.ask_all(first, piece.next).await? {
                 Supply::Batches(found) => found.next,
+                Supply::Remnant(found) => {
+                    listing.lost.push(Lost {
+                        offsets: first..found.next,
+                        epoch_min: LeaderEpoch::ZERO,
+                    });
+                    found.next
+                }
                 Supply::Nothing(lost) => {
                     let next = lost.offsets.end;
                     listing.lost.push(lost);

@@ -23,7 +23,9 @@ mod isr;
 mod loss;
 mod messages;
 mod metrics;
+mod old_logs;
 mod reconnect;
+mod refetch_notes;
 mod repair;
 mod replica;
 mod replicas;
@@ -43,6 +45,8 @@ pub(crate) use loss::list_lost;
 #[cfg(test)]
 pub(crate) use metrics::REPLICATION_METRICS;
 pub(crate) use metrics::write_replication_metrics;
+pub(crate) use old_logs::{check_old_logs, watch_old_logs};
+pub(crate) use refetch_notes::watch_refetch_notes;
 pub(crate) use repair::repair_logs;
 pub(crate) use replicas::Replicas;
 pub(crate) use throttle::ThrottleSchedule;

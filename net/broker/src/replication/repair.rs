@@ -16,10 +16,11 @@ use types::{Incarnation, Monotonic, Offset, TopicPartition};
 use super::donors::{Donors, Purpose, awaits_recovery_election};
 use super::handover::{Failure, Incident, Situation};
 use super::loss;
+use super::old_logs::check_old_logs;
 use crate::causes::with_causes;
 use crate::controller::ControllerClient;
 use crate::mutants::{Mutant, is_on};
-use crate::partition::{Listing, Partition};
+use crate::partition::{Listing, Partition, Role};
 use crate::rpc::RpcClient;
 use crate::shard::{GATHER_TIME, Shard};
 
@@ -204,20 +205,25 @@ impl Repairs {
         let purpose = accepted
             .as_ref()
             .map_or(Purpose::Repair, |_| Purpose::Recovery);
-        let donors = Donors::new(&self.shard, self.calls.as_ref(), log, purpose);
+        let mut donors = Donors::new(&self.shard, self.calls.as_ref(), log, purpose);
         donors.rotate(damaged.incident.borrow().failures);
         let mut reason = None;
-        let mut lost = Vec::new();
         if let Some(listing) = &mut accepted {
-            match loss::confirm(listing, log, &donors).await {
+            match self.confirm(listing, partition, &donors).await {
                 Ok(confirmed) => {
-                    lost = confirmed;
+                    donors.lost = confirmed;
                     log.accept_loss();
                 }
-                Err(error) => reason = log.damaged_segment().map(|it| (it, with_causes(&error))),
+                Err(error) => reason = log.damaged_segment().map(|it| (it, error)),
             }
         }
-        let find = async |from, until| donors.find(from, until).await;
+        // A recovery is exempt, because it would take a withheld copy for a lost one.
+        let stalled = stalled_leadership(partition).filter(|_| purpose == Purpose::Repair);
+        log.set_repairs_uncommitted(stalled.is_some());
+        let find = async |from, until| {
+            let found = donors.find(from, until).await;
+            found.filter(|_| stalled.is_none_or(|it| it == partition.role()))
+        };
         let mut segments = log.damaged_segments();
         if donors.is_empty() || self.must_stay_incomplete(partition) {
             segments.retain(|&it| log.is_loss_accepted(it));
@@ -225,7 +231,7 @@ impl Repairs {
         let mut has_progressed = false;
         for segment in segments {
             let is_loss_accepted = log.is_loss_accepted(segment);
-            match log.recover(segment, &find, &lost).await {
+            match log.recover(segment, &find, &donors.lost).await {
                 Ok(()) => {
                     has_progressed = true;
                     if !is_loss_accepted {
@@ -241,12 +247,8 @@ impl Repairs {
         }
         log.refuse_loss();
         damaged.accepted.replace(accepted);
-        if let Some((segment, reason)) = reason
-            && damaged.logged_reason.replace(reason.clone()) != reason
-        {
-            let id = partition.id();
-            let topic = self.shard.topic_name(id.topic);
-            tracing::warn!(topic, partition = %id.partition, %segment, reason, "a damaged segment cannot be repaired yet");
+        if let Some((segment, reason)) = reason {
+            self.log_failure(damaged, segment, &reason);
         }
         let now = runtime::now();
         let mut incident = damaged.incident.borrow_mut();
@@ -260,6 +262,22 @@ impl Repairs {
         }
     }
 
+    /// Returns the offsets to drop, or the reason why none may be dropped.
+    async fn confirm(
+        &self,
+        listing: &mut Listing,
+        partition: &Partition,
+        donors: &Donors<'_>,
+    ) -> Result<Vec<storage::Lost>, String> {
+        let lost = loss::confirm(listing, partition.log(), donors).await;
+        let lost = lost.map_err(|error| with_causes(&error))?;
+        // The command of an earlier release asks for no list, which would have been refused.
+        if !lost.is_empty() {
+            check_old_logs(&self.shard, partition.id()).await?;
+        }
+        Ok(lost)
+    }
+
     /// After a partial repair, such a log would win the election with records that no replica has.
     fn must_stay_incomplete(&self, partition: &Partition) -> bool {
         let log = partition.log();
@@ -270,6 +288,14 @@ impl Repairs {
             && log.lost_suffix().is_some()
     }
 
+    fn log_failure(&self, damaged: &Damaged, segment: Offset, reason: &str) {
+        if damaged.logged_reason.replace(reason.to_owned()) != reason {
+            let id = damaged.partition.id();
+            let topic = self.shard.topic_name(id.topic);
+            tracing::warn!(topic, partition = %id.partition, %segment, reason, "a damaged segment cannot be repaired yet");
+        }
+    }
+
     fn log_repair(&self, id: TopicPartition, segment: Offset) {
         let topic = self.shard.topic_name(id.topic);
         // The damage itself is logged after a short delay, and this message should follow it.
@@ -278,6 +304,16 @@ impl Repairs {
             tracing::info!(topic, partition = %id.partition, %segment, "repaired a damaged segment with records of other replicas");
         });
     }
+}
+
+/// Returns the role of a leader whose high watermark may be waiting for its repair. The followers of a
+/// compacted log do not start over, and so do not join the ISR, until it can read their offsets.
+fn stalled_leadership(partition: &Partition) -> Option<Role> {
+    let is_stalled = partition.role() != Role::Follower
+        && partition.check_min_isr().is_err()
+        && partition.log().may_be_compacted()
+        && !is_on(Mutant::RepairAwaitsFollowers);
+    is_stalled.then(|| partition.role())
 }
 
 /// Sends resignations to the controller. Callers repeat them for as long as the cause persists.

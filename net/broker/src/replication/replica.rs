@@ -8,12 +8,14 @@
 mod append;
 mod backlog;
 mod comparison;
+mod completeness;
 mod election;
 mod follower;
 mod isolation;
 mod last_copy;
 mod leader;
 mod parked;
+mod refetch;
 #[cfg(test)]
 mod tests;
 mod tiered;
@@ -30,19 +32,22 @@ use replica::{
     Proposal, Relation, Step, TierMarks,
 };
 use runtime::{Queue, TaskGroup, Watch};
-use storage::{Log, ReadError};
+use storage::{Log, ReadError, RefetchNote};
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
 
 use self::backlog::Backlog;
 use self::comparison::Lookups;
 pub(super) use self::parked::NextRead;
 use self::parked::Parked;
+pub(super) use self::refetch::Downloads;
+use self::refetch::{Progress, Refetch};
 use super::buffers::Records;
 use super::conditions::durability;
 use super::contact::{Contact, Handover};
 use super::messages::{FetchRequest, Mailbox};
 use super::truncation;
 use crate::causes::with_causes;
+use crate::mutants::{Mutant, is_on};
 use crate::partition::{Partition, Role, Stall};
 
 /// A failed leader is detected through its connection. The response timeout only covers a fetch
@@ -61,6 +66,12 @@ const TRUNCATE_RETRY_AFTER: Duration = Duration::from_secs(10);
 /// The services that a replica driver needs from its shard.
 pub(super) trait ReplicaHost {
     fn send_fetch(&self, leader: NodeId, request: FetchRequest);
+
+    /// Returns `None` until replication has started.
+    fn downloads(&self) -> Option<Rc<Downloads>>;
+
+    /// Reports a fault if the partition loses the records of a note.
+    fn watch_refetch(&self, note: RefetchNote);
 
     /// Proposes an ISR change to the controller.
     fn propose(&self, id: TopicPartition, proposal: &Proposal);
@@ -122,6 +133,8 @@ pub(super) struct ReplicaDriver {
     sent_marks: RefCell<BTreeMap<NodeId, SentMarks>>,
     lookups: Lookups,
     inspection: Cell<Inspection>,
+    checked: Cell<Option<Progress>>,
+    check_backoff: Cell<Duration>,
     backlog: Backlog,
     /// The time of the next scheduled wakeup.
     timer: Cell<Option<Monotonic>>,
@@ -156,6 +169,8 @@ impl ReplicaDriver {
             sent_marks: RefCell::default(),
             lookups: Lookups::default(),
             inspection: Cell::new(Inspection::NotStarted),
+            checked: Cell::new(None),
+            check_backoff: Cell::new(RETRY_AFTER),
             backlog: Backlog::default(),
             timer: Cell::new(None),
             failure: Cell::default(),
@@ -197,7 +212,6 @@ impl ReplicaDriver {
     /// Cancels the driver's tasks, because the replica was removed or is now the only one.
     pub(super) fn stop(&self) {
         self.tasks.cancel_all();
-        self.partition.damage.is_checking.set(false);
         self.log().keep_tombstones_from(None);
     }
 
@@ -254,6 +268,7 @@ impl ReplicaDriver {
             // A new log reports epoch 0 even though no leader has started that epoch.
             reached_epoch: record_epoch.max((latest > LeaderEpoch::ZERO).then_some(latest)),
             tombstones_removed_to: self.log().tombstones_removed(),
+            is_compacted: self.log().may_be_compacted() && !is_on(Mutant::AbandonedCompactionKept),
         }
     }
 
@@ -523,7 +538,7 @@ impl ReplicaDriver {
         match step.map(|it| self.skip_decided(it)) {
             None => self.drive(),
             Some(Step::Append) => self.copy(records),
-            Some(step) => self.truncate(step, fetch.leader_epoch),
+            Some(step) => self.truncate(step, fetch.leader_epoch, leader.high_watermark),
         }
     }
 
@@ -575,7 +590,10 @@ impl ReplicaDriver {
             return false;
         }
         // Reset the follower, because responses in flight refer to the log before truncation.
-        self.machine.replace(Machine::Waiting);
+        let from = match self.machine.replace(Machine::Waiting) {
+            Machine::Follower(follower) => follower.truncation_offset(from),
+            Machine::Waiting | Machine::Leader(_) => from,
+        };
         if let Err(error) = truncation::remove_damaged_end(self.log(), from).await {
             self.log_failure(&error);
             runtime::sleep(RETRY_AFTER).await;
@@ -642,15 +660,28 @@ impl ReplicaDriver {
         self.interruptions.wait_until(is_due).await;
     }
 
-    /// Truncates or restarts the log to match the leader of `epoch`.
-    fn truncate(self: &Rc<Self>, step: Step, epoch: LeaderEpoch) {
+    /// Truncates or restarts the log to match the leader of `epoch`, which has `high_watermark`.
+    fn truncate(self: &Rc<Self>, step: Step, epoch: LeaderEpoch, high_watermark: Offset) {
         self.is_busy.set(true);
-        let loss = match &*self.machine.borrow() {
-            Machine::Follower(follower) => follower.presumed_loss(),
-            Machine::Waiting | Machine::Leader(_) => None,
+        let (loss, refetched) = match &*self.machine.borrow() {
+            Machine::Follower(it) => (it.presumed_loss(), it.refetched().zip(it.leader())),
+            Machine::Waiting | Machine::Leader(_) => (None, None),
         };
+        let refetch = refetched.map(|(offsets, leader)| Refetch {
+            is_whole_log: matches!(step, Step::Restart { .. }),
+            offsets,
+            leader,
+            epoch,
+            high_watermark,
+        });
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
+            if let Some(refetch) = refetch
+                && !Box::pin(driver.confirm_refetch(&refetch)).await
+            {
+                driver.is_busy.set(false);
+                return driver.step_completed();
+            }
             let done = match Box::pin(truncation::synced_loss(driver.log(), loss)).await {
                 Ok(None) => match Box::pin(driver.plan_restart(step)).await {
                     Some(plan) => truncation::execute(driver.log(), step, &plan).await,

@@ -10,14 +10,15 @@ use controller::Image;
 use controller::image::ReplicaState;
 use replica::{Broker, Fetch, FetchResponse, LeadershipCheck, Peers, Proposal};
 use runtime::{LocalQueue, Queue, TaskGroup, Watch, race};
-use storage::ShardStore;
+use storage::{RefetchNote, ShardStore};
 use types::{ByteCount, Monotonic, NodeId, Offset, ShardId, TopicPartition};
 use wire::cluster::calls;
 
 use super::buffers::{Buffers, Records};
 use super::fetcher::{Followers, ReplicaFetcher};
 use super::messages::{Detour, FetchRequest, Mailbox};
-use super::replica::{ReplicaDriver, ReplicaHost};
+use super::refetch_notes::watch_note;
+use super::replica::{Downloads, ReplicaDriver, ReplicaHost};
 use super::throttle::{Throttle, ThrottleSchedule};
 use crate::controller::ControllerClient;
 use crate::partition::Partition;
@@ -39,6 +40,7 @@ pub(crate) type OnRoleChange = Box<dyn Fn(&Rc<Partition>)>;
 /// A shard's state for all partitions that have more than one replica.
 pub(crate) struct Replicas {
     this: Weak<Self>,
+    owner: Weak<Shard>,
     node: NodeId,
     shard: ShardId,
     shards: u16,
@@ -52,6 +54,7 @@ pub(crate) struct Replicas {
     handover_revision: Cell<u64>,
     /// Set when replication starts.
     dialer: OnceCell<Rc<Dialer>>,
+    downloads: OnceCell<Rc<Downloads>>,
     is_started: Cell<bool>,
     drivers: RefCell<BTreeMap<TopicPartition, Rc<ReplicaDriver>>>,
     fetchers: RefCell<BTreeMap<NodeId, Rc<ReplicaFetcher>>>,
@@ -74,7 +77,7 @@ pub(crate) struct Replicas {
 
 impl Replicas {
     pub(crate) fn new(
-        shard: &Shard,
+        shard: &Rc<Shard>,
         controller: &Rc<ControllerClient>,
         schedule: Sharded<ThrottleSchedule>,
         on_role_change: OnRoleChange,
@@ -83,6 +86,7 @@ impl Replicas {
         let pool = config.pool_size(Pool::Replication, shards);
         Rc::new_cyclic(|this| Self {
             this: Weak::clone(this),
+            owner: Rc::downgrade(shard),
             node: shard.node(),
             shard: shard.id(),
             shards,
@@ -93,6 +97,7 @@ impl Replicas {
             leader_changes: Cell::new(0),
             handover_revision: Cell::new(0),
             dialer: OnceCell::new(),
+            downloads: OnceCell::new(),
             is_started: Cell::new(false),
             drivers: RefCell::default(),
             fetchers: RefCell::default(),
@@ -461,6 +466,18 @@ impl ReplicaHost for Replicas {
         match carrier.filter(|&it| it != self.shard) {
             Some(carrier) => self.detour(request, Detour::Fetch { carrier, leader }),
             None => fetcher.enqueue(request),
+        }
+    }
+
+    fn downloads(&self) -> Option<Rc<Downloads>> {
+        let dialer = self.dialer.get()?;
+        let create = || Rc::new(Downloads::new(Rc::clone(dialer)));
+        Some(Rc::clone(self.downloads.get_or_init(create)))
+    }
+
+    fn watch_refetch(&self, note: RefetchNote) {
+        if let Some(shard) = self.owner.upgrade() {
+            watch_note(&shard, note);
         }
     }
 

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use replica::DiskCondition;
-use storage::LogId;
+use storage::{LogId, RefetchNote};
 use types::{ByteCount, NodeId, ShardId, TopicPartition};
 use wire::cluster::calls::NodeFault;
 
@@ -38,6 +38,9 @@ pub(crate) enum Cause {
     KeptLog,
     /// The listener for other nodes refuses connections. This too is only for `cluster health`.
     FullListener,
+    /// The files from before a rebuild are still needed, or records that a follower has removed may
+    /// be lost. This too is only for `cluster health`.
+    OldLogs,
 }
 
 impl Cause {
@@ -55,6 +58,7 @@ impl Cause {
             Self::MissingClaim => "missing_claim",
             Self::KeptLog => "kept_log",
             Self::FullListener => "full_listener",
+            Self::OldLogs => "old_logs",
         }
     }
 
@@ -132,6 +136,9 @@ pub(crate) struct NodeHealth {
     staleness_ms: AtomicU64,
     is_withdrawn: AtomicBool,
     is_listener_full: AtomicBool,
+    /// The reason why the files from before a rebuild are needed.
+    old_logs: Mutex<Option<String>>,
+    refetches: Mutex<BTreeMap<RefetchNote, Option<String>>>,
     /// The faults of this node and those that the controller has reported of others.
     faults: Mutex<Vec<NodeFault>>,
 }
@@ -152,6 +159,8 @@ impl NodeHealth {
             staleness_ms: AtomicU64::new(0),
             is_withdrawn: AtomicBool::new(false),
             is_listener_full: AtomicBool::new(false),
+            old_logs: Mutex::default(),
+            refetches: Mutex::default(),
             faults: Mutex::default(),
         }
     }
@@ -293,6 +302,33 @@ impl NodeHealth {
 
     pub(crate) fn set_listener_full(&self, is_full: bool) {
         self.is_listener_full.store(is_full, Relaxed);
+    }
+
+    pub(crate) fn old_logs(&self) -> Option<String> {
+        lock(&self.old_logs).clone()
+    }
+
+    pub(crate) fn set_old_logs(&self, reason: Option<String>) {
+        *lock(&self.old_logs) = reason;
+    }
+
+    /// Locks the notes that are being watched, each with its fault.
+    pub(crate) fn refetches(&self) -> MutexGuard<'_, BTreeMap<RefetchNote, Option<String>>> {
+        lock(&self.refetches)
+    }
+
+    /// Returns the reason for [`Cause::OldLogs`].
+    pub(crate) fn old_logs_fault(&self) -> Option<String> {
+        let mut reasons = Vec::from_iter(self.old_logs());
+        let notes = self.refetches();
+        let count = notes.values().flatten().count();
+        // The last note of a log has its highest offset.
+        if let Some(reason) = notes.values().flatten().next_back() {
+            reasons.push(format!(
+                "{reason} (such notes: {count}; see docs/repair.md)"
+            ));
+        }
+        (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 
     pub(crate) fn set_refused(&self, shard: ShardId, refused: BTreeSet<TopicPartition>) {

@@ -35,6 +35,8 @@ families! {
     JOURNAL_BYTES = "riverrun_journal_bytes_total", Counter, ["shard", "directory"], "";
     /// Bytes of record batches written to the journal.
     JOURNAL_PAYLOAD_BYTES = "riverrun_journal_payload_bytes_total", Counter, ["shard", "directory"], "";
+    /// Groups of appends that became durable through another shard's journal write.
+    JOURNAL_SHARED = "riverrun_journal_shared_chunks_total", Counter, ["shard", "directory"], "";
     /// Size of the journal on disk.
     JOURNAL_SIZE = "riverrun_journal_size_bytes", Gauge, ["shard", "directory"], "";
     /// Bytes in the journal that have not been checkpointed yet.
@@ -44,16 +46,22 @@ families! {
     JOURNAL_STALLS = "riverrun_journal_stalls_total", Counter, ["shard", "directory"], "keeps increasing";
     /// Time that journal rounds waited for more appends or for the limit on syncs.
     JOURNAL_LINGER = "riverrun_journal_linger_seconds_total", Counter, ["shard", "directory"], "";
+    /// 1 while the host is pausing the machine and shards therefore wake less often, otherwise 0.
+    /// See `shards.naps.enable`.
+    JOURNAL_NAPPING = "riverrun_journal_napping", Gauge, ["shard", "directory"], "";
     /// Stated or found limit on syncs, which the directory's shards share, or 0 for none.
     DISK_SYNC_LIMIT = "riverrun_disk_limit_syncs_per_second", Gauge, ["shard", "directory"], "";
-    /// Limit on bandwidth that was found, which the directory's shards share, or 0 for none.
+    /// Stated or found limit on all operations, which the directory's shards share, or 0 for none.
+    DISK_OPERATION_LIMIT = "riverrun_disk_limit_operations_per_second", Gauge,
+        ["shard", "directory"], "";
+    /// Stated or found limit on bandwidth, which the directory's shards share, or 0 for none.
     DISK_BYTE_LIMIT = "riverrun_disk_limit_bytes_per_second", Gauge, ["shard", "directory"], "";
-    /// Time that reads and writes waited for the limit on bandwidth.
+    /// Time that reads and writes waited for the limits on operations and bandwidth.
     DISK_WAIT = "riverrun_disk_limit_wait_seconds_total", Counter, ["shard", "directory"], "";
     /// Bytes written to segments.
     SEGMENT_BYTES = "riverrun_segment_bytes_total", Counter, ["shard", "directory"], "";
     /// Size from which a partition's pending batches bypass the journal. On a saturated disk, the
-    /// shard lowers this size if doing so raises its throughput.
+    /// node lowers this size if doing so raises its throughput.
     DIRECT_WRITE_THRESHOLD = "riverrun_direct_write_threshold_bytes", Gauge, ["shard", "directory"], "";
     /// Segments that were found to be corrupt or partly unreadable.
     SEGMENTS_DAMAGED = "riverrun_segments_damaged_total", Counter, ["shard", "directory"],
@@ -178,10 +186,15 @@ const STORE_FAMILIES: &[StoreFamily<u64>] = &[
     (&JOURNAL_ROUNDS, |it| it.rounds),
     (&JOURNAL_BYTES, |it| it.journal_written_bytes),
     (&JOURNAL_PAYLOAD_BYTES, |it| it.journal_payload_bytes),
+    (&JOURNAL_SHARED, |it| it.shared_chunks),
     (&JOURNAL_SIZE, |it| it.journal_size_bytes),
     (&JOURNAL_USED, |it| it.journal_live_bytes),
     (&JOURNAL_STALLS, |it| it.journal_stalls),
+    (&JOURNAL_NAPPING, |it| u64::from(it.is_napping)),
     (&DISK_SYNC_LIMIT, |it| it.syncs_per_second_max.unwrap_or(0)),
+    (&DISK_OPERATION_LIMIT, |it| {
+        it.operations_per_second_max.unwrap_or(0)
+    }),
     (&DISK_BYTE_LIMIT, |it| it.bytes_per_second_max.unwrap_or(0)),
     (&SEGMENT_BYTES, |it| it.segment_written_bytes),
     (&DIRECT_WRITE_THRESHOLD, |it| it.direct_size_min),

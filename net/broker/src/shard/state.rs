@@ -357,7 +357,8 @@ impl Shard {
                 logs.push((id, configs.of(topic).log()));
             }
         }
-        let options = self.config.store_options();
+        let mut options = self.config.store_options();
+        options.shards = self.mesh.shards();
         let work = &self.blocking_work;
         let stores = Stores::open(self.id(), options, &directories, logs, work).await?;
         let opened = self.stores.set(stores);

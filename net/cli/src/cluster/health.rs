@@ -396,6 +396,13 @@ impl Health {
     }
 }
 
+/// Returns why a broker's files from before a rebuild are still needed, if it says so.
+pub(crate) fn old_logs(cluster: &mut Cluster, node: NodeId) -> Option<String> {
+    let reported = Admin::new(cluster).broker_config(node, FAULTS).ok()??;
+    let mut faults = parse_faults(&reported).into_iter();
+    Some(faults.find(|it| it.1.cause == "old_logs")?.1.reason)
+}
+
 /// Parses the value of [`FAULTS`]. Entries that cannot be read are skipped.
 fn parse_faults(text: &str) -> Vec<(NodeId, Fault)> {
     let parse = |entry: &Value| {

@@ -238,9 +238,13 @@ fn run_node(
     let log = logging.0.clone();
     let (log_lines_lost, audit_backlog) = (log.lost(), log.audit_backlog());
     let limit = runtime::raise_limits();
-    DescriptorBudget::new(&config, launch.cpus.len(), limit)?.apply(&mut config);
     let shards = u16::try_from(launch.cpus.len())?;
     config.fit_memory(shards, runtime::memory_limit());
+    // Larger journals have more files, which must not take descriptors that are scarce.
+    if DescriptorBudget::new(&config, launch.cpus.len(), limit / 2).is_err() {
+        config.forgo_spare_memory();
+    }
+    DescriptorBudget::new(&config, launch.cpus.len(), limit)?.apply(&mut config);
     let config = Arc::new(config);
     let logged = Arc::clone(&config);
     let observer = Arc::clone(readiness);

@@ -15,6 +15,7 @@ use wire::messages::delete_records::ONLY_LOST_RECORDS;
 use wire::messages::verify_replica;
 
 use crate::args::OutputFormat;
+use crate::cluster::health::old_logs;
 use crate::connect::{find_topic, partitions_of};
 use crate::failure::{Failure, print_stderr};
 use crate::output::{Report, line, print};
@@ -93,6 +94,7 @@ impl Plan {
 /// Reports what [`recover`] would do.
 pub(super) fn preview(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
     let keys = leaderless(cluster, name)?;
+    warn_about_old_logs(cluster, &keys);
     let plan = plan(cluster, name)?;
     let mut text = String::new();
     for (_, partition) in &keys {
@@ -124,6 +126,21 @@ fn leaderless(cluster: &mut Cluster, name: &str) -> Result<Vec<PartitionKey>, Fa
     Ok(leaderless.map(|it| (name.to_owned(), it.index)).collect())
 }
 
+/// Names the files from before a rebuild, which an election does not compare.
+fn warn_about_old_logs(cluster: &mut Cluster, keys: &[PartitionKey]) {
+    let metadata = cluster.metadata();
+    let partitions = keys.iter().filter_map(|it| metadata.partition(&it.0, it.1));
+    let mut nodes: BTreeSet<NodeId> = partitions.flat_map(|it| &it.replicas).copied().collect();
+    nodes.retain(|it| metadata.brokers.contains_key(it));
+    for node in nodes {
+        if let Some(reason) = old_logs(cluster, node) {
+            print_stderr(&format!(
+                "warning: the election ignores the old files of broker {node}: {reason}"
+            ));
+        }
+    }
+}
+
 /// Elects the replica with the longest log for each leaderless partition, which may lose committed
 /// records. Then skips the records that are damaged or missing on all replicas.
 pub(super) fn recover(
@@ -132,6 +149,7 @@ pub(super) fn recover(
     format: OutputFormat,
 ) -> Result<Report, Failure> {
     let keys = leaderless(cluster, name)?;
+    warn_about_old_logs(cluster, &keys);
     let mut left = keys.clone();
     let deadline = cluster.now().after(LOG_ENDS_WAIT);
     while !left.is_empty() {

@@ -448,6 +448,7 @@ fn a_log_that_ends_below_removed_tombstones_is_copied_again() {
         follower.matched(&first, &removed_to(101), at(1)),
         Some(restart(0))
     );
+    assert_eq!(follower.refetched(), Some(offset(0)..offset(100)));
     let inherited = follower.inherited_state().tombstones_removed_to;
     assert_eq!(inherited, offset(0), "the log still has the deleted values");
     follower.step_completed(log(0, 0), at(2));
@@ -461,6 +462,85 @@ fn a_log_that_ends_below_removed_tombstones_is_copied_again() {
         follower.inherited_state().tombstones_removed_to,
         offset(200)
     );
+}
+
+#[test]
+fn a_compacted_log_that_has_missed_an_unclean_election_is_copied_again_even_after_a_crash() {
+    let mut committed = Committed::new(2, 1, 1);
+    committed.unclean_epoch = Some(epoch(5));
+    let compacted = |end| LogMarks {
+        is_compacted: true,
+        ..log(end, end)
+    };
+    let start = |log| Follower::new(&committed.partition(), log, offset(0), TIMEOUTS, at(0));
+    let marks = LeaderMarks {
+        epoch_start: offset(80),
+        ..leader_marks(0)
+    };
+    let next_step = |follower: &mut Follower| {
+        let fetch = follower.poll(at(1)).unwrap();
+        follower.matched(&fetch, &marks, at(1)).unwrap()
+    };
+    let mut follower = start(compacted(100));
+    let fetch = follower.poll(at(0)).unwrap();
+    let step = follower.diverged(&fetch, &marks, theirs(80), offset(100), at(1));
+    let want = Step::Truncate {
+        to: offset(79),
+        keeps_copy: true,
+    };
+    assert_eq!(step, Ok(Some(want)));
+    assert_eq!(follower.refetched(), Some(offset(79)..offset(80)));
+
+    let mut follower = start(compacted(79));
+    assert_eq!(next_step(&mut follower), restart(0));
+    assert_eq!(follower.refetched(), Some(offset(0)..offset(79)));
+    for end in [0, 50] {
+        follower.step_completed(compacted(end), at(1));
+        assert_eq!(next_step(&mut follower), Step::Append);
+        assert_eq!(follower.refetched(), None);
+    }
+    // Only another unclean election interrupts the new copy.
+    let mut later = committed.clone();
+    for (leader_epoch, unclean, want) in [(6, 5, Step::Append), (7, 7, restart(0))] {
+        later.leader_epoch = leader_epoch;
+        later.unclean_epoch = Some(epoch(unclean));
+        follower.step_completed(compacted(60), at(1));
+        follower.update_metadata(&later.partition(), at(1));
+        assert_eq!(next_step(&mut follower), want);
+    }
+    assert_eq!(next_step(&mut start(compacted(80))), Step::Append);
+    assert_eq!(next_step(&mut start(log(79, 79))), Step::Append);
+}
+
+#[test]
+fn a_complete_log_is_kept_after_an_unclean_election_unless_it_has_missed_tombstones() {
+    let mut committed = Committed::new(2, 1, 1);
+    committed.unclean_epoch = Some(epoch(5));
+    let compacted = LogMarks {
+        is_compacted: true,
+        ..log(70, 70)
+    };
+    for (removed_to, want) in [(70, Step::Append), (71, restart(0))] {
+        let marks = LeaderMarks {
+            epoch_start: offset(80),
+            tombstones_removed_to: offset(removed_to),
+            ..leader_marks(80)
+        };
+        let mut follower = Follower::new(
+            &committed.partition(),
+            compacted,
+            offset(0),
+            TIMEOUTS,
+            at(0),
+        );
+        let fetch = follower.poll(at(1)).unwrap();
+        assert_eq!(follower.matched(&fetch, &marks, at(1)), Some(restart(0)));
+        assert_eq!(follower.may_keep_log(), want == Step::Append);
+        follower.keep_log();
+        follower.step_completed(compacted, at(2));
+        let fetch = follower.poll(at(2)).unwrap();
+        assert_eq!(follower.matched(&fetch, &marks, at(2)), Some(want));
+    }
 }
 
 #[test]

@@ -100,6 +100,7 @@ pub(crate) fn log(persisted_end: i64, end: i64) -> LogMarks {
         persisted_end: offset(persisted_end),
         record_epoch: (end > 0).then_some(epoch(4)),
         reached_epoch: (end > 0).then_some(epoch(4)),
+        is_compacted: false,
         tombstones_removed_to: offset(0),
     }
 }

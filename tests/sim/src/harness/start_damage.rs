@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use runtime::sim::Crash;
+use runtime::sim::{Crash, NodeHandle};
 use types::{BLOCK_SIZE, ByteCount, NodeId};
 
 use super::cluster::Cluster;
@@ -22,11 +22,11 @@ const VERDICT_TIME_MAX: Duration = Duration::from_secs(25);
 const FLIPPED_BIT: u8 = 0x10;
 
 /// The header of a chunk in a journal file (docs/formats/journal.md).
-#[derive(Clone, Debug)]
-struct Chunk {
-    path: PathBuf,
-    position: u64,
-    length: u64,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Chunk {
+    pub(crate) path: PathBuf,
+    pub(crate) position: u64,
+    pub(crate) length: u64,
     generation: u64,
     counter: u64,
     durable_through: u64,
@@ -58,12 +58,10 @@ impl Cluster {
     }
 
     /// Restarts a node before it has noticed the damage in its metadata log, and leaves it down.
-    /// Sometimes its operator replaces the log instead.
+    /// Sometimes its operator then replaces the log as well.
     pub(super) fn reread_metadata(&self, node: NodeId) {
         self.crash(node, Crash::Process);
-        if self.fork_rng().percent(30) {
-            return self.empty_metadata(node);
-        }
+        let is_emptied = self.fork_rng().percent(30);
         self.start(node);
         if let Err(error) = self.node(node).wait_ready() {
             (self.context).unexpected(format!(
@@ -71,6 +69,9 @@ impl Cluster {
             ));
         }
         self.crash(node, Crash::Process);
+        if is_emptied {
+            self.empty_metadata(node);
+        }
     }
 
     /// Empties the metadata folder of a node that is down, as docs/recovery.md says.
@@ -85,7 +86,9 @@ impl Cluster {
 
     /// Makes a chunk unreadable that the next start of a crashed node needs.
     pub(crate) fn spoil_newest_chunk(&self, node: NodeId) {
-        let newest = self.chunks(node).into_iter().max_by_key(|it| it.counter);
+        let newest = chunks(self.host(node))
+            .into_iter()
+            .max_by_key(|it| it.counter);
         let chunk = newest.expect("the node has written a chunk");
         self.spoil(node, &chunk.path, chunk.position);
     }
@@ -126,7 +129,7 @@ impl Cluster {
 
     /// Returns the place of the damage if it is a flipped bit.
     fn damage_for_start(&self, node: NodeId, rng: &mut Rng) -> Option<(PathBuf, u64)> {
-        let chunks = self.chunks(node);
+        let chunks = chunks(self.host(node));
         if chunks.is_empty() || rng.percent(35) {
             let is_wanted =
                 rng.pick::<fn(&Path) -> bool>(&[is_metadata_log, is_metadata_log, is_journal]);
@@ -161,31 +164,6 @@ impl Cluster {
         );
         self.host(node)
             .make_unreadable(path, position..position + 1);
-    }
-
-    /// Lists the chunks in a node's journals that the latest run with any has written.
-    fn chunks(&self, node: NodeId) -> Vec<Chunk> {
-        let host = self.host(node);
-        let mut chunks = Vec::new();
-        for (path, size) in host.files().into_iter().filter(|it| is_journal(&it.0)) {
-            let content = host.content(&path);
-            for (index, header) in content.as_chunks::<64>().0.iter().enumerate() {
-                if header.starts_with(b"rrch") && content.get(64..80) == Some(&header[16..32]) {
-                    let position = ByteCount::from(64 * index).0;
-                    chunks.push(Chunk {
-                        path: path.clone(),
-                        position,
-                        length: number(&header[4..8]).clamp(1, size - position),
-                        generation: number(&header[8..12]),
-                        counter: number(&header[32..40]),
-                        durable_through: number(&header[48..56]),
-                    });
-                }
-            }
-        }
-        let latest = chunks.iter().map(|it| it.generation).max();
-        chunks.retain(|it| Some(it.generation) == latest);
-        chunks
     }
 
     /// Crashes a starting node after a random number of disk operations, and starts it again.
@@ -236,6 +214,30 @@ impl Cluster {
             partitions.all(|it| it.isr().any(is_other))
         })
     }
+}
+
+/// Lists the chunks in a node's journals that the latest run with any has written.
+pub(crate) fn chunks(host: &NodeHandle) -> Vec<Chunk> {
+    let mut chunks = Vec::new();
+    for (path, size) in host.files().into_iter().filter(|it| is_journal(&it.0)) {
+        let content = host.content(&path);
+        for (index, header) in content.as_chunks::<64>().0.iter().enumerate() {
+            if header.starts_with(b"rrch") && content.get(64..80) == Some(&header[16..32]) {
+                let position = ByteCount::from(64 * index).0;
+                chunks.push(Chunk {
+                    path: path.clone(),
+                    position,
+                    length: number(&header[4..8]).clamp(1, size - position),
+                    generation: number(&header[8..12]),
+                    counter: number(&header[32..40]),
+                    durable_through: number(&header[48..56]),
+                });
+            }
+        }
+    }
+    let latest = chunks.iter().map(|it| it.generation).max();
+    chunks.retain(|it| Some(it.generation) == latest);
+    chunks
 }
 
 pub(crate) fn is_metadata_log(path: &Path) -> bool {

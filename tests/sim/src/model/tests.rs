@@ -90,6 +90,25 @@ fn disks_and_links_keep_to_their_bandwidth() {
 }
 
 #[test]
+fn a_stated_bandwidth_holds_with_many_shards() {
+    use storage::mutants::Mutant::{JournalNotCharged, LongQueueExceedsLimit};
+
+    let line = "--shards 8 --partitions 32 --clients 32 --in-flight 1 --rate max --record-size 25000 \
+        --set journal.max.bytes=4MiB --set disk.max.bytes.per.second=4MiB \
+        --set direct.write.trials.enable=false --warm-up 20 --seconds 20";
+    let written = "/nodes/0/mib_written_per_second";
+    check(&model(line), written, 3.0..5.0);
+    for (mutant, time) in [
+        (JournalNotCharged, ""),
+        (LongQueueExceedsLimit, "--warm-up 1 --seconds 1"),
+    ] {
+        let mutant = crate::mutant::Mutant::Storage(mutant);
+        let report = crate::mutant::with(&[mutant], || model(&format!("{line} {time}")));
+        check(&report, written, 6.0..1_000.0);
+    }
+}
+
+#[test]
 fn a_pausing_host_raises_the_tail_only_above_its_rate() {
     let host = "--shards 1 --partitions 1 --disk pausing --set disk.max.syncs.per.second=0";
     check(&model(&format!("{host} --rate 1000")), "/p99_ms", 0.3..0.6);

@@ -9,11 +9,10 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-use record::{Batch, BatchBuilder, Compression, NewRecord};
 use runtime::Mesh;
 use runtime::sim::{Crash, DiskPlan, Simulation, this_node};
-use storage::{AppendContext, AppendError, FirstSequence, LogConfig, StoreOptions};
-use types::{ByteCount, LeaderEpoch, Offset};
+use storage::{AppendError, LogConfig, StoreOptions};
+use types::{ByteCount, Offset};
 
 use super::script;
 use super::stores::{self, Stores};
@@ -205,37 +204,8 @@ impl Run {
     }
 
     async fn append(&self, stores: &Stores, number: u64, rng: &mut Rng) -> Result<(), AppendError> {
-        let now = runtime::wall_clock();
-        let value = rng
-            .next_u64()
-            .to_le_bytes()
-            .repeat(index(rng.between(1, self.value_size_max / 8)));
-        let mut builder = BatchBuilder::new(Compression::None);
-        let record = NewRecord {
-            timestamp: now,
-            key: None,
-            value: Some(&value),
-            headers: &[],
-        };
-        builder.push(&record).expect("the record is small");
-        let bytes = builder.build().expect("the batch has a record");
-        let batch = Batch::parse(&bytes)
-            .ok()
-            .and_then(|it| record::check_stored(it).ok());
-        let batch = batch.expect("the batch was just built");
-        let context = AppendContext {
-            now,
-            leader_epoch: LeaderEpoch::ZERO,
-            first_sequence: FirstSequence::Any,
-        };
-        let log = stores.log(number);
-        while let Err(error) = log.append(&batch, context) {
-            if error != AppendError::Busy {
-                return Err(error);
-            }
-            log.until_writable().await?;
-        }
-        self.appended.borrow_mut()[index(number)].push(batch.header().crc());
+        let crc = stores::append_random(&stores.log(number), self.value_size_max, rng).await?;
+        self.appended.borrow_mut()[index(number)].push(crc);
         Ok(())
     }
 
@@ -263,13 +233,14 @@ impl Run {
     }
 }
 
-/// Lists the journal files of the first `stores` stores.
+/// Lists the journal files of the first `stores` stores. A guard only has such a name.
 fn journal_files(stores: u16) -> Vec<PathBuf> {
     let is_listed = |path: &PathBuf| {
-        (0..stores).any(|it| {
-            path.to_string_lossy()
-                .contains(&format!("/shard-{it}/journal-"))
-        })
+        !path.to_string_lossy().contains(stores::OFFER_GUARD)
+            && (0..stores).any(|it| {
+                path.to_string_lossy()
+                    .contains(&format!("/shard-{it}/journal-"))
+            })
     };
     let files = this_node().files().into_iter();
     files.map(|it| it.0).filter(is_listed).collect()

@@ -77,7 +77,7 @@ impl HeadDamage {
 }
 
 /// Returns the path and the head of a shard's newest journal file.
-async fn newest_head(shard: &Path) -> io::Result<Option<(PathBuf, Vec<u8>)>> {
+pub(super) async fn newest_head(shard: &Path) -> io::Result<Option<(PathBuf, Vec<u8>)>> {
     let mut newest = None;
     for entry in runtime::list_dir(shard).await? {
         if !entry.name.starts_with("journal-") {

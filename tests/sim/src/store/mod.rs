@@ -9,7 +9,8 @@
 //! In some runs each log is one of several [`replicas`]: it alternates between leader and follower,
 //! and is truncated partly or fully. In others, files are deleted and the disk fills up
 //! ([`upkeep`]). Every third seed also runs three [`compacted`] replicas with transactions.
-//! Every fourth restarts many young logs on a [`full_disk`].
+//! Every fourth restarts many young logs on a [`full_disk`], and another fourth hangs shards that
+//! are [`sharing`] their syncs, and adds [`journal_damage`] to their crashes.
 //!
 //! ```text
 //!   driver ── starts, crashes, closes ──► stores (DataDir, replay, ShardStore, Log)
@@ -22,11 +23,13 @@ mod driver;
 mod forgery;
 mod full_disk;
 mod head_damage;
+mod journal_damage;
 mod keyed;
 mod model;
 mod replicas;
 mod replicate;
 mod script;
+mod sharing;
 mod stores;
 mod upkeep;
 mod worker;

@@ -145,6 +145,11 @@ pub(super) fn options(rng: &mut Rng) -> StoreOptions {
         // Short enough for the write path to switch several times between two crashes.
         write_path_window: Some(Duration::from_millis(rng.pick(&[1, 5, 250]))),
         syncs_per_second_max: (file == 256).then_some(500),
+        operations_per_second_max: (file == 128 && rng.clone().percent(50)).then_some(3_000),
+        journal_size_extra: Some(ByteCount::kib(file * rng.clone().pick(&[0, 0, 8]))),
+        // This only sizes the first files.
+        shards: rng.clone().fork().pick(&[1, 1, 8, 32]),
+        tail_size_extra: ByteCount::kib(rng.clone().pick(&[0, 0, 512])),
         ..StoreOptions::default()
     }
 }

@@ -4,26 +4,32 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use record::{Batch, BatchBuilder, Compression, NewRecord};
 use runtime::{BlockingWork, Chunk, LocalQueue, Queue, TaskGroup};
 use storage::{
-    CompactionLimits, Compactor, DataDir, Error, FirstBatch, KnownLogs, Layout, Log, LogConfig,
-    LogId, OpenLog, ReadError, ReadLimits, Replayed, ShardStore, StoreOptions, replay_journals,
+    AppendContext, AppendError, CompactionLimits, Compactor, DataDir, Error, FirstBatch,
+    FirstSequence, KnownLogs, Layout, Log, LogConfig, LogId, OpenLog, ReadError, ReadLimits,
+    Replayed, ShardStore, StoreOptions, replay_journals,
 };
 use types::{
-    ByteCount, Incarnation, NodeId, Offset, PartitionIndex, ShardId, TimestampMs, TopicId,
-    TopicPartition,
+    ByteCount, Incarnation, LeaderEpoch, NodeId, Offset, PartitionIndex, ShardId, TimestampMs,
+    TopicId, TopicPartition,
 };
 
 use super::model::Stored;
+use crate::rng::Rng;
 
 pub(super) const DIRECTORY: &str = "/data";
+
+/// The file with which a store that shares syncs keeps earlier releases out.
+pub(super) const OFFER_GUARD: &str = "journal-4294967294";
 
 /// The size of a key map that is so small that some passes cannot cover the whole log.
 pub(super) const FEW_KEYS: ByteCount = ByteCount(24 * 12);
 
 const READ_SIZE: ByteCount = ByteCount::kib(64);
 
-fn log_id(number: u64) -> LogId {
+pub(super) fn log_id(number: u64) -> LogId {
     let index = i32::try_from(number).ok().and_then(PartitionIndex::new);
     LogId {
         partition: TopicPartition {
@@ -45,7 +51,7 @@ pub(super) struct Stores {
 }
 
 /// Returns the metadata's view of which logs exist.
-fn known(logs: u64) -> KnownLogs {
+pub(super) fn known(logs: u64) -> KnownLogs {
     let unused = Incarnation(logs + 1)..Incarnation(u64::MAX);
     KnownLogs::new((0..logs).map(log_id), vec![unused])
 }
@@ -96,6 +102,7 @@ impl Stores {
             let (shard, store) = opened.pop().await.expect("the queue is never closed");
             stores.insert(shard, store?);
         }
+        directory.record_journals().await?;
         directory.retire_journals(count).await?;
         directory.remove_deleted_logs(&known).await?;
         runtime::join_all(stores.values().map(ShardStore::claim_reserve).collect()).await;
@@ -203,17 +210,57 @@ async fn open_one(
 }
 
 /// Replays the existing journals, distributed as they would be among `count` shards.
-async fn replay(directory: &DataDir, known: &KnownLogs, count: u16) -> Result<Replayed, Error> {
-    let journals = directory.journals().await?;
+pub(super) async fn replay(
+    directory: &DataDir,
+    known: &KnownLogs,
+    count: u16,
+) -> Result<Replayed, Error> {
+    let journals = directory.read_journals().await?;
     let mut replayed = Replayed::default();
     for shard in 0..count {
-        let is_mine = |journal: &&ShardId| journal.0 % count == shard;
-        let mine: Vec<ShardId> = journals.iter().filter(is_mine).copied().collect();
-        replayed.merge(
-            replay_journals(directory.layout(), &mine, known, directory.last_shutdown()).await?,
-        );
+        let mut mine = journals.clone();
+        mine.retain(|journal| journal.shard().0 % count == shard);
+        replayed.merge(replay_journals(directory.layout(), &mine, known).await?);
     }
     Ok(replayed)
+}
+
+/// Appends a batch with one random value of up to `size_max` bytes, and returns its checksum.
+pub(super) async fn append_random(
+    log: &Log,
+    size_max: u64,
+    rng: &mut Rng,
+) -> Result<u32, AppendError> {
+    let now = runtime::wall_clock();
+    let value = rng
+        .next_u64()
+        .to_le_bytes()
+        .repeat(ByteCount(rng.between(1, size_max / 8)).as_usize());
+    let mut builder = BatchBuilder::new(Compression::None);
+    let record = NewRecord {
+        timestamp: now,
+        key: None,
+        value: Some(&value),
+        headers: &[],
+    };
+    builder.push(&record).expect("the record is small");
+    let bytes = builder.build().expect("the batch has a record");
+    let batch = Batch::parse(&bytes)
+        .ok()
+        .and_then(|it| record::check_stored(it).ok());
+    let batch = batch.expect("the batch was just built");
+    let context = AppendContext {
+        now,
+        leader_epoch: LeaderEpoch::ZERO,
+        first_sequence: FirstSequence::Any,
+    };
+    while let Err(error) = log.append(&batch, context) {
+        if error != AppendError::Busy {
+            return Err(error);
+        }
+        log.until_writable().await?;
+    }
+    Ok(batch.header().crc())
 }
 
 /// Reads and validates the batches in `from..until`. Returns `Ok(None)` if the log is offline or

@@ -40,7 +40,10 @@ pub(crate) fn start(seed: u64, shards: &[u16], settings: &[String]) -> Result<Cl
         }
         all.extend_from_slice(settings);
         let mut config = NodeConfig::parse("", &all)?;
-        config.fit_memory(shards, None);
+        config.fit_memory(
+            shards,
+            Some(types::ByteCount::mib(4_096 * u64::from(shards))),
+        );
         node.configure(config);
         node.host.set_disk(DiskPlan {
             latency: (DISK_LATENCY, DISK_LATENCY),

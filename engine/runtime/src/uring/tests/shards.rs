@@ -11,7 +11,7 @@ use types::ShardId;
 
 use super::super::watchdog::{Heartbeat, STALL_MIN};
 use super::super::{context, sys};
-use super::support::{in_child, is_child, on_shard, on_shards};
+use super::support::{in_child, is_child, on_backend, on_shard, on_shards};
 use crate::{LaunchError, LaunchOptions, Mesh, Pinning, Queue, Signal, allowed_cpus, spawn};
 
 /// A shard with no turn for this long is idle.
@@ -114,6 +114,26 @@ fn a_panic_in_offloaded_work_reaches_the_caller() {
         Err(LaunchError::Panicked { message, .. }) => assert_eq!(message, "no such file"),
         other => panic!("{other:?}"),
     }
+}
+
+#[test]
+fn offloaded_work_may_outlive_its_shard() {
+    static GATES: [OnceLock<()>; 2] = [const { OnceLock::new() }; 2];
+    let (sender, has_run) = std::sync::mpsc::channel();
+    on_backend(crate::IoBackend::Uring, move |_| {
+        let sender = sender.clone();
+        async move {
+            for gate in &GATES {
+                crate::race(crate::offload(move || *gate.wait()), crate::yield_now()).await;
+            }
+            let queued = crate::offload(move || sender.send(()).unwrap());
+            crate::race(queued, crate::yield_now()).await;
+        }
+    });
+    // The third job only runs if a thread survives the end of the first.
+    GATES[0].set(()).unwrap();
+    assert_eq!(has_run.recv_timeout(Duration::from_mins(1)), Ok(()));
+    GATES[1].set(()).unwrap();
 }
 
 #[test]

@@ -1,80 +1,248 @@
 //! Keeps a follower from discarding what may be the last intact copy of some records.
 //!
-//! A follower that learns of tombstones that it has missed discards its log, and copies the leader's.
-//! It could not copy past damage anyway, so a damaged leader rejects its fetches instead.
+//! Before a follower removes records to fetch them again, it downloads and checks the leader's version
+//! of all of them. Until that succeeds, its log stays in place, where repairs and recoveries can use
+//! it. The download is not stored, so it needs no disk space. It may also show that the log lacks
+//! nothing, and need not be removed at all.
 
-use std::rc::Rc;
+use std::ops::Range;
 use std::time::Duration;
 
-use controller::image::ReplicaState;
-use replica::Fetch;
-use runtime::Queue;
-use storage::Log;
-use types::{NodeId, Offset};
+use record::{BATCH_HEADER_SIZE, Batches, check_stored};
+use runtime::{Either, race};
+use storage::{FirstBatch, FoundBatches, ReadLimits};
+use types::{ByteCount, Offset, TimestampMs};
 
-use super::ReplicaDriver;
+use super::completeness::has_records;
+use super::refetch::{Progress, Refetch};
+use super::{Machine, RETRY_AFTER, ReplicaDriver};
+use crate::mutants::{Mutant, is_on};
+use crate::partition::Offer;
+use crate::replication::donors::{batches_request, request_offer};
+use crate::rpc::CallError;
 
-/// The time for which a check of the log counts, within which the follower repeats its fetch.
-const CHECK_VALIDITY: Duration = Duration::from_secs(30);
+/// A check that was held up for this long starts over once it can continue, because the leader's disk
+/// may have decayed meanwhile.
+const PAUSE_MAX: Duration = Duration::from_mins(1);
 
-/// The pause after a check that has failed.
-const CHECK_BACKOFF: Duration = Duration::from_secs(1);
+/// The longest pause after a failed check. Each attempt also wastes the response to a fetch.
+const BACKOFF_MAX: Duration = Duration::from_secs(4);
+
+/// A failed backup waits for this multiple of its duration, because it may have written a whole segment.
+const BACKUP_COST_FACTOR: u32 = 10;
+
+#[derive(Debug, thiserror::Error)]
+enum Unconfirmed {
+    #[error("it keeps its log, because the leader cannot read offset {0} (see docs/repair.md)")]
+    Unreadable(Offset),
+    #[error("it keeps its log until the leader has shown that it can read the same offsets")]
+    Call(#[from] CallError),
+    #[error("it keeps its log, because it cannot write a note of the records that it removes")]
+    Note(#[source] storage::Error),
+    #[error("it cannot back up records that the leader may lack")]
+    Backup {
+        source: storage::Error,
+        cost: Duration,
+    },
+}
 
 impl ReplicaDriver {
-    /// Returns whether a fetch must be rejected for now. A leader that is the only in-sync replica
-    /// first reads its log, because it may not have noticed its damage.
-    pub(super) fn would_discard_copy(&self, follower: NodeId, fetch: &Fetch) -> bool {
-        let log = self.log();
-        let removed = log.tombstones_removed();
-        let would_discard = fetch.offset < removed
-            && fetch.wants_records
-            && fetch.offset > log.positions().start
-            && self.leads_in(fetch.leader_epoch)
-            && matches!(self.state_of(follower), Some((_, ReplicaState::OutOfSync)));
-        if !would_discard {
-            return false;
-        }
-        if log.damaged_segments().iter().any(|&it| it < fetch.offset) {
+    /// Returns whether the records are to be removed now. If not, the follower must give up its step
+    /// and decide again.
+    pub(super) async fn confirm_refetch(&self, refetch: &Refetch) -> bool {
+        if is_on(Mutant::LastCopyDiscarded) {
             return true;
         }
-        let is_copying = (self.sent_marks.borrow().get(&follower))
-            .is_some_and(|it| it.marks.tombstones_removed_to == removed);
-        let is_alone =
-            (self.image.borrow().partition(self.id())).is_some_and(|it| it.isr().count() == 1);
-        let is_checked = runtime::now() < self.partition.damage.checked_until.get();
-        let must_check = is_alone && !is_copying && !is_checked;
-        if must_check && !self.partition.damage.is_checking.replace(true) {
-            self.check_below(removed);
-        }
-        must_check
+        let checking = async {
+            let checked = Box::pin(self.prepare_refetch(refetch)).await;
+            if let Err(error) = &checked {
+                self.log_failure(error);
+                let backoff = self.check_backoff.get();
+                self.check_backoff.set(BACKOFF_MAX.min(backoff * 2));
+                let pause = match error {
+                    Unconfirmed::Backup { cost, .. } => backoff.max(*cost * BACKUP_COST_FACTOR),
+                    Unconfirmed::Unreadable(_) | Unconfirmed::Call(_) | Unconfirmed::Note(_) => {
+                        backoff
+                    }
+                };
+                runtime::sleep(pause).await;
+            }
+            checked.unwrap_or(false)
+        };
+        // An election must not wait for the check.
+        let raced = race(self.interrupted(), Box::pin(checking)).await;
+        matches!(raced, Either::Right(true))
     }
 
-    fn check_below(&self, end: Offset) {
-        let partition = Rc::clone(&self.partition);
-        self.tasks.spawn(Queue::Throughput, async move {
-            let damage = &partition.damage;
-            if is_readable_below(partition.log(), end).await {
-                damage
-                    .checked_until
-                    .set(runtime::now().after(CHECK_VALIDITY));
-            } else {
-                runtime::sleep(CHECK_BACKOFF).await;
+    /// Returns `false` if the log turns out to be complete. A cancelled call keeps its progress.
+    async fn prepare_refetch(&self, refetch: &Refetch) -> Result<bool, Unconfirmed> {
+        let progress = Box::pin(self.check_leader(refetch)).await?;
+        if progress.may_keep {
+            tracing::info!(partition = %self.id(), "keeping a compacted log after an unclean election: it lacks none of the leader's records");
+            if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
+                follower.keep_log();
             }
-            damage.is_checking.set(false);
+        } else {
+            if refetch.is_whole_log && progress.backed_up_to < progress.end {
+                Box::pin(self.back_up_second_copy(progress)).await;
+            }
+            if !is_on(Mutant::RefetchForgotten) {
+                let noted = Box::pin(self.log().note_refetch(progress.end, refetch.epoch)).await;
+                let note = noted.map_err(Unconfirmed::Note)?;
+                if let Some(host) = self.host.upgrade() {
+                    host.watch_refetch(note);
+                }
+            }
+        }
+        self.checked.set(None);
+        Ok(!progress.may_keep)
+    }
+
+    /// Without another in-sync replica, the leader would have the only copy for a while, and may be
+    /// damaged after the check. A lack of space must not keep the follower from catching up, though.
+    async fn back_up_second_copy(&self, progress: Progress) {
+        let is_needed =
+            (self.image.borrow().partition(self.id())).is_some_and(|it| it.isr().count() == 1);
+        let downloads = self.host.upgrade().and_then(|it| it.downloads());
+        let Some(downloads) = downloads.filter(|_| is_needed) else {
+            return;
+        };
+        let _permit = downloads.backups.acquire(1).await;
+        let partition = self.id();
+        let on_progress = |backed_up_to: Offset| {
+            self.checked.set(Some(Progress {
+                at: runtime::now(),
+                backed_up_to,
+                ..progress
+            }));
+        };
+        let saved = self
+            .log()
+            .set_aside_if_room(progress.backed_up_to, &on_progress)
+            .await;
+        match saved {
+            Ok(Some(directory)) => {
+                tracing::warn!(%partition, directory = %directory.display(), "backed up a compacted log before copying it again (see docs/repair.md)");
+            }
+            Ok(None) => tracing::warn!(%partition, "no room to back up a compacted log"),
+            Err(error) => tracing::warn!(%partition, %error, "cannot back up a compacted log"),
+        }
+    }
+
+    async fn check_leader(&self, refetch: &Refetch) -> Result<Progress, Unconfirmed> {
+        let Range { start, end } = refetch.offsets;
+        let epoch = refetch.epoch;
+        let may_keep = refetch.is_whole_log
+            && matches!(&*self.machine.borrow(), Machine::Follower(it) if it.may_keep_log());
+        let now = runtime::now();
+        let earlier = (self.checked.get()).filter(|it| (it.epoch, it.end) == (epoch, end));
+        let mut progress = Progress {
+            epoch,
+            next: earlier.map_or(start, |it| it.next.max(start)),
+            end,
+            at: now,
+            may_keep: may_keep && earlier.is_none_or(|it| it.may_keep),
+            backed_up_to: earlier.map_or(Offset::ZERO, |it| it.backed_up_to),
+        };
+        let mut is_stale = earlier.is_some_and(|it| now.since(it.at) > PAUSE_MAX);
+        let mut saved_to = start;
+        while progress.next < end || is_stale {
+            if progress.next < end {
+                self.check_piece(refetch, &mut progress, &mut saved_to)
+                    .await?;
+            }
+            if std::mem::take(&mut is_stale) {
+                progress.next = start;
+                saved_to = start;
+            }
+            self.check_backoff.set(RETRY_AFTER);
+            progress.at = runtime::now();
+            self.checked.set(Some(progress));
+        }
+        Ok(progress)
+    }
+
+    /// Checks the leader's next batches, and advances `progress` to their end.
+    async fn check_piece(
+        &self,
+        refetch: &Refetch,
+        progress: &mut Progress,
+        saved_to: &mut Offset,
+    ) -> Result<(), Unconfirmed> {
+        let from = progress.next;
+        let end = refetch.offsets.end;
+        let downloads = self.host.upgrade().and_then(|it| it.downloads());
+        let downloads = downloads.ok_or(CallError::Lost)?;
+        let permit = downloads.permits.acquire(1).await;
+        let is_committed = from < refetch.high_watermark;
+        let until = if is_committed {
+            end.min(refetch.high_watermark)
+        } else {
+            end
+        };
+        let request = batches_request(self.id(), from..until);
+        let (next, lacking) =
+            match request_offer(&downloads.calls, refetch.leader, &request).await? {
+                Some((Offer::Committed(found) | Offer::Unconfirmed(found), _)) => {
+                    let lacking = losses(&found).ok_or(Unconfirmed::Unreadable(from))?;
+                    if progress.may_keep {
+                        progress.may_keep =
+                            Box::pin(has_records(self.log(), &found.batches, end)).await;
+                    }
+                    (found.next, lacking)
+                }
+                // Releases up to 0.6.0 serve only committed records, which may take this follower.
+                None if !is_committed => {
+                    progress.may_keep = false;
+                    (end, Vec::from_iter(Some(from..end)))
+                }
+                Some((Offer::Absent(..), _)) | None => return Err(Unconfirmed::Unreadable(from)),
+            };
+        drop(permit);
+        let began = runtime::now();
+        for offsets in lacking {
+            let offsets = offsets.start.max(from)..offsets.end.min(end);
+            if let Err(source) = Box::pin(self.back_up(offsets, saved_to)).await {
+                let cost = runtime::now().since(began);
+                return Err(Unconfirmed::Backup { source, cost });
+            }
+        }
+        progress.next = next;
+        Ok(())
+    }
+
+    /// Copies the local records at some offsets to `removed/`, even if they are damaged.
+    async fn back_up(
+        &self,
+        offsets: Range<Offset>,
+        saved_to: &mut Offset,
+    ) -> Result<(), storage::Error> {
+        let Range { start, end } = offsets;
+        let limits = ReadLimits {
+            size_max: ByteCount::kib(4),
+            until: end,
+            first_batch: FirstBatch::Whole,
+        };
+        let read = self.log().read(start, limits).await;
+        let is_empty = read.is_ok_and(|it| {
+            it.size.as_usize() <= BATCH_HEADER_SIZE && it.end.is_none_or(|next| next >= end)
         });
+        if !is_empty && let Some(directory) = self.log().set_aside_next(offsets, saved_to).await? {
+            tracing::warn!(partition = %self.id(), %start, %end, directory = %directory.display(), "backed up records that the leader may lack");
+        }
+        Ok(())
     }
 }
 
-/// Returns whether all batches below `end` were either read or recorded as damaged.
-async fn is_readable_below(log: &Log, end: Offset) -> bool {
-    let mut next = Offset::ZERO;
-    while next < end {
-        match log.verify(next).await {
-            Ok(piece) if piece.has_io_error() => return false,
-            Ok(piece) if piece.next > next => next = piece.next,
-            Ok(_) => break,
-            Err(_) => return false,
+/// Returns the offsets that a recovery may have dropped, or `None` if a batch is damaged.
+fn losses(found: &FoundBatches) -> Option<Vec<Range<Offset>>> {
+    let mut losses = Vec::new();
+    for batch in Batches::new(&found.batches) {
+        let batch = check_stored(batch.ok()?).ok()?;
+        // Releases up to 0.6.0 write no loss batches.
+        if batch.header().record_count() == 0 && batch.max_timestamp() == TimestampMs::NONE {
+            losses.push(batch.base_offset()..batch.end_offset());
         }
     }
-    true
+    Some(losses)
 }

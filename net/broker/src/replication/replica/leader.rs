@@ -115,10 +115,6 @@ impl ReplicaDriver {
             return;
         }
         self.lookups.supersede(from.node, &fetch);
-        if self.would_discard_copy(from.node, &fetch) {
-            self.respond_now(&fetch, None, mailbox);
-            return;
-        }
         let checksum = fetch
             .last_checksum
             .and_then(|_| self.log().known_checksum_before(fetch.offset));
@@ -156,7 +152,7 @@ impl ReplicaDriver {
         });
     }
 
-    pub(super) fn leads_in(&self, epoch: LeaderEpoch) -> bool {
+    fn leads_in(&self, epoch: LeaderEpoch) -> bool {
         matches!(&*self.machine.borrow(), Machine::Leader(leader) if leader.epoch() == epoch)
     }
 

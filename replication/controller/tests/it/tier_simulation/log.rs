@@ -80,6 +80,7 @@ impl Log {
             record_epoch,
             reached_epoch: record_epoch.max(self.reached),
             tombstones_removed_to: Offset::ZERO,
+            is_compacted: false,
         }
     }
 

@@ -135,6 +135,7 @@ impl Log {
             record_epoch: with_record.map(|&(epoch, _)| epoch),
             reached_epoch: self.epochs.last().map(|&(epoch, _)| epoch),
             tombstones_removed_to: Offset::ZERO,
+            is_compacted: false,
         }
     }
 }

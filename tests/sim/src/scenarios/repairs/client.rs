@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::admin::{self, Election};
+use client::admin::{self, ConfigChange, ConfigResource, Election};
 use client::consumer::aborted_filter;
 use record::{Batches, Records};
 use types::{ErrorCode, NodeId};
@@ -60,22 +60,50 @@ pub(super) async fn create(mut caller: Caller, replicas: &[NodeId]) {
     }
 }
 
+/// Changes a config of the topic.
+pub(super) async fn configure(mut caller: Caller, name: &str, value: &str) {
+    let change = ConfigChange {
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    };
+    let request = admin::alter_configs(&ConfigResource::Topic(TOPIC.to_owned()), &[change]);
+    loop {
+        let response = caller.call_any(&request).await;
+        if response.is_some_and(|it| it.responses.iter().all(|it| it.error_code == 0)) {
+            return;
+        }
+        caller.back_off().await;
+    }
+}
+
 /// Reads the log like a consumer that must not notice any damage. Returns the acknowledged offsets
 /// that should have a record but have none.
 pub(super) async fn consume(mut caller: Caller, route: Route) -> Checked<Vec<i64>> {
     let ledger = Rc::clone(&caller.state);
     let reader = format!("{route:?}");
-    let mut missing = ledger.judge(&reader, &read(&mut caller, &route).await?)?;
+    let mut dropped = BTreeSet::new();
+    let mut missing = ledger.judge(&reader, &read(&mut caller, &route, &mut dropped).await?)?;
     if ledger.shape.compaction == Compaction::RemovesTombstones {
         // Compaction may have removed a value and its tombstone between two fetches.
-        let again = ledger.judge(&reader, &read(&mut caller, &route).await?)?;
-        missing
-            .retain(|it| ledger.entries.borrow()[it].content.value.is_some() || again.contains(it));
+        let again = ledger.judge(&reader, &read(&mut caller, &route, &mut dropped).await?)?;
+        missing.retain(|it| ledger.has_value(*it) || again.contains(it));
+    }
+    if let Some(offset) =
+        (missing.iter()).find(|&it| ledger.has_value(*it) && !dropped.contains(it))
+    {
+        let what = format!("{reader} has neither the value nor a loss batch at {offset}");
+        return fail("acknowledged", what);
     }
     Ok(missing)
 }
 
-async fn read(caller: &mut Caller, route: &Route) -> Checked<BTreeMap<i64, Served>> {
+/// Returns the records of a log, and adds to `dropped` the offsets at which a recovery may have left
+/// a loss batch or the remnant of a batch.
+async fn read(
+    caller: &mut Caller,
+    route: &Route,
+    dropped: &mut BTreeSet<i64>,
+) -> Checked<BTreeMap<i64, Served>> {
     let mut log = BTreeMap::new();
     let mut next = 0;
     let mut progressed = runtime::now();
@@ -121,7 +149,7 @@ async fn read(caller: &mut Caller, route: &Route) -> Checked<BTreeMap<i64, Serve
                     content.value = value.map(|it| u64::from_be_bytes(*it));
                 }
                 log.insert(
-                    offset,
+                    record.offset.get(),
                     Served {
                         content,
                         is_visible,
@@ -129,6 +157,8 @@ async fn read(caller: &mut Caller, route: &Route) -> Checked<BTreeMap<i64, Serve
                 );
             }
             next = offset + i64::from(header.last_offset_delta()) + 1;
+            let may_show_loss = storage::is_loss_batch(header) || header.record_count() > 0;
+            dropped.extend((offset..next).filter(|_| may_show_loss));
             progressed = runtime::now();
         }
         if records.is_empty() {
@@ -141,9 +171,9 @@ async fn read(caller: &mut Caller, route: &Route) -> Checked<BTreeMap<i64, Serve
     Ok(log)
 }
 
-fn verify_request(offset: i64, lists_lost: bool) -> verify_replica::Request {
+fn verify_request(ledger: &Ledger, offset: i64, lists_lost: bool) -> verify_replica::Request {
     verify_replica::Request {
-        topic: TOPIC.to_owned(),
+        topic: ledger.topic.to_owned(),
         partition_index: 0,
         offset,
         lists_lost,
@@ -155,18 +185,28 @@ pub(super) async fn verify(mut caller: Caller, nodes: &[NodeId]) -> bool {
     let mut is_intact = true;
     for &node in nodes {
         let mut offset = 0;
+        let mut unreadable = BTreeSet::new();
         loop {
-            let response = caller.call(node, &verify_request(offset, false), 0).await;
+            let request = verify_request(&caller.state, offset, false);
+            let response = caller.call(node, &request, 0).await;
             let Some(piece) = response.filter(|it| it.error_code == 0) else {
                 caller.back_off().await;
                 continue;
             };
-            is_intact &= piece.intact_end_offset == piece.next_offset;
+            unreadable.extend(piece.intact_end_offset..piece.next_offset);
             offset = piece.next_offset;
             if offset == piece.first_offset {
                 break;
             }
         }
+        is_intact &= unreadable.is_empty();
+        let what = format!("node {node} cannot read {unreadable:?}");
+        caller.state.context.trace(runtime::now(), &what);
+        caller
+            .state
+            .unreadable
+            .borrow_mut()
+            .insert(node, unreadable);
     }
     is_intact
 }
@@ -205,9 +245,14 @@ pub(super) async fn recover(mut caller: Caller, nodes: &[NodeId]) -> BTreeSet<i6
                 .iter()
                 .flat_map(|it| it.first_offset..it.end_offset),
         );
-        let may_mix = nodes.len() > 1 && ledger.shape.compaction == Compaction::RemovesTombstones;
+        let unreadable = ledger.unreadable.borrow();
+        let may_mix =
+            unreadable.len() > 1 && ledger.shape.compaction == Compaction::RemovesTombstones;
         if may_mix && shown.may_revert_keys {
-            ledger.may_mix_compactions.set(true);
+            ledger
+                .mixed
+                .borrow_mut()
+                .extend(unreadable.get(&node).into_iter().flatten());
         }
     }
     ledger.listed.borrow_mut().extend(&listed);
@@ -218,9 +263,8 @@ pub(super) async fn recover(mut caller: Caller, nodes: &[NodeId]) -> BTreeSet<i6
 pub(super) async fn list(caller: &mut Caller, node: NodeId) -> verify_replica::Response {
     let mut all = verify_replica::Response::default();
     while all.next_offset >= 0 {
-        let response = caller
-            .call(node, &verify_request(all.next_offset, true), 0)
-            .await;
+        let request = verify_request(&caller.state, all.next_offset, true);
+        let response = caller.call(node, &request, 0).await;
         let what = format!("node {node} lists {response:?}");
         caller.state.context.trace(runtime::now(), &what);
         if let Some(mut part) = response.filter(|it| it.error_code == 0) {
@@ -236,7 +280,7 @@ pub(super) async fn list(caller: &mut Caller, node: NodeId) -> verify_replica::R
 
 /// Returns whether a replica takes the acceptance of a list.
 pub(super) async fn accept(caller: &mut Caller, node: NodeId, list_id: i64) -> bool {
-    let request = admin::accept_loss(&(TOPIC.to_owned(), 0), list_id);
+    let request = admin::accept_loss(&(caller.state.topic.to_owned(), 0), list_id);
     let response = caller.call(node, &request, i16::MAX).await;
     response.is_some_and(|it| admin::loss_accepted(&it).is_ok())
 }

@@ -54,6 +54,19 @@ pub(super) fn harm(host: &NodeHandle, offset: i64, harm: Harm, rng: &mut Rng) ->
     all.iter().filter(is_affected).map(|it| it.offset).collect()
 }
 
+/// Lists the base offsets of the batches in the segments.
+pub(super) fn offsets(host: &NodeHandle) -> Vec<i64> {
+    stored(host).iter().map(|it| it.offset).collect()
+}
+
+/// Returns whether the node has set damaged bytes aside.
+pub(super) fn keeps_damage(host: &NodeHandle) -> bool {
+    host.files().into_iter().any(|(path, _)| {
+        path.extension()
+            .is_some_and(|it| it == "damaged" || it == "unreadable")
+    })
+}
+
 fn stored(host: &NodeHandle) -> Vec<Stored> {
     let mut all = Vec::new();
     for segment in damage::segments(host, "logs") {

@@ -4,10 +4,14 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use record::Producer;
+use types::NodeId;
+
 use crate::checkers::{Checked, fail};
 use crate::harness::caller::Client;
 use crate::harness::context::ClientContext;
 use crate::rng::Rng;
+use crate::scenarios::restores::TOPIC;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Compaction {
@@ -35,7 +39,7 @@ impl Shape {
     }
 }
 
-/// The only record of a batch. A marker has neither a key nor a value.
+/// A record. A marker has neither a key nor a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Content {
     /// Only a compacted topic has keys.
@@ -50,8 +54,6 @@ pub(super) struct Entry {
     /// The offset of the marker, if the record is in a transaction.
     pub(super) marker: Option<i64>,
     pub(super) is_aborted: bool,
-    /// Whether an abandoned record has the same key, for which a replica may have removed this one.
-    pub(super) is_replaced: bool,
 }
 
 /// A record that a replica has served.
@@ -63,14 +65,22 @@ pub(super) struct Served {
 
 pub(super) struct Ledger {
     pub(super) context: Rc<ClientContext>,
+    /// The topic that the operator verifies and recovers.
+    pub(super) topic: &'static str,
     pub(super) shape: Shape,
     /// The acknowledged records and their markers, by offset.
     pub(super) entries: RefCell<BTreeMap<i64, Entry>>,
     /// The offsets whose loss the operator has accepted.
     pub(super) listed: RefCell<BTreeSet<i64>>,
-    /// Whether the operator has accepted that a replica may take the batches of another one, which
-    /// has removed other tombstones.
-    pub(super) may_mix_compactions: Cell<bool>,
+    /// The offsets, including gaps, that each replica could not read at its last verification.
+    pub(super) unreadable: RefCell<BTreeMap<NodeId, BTreeSet<i64>>>,
+    /// The offsets at which a recovery may have taken the batches of a replica that has removed other
+    /// tombstones, after a warning to the operator.
+    pub(super) mixed: RefCell<BTreeSet<i64>>,
+    /// The latest instance of the transactional producer.
+    pub(super) producer: Cell<Option<Producer>>,
+    /// The `acks` of the next writes.
+    pub(super) acks: Cell<i16>,
 }
 
 impl Client for Ledger {
@@ -83,10 +93,14 @@ impl Ledger {
     pub(super) fn new(context: &Rc<ClientContext>, shape: Shape) -> Self {
         Self {
             context: Rc::clone(context),
+            topic: TOPIC,
             shape,
             entries: RefCell::default(),
             listed: RefCell::default(),
-            may_mix_compactions: Cell::new(false),
+            unreadable: RefCell::default(),
+            mixed: RefCell::default(),
+            producer: Cell::new(None),
+            acks: Cell::new(-1),
         }
     }
 
@@ -98,25 +112,32 @@ impl Ledger {
         self.offsets().last().map_or(0, |it| it + 1)
     }
 
-    /// Forgets the records that an unclean election abandons.
-    pub(super) fn abandon(&self, from: i64) {
+    /// Forgets the records that an unclean election abandons. Returns the offsets that they replaced.
+    pub(super) fn abandon(&self, from: i64) -> BTreeSet<i64> {
         let mut entries = self.entries.borrow_mut();
         let abandoned = entries.split_off(&from);
-        for entry in entries.values_mut() {
-            let key = entry.content.key;
-            entry.is_replaced |=
-                key.is_some() && abandoned.values().any(|it| it.content.key == key);
-        }
+        let is_replaced = |key| abandoned.values().any(|it| it.content.key == Some(key));
+        let replaced = entries
+            .iter()
+            .filter(|it| it.1.content.key.is_some_and(is_replaced));
+        replaced.map(|it| *it.0).collect()
+    }
+
+    pub(super) fn has_value(&self, offset: i64) -> bool {
+        self.entries.borrow()[&offset].content.value.is_some()
     }
 
     /// Checks what a consumer has read. Returns the offsets whose absence compaction does not explain.
     pub(super) fn judge(&self, reader: &str, log: &BTreeMap<i64, Served>) -> Checked<Vec<i64>> {
         let entries = self.entries.borrow();
-        let may_mix = self.may_mix_compactions.get();
+        let mixed = self.mixed.borrow();
+        // A record can outlive its tombstone or marker only if a recovery has replaced one of them.
+        let may_mix = |record: i64, end: i64| mixed.contains(&record) || mixed.contains(&end);
         // A transaction that has lost its marker may have either result.
-        let is_decided = |entry: &Entry| {
+        let is_decided = |offset: i64, entry: &Entry| {
             entry.marker.is_none_or(|at| {
-                !self.listed.borrow().contains(&at) && (!may_mix || log.contains_key(&at))
+                !self.listed.borrow().contains(&at)
+                    && (!may_mix(offset, at) || log.contains_key(&at))
             })
         };
         let mut missing = Vec::new();
@@ -125,18 +146,19 @@ impl Ledger {
             if let Some(served) = log.get(&offset) {
                 let is_visible = !entry.is_aborted && entry.content != Content::default();
                 if served.content != entry.content
-                    || (is_decided(entry) && served.is_visible != is_visible)
+                    || (is_decided(offset, entry) && served.is_visible != is_visible)
                 {
                     let what = format!("{reader} has {served:?} at {offset} for {entry:?}");
                     return fail("acknowledged", what);
                 }
                 continue;
             }
-            let replaces = |it: &Entry| it.content.key == key && !(it.is_aborted && is_decided(it));
-            let is_obsolete = entry.is_replaced
-                || entry.is_aborted
-                || !is_decided(entry)
-                || entries.range(offset + 1..).any(|it| replaces(it.1));
+            let replaces = |(&at, it): (&i64, &Entry)| {
+                it.content.key == key && !(it.is_aborted && is_decided(at, it))
+            };
+            let is_obsolete = entry.is_aborted
+                || !is_decided(offset, entry)
+                || entries.range(offset + 1..).any(replaces);
             let is_needed = if key.is_some() && is_obsolete {
                 false
             } else if value.is_some() || self.shape.compaction != Compaction::RemovesTombstones {
@@ -147,7 +169,8 @@ impl Ledger {
                     Some(_) => it.is_visible && it.content.key == key && it.content.value.is_some(),
                     None => entries.get(at).is_some_and(|it| it.marker == Some(offset)),
                 };
-                !may_mix && log.range(..offset).any(applies)
+                log.range(..offset)
+                    .any(|it| applies(it) && !may_mix(*it.0, offset))
             };
             missing.extend(is_needed.then_some(offset));
         }
@@ -192,5 +215,9 @@ mod tests {
         assert!(missing(&[3]).is_empty() && missing(&[0, 1, 2, 3]).is_empty());
         assert_eq!(missing(&[0, 3]), [1]);
         assert_eq!(missing(&[2]), [3]);
+        ledger.mixed.borrow_mut().extend([2, 3]);
+        assert_eq!(missing(&[0, 2]), [1, 3]);
+        ledger.mixed.borrow_mut().insert(0);
+        assert!(missing(&[0, 3]).is_empty());
     }
 }

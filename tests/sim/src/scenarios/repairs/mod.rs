@@ -16,14 +16,22 @@
 //!
 //! - No replica serves another record than the acknowledged one.
 //! - A record is dropped only if no replica could read it, and only if it was listed.
-//! - A transaction keeps its result, and a key stays deleted, unless the operator was told otherwise.
+//! - A dropped value leaves a loss batch, and its damaged bytes are set aside.
+//! - A transaction keeps its result, and a key stays deleted, unless the operator was warned and the
+//!   damage covered the record, its marker or its tombstone.
 //! - All replicas are intact and in sync afterwards.
+//!
+//! A run with transactions ends with damage to the transaction log (`run/coordinator.rs`).
+//!
+//! Another compacted run ends with the loss of the leader's disk while a follower copies its log
+//! again (`run/refetch.rs`). The follower reports a fault if, and only if, records are lost.
 //!
 //! Every fourth seed damages the files that a start reads instead (`run/starts.rs`).
 //!
 //! - A bad sector that holds nothing, or one of two copies, does not stop a start.
 //! - A node rebuilds itself only beside a running, intact peer. Otherwise it exits and says why.
 //! - Neither a replay nor a recovery destroys a record that a node can read again later.
+//! - If the peers of a rebuilt node lose records, the node reports it, and its old files return them.
 
 mod client;
 mod disks;

@@ -53,11 +53,13 @@ pub(super) async fn initialize(caller: &mut Caller) -> Producer {
     };
     let request = (&request, COORDINATOR_VERSION);
     let response = insist(caller, coordinator(), request, |it| it.error_code).await;
-    Producer {
+    let producer = Producer {
         id: ProducerId(response.producer_id),
         epoch: ProducerEpoch(response.producer_epoch),
         base_sequence: Sequence::ZERO,
-    }
+    };
+    caller.state.producer.set(Some(producer));
+    producer
 }
 
 async fn add_partition(caller: &mut Caller, producer: Producer) {
@@ -81,36 +83,49 @@ async fn add_partition(caller: &mut Caller, producer: Producer) {
 
 async fn append(caller: &mut Caller, producer: Option<Producer>) -> i64 {
     let rng = &mut caller.rng;
-    let number = rng.next_u64();
-    let value = number.to_be_bytes().repeat(rng.pick(&[4, 100, 300, 900]));
     let key =
         (caller.state.shape.compaction != Compaction::Off).then(|| rng.pick(b"aabbcdefghijk"));
-    let has_value = key.is_none() || rng.percent(75);
+    let value = Some(rng.next_u64()).filter(|_| key.is_none() || rng.percent(75));
+    put(caller, producer, &[Content { key, value }]).await
+}
+
+/// Writes one batch, and returns its base offset.
+pub(super) async fn put(
+    caller: &mut Caller,
+    producer: Option<Producer>,
+    records: &[Content],
+) -> i64 {
+    let count = caller.rng.pick(&[4, 100, 300, 900]);
     let mut builder = BatchBuilder::new(Compression::None);
     if let Some(producer) = producer {
         builder = builder.with_producer(producer).transactional();
     }
-    let record = NewRecord {
-        timestamp: runtime::wall_clock(),
-        key: key.as_ref().map(std::slice::from_ref),
-        value: has_value.then_some(&value[..]),
-        headers: &[],
-    };
-    builder.push(&record).expect("the record is small");
+    for content in records {
+        let value = content.value.map(|it| it.to_be_bytes().repeat(count));
+        let record = NewRecord {
+            timestamp: runtime::wall_clock(),
+            key: content.key.as_ref().map(std::slice::from_ref),
+            value: value.as_deref(),
+            headers: &[],
+        };
+        builder.push(&record).expect("the record is small");
+    }
     let mut request = produce_request(&[]);
+    request.acks = caller.state.acks.get();
     request.transactional_id = producer.map(|_| ID.to_owned());
     request.topic_data[0].partition_data[0].records = builder.build().ok();
     let response = insist(caller, LEADER, (&request, PRODUCE_VERSION), |it| {
         it.responses[0].partition_responses[0].error_code
     });
     let offset = response.await.responses[0].partition_responses[0].base_offset;
-    let value = has_value.then_some(number);
-    let entry = Entry {
-        content: Content { key, value },
-        ..Entry::default()
-    };
-    trace(caller, &format!("{offset} is {:?}", entry.content));
-    caller.state.entries.borrow_mut().insert(offset, entry);
+    for (offset, &content) in (offset..).zip(records) {
+        let entry = Entry {
+            content,
+            ..Entry::default()
+        };
+        trace(caller, &format!("{offset} is {:?}", entry.content));
+        caller.state.entries.borrow_mut().insert(offset, entry);
+    }
     caller.back_off().await;
     offset
 }

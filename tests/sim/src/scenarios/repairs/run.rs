@@ -21,6 +21,10 @@ use crate::harness::settings::{Directories, draw_config};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
 
+mod coordinator;
+mod old_logs;
+mod refetch;
+mod stall;
 mod starts;
 
 /// The time that each write of a slow repair takes.
@@ -28,6 +32,9 @@ const SLOW_WRITE: Duration = Duration::from_secs(3);
 
 /// The time within which a follower learns the high watermark.
 const COMMIT_TIME_MS: u64 = 300;
+
+/// The time within which a replica closes its segment and compacts it.
+const COMPACTION_TIME_MS: u64 = 700;
 
 /// What has happened to the last replica before the damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +51,8 @@ struct Run {
     replicas: Vec<NodeId>,
     /// The acknowledged offsets that each replica has, and that no lasting damage has touched.
     intact: BTreeMap<NodeId, BTreeSet<i64>>,
+    /// The offsets that a replica can no longer read, although its disk still has most of their bytes.
+    flipped: BTreeSet<(NodeId, i64)>,
     rng: Rng,
 }
 
@@ -80,7 +89,7 @@ impl Driver for Run {
     }
 
     fn diagnose(&self) -> String {
-        let replicas = self.replicas.iter().map(|&node| {
+        let replicas = self.cluster.ids().into_iter().map(|node| {
             let replica = self.replica(node)?;
             Some((
                 replica.role(),
@@ -104,17 +113,25 @@ impl Run {
     fn shaped(seed: u64, count: i32, shape: Shape, mut rng: Rng) -> Self {
         // The only voter has no replica, so all replicas can be down together.
         let voter = NodeId(count + 1);
-        let cluster = Cluster::with_seed(seed, voter.0, &rng);
+        // The transaction log is on the voter, and mostly on one further node.
+        let further = i32::from(shape.has_transactions && !seed.is_multiple_of(3));
+        let cluster = Cluster::with_seed(seed, voter.0 + further, &rng);
         for (node, broker) in cluster.nodes() {
             let mut settings = cluster.membership(node, &[voter]);
             settings.push("min.insync.replicas=1".to_owned());
-            settings.push("transaction.state.log.replication.factor=1".to_owned());
-            broker.configure(draw_config(Directories::One, &settings, &mut rng));
+            settings.push(format!(
+                "transaction.state.log.replication.factor={}",
+                1 + further
+            ));
+            let mut config = draw_config(Directories::One, &settings, &mut rng);
+            config.transactions_partitions = 1;
+            broker.configure(config);
         }
         Self {
             ledger: Rc::new(Ledger::new(&cluster.context, shape)),
-            replicas: cluster.others(voter),
+            replicas: (1..=count).map(NodeId).collect(),
             intact: BTreeMap::new(),
+            flipped: BTreeSet::new(),
             cluster,
             rng,
         }
@@ -126,8 +143,8 @@ impl Run {
         self.cluster
             .trace(&format!("{:?} have {shape:?}", self.replicas));
         if shape.has_transactions {
-            // This puts the coordinator's log on the voter, which is never damaged.
-            self.start(&self.cluster.ids()[self.replicas.len()..])?;
+            // The transaction log is created before any other node has registered.
+            self.start(&self.coordinators())?;
             let mut caller = self.caller();
             self.finish("finding a coordinator", producer::initialize(&mut caller))?;
         }
@@ -146,7 +163,39 @@ impl Run {
             self.write()?;
         }
         self.damage_all()?;
-        self.recover().map(drop)
+        if self.is_compacted() && self.rng.percent(50) {
+            self.recover_first()?;
+        }
+        let listed = self.recover()?;
+        if self.ledger.shape.has_transactions {
+            self.damage_transaction_log()?;
+            self.write()?;
+            self.audit(&listed)?;
+        } else if self.is_compacted() && self.replicas.len() > 1 {
+            self.damage_stalled_leader()?;
+            let failure = refetch::SecondFailure::draw(&mut self.rng);
+            self.lose_leader_during_refetch(failure)?;
+        }
+        Ok(())
+    }
+
+    fn is_compacted(&self) -> bool {
+        self.ledger.shape.compaction != Compaction::Off
+    }
+
+    /// Accepts the loss only on the first replica, which then compacts before the others copy from it.
+    fn recover_first(&mut self) -> Checked {
+        let caller = self.caller();
+        let (first, others) = self.replicas.split_at(1);
+        for &node in others {
+            set_rewrite_fault(self, node, Some(DiskError::Full));
+        }
+        self.finish("a partial recovery", client::recover(caller, first))?;
+        self.wait(COMPACTION_TIME_MS, COMPACTION_TIME_MS)?;
+        for &node in &self.replicas[1..] {
+            set_rewrite_fault(self, node, None);
+        }
+        self.wait(0, 1_500)
     }
 
     /// Moves the records from memory to the segments, and loads the logs again.
@@ -160,7 +209,8 @@ impl Run {
     /// Accepts the loss, checks the result, and returns the offsets that were listed.
     fn recover(&mut self) -> Checked<BTreeSet<i64>> {
         let caller = self.caller();
-        let listed = self.finish("the recovery", client::recover(caller, &self.replicas))?;
+        self.finish("the recovery", client::recover(caller, &self.replicas))?;
+        let listed = self.ledger.listed.borrow().clone();
         self.await_intact()?;
         self.write()?;
         self.audit(&listed)?;
@@ -214,6 +264,7 @@ impl Run {
         let replicas = self.replicas.clone();
         let history = match replicas.len() {
             1 => History::InSync,
+            _ if self.is_compacted() && self.rng.percent(30) => History::Abandoned,
             _ => self
                 .rng
                 .pick(&[History::InSync, History::Lagging, History::Abandoned]),
@@ -223,7 +274,12 @@ impl Run {
             replicas.split_at(replicas.len() - usize::from(history != History::InSync));
         self.diverge(history, present, away)?;
         self.stop(present)?;
-        let targets = self.targets();
+        let mut targets = self.targets();
+        if self.is_compacted() {
+            // Most records are obsolete by now. The replica that is away shares the oldest others.
+            let stored = disks::offsets(self.cluster.host(present[0]));
+            targets.extend(stored.into_iter().take(5).filter(|_| self.rng.percent(40)));
+        }
         for &node in present {
             self.intact.insert(node, self.ledger.offsets());
             if self.rng.percent(40) {
@@ -252,10 +308,6 @@ impl Run {
         if history == History::Lagging && self.rng.percent(50) {
             self.destroy(away[0], targets[0], Harm::FlippedBit);
         }
-        if self.ledger.shape.compaction == Compaction::RemovesTombstones && present.len() > 1 {
-            // A leader with an in-sync follower does not look for damage before another one starts over.
-            self.verify(present)?;
-        }
         self.start(away)?;
         self.wait(0, 1_500)?;
         self.verify(&replicas)?;
@@ -275,7 +327,13 @@ impl Run {
         if history == History::Abandoned {
             self.stop(present)?;
             self.write()?;
-            self.ledger.abandon(shared);
+            let replaced = self.ledger.abandon(shared);
+            if !replaced.is_empty() {
+                // That replica must get these values back, but cannot supply them.
+                self.wait(COMPACTION_TIME_MS, COMPACTION_TIME_MS)?;
+                self.intact
+                    .insert(away[0], &self.ledger.offsets() - &replaced);
+            }
         }
         self.stop(away)?;
         if history == History::Abandoned {
@@ -295,9 +353,13 @@ impl Run {
         for node in self.replicas.clone() {
             for offset in self.consume(Route::Node(node))? {
                 let holder = self.intact.iter().find(|it| it.1.contains(&offset));
+                let is_discarded = self.flipped.contains(&(node, offset))
+                    && self.ledger.has_value(offset)
+                    && !disks::keeps_damage(self.cluster.host(node));
                 let why = match holder {
                     Some((holder, _)) => format!("node {holder} could read"),
                     None if !listed.contains(&offset) => "was not listed".to_owned(),
+                    None if is_discarded => "it has not set aside".to_owned(),
                     None => continue,
                 };
                 return fail(
@@ -325,6 +387,9 @@ impl Run {
 
     fn destroy(&mut self, node: NodeId, offset: i64, harm: Harm) {
         let affected = self.harm(node, offset, harm);
+        if harm == Harm::FlippedBit {
+            self.flipped.extend(affected.iter().map(|&it| (node, it)));
+        }
         self.intact
             .entry(node)
             .or_default()
@@ -402,6 +467,14 @@ impl Run {
         let caller = self.caller();
         self.finish("a verification", client::verify(caller, nodes))
     }
+}
+
+fn set_rewrite_fault(run: &Run, node: NodeId, error: Option<DiskError>) {
+    let fault = error.map(|it| lasting(Operation::Open, ".compacted", it));
+    run.cluster.host(node).set_disk(DiskPlan {
+        faults: Vec::from_iter(fault),
+        ..DiskPlan::default()
+    });
 }
 
 fn lasting(operation: Operation, path: &str, error: DiskError) -> DiskFault {

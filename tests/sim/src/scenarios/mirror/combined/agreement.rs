@@ -59,7 +59,9 @@ impl Combined {
         let is_compacted = key.0 == COMPACTED && self.state.plan.has_compaction;
         let start = all.iter().map(|it| it.start).max().unwrap_or(0);
         let stable = all.iter().map(|it| it.last_stable).min().unwrap_or(0);
-        let may_differ = is_compacted && only_verify_can_tell(&self.state.ledger.borrow(), &key.0);
+        let may_differ = is_compacted
+            && side != Side::Source
+            && only_verify_can_tell(&self.state.ledger.borrow(), &key.0);
         let wanted = visible(&all[0], start..stable, is_compacted);
         for contents in all.iter().filter(|_| !may_differ) {
             let found = visible(contents, start..stable, is_compacted);

@@ -1,5 +1,5 @@
 //! A repair run in which the nodes find their damage when they start. All of it passes in the end,
-//! so no record may be lost.
+//! so no record may be lost, unless the peers of a rebuilt node lose their disks (`old_logs`).
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,7 +8,9 @@ use runtime::sim::Crash;
 use types::{BLOCK_SIZE, ByteCount, NodeId};
 
 use super::Run;
+use super::old_logs::Loss;
 use crate::checkers::{Checked, fail};
+use crate::harness::damage;
 use crate::harness::driver::Driver;
 use crate::harness::start_damage::{METADATA_LOG, REFUSAL};
 use crate::scenarios::repairs::client;
@@ -32,7 +34,7 @@ impl Run {
         let node = self.rng.pick(&self.replicas);
         let mut peers = self.replicas.clone();
         peers.retain(|&it| it != node);
-        match self.rng.between(0, 7) {
+        match self.rng.between(0, 10) {
             0 => self.spoil_metadata(node)?,
             1 => self.spoil_last_blocks(stored[stored.len() - 1])?,
             2 | 3 if !peers.is_empty() => {
@@ -42,6 +44,11 @@ impl Run {
             4 if !peers.is_empty() => {
                 self.spoil_journal(node);
                 self.heal()?;
+                self.expect_no_fault(node)?;
+            }
+            8.. if !peers.is_empty() => {
+                let loss = self.rng.pick(&Loss::ALL);
+                return self.lose_peers(node, &peers, loss);
             }
             _ => self.spoil_after_blackout(node, &peers)?,
         }
@@ -63,8 +70,11 @@ impl Run {
         } else {
             self.cluster.crash(node, Crash::Process);
         }
-        self.cluster.damage_heads(node, &mut self.rng);
         let host = self.cluster.host(node);
+        if self.rng.percent(30) {
+            damage::delete(host, Path::new("/data/meta"));
+        }
+        self.cluster.damage_heads(node, &mut self.rng);
         for (path, size) in host.files() {
             if path == Path::new(METADATA_LOG) {
                 let last = host.content(&path).iter().rposition(|&it| it != 0);

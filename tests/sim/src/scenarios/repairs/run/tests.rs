@@ -3,6 +3,7 @@
 use wire::messages::delete_records::ONLY_LOST_RECORDS;
 
 use super::*;
+use crate::scenarios::repairs::ledger::Content;
 
 const FIRST: NodeId = NodeId(1);
 const SECOND: NodeId = NodeId(2);
@@ -180,36 +181,268 @@ fn an_empty_batch_is_not_copied_while_a_replica_that_may_have_the_record_is_down
     Ok(())
 }
 
-fn set_rewrite_fault(run: &Run, node: NodeId, error: Option<DiskError>) {
-    let fault = error.map(|it| lasting(Operation::Open, ".compacted", it));
-    run.cluster.host(node).set_disk(DiskPlan {
-        faults: Vec::from_iter(fault),
-        ..DiskPlan::default()
-    });
+/// Starts a compacted run. Returns the offset of a value that no random write replaces.
+fn compacted(count: i32, compaction: Compaction) -> Checked<(Run, i64)> {
+    let shape = Shape {
+        compaction,
+        has_transactions: false,
+    };
+    let mut run = Run::shaped(1, count, shape, Rng::new(1));
+    run.begin()?;
+    // With these neighbors, damage to the value includes no gap.
+    run.put(b'w')?;
+    let offset = run.put(b'x')?;
+    run.put(b'y')?;
+    run.write()?;
+    Ok((run, offset))
+}
+
+fn await_compaction(run: &mut Run) -> Checked {
+    run.wait(2 * COMPACTION_TIME_MS, 2 * COMPACTION_TIME_MS)
+}
+
+/// Leaves some replicas down until the others have removed later tombstones. Returns their log end.
+fn miss_tombstones(run: &mut Run, present: &[NodeId], away: &[NodeId]) -> Checked<i64> {
+    let shared = run.ledger.end();
+    run.stop(away)?;
+    for &node in present {
+        while run.replica(node).unwrap().log().tombstones_removed().get() <= shared {
+            run.write()?;
+            assert!(run.ledger.end() < 500, "no tombstone is removed");
+        }
+    }
+    Ok(shared)
+}
+
+fn has_backup(run: &Run, node: NodeId) -> bool {
+    run.cluster.host(node).files().into_iter().any(|(path, _)| {
+        path.starts_with("/data/removed") && path.ends_with("00000000000000000000.log")
+    })
 }
 
 #[test]
-fn a_replica_that_has_missed_tombstones_keeps_its_log_until_the_leader_is_recovered() -> Checked {
-    let shape = Shape {
-        compaction: Compaction::RemovesTombstones,
-        has_transactions: false,
-    };
-    let mut run = Run::shaped(1, 2, shape, Rng::new(1));
-    run.begin()?;
-    let shared = run.ledger.end();
-    run.stop(&[SECOND])?;
-    while run.replica(FIRST).unwrap().log().tombstones_removed().get() <= shared {
-        run.write()?;
-        assert!(run.ledger.end() < 500, "no tombstone is removed");
+fn a_replica_that_starts_over_backs_up_its_log_if_only_the_leader_is_in_sync() -> Checked {
+    for (count, present) in [(2, &[FIRST][..]), (3, &[FIRST, THIRD][..])] {
+        let (mut run, _) = compacted(count, Compaction::RemovesTombstones)?;
+        miss_tombstones(&mut run, present, &[SECOND])?;
+        run.heal()?;
+        assert_eq!(has_backup(&run, SECOND), count == 2);
+        assert!(run.consume(Route::Node(SECOND))?.is_empty());
     }
+    Ok(())
+}
+
+#[test]
+fn a_replica_that_has_missed_tombstones_keeps_the_last_copy_of_unnoticed_damage() -> Checked {
+    for (count, harm) in [(2, Harm::BadSector), (3, Harm::FlippedBit)] {
+        let (mut run, offset) = compacted(count, Compaction::RemovesTombstones)?;
+        let replicas = run.replicas.clone();
+        let (present, away) = replicas.split_at(replicas.len() - 1);
+        let shared = miss_tombstones(&mut run, present, away)?;
+        run.stop(present)?;
+        run.start(present)?;
+        await_compaction(&mut run)?;
+        for &node in present {
+            assert!(run.harm(node, offset, harm).contains(&offset));
+        }
+        run.start(away)?;
+        run.wait(2_000, 2_000)?;
+        run.verify(&replicas)?;
+        let lost = run.recover()?;
+        assert!(lost.iter().all(|&it| it >= shared), "{lost:?}");
+    }
+    Ok(())
+}
+
+/// Leaves the second replica down, after it has removed a value in favor of an abandoned record.
+fn replaced_by_abandoned() -> Checked<(Run, i64)> {
+    let (mut run, offset) = compacted(2, Compaction::KeepsTombstones)?;
+    let shared = run.ledger.end();
     run.stop(&[FIRST])?;
+    run.put(b'x')?;
+    await_compaction(&mut run)?;
+    run.stop(&[SECOND])?;
+    assert!(!disks::offsets(run.cluster.host(SECOND)).contains(&offset));
+    assert_eq!(run.ledger.abandon(shared), BTreeSet::from([offset]));
     run.start(&[FIRST])?;
-    run.verify(&[FIRST])?;
-    run.wait(500, 500)?;
-    run.harm(FIRST, 0, Harm::BadSector);
+    let caller = run.caller();
+    run.finish("an unclean election", client::elect(caller, &[FIRST]))?;
+    await_compaction(&mut run)?;
+    Ok((run, offset))
+}
+
+#[test]
+fn a_replica_gets_back_a_value_that_an_abandoned_record_has_replaced() -> Checked {
+    let (mut run, _) = replaced_by_abandoned()?;
+    run.heal()?;
+    assert!(has_backup(&run, SECOND));
+    assert!(run.consume(Route::Node(SECOND))?.is_empty());
+    Ok(())
+}
+
+#[test]
+fn a_replica_keeps_its_log_while_the_reads_of_its_leader_fail() -> Checked {
+    let (mut run, _) = replaced_by_abandoned()?;
+    let before = disks::offsets(run.cluster.host(SECOND));
+    run.cluster.host(FIRST).set_disk(DiskPlan {
+        faults: vec![lasting(Operation::Read, "/", DiskError::Io)],
+        ..DiskPlan::default()
+    });
     run.start(&[SECOND])?;
     run.wait(2_000, 2_000)?;
-    let lost = run.recover()?;
-    assert!(lost.iter().all(|&it| it >= shared), "{lost:?}");
+    assert_eq!(disks::offsets(run.cluster.host(SECOND)), before);
+    run.cluster.host(FIRST).set_disk(DiskPlan::default());
+    run.cluster.crash(FIRST, Crash::Process);
+    run.heal()?;
+    assert!(run.consume(Route::Node(SECOND))?.is_empty());
+    Ok(())
+}
+
+#[test]
+fn the_gap_of_an_abandoned_history_does_not_replace_a_damaged_value() -> Checked {
+    let (mut run, offset) = replaced_by_abandoned()?;
+    run.destroy(FIRST, offset, Harm::FlippedBit);
+    run.destroy(FIRST, offset + 1, Harm::FlippedBit);
+    run.start(&[SECOND])?;
+    run.wait(2_000, 2_000)?;
+    assert!(!run.verify(&[FIRST])?);
+    assert!(run.recover()?.contains(&offset));
+    assert_eq!(run.consume(Route::Node(SECOND))?, [offset]);
+    Ok(())
+}
+
+#[test]
+fn after_compaction_a_loss_neither_erases_damaged_bytes_nor_beats_an_intact_copy() -> Checked {
+    for does_damage_pass in [false, true] {
+        let (mut run, offset) = compacted(3, Compaction::KeepsTombstones)?;
+        run.write_out()?;
+        await_compaction(&mut run)?;
+        for node in [FIRST, SECOND, THIRD] {
+            toggle(&run, node, offset);
+            set_rewrite_fault(&run, node, (node != FIRST).then_some(DiskError::Full));
+        }
+        run.verify(&[FIRST, SECOND, THIRD])?;
+        let caller = run.caller();
+        run.finish("the recovery", client::recover(caller, &[FIRST]))?;
+        await_compaction(&mut run)?;
+        if does_damage_pass {
+            toggle(&run, THIRD, offset);
+            run.verify(&[THIRD])?;
+        }
+        for node in [SECOND, THIRD] {
+            set_rewrite_fault(&run, node, None);
+        }
+        run.await_intact()?;
+        for node in [FIRST, SECOND, THIRD] {
+            let is_lost = node == FIRST || !does_damage_pass;
+            let missing = run.consume(Route::Node(node))?;
+            assert_eq!(missing, Vec::from_iter(is_lost.then_some(offset)));
+            assert_eq!(disks::keeps_damage(run.cluster.host(node)), is_lost);
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_coordinator_loads_once_the_only_replica_of_its_log_is_recovered() -> Checked {
+    let shape = Shape {
+        compaction: Compaction::Off,
+        has_transactions: true,
+    };
+    for seed in [0, 3] {
+        let mut run = Run::shaped(seed, 1, shape, Rng::new(seed));
+        assert_eq!(run.coordinators(), [SECOND]);
+        run.begin()?;
+        run.damage_transaction_log()?;
+        run.write()?;
+        assert!(run.consume(LEADER)?.is_empty());
+    }
+    Ok(())
+}
+
+#[test]
+fn a_recovery_lists_the_remnant_of_a_batch_and_prefers_a_whole_copy() -> Checked {
+    for count in [2, 3] {
+        let (mut run, _) = compacted(count, Compaction::KeepsTombstones)?;
+        let replicas = run.replicas.clone();
+        let records = b"pqr".map(|key| Content {
+            key: Some(key),
+            value: Some(1),
+        });
+        let mut caller = run.caller();
+        let first = run.finish("a write", producer::put(&mut caller, None, &records))?;
+        run.write()?;
+        run.stop(&replicas[2..])?;
+        let shared = run.put(b's')? + 1;
+        run.stop(&[FIRST])?;
+        run.put(b'q')?;
+        await_compaction(&mut run)?;
+        run.stop(&[SECOND])?;
+        run.ledger.abandon(shared);
+        run.start(&[FIRST])?;
+        let caller = run.caller();
+        run.finish("an unclean election", client::elect(caller, &[FIRST]))?;
+        await_compaction(&mut run)?;
+        set_rewrite_fault(&run, FIRST, Some(DiskError::Full));
+        toggle(&run, FIRST, first);
+        run.start(&replicas[1..])?;
+        run.verify(&replicas)?;
+        let caller = run.caller();
+        run.finish("the recovery", client::recover(caller, &[FIRST]))?;
+        set_rewrite_fault(&run, FIRST, None);
+        run.await_intact()?;
+        let lost = Vec::from_iter((count == 2).then_some(first + 1));
+        assert_eq!(
+            run.ledger.listed.borrow().contains(&(first + 1)),
+            count == 2
+        );
+        assert_eq!(run.consume(LEADER)?, lost);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_leader_repairs_a_segment_that_it_cannot_commit_before_its_followers_start_over() -> Checked {
+    for count in [2, 3] {
+        let (mut run, _) = compacted(count, Compaction::KeepsTombstones)?;
+        run.damage_stalled_leader()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_replica_whose_compaction_has_removed_nothing_keeps_its_log() -> Checked {
+    let mut run = two_replicas()?;
+    run.configure("min.compaction.lag.ms", "3600000")?;
+    run.configure("cleanup.policy", "compact")?;
+    run.put(b'x')?;
+    run.abandon_value(b'x')?;
+    run.heal()?;
+    assert!(!has_backup(&run, SECOND));
+    assert!(run.consume(Route::Node(SECOND))?.is_empty());
+    run.expect("a note outlives the copy", |run| {
+        run.find_file(SECOND, "/data/removed/refetch-").is_none()
+    })
+}
+
+#[test]
+fn the_loss_of_records_that_a_replica_was_copying_again_is_reported() -> Checked {
+    for (awaits_discard, has_room_for_backup, restarts_follower) in [
+        (true, true, false),
+        (true, false, true),
+        (false, true, true),
+    ] {
+        let (mut run, _) = compacted(2, Compaction::KeepsTombstones)?;
+        let failure = refetch::SecondFailure {
+            awaits_discard,
+            has_room_for_backup,
+            restarts_follower,
+        };
+        assert!(run.lose_leader_during_refetch(failure)?, "{failure:?}");
+        assert_eq!(
+            has_backup(&run, SECOND),
+            awaits_discard && has_room_for_backup
+        );
+    }
     Ok(())
 }

@@ -1,0 +1,294 @@
+//! The budget that all shards of a data directory share. Every operation is charged for its count
+//! and its bytes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use types::{BLOCK_SIZE, ByteCount, Monotonic};
+
+use super::bucket::{Bucket, Class};
+use super::estimator::{Context, Estimator, LIGHT_SIZE_MAX, SMALL_SIZE_MAX};
+use super::limits::{Resource, Settings, TRIAL_WINDOWS, WINDOW, rate, time_for};
+use super::naps::Naps;
+use super::pace::{LINGER_BYTES_MAX, Linger, Pacer, Round};
+use super::write_path::{Activity, Pass, WritePath};
+use crate::mutants::{self, Mutant};
+
+/// Cloud volumes count a larger request as several operations.
+pub(crate) const OPERATION_SIZE: u64 = 256 * 1024;
+
+/// Counts a write as being in flight until it is dropped, which needs neither the lock nor a clock.
+#[derive(Debug)]
+pub(crate) struct InFlight {
+    _count: Arc<()>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct DiskBudget {
+    settings: Settings,
+    estimator: Estimator,
+    operations: Bucket,
+    bytes: Bucket,
+    pacer: Pacer,
+    naps: Naps,
+    path: WritePath,
+    /// Each journal write and each segment write in flight holds a clone.
+    rounds: Arc<()>,
+    writes: Arc<()>,
+    window_began: Monotonic,
+    /// All bytes in the current window, and those of completed writes. Reads may be from memory.
+    window_size: u64,
+    window_written: u64,
+    peak_bytes_per_second: u64,
+    /// The times until which the disk counts as having small appends, and many bytes.
+    small_until: Monotonic,
+    heavy_until: Monotonic,
+    /// The latest start that other work has been given, and the start of the last round.
+    work_at: Monotonic,
+    round_at: Monotonic,
+}
+
+impl DiskBudget {
+    /// Starts anew, unless the budget has these settings already.
+    pub(crate) fn configure(&mut self, settings: Settings) {
+        if self.settings != settings {
+            *self = Self {
+                settings,
+                estimator: Estimator::new(settings.stated()),
+                path: WritePath::new(settings.write_path_window, settings.known_disk()),
+                ..Self::default()
+            };
+        }
+    }
+
+    /// Returns the conditions that a round with `waiting` appends waits for, or `None` if it should
+    /// start immediately.
+    pub(crate) fn linger(&self, now: Monotonic, waiting: u64) -> Option<Linger> {
+        let is_stated = self.estimator.is_stated(Resource::Syncs);
+        let mut linger = self.pacer.linger(now, waiting, is_stated)?;
+        linger.naps &= self.is_napping(now);
+        Some(linger)
+    }
+
+    /// Charges a synced journal write of `size` bytes, which starts at once.
+    pub(crate) fn begin_round(&mut self, now: Monotonic, size: u64) -> InFlight {
+        self.add_journal_cost(now, operations_for(size), size);
+        self.estimator.add_use(Resource::Syncs, 1);
+        self.pacer.begin(now, size, self.sync_interval());
+        InFlight {
+            _count: Arc::clone(&self.rounds),
+        }
+    }
+
+    pub(crate) fn end_round(&mut self, write: InFlight, round: Round) {
+        let now = round.ended;
+        if has_small_appends(round) {
+            self.small_until = now.after(WINDOW * TRIAL_WINDOWS);
+        }
+        self.end_write(write, now, Pass::Journal, round.size);
+        self.pacer.end(round, self.sync_interval());
+        let context = Context {
+            has_small_appends: now < self.small_until,
+            is_beside_work: self.work_at > std::mem::replace(&mut self.round_at, round.began),
+            is_napping: self.is_napping(now),
+        };
+        self.estimator.observe(round, context);
+        if self.pacer.is_limited(now) {
+            self.add_delay(now, Resource::Syncs, self.sync_interval());
+        }
+    }
+
+    /// Charges a journal write that starts at once and is not synced. The kernel merges small ones.
+    pub(crate) fn add_journal_write(&mut self, now: Monotonic, size: u64) {
+        self.add_journal_cost(now, size / OPERATION_SIZE, size);
+    }
+
+    /// Returns the time at which a read or write of `size` bytes may start. A sync has size zero.
+    pub(crate) fn admit(&mut self, now: Monotonic, class: Class, size: u64) -> Monotonic {
+        self.advance(now, size);
+        let mut start = now;
+        for (resource, amount) in amounts_for(size) {
+            if let Some((bucket, cost)) = self.charge(resource, amount) {
+                let allowed_at = bucket.admit(now, class, cost);
+                start = start.max(allowed_at);
+                if allowed_at > now {
+                    self.add_delay(now, resource, cost);
+                }
+            }
+        }
+        self.work_at = self.work_at.max(start);
+        start
+    }
+
+    /// Withdraws a piece that has been admitted and has not reached its start time.
+    pub(crate) fn cancel(&mut self, class: Class, size: u64) {
+        for (resource, amount) in amounts_for(size) {
+            if let Some((bucket, cost)) = self.cost_of(resource, amount) {
+                bucket.cancel(class, cost);
+            }
+        }
+    }
+
+    /// Returns whether syncs are scarce, so that all shards must follow [`Self::linger`].
+    pub(crate) fn limits_rounds(&self) -> bool {
+        self.limit(Resource::Syncs).is_some() || self.limit(Resource::Operations).is_some()
+    }
+
+    /// Returns whether any limit applies to work other than the journal's.
+    pub(crate) fn limits_work(&self) -> bool {
+        self.limit(Resource::Operations).is_some() || self.limit(Resource::Bytes).is_some()
+    }
+
+    /// Records the start of a write to a segment, whose pieces must still be admitted.
+    pub(crate) fn begin_write(&mut self, now: Monotonic) -> InFlight {
+        self.advance(now, 0);
+        InFlight {
+            _count: Arc::clone(&self.writes),
+        }
+    }
+
+    /// Records that a write has stored `size` bytes of batches.
+    pub(crate) fn end_write(&mut self, write: InFlight, now: Monotonic, pass: Pass, size: u64) {
+        self.window_written += size;
+        self.path.add(pass, size);
+        self.advance(now, 0);
+        drop(write);
+    }
+
+    /// Returns the size of a segment write, of at most `size_max`. Under a limit, one piece is too
+    /// short to stall a round. Beside small appends, the writers divide `size_max` among them.
+    pub(crate) fn piece_size(&self, now: Monotonic, size_max: u64) -> u64 {
+        let mut size = size_max;
+        if now < self.small_until {
+            size /= count(&self.writes).max(1);
+        }
+        if let Some(limit) = self.limit(Resource::Bytes) {
+            size = size.min(limit / rate(1, self.estimator.piece_time()).max(1));
+        }
+        ((size / OPERATION_SIZE).max(1) * OPERATION_SIZE).min(size_max)
+    }
+
+    /// Returns the least size of a direct write that the stated limits allow, if the disk is
+    /// saturated and gains from direct writes.
+    pub(crate) fn lowered_size_min(&self) -> Option<u64> {
+        self.path.lowered_size_min()
+    }
+
+    /// Returns whether a large write to the journal would neither delay small appends nor take
+    /// bandwidth that is needed.
+    pub(crate) fn is_light(&self, now: Monotonic) -> bool {
+        let is_slow = |limit| limit < rate(LIGHT_SIZE_MAX, WINDOW);
+        now >= self.small_until.max(self.heavy_until)
+            && !self.limit(Resource::Bytes).is_some_and(is_slow)
+    }
+
+    /// Returns a stated or found limit per second, if there is one.
+    pub(crate) fn limit(&self, resource: Resource) -> Option<u64> {
+        self.estimator.limit(resource)
+    }
+
+    /// Returns the limit on bandwidth, or else the most that the disk has been seen to write.
+    pub(crate) fn peak_bytes_per_second(&self) -> u64 {
+        self.limit(Resource::Bytes)
+            .unwrap_or(self.peak_bytes_per_second)
+    }
+
+    /// Records that a linger has shown a pause of the machine.
+    pub(crate) fn record_pause(&mut self, now: Monotonic) {
+        self.naps.record_pause(now);
+    }
+
+    pub(crate) fn is_napping(&self, now: Monotonic) -> bool {
+        self.settings.allows_naps && self.naps.are_on(now)
+    }
+
+    fn sync_interval(&self) -> Duration {
+        let limit = self.limit(Resource::Syncs);
+        limit.map_or(Duration::ZERO, |it| time_for(1, it))
+    }
+
+    fn add_journal_cost(&mut self, now: Monotonic, operations: u64, size: u64) {
+        self.advance(now, size);
+        for (resource, amount) in [(Resource::Operations, operations), (Resource::Bytes, size)] {
+            if let Some((bucket, cost)) = self.charge(resource, amount)
+                && !mutants::is_on(Mutant::JournalNotCharged)
+            {
+                bucket.add_journal_write(now, cost);
+            }
+        }
+    }
+
+    /// Counts operations or bytes. If they are limited, returns their bucket and their cost.
+    fn charge(&mut self, resource: Resource, amount: u64) -> Option<(&mut Bucket, Duration)> {
+        self.estimator.add_use(resource, amount);
+        self.cost_of(resource, amount)
+    }
+
+    fn cost_of(&mut self, resource: Resource, amount: u64) -> Option<(&mut Bucket, Duration)> {
+        let limit = self.limit(resource);
+        let bucket = if resource == Resource::Bytes {
+            &mut self.bytes
+        } else {
+            &mut self.operations
+        };
+        let Some(limit) = limit else {
+            // A later limit must not inherit the queue of one that was lifted.
+            *bucket = Bucket::default();
+            return None;
+        };
+        // Even a limit that lacks its unit lets a piece pass every second.
+        let cost = time_for(amount, limit).min(WINDOW * TRIAL_WINDOWS);
+        (amount > 0).then_some((bucket, cost))
+    }
+
+    /// A probe and a trial of direct writes would spoil each other's measurement.
+    fn add_delay(&mut self, now: Monotonic, resource: Resource, cost: Duration) {
+        if !self.path.is_on_trial() {
+            self.estimator.add_delay(now, resource, cost);
+        }
+    }
+
+    /// Brings the measurements up to `now`, and adds `size` bytes to them.
+    fn advance(&mut self, now: Monotonic, size: u64) {
+        let length = now.since(self.window_began);
+        if length >= WINDOW {
+            let reached = rate(std::mem::take(&mut self.window_written), length);
+            self.window_size = 0;
+            self.peak_bytes_per_second = self.peak_bytes_per_second.max(reached);
+            self.window_began = now;
+            if now >= self.small_until {
+                self.estimator.end_small_appends();
+            }
+        }
+        self.window_size += size;
+        if self.window_size > LIGHT_SIZE_MAX {
+            self.heavy_until = now.after(WINDOW * TRIAL_WINDOWS);
+        }
+        let activity = Activity {
+            is_writing: count(&self.rounds) + count(&self.writes) > 0,
+            is_probing: self.estimator.probed(now).is_some(),
+        };
+        self.path.advance(now, activity);
+    }
+}
+
+/// Many shards or a slow disk gather small appends into a larger round.
+fn has_small_appends(round: Round) -> bool {
+    let size_max = (round.carried * BLOCK_SIZE).clamp(SMALL_SIZE_MAX, LINGER_BYTES_MAX);
+    (1..size_max).contains(&round.size)
+}
+
+fn amounts_for(size: u64) -> [(Resource, u64); 2] {
+    [
+        (Resource::Operations, operations_for(size)),
+        (Resource::Bytes, size),
+    ]
+}
+
+fn operations_for(size: u64) -> u64 {
+    size.div_ceil(OPERATION_SIZE).max(1)
+}
+
+fn count(in_flight: &Arc<()>) -> u64 {
+    ByteCount::from(Arc::strong_count(in_flight) - 1).0
+}

@@ -1,0 +1,122 @@
+//! The files beside a damaged journal return every batch that the damage has not touched.
+
+use std::path::Path;
+
+use runtime::both_backends;
+use runtime::sim::this_node;
+use runtime::testing::on_sim;
+use storage::OldFiles;
+
+use crate::bad_disk::spoil;
+use crate::damage::only_segment;
+use crate::journal_heads::newest_file;
+use crate::support::*;
+
+pub(crate) async fn salvage(dir: &Path) -> Vec<Stored> {
+    let files = OldFiles::open(&dir.join("data")).await.unwrap();
+    let mut found = Vec::new();
+    let mut visit = |bytes: &[u8]| {
+        found.extend(stored(bytes));
+        true
+    };
+    for log in files.logs() {
+        files.read(log, offset(0), &mut visit).await.unwrap();
+    }
+    found
+}
+
+/// Leaves four batches in a segment, and three only in the journal.
+async fn with_seven_batches(dir: &Path) -> Vec<Stored> {
+    let mut node = Node::open(dir, 1).await;
+    for seed in 0..7 {
+        if seed == 4 {
+            node.close().await;
+            node = Node::open(dir, 1).await;
+        }
+        append_durably(&node.log(0), &batch(1, 3_000, seed)).await;
+    }
+    let all = read_all(&node.log(0)).await;
+    node.kill();
+    // The store may have written the last three already.
+    let segment = only_segment(dir, 0);
+    let mut bytes = this_node().content(&segment);
+    bytes.truncate(4 * batch(1, 3_000, 0).len());
+    runtime::write_file_durably(&segment, &bytes).await.unwrap();
+    all
+}
+
+#[test]
+fn a_bad_sector_costs_only_the_batches_in_it() {
+    on_sim("old_sectors", |dir| async move {
+        let mut wanted = with_seven_batches(&dir).await;
+        let journal = newest_file(&dir).await;
+        let body = wanted.remove(5).body;
+        let content = this_node().content(&journal);
+        let position = content.windows(body.len()).position(|it| it == body);
+        // The file loses both copies of its header too.
+        for position in [0, 4_096, u64::try_from(position.unwrap()).unwrap()] {
+            spoil(&journal, position);
+        }
+        spoil(&only_segment(&dir, 0), 4_096);
+        wanted.drain(1..3);
+        assert!(salvage(&dir).await == wanted);
+    });
+}
+
+#[test]
+fn a_flipped_bit_in_any_field_of_a_batch_costs_no_other_batch() {
+    on_sim("old_bits", |dir| async move {
+        let all = with_seven_batches(&dir).await;
+        for position in 0..80 {
+            flip(&only_segment(&dir, 0), position).await;
+            let found = salvage(&dir).await;
+            assert!(all[1..].iter().all(|it| found.contains(it)), "{position}");
+            flip(&only_segment(&dir, 0), position).await;
+        }
+    });
+}
+
+#[test]
+fn a_batch_with_a_damaged_base_offset_returns_in_its_place() {
+    on_sim("old_offsets", |dir| async move {
+        let all = with_seven_batches(&dir).await;
+        let size = u64::try_from(batch(1, 3_000, 0).len()).unwrap();
+        for position in (0..4).flat_map(|it| it * size + 4..it * size + 8) {
+            flip(&only_segment(&dir, 0), position).await;
+            assert!(salvage(&dir).await == all, "{position}");
+            flip(&only_segment(&dir, 0), position).await;
+        }
+    });
+}
+
+#[test]
+fn a_chunk_from_an_earlier_lap_of_the_ring_replaces_no_batch() {
+    on_sim("old_laps", |dir| async move {
+        let node = Node::open(&dir, 1).await;
+        let log = node.log(0);
+        for number in 0..150 {
+            append_durably(&log, &batch(1, 3_000, 0)).await;
+            log.truncate(offset(number)).await.unwrap();
+            append_durably(&log, &batch(1, 20_000, 1)).await;
+        }
+        let wanted = read_all(&log).await;
+        node.close().await;
+        assert!(salvage(&dir).await == wanted);
+    });
+}
+
+both_backends!(
+    batches_of_any_size_return_once_unless_they_were_truncated,
+    |dir| async move {
+        let node = Node::open(&dir, 1).await;
+        let log = node.log(0);
+        for (seed, size) in (0..).zip([10, 30_000, 600_000, 5_000, 100_000, 10, 10, 10]) {
+            append_durably(&log, &batch(1, size, seed)).await;
+        }
+        log.truncate(offset(5)).await.unwrap();
+        append_durably(&log, &batch(2, 20, 9)).await;
+        let wanted = read_all(&log).await;
+        node.close().await;
+        assert!(salvage(&dir).await == wanted);
+    }
+);

@@ -1,0 +1,164 @@
+//! Damages the newest writes of a journal after a power failure, or removes the journal or its newest
+//! file.
+//!
+//! A replay may take a damaged last write for a torn one. But it must find every record that was durable
+//! before that write, or else report the damage. The disk is restored afterwards, so that the run can
+//! continue.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use runtime::sim::{Crash, DiskImage, DiskPlan, NodeHandle, Simulation};
+use runtime::{File, Mesh, OpenMode};
+use storage::Error;
+use types::{ByteCount, Offset, ShardId};
+
+use super::head_damage::newest_head;
+use super::stores;
+use crate::harness::start_damage::{Chunk, chunks};
+use crate::rng::Rng;
+
+/// What happens to the newest file of a journal.
+#[derive(Clone, Copy, Debug)]
+enum Loss {
+    Removed,
+    Emptied,
+    Zeroed,
+}
+
+impl Loss {
+    async fn apply(self, folder: &Path) -> io::Result<()> {
+        let Some((path, _)) = newest_head(folder).await? else {
+            return Ok(());
+        };
+        let size = match self {
+            Self::Removed => return runtime::remove_file(&path).await,
+            Self::Emptied => 0,
+            Self::Zeroed => File::open(&path, OpenMode::Existing).await?.size().await?,
+        };
+        let zeros = vec![0; ByteCount(size).as_usize()];
+        runtime::write_file_durably(&path, &zeros).await
+    }
+}
+
+pub(super) struct JournalDamage {
+    folder: PathBuf,
+    /// The chunks that stay intact, and the ends of the logs that were durable without any others.
+    spared: Vec<Chunk>,
+    durable: BTreeMap<u64, Offset>,
+}
+
+impl JournalDamage {
+    /// Plans damage to what a shard writes from now on. No log may be truncated after this.
+    pub(super) fn plan(node: &NodeHandle, shard: ShardId, durable: BTreeMap<u64, Offset>) -> Self {
+        Self {
+            folder: Path::new(stores::DIRECTORY).join(format!("shard-{shard}")),
+            spared: chunks(node),
+            durable,
+        }
+    }
+
+    /// Damages the disk of a node that is down, and replays it. Returns what has happened, as an error if
+    /// it is a violation.
+    pub(super) fn check(
+        &self,
+        simulation: &Simulation,
+        node: &NodeHandle,
+        rng: &mut Rng,
+    ) -> Result<String, String> {
+        node.set_disk(DiskPlan::default());
+        let intact = node.copy_disk();
+        let mut newer = chunks(node);
+        newer.retain(|it| it.path.starts_with(&self.folder) && !self.spared.contains(it));
+        let damage = if newer.is_empty() || rng.percent(25) {
+            self.remove(node, intact.clone(), rng)
+        } else {
+            let any = rng.index(newer.len());
+            let chunk = &newer[rng.pick(&[0, any])];
+            let position = chunk.position + rng.between(0, chunk.length - 1);
+            node.flip_bits(&chunk.path, position, 1 << rng.between(0, 7));
+            format!("a flipped bit at {position} of {chunk:?}")
+        };
+        let logs = self.durable.last_key_value().map_or(0, |it| it.0 + 1);
+        let replayed = replay(simulation, node, logs, None);
+        node.restore_disk(&intact);
+        let first = self.judge(&damage, replayed)?;
+
+        let kind = rng
+            .clone()
+            .pick(&[Loss::Removed, Loss::Emptied, Loss::Zeroed]);
+        let replayed = replay(simulation, node, logs, Some((kind, self.folder.clone())));
+        node.restore_disk(&intact);
+        let damage = format!(
+            "the loss of the newest file in {} ({kind:?})",
+            self.folder.display()
+        );
+        let second = self.judge(&damage, replayed)?;
+        Ok(format!("{first}, and {second}"))
+    }
+
+    fn judge(
+        &self,
+        damage: &str,
+        replayed: Result<Vec<Option<Offset>>, Error>,
+    ) -> Result<String, String> {
+        let ends = match replayed {
+            Ok(ends) => ends,
+            Err(Error::JournalDamaged { .. }) => return Ok(format!("{damage} is reported")),
+            Err(error) => return Err(format!("{damage} fails the replay: {error}")),
+        };
+        for ((log, &durable), end) in self.durable.iter().zip(ends) {
+            let end = end.unwrap_or(Offset::ZERO);
+            if end < durable {
+                return Err(format!(
+                    "{damage} silently costs log {log} the records {end}..{durable}"
+                ));
+            }
+        }
+        Ok(format!("{damage} costs no earlier record"))
+    }
+
+    /// Removes the journal's folder or its files.
+    fn remove(&self, node: &NodeHandle, mut image: DiskImage, rng: &mut Rng) -> String {
+        let mut paths: Vec<PathBuf> = node.files().into_iter().map(|it| it.0).collect();
+        paths.retain(|it| it.starts_with(&self.folder));
+        if rng.percent(50) {
+            paths = vec![self.folder.clone()];
+        }
+        for path in &paths {
+            image.replace_directory(path, &DiskImage::default());
+        }
+        node.restore_disk(&image);
+        format!("the loss of {paths:?}")
+    }
+}
+
+fn replay(
+    simulation: &Simulation,
+    node: &NodeHandle,
+    logs: u64,
+    newest: Option<(Loss, PathBuf)>,
+) -> Result<Vec<Option<Offset>>, Error> {
+    let result = Rc::new(RefCell::new(None));
+    let shared = Rc::clone(&result);
+    node.set_shards(1);
+    simulation.restart(node, move |_: Mesh<(), ()>| {
+        let shared = Rc::clone(&shared);
+        let newest = newest.clone();
+        async move {
+            if let Some((kind, folder)) = newest {
+                Box::pin(kind.apply(&folder))
+                    .await
+                    .expect("the disk has no faults");
+            }
+            let ends = Box::pin(stores::inspect(1, logs)).await;
+            shared.replace(Some(ends));
+        }
+    });
+    simulation.join(node);
+    simulation.crash(node, Crash::Power);
+    result.take().expect("the replay has ended")
+}
