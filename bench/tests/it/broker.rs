@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Condvar, Mutex};
 use std::thread::Scope;
 use std::time::Duration;
@@ -222,12 +223,15 @@ impl Cluster {
             for node in 0..self.listeners.len() {
                 scope.spawn(move || self.accept(scope, node));
             }
-            let result = work();
-            self.state.lock().unwrap().is_closed = true;
+            // The scope waits for the listeners, so they must also stop after a panic.
+            let result = catch_unwind(AssertUnwindSafe(work));
+            if let Ok(mut state) = self.state.lock() {
+                state.is_closed = true;
+            }
             for node in 0..self.listeners.len() {
                 drop(TcpStream::connect(self.address(node)));
             }
-            result
+            result.unwrap_or_else(|panic| resume_unwind(panic))
         })
     }
 
@@ -238,7 +242,7 @@ impl Cluster {
     fn accept<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>, node: usize) {
         loop {
             let (stream, _) = self.listeners[node].accept().unwrap();
-            if self.state.lock().unwrap().is_closed {
+            if self.state.lock().map_or(true, |it| it.is_closed) {
                 return;
             }
             scope.spawn(move || self.serve_connection(stream, node));
@@ -493,9 +497,17 @@ impl Cluster {
         }
         let mut response = produce::Response::default();
         for topic in request.topic_data {
-            let logs = state.topics.get_mut(&topic.name).unwrap();
             let mut partitions = Vec::new();
             for data in topic.partition_data {
+                // A run that fails deletes its topic while requests are still in flight.
+                let Some(logs) = state.topics.get_mut(&topic.name) else {
+                    partitions.push(produce::PartitionResponse {
+                        index: data.index,
+                        error_code: ErrorCode::UnknownTopicOrPartition.code(),
+                        ..Default::default()
+                    });
+                    continue;
+                };
                 let log = &mut logs[usize::try_from(data.index).unwrap()];
                 if let Some(Fault::Truncate(batches)) = fault {
                     log.end = log.batches.split_off(log.batches.len() - batches)[0].0;
@@ -713,4 +725,22 @@ fn supported_versions() -> api_versions::Response {
         api_keys: SUPPORTED.iter().map(api).collect(),
         ..Default::default()
     }
+}
+
+#[test]
+#[should_panic(expected = "while the state is locked")]
+fn a_panic_fails_its_test_instead_of_hanging() {
+    let cluster = Cluster::new(2);
+    cluster.serve(|| cluster.pause_for(|| panic!("while the state is locked")));
+}
+
+#[test]
+fn a_batch_for_a_deleted_topic_is_refused() {
+    let mut request = produce::Request::default();
+    request.topic_data.resize_with(1, Default::default);
+    let partitions = &mut request.topic_data[0].partition_data;
+    partitions.resize_with(1, Default::default);
+    let response = Cluster::new(1).append(request, 0, None);
+    let code = response.responses[0].partition_responses[0].error_code;
+    assert_eq!(code, ErrorCode::UnknownTopicOrPartition.code());
 }
