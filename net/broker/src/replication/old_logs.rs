@@ -50,6 +50,8 @@ struct Watched {
     judged_in: Option<LeaderEpoch>,
 }
 
+type OwnLogs = BTreeMap<Incarnation, LogId>;
+
 type Folders = BTreeMap<PathBuf, Vec<Watched>>;
 
 /// Maintains the node's fault for as long as it has old files. Call this on shard 0 before the node
@@ -62,17 +64,21 @@ pub(crate) async fn watch_old_logs(shard: &Rc<Shard>, data: &DataDirs) {
         return;
     }
     shard.health().set_old_logs(Some(UNREAD.to_owned()));
+    // Only the metadata shows the partition of a log without a directory, and a reassignment may
+    // remove its replica while the journals are being read.
+    let own = own_logs(&shard.image(), shard.node());
     shard
         .tasks
-        .spawn(Queue::Background, watch(Rc::clone(shard), roots));
+        .spawn(Queue::Background, watch(Rc::clone(shard), roots, own));
 }
 
-async fn watch(shard: Rc<Shard>, roots: Vec<PathBuf>) {
+async fn watch(shard: Rc<Shard>, roots: Vec<PathBuf>, mut own: OwnLogs) {
     shard.ready().await;
+    own.extend(own_logs(&shard.image(), shard.node()));
     let mut folders = Folders::new();
     loop {
         let changed = shard.metadata_changed();
-        let fault = Box::pin(check(&shard, &roots, &mut folders)).await;
+        let fault = Box::pin(check(&shard, &roots, &own, &mut folders)).await;
         let pause = fault.as_ref().map_or(ERROR_BACKOFF, |_| CHECK_PAUSE);
         let fault = fault.unwrap_or_else(|error| {
             let reason = with_causes(&error);
@@ -100,13 +106,14 @@ async fn list(roots: &[PathBuf]) -> Result<Vec<PathBuf>, storage::Error> {
 async fn check(
     shard: &Shard,
     roots: &[PathBuf],
+    own: &OwnLogs,
     folders: &mut Folders,
 ) -> Result<Option<String>, storage::Error> {
     let mut found = list(roots).await?;
     folders.retain(|it, _| found.contains(it));
     found.retain(|it| !folders.contains_key(it));
     for folder in found {
-        let logs = Box::pin(load(shard, &folder)).await?;
+        let logs = Box::pin(load(&folder, own)).await?;
         folders.insert(folder, logs);
     }
     let mut needed = Vec::new();
@@ -131,9 +138,8 @@ async fn check(
     }))
 }
 
-async fn load(shard: &Shard, folder: &Path) -> Result<Vec<Watched>, storage::Error> {
+async fn load(folder: &Path, own: &OwnLogs) -> Result<Vec<Watched>, storage::Error> {
     let files = OldFiles::open(folder).await?;
-    let own = own_logs(&shard.image(), shard.node());
     let mut logs = Vec::new();
     for log in files.logs() {
         // A journal also has the frames of deleted logs.
@@ -153,7 +159,7 @@ async fn load(shard: &Shard, folder: &Path) -> Result<Vec<Watched>, storage::Err
     Ok(logs)
 }
 
-fn own_logs(image: &Image, node: NodeId) -> BTreeMap<Incarnation, LogId> {
+fn own_logs(image: &Image, node: NodeId) -> OwnLogs {
     let logs = image.topics().flat_map(|topic| {
         topic
             .partitions

@@ -32,6 +32,7 @@
 //! - A node rebuilds itself only beside a running, intact peer. Otherwise it exits and says why.
 //! - Neither a replay nor a recovery destroys a record that a node can read again later.
 //! - If the peers of a rebuilt node lose records, the node reports it, and its old files return them.
+//! - It also reports a replica that has moved away, even if only its journal had the log.
 
 mod client;
 mod disks;

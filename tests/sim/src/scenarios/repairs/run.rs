@@ -67,7 +67,8 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
         Run::shaped(seed, count, Shape::draw(&mut Rng::new(!seed)), rng)
     };
     let checked = if damages_starts {
-        run.execute_starts()
+        let moves_young_log = seed % 16 == 11;
+        run.execute_starts(moves_young_log)
     } else {
         run.execute()
     };

@@ -14,6 +14,7 @@ use crate::checkers::{Checked, fail};
 use crate::harness::damage;
 use crate::harness::driver::Driver;
 use crate::scenarios::repairs::client::elect;
+use crate::scenarios::restores::TOPIC;
 
 const OLD_LOGS: &str = "old logs";
 
@@ -73,6 +74,41 @@ impl Run {
         damage::delete(self.cluster.host(node), &folder);
         self.heal()?;
         self.expect_no_fault(node)
+    }
+
+    /// Removes a replica right after its rebuild, and then adds it again.
+    pub(super) fn move_after_rebuild(&mut self, node: NodeId) -> Checked {
+        self.cluster
+            .trace(&format!("the rebuild of node {node} ends with a move"));
+        self.cluster.crash(node, Crash::Process);
+        self.cluster.spoil_newest_chunk(node);
+        self.heal()?;
+        let mut peers = self.replicas.clone();
+        peers.retain(|&it| it != node);
+        for replicas in [peers, self.replicas.clone()] {
+            self.reassign(&replicas)?;
+            self.expect_fault(node, "has left this node")?;
+        }
+        self.stop(&[node])?;
+        let folder = self.check_salvage(node)?;
+        damage::delete(self.cluster.host(node), &folder);
+        self.heal()?;
+        self.expect_no_fault(node)
+    }
+
+    pub(super) fn reassign(&mut self, nodes: &[NodeId]) -> Checked {
+        let targets = [((TOPIC.to_owned(), 0), Some(nodes.to_vec()))];
+        let request = admin::reassign(&targets.into(), Self::PATIENCE);
+        let mut caller = self.caller();
+        self.finish("a move", caller.call_any(&request))?;
+        self.expect("a move does not finish", |run| {
+            run.replicas
+                .iter()
+                .all(|it| run.replica(*it).is_some() == nodes.contains(it))
+        })?;
+        self.heal()?;
+        // The nodes then have judged their old files again.
+        self.wait(1_500, 1_500)
     }
 
     fn continue_without_records(&mut self, node: NodeId, peers: &[NodeId], loss: Loss) -> Checked {
@@ -198,23 +234,9 @@ mod tests {
 
     #[test]
     fn old_files_are_still_needed_after_their_replica_has_left_and_returned() -> Checked {
-        let nodes = [NodeId(1), NodeId(2)];
         let mut run = Run::new(1, 2, Rng::new(1));
         run.begin()?;
-        run.cluster.crash(nodes[0], Crash::Process);
-        run.cluster.spoil_newest_chunk(nodes[0]);
-        run.heal()?;
-        for replicas in [&nodes[1..], &nodes[..]] {
-            let key = (crate::scenarios::restores::TOPIC.to_owned(), 0);
-            let targets = [(key, Some(replicas.to_vec()))];
-            let request = admin::reassign(&targets.into(), Run::PATIENCE);
-            let mut caller = run.caller();
-            run.finish("a move", caller.call_any(&request))?;
-            run.wait(3_000, 3_000)?;
-            assert_eq!(run.replica(nodes[0]).is_some(), replicas.len() == 2);
-            run.expect_fault(nodes[0], "has left this node")?;
-        }
-        Ok(())
+        run.move_after_rebuild(NodeId(1))
     }
 
     #[test]
@@ -232,7 +254,7 @@ mod tests {
         }
         assert!(!run.verify(&nodes)?);
         let request = verify_replica::Request {
-            topic: crate::scenarios::restores::TOPIC.to_owned(),
+            topic: TOPIC.to_owned(),
             lists_lost: true,
             ..Default::default()
         };

@@ -25,8 +25,13 @@ const RECOVERY_TIME: Duration = Duration::from_secs(2);
 const HINTS: [&str; 4] = ["clean", "stopped", "registered", "sole-leaders"];
 
 impl Run {
-    pub(super) fn execute_starts(&mut self) -> Checked {
+    pub(super) fn execute_starts(&mut self, moves_young_log: bool) -> Checked {
         self.begin()?;
+        if moves_young_log && self.replicas.len() > 1 {
+            self.write()?;
+            let node = self.rng.pick(&self.replicas);
+            self.move_after_rebuild(node)?;
+        }
         self.spoil_dispensable()?;
         self.write_out()?;
         let stored = Vec::from_iter(self.ledger.offsets());
