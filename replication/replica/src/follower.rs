@@ -94,8 +94,8 @@ enum State {
 /// 6. A stream only appends, and only at the log end offset. Anything else ends it, and takes a new
 ///    fetch.
 /// 7. A compacted log that has missed an unclean election is copied again, unless it ends exactly
-///    where the leader's epoch begins without having been truncated, or the caller has found all
-///    of the leader's records in it.
+///    where the leader's epoch begins without having been truncated, or the caller has found
+///    exactly the leader's records in it.
 #[derive(Debug)]
 pub struct Follower {
     epoch: LeaderEpoch,
@@ -444,7 +444,7 @@ impl Follower {
 
     /// Returns whether compaction may have removed values in favor of records that an unclean
     /// election has abandoned. A log that was catching up need not have had those records itself.
-    fn may_lack_values(&self) -> bool {
+    pub fn may_lack_values(&self) -> bool {
         self.log.is_compacted
             && self.tier.is_none()
             && !self.is_electable
@@ -467,10 +467,12 @@ impl Follower {
         self.refetched.clone().filter(|it| !it.is_empty())
     }
 
-    /// Returns whether the current step, a restart, is unnecessary if the log has every record that
-    /// the leader has at the [`Self::refetched`] offsets.
+    /// Returns whether the current step, a restart, is unnecessary if the log has the same records
+    /// as the leader at the [`Self::refetched`] offsets.
     pub fn may_keep_log(&self) -> bool {
+        // A mark beyond the log's end was inherited from a history that may have been abandoned.
         self.may_lack_values()
+            && self.log.tombstones_removed_to <= self.log.end
             && self.leader_marks.is_some_and(|it| {
                 self.log.start <= it.log_start && !self.has_missed_tombstones(&it)
             })

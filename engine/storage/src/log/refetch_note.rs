@@ -9,7 +9,6 @@ use types::{LeaderEpoch, Offset};
 
 use super::handle::Log;
 use crate::disk::{Layout, fs};
-use crate::error::Error;
 use crate::log_id::LogId;
 
 const PREFIX: &str = "refetch-";
@@ -56,6 +55,13 @@ impl RefetchNote {
         self.folder.join(format!("{PREFIX}{log}.*"))
     }
 
+    /// Writes the note durably.
+    pub async fn write(&self) -> io::Result<()> {
+        runtime::create_dir_all(&self.folder).await?;
+        runtime::sync_dir(self.folder.parent().unwrap_or(&self.folder)).await?;
+        runtime::write_file_durably(&self.path(), CONTENT).await
+    }
+
     /// Removes the note durably.
     pub async fn remove(&self) -> io::Result<()> {
         fs::remove_if_there(&self.path()).await?;
@@ -76,13 +82,9 @@ impl RefetchNote {
 }
 
 impl Log {
-    /// Durably notes that records below `end` are about to be removed and fetched again. On a full
-    /// disk, the space comes from the reserve.
-    pub async fn note_refetch(
-        &self,
-        end: Offset,
-        leader_epoch: LeaderEpoch,
-    ) -> Result<RefetchNote, Error> {
+    /// Notes that records below `end` are about to be removed and fetched again. A failure is only
+    /// logged, because it may take that removal to free the disk. The caller then retries the write.
+    pub async fn note_refetch(&self, end: Offset, leader_epoch: LeaderEpoch) -> RefetchNote {
         // A log that does not load must be able to start over. Its epoch may then be too low.
         let _result = self.load().await;
         let last = Offset::new(end.get() - 1).unwrap_or(end);
@@ -93,15 +95,11 @@ impl Log {
             leader_epoch,
             folder: self.shared.layout.removed(),
         };
-        let path = note.path();
-        let write = async || {
-            runtime::create_dir_all(&note.folder).await?;
-            runtime::sync_dir(self.shared.layout.path()).await?;
-            runtime::write_file_durably(&path, CONTENT).await
-        };
-        let written = self.shared.space.try_with_reserve(write).await;
-        written.map_err(Error::io("write", &path))?;
-        Ok(note)
+        let write = async || note.write().await;
+        if let Err(error) = self.shared.space.try_with_reserve(write).await {
+            tracing::warn!(path = %note.path().display(), %end, %error, "cannot yet write the note of the records that a replica copies again");
+        }
+        note
     }
 }
 

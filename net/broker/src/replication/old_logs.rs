@@ -185,13 +185,7 @@ impl Watched {
         let judged_in = self.judged_in.take();
         let entry = shard.image().partition(id).cloned();
         let Some(entry) = entry else {
-            // A quorum recovery may have undone the creation of the topic.
-            let log = self.id.incarnation;
-            let is_undone = shard
-                .image()
-                .unused_incarnations()
-                .any(|it| it.contains(&log));
-            return if is_undone {
+            return if is_undone(shard, self.id.incarnation) {
                 Verdict::Dropped(None)
             } else {
                 Verdict::Superseded
@@ -243,11 +237,29 @@ impl Watched {
         };
         format!(
             "{} partition {} {state} its log from before a rebuild, which `riverrun salvage {} {}{from}` prints",
-            shard.topic_name(self.id.partition.topic),
+            topic_label(shard, self.id.partition),
             self.id.partition.partition,
             folder.display(),
             self.id.incarnation,
         )
+    }
+}
+
+/// Returns whether a quorum recovery has undone the creation of a log.
+pub(super) fn is_undone(shard: &Shard, log: Incarnation) -> bool {
+    shard
+        .image()
+        .unused_incarnations()
+        .any(|it| it.contains(&log))
+}
+
+/// Returns the name of a partition's topic, or its ID if the metadata lacks the topic.
+pub(super) fn topic_label(shard: &Shard, id: TopicPartition) -> String {
+    let name = shard.topic_name(id.topic);
+    if name.is_empty() {
+        id.topic.to_string()
+    } else {
+        name
     }
 }
 

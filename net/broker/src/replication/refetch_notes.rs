@@ -10,7 +10,7 @@ use runtime::{Queue, race};
 use storage::{DataDirs, Layout, RefetchNote};
 use types::Offset;
 
-use super::old_logs::epoch_end;
+use super::old_logs::{epoch_end, is_undone, topic_label};
 use crate::shard::Shard;
 
 /// The longest and the shortest pause between checks.
@@ -26,6 +26,8 @@ enum Verdict {
     Copying,
     /// The partition has no leader, or has had an unclean election whose result is not known here.
     AtRisk,
+    /// Like `AtRisk`, but for good, because the node has no replica any more.
+    Moved,
     /// The partition lacks some, from this offset on if it is known.
     Dropped(Option<Offset>),
 }
@@ -76,12 +78,15 @@ async fn watch(shard: Rc<Shard>, note: RefetchNote) {
     shard.ready().await;
     let path = note.path();
     let mut verdict = Verdict::Copying;
+    let mut is_stored = false;
     loop {
         let changed = shard.metadata_changed();
+        // The follower goes on without the file if the disk is full.
+        is_stored = is_stored
+            || runtime::exists(&path).await.unwrap_or(false)
+            || Box::pin(note.write()).await.is_ok();
         let previous = verdict;
-        if !matches!(verdict, Verdict::Dropped(_)) {
-            verdict = Box::pin(judge(&shard, &note)).await;
-        }
+        verdict = Box::pin(judge(&shard, &note, previous)).await;
         let fault = describe(&shard, &note, verdict);
         if verdict != previous
             && let Some(reason) = &fault
@@ -92,8 +97,8 @@ async fn watch(shard: Rc<Shard>, note: RefetchNote) {
         let is_gone = match verdict {
             Verdict::Safe => note.remove().await.is_ok(),
             Verdict::Copying => false,
-            Verdict::AtRisk | Verdict::Dropped(_) => {
-                runtime::exists(&path).await.is_ok_and(|it| !it)
+            Verdict::AtRisk | Verdict::Moved | Verdict::Dropped(_) => {
+                is_stored && runtime::exists(&path).await.is_ok_and(|it| !it)
             }
         };
         if is_gone {
@@ -105,12 +110,19 @@ async fn watch(shard: Rc<Shard>, note: RefetchNote) {
     }
 }
 
-async fn judge(shard: &Shard, note: &RefetchNote) -> Verdict {
+async fn judge(shard: &Shard, note: &RefetchNote, previous: Verdict) -> Verdict {
     let id = note.log.partition;
     let entry = shard.image().partition(id).cloned();
     let Some(entry) = entry else {
-        return Verdict::Safe;
+        return if is_undone(shard, note.log.incarnation) {
+            Verdict::Dropped(None)
+        } else {
+            Verdict::Safe
+        };
     };
+    if matches!(previous, Verdict::Dropped(_)) {
+        return previous;
+    }
     if entry.leader.is_none() || entry.leader_epoch < note.leader_epoch {
         return Verdict::AtRisk;
     }
@@ -121,6 +133,9 @@ async fn judge(shard: &Shard, note: &RefetchNote) -> Verdict {
         } else {
             Verdict::Copying
         };
+    }
+    if entry.replica(shard.node()).is_none() {
+        return Verdict::Moved;
     }
     if !is_in_sync {
         return Verdict::AtRisk;
@@ -137,13 +152,14 @@ fn describe(shard: &Shard, note: &RefetchNote, verdict: Verdict) -> Option<Strin
     let state = match verdict {
         Verdict::Safe | Verdict::Copying => return None,
         Verdict::AtRisk => "has yet to get back records".to_owned(),
+        Verdict::Moved => "has left this node, and may lack records".to_owned(),
         Verdict::Dropped(None) => "may lack acknowledged records".to_owned(),
         Verdict::Dropped(Some(from)) => format!("may lack acknowledged records from offset {from}"),
     };
     Some(format!(
         "{} partition {} {state} up to offset {}, which this replica has removed to copy them again: \
          if they are lost, look for a backup before you delete {}",
-        shard.topic_name(note.log.partition.topic),
+        topic_label(shard, note.log.partition),
         note.log.partition.partition,
         note.end.get() - 1,
         note.pattern().display(),

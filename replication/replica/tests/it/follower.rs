@@ -544,6 +544,28 @@ fn a_complete_log_is_kept_after_an_unclean_election_unless_it_has_missed_tombsto
 }
 
 #[test]
+fn a_log_with_the_tombstone_mark_of_an_abandoned_history_is_not_kept() {
+    let mut committed = Committed::new(2, 1, 1);
+    committed.unclean_epoch = Some(epoch(5));
+    let marks = LeaderMarks {
+        epoch_start: offset(80),
+        ..leader_marks(80)
+    };
+    for (removed_to, is_kept) in [(70, true), (71, false)] {
+        let compacted = LogMarks {
+            is_compacted: true,
+            tombstones_removed_to: offset(removed_to),
+            ..log(70, 70)
+        };
+        let partition = committed.partition();
+        let mut follower = Follower::new(&partition, compacted, offset(0), TIMEOUTS, at(0));
+        let fetch = follower.poll(at(1)).unwrap();
+        assert_eq!(follower.matched(&fetch, &marks, at(1)), Some(restart(0)));
+        assert_eq!(follower.may_keep_log(), is_kept);
+    }
+}
+
+#[test]
 pub(crate) fn a_log_inherits_the_log_start_and_epoch_of_its_leader() {
     let (mut follower, first) = follower();
     let marks = LeaderMarks {

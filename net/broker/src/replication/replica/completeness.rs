@@ -1,28 +1,23 @@
-//! Finds out whether a follower's compaction has removed records that its leader still has.
+//! Finds out whether compaction has left a follower with the same records as its leader.
+
+use std::ops::Range;
 
 use record::{Batch, Batches};
-use storage::{FirstBatch, Log, ReadLimits, is_loss_batch};
+use storage::{FirstBatch, Log, ReadLimits};
 use types::{ByteCount, Offset};
 
-/// Returns whether a log can read all records of the leader's batches that begin below `until`.
-pub(super) async fn has_records(log: &Log, batches: &[u8], until: Offset) -> bool {
+/// Returns whether a log can read the records of the leader's batches at some offsets, and has no
+/// others there.
+pub(super) async fn has_same_records(log: &Log, batches: &[u8], offsets: Range<Offset>) -> bool {
+    let limits = ReadLimits {
+        size_max: ByteCount::kib(256),
+        until: offsets.end,
+        first_batch: FirstBatch::Whole,
+    };
     let mut wanted = Batches::new(batches).flatten().peekable();
-    let mut previous = None;
-    while let Some(first) = wanted.peek().map(|it| it.header().base_offset()) {
-        if first >= until {
-            break;
-        }
-        if previous.replace(first) == Some(first) {
-            // The read that began at this batch has not found it.
-            return false;
-        }
-        let limits = ReadLimits {
-            size_max: ByteCount::kib(256),
-            until,
-            first_batch: FirstBatch::Whole,
-        };
-        let from = first.max(log.positions().start);
-        let Ok(read) = log.read(from, limits).await else {
+    let mut next = offsets.start.max(log.positions().start);
+    while next < offsets.end {
+        let Ok(read) = log.read(next, limits).await else {
             return false;
         };
         for chunk in read.chunks {
@@ -30,25 +25,29 @@ pub(super) async fn has_records(log: &Log, batches: &[u8], until: Offset) -> boo
                 return false;
             };
             for ours in Batches::new(&bytes).flatten() {
-                wanted.next_if(|theirs| covers(&ours, theirs));
+                let is_shared = wanted.next_if(|theirs| is_same(&ours, theirs)).is_some();
+                if !is_shared && ours.header().record_count() > 0 {
+                    return false;
+                }
             }
         }
+        next = read.end.unwrap_or(offsets.end);
         runtime::yield_if_due().await;
     }
-    true
+    wanted.all(|it| it.header().base_offset() >= offsets.end)
 }
 
-/// Returns whether a batch equals the leader's, or is the same one with none of its records removed.
-fn covers(ours: &Batch<'_>, theirs: &Batch<'_>) -> bool {
-    let place = |batch: &Batch<'_>| {
+/// Batches that have lost no record may still differ in their delete horizons.
+fn is_same(ours: &Batch<'_>, theirs: &Batch<'_>) -> bool {
+    let shape = |batch: &Batch<'_>| {
         let header = batch.header();
         (
             header.base_offset(),
             header.last_offset_delta(),
             header.leader_epoch(),
+            header.record_count(),
         )
     };
     let is_whole = ours.header().record_count() > ours.header().last_offset_delta();
-    (is_whole && place(ours) == place(theirs) && !is_loss_batch(theirs.header()))
-        || ours.bytes() == theirs.bytes()
+    (is_whole && shape(ours) == shape(theirs)) || ours.bytes() == theirs.bytes()
 }

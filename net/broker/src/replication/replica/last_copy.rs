@@ -2,8 +2,8 @@
 //!
 //! Before a follower removes records to fetch them again, it downloads and checks the leader's version
 //! of all of them. Until that succeeds, its log stays in place, where repairs and recoveries can use
-//! it. The download is not stored, so it needs no disk space. It may also show that the log lacks
-//! nothing, and need not be removed at all.
+//! it. The download is not stored, so it needs no disk space. It may also show that both logs have
+//! the same records, so that this one need not be removed at all.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use runtime::{Either, race};
 use storage::{FirstBatch, FoundBatches, ReadLimits};
 use types::{ByteCount, Offset, TimestampMs};
 
-use super::completeness::has_records;
+use super::completeness::has_same_records;
 use super::refetch::{Progress, Refetch};
 use super::{Machine, RETRY_AFTER, ReplicaDriver};
 use crate::mutants::{Mutant, is_on};
@@ -37,8 +37,6 @@ enum Unconfirmed {
     Unreadable(Offset),
     #[error("it keeps its log until the leader has shown that it can read the same offsets")]
     Call(#[from] CallError),
-    #[error("it keeps its log, because it cannot write a note of the records that it removes")]
-    Note(#[source] storage::Error),
     #[error("it cannot back up records that the leader may lack")]
     Backup {
         source: storage::Error,
@@ -51,6 +49,7 @@ impl ReplicaDriver {
     /// and decide again.
     pub(super) async fn confirm_refetch(&self, refetch: &Refetch) -> bool {
         if is_on(Mutant::LastCopyDiscarded) {
+            Box::pin(self.write_note(refetch)).await;
             return true;
         }
         let checking = async {
@@ -61,9 +60,7 @@ impl ReplicaDriver {
                 self.check_backoff.set(BACKOFF_MAX.min(backoff * 2));
                 let pause = match error {
                     Unconfirmed::Backup { cost, .. } => backoff.max(*cost * BACKUP_COST_FACTOR),
-                    Unconfirmed::Unreadable(_) | Unconfirmed::Call(_) | Unconfirmed::Note(_) => {
-                        backoff
-                    }
+                    Unconfirmed::Unreadable(_) | Unconfirmed::Call(_) => backoff,
                 };
                 runtime::sleep(pause).await;
             }
@@ -78,7 +75,7 @@ impl ReplicaDriver {
     async fn prepare_refetch(&self, refetch: &Refetch) -> Result<bool, Unconfirmed> {
         let progress = Box::pin(self.check_leader(refetch)).await?;
         if progress.may_keep {
-            tracing::info!(partition = %self.id(), "keeping a compacted log after an unclean election: it lacks none of the leader's records");
+            tracing::info!(partition = %self.id(), "keeping a compacted log after an unclean election: it has the same records as the leader");
             if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
                 follower.keep_log();
             }
@@ -86,23 +83,30 @@ impl ReplicaDriver {
             if refetch.is_whole_log && progress.backed_up_to < progress.end {
                 Box::pin(self.back_up_second_copy(progress)).await;
             }
-            if !is_on(Mutant::RefetchForgotten) {
-                let noted = Box::pin(self.log().note_refetch(progress.end, refetch.epoch)).await;
-                let note = noted.map_err(Unconfirmed::Note)?;
-                if let Some(host) = self.host.upgrade() {
-                    host.watch_refetch(note);
-                }
-            }
+            Box::pin(self.write_note(refetch)).await;
         }
         self.checked.set(None);
         Ok(!progress.may_keep)
     }
 
+    async fn write_note(&self, refetch: &Refetch) {
+        if is_on(Mutant::RefetchForgotten) {
+            return;
+        }
+        let note = Box::pin(self.log().note_refetch(refetch.offsets.end, refetch.epoch)).await;
+        if let Some(host) = self.host.upgrade() {
+            host.watch_refetch(note);
+        }
+    }
+
     /// Without another in-sync replica, the leader would have the only copy for a while, and may be
-    /// damaged after the check. A lack of space must not keep the follower from catching up, though.
+    /// damaged after the check. After an unclean election, the leader may also lack values of this
+    /// log. A lack of space must not keep the follower from catching up, though.
     async fn back_up_second_copy(&self, progress: Progress) {
-        let is_needed =
-            (self.image.borrow().partition(self.id())).is_some_and(|it| it.isr().count() == 1);
+        let may_differ =
+            matches!(&*self.machine.borrow(), Machine::Follower(it) if it.may_lack_values());
+        let is_needed = may_differ
+            || (self.image.borrow().partition(self.id())).is_some_and(|it| it.isr().count() == 1);
         let downloads = self.host.upgrade().and_then(|it| it.downloads());
         let Some(downloads) = downloads.filter(|_| is_needed) else {
             return;
@@ -186,8 +190,9 @@ impl ReplicaDriver {
                 Some((Offer::Committed(found) | Offer::Unconfirmed(found), _)) => {
                     let lacking = losses(&found).ok_or(Unconfirmed::Unreadable(from))?;
                     if progress.may_keep {
+                        let offsets = from..found.next.min(end);
                         progress.may_keep =
-                            Box::pin(has_records(self.log(), &found.batches, end)).await;
+                            Box::pin(has_same_records(self.log(), &found.batches, offsets)).await;
                     }
                     (found.next, lacking)
                 }

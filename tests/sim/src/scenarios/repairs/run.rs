@@ -175,7 +175,9 @@ impl Run {
         } else if self.is_compacted() && self.replicas.len() > 1 {
             self.damage_stalled_leader()?;
             let failure = refetch::SecondFailure::draw(&mut self.rng);
-            self.lose_leader_during_refetch(failure)?;
+            if self.lose_leader_during_refetch(failure)? {
+                self.delete_notes(self.replicas[1])?;
+            }
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use crate::harness::driver::Driver;
 use crate::rng::Rng;
 use crate::scenarios::repairs::client;
 
-const NOTES: &str = "/data/removed/refetch-";
+pub(super) const NOTES: &str = "/data/removed/refetch-";
 
 /// The time within which a follower removes records, if it does so at all.
 const REMOVAL_TIME_MAX: Duration = Duration::from_secs(5);
@@ -22,7 +22,8 @@ pub(super) struct SecondFailure {
     /// Whether it waits until the follower has discarded its log, and not only truncated it.
     pub(super) awaits_discard: bool,
     pub(super) has_room_for_backup: bool,
-    pub(super) restarts_follower: bool,
+    /// The time after which the follower loses power too.
+    pub(super) restart_after_ms: Option<u64>,
 }
 
 impl SecondFailure {
@@ -30,7 +31,7 @@ impl SecondFailure {
         Self {
             awaits_discard: rng.percent(75),
             has_room_for_backup: rng.percent(50),
-            restarts_follower: rng.percent(50),
+            restart_after_ms: rng.pick(&[None, None, Some(0), Some(100)]),
         }
     }
 }
@@ -48,13 +49,7 @@ impl Run {
         self.put(b'V')?;
         let shared = self.put(b'W')? + 1;
         self.abandon_value(b'U')?;
-        // With this delay, the node is ready and can be observed before it removes anything.
-        let delay = DiskError::Delay(Duration::from_millis(300));
-        let mut disk = DiskPlan::default();
-        disk.faults.push(lasting(Operation::Write, NOTES, delay));
-        self.cluster.host(follower).set_disk(disk.clone());
-        self.start(&[follower])?;
-        self.await_removal(follower, shared);
+        let mut disk = self.start_until_truncation(follower, shared)?;
         if !failure.has_room_for_backup
             && let Some(replica) = self.replica(follower)
         {
@@ -71,7 +66,8 @@ impl Run {
             .host(leader)
             .restore_disk(&DiskImage::default());
         self.cluster.host(follower).set_disk(DiskPlan::default());
-        if failure.restarts_follower {
+        if let Some(delay_ms) = failure.restart_after_ms {
+            self.wait(delay_ms, delay_ms)?;
             self.cluster.crash(follower, Crash::Power);
             self.start(&[follower])?;
         }
@@ -87,14 +83,36 @@ impl Run {
         let is_lost = self.ends_below(follower, shared);
         if is_lost {
             self.expect_fault(follower, "may lack acknowledged records")?;
-            self.stop(&[follower])?;
-            while let Some(note) = self.find_file(follower, NOTES) {
-                damage::delete(self.cluster.host(follower), &note);
-            }
-            self.heal()?;
+        } else {
+            self.expect_no_loss(follower)?;
         }
-        self.await_faults(follower, "no lost records", &|it| !it.contains("old_logs"))?;
         Ok(is_lost)
+    }
+
+    /// Ends the fault for lost records as an operator does.
+    pub(super) fn delete_notes(&mut self, node: NodeId) -> Checked {
+        self.stop(&[node])?;
+        while let Some(note) = self.find_file(node, NOTES) {
+            damage::delete(self.cluster.host(node), &note);
+        }
+        self.heal()?;
+        self.expect_no_loss(node)
+    }
+
+    pub(super) fn expect_no_loss(&mut self, node: NodeId) -> Checked {
+        self.await_faults(node, "no lost records", &|it| !it.contains("old_logs"))
+    }
+
+    /// Starts a follower, and waits until its log ends below `shared`. Returns its disk's plan.
+    pub(super) fn start_until_truncation(&self, node: NodeId, shared: i64) -> Checked<DiskPlan> {
+        // With this delay, the node is ready and can be observed before it removes anything.
+        let delay = DiskError::Delay(Duration::from_millis(300));
+        let mut disk = DiskPlan::default();
+        disk.faults.push(lasting(Operation::Write, NOTES, delay));
+        self.cluster.host(node).set_disk(disk.clone());
+        self.start(&[node])?;
+        self.await_removal(node, shared);
+        Ok(disk)
     }
 
     /// Writes a value without the first replica, and then elects that one while the others are down.

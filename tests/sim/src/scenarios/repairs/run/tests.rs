@@ -421,28 +421,126 @@ fn a_replica_whose_compaction_has_removed_nothing_keeps_its_log() -> Checked {
     assert!(!has_backup(&run, SECOND));
     assert!(run.consume(Route::Node(SECOND))?.is_empty());
     run.expect("a note outlives the copy", |run| {
-        run.find_file(SECOND, "/data/removed/refetch-").is_none()
+        run.find_file(SECOND, refetch::NOTES).is_none()
     })
 }
 
 #[test]
 fn the_loss_of_records_that_a_replica_was_copying_again_is_reported() -> Checked {
-    for (awaits_discard, has_room_for_backup, restarts_follower) in [
-        (true, true, false),
-        (true, false, true),
-        (false, true, true),
+    for (awaits_discard, has_room_for_backup, restart_after_ms) in [
+        (true, true, None),
+        (true, false, Some(100)),
+        (false, true, Some(100)),
     ] {
         let (mut run, _) = compacted(2, Compaction::KeepsTombstones)?;
         let failure = refetch::SecondFailure {
             awaits_discard,
             has_room_for_backup,
-            restarts_follower,
+            restart_after_ms,
         };
         assert!(run.lose_leader_during_refetch(failure)?, "{failure:?}");
         assert_eq!(
             has_backup(&run, SECOND),
             awaits_discard && has_room_for_backup
         );
+        run.delete_notes(SECOND)?;
     }
     Ok(())
+}
+
+/// Returns a run whose second replica reports the loss of records that it was copying again.
+fn lost_during_refetch() -> Checked<Run> {
+    let (mut run, _) = compacted(2, Compaction::KeepsTombstones)?;
+    let failure = refetch::SecondFailure {
+        awaits_discard: true,
+        has_room_for_backup: true,
+        restart_after_ms: None,
+    };
+    assert!(run.lose_leader_during_refetch(failure)?);
+    Ok(run)
+}
+
+#[test]
+fn the_report_of_a_lost_copy_ends_with_its_topic() -> Checked {
+    let mut run = lost_during_refetch()?;
+    let request = ::client::admin::delete_topics(&[run.ledger.topic], Run::PATIENCE, i16::MAX);
+    let mut caller = run.caller();
+    run.finish("a deletion", caller.call_any(&request))?;
+    run.expect_no_loss(SECOND)
+}
+
+#[test]
+fn the_report_of_a_lost_copy_outlives_its_replica() -> Checked {
+    let mut run = lost_during_refetch()?;
+    run.reassign(&[FIRST])?;
+    run.stop(&[SECOND])?;
+    run.heal()?;
+    run.expect_fault(SECOND, "has left this node, and may lack records")?;
+    run.delete_notes(SECOND)
+}
+
+#[test]
+fn a_note_of_a_log_that_the_metadata_has_never_had_is_reported() -> Checked {
+    let mut run = two_replicas()?;
+    run.stop(&[SECOND])?;
+    let name = format!("{}{}-0-999999.19.3.5", refetch::NOTES, "ab".repeat(16));
+    let write = async move {
+        let path = std::path::Path::new(&name);
+        runtime::create_dir_all(path.parent().unwrap()).await?;
+        runtime::write_file_durably(path, b"note").await
+    };
+    run.cluster.run_tool(SECOND, Box::pin(write)).unwrap();
+    run.heal()?;
+    run.expect_fault(SECOND, "may lack acknowledged records up to offset 18")
+}
+
+#[test]
+fn a_replica_starts_over_without_room_for_its_note() -> Checked {
+    let (mut run, _) = compacted(2, Compaction::RemovesTombstones)?;
+    miss_tombstones(&mut run, &[FIRST], &[SECOND])?;
+    run.cluster.host(SECOND).set_disk(DiskPlan {
+        faults: vec![lasting(Operation::Write, refetch::NOTES, DiskError::Full)],
+        ..DiskPlan::default()
+    });
+    run.heal()?;
+    assert!(has_backup(&run, SECOND));
+    assert!(run.consume(Route::Node(SECOND))?.is_empty());
+    run.expect_no_loss(SECOND)
+}
+
+#[test]
+fn a_replica_backs_up_and_gives_up_a_value_that_the_elected_leader_lacks() -> Checked {
+    let (mut run, offset) = compacted(3, Compaction::KeepsTombstones)?;
+    await_compaction(&mut run)?;
+    run.stop(&[THIRD])?;
+    run.replicas.pop();
+    run.put(b's')?;
+    let last = run.put(b't')?;
+    run.abandon_value(b'x')?;
+    // The second replica is elected when it has neither value of that key.
+    run.start_until_truncation(SECOND, last + 1)?;
+    run.cluster.crash(FIRST, Crash::Process);
+    run.ledger.abandon(last);
+    let caller = run.caller();
+    run.finish("an unclean election", client::elect(caller, &[SECOND]))?;
+    // The third one returns to an ISR of two.
+    run.start(&[FIRST])?;
+    run.wait(2_000, 2_000)?;
+    run.heal()?;
+    for node in [FIRST, SECOND, THIRD] {
+        let what = run.consume(Route::Node(node)).unwrap_err().what;
+        assert!(what.ends_with(&format!("loss batch at {offset}")), "{what}");
+    }
+    assert!(has_backup(&run, FIRST) && has_backup(&run, THIRD));
+    Ok(())
+}
+
+#[test]
+fn a_follower_that_skips_the_check_is_caught_for_its_records_and_not_for_its_note() -> Checked {
+    broker::mutants::choose(Some(broker::mutants::Mutant::LastCopyDiscarded));
+    let noted = lost_during_refetch().map(drop);
+    let kept = a_leader_repairs_a_segment_that_it_cannot_commit_before_its_followers_start_over();
+    broker::mutants::choose(None);
+    assert!(kept.is_err());
+    noted
 }
