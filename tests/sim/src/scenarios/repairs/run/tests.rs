@@ -537,10 +537,10 @@ fn a_replica_backs_up_and_gives_up_a_value_that_the_elected_leader_lacks() -> Ch
 
 #[test]
 fn a_follower_that_skips_the_check_is_caught_for_its_records_and_not_for_its_note() -> Checked {
-    broker::mutants::choose(Some(broker::mutants::Mutant::LastCopyDiscarded));
-    let noted = lost_during_refetch().map(drop);
-    let kept = a_leader_repairs_a_segment_that_it_cannot_commit_before_its_followers_start_over();
-    broker::mutants::choose(None);
-    assert!(kept.is_err());
-    noted
+    let mutant = crate::mutant::Mutant::Broker(broker::mutants::Mutant::LastCopyDiscarded);
+    crate::mutant::with(&[mutant], || {
+        let (mut run, _) = compacted(2, Compaction::KeepsTombstones)?;
+        run.damage_stalled_leader().unwrap_err();
+        lost_during_refetch().map(drop)
+    })
 }
