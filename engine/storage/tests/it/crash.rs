@@ -10,7 +10,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::sim::{Crash, Simulation};
+use runtime::sim::{Crash, Simulation, this_node};
+use runtime::testing::on_sim;
 use runtime::{Queue, TaskGroup};
 use types::{ByteCount, Offset};
 
@@ -208,7 +209,7 @@ async fn deleter(node: Rc<Node>, models: Models) {
     }
 }
 
-async fn run_node(path: &Path, models: Models) {
+async fn run_node(path: &Path, models: Models, is_checked: &Cell<bool>) {
     let config = small_segments(ByteCount::kib(64));
     let opened = Node::open_with(path, tiny_options(), LOGS, config).await;
     let node = Rc::new(opened.expect("a crash never prevents a start"));
@@ -219,6 +220,7 @@ async fn run_node(path: &Path, models: Models) {
         let index = usize::try_from(number).unwrap();
         models.borrow_mut()[index].check(number, start, &found);
     }
+    is_checked.set(true);
     let tasks = TaskGroup::new();
     for _ in 0..CLIENTS {
         tasks.spawn(Queue::Latency, client(Rc::clone(&node), Rc::clone(&models)));
@@ -245,11 +247,13 @@ fn run(seed: u64) -> u64 {
     models
         .borrow_mut()
         .resize_with(usize::try_from(LOGS).unwrap(), Model::default);
+    let is_checked = Rc::new(Cell::new(false));
     let main = {
-        let models = Rc::clone(&models);
+        let is_checked = Rc::clone(&is_checked);
         move |_mesh: runtime::Mesh<(), ()>| {
             let models = Rc::clone(&models);
-            async move { run_node(Path::new("/disk"), models).await }
+            let is_checked = Rc::clone(&is_checked);
+            async move { run_node(Path::new("/disk"), models, &is_checked).await }
         }
     };
     let node = simulation.spawn_node("node", 1, main.clone());
@@ -262,9 +266,13 @@ fn run(seed: u64) -> u64 {
             Crash::Power
         };
         simulation.crash(&node, kind);
+        is_checked.set(false);
         simulation.restart(&node, main.clone());
     }
     simulation.run_for(Duration::from_millis(200));
+    // A start that finds damage pauses and reads again, so it fails later than others succeed.
+    let checked = simulation.run_until(Duration::from_mins(1), || is_checked.get());
+    checked.expect("the last start ends");
     simulation.trace_hash()
 }
 
@@ -282,6 +290,31 @@ fn acknowledged_batches_survive_and_truncated_ones_stay_gone() {
     for seed in REGRESSIONS.into_iter().chain(from..to) {
         run(seed);
     }
+}
+
+/// Kills a node after the first chunk in a reused file. Every chunk takes one block, so an intact
+/// one from the file's previous use follows it.
+fn kill_in_recycled_file() {
+    on_sim("recycled", |dir| async move {
+        let node = Node::open(&dir, 1).await;
+        let file = dir.join("data/shard-0/journal-0");
+        let head_counter = || this_node().content(&file)[24..32].to_vec();
+        let first = head_counter();
+        let mut count = 0;
+        while head_counter() == first {
+            assert!(count < 1_000, "the ring does not wrap around");
+            append_durably(&node.log(0), &batch(1, 10, 0)).await;
+            count += 1;
+        }
+        node.kill();
+        let node = Node::open(&dir, 1).await;
+        assert_eq!(read_all(&node.log(0)).await.len(), count);
+    });
+}
+
+#[test]
+fn the_stale_chunks_of_a_recycled_file_are_ignored() {
+    kill_in_recycled_file();
 }
 
 #[test]
@@ -385,6 +418,10 @@ mod mutants {
 
     #[test]
     fn a_stale_frame_of_a_recycled_file_is_caught() {
+        choose(Some(Mutant::StaleFrameAccepted));
+        let directed = catch_unwind(super::kill_in_recycled_file);
+        choose(None);
+        assert!(directed.is_err());
         assert!(is_caught(Mutant::StaleFrameAccepted));
     }
 
