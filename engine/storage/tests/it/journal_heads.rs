@@ -135,6 +135,28 @@ both_backends!(
     }
 );
 
+both_backends!(
+    a_synced_head_with_no_chunks_after_it_needs_one_intact_copy,
+    |dir| async move {
+        append_and_kill(&dir, 50).await;
+        Node::open(&dir, 1).await.kill();
+        for block in 0..HEAD_BLOCKS {
+            let newest = newest_file(&dir).await;
+            let intact = runtime::read_file(&newest, ByteCount::mib(1)).await;
+            // Nothing shows that this damage has not also erased chunks.
+            corrupt(&newest, 0..HEAD_BLOCKS).await;
+            assert_loss_is_reported(&dir).await;
+            runtime::write_file_durably(&newest, &intact.unwrap())
+                .await
+                .unwrap();
+            corrupt(&newest, std::iter::once(block)).await;
+            let node = Node::open(&dir, 1).await;
+            assert_eq!(read_all(&node.log(0)).await.len(), 50);
+            node.kill();
+        }
+    }
+);
+
 both_backends!(a_lost_journal_is_reported, |dir| async move {
     for loss in ["folder", "files", "content"] {
         let dir = dir.join(loss);
@@ -201,9 +223,8 @@ fn a_damaged_spare_file_does_not_hide_the_loss_of_the_first() {
     });
 }
 
-/// Fills the first file, and kills the node once a batch in the second is durable. The seal's writes
-/// meet `error`.
-async fn switch_files_and_kill(dir: &Path, error: DiskError) {
+/// Fills the first file with 59 batches. All later writes to the file `faulty` meet `error`.
+async fn with_full_file(dir: &Path, faulty: &str, error: DiskError) -> Node {
     let node = with_three_batches(dir).await;
     let first = dir.join("data/shard-0/journal-0");
     let blocks = ByteCount::of(&this_node().content(&first)).0 / 4096;
@@ -214,14 +235,39 @@ async fn switch_files_and_kill(dir: &Path, error: DiskError) {
     assert_eq!(newest_file(dir).await, first);
     this_node().set_disk(DiskPlan {
         faults: vec![DiskFault {
-            path_contains: "/journal-0".to_owned(),
+            path_contains: faulty.to_owned(),
             times: u64::MAX,
             ..DiskFault::once(Operation::Write, 0, error)
         }],
         ..DiskPlan::default()
     });
+    node
+}
+
+#[test]
+fn the_head_of_a_later_file_may_be_torn() {
+    on_sim("torn_head", |dir| async move {
+        let delay = Duration::from_secs(2);
+        let node = with_full_file(&dir, "/journal-1", DiskError::Delay(delay)).await;
+        let log = node.log(0);
+        let appended = append(&log, &batch(1, 10, 0)).await.unwrap();
+        let durable = runtime::timeout(delay / 2, log.durable_to(appended.end)).await;
+        assert!(durable.is_err());
+        node.kill();
+        this_node().set_disk(DiskPlan::default());
+        // The delayed write must not undo the damage.
+        runtime::sleep(delay).await;
+        corrupt(&dir.join("data/shard-0/journal-1"), 0..HEAD_BLOCKS).await;
+        let node = Node::open(&dir, 1).await;
+        assert_eq!(read_all(&node.log(0)).await.len(), 59);
+    });
+}
+
+/// Kills a node once a batch in the second file is durable. The seal's writes meet `error`.
+async fn switch_files_and_kill(dir: &Path, error: DiskError) {
+    let node = with_full_file(dir, "/journal-0", error).await;
     append_durably(&node.log(0), &batch(1, 10, 0)).await;
-    assert_ne!(newest_file(dir).await, first);
+    assert!(newest_file(dir).await.ends_with("journal-1"));
     node.kill();
     this_node().set_disk(DiskPlan::default());
 }
@@ -242,6 +288,20 @@ fn a_seal_that_finds_the_disk_full_blocks_no_append() {
         switch_files_and_kill(&dir, DiskError::Full).await;
         let node = Node::open(&dir, 1).await;
         assert_eq!(read_all(&node.log(0)).await.len(), 60);
+    });
+}
+
+#[test]
+fn a_failed_seal_acknowledges_nothing_and_loses_nothing() {
+    on_sim("failed_seal", |dir| async move {
+        let node = with_full_file(&dir, "/journal-0", DiskError::Io).await;
+        let log = node.log(0);
+        let appended = append(&log, &batch(1, 10, 0)).await.unwrap();
+        assert!(log.durable_to(appended.end).await.is_err());
+        node.kill();
+        this_node().set_disk(DiskPlan::default());
+        let node = Node::open(&dir, 1).await;
+        assert!(read_all(&node.log(0)).await.len() >= 59);
     });
 }
 
