@@ -470,11 +470,13 @@ impl Follower {
     /// Returns whether the current step, a restart, is unnecessary if the log has the same records
     /// as the leader at the [`Self::refetched`] offsets.
     pub fn may_keep_log(&self) -> bool {
-        // A mark beyond the log's end was inherited from a history that may have been abandoned.
+        // A higher tombstone mark may be from the abandoned history. It would make repairs refuse
+        // the leader's batches, and later followers start over.
         self.may_lack_values()
-            && self.log.tombstones_removed_to <= self.log.end
             && self.leader_marks.is_some_and(|it| {
-                self.log.start <= it.log_start && !self.has_missed_tombstones(&it)
+                self.log.start <= it.log_start
+                    && self.log.tombstones_removed_to <= it.tombstones_removed_to.min(self.log.end)
+                    && !self.has_missed_tombstones(&it)
             })
     }
 

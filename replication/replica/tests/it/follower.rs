@@ -549,9 +549,10 @@ fn a_log_with_the_tombstone_mark_of_an_abandoned_history_is_not_kept() {
     committed.unclean_epoch = Some(epoch(5));
     let marks = LeaderMarks {
         epoch_start: offset(80),
+        tombstones_removed_to: offset(60),
         ..leader_marks(80)
     };
-    for (removed_to, is_kept) in [(70, true), (71, false)] {
+    for (removed_to, is_kept) in [(60, true), (61, false), (71, false)] {
         let compacted = LogMarks {
             is_compacted: true,
             tombstones_removed_to: offset(removed_to),
