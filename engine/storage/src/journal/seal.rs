@@ -56,6 +56,7 @@ impl Seal {
         self.writes = Some(runtime::spawn(Queue::Latency, async move {
             // One header follows the other, so that a crash can tear only one.
             for position in [0, BLOCK_SIZE] {
+                (shared.layout.budget()).add_synced_write(runtime::now(), BLOCK_SIZE);
                 let block = fs::padded(&header);
                 match previous.file.write_at_synced(block, position).await {
                     Ok(()) => state.set(State::Done),

@@ -98,6 +98,11 @@ impl DiskBudget {
         }
     }
 
+    /// Charges a synced journal write beside the rounds, which starts at once.
+    pub(crate) fn add_synced_write(&mut self, now: Monotonic, size: u64) {
+        self.add_journal_cost(now, operations_for(size), size);
+    }
+
     /// Charges a journal write that starts at once and is not synced. The kernel merges small ones.
     pub(crate) fn add_journal_write(&mut self, now: Monotonic, size: u64) {
         self.add_journal_cost(now, size / OPERATION_SIZE, size);
