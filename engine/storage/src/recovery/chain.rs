@@ -55,10 +55,16 @@ pub(crate) struct Chain {
 }
 
 impl Chain {
-    /// Logs the loss of a last chunk with invalid frames, unless a copy has replaced it.
+    /// Returns whether the chain lacks no chunk, but ends in a sealed file (rule 8).
+    pub(super) fn lacks_next_file(&self, shard: ShardId) -> bool {
+        self.head.synced.get(usize::from(shard.0)) == Some(&self.last.next().counter)
+    }
+
+    /// Logs a last chunk with invalid frames. Even if a copy has replaced it, its write may have had
+    /// later chunks without one.
     pub(super) fn warn_if_torn(&self) {
-        if let Some(chunk) = self.torn.filter(|&it| it > self.last.counter) {
-            tracing::warn!(path = %self.path.display(), position = self.end, chunk, "dropping the journal's last write: either a crash has interrupted it, or it is damaged and its acknowledged records are lost");
+        if let Some(chunk) = self.torn {
+            tracing::warn!(path = %self.path.display(), position = self.end, chunk, "dropping the journal's last write: either a crash has interrupted it, or it is damaged and its acknowledged records may be lost");
         }
     }
 

@@ -120,10 +120,6 @@ fn check_synced(
     counter: u64,
 ) -> Result<(), Error> {
     if let Some(chain) = chain {
-        // A sealed file is not the newest (rule 8). If it lacks no chunk, the error must not name it.
-        if chain.head.synced.get(usize::from(shard.0)) == Some(&chain.last.next().counter) {
-            return Err(missing(layout, shard));
-        }
         if chain.last.counter < counter && !mutants::is_on(Mutant::SyncedWriteTakenForTorn) {
             return Err(chain.damaged(shard, chain.end));
         }
@@ -160,6 +156,10 @@ async fn read_one(
     };
     let mut held = Vec::new();
     if let Some(chain) = &mut chain {
+        // The later checks would name the sealed file, which is intact.
+        if chain.lacks_next_file(shard) {
+            return Err(missing(layout, shard));
+        }
         // The first chunk after a head repeats the copies that are still needed (rule 6).
         if chain.last == chain.head.sequence && !mutants::is_on(Mutant::CopiesBeforeHeadIgnored) {
             read_older(layout, shard, chain).await?;
