@@ -54,7 +54,7 @@ async fn read_journals(copies: &[ChunkCopy], rest: &[u8]) -> Result<(), Error> {
     payload.extend(rest);
     let holder = [head.clone(), chunk(&head, &payload)].concat();
     for (name, mut bytes) in [("shard-0", holder), ("shard-1", head)] {
-        bytes.resize(bytes.len().next_multiple_of(4096), 0);
+        bytes.resize(bytes.len().next_multiple_of(4096) + 4096, 0);
         runtime::create_dir_all(&root.join(name)).await.unwrap();
         let path = root.join(name).join("journal-0");
         runtime::write_file_durably(&path, &bytes).await.unwrap();

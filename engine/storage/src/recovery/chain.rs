@@ -88,6 +88,8 @@ struct FileChunks {
     end: u64,
     /// Whether an unreadable block is where another chunk would be.
     may_continue: bool,
+    /// Whether the file has lost its end. Its last block never has a part of a head or frame.
+    is_truncated: bool,
     /// The counter of the next chunk, if only its header is valid.
     torn: Option<u64>,
 }
@@ -139,7 +141,8 @@ pub(crate) async fn read_newest(
     if !is_closed {
         let is_hole =
             has_later_synced_chunk(&mut Window::new(&newest_file), newest.end, missing).await;
-        if is_hole.map_err(Error::io("read", &newest_file.path))? || newest.may_continue {
+        let may_lack_chunks = newest.may_continue || newest.is_truncated;
+        if is_hole.map_err(Error::io("read", &newest_file.path))? || may_lack_chunks {
             return Err(damaged(shard, &newest_file, newest.end));
         }
         check_headless(shard, &headless, missing).await?;
@@ -318,15 +321,20 @@ async fn check_headless(
 /// redone.
 async fn read_chunks(head: &Head, file: &JournalFile) -> io::Result<FileChunks> {
     let mut window = Window::new(file);
+    let is_in_last_block =
+        |end: u64| head.sequence.run.secret.is_some() && end + BLOCK_SIZE > file.size;
     let mut chunks = FileChunks {
         frames: Vec::new(),
         last: head.sequence,
         live_from: head.live_from,
         end: first_chunk(head),
         may_continue: false,
+        is_truncated: is_in_last_block(first_chunk(head)),
         torn: None,
     };
     while let Some((position, header)) = next_chunk(&chunks, &mut window).await? {
+        let end = position + u64::from(header.length);
+        chunks.is_truncated |= header.frame_count > 0 && is_in_last_block(end);
         let Some(chunk) = window.at(position, header.length.into()).await? else {
             chunks.torn = Some(header.sequence.counter);
             break;
@@ -343,7 +351,7 @@ async fn read_chunks(head: &Head, file: &JournalFile) -> io::Result<FileChunks> 
         chunks.frames.extend(frames.into_iter().map(owned));
         chunks.last = header.sequence;
         chunks.live_from = chunks.live_from.max(header.live_from);
-        chunks.end = position + u64::from(header.length);
+        chunks.end = end;
         runtime::yield_if_due().await;
     }
     chunks.may_continue = window.is_unreadable(chunks.end..window.examined);

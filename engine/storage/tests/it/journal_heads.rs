@@ -211,6 +211,28 @@ both_backends!(a_lost_newest_file_is_reported, |dir| async move {
 });
 
 #[test]
+fn a_truncated_newest_file_is_reported_if_it_may_have_lost_a_chunk() {
+    for blocks in 1..=HEAD_BLOCKS + 4 {
+        on_sim("truncated", move |dir| async move {
+            with_three_batches(&dir).await.kill();
+            let newest = newest_file(&dir).await;
+            let file = File::open(&newest, OpenMode::Existing).await.unwrap();
+            file.set_len(blocks * 4096).await.unwrap();
+            file.close().await.unwrap();
+            let opened = Node::open_with(&dir, tiny_options(), 1, config()).await;
+            if blocks == HEAD_BLOCKS + 4 {
+                assert_eq!(read_all(&opened.unwrap().log(0)).await.len(), 3);
+            } else {
+                assert!(
+                    matches!(opened, Err(Error::JournalDamaged { .. })),
+                    "{blocks}"
+                );
+            }
+        });
+    }
+}
+
+#[test]
 fn a_damaged_spare_file_does_not_hide_the_loss_of_the_first() {
     on_sim("spare", |dir| async move {
         with_three_batches(&dir).await.kill();
