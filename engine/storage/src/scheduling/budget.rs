@@ -90,7 +90,7 @@ impl DiskBudget {
         let context = Context {
             has_small_appends: now < self.small_until,
             is_beside_work: self.work_at > std::mem::replace(&mut self.round_at, round.began),
-            is_napping: self.is_napping(now),
+            may_nap: self.settings.allows_naps && self.naps.has_paused(now),
         };
         self.estimator.observe(round, context);
         if self.pacer.is_limited(now) {
@@ -200,6 +200,10 @@ impl DiskBudget {
 
     /// Records that a linger has shown a pause of the machine.
     pub(crate) fn record_pause(&mut self, now: Monotonic) {
+        if self.settings.allows_naps && !self.naps.has_paused(now) {
+            // A limit that has failed alone may succeed together with naps.
+            self.estimator.forget_noise();
+        }
         self.naps.record_pause(now);
     }
 

@@ -48,7 +48,8 @@ pub(super) struct Context {
     pub(super) has_small_appends: bool,
     /// Whether other work may have been ahead of the round in the disk's queue.
     pub(super) is_beside_work: bool,
-    pub(super) is_napping: bool,
+    /// Whether the machine has been paused lately, and naps are allowed.
+    pub(super) may_nap: bool,
 }
 
 #[derive(Debug, Default)]
@@ -156,6 +157,11 @@ impl Estimator {
     pub(super) fn end_small_appends(&mut self) {
         self.lift(Resource::Operations);
         self.lift(Resource::Bytes);
+    }
+
+    /// Gives a limit another chance against the stalls that have been tolerated.
+    pub(super) fn forget_noise(&mut self) {
+        self.noise = 0;
     }
 
     /// Records that a limit has delayed work of some cost. Only a rate that is reached says anything
@@ -310,8 +316,8 @@ impl Estimator {
         let is_useless = |it: Found| {
             it.rate <= stalls.syncs_min() && stalls.permille() > it.unlimited / LIFT_FACTOR
         };
-        // Shards can nap only while rounds linger.
-        if self.found.syncs.is_some_and(is_useless) && !context.is_napping {
+        // Shards can notice pauses and nap only while rounds linger.
+        if self.found.syncs.is_some_and(is_useless) && !context.may_nap {
             self.lift(Resource::Syncs);
         }
     }

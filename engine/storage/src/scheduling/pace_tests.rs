@@ -415,6 +415,39 @@ fn only_pauses_of_the_machine_lead_to_naps_and_only_for_a_time() {
     assert!(!naps_after(2, Duration::ZERO, MS * 50));
 }
 
+/// Returns the limit on syncs after 6 s in which the disk stalls every 100 ms at any rate. A linger
+/// shows a pause only at the given time.
+fn limit_amid_stalls(mut pause: Option<Monotonic>) -> Option<u64> {
+    let mut budget = with_syncs(None);
+    let mut now = Monotonic::ZERO;
+    let mut stall_at = at(100_000);
+    while now < at(6_000_000) {
+        if pause.take_if(|it| *it <= now).is_some() {
+            budget.record_pause(now);
+        }
+        let due = budget.linger(now, 1).map(|it| it.until);
+        let began = due.unwrap_or(now);
+        now = began.after(MS / 2);
+        if began >= stall_at {
+            stall_at = stall_at.after(MS * 100);
+            now = now.after(MS * 10);
+        }
+        let round = Round {
+            due,
+            ..round(began, now, 2)
+        };
+        record(&mut budget, round);
+    }
+    budget.limit(Resource::Syncs)
+}
+
+#[test]
+fn one_pause_keeps_or_restores_the_limit_that_naps_need() {
+    assert_eq!(limit_amid_stalls(None), None);
+    assert_eq!(limit_amid_stalls(Some(at(0))), Some(1_052));
+    assert_eq!(limit_amid_stalls(Some(at(4_000_000))), Some(1_052));
+}
+
 #[test]
 fn a_long_turn_is_not_taken_for_a_pause() {
     assert!(until(at(0)).shows_pause(at(5_000), SYNC));
