@@ -130,14 +130,12 @@ pub(crate) async fn read_newest(
     let newest = read_chunks(&head, &newest_file).await;
     let newest = newest.map_err(Error::io("read", &newest_file.path))?;
     let missing = newest.last.next();
-    // A cleanly closed journal ends with a head, so the search for damage can be skipped. This is
-    // wrong only after two faults: that head vanished without a trace, and so did the first chunk
-    // after the previous head.
+    // Nothing follows a closing head, so the search for damage can be skipped. A clean shutdown
+    // writes no such head if no file is free, or if other shards still need the journal's copies.
     let ends_with_head = last == Shutdown::Clean && newest.last == head.sequence;
     // Only the first and the closing head of a run need no earlier file.
     let is_closing_head = head.live_from == head.sequence.counter && head.live_from > 1;
-    let is_closed =
-        ends_with_head && (is_closing_head || (headless.is_empty() && !newest.may_continue));
+    let is_closed = ends_with_head && is_closing_head;
     if !is_closed {
         let is_hole =
             has_later_synced_chunk(&mut Window::new(&newest_file), newest.end, missing).await;

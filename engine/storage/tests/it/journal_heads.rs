@@ -233,6 +233,28 @@ fn a_truncated_newest_file_is_reported_if_it_may_have_lost_a_chunk() {
 }
 
 #[test]
+fn a_clean_stop_without_a_closing_head_hides_no_damage() {
+    for is_truncated in [false, true] {
+        on_sim("unclosed", move |dir| async move {
+            with_three_batches(&dir).await.close().await;
+            // A ring without a free file gets no closing head.
+            let closing = newest_file(&dir).await;
+            runtime::remove_file(&closing).await.unwrap();
+            let newest = newest_file(&dir).await;
+            if is_truncated {
+                let file = File::open(&newest, OpenMode::Existing).await.unwrap();
+                file.set_len(HEAD_BLOCKS * 4096).await.unwrap();
+                file.close().await.unwrap();
+            } else {
+                corrupt(&newest, std::iter::once(HEAD_BLOCKS)).await;
+            }
+            let opened = Node::open_with(&dir, tiny_options(), 1, config()).await;
+            assert!(matches!(opened, Err(Error::JournalDamaged { .. })));
+        });
+    }
+}
+
+#[test]
 fn a_damaged_spare_file_does_not_hide_the_loss_of_the_first() {
     on_sim("spare", |dir| async move {
         with_three_batches(&dir).await.kill();
