@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use bytes::{Buf, Bytes, BytesMut};
+use types::size::block_ceil;
 use types::{BLOCK_SIZE, ByteCount, ShardId};
 
 use super::Shutdown;
@@ -319,8 +320,10 @@ async fn check_headless(
 /// redone.
 async fn read_chunks(head: &Head, file: &JournalFile) -> io::Result<FileChunks> {
     let mut window = Window::new(file);
-    let is_in_last_block =
-        |end: u64| head.sequence.run.secret.is_some() && end + BLOCK_SIZE > file.size;
+    // A part of a block counts only if it can show that no chunk begins there.
+    let is_in_last_block = |end: u64| {
+        head.sequence.run.secret.is_some() && block_ceil(end) + CHUNK_HEADER_SIZE as u64 > file.size
+    };
     let mut chunks = FileChunks {
         frames: Vec::new(),
         last: head.sequence,
@@ -618,6 +621,24 @@ mod tests {
                 let chain = read(&path, run, Shutdown::Unclean, &bytes).await;
                 assert_eq!(chain.unwrap().unwrap().torn, torn);
             }
+        });
+    }
+
+    #[test]
+    fn a_file_that_ends_within_a_chunk_header_is_damaged() {
+        runtime::testing::on_sim("cut", |dir| async move {
+            let path = dir.join("journal-0");
+            let run = Run::begin(1);
+            // The last of these chunks ends 16 bytes into its block.
+            let mut positions: Vec<usize> = (0..43).map(|it| 8_192 + 192 * it).collect();
+            positions.push(20_480);
+            let bytes = file(run, &positions);
+            runtime::write_file_durably(&path, &bytes[..20_480 + 32])
+                .await
+                .unwrap();
+            let cut = crate::recovery::files::open(0, path).await.unwrap();
+            let chain = read_newest(ShardId(0), vec![cut], run, Shutdown::Unclean).await;
+            assert!(matches!(chain, Err(Error::JournalDamaged { .. })));
         });
     }
 
