@@ -591,7 +591,9 @@ impl Rounds {
             let held = held_copies(&self.shared);
             // The ring shrinks during the wait if it keeps files for an offline log.
             chunk_size = chunk_size.min(self.room_needed(copies::room_for(&held), is_too_small));
-            match self.journal.begin_file(&self.shared, chunk_size).await {
+            let begun = journal.begin_file(&self.shared, chunk_size);
+            let begun = self.shared.writes.awaited(begun).await;
+            match begun {
                 Ok(true) => {
                     if let Some((file, header)) = previous {
                         let (_, next) = journal.current();
@@ -614,6 +616,7 @@ impl Rounds {
                 let (size, _, _) = self.journal.sizes();
                 want_size(&self.shared, &self.journal, size);
             }
+            let _stalled = self.shared.writes.stall();
             let stopped = runtime::race(self.shared.until_offline(), self.until_stuck_in_close());
             let news = runtime::race(changed, stopped);
             if held.is_empty() {

@@ -250,7 +250,8 @@ pub(super) async fn write_blocks(
         if mutants::is_on(Mutant::FreedBeforeWritten) {
             pieces.iter().for_each(Piece::free_too_early);
         }
-        file.file.write_at(buffer, position).await
+        let written = file.file.write_at(buffer, position);
+        shared.writes.on_segment(written).await
     };
     let written = shared.retry_while_full(core, "segment write", write);
     written.await?;
@@ -339,7 +340,8 @@ async fn allocate(shared: &Shared, core: &LogCore, file: &SegmentFile, end: u64)
         (from + step).min(largest).max(needed)
     };
     if to > from {
-        file.file.allocate(from, to - from).await?;
+        let allocated = file.file.allocate(from, to - from);
+        shared.writes.on_segment(allocated).await?;
     }
     file.allocated.set(to);
     Ok(())
@@ -396,10 +398,8 @@ pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(shared.fail_log(core, "opening a segment", &error)),
         };
-        file.file
-            .sync_data()
-            .await
-            .map_err(|error| shared.fail("segment sync", &error))?;
+        let synced = shared.writes.on_segment(file.file.sync_data()).await;
+        synced.map_err(|error| shared.fail("segment sync", &error))?;
         (shared.layout.budget()).end_write(write, runtime::now(), Pass::WriteOut, 0);
     }
     // A sync that began before a truncation does not cover the records now at those offsets.

@@ -286,7 +286,7 @@ impl Shared {
 
     /// Returns the time since which appends or their acknowledgements have been waiting for the disk.
     pub(crate) fn waiting_since(&self) -> Option<Monotonic> {
-        let since = self.writes.waiting_since().into_iter();
+        let since = self.writes.waiting_since(&self.tails).into_iter();
         since.chain(self.space.growing_since()).min()
     }
 

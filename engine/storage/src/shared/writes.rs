@@ -5,6 +5,7 @@ use std::cell::Cell;
 use runtime::Watch;
 use types::Monotonic;
 
+use super::tails::Tails;
 use crate::config::{StoreOptions, direct_sizes};
 use crate::disk::Layout;
 use crate::metrics::StoreMetrics;
@@ -23,6 +24,11 @@ pub(crate) struct Writes {
     appended: Watch<()>,
     /// The last time that any direct write made progress.
     direct_moved_at: Cell<Monotonic>,
+    /// The number of operations on segments in flight, and the last time that they made progress.
+    segment_count: Cell<usize>,
+    segment_moved_at: Cell<Monotonic>,
+    /// The number of rounds that are waiting for a free journal file.
+    stalled: Cell<usize>,
 }
 
 impl Writes {
@@ -34,6 +40,9 @@ impl Writes {
             lingering: Cell::new(0),
             appended: Watch::new(()),
             direct_moved_at: Cell::new(Monotonic::ZERO),
+            segment_count: Cell::new(0),
+            segment_moved_at: Cell::new(Monotonic::ZERO),
+            stalled: Cell::new(0),
         }
     }
 
@@ -43,6 +52,23 @@ impl Writes {
         let result = operation.await;
         self.journal_since.set(None);
         result
+    }
+
+    /// Waits for an operation on a segment, which holds up appends once the journal or the tails
+    /// are full.
+    pub(crate) async fn on_segment<T>(&self, operation: impl Future<Output = T>) -> T {
+        if self.segment_count.get() == 0 {
+            self.segment_moved_at.set(runtime::now());
+        }
+        let _in_flight = Counted::new(&self.segment_count);
+        let result = operation.await;
+        self.segment_moved_at.set(runtime::now());
+        result
+    }
+
+    /// Counts a round as waiting for a free journal file until the result is dropped.
+    pub(crate) fn stall(&self) -> Counted<'_> {
+        Counted::new(&self.stalled)
     }
 
     /// Waits until a round's deadline or until `enough` completes, and notices a paused machine.
@@ -108,9 +134,8 @@ impl Writes {
     }
 
     /// Counts a direct write as waiting for more batches until the result is dropped.
-    pub(crate) fn linger(&self) -> Lingering<'_> {
-        self.lingering.update(|count| count + 1);
-        Lingering(&self.lingering)
+    pub(crate) fn linger(&self) -> Counted<'_> {
+        Counted::new(&self.lingering)
     }
 
     pub(crate) fn notify_appended(&self) {
@@ -127,17 +152,28 @@ impl Writes {
     }
 
     /// Returns the time since which acknowledgements have been waiting for the disk without
-    /// progress.
-    pub(crate) fn waiting_since(&self) -> Option<Monotonic> {
+    /// progress. With full tails or a full journal, they wait for the segments.
+    pub(super) fn waiting_since(&self, tails: &Tails) -> Option<Monotonic> {
         let direct = self.has_direct().then(|| self.direct_moved_at.get());
-        self.journal_since.get().into_iter().chain(direct).min()
+        let is_full = self.stalled.get() > 0 || !tails.has_memory();
+        let is_held_up = is_full && self.segment_count.get() > 0;
+        let segments = is_held_up.then(|| self.segment_moved_at.get());
+        let journal = self.journal_since.get();
+        [journal, direct, segments].into_iter().flatten().min()
     }
 }
 
-/// A direct write that is waiting for more batches.
-pub(crate) struct Lingering<'a>(&'a Cell<usize>);
+/// Adds one to a count until it is dropped.
+pub(crate) struct Counted<'a>(&'a Cell<usize>);
 
-impl Drop for Lingering<'_> {
+impl<'a> Counted<'a> {
+    fn new(count: &'a Cell<usize>) -> Self {
+        count.update(|count| count + 1);
+        Self(count)
+    }
+}
+
+impl Drop for Counted<'_> {
     fn drop(&mut self) {
         self.0.update(|count| count - 1);
     }

@@ -40,6 +40,8 @@ mod history;
 #[cfg(test)]
 mod holes;
 #[cfg(test)]
+mod hung_writes;
+#[cfg(test)]
 mod journal_heads;
 #[cfg(test)]
 mod kept;
