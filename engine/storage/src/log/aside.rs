@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use record::BatchHeader;
 use types::size::block_floor;
 use types::{BLOCK_SIZE, ByteCount, Offset};
 
@@ -124,7 +125,9 @@ impl Log {
                 let bytes = chunk.read().await.map_err(ReadError::Io)?;
                 batches.extend_from_slice(&bytes);
             }
-            write_copy(directory, &segment_name(next), &batches).await?;
+            // `next` may be inside the first batch, which must not begin below its segment.
+            let base = BatchHeader::read(&batches).map_or(next, |it| it.base_offset().min(next));
+            write_copy(directory, &segment_name(base), &batches).await?;
             next = read.end.unwrap_or(end);
             on_progress(next);
         }

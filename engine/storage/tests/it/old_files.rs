@@ -120,3 +120,22 @@ both_backends!(
         assert!(salvage(&dir).await == wanted);
     }
 );
+
+both_backends!(
+    a_copy_from_the_middle_of_a_batch_returns_that_batch,
+    |dir| async move {
+        let node = Node::open(&dir, 1).await;
+        let log = node.log(0);
+        for seed in 0..2 {
+            append_durably(&log, &batch(5, 10, seed)).await;
+        }
+        let wanted = read_all(&log).await;
+        let copy = log.set_aside(offset(4)).await.unwrap();
+        node.close().await;
+        let logs = dir.join("copy/data/logs");
+        runtime::create_dir_all(&logs).await.unwrap();
+        let moved = logs.join(log_id(0).directory_name());
+        runtime::rename(&copy, &moved).await.unwrap();
+        assert!(salvage(&dir.join("copy")).await == wanted);
+    }
+);
