@@ -204,18 +204,25 @@ impl OldFiles {
                 // No checksum covers a base offset, so a batch must fit between its neighbors.
                 if let Some(expected) = previous.filter(|&it| it != first) {
                     let later = expected.advance(count)..;
+                    let end = first.advance(count);
                     let following = batch_at(&mut reader, segment, position).await?;
+                    let following = following.map(|it| it.header().base_offset());
+                    // The journal does not show a gap if it has lost the compaction with its end.
+                    let is_gap = following.is_some_and(|it| it >= end)
+                        || segments.contains_key(&end)
+                        || (journaled.get(&expected)).is_some_and(|it| !is_same(it, &batch));
                     // The journal may still have batches from within a gap.
                     let in_journal = journaled.range(later.clone()).next();
                     let precedes_journal =
-                        in_journal.is_some() && !journaled.contains_key(&expected);
+                        !is_gap && in_journal.is_some() && !journaled.contains_key(&expected);
+                    let has_no_gaps = !log.end.has_gaps && !is_gap;
                     let bounds = [
-                        following.map(|it| it.header().base_offset()),
+                        following,
                         segments.range(later.clone()).next().map(|it| *it.0),
-                        in_journal.filter(|_| !log.end.has_gaps).map(|it| *it.0),
-                        Some(log.end.end()).filter(|_| !log.end.has_gaps || precedes_journal),
+                        in_journal.filter(|_| has_no_gaps).map(|it| *it.0),
+                        Some(log.end.end()).filter(|_| has_no_gaps || precedes_journal),
                     ];
-                    let overlaps = |it: Offset| later.contains(&it) && it < first.advance(count);
+                    let overlaps = |it: Offset| later.contains(&it) && it < end;
                     if first < expected || bounds.into_iter().flatten().any(overlaps) {
                         first = expected;
                         if let Some(field) = batch.first_chunk_mut() {
@@ -307,6 +314,11 @@ async fn batch_at(
     }
     let batch = Batch::parse(reader.at(position, size.0).await?).ok();
     Ok(batch.filter(|it| check_stored(*it).is_ok()))
+}
+
+/// Returns whether two batches differ at most in their base offsets.
+fn is_same(one: &[u8], other: &[u8]) -> bool {
+    one.get(size_of::<i64>()..) == other.get(size_of::<i64>()..)
 }
 
 async fn names_in(directory: &Path) -> Result<Vec<String>, Error> {

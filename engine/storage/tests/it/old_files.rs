@@ -90,6 +90,26 @@ fn a_batch_with_a_damaged_base_offset_returns_in_its_place() {
 }
 
 #[test]
+fn a_gap_that_the_journal_does_not_know_costs_no_batch() {
+    for offsets in [&[8_i64][..], &[8, 9, 11]] {
+        on_sim("old_gaps", move |dir| async move {
+            let mut wanted = with_seven_batches(&dir).await;
+            // A compaction has replaced the journal's batches with some that the journal has lost.
+            let segment = only_segment(&dir, 0);
+            let mut bytes = this_node().content(&segment);
+            let mut later = bytes[..batch(1, 3_000, 0).len()].to_vec();
+            for first in offsets {
+                later[..8].copy_from_slice(&first.to_be_bytes());
+                wanted.extend(stored(&later));
+                bytes.extend_from_slice(&later);
+            }
+            runtime::write_file_durably(&segment, &bytes).await.unwrap();
+            assert!(salvage(&dir).await == wanted, "{offsets:?}");
+        });
+    }
+}
+
+#[test]
 fn a_chunk_from_an_earlier_lap_of_the_ring_replaces_no_batch() {
     on_sim("old_laps", |dir| async move {
         let node = Node::open(&dir, 1).await;
