@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use record::{BATCH_HEADER_SIZE, Batches, check_stored};
 use runtime::{Either, race};
-use storage::{FirstBatch, FoundBatches, ReadLimits};
+use storage::{FirstBatch, FoundBatches, ReadError, ReadLimits};
 use types::{ByteCount, Offset, TimestampMs};
 
 use super::completeness::has_same_records;
@@ -81,7 +81,7 @@ impl ReplicaDriver {
             }
         } else {
             if refetch.is_whole_log && progress.backed_up_to < progress.end {
-                Box::pin(self.back_up_second_copy(progress)).await;
+                Box::pin(self.back_up_second_copy(progress)).await?;
             }
             Box::pin(self.write_note(refetch)).await;
         }
@@ -102,14 +102,14 @@ impl ReplicaDriver {
     /// Without another in-sync replica, the leader would have the only copy for a while, and may be
     /// damaged after the check. After an unclean election, the leader may also lack values of this
     /// log. A lack of space must not keep the follower from catching up, though.
-    async fn back_up_second_copy(&self, progress: Progress) {
+    async fn back_up_second_copy(&self, progress: Progress) -> Result<(), Unconfirmed> {
         let may_differ =
             matches!(&*self.machine.borrow(), Machine::Follower(it) if it.may_lack_values());
         let is_needed = may_differ
             || (self.image.borrow().partition(self.id())).is_some_and(|it| it.isr().count() == 1);
         let downloads = self.host.upgrade().and_then(|it| it.downloads());
         let Some(downloads) = downloads.filter(|_| is_needed) else {
-            return;
+            return Ok(());
         };
         let _permit = downloads.backups.acquire(1).await;
         let partition = self.id();
@@ -120,6 +120,7 @@ impl ReplicaDriver {
                 ..progress
             }));
         };
+        let began = runtime::now();
         let saved = self
             .log()
             .set_aside_if_room(progress.backed_up_to, &on_progress)
@@ -129,8 +130,14 @@ impl ReplicaDriver {
                 tracing::warn!(%partition, directory = %directory.display(), "backed up a compacted log before copying it again (see docs/repair.md)");
             }
             Ok(None) => tracing::warn!(%partition, "no room to back up a compacted log"),
+            // The error may pass, and the removal could not be undone then.
+            Err(source @ storage::Error::Read(ReadError::Io(_))) => {
+                let cost = runtime::now().since(began);
+                return Err(Unconfirmed::Backup { source, cost });
+            }
             Err(error) => tracing::warn!(%partition, %error, "cannot back up a compacted log"),
         }
+        Ok(())
     }
 
     async fn check_leader(&self, refetch: &Refetch) -> Result<Progress, Unconfirmed> {

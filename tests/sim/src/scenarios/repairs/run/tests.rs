@@ -233,6 +233,25 @@ fn a_replica_that_starts_over_backs_up_its_log_if_only_the_leader_is_in_sync() -
 }
 
 #[test]
+fn a_replica_keeps_its_log_while_read_errors_prevent_its_backup() -> Checked {
+    let (mut run, _) = compacted(2, Compaction::RemovesTombstones)?;
+    miss_tombstones(&mut run, &[FIRST], &[SECOND])?;
+    run.stop(&[FIRST])?;
+    run.start(&[SECOND])?;
+    run.wait(500, 500)?;
+    run.cluster.host(SECOND).set_disk(DiskPlan {
+        faults: vec![lasting(Operation::Read, "/", DiskError::Io)],
+        ..DiskPlan::default()
+    });
+    run.start(&[FIRST])?;
+    run.wait(2_000, 2_000)?;
+    run.cluster.host(SECOND).set_disk(DiskPlan::default());
+    run.heal()?;
+    assert!(has_backup(&run, SECOND));
+    Ok(())
+}
+
+#[test]
 fn a_replica_that_has_missed_tombstones_keeps_the_last_copy_of_unnoticed_damage() -> Checked {
     for (count, harm) in [(2, Harm::BadSector), (3, Harm::FlippedBit)] {
         let (mut run, offset) = compacted(count, Compaction::RemovesTombstones)?;
