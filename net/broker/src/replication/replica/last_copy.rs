@@ -8,6 +8,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use controller::image::ReplicaState;
 use record::{BATCH_HEADER_SIZE, Batches, check_stored};
 use runtime::{Either, race};
 use storage::{FirstBatch, FoundBatches, ReadError, ReadLimits};
@@ -37,6 +38,8 @@ enum Unconfirmed {
     Unreadable(Offset),
     #[error("it keeps its log until the leader has shown that it can read the same offsets")]
     Call(#[from] CallError),
+    #[error("it keeps its log until its metadata shows that it is out of sync")]
+    InSync,
     #[error("it cannot back up records that the leader may lack")]
     Backup {
         source: storage::Error,
@@ -60,7 +63,9 @@ impl ReplicaDriver {
                 self.check_backoff.set(BACKOFF_MAX.min(backoff * 2));
                 let pause = match error {
                     Unconfirmed::Backup { cost, .. } => backoff.max(*cost * BACKUP_COST_FACTOR),
-                    Unconfirmed::Unreadable(_) | Unconfirmed::Call(_) => backoff,
+                    Unconfirmed::Unreadable(_) | Unconfirmed::Call(_) | Unconfirmed::InSync => {
+                        backoff
+                    }
                 };
                 runtime::sleep(pause).await;
             }
@@ -73,6 +78,12 @@ impl ReplicaDriver {
 
     /// Returns `false` if the log turns out to be complete. A cancelled call keeps its progress.
     async fn prepare_refetch(&self, refetch: &Refetch) -> Result<bool, Unconfirmed> {
+        // No in-sync replica starts over, so such metadata is outdated. It would show no need for a
+        // backup, and end the note at once.
+        let is_in_sync = matches!(self.state_of(self.node), Some((_, ReplicaState::InSync)));
+        if refetch.is_whole_log && is_in_sync {
+            return Err(Unconfirmed::InSync);
+        }
         let progress = Box::pin(self.check_leader(refetch)).await?;
         if progress.may_keep {
             tracing::info!(partition = %self.id(), "keeping a compacted log after an unclean election: it has the same records as the leader");

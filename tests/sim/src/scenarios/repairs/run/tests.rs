@@ -252,6 +252,29 @@ fn a_replica_keeps_its_log_while_read_errors_prevent_its_backup() -> Checked {
 }
 
 #[test]
+fn a_replica_keeps_its_log_while_its_metadata_is_outdated() -> Checked {
+    let (mut run, _) = compacted(2, Compaction::RemovesTombstones)?;
+    let restore = |run: &Run, other| {
+        let [one, other] = [SECOND, other].map(|it| run.cluster.host(it));
+        run.simulation().restore_link(one, other);
+        run.simulation().restore_link(other, one);
+    };
+    // The third node is the controller.
+    for other in [FIRST, THIRD] {
+        let [one, other] = [SECOND, other].map(|it| run.cluster.host(it));
+        run.simulation().cut_link(one, other);
+        run.simulation().cut_link(other, one);
+    }
+    miss_tombstones(&mut run, &[FIRST], &[])?;
+    restore(&run, FIRST);
+    run.wait(10_000, 10_000)?;
+    restore(&run, THIRD);
+    run.heal()?;
+    assert!(has_backup(&run, SECOND));
+    Ok(())
+}
+
+#[test]
 fn a_replica_that_has_missed_tombstones_keeps_the_last_copy_of_unnoticed_damage() -> Checked {
     for (count, harm) in [(2, Harm::BadSector), (3, Harm::FlippedBit)] {
         let (mut run, offset) = compacted(count, Compaction::RemovesTombstones)?;
