@@ -39,7 +39,7 @@ const RETRY_AFTER: Duration = Duration::from_mins(1);
 pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Result<Infallible> {
     let mut retry_at: Option<Monotonic> = None;
     loop {
-        delete_undersized(journal).await?;
+        delete_undersized(shared, journal).await?;
         let changed = journal.changed.changed();
         let (size, wanted, needed) = journal.sizes();
         let next = next_file_size(&shared.options, size, needed);
@@ -78,7 +78,7 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
                 // The existing ring keeps working, it just wraps around sooner.
                 journal.stop_wanting();
                 fs::remove_if_there(&path).await?;
-                delete_undersized(journal).await?;
+                delete_undersized(shared, journal).await?;
                 if !stuck {
                     retry_at = Some(runtime::now().after(RETRY_AFTER));
                     continue;
@@ -113,15 +113,17 @@ async fn has_space(shared: &Shared, ring_size: u64) -> bool {
     if ring_size < options.journal_size_max.0.max(used_ring_size(options)) {
         return true;
     }
-    let space = runtime::disk_space(shared.layout.path()).await;
+    let space = Box::pin(runtime::disk_space(shared.layout.path()));
+    let space = shared.writes.in_background(space).await;
     space.is_ok_and(|it| has_space_for_extra(options, ring_size, it))
 }
 
 /// Deletes undersized files. The directory is not synced, because a file that reappears after a
 /// crash is simply deleted again.
-async fn delete_undersized(journal: &Journal) -> io::Result<()> {
+async fn delete_undersized(shared: &Shared, journal: &Journal) -> io::Result<()> {
     while let Some(path) = journal.take_undersized() {
-        fs::remove_if_there(&path).await?;
+        let removed = Box::pin(fs::remove_if_there(&path));
+        shared.writes.in_background(removed).await?;
     }
     Ok(())
 }
@@ -154,8 +156,10 @@ pub(crate) async fn make_file(
     size: u64,
     is_urgent: impl Fn() -> bool,
 ) -> io::Result<JournalFile> {
-    let file = File::open(path, OpenMode::Create).await?;
-    file.allocate(0, size).await?;
+    let writes = &shared.writes;
+    let open = Box::pin(File::open(path, OpenMode::Create));
+    let file = writes.in_background(open).await?;
+    writes.in_background(file.allocate(0, size)).await?;
     let mut position = 0;
     while position < size {
         let piece_size = (shared.layout.budget()).piece_size(runtime::now(), PIECE_SIZE);
@@ -167,7 +171,7 @@ pub(crate) async fn make_file(
             shared.admit(length).await;
         }
         let zeros = AlignedBuffer::zeroed(ByteCount(length).as_usize());
-        file.write_at(zeros, position).await?;
+        writes.in_background(file.write_at(zeros, position)).await?;
         (shared.layout.budget()).end_write(write, runtime::now(), Pass::Fill, length);
         position += length;
         runtime::yield_if_due().await;
@@ -183,12 +187,13 @@ pub(crate) async fn make_file(
     };
     let mut buffer = AlignedBuffer::zeroed(ByteCount(HEADERS_SIZE).as_usize());
     unused.write(&mut buffer);
-    file.write_at(buffer, 0).await?;
-    file.sync_data().await?;
+    writes.in_background(file.write_at(buffer, 0)).await?;
+    writes.in_background(file.sync_data()).await?;
     let directory = path
         .parent()
         .expect("a journal file is in its shard's directory");
-    runtime::sync_dir(directory).await?;
+    let synced = Box::pin(runtime::sync_dir(directory));
+    writes.in_background(synced).await?;
     Ok(JournalFile {
         index,
         file,

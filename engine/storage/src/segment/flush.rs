@@ -67,10 +67,14 @@ pub(super) async fn close_segment(
         }
         (at.segment, at.position, is_known)
     };
-    let opened = shared.open_segment(core, segment).await;
+    let open = Box::pin(shared.open_segment(core, segment));
+    let opened = shared.writes.in_background(open).await;
     let file = opened.map_err(|error| shared.fail_log(core, "opening a segment", &error))?;
     let directory = shared.layout.log(&core.id);
-    let set_length = async || fs::set_segment_len(&directory, &file.file, length).await;
+    let set_length = async || {
+        let resize = Box::pin(fs::set_segment_len(&directory, &file.file, length));
+        shared.writes.in_background(resize).await
+    };
     let unreadable = shared
         .retry_while_full(core, "closing a segment", set_length)
         .await?;
@@ -78,7 +82,7 @@ pub(super) async fn close_segment(
         health::record_read_error(shared, core, &ReadError::Corrupt { segment, position });
     }
     file.allocated.set(length);
-    let synced = file.file.sync_data().await;
+    let synced = shared.writes.in_background(file.file.sync_data()).await;
     synced.map_err(|error| shared.fail("closing a segment", &error))?;
     if is_known {
         flush_index(shared, core, segment).await?;

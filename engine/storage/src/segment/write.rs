@@ -133,10 +133,12 @@ async fn open_segment(shared: &Shared, core: &LogCore) -> Result<Rc<SegmentFile>
         }
         created
     };
-    let mut opened = open().await;
+    let mut opened = shared.writes.in_background(Box::pin(open())).await;
     for _ in 0..REOPENINGS_MAX {
         match &opened {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => opened = open().await,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                opened = shared.writes.in_background(Box::pin(open())).await;
+            }
             _ => break,
         }
     }
@@ -251,7 +253,7 @@ pub(super) async fn write_blocks(
             pieces.iter().for_each(Piece::free_too_early);
         }
         let written = file.file.write_at(buffer, position);
-        shared.writes.on_segment(written).await
+        shared.writes.in_background(written).await
     };
     let written = shared.retry_while_full(core, "segment write", write);
     written.await?;
@@ -315,7 +317,8 @@ async fn take_partial(
         return Ok(Some(known));
     }
     let directory = shared.layout.log(&core.id);
-    let Some(block) = Box::pin(read_block(&directory, &file.file, floor)).await? else {
+    let read = Box::pin(read_block(&directory, &file.file, floor));
+    let Some(block) = shared.writes.in_background(read).await? else {
         let position = floor;
         health::record_read_error(shared, core, &ReadError::Corrupt { segment, position });
         return Ok(None);
@@ -341,7 +344,7 @@ async fn allocate(shared: &Shared, core: &LogCore, file: &SegmentFile, end: u64)
     };
     if to > from {
         let allocated = file.file.allocate(from, to - from);
-        shared.writes.on_segment(allocated).await?;
+        shared.writes.in_background(allocated).await?;
     }
     file.allocated.set(to);
     Ok(())
@@ -388,7 +391,8 @@ pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
     for segment in segments {
         let write = shared.layout.budget().begin_write(runtime::now());
         shared.admit(0).await;
-        let opened = shared.open_segment(core, segment).await;
+        let open = Box::pin(shared.open_segment(core, segment));
+        let opened = shared.writes.in_background(open).await;
         let file = match opened {
             Ok(file) => file,
             // Retention and truncation sync the files that they keep.
@@ -398,7 +402,7 @@ pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(shared.fail_log(core, "opening a segment", &error)),
         };
-        let synced = shared.writes.on_segment(file.file.sync_data()).await;
+        let synced = shared.writes.in_background(file.file.sync_data()).await;
         synced.map_err(|error| shared.fail("segment sync", &error))?;
         (shared.layout.budget()).end_write(write, runtime::now(), Pass::WriteOut, 0);
     }

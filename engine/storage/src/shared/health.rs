@@ -255,7 +255,7 @@ impl Shared {
         &self,
         write: impl AsyncFn() -> io::Result<()>,
     ) -> io::Result<bool> {
-        self.is_written(write().await)
+        self.is_written(self.writes.in_background(Box::pin(write())).await)
     }
 
     /// Like [`Self::write_optional`], but may release the reserve. Once a full disk has deleted its
@@ -264,7 +264,8 @@ impl Shared {
         &self,
         write: impl AsyncFn() -> io::Result<()>,
     ) -> io::Result<bool> {
-        self.is_written(self.space.try_with_reserve(write).await)
+        let written = Box::pin(self.space.try_with_reserve(write));
+        self.is_written(self.writes.in_background(written).await)
     }
 
     fn is_written(&self, result: io::Result<()>) -> io::Result<bool> {

@@ -24,9 +24,9 @@ pub(crate) struct Writes {
     appended: Watch<()>,
     /// The last time that any direct write made progress.
     direct_moved_at: Cell<Monotonic>,
-    /// The number of operations on segments in flight, and the last time that they made progress.
-    segment_count: Cell<usize>,
-    segment_moved_at: Cell<Monotonic>,
+    /// The number of background operations in flight, and the last time that they made progress.
+    background_count: Cell<usize>,
+    background_moved_at: Cell<Monotonic>,
     /// The number of rounds that are waiting for a free journal file.
     stalled: Cell<usize>,
 }
@@ -40,8 +40,8 @@ impl Writes {
             lingering: Cell::new(0),
             appended: Watch::new(()),
             direct_moved_at: Cell::new(Monotonic::ZERO),
-            segment_count: Cell::new(0),
-            segment_moved_at: Cell::new(Monotonic::ZERO),
+            background_count: Cell::new(0),
+            background_moved_at: Cell::new(Monotonic::ZERO),
             stalled: Cell::new(0),
         }
     }
@@ -54,15 +54,15 @@ impl Writes {
         result
     }
 
-    /// Waits for an operation on a segment, which holds up appends once the journal or the tails
-    /// are full.
-    pub(crate) async fn on_segment<T>(&self, operation: impl Future<Output = T>) -> T {
-        if self.segment_count.get() == 0 {
-            self.segment_moved_at.set(runtime::now());
+    /// Waits for an operation on a log's files or on a new journal file, which holds up appends once
+    /// the journal or the tails are full. It must not wait for the budget or for free space.
+    pub(crate) async fn in_background<T>(&self, operation: impl Future<Output = T>) -> T {
+        if self.background_count.get() == 0 {
+            self.background_moved_at.set(runtime::now());
         }
-        let _in_flight = Counted::new(&self.segment_count);
+        let _in_flight = Counted::new(&self.background_count);
         let result = operation.await;
-        self.segment_moved_at.set(runtime::now());
+        self.background_moved_at.set(runtime::now());
         result
     }
 
@@ -152,14 +152,14 @@ impl Writes {
     }
 
     /// Returns the time since which acknowledgements have been waiting for the disk without
-    /// progress. With full tails or a full journal, they wait for the segments.
+    /// progress. With full tails or a full journal, they wait for the background operations.
     pub(super) fn waiting_since(&self, tails: &Tails) -> Option<Monotonic> {
         let direct = self.has_direct().then(|| self.direct_moved_at.get());
         let is_full = self.stalled.get() > 0 || !tails.has_memory();
-        let is_held_up = is_full && self.segment_count.get() > 0;
-        let segments = is_held_up.then(|| self.segment_moved_at.get());
+        let is_held_up = is_full && self.background_count.get() > 0;
+        let background = is_held_up.then(|| self.background_moved_at.get());
         let journal = self.journal_since.get();
-        [journal, direct, segments].into_iter().flatten().min()
+        [journal, direct, background].into_iter().flatten().min()
     }
 }
 

@@ -10,8 +10,8 @@ use types::ByteCount;
 use crate::faults::on_node;
 use crate::support::*;
 
-/// Appends small batches while the writes to some files hang, until the appends stop.
-fn check_noticed(path_contains: &'static str, tail_size_max: ByteCount) {
+/// Appends small batches while an operation on some files hangs, until the appends stop.
+fn check_noticed(operation: Operation, path_contains: &'static str, tail_size_max: ByteCount) {
     on_node(move |set_disk| async move {
         let options = StoreOptions {
             tail_size_max,
@@ -26,7 +26,7 @@ fn check_noticed(path_contains: &'static str, tail_size_max: ByteCount) {
         let fault = DiskFault {
             path_contains: path_contains.to_owned(),
             times: u64::MAX,
-            ..DiskFault::once(Operation::Write, 0, hang)
+            ..DiskFault::once(operation, 0, hang)
         };
         set_disk(DiskPlan {
             faults: vec![fault],
@@ -45,15 +45,21 @@ fn check_noticed(path_contains: &'static str, tail_size_max: ByteCount) {
 
 #[test]
 fn a_hung_checkpoint_is_noticed_once_the_journal_is_full() {
-    check_noticed("/logs/", ByteCount::mib(8));
+    check_noticed(Operation::Write, "/logs/", ByteCount::mib(8));
 }
 
 #[test]
 fn a_hung_write_out_is_noticed_once_the_tails_are_full() {
-    check_noticed("/logs/", ByteCount::kib(256));
+    check_noticed(Operation::Write, "/logs/", ByteCount::kib(256));
 }
 
 #[test]
 fn a_hung_head_is_noticed() {
-    check_noticed("/journal-1", ByteCount::mib(8));
+    check_noticed(Operation::Write, "/journal-1", ByteCount::mib(8));
+}
+
+#[test]
+fn a_hung_creation_of_a_segment_is_noticed() {
+    check_noticed(Operation::Open, "/logs/", ByteCount::mib(8));
+    check_noticed(Operation::Open, "/logs/", ByteCount::kib(256));
 }
