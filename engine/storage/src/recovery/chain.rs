@@ -140,7 +140,9 @@ pub(crate) async fn read_newest(
     if !is_closed {
         let is_hole =
             has_later_synced_chunk(&mut Window::new(&newest_file), newest.end, missing).await;
-        let may_lack_chunks = newest.may_continue || newest.is_truncated;
+        // A clean shutdown syncs every chunk, so none can be torn.
+        let has_bad_chunk = last == Shutdown::Clean && newest.torn.is_some();
+        let may_lack_chunks = newest.may_continue || newest.is_truncated || has_bad_chunk;
         if is_hole.map_err(Error::io("read", &newest_file.path))? || may_lack_chunks {
             return Err(damaged(shard, &newest_file, newest.end));
         }

@@ -255,6 +255,23 @@ fn a_clean_stop_without_a_closing_head_hides_no_damage() {
 }
 
 #[test]
+fn a_flipped_bit_in_the_last_write_before_a_clean_stop_is_not_taken_for_a_torn_write() {
+    on_sim("unclosed_end", |dir| async move {
+        let node = with_three_batches(&dir).await;
+        let body = read_all(&node.log(0)).await.pop().unwrap().body;
+        node.close().await;
+        let closing = newest_file(&dir).await;
+        runtime::remove_file(&closing).await.unwrap();
+        let newest = newest_file(&dir).await;
+        let content = this_node().content(&newest);
+        let position = content.windows(body.len()).position(|it| it == body);
+        flip(&newest, u64::try_from(position.unwrap()).unwrap()).await;
+        let opened = Node::open_with(&dir, tiny_options(), 1, config()).await;
+        assert!(matches!(opened, Err(Error::JournalDamaged { .. })));
+    });
+}
+
+#[test]
 fn a_damaged_spare_file_does_not_hide_the_loss_of_the_first() {
     on_sim("spare", |dir| async move {
         with_three_batches(&dir).await.kill();
