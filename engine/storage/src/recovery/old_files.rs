@@ -3,7 +3,7 @@
 //! Unlike a replay, this continues past damage, and so may miss a truncation. Its results are for
 //! operators, and never become part of a log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -183,6 +183,24 @@ impl OldFiles {
         from: Offset,
         visit: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<(), Error> {
+        if self.run.is_some() {
+            return Box::pin(self.read_files(log, from, visit)).await;
+        }
+        // A backup has no journal. Its files overlap if ranges were copied before the whole log.
+        let mut seen = BTreeSet::new();
+        let mut visit_once = |bytes: &[u8]| {
+            let header = bytes.first_chunk::<BATCH_HEADER_SIZE>().copied();
+            !seen.insert(header) || visit(bytes)
+        };
+        Box::pin(self.read_files(log, Offset::ZERO, &mut visit_once)).await
+    }
+
+    async fn read_files(
+        &self,
+        log: OldLog,
+        from: Offset,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), Error> {
         let journaled = Box::pin(self.journaled(log.end.incarnation)).await?;
         let mut pending = journaled.iter().peekable();
         let segments = self.segments(log, from).await?;
@@ -207,8 +225,10 @@ impl OldFiles {
                     let end = first.advance(count);
                     let following = batch_at(&mut reader, segment, position).await?;
                     let following = following.map(|it| it.header().base_offset());
+                    let is_followed = following.is_some_and(|it| it >= end);
+                    let next_file = segments.range(later.clone()).next().map(|it| *it.0);
                     // The journal does not show a gap if it has lost the compaction with its end.
-                    let is_gap = following.is_some_and(|it| it >= end)
+                    let is_gap = is_followed
                         || segments.contains_key(&end)
                         || (journaled.get(&expected)).is_some_and(|it| !is_same(it, &batch));
                     // The journal may still have batches from within a gap.
@@ -218,7 +238,7 @@ impl OldFiles {
                     let has_no_gaps = !log.end.has_gaps && !is_gap;
                     let bounds = [
                         following,
-                        segments.range(later.clone()).next().map(|it| *it.0),
+                        next_file.filter(|_| !is_followed),
                         in_journal.filter(|_| has_no_gaps).map(|it| *it.0),
                         Some(log.end.end()).filter(|_| has_no_gaps || precedes_journal),
                     ];

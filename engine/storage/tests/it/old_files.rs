@@ -110,6 +110,35 @@ fn a_gap_that_the_journal_does_not_know_costs_no_batch() {
 }
 
 #[test]
+fn the_copy_of_a_range_neither_moves_nor_hides_batches_in_the_backup_beside_it() {
+    on_sim("old_overlaps", |dir| async move {
+        let at = |first: i64| {
+            let mut bytes = batch(1, 10, 0).to_vec();
+            record::stamp(&mut bytes, offset(first), epoch(0));
+            bytes
+        };
+        let folder = dir.join("data/logs").join(log_id(0).directory_name());
+        runtime::create_dir_all(&folder).await.unwrap();
+        let whole = [0, 1, 5, 6, 7].map(at).concat();
+        for (first, bytes) in [(0, &whole), (5, &at(5))] {
+            let path = folder.join(format!("{first:020}.log"));
+            runtime::write_file_durably(&path, bytes).await.unwrap();
+        }
+        let files = OldFiles::open(&dir.join("data")).await.unwrap();
+        let log = files.logs().next().unwrap();
+        for from in [0, 7] {
+            let mut found = Vec::new();
+            let mut visit = |bytes: &[u8]| {
+                found.extend(stored(bytes));
+                true
+            };
+            files.read(log, offset(from), &mut visit).await.unwrap();
+            assert!(found == stored(&whole), "{from}");
+        }
+    });
+}
+
+#[test]
 fn a_chunk_from_an_earlier_lap_of_the_ring_replaces_no_batch() {
     on_sim("old_laps", |dir| async move {
         let node = Node::open(&dir, 1).await;
