@@ -18,7 +18,7 @@ fn leader_batch(first: i64, count: usize, leader_epoch: i32, seed: u64) -> Bytes
     stamped(&batch(count, 60, seed), first, leader_epoch)
 }
 
-fn stamped(batch: &[u8], first: i64, leader_epoch: i32) -> Bytes {
+pub(crate) fn stamped(batch: &[u8], first: i64, leader_epoch: i32) -> Bytes {
     let mut bytes = BytesMut::from(batch);
     stamp(&mut bytes, offset(first), epoch(leader_epoch));
     bytes.freeze()
@@ -38,7 +38,7 @@ pub(crate) async fn copy(log: &Log, bytes: &Bytes) -> Result<Offset, CopyError> 
     }
 }
 
-async fn copy_durably(log: &Log, batches: &[Bytes]) {
+pub(crate) async fn copy_durably(log: &Log, batches: &[Bytes]) {
     let end = copy(log, &concat_batches(batches)).await.unwrap();
     log.durable_to(end).await.unwrap();
 }

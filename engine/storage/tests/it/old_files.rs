@@ -9,6 +9,7 @@ use storage::OldFiles;
 
 use crate::bad_disk::spoil;
 use crate::damage::only_segment;
+use crate::follow::{copy_durably, stamped};
 use crate::journal_heads::newest_file;
 use crate::support::*;
 
@@ -85,6 +86,31 @@ fn a_batch_with_a_damaged_base_offset_returns_in_its_place() {
             flip(&only_segment(&dir, 0), position).await;
             assert!(salvage(&dir).await == all, "{position}");
             flip(&only_segment(&dir, 0), position).await;
+        }
+    });
+}
+
+#[test]
+fn the_last_batch_of_a_segment_with_gaps_returns_in_its_place_before_the_journal() {
+    on_sim("old_last_offset", |dir| async move {
+        let sent = [0, 2, 3, 4, 5, 6].map(|first| stamped(&batch(1, 3_000, 0), first, 0));
+        let node = Node::open(&dir, 1).await;
+        copy_durably(&node.log(0), &sent[..3]).await;
+        node.close().await;
+        let node = Node::open(&dir, 1).await;
+        copy_durably(&node.log(0), &sent[3..]).await;
+        assert!(node.log(0).has_gaps());
+        node.kill();
+        // The store may have written the last three already.
+        let segment = only_segment(&dir, 0);
+        let bytes = sent[..3].concat();
+        runtime::write_file_durably(&segment, &bytes).await.unwrap();
+        let wanted = stored(&sent.concat());
+        let last = u64::try_from(2 * sent[0].len()).unwrap();
+        for position in last + 4..last + 8 {
+            flip(&segment, position).await;
+            assert!(salvage(&dir).await == wanted, "{position}");
+            flip(&segment, position).await;
         }
     });
 }
