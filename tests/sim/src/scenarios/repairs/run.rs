@@ -21,6 +21,7 @@ use crate::harness::settings::{Directories, draw_config};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
 
+mod backups;
 mod coordinator;
 mod old_logs;
 mod refetch;
@@ -178,6 +179,8 @@ impl Run {
             if self.lose_leader_during_refetch(failure)? {
                 self.delete_notes(self.replicas[1])?;
             }
+            let cause = backups::Cause::draw(self.ledger.shape.compaction, &mut self.rng);
+            self.audit_backup(cause)?;
         }
         Ok(())
     }

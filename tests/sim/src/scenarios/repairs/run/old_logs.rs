@@ -197,7 +197,7 @@ impl Run {
 }
 
 /// Returns the beginning of the value at each offset.
-async fn salvage(folder: &Path) -> Result<BTreeMap<i64, Option<u64>>, storage::Error> {
+pub(super) async fn salvage(folder: &Path) -> Result<BTreeMap<i64, Option<u64>>, storage::Error> {
     let files = OldFiles::open(folder).await?;
     let mut values = BTreeMap::new();
     let mut visit = |bytes: &[u8]| {

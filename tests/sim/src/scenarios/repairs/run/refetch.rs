@@ -137,7 +137,7 @@ impl Run {
             .run_until(REMOVAL_TIME_MAX, || self.ends_below(node, offset));
     }
 
-    fn ends_below(&self, node: NodeId, offset: i64) -> bool {
+    pub(super) fn ends_below(&self, node: NodeId, offset: i64) -> bool {
         self.replica(node)
             .is_some_and(|it| it.log().positions().end.get() < offset)
     }

@@ -275,6 +275,15 @@ fn a_replica_keeps_its_log_while_its_metadata_is_outdated() -> Checked {
 }
 
 #[test]
+fn the_backups_of_a_replica_return_the_records_that_it_has_removed() -> Checked {
+    for cause in backups::Cause::ALL {
+        let (mut run, _) = compacted(2, Compaction::RemovesTombstones)?;
+        assert!(run.audit_backup(cause)?, "{cause:?}");
+    }
+    Ok(())
+}
+
+#[test]
 fn a_replica_that_has_missed_tombstones_keeps_the_last_copy_of_unnoticed_damage() -> Checked {
     for (count, harm) in [(2, Harm::BadSector), (3, Harm::FlippedBit)] {
         let (mut run, offset) = compacted(count, Compaction::RemovesTombstones)?;
