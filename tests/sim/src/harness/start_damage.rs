@@ -28,8 +28,8 @@ pub(crate) struct Chunk {
     pub(crate) position: u64,
     pub(crate) length: u64,
     generation: u64,
-    counter: u64,
-    durable_through: u64,
+    pub(crate) counter: u64,
+    pub(crate) durable_through: u64,
 }
 
 impl Cluster {

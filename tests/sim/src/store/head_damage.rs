@@ -13,7 +13,7 @@ use types::ByteCount;
 use crate::rng::Rng;
 
 /// The size of a head with as few logs as a run has: two header blocks and two table blocks.
-const HEAD_SIZE: usize = 4 * 4096;
+pub(super) const HEAD_SIZE: usize = 4 * 4096;
 
 /// A corrupted head and its original bytes.
 struct Corrupted {
@@ -96,7 +96,7 @@ pub(super) async fn newest_head(shard: &Path) -> io::Result<Option<(PathBuf, Vec
     Ok(newest.map(|(_, path, head)| (path, head)))
 }
 
-fn number(bytes: &[u8]) -> u64 {
+pub(super) fn number(bytes: &[u8]) -> u64 {
     let digits = bytes.iter().rev();
     digits.fold(0, |number, &byte| (number << 8) | u64::from(byte))
 }

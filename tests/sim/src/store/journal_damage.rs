@@ -1,5 +1,5 @@
 //! Damages the newest writes of a journal after a power failure, or removes the journal or its newest
-//! file.
+//! file. A journal at rest, also after a clean stop, is cut or damaged before its last write.
 //!
 //! A replay may take a damaged last write for a torn one. But it must find every record that was durable
 //! before that write, or else report the damage. The disk is restored afterwards, so that the run can
@@ -16,10 +16,12 @@ use runtime::{File, Mesh, OpenMode};
 use storage::Error;
 use types::{ByteCount, Offset, ShardId};
 
-use super::head_damage::newest_head;
+use super::head_damage::{HEAD_SIZE, newest_head, number};
 use super::stores;
 use crate::harness::start_damage::{Chunk, chunks};
 use crate::rng::Rng;
+
+const CHUNK_HEADER_SIZE: u64 = 64;
 
 /// What happens to the newest file of a journal.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +29,8 @@ enum Loss {
     Removed,
     Emptied,
     Zeroed,
+    /// The file keeps at most this many bytes.
+    Cut(u64),
 }
 
 impl Loss {
@@ -36,6 +40,12 @@ impl Loss {
         };
         let size = match self {
             Self::Removed => return runtime::remove_file(&path).await,
+            Self::Cut(size) => {
+                let file = File::open(&path, OpenMode::Existing).await?;
+                let size = size.min(file.size().await?);
+                file.set_len(size).await?;
+                return file.close().await;
+            }
             Self::Emptied => 0,
             Self::Zeroed => File::open(&path, OpenMode::Existing).await?.size().await?,
         };
@@ -100,6 +110,55 @@ impl JournalDamage {
         Ok(format!("{first}, and {second}"))
     }
 
+    /// Like [`Self::check`], for a journal whose chunks were all durable when the damage was
+    /// planned. The disk is not restored.
+    pub(super) fn check_at_rest(
+        &self,
+        simulation: &Simulation,
+        node: &NodeHandle,
+        rng: &mut Rng,
+    ) -> Result<String, String> {
+        let mut intact = node.copy_disk();
+        if rng.percent(70) {
+            // A ring without a free file gets no closing head.
+            for head in heads(node).iter().filter(|it| it.is_closing) {
+                intact.replace_directory(&head.path, &DiskImage::default());
+            }
+        }
+        node.restore_disk(&intact);
+        let mut own = heads(node);
+        own.retain(|it| it.path.starts_with(&self.folder));
+        let head = own.iter().max_by_key(|it| it.counter);
+        let head = head.expect("the journal has a head");
+        let mut newest = chunks(node);
+        newest.retain(|it| it.path == head.path && it.counter > head.counter);
+
+        let logs = self.durable.last_key_value().map_or(0, |it| it.0 + 1);
+        let ends = replay(simulation, node, logs, None);
+        let ends = ends.map_err(|error| format!("an intact journal is refused: {error}"))?;
+        let mut outcomes = vec![self.judge("no damage", Ok(ends))?];
+
+        // Only a later chunk tells a flipped bit from a torn write.
+        let synced = newest.last().map_or(0, |it| it.durable_through);
+        let count = newest.iter().filter(|it| it.counter <= synced).count();
+        if count > 0 {
+            let any = rng.index(count);
+            let chunk = &newest[rng.pick(&[0, any])];
+            let position = chunk.position + rng.between(0, chunk.length - 1);
+            node.restore_disk(&intact);
+            node.flip_bits(&chunk.path, position, 1 << rng.between(0, 7));
+            let damage = format!("a flipped bit at {position} of {chunk:?}");
+            outcomes.push(self.judge(&damage, replay(simulation, node, logs, None))?);
+        }
+        for size in cuts(&newest, rng) {
+            node.restore_disk(&intact);
+            let cut = Some((Loss::Cut(size), self.folder.clone()));
+            let damage = format!("a cut at {size} of {}", head.path.display());
+            outcomes.push(self.judge(&damage, replay(simulation, node, logs, cut))?);
+        }
+        Ok(outcomes.join(", and "))
+    }
+
     fn judge(
         &self,
         damage: &str,
@@ -134,6 +193,46 @@ impl JournalDamage {
         node.restore_disk(&image);
         format!("the loss of {paths:?}")
     }
+}
+
+/// The head of a journal file (docs/formats/journal.md).
+struct Head {
+    path: PathBuf,
+    counter: u64,
+    is_closing: bool,
+}
+
+/// Lists the heads of all journals, on a disk that has had only one run.
+fn heads(node: &NodeHandle) -> Vec<Head> {
+    let mut found = Vec::new();
+    for (path, size) in node.files() {
+        let is_journal = path.to_string_lossy().contains("/journal-");
+        if is_journal && ByteCount(size).as_usize() >= HEAD_SIZE {
+            let content = node.content(&path);
+            let counter = number(&content[24..32]);
+            found.push(Head {
+                path,
+                counter,
+                is_closing: counter > 1 && counter == number(&content[32..40]),
+            });
+        }
+    }
+    found
+}
+
+/// Draws sizes for a file with these chunks: any one, and one within the header after the longest
+/// gap, where the chunk before it is farthest from the new end.
+fn cuts(newest: &[Chunk], rng: &mut Rng) -> Vec<u64> {
+    let end = |chunk: &Chunk| chunk.position + chunk.length;
+    let mut sizes = vec![rng.between(0, newest.last().map_or(0, end))];
+    let pairs = newest.iter().zip(newest.iter().skip(1));
+    let widest = pairs.max_by_key(|&(before, after)| after.position.saturating_sub(end(before)));
+    if let Some((_, after)) = widest {
+        let last = CHUNK_HEADER_SIZE - 1;
+        let any = rng.between(0, last);
+        sizes.push(after.position + rng.pick(&[any, last]));
+    }
+    sizes
 }
 
 fn replay(

@@ -10,7 +10,8 @@
 //! and is truncated partly or fully. In others, files are deleted and the disk fills up
 //! ([`upkeep`]). Every third seed also runs three [`compacted`] replicas with transactions.
 //! Every fourth restarts many young logs on a [`full_disk`], and another fourth hangs shards that
-//! are [`sharing`] their syncs, and adds [`journal_damage`] to their crashes.
+//! are [`sharing`] their syncs, and adds [`journal_damage`] to their crashes. A third fourth hangs
+//! the disk under a [`backlog`], and then damages a journal at rest.
 //!
 //! ```text
 //!   driver ── starts, crashes, closes ──► stores (DataDir, replay, ShardStore, Log)
@@ -18,6 +19,7 @@
 //!         workload: appends, copies, truncates, deletes, reads ──► model of each log
 //! ```
 
+mod backlog;
 mod compacted;
 mod driver;
 mod forgery;

@@ -93,7 +93,7 @@ pub(super) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     simulation.join(&node);
     let failures = rng.between(6, 10);
     for number in 0..=failures {
-        let process = Rc::new(Process::draw(&ledger, &mut rng));
+        let process = Rc::new(Process::draw(seed, &ledger, &mut rng));
         let mut driver = Driver {
             simulation: &simulation,
             node: &node,
@@ -384,14 +384,17 @@ impl Driver<'_> {
 }
 
 impl Process {
-    fn draw(ledger: &Rc<Ledger>, rng: &mut Rng) -> Self {
+    fn draw(seed: u64, ledger: &Rc<Ledger>, rng: &mut Rng) -> Self {
+        // The seed decides on the limits, so that the recorded seeds keep their runs.
+        let bytes = (seed % 5 == 3).then_some(ByteCount::mib(512).0);
+        let operations = (seed % 5 == 4).then_some(50_000);
         let epoch = Epoch {
             shards: rng.pick(&[2, 3, 4, 4, 6, 6, 12]),
             options: StoreOptions {
                 syncs_per_second_max: rng.pick(&[None, Some(0), Some(500)]),
-                // Otherwise the shards would mostly wait for their checkpoints.
-                bytes_per_second_max: Some(0),
-                operations_per_second_max: Some(0),
+                // Under tight limits, the shards would mostly wait for their checkpoints.
+                bytes_per_second_max: bytes.or(Some(0)),
+                operations_per_second_max: operations.or(Some(0)),
                 ..script::options(rng)
             },
             synced_logs: rng.pick(&[LOGS, LOGS, LOGS - 1, LOGS - 2]),
