@@ -179,8 +179,7 @@ impl Run {
             if self.lose_leader_during_refetch(failure)? {
                 self.delete_notes(self.replicas[1])?;
             }
-            let cause = backups::Cause::draw(self.ledger.shape.compaction, &mut self.rng);
-            self.audit_backup(cause)?;
+            self.audit_any_backup()?;
         }
         Ok(())
     }

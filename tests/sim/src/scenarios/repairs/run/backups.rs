@@ -46,7 +46,7 @@ pub(super) enum Cause {
 impl Cause {
     pub(super) const ALL: [Self; 3] = [Self::Election, Self::ReadErrors, Self::OutdatedMetadata];
 
-    pub(super) fn draw(compaction: Compaction, rng: &mut Rng) -> Self {
+    fn draw(compaction: Compaction, rng: &mut Rng) -> Self {
         if compaction == Compaction::RemovesTombstones {
             rng.pick(&Self::ALL)
         } else {
@@ -56,6 +56,11 @@ impl Cause {
 }
 
 impl Run {
+    pub(super) fn audit_any_backup(&mut self) -> Checked<bool> {
+        let cause = Cause::draw(self.ledger.shape.compaction, &mut self.rng);
+        self.audit_backup(cause)
+    }
+
     /// Returns whether the follower has removed the batch, and so has had to back it up.
     pub(super) fn audit_backup(&mut self, cause: Cause) -> Checked<bool> {
         self.cluster
