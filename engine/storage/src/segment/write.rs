@@ -220,6 +220,10 @@ async fn write_run(shared: &Rc<Shared>, core: &Rc<LogCore>, run: Run) -> Result<
     let write = shared.layout.budget().begin_write(runtime::now());
     let rest = write_blocks(shared, core, &file, &pieces, block_floor(position)).await?;
     (shared.layout.budget()).end_write(write, runtime::now(), Pass::WriteOut, run.size);
+    if core.state.borrow().direct.is_writing {
+        // The direct write waits for the whole tail, which takes long on a slow disk.
+        shared.writes.record_direct_progress();
+    }
     let released = {
         let mut state = core.state.borrow_mut();
         state.written_at.position = end;

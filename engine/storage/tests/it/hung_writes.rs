@@ -1,4 +1,5 @@
-//! A store notices every hung write that holds up its acknowledgements.
+//! A store notices every hung write that holds up its acknowledgements, and does not take a slow
+//! disk for a hung one.
 
 use std::path::Path;
 use std::time::Duration;
@@ -62,4 +63,63 @@ fn a_hung_head_is_noticed() {
 fn a_hung_creation_of_a_segment_is_noticed() {
     check_noticed(Operation::Open, "/logs/", ByteCount::mib(8));
     check_noticed(Operation::Open, "/logs/", ByteCount::kib(256));
+}
+
+/// Writes a batch directly after `tail_count` small ones, while another log gets up to
+/// `other_count`. Each batch has its own segment, whose sync takes half a second.
+fn check_slow_direct_write(tail_count: u64, other_count: u64) {
+    on_node(move |set_disk| async move {
+        let options = StoreOptions {
+            tail_size_max: ByteCount::mib(8),
+            write_path_window: None,
+            // A long wait for the budget would count as progress.
+            bytes_per_second_max: Some(0),
+            syncs_per_second_max: Some(0),
+            operations_per_second_max: Some(0),
+            ..roomy_reserve()
+        };
+        let config = small_segments(ByteCount::kib(32));
+        let node = Node::open_with(Path::new("/disk"), options, 2, config).await;
+        let node = node.unwrap();
+        // The ring creates its other files meanwhile.
+        runtime::sleep(Duration::from_secs(1)).await;
+        let delay = DiskError::Delay(Duration::from_millis(500));
+        let fault = DiskFault {
+            path_contains: "/logs/".to_owned(),
+            times: u64::MAX,
+            ..DiskFault::once(Operation::Sync, 0, delay)
+        };
+        set_disk(DiskPlan {
+            faults: vec![fault],
+            ..DiskPlan::default()
+        });
+        for seed in 0..tail_count {
+            append_durably(&node.log(0), &batch(1, 20_000, seed)).await;
+        }
+        let began = runtime::now();
+        let direct = Box::pin(async {
+            append_durably(&node.log(0), &batch(1, 200_000, 0)).await;
+        });
+        let others = Box::pin(async {
+            for seed in 0..other_count {
+                append_durably(&node.log(1), &batch(1, 20_000, seed)).await;
+            }
+            std::future::pending::<()>().await;
+        });
+        let mut appends = Box::pin(runtime::race(direct, others));
+        let step = Duration::from_millis(100);
+        while runtime::timeout(step, appends.as_mut()).await.is_err() {
+            let age = node.store.pending_write_age();
+            assert!(age < Duration::from_secs(2), "{age:?}");
+            assert!(runtime::now().since(began) < Duration::from_mins(5));
+        }
+        // A short wait would prove nothing.
+        let waited = runtime::now().since(began);
+        assert!(waited > Duration::from_secs(4), "{waited:?}");
+    });
+}
+
+#[test]
+fn a_direct_write_behind_a_slow_write_out_does_not_look_hung() {
+    check_slow_direct_write(12, 0);
 }
