@@ -93,7 +93,9 @@ async fn write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Stop>
             // The next round puts the batch into the journal, which needs no space.
             return Ok(());
         }
+        let waiting = shared.writes.wait_for_round();
         core.wait(|progress| progress.durable >= before).await?;
+        drop(waiting);
         write_out(shared, core, batch.first).await?;
         linger(shared, core).await;
         begin_segment(shared, core, batch.segment).await?;
@@ -167,6 +169,7 @@ async fn begin_segment(
     }
     // The round may wait for a checkpoint, which needs the permit.
     drop(permit);
+    let _waiting = shared.writes.wait_for_round();
     let entry = Entry::Segment { first: segment };
     Ok(shared.queues.enqueue_entry(core, entry).await?)
 }

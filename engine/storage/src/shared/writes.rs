@@ -20,6 +20,8 @@ pub(crate) struct Writes {
     direct_count: Cell<usize>,
     /// The number of those that are waiting for more batches.
     lingering: Cell<usize>,
+    /// The number of direct writes that are waiting for a round.
+    behind_round: Cell<usize>,
     /// Changes when a log that has a direct write gets another batch.
     appended: Watch<()>,
     /// The last time that any direct write made progress.
@@ -38,6 +40,7 @@ impl Writes {
             journal_since: Cell::new(None),
             direct_count: Cell::new(0),
             lingering: Cell::new(0),
+            behind_round: Cell::new(0),
             appended: Watch::new(()),
             direct_moved_at: Cell::new(Monotonic::ZERO),
             background_count: Cell::new(0),
@@ -63,7 +66,17 @@ impl Writes {
         let _in_flight = Counted::new(&self.background_count);
         let result = operation.await;
         self.background_moved_at.set(runtime::now());
+        // Only then does a direct write wait for the work of other logs. At any other time, their
+        // progress would hide its hang.
+        if self.stalled.get() > 0 && self.behind_round.get() > 0 {
+            self.record_direct_progress();
+        }
         result
+    }
+
+    /// Counts a direct write as waiting for a round until the result is dropped.
+    pub(crate) fn wait_for_round(&self) -> Counted<'_> {
+        Counted::new(&self.behind_round)
     }
 
     /// Counts a round as waiting for a free journal file until the result is dropped.

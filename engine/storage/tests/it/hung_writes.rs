@@ -123,3 +123,9 @@ fn check_slow_direct_write(tail_count: u64, other_count: u64) {
 fn a_direct_write_behind_a_slow_write_out_does_not_look_hung() {
     check_slow_direct_write(12, 0);
 }
+
+#[test]
+fn a_direct_write_behind_a_slow_checkpoint_does_not_look_hung() {
+    // The other log fills the journal before the direct write can journal its new segment.
+    check_slow_direct_write(1, 100);
+}
