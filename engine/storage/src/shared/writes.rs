@@ -168,7 +168,9 @@ impl Writes {
     /// progress. With full tails or a full journal, they wait for the background operations.
     pub(super) fn waiting_since(&self, tails: &Tails) -> Option<Monotonic> {
         let direct = self.has_direct().then(|| self.direct_moved_at.get());
-        let is_full = self.stalled.get() > 0 || !tails.has_memory();
+        // A finished direct write holds its memory until a write-out releases it.
+        let awaits_release = !self.has_direct() && !tails.has_direct_memory();
+        let is_full = self.stalled.get() > 0 || !tails.has_memory() || awaits_release;
         let is_held_up = is_full && self.background_count.get() > 0;
         let background = is_held_up.then(|| self.background_moved_at.get());
         let journal = self.journal_since.get();
