@@ -15,8 +15,8 @@ use crate::disk::{Layout, check_disk, fs};
 use crate::error::{Error, Offline, ReadError};
 use crate::format::LogEnd;
 use crate::journal::{
-    Journal, checkpoint_logs, fail_journal, has_failed_before_checkpoint, head_size,
-    release_copies, run_checkpoints, run_growth, run_rounds,
+    Journal, checkpoint_logs, close_journal, fail_journal, has_failed_before_checkpoint, head_size,
+    run_checkpoints, run_growth, run_rounds,
 };
 use crate::log::{Log, limit_aborted, load};
 use crate::log_id::LogId;
@@ -255,14 +255,7 @@ impl ShardStore {
             runtime::yield_if_due().await;
         }
         tasks.borrow_mut().clear();
-        // Otherwise the next start replays the journal, and finds the copies there.
-        if release_copies(shared).await {
-            journal.retire_all();
-            let begun = journal.begin_file(shared, 0).await;
-            if let Err(error) = begun {
-                return Err(shared.fail("journal head", &error).into());
-            }
-        }
+        Box::pin(close_journal(shared, journal)).await?;
         shared.take_offline(Offline::Closed, "closed".to_owned());
         logs.borrow_mut().clear();
         Ok(())

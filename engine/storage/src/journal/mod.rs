@@ -29,6 +29,7 @@
 mod align;
 mod checkpoint;
 mod chunk;
+mod close;
 mod copies;
 mod deferred;
 mod draft;
@@ -49,6 +50,7 @@ pub(crate) use checkpoint::{
     checkpoint_log, checkpoint_logs, fail_journal, has_failed_before_checkpoint, run_checkpoints,
 };
 pub(crate) use chunk::{CHUNK_HEADER_SIZE, ChunkHeader};
+pub(crate) use close::close_journal;
 pub(crate) use copies::{ChunkCopy, read_copies};
 pub(crate) use encode::{chunk_size_max, small_file_room};
 pub(crate) use grow::{make_file, run_growth};
@@ -60,4 +62,4 @@ pub(crate) use read::{
     read_frames, read_head,
 };
 pub(crate) use ring::{Journal, JournalFile};
-pub(crate) use round::{release_copies, run_rounds};
+pub(crate) use round::run_rounds;

@@ -248,6 +248,24 @@ impl Journal {
         is_useful.then(|| self.next_slot(BLOCK_SIZE, ChunkPosition::NextBlock))
     }
 
+    /// Returns the place for an empty chunk that ends the journal. It is not allocated, because a
+    /// closing head may take its counter instead.
+    ///
+    /// Returns `None` if the current file has no chunk, or already has an empty one in its last block.
+    pub(super) fn closing_slot(&self) -> Option<(Rc<JournalFile>, Slot)> {
+        let state = self.state.borrow();
+        let live = state.live.back()?;
+        let slot = Slot {
+            position: block_ceil(state.position),
+            sequence: state.sequence.next(),
+            live_from: state.live_from(),
+            durable_through: state.durable_through,
+        };
+        let has_chunk = state.sequence.counter > live.first_counter;
+        let fits = slot.position + BLOCK_SIZE <= live.file.size;
+        (has_chunk && fits).then(|| (Rc::clone(&live.file), slot))
+    }
+
     /// Allocates the next `size` bytes of the current file, and the next sequence number.
     ///
     /// Panics if they do not fit.
@@ -524,7 +542,7 @@ impl Journal {
 
     /// Retires every file, so that the next head starts an empty journal.
     ///
-    /// All data must be in synced segments, and the caller must write nothing but that head.
+    /// All data must be in synced segments, and the caller must allocate nothing but that head.
     pub(crate) fn retire_all(&self) {
         let state = &mut *self.state.borrow_mut();
         let counter = state.sequence.counter;

@@ -77,13 +77,23 @@ async fn kill_after_first_head(dir: &Path) {
     runtime::testing::finish_file_operations();
 }
 
+/// Starts twice, because a refused start must leave the evidence for the next one.
+async fn assert_damage_is_reported(dir: &Path) {
+    for _ in 0..2 {
+        let opened = Node::open_with(dir, tiny_options(), 1, config()).await;
+        assert!(matches!(opened, Err(Error::JournalDamaged { .. })));
+    }
+}
+
 async fn assert_loss_is_reported(dir: &Path) {
-    let opened = Node::open_with(dir, tiny_options(), 1, config()).await;
-    let error = opened.err();
-    assert!(
-        matches!(&error, Some(Error::JournalDamaged { path, .. }) if path.ends_with("shard-0")),
-        "{error:?}"
-    );
+    for _ in 0..2 {
+        let opened = Node::open_with(dir, tiny_options(), 1, config()).await;
+        let error = opened.err();
+        assert!(
+            matches!(&error, Some(Error::JournalDamaged { path, .. }) if path.ends_with("shard-0")),
+            "{error:?}"
+        );
+    }
 }
 
 both_backends!(
@@ -227,6 +237,7 @@ fn a_truncated_newest_file_is_reported_if_it_may_have_lost_a_chunk() {
                     matches!(opened, Err(Error::JournalDamaged { .. })),
                     "{blocks}"
                 );
+                assert_damage_is_reported(&dir).await;
             }
         });
     }
@@ -248,8 +259,7 @@ fn a_clean_stop_without_a_closing_head_hides_no_damage() {
             } else {
                 corrupt(&newest, std::iter::once(HEAD_BLOCKS)).await;
             }
-            let opened = Node::open_with(&dir, tiny_options(), 1, config()).await;
-            assert!(matches!(opened, Err(Error::JournalDamaged { .. })));
+            assert_damage_is_reported(&dir).await;
         });
     }
 }
@@ -268,6 +278,55 @@ fn a_flipped_bit_in_the_last_write_before_a_clean_stop_is_not_taken_for_a_torn_w
         flip(&newest, u64::try_from(position.unwrap()).unwrap()).await;
         let opened = Node::open_with(&dir, tiny_options(), 1, config()).await;
         assert!(matches!(opened, Err(Error::JournalDamaged { .. })));
+    });
+}
+
+/// Returns a node with three chunks of one block each. Its second file hangs after the first write.
+async fn with_unfinished_spare_file(dir: &Path) -> Node {
+    let hang = DiskError::Delay(Duration::from_secs(20));
+    this_node().set_disk(DiskPlan {
+        faults: vec![DiskFault {
+            path_contains: "/journal-1".to_owned(),
+            ..DiskFault::once(Operation::Write, 1, hang)
+        }],
+        ..DiskPlan::default()
+    });
+    let node = Node::open(dir, 1).await;
+    for seed in 0..3 {
+        append_durably(&node.log(0), &batch(1, 3_000, seed)).await;
+    }
+    runtime::sleep(Duration::from_secs(1)).await;
+    assert_eq!(node.store.metrics().journal_size_bytes, 256 * 1024);
+    node
+}
+
+#[test]
+fn every_start_refuses_a_damaged_last_write_after_a_clean_stop_without_a_free_file() {
+    // The first byte is in the chunk's header, and the second in its batch.
+    for byte in [32, 1_000] {
+        on_sim("no_free_file", move |dir| async move {
+            with_unfinished_spare_file(&dir).await.close().await;
+            let path = dir.join("data/shard-0/journal-0");
+            let position = (HEAD_BLOCKS + 2) * 4096 + byte;
+            flip(&path, position).await;
+            assert_damage_is_reported(&dir).await;
+            flip(&path, position).await;
+            let node = Node::open(&dir, 1).await;
+            assert_eq!(read_all(&node.log(0)).await.len(), 3);
+        });
+    }
+}
+
+#[test]
+fn the_empty_chunk_that_closes_a_journal_may_be_torn() {
+    on_sim("torn_close", |dir| async move {
+        let node = with_unfinished_spare_file(&dir).await;
+        node.store.close().await.unwrap();
+        node.kill();
+        let path = dir.join("data/shard-0/journal-0");
+        corrupt(&path, std::iter::once(HEAD_BLOCKS + 3)).await;
+        let node = Node::open(&dir, 1).await;
+        assert_eq!(read_all(&node.log(0)).await.len(), 3);
     });
 }
 

@@ -243,6 +243,7 @@ fn replay(
 ) -> Result<Vec<Option<Offset>>, Error> {
     let result = Rc::new(RefCell::new(None));
     let shared = Rc::clone(&result);
+    let is_clean = node.files().iter().any(|it| it.0.ends_with("clean"));
     node.set_shards(1);
     simulation.restart(node, move |_: Mesh<(), ()>| {
         let shared = Rc::clone(&shared);
@@ -253,7 +254,12 @@ fn replay(
                     .await
                     .expect("the disk has no faults");
             }
-            let ends = Box::pin(stores::inspect(1, logs)).await;
+            let mut ends = Box::pin(stores::inspect(1, logs)).await;
+            if is_clean && matches!(ends, Err(Error::JournalDamaged { .. })) {
+                // The refused start has removed the marker, which must not change the verdict.
+                ends = Box::pin(stores::inspect(1, logs)).await;
+                assert!(ends.is_err(), "only the first start refuses the journal");
+            }
             shared.replace(Some(ends));
         }
     });
