@@ -146,9 +146,8 @@ fn next_file_size(options: &StoreOptions, ring_size: u64, needed: u64) -> u64 {
 /// Creates a journal file. It is filled with zeros rather than just preallocated, so that
 /// overwriting it changes no file system metadata.
 ///
-/// The file starts with a head that marks it as unused, so a file without a valid head always
-/// indicates a torn write or damage. While a round may be waiting for it, it does not wait for the
-/// disk's budget.
+/// The file starts with a head that marks it as unused, so that recovery need not search it for
+/// chunks. While a round may be waiting for it, it does not wait for the disk's budget.
 pub(crate) async fn make_file(
     shared: &Shared,
     path: &Path,
@@ -160,6 +159,15 @@ pub(crate) async fn make_file(
     let open = Box::pin(File::open(path, OpenMode::Create));
     let file = writes.in_background(open).await?;
     writes.in_background(file.allocate(0, size)).await?;
+    let unused = Head {
+        sequence: Sequence {
+            run: shared.layout.run(),
+            counter: 0,
+        },
+        live_from: 0,
+        ends: Vec::new(),
+        synced: Vec::new(),
+    };
     let mut position = 0;
     while position < size {
         let piece_size = (shared.layout.budget()).piece_size(runtime::now(), PIECE_SIZE);
@@ -170,21 +178,16 @@ pub(crate) async fn make_file(
         } else {
             shared.admit(length).await;
         }
-        let zeros = AlignedBuffer::zeroed(ByteCount(length).as_usize());
-        writes.in_background(file.write_at(zeros, position)).await?;
+        let mut piece = AlignedBuffer::zeroed(ByteCount(length).as_usize());
+        if position == 0 {
+            // A stop can interrupt the filling, and later runs keep the file as it is.
+            unused.write(&mut piece);
+        }
+        writes.in_background(file.write_at(piece, position)).await?;
         (shared.layout.budget()).end_write(write, runtime::now(), Pass::Fill, length);
         position += length;
         runtime::yield_if_due().await;
     }
-    let unused = Head {
-        sequence: Sequence {
-            run: shared.layout.run(),
-            counter: 0,
-        },
-        live_from: 0,
-        ends: Vec::new(),
-        synced: Vec::new(),
-    };
     let mut buffer = AlignedBuffer::zeroed(ByteCount(HEADERS_SIZE).as_usize());
     unused.write(&mut buffer);
     writes.in_background(file.write_at(buffer, 0)).await?;

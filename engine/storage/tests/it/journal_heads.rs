@@ -9,6 +9,7 @@ use runtime::{AlignedBuffer, BlockingWork, File, OpenMode, both_backends};
 use storage::{DataDir, Error, OpenLog, ShardStore, replay_journals};
 use types::{ByteCount, NodeId, ShardId};
 
+use crate::bad_disk::spoil;
 use crate::bad_sectors::with_three_batches;
 use crate::support::*;
 
@@ -325,6 +326,16 @@ fn the_empty_chunk_that_closes_a_journal_may_be_torn() {
         node.kill();
         let path = dir.join("data/shard-0/journal-0");
         corrupt(&path, std::iter::once(HEAD_BLOCKS + 3)).await;
+        let node = Node::open(&dir, 1).await;
+        assert_eq!(read_all(&node.log(0)).await.len(), 3);
+    });
+}
+
+#[test]
+fn a_bad_sector_in_an_unfinished_spare_file_is_no_damage() {
+    on_sim("unfinished", |dir| async move {
+        with_unfinished_spare_file(&dir).await.kill();
+        spoil(&dir.join("data/shard-0/journal-1"), 10 * 4096);
         let node = Node::open(&dir, 1).await;
         assert_eq!(read_all(&node.log(0)).await.len(), 3);
     });
