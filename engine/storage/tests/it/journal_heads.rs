@@ -342,6 +342,17 @@ fn a_bad_sector_in_an_unfinished_spare_file_is_no_damage() {
 }
 
 #[test]
+fn a_bad_sector_behind_a_closing_head_is_no_damage_after_an_aborted_start() {
+    on_sim("aborted_start", |dir| async move {
+        with_three_batches(&dir).await.close().await;
+        spoil(&newest_file(&dir).await, HEAD_BLOCKS * 4096);
+        drop(DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap());
+        let node = Node::open(&dir, 1).await;
+        assert_eq!(read_all(&node.log(0)).await.len(), 3);
+    });
+}
+
+#[test]
 fn a_damaged_spare_file_does_not_hide_the_loss_of_the_first() {
     on_sim("spare", |dir| async move {
         with_three_batches(&dir).await.kill();
