@@ -547,12 +547,19 @@ fn a_complete_log_is_kept_after_an_unclean_election_unless_it_has_missed_tombsto
 fn a_log_with_the_tombstone_mark_of_an_abandoned_history_is_not_kept() {
     let mut committed = Committed::new(2, 1, 1);
     committed.unclean_epoch = Some(epoch(5));
-    let marks = LeaderMarks {
-        epoch_start: offset(80),
-        tombstones_removed_to: offset(60),
-        ..leader_marks(80)
-    };
-    for (removed_to, is_kept) in [(60, true), (61, false), (71, false)] {
+    for (of_leader, removed_to, is_kept) in [
+        (60, 60, true),
+        (60, 61, false),
+        (60, 71, false),
+        (70, 70, true),
+        (70, 71, false),
+        (71, 71, false),
+    ] {
+        let marks = LeaderMarks {
+            epoch_start: offset(80),
+            tombstones_removed_to: offset(of_leader),
+            ..leader_marks(80)
+        };
         let compacted = LogMarks {
             is_compacted: true,
             tombstones_removed_to: offset(removed_to),
