@@ -40,6 +40,8 @@ struct LogProgress {
     /// The first segment that a pass skipped. It has not been compacted against all records below
     /// the mark.
     skipped: Option<Offset>,
+    /// The last value of [`Log::tombstones_removed`] that had dirty records below it.
+    premature_removal: Option<Offset>,
     /// The log's repair count when the mark was set.
     repairs: u64,
     /// The first timestamp of each dirty segment.
@@ -49,6 +51,20 @@ struct LogProgress {
 }
 
 impl LogProgress {
+    /// Returns the offset below which a pass that starts at `clean` must keep tombstones and markers.
+    ///
+    /// A follower notices a removal only if it raises `removed`, and assumes that the records that
+    /// were deleted below that offset are gone already. That need not be true of an offset from a
+    /// former leader, so the tombstones below it stay until it rises. This needs no stored state,
+    /// because a restart ends the leader epoch, and followers then drop the assumption.
+    fn tombstones_kept_below(&mut self, removed: Offset, clean: Offset) -> Offset {
+        if clean < removed {
+            self.premature_removal = Some(removed);
+        }
+        let unchanged = self.premature_removal.filter(|&it| it == removed);
+        unchanged.unwrap_or(Offset::ZERO)
+    }
+
     /// Advances the mark to the end of a pass, or moves it back to a skipped segment that has
     /// become readable.
     fn record_pass(&mut self, mut mark: Mark, damaged: Vec<Offset>) {
@@ -310,11 +326,15 @@ impl Compactor {
         let horizon = TimestampMs(now.0.saturating_add(millis(rules.delete_retention)));
         let secret = [runtime::random_u64(), runtime::random_u64()];
         let for_followers = core.state.borrow().tombstones_kept_from;
+        let tombstones_kept_below = self.with_progress(log, |progress| {
+            progress.tombstones_kept_below(log.tombstones_removed(), plan.clean)
+        });
         let rules = Rules {
             keys: KeyMap::new(secret, self.limits.keys_size_max),
             mapped: Offset::ZERO,
             start: core.state.borrow().offsets.start(),
             tombstones_kept_from: skipped.into_iter().chain(for_followers).min(),
+            tombstones_kept_below,
             now,
             horizon,
             anchors: anchors(core),

@@ -181,6 +181,7 @@ impl Log {
             mapped: offset(mapped),
             start: Offset::ZERO,
             tombstones_kept_from: None,
+            tombstones_kept_below: Offset::ZERO,
             now: TimestampMs(self.now),
             horizon: TimestampMs(self.now + DELETE_RETENTION_MS),
             anchors,

@@ -42,6 +42,9 @@ pub(crate) struct Rules {
     /// Tombstones from this offset on are kept, because a skipped segment or a follower may still
     /// have the records that they delete.
     pub(crate) tombstones_kept_from: Option<Offset>,
+    /// Tombstones below this offset are kept, because a follower may have copied the records that
+    /// they delete, and would not notice their removal.
+    pub(crate) tombstones_kept_below: Offset,
     /// The time of the pass.
     pub(crate) now: TimestampMs,
     /// The delete horizon for tombstones that are compacted for the first time.
@@ -127,7 +130,8 @@ impl Rules {
                 },
             );
         };
-        if horizon > self.now || is_last || self.is_anchor(batch) {
+        let is_needed = offset < self.tombstones_kept_below;
+        if horizon > self.now || is_needed || is_last || self.is_anchor(batch) {
             return Ok(Verdict::Keep);
         }
         *removed = batch.end_offset().max(*removed);
@@ -208,9 +212,10 @@ impl Rules {
         }
         let is_due = horizon.is_some_and(|horizon| horizon <= self.now)
             || mutants::is_on(Mutant::TombstoneRemovedEarly);
-        let is_needed = self
-            .tombstones_kept_from
-            .is_some_and(|from| from <= record.offset);
+        let is_needed = record.offset < self.tombstones_kept_below
+            || self
+                .tombstones_kept_from
+                .is_some_and(|from| from <= record.offset);
         let is_removed = record.value.is_none() && is_due && !is_needed;
         if is_removed {
             *removed = record.offset.advance(1).max(*removed);

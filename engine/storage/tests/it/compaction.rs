@@ -562,6 +562,53 @@ both_backends!(
     }
 );
 
+/// Runs three passes, each with 120 new records and after the delete horizon of the previous one.
+async fn expire_tombstones(compactor: &Compactor, log: &Log) {
+    for _ in 0..3 {
+        fill(log, 0, 40, 5).await;
+        let now = TimestampMs(NOW.0 + log.positions().end.get() * 1_000);
+        assert_eq!(compactor.run_next(now).await.unwrap(), Some(log_id(0)));
+    }
+}
+
+async fn check_inherited_mark(dir: &Path, inherited: i64) {
+    let node = open(dir).await;
+    let log = node.log(0);
+    let limits = CompactionLimits {
+        keys_size_max: ByteCount::kib(64),
+        bytes_per_second: None,
+    };
+    let compactor = Compactor::new(node.store.clone(), limits);
+    let at = |records: &[(&str, Option<&str>)]| keyed(records, Compression::None, NOW.0);
+    log.set_tombstones_removed(offset(inherited));
+    append_durably(&log, &at(&[("a", Some("1"))])).await;
+    append_durably(&log, &at(&[("a", None)])).await;
+    Box::pin(expire_tombstones(&compactor, &log)).await;
+    assert_eq!(log.tombstones_removed(), offset(inherited));
+    assert_eq!(consume(&log, 0, 10_000).await[0], (1, "a".to_owned(), None));
+
+    append_durably(&log, &at(&[("b", None)])).await;
+    Box::pin(expire_tombstones(&compactor, &log)).await;
+    assert_eq!(log.tombstones_removed(), offset(363));
+    let left = consume(&log, 0, 10_000).await;
+    assert!(left.iter().all(|record| record.2.is_some()));
+    node.close().await;
+}
+
+both_backends!(
+    a_tombstone_stays_until_a_mark_beyond_the_log_end_rises,
+    |dir| async move {
+        Box::pin(check_inherited_mark(&dir, 362)).await;
+    }
+);
+
+both_backends!(
+    a_tombstone_stays_until_the_mark_of_a_more_compacted_leader_rises,
+    |dir| async move {
+        Box::pin(check_inherited_mark(&dir, 2)).await;
+    }
+);
+
 both_backends!(
     a_deleted_key_does_not_come_back_with_a_repair,
     |dir| async move {

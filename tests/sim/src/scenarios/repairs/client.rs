@@ -99,7 +99,7 @@ pub(super) async fn consume(mut caller: Caller, route: Route) -> Checked<Vec<i64
 
 /// Returns the records of a log, and adds to `dropped` the offsets at which a recovery may have left
 /// a loss batch or the remnant of a batch.
-async fn read(
+pub(super) async fn read(
     caller: &mut Caller,
     route: &Route,
     dropped: &mut BTreeSet<i64>,

@@ -25,6 +25,8 @@
 //!
 //! Another compacted run ends with the loss of the leader's disk while a follower copies its log
 //! again (`run/refetch.rs`). The follower reports a fault if, and only if, records are lost.
+//! If it removes tombstones, a follower is then elected in the middle of its copy, and a key that is
+//! deleted afterwards must stay deleted (`run/stale_mark.rs`).
 //!
 //! Every fourth seed damages the files that a start reads instead (`run/starts.rs`).
 //!

@@ -25,6 +25,7 @@ mod backups;
 mod coordinator;
 mod old_logs;
 mod refetch;
+mod stale_mark;
 mod stall;
 mod starts;
 
@@ -180,6 +181,9 @@ impl Run {
                 self.delete_notes(self.replicas[1])?;
             }
             self.audit_any_backup()?;
+            if self.ledger.shape.compaction == Compaction::RemovesTombstones {
+                self.delete_below_stale_mark()?;
+            }
         }
         Ok(())
     }

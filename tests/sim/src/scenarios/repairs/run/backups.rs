@@ -141,9 +141,7 @@ impl Run {
     ) -> Checked<bool> {
         let voter = self.cluster.ids()[self.replicas.len()];
         for other in [leader, voter] {
-            let [one, other] = [follower, other].map(|it| self.cluster.host(it));
-            self.simulation().cut_link(one, other);
-            self.simulation().cut_link(other, one);
+            self.disconnect(follower, other);
         }
         self.remove_tombstone(leader, end)?;
         self.reconnect(follower, leader);
@@ -152,8 +150,14 @@ impl Run {
         Ok(is_early || self.removes_within(RESTART_TIME_MAX, follower, end))
     }
 
+    pub(super) fn disconnect(&self, one: NodeId, other: NodeId) {
+        let [one, other] = [one, other].map(|it| self.cluster.host(it));
+        self.simulation().cut_link(one, other);
+        self.simulation().cut_link(other, one);
+    }
+
     /// Ends a cut, and drops the data in flight, which could have the tombstones.
-    fn reconnect(&self, one: NodeId, other: NodeId) {
+    pub(super) fn reconnect(&self, one: NodeId, other: NodeId) {
         let [one, other] = [one, other].map(|it| self.cluster.host(it));
         self.simulation().expire_link(one, other);
         self.simulation().restore_link(one, other);

@@ -275,6 +275,13 @@ fn a_replica_keeps_its_log_while_its_metadata_is_outdated() -> Checked {
 }
 
 #[test]
+fn a_key_stays_deleted_under_a_leader_that_was_elected_during_its_copy() -> Checked {
+    let (mut run, _) = compacted(2, Compaction::RemovesTombstones)?;
+    assert!(run.delete_below_stale_mark()?);
+    Ok(())
+}
+
+#[test]
 fn the_backups_of_a_replica_return_the_records_that_it_has_removed() -> Checked {
     for cause in backups::Cause::ALL {
         let (mut run, _) = compacted(2, Compaction::RemovesTombstones)?;
