@@ -136,6 +136,9 @@ impl Log {
 
     /// Like [`Log::set_aside`], unless that would leave too little of the disk free. `on_progress`
     /// gets the offsets from which a cancelled call can be resumed.
+    ///
+    /// The caller discards the log even if the copy is incomplete, so this continues after a segment
+    /// with an unreadable inode, and after records that are deleted meanwhile.
     pub async fn set_aside_if_room(
         &self,
         from: Offset,
@@ -152,9 +155,26 @@ impl Log {
             return Ok(None);
         }
         let directory = self.create_removed_dir().await?;
-        self.copy_between(from, end, &directory, on_progress)
-            .await?;
+        let mut next = from;
+        while next < end {
+            next = match self.copy_between(next, end, &directory, on_progress).await {
+                Err(Error::Read(ReadError::Corrupt { segment, .. })) => {
+                    tracing::warn!(log = %self.core.id, %segment, "a backup lacks a segment that cannot be opened");
+                    self.end_of_file_with(segment.max(next)).unwrap_or(end)
+                }
+                Err(Error::Read(ReadError::OutOfRange { start, .. })) if start > next => start,
+                copied => copied?,
+            };
+        }
         Ok(Some(directory))
+    }
+
+    /// Returns the offset at which the segment file with `offset` ends, unless no file has it yet.
+    fn end_of_file_with(&self, offset: Offset) -> Option<Offset> {
+        let state = self.core.state.borrow();
+        let bases = state.segments.closed().keys().copied();
+        let mut ends = bases.chain([state.written_at.segment, state.offsets.written()]);
+        ends.find(|&it| it > offset)
     }
 
     /// Creates the directory for the copies, durably.

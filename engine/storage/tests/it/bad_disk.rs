@@ -301,6 +301,25 @@ fn a_segment_that_cannot_be_opened_is_replaced_once_another_replica_has_it() {
 }
 
 #[test]
+fn a_backup_continues_after_a_segment_that_cannot_be_opened() {
+    on_sim("backup_inode", |dir| async move {
+        let node = written(&dir).await;
+        node.log(0).set_config(small_segments(ByteCount::kib(16)));
+        append_durably(&node.log(0), &batch(1, 10, 20)).await;
+        let all = read_all(&node.log(0)).await;
+        node.close().await;
+        let node = Node::open(&dir, 2).await;
+        let log = node.log(0);
+        fail_opens(&only_segment(&dir, 0), u64::MAX);
+        let saved = Box::pin(log.set_aside_if_room(offset(0), &|_| ())).await;
+        let path = saved.unwrap().unwrap().join("00000000000000000020.log");
+        let copy = runtime::read_file(&path, ByteCount::mib(1)).await.unwrap();
+        assert_eq!(stored(&copy), all[20..]);
+        node.kill();
+    });
+}
+
+#[test]
 fn damage_across_many_index_entries_is_fetched_as_one_range() {
     on_sim("long_damage", |dir| async move {
         let node = written(&dir).await;
