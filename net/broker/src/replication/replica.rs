@@ -125,6 +125,8 @@ pub(super) struct ReplicaDriver {
     /// again, and each change of the metadata notifies it too.
     interruptions: Watch<u64>,
     contact: Cell<Contact>,
+    /// Whether the node has lost contact with the controller, so that the ISR may have changed.
+    is_metadata_doubtful: Cell<bool>,
     handover: RefCell<Handover>,
     /// The leader epoch that this replica has resigned, and the revision that has its successor.
     resigned: Cell<Option<(LeaderEpoch, u64)>>,
@@ -162,6 +164,7 @@ impl ReplicaDriver {
             is_busy: Cell::new(false),
             interruptions: Watch::new(0),
             contact: Cell::new(Contact::at(runtime::now())),
+            is_metadata_doubtful: Cell::new(false),
             handover: RefCell::default(),
             resigned: Cell::new(None),
             is_deleting: Rc::new(Cell::new(false)),

@@ -25,7 +25,9 @@ impl ReplicaDriver {
     ) -> bool {
         let (now, mut contact) = (runtime::now(), self.contact.get());
         let leads = matches!(*self.machine.borrow(), Machine::Leader(_));
-        if !controller.is_doubtful(timeout) {
+        let is_doubtful = controller.is_doubtful(timeout);
+        self.is_metadata_doubtful.set(is_doubtful);
+        if !is_doubtful {
             contact.forget_probe();
         } else if contact.probe(timeout, now) && !is_on(Mutant::FollowersNotProbed) {
             if leads {

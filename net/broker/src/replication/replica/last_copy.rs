@@ -117,6 +117,7 @@ impl ReplicaDriver {
         let may_differ =
             matches!(&*self.machine.borrow(), Machine::Follower(it) if it.may_lack_values());
         let is_needed = may_differ
+            || self.is_metadata_doubtful.get()
             || (self.image.borrow().partition(self.id())).is_some_and(|it| it.isr().count() == 1);
         let downloads = self.host.upgrade().and_then(|it| it.downloads());
         let Some(downloads) = downloads.filter(|_| is_needed) else {

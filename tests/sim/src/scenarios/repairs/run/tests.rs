@@ -282,6 +282,22 @@ fn a_key_stays_deleted_under_a_leader_that_was_elected_during_its_copy() -> Chec
 }
 
 #[test]
+fn a_replica_backs_up_its_log_if_the_isr_may_have_shrunk_unnoticed() -> Checked {
+    let (mut run, _) = compacted(3, Compaction::RemovesTombstones)?;
+    miss_tombstones(&mut run, &[FIRST, THIRD], &[SECOND])?;
+    let leader = run.leader().unwrap();
+    run.disconnect(SECOND, leader);
+    run.start(&[SECOND])?;
+    run.wait(1_000, 1_000)?;
+    // The fourth node is the controller.
+    run.disconnect(SECOND, NodeId(4));
+    run.stop(&[if leader == FIRST { THIRD } else { FIRST }])?;
+    run.wait(1_000, 1_000)?;
+    run.reconnect(SECOND, leader);
+    run.expect("no backup is made", |run| has_backup(run, SECOND))
+}
+
+#[test]
 fn the_backups_of_a_replica_return_the_records_that_it_has_removed() -> Checked {
     for cause in backups::Cause::ALL {
         let (mut run, _) = compacted(2, Compaction::RemovesTombstones)?;
