@@ -528,15 +528,7 @@ impl Follower {
             Step::Restart { at, keeps_copy }
         } else {
             let shared_end = to;
-            // The leader may have forgotten the epochs of its deleted records, so the logs may diverge
-            // earlier. With one offset less, the next fetch is out of range, which saves the rest.
-            let may_diverge_earlier = to == leader.log_start
-                && self.tier.is_none()
-                && !self.is_electable
-                && self.may_have_abandoned_records();
-            let to = Offset::new(to.get() - 1)
-                .filter(|&it| may_diverge_earlier && it >= self.log.start)
-                .unwrap_or_else(|| self.truncation_offset(shared_end));
+            let to = self.truncation_offset(shared_end);
             self.refetched = Some(to.max(leader.log_start)..shared_end);
             Step::Truncate { to, keeps_copy }
         }))
@@ -634,17 +626,8 @@ impl Follower {
             return self.restart_at_tier(fetch, leader, now);
         }
         self.state = State::Writing;
-        let keeps_copy = self.may_have_abandoned_records();
+        let keeps_copy = false;
         Some(Step::Restart { at, keeps_copy })
-    }
-
-    /// Returns whether the log may have the only copy of records that an unclean election has
-    /// abandoned. The leader's deletions then concern other records at the same offsets.
-    fn may_have_abandoned_records(&self) -> bool {
-        !self.log.is_empty()
-            && self.is_new_loss()
-            && self.leader_marks.is_none()
-            && self.filled_after != self.unclean_epoch
     }
 
     /// Handles an error response or a lost connection by backing off.

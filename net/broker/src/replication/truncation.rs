@@ -10,7 +10,6 @@ use crate::remote::LastCopies;
 
 /// The tier's input to the restart of a log.
 pub(super) struct RestartPlan {
-    pub(super) is_tiered: bool,
     /// The state to install, unless it is empty.
     pub(super) state: Bytes,
     /// The records below this offset need no copy, except for `last_copies`.
@@ -21,7 +20,6 @@ pub(super) struct RestartPlan {
 impl RestartPlan {
     pub(super) fn untiered() -> Self {
         Self {
-            is_tiered: false,
             state: Bytes::new(),
             confirmed: Offset::ZERO,
             last_copies: LastCopies::default(),
@@ -80,9 +78,7 @@ pub(super) async fn execute(log: &Log, step: Step, plan: &RestartPlan) -> Result
         }
         Step::Restart { at, keeps_copy } => {
             plan.last_copies.set_aside(log).await?;
-            if keeps_copy && !plan.is_tiered && at > log.positions().end {
-                Box::pin(set_aside_overtaken(log)).await?;
-            } else if keeps_copy && plan.confirmed < log.positions().end {
+            if keeps_copy && plan.confirmed < log.positions().end {
                 set_aside(log, plan.confirmed).await?;
             } else {
                 tracing::info!(%partition, %at, "discarding the local log to fetch it again from the leader");
@@ -96,22 +92,6 @@ async fn set_aside(log: &Log, from: Offset) -> Result<(), Error> {
     let directory = log.set_aside(from).await?;
     let (partition, directory) = (log.id().partition, directory.display());
     tracing::warn!(%partition, %from, %directory, "backed up records before truncating them: the leader lacks them, so they were never committed, unless an unclean election or a loss of metadata has occurred, or the topic has durability=os");
-    Ok(())
-}
-
-/// Backs up a log that ends below the leader's log start offset. Nothing shows where the two diverge,
-/// so this copies all of it, and a lack of space must not keep the follower from catching up.
-async fn set_aside_overtaken(log: &Log) -> Result<(), Error> {
-    let partition = log.id().partition;
-    match log.set_aside_if_room(Offset::ZERO, &|_| ()).await {
-        Ok(Some(directory)) => {
-            tracing::warn!(%partition, directory = %directory.display(), "backed up a log that has missed an unclean election (see docs/recovery.md)");
-        }
-        Err(error) if !error.is_disk_full() => return Err(error),
-        Ok(None) | Err(_) => {
-            tracing::warn!(%partition, "no room to back up a log that has missed an unclean election");
-        }
-    }
     Ok(())
 }
 

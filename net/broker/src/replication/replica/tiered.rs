@@ -101,7 +101,6 @@ impl ReplicaDriver {
         };
         let last_copies = Box::pin(objects.last_copies(self.log(), confirmed)).await?;
         Ok(RestartPlan {
-            is_tiered: true,
             state,
             confirmed,
             last_copies,
