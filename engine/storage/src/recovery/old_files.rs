@@ -3,7 +3,7 @@
 //! Unlike a replay, this continues past damage, and so may miss a truncation. Its results are for
 //! operators, and never become part of a log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -183,27 +183,58 @@ impl OldFiles {
         from: Offset,
         visit: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<(), Error> {
-        if self.run.is_some() {
-            return Box::pin(self.read_files(log, from, visit)).await;
+        if self.journals.is_empty() {
+            return Box::pin(self.read_backup(log, visit)).await;
         }
-        // A backup has no journal. Its files overlap if ranges were copied before the whole log.
-        let mut seen = BTreeSet::new();
-        let mut visit_once = |bytes: &[u8]| {
-            let header = bytes.first_chunk::<BATCH_HEADER_SIZE>().copied();
-            !seen.insert(header) || visit(bytes)
-        };
-        Box::pin(self.read_files(log, Offset::ZERO, &mut visit_once)).await
+        let segments = self.segments(log, from).await?;
+        Box::pin(self.read_files(log, segments, visit)).await
+    }
+
+    /// Merges the files of a backup, which overlap if ranges were copied before the whole log.
+    async fn read_backup(
+        &self,
+        log: OldLog,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), Error> {
+        let mut segments = self.segments(log, Offset::ZERO).await?;
+        // A batch waits here for as long as a later file may have an earlier one.
+        let mut held: BTreeMap<Offset, Vec<Vec<u8>>> = BTreeMap::new();
+        let mut wants_more = true;
+        while let Some(file) = segments.pop_first() {
+            let next_file = segments.keys().next().copied();
+            let mut merge = |bytes: &[u8]| {
+                let Ok(header) = BatchHeader::read(bytes) else {
+                    return true;
+                };
+                let first = header.base_offset();
+                let versions = held.entry(first).or_default();
+                if !versions.iter().any(|it| covers(it, bytes)) {
+                    versions.retain(|it| !covers(bytes, it));
+                    versions.push(bytes.to_vec());
+                }
+                let later = held.split_off(&next_file.map_or(first, |it| it.min(first)));
+                let ready = std::mem::replace(&mut held, later);
+                wants_more = ready.into_values().flatten().all(|it| visit(&it));
+                wants_more
+            };
+            // Each file is read alone, because the next one's name does not show where it ends.
+            Box::pin(self.read_files(log, BTreeMap::from([file]), &mut merge)).await?;
+            if !wants_more {
+                return Ok(());
+            }
+        }
+        held.into_values().flatten().all(|it| visit(&it));
+        Ok(())
     }
 
     async fn read_files(
         &self,
         log: OldLog,
-        from: Offset,
+        segments: BTreeMap<Offset, PathBuf>,
         visit: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<(), Error> {
         let journaled = Box::pin(self.journaled(log.end.incarnation)).await?;
         let mut pending = journaled.iter().peekable();
-        let segments = self.segments(log, from).await?;
         for (&segment, path) in &segments {
             let mut reader = self.reader(path).await?;
             let mut position = 0;
@@ -339,6 +370,20 @@ async fn batch_at(
 /// Returns whether two batches differ at most in their base offsets.
 fn is_same(one: &[u8], other: &[u8]) -> bool {
     one.get(size_of::<i64>()..) == other.get(size_of::<i64>()..)
+}
+
+/// Returns whether a batch makes another at its offset redundant. Compaction must explain any
+/// difference, because a damaged base offset can put an unrelated batch there.
+fn covers(one: &[u8], other: &[u8]) -> bool {
+    let (Ok(full), Ok(part)) = (BatchHeader::read(one), BatchHeader::read(other)) else {
+        return false;
+    };
+    let is_alike = full.leader_epoch() == part.leader_epoch()
+        && full.last_offset_delta() == part.last_offset_delta();
+    let is_stamped = full.record_count() == part.record_count()
+        && full.max_timestamp() == part.max_timestamp()
+        && full.delete_horizon() != part.delete_horizon();
+    one == other || (is_alike && (is_stamped || full.record_count() > part.record_count()))
 }
 
 async fn names_in(directory: &Path) -> Result<Vec<String>, Error> {

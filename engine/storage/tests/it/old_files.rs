@@ -165,6 +165,34 @@ fn the_copy_of_a_range_neither_moves_nor_hides_batches_in_the_backup_beside_it()
 }
 
 #[test]
+fn overlapping_files_of_a_backup_return_each_batch_once_and_in_order() {
+    on_sim("old_merges", |dir| async move {
+        let at = |first: i64| {
+            let mut bytes = batch(1, 10, 0).to_vec();
+            record::stamp(&mut bytes, offset(first), epoch(0));
+            bytes
+        };
+        let file = |offsets: &[i64]| offsets.iter().copied().flat_map(at).collect::<Vec<u8>>();
+        let emptied = record::empty_batch(offset(5), 1, epoch(0)).to_vec();
+        let folder = dir.join("data/logs").join(log_id(0).directory_name());
+        runtime::create_dir_all(&folder).await.unwrap();
+        for (whole, range, wanted) in [
+            (file(&[0, 1, 5]), at(5), vec![0, 1, 5]),
+            (file(&[0, 1, 7, 8]), at(5), vec![0, 1, 5, 7, 8]),
+            (file(&[0, 6, 9]), file(&[5, 6, 7]), vec![0, 5, 6, 7, 9]),
+            ([at(0), emptied.clone()].concat(), at(5), vec![0, 5]),
+            (file(&[0, 5]), emptied, vec![0, 5]),
+        ] {
+            for (first, bytes) in [(0, &whole), (5, &range)] {
+                let path = folder.join(format!("{first:020}.log"));
+                runtime::write_file_durably(&path, bytes).await.unwrap();
+            }
+            assert!(salvage(&dir).await == stored(&file(&wanted)), "{wanted:?}");
+        }
+    });
+}
+
+#[test]
 fn a_chunk_from_an_earlier_lap_of_the_ring_replaces_no_batch() {
     on_sim("old_laps", |dir| async move {
         let node = Node::open(&dir, 1).await;
