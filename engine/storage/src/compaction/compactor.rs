@@ -40,7 +40,7 @@ struct LogProgress {
     /// The first segment that a pass skipped. It has not been compacted against all records below
     /// the mark.
     skipped: Option<Offset>,
-    /// The last value of [`Log::tombstones_removed`] that had dirty records below it.
+    /// The last value of [`Log::tombstones_removed`] that may have had dirty records below it.
     premature_removal: Option<Offset>,
     /// The log's repair count when the mark was set.
     repairs: u64,
@@ -55,10 +55,11 @@ impl LogProgress {
     ///
     /// A follower notices a removal only if it raises `removed`, and assumes that the records that
     /// were deleted below that offset are gone already. That need not be true of an offset from a
-    /// former leader, so the tombstones below it stay until it rises. This needs no stored state,
-    /// because a restart ends the leader epoch, and followers then drop the assumption.
+    /// former leader, so the tombstones below it stay until it rises. A repair assumes the same of
+    /// its donor, even after a restart. The origin of the offset is not stored, so the first one
+    /// that a pass sees counts as inherited.
     fn tombstones_kept_below(&mut self, removed: Offset, clean: Offset) -> Offset {
-        if clean < removed {
+        if clean < removed || self.premature_removal.is_none() {
             self.premature_removal = Some(removed);
         }
         let unchanged = self.premature_removal.filter(|&it| it == removed);

@@ -660,6 +660,44 @@ both_backends!(
 );
 
 both_backends!(
+    a_key_stays_deleted_with_a_donor_that_has_inherited_the_same_mark,
+    |dir| async move {
+        let node = open(&dir).await;
+        let log = node.log(0);
+        let at = |records: &[(&str, Option<&str>)]| keyed(records, Compression::None, NOW.0);
+        log.set_tombstones_removed(offset(3));
+        append_durably(&log, &at(&[("a", Some("1")), ("b", Some("1"))])).await;
+        append_durably(&log, &at(&[("a", None)])).await;
+        let read = log.read(offset(0), limits(&log, 1)).await.unwrap();
+        let uncompacted = Bytes::from(bytes_of(read.chunks).await);
+        // Each call has a new compactor, as after a restart.
+        fill(&log, 0, 40, 5).await;
+        compact(&node, NOW.0).await;
+        fill(&log, 40, 40, 5).await;
+        compact(&node, NOW.0 + 100_000).await;
+        node.close().await;
+        let directory = dir.join("data/logs").join(log_id(0).directory_name());
+        flip(&directory.join("00000000000000000000.log"), 66).await;
+
+        let node = open(&dir).await;
+        let log = node.log(0);
+        assert!(log.read(offset(0), limits(&log, 1)).await.is_err());
+        let find = async |_, next| {
+            Some(FoundBatches {
+                batches: uncompacted.clone(),
+                next,
+                tombstones_removed: offset(3),
+            })
+        };
+        log.repair(offset(0), find).await.unwrap();
+        let left = consume(&log, 0, 10_000).await;
+        let latest = left.iter().rfind(|record| record.1 == "a");
+        assert_eq!(latest, Some(&(2, "a".to_owned(), None)));
+        node.close().await;
+    }
+);
+
+both_backends!(
     min_and_max_lag_control_when_compaction_runs,
     |dir| async move {
         let slow = LogConfig {
