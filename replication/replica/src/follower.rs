@@ -417,7 +417,7 @@ impl Follower {
             let may_restart =
                 self.may_restart_lower() || mutants::is_on(Mutant::ElectableFollowerEmptied);
             let lowest = self.restart_offset(leader).max(leader.log_start);
-            return may_restart && self.log.start > lowest;
+            return may_restart && (self.log.start > lowest || self.has_premature_mark(leader));
         }
         // No replica joins the ISR below the start of the epoch, so invariant 4 holds.
         if self.copied_with.is_none() && self.may_lack_values() && self.log.end < leader.epoch_start
@@ -427,8 +427,19 @@ impl Follower {
         self.has_missed_tombstones(leader)
     }
 
+    /// Returns whether the log was being copied from a more compacted leader. This one would send
+    /// deleted values below the inherited tombstone mark, which promises repairs that there are none.
+    fn has_premature_mark(&self, leader: &LeaderMarks) -> bool {
+        self.copied_with.is_none()
+            && self.log.tombstones_removed_to > self.log.end.max(leader.tombstones_removed_to)
+    }
+
     fn has_missed_tombstones(&self, leader: &LeaderMarks) -> bool {
-        let removed_to = leader.tombstones_removed_to;
+        let removed_to = if self.has_premature_mark(leader) {
+            self.log.tombstones_removed_to
+        } else {
+            leader.tombstones_removed_to
+        };
         let is_new = self.copied_with.is_none_or(|known| {
             known < removed_to && !mutants::is_on(Mutant::MissedTombstoneIgnored)
         });

@@ -72,7 +72,9 @@ impl Log {
         let mut guard = self.block_appends().await?;
         let (end, truncations) = {
             let state = self.core.state.borrow();
-            if state.is_blank_at(first) && snapshot.is_none() {
+            // A follower inherits the tombstone mark before it copies its first batch.
+            let has_mark = state.staged_end.tombstones_removed > first;
+            if state.is_blank_at(first) && snapshot.is_none() && !has_mark {
                 return Ok(());
             }
             (state.offsets.end(), state.truncations + 1)

@@ -698,6 +698,27 @@ both_backends!(
 );
 
 both_backends!(
+    an_empty_log_that_starts_over_forgets_its_inherited_mark,
+    |dir| async move {
+        let node = open(&dir).await;
+        let log = node.log(0);
+        log.set_tombstones_removed(offset(3));
+        while log.tombstones_removed() != offset(3) {
+            runtime::sleep(Duration::from_millis(1)).await;
+        }
+        log.restart_with_state(offset(0), &[]).await.unwrap();
+        assert_eq!(log.tombstones_removed(), offset(0));
+        fill(&log, 0, 1, 1).await;
+        node.close().await;
+
+        let node = open(&dir).await;
+        assert_eq!(node.log(0).tombstones_removed(), offset(0));
+        assert_eq!(consume(&node.log(0), 0, 10_000).await.len(), 3);
+        node.close().await;
+    }
+);
+
+both_backends!(
     min_and_max_lag_control_when_compaction_runs,
     |dir| async move {
         let slow = LogConfig {

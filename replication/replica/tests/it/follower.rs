@@ -438,6 +438,30 @@ fn missed_tombstones_are_detected_before_the_leader_knows_its_high_watermark() {
 }
 
 #[test]
+fn a_copy_does_not_continue_from_a_less_compacted_leader() {
+    for (end, inherited, of_leader, want) in [
+        (70, 71, 0, restart(0)),
+        (70, 71, 70, restart(0)),
+        (70, 70, 0, Step::Append),
+        (0, 71, 70, restart(0)),
+        (0, 71, 71, Step::Append),
+    ] {
+        let marks = LeaderMarks {
+            tombstones_removed_to: offset(of_leader),
+            ..leader_marks(500)
+        };
+        let partial = LogMarks {
+            tombstones_removed_to: offset(inherited),
+            ..log(end, end)
+        };
+        let partition = Committed::new(2, 1, 1).partition();
+        let mut follower = Follower::new(&partition, partial, offset(0), TIMEOUTS, at(0));
+        let fetch = follower.poll(at(1)).unwrap();
+        assert_eq!(follower.matched(&fetch, &marks, at(1)), Some(want));
+    }
+}
+
+#[test]
 fn a_log_that_ends_below_removed_tombstones_is_copied_again() {
     let (mut follower, first) = follower();
     let removed_to = |end| LeaderMarks {
