@@ -115,6 +115,11 @@ impl ReplicaDriver {
                     if self.log().truncate_fully_and_start_at(first).await.is_err() {
                         return false;
                     }
+                    // The reset has dropped the mark, and a log that has passed it inherits none.
+                    if let Machine::Follower(follower) = &*self.machine.borrow() {
+                        let mark = follower.inherited_state().tombstones_removed_to;
+                        self.log().set_tombstones_removed(mark);
+                    }
                 }
                 Err(error) => {
                     let (id, reason) = (self.id(), with_causes(&error));

@@ -1,4 +1,4 @@
-//! Tests of a leader's responses, with a driver that only the test drives.
+//! Tests of fetch responses, with a driver that only the test drives.
 
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
@@ -9,14 +9,16 @@ use config::{NodeConfig, Schema};
 use controller::image::Run;
 use controller::request::{Mode, NewTopic, Registration};
 use controller::{Controller, Image, Request, Settings};
+use replica::{Follower, LeaderMarks, Step};
 use runtime::testing::on_sim;
-use types::{ByteCount, NodeId, Offset, TimestampMs, TopicId};
+use types::{ByteCount, LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};
 use wire::cluster::replication::{PartitionFetch, PartitionFetchResponse};
 
 use super::parked::Stage;
-use super::{Machine, ReplicaDriver};
+use super::{FETCH_TIMEOUTS, Machine, ReplicaDriver};
 use crate::partition::Partition;
 use crate::partition::tests::open;
+use crate::replication::buffers::Records;
 use crate::replication::messages::{Mailbox, read_fetch};
 use crate::replication::replicas::Replicas;
 
@@ -108,5 +110,35 @@ fn an_idle_leader_repeats_its_offsets_on_a_new_connection() {
         assert!(!park(&driver, &connection));
         assert!(park(&driver, &connect()));
         assert!(respond(&driver, &connection).await.is_none());
+    });
+}
+
+#[test]
+fn a_copy_that_begins_within_a_batch_keeps_the_tombstone_mark() {
+    on_sim("mark-after-reset", |path| async {
+        let (_directory, _store, partition) = open(path).await;
+        let [start, end] = [1, 3].map(|it| Offset::ZERO.advance(it));
+        let log = Rc::clone(partition.log());
+        log.truncate_fully_and_start_at(start).await.unwrap();
+        let (driver, now) = (lead(partition), runtime::now());
+        let follower =
+            driver.with_state(|it| Follower::new(it, driver.marks(), start, FETCH_TIMEOUTS, now));
+        let mut follower = follower.unwrap();
+        let fetch = follower.poll(now).unwrap();
+        let marks = LeaderMarks {
+            epoch_start: Offset::ZERO,
+            high_watermark: end,
+            log_start: start,
+            tombstones_removed_to: end,
+        };
+        assert_eq!(follower.matched(&fetch, &marks, now), Some(Step::Append));
+        driver.machine.replace(Machine::Follower(follower));
+        let mut records = Records::default();
+        records.bytes = record::empty_batch(Offset::ZERO, 3, LeaderEpoch::ZERO);
+        driver.copy(records);
+        while log.positions().durable < end {
+            runtime::sleep(Duration::from_millis(1)).await;
+        }
+        assert_eq!(log.tombstones_removed(), end);
     });
 }
