@@ -454,7 +454,8 @@ fn a_copy_does_not_continue_from_a_less_compacted_leader() {
             tombstones_removed_to: offset(inherited),
             ..log(end, end)
         };
-        let partition = Committed::new(2, 1, 1).partition();
+        let committed = Committed::new(2, 1, 1);
+        let partition = committed.partition();
         let mut follower = Follower::new(&partition, partial, offset(0), TIMEOUTS, at(0));
         let fetch = follower.poll(at(1)).unwrap();
         assert_eq!(follower.matched(&fetch, &marks, at(1)), Some(want));
