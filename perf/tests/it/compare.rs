@@ -86,7 +86,7 @@ fn p99_decides_in_an_open_loop_with_enough_samples() {
 #[test]
 fn the_report_names_the_revision_of_the_generator() {
     let fixture = Fixture::new("generator");
-    let stub = fixture.dir.join("bin/generator");
+    let stub = fixture.dir.join("bin/generator").canonicalize().unwrap();
     std::fs::copy(&stub, fixture.repository().join("bench")).unwrap();
     let config = Fixture::config().replace("\"kept\", ", "\"kept\", \"bench\", ");
     let generator = "[generator]\nbuild = \"all\"\nprogram = \"bench\"\n";
