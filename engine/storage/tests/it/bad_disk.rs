@@ -308,13 +308,27 @@ fn a_backup_continues_after_a_segment_that_cannot_be_opened() {
         append_durably(&node.log(0), &batch(1, 10, 20)).await;
         let all = read_all(&node.log(0)).await;
         node.close().await;
-        let node = Node::open(&dir, 2).await;
+        let options = storage::StoreOptions {
+            open_files_max: 1,
+            ..tiny_options()
+        };
+        let node = Node::open_with(&dir, options, 2, config()).await.unwrap();
         let log = node.log(0);
+        // A log that cannot be loaded gives the error after which its caller keeps it.
+        fail_opens(&only_segment(&dir, 0), u64::MAX);
+        let saved = Box::pin(log.set_aside_if_room(offset(0), &|_| ())).await;
+        assert!(matches!(saved, Err(storage::Error::Read(ReadError::Io(_)))));
+        this_node().set_disk(DiskPlan::default());
+        read(&log, 20, 21).await.unwrap();
+        // This closes the files of the first log.
+        read_all(&node.log(1)).await;
         fail_opens(&only_segment(&dir, 0), u64::MAX);
         let saved = Box::pin(log.set_aside_if_room(offset(0), &|_| ())).await;
         let path = saved.unwrap().unwrap().join("00000000000000000020.log");
         let copy = runtime::read_file(&path, ByteCount::mib(1)).await.unwrap();
         assert_eq!(stored(&copy), all[20..]);
+        let skipped = path.with_file_name("00000000000000000000.log");
+        assert!(!runtime::exists(&skipped).await.unwrap());
         node.kill();
     });
 }
