@@ -176,10 +176,7 @@ impl Run {
             self.audit(&listed)?;
         } else if self.is_compacted() && self.replicas.len() > 1 {
             self.damage_stalled_leader()?;
-            let failure = refetch::SecondFailure::draw(&mut self.rng);
-            if self.lose_leader_during_refetch(failure)? {
-                self.delete_notes(self.replicas[1])?;
-            }
+            self.interrupt_any_refetch()?;
             self.audit_any_backup()?;
             if self.ledger.shape.compaction == Compaction::RemovesTombstones {
                 self.delete_below_stale_mark()?;

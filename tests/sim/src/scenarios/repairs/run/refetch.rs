@@ -27,7 +27,7 @@ pub(super) struct SecondFailure {
 }
 
 impl SecondFailure {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+    fn draw(rng: &mut Rng) -> Self {
         Self {
             awaits_discard: rng.percent(75),
             has_room_for_backup: rng.percent(50),
@@ -37,6 +37,14 @@ impl SecondFailure {
 }
 
 impl Run {
+    pub(super) fn interrupt_any_refetch(&mut self) -> Checked {
+        let failure = SecondFailure::draw(&mut self.rng);
+        if self.lose_leader_during_refetch(failure)? {
+            self.delete_notes(self.replicas[1])?;
+        }
+        Ok(())
+    }
+
     /// Returns whether the partition has lost records that the follower had.
     pub(super) fn lose_leader_during_refetch(&mut self, failure: SecondFailure) -> Checked<bool> {
         self.cluster
