@@ -30,6 +30,16 @@ pub struct ReadLimits {
     pub first_batch: FirstBatch,
 }
 
+/// The use of a read's batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReadMode {
+    Fetch,
+    /// Even a large batch is returned in memory.
+    InMemory,
+    /// See [`Log::read_for_repair`].
+    Repair,
+}
+
 /// Whole batches in offset order, exactly as stored. Compaction may have left gaps between them.
 #[derive(Debug, Default)]
 pub struct ReadResult {
@@ -97,7 +107,19 @@ impl Log {
     /// log end offset, and with [`ReadError::Corrupt`] if the batch at `from` is damaged. A read
     /// between `until` and the log end offset returns an empty result.
     pub async fn read(&self, from: Offset, limits: ReadLimits) -> Result<ReadResult, ReadError> {
-        self.read_with(from, limits, None, true).await
+        self.read_with(from, limits, None, ReadMode::Fetch).await
+    }
+
+    /// Reads like [`Log::read`], for a replica that decides by the result which records to keep.
+    ///
+    /// An empty result proves a gap, because a first batch that contains `until` is returned too.
+    /// Whole blocks are read, because a bad sector that is found later damages its whole block.
+    pub async fn read_for_repair(
+        &self,
+        from: Offset,
+        limits: ReadLimits,
+    ) -> Result<ReadResult, ReadError> {
+        self.read_with(from, limits, None, ReadMode::Repair).await
     }
 
     /// Reads for a consumer like [`Log::read`], but keeps at most `memory_max` bytes from disk in
@@ -117,7 +139,8 @@ impl Log {
             let written = runtime::timeout(WRITE_OUT_WAIT_MAX, self.write_out_batch(from));
             let _timed_out = Box::pin(written).await;
         }
-        self.read_with(from, limits, Some(memory_max.0), true).await
+        self.read_with(from, limits, Some(memory_max.0), ReadMode::Fetch)
+            .await
     }
 
     pub(super) async fn read_with(
@@ -125,7 +148,7 @@ impl Log {
         from: Offset,
         limits: ReadLimits,
         memory_max: Option<u64>,
-        may_use_files: bool,
+        mode: ReadMode,
     ) -> Result<ReadResult, ReadError> {
         let mut result = ReadResult::default();
         // Check this first: an offline log may not know its end, so it must not report an offset as
@@ -160,7 +183,8 @@ impl Log {
                 until: limits.until,
                 first_batch: result.chunks.is_empty().then_some(limits.first_batch),
                 memory_max: memory_max.map(|max| max.saturating_sub(result.checked.0)),
-                may_use_files,
+                may_use_files: mode != ReadMode::InMemory,
+                is_for_repair: mode == ReadMode::Repair,
                 // Only consumers read a range often enough for the page cache.
                 caching: memory_max.map_or(Caching::Never, |_| Caching::IfHot),
             };

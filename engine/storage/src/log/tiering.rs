@@ -5,7 +5,7 @@ use record::{Batch, check_stored, crc_append_batch};
 use types::{ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use super::handle::Log;
-use super::read::{ReadLimits, ReadResult};
+use super::read::{ReadLimits, ReadMode, ReadResult};
 use crate::error::ReadError;
 use crate::faults::Hole;
 use crate::mutants::{self, Mutant};
@@ -87,11 +87,11 @@ impl Log {
             first_batch: FirstBatch::Whole,
         };
         // Reading a file range would fill the page cache, and allocate on another thread.
-        let may_use_files = false;
+        let mode = ReadMode::InMemory;
         let mut is_repeated = false;
         loop {
             let before = segments_version(&self.core);
-            let read = self.read_with(from, limits, None, may_use_files).await?;
+            let read = self.read_with(from, limits, None, mode).await?;
             let Some(end) = read.end.filter(|_| read.size <= room || object.is_empty()) else {
                 return Ok(None);
             };
@@ -251,7 +251,10 @@ impl Log {
             first_batch: FirstBatch::Whole,
         };
         let pieces = self
-            .pieces_of(self.read_with(last, limits, None, false).await?)
+            .pieces_of(
+                self.read_with(last, limits, None, ReadMode::InMemory)
+                    .await?,
+            )
             .await?;
         Ok(pieces.first().and_then(|piece| {
             let (batch, _) = Batch::split_first(piece).ok()?;

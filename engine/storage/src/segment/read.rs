@@ -10,7 +10,7 @@
 
 use record::{BATCH_HEADER_SIZE, Batches};
 use runtime::{Caching, Chunk, Digest, FileReader, Unchecked};
-use types::size::block_floor;
+use types::size::{block_ceil, block_floor};
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::continuity::{Continuity, Jump};
@@ -56,6 +56,8 @@ pub(crate) struct RangeLimits {
     pub(crate) memory_max: Option<u64>,
     /// If not, even a large batch is returned in memory.
     pub(crate) may_use_files: bool,
+    /// See [`crate::Log::read_for_repair`].
+    pub(crate) is_for_repair: bool,
     pub(crate) caching: Caching,
 }
 
@@ -154,7 +156,7 @@ async fn read_segment(
     shared: &Shared,
     core: &LogCore,
     from: Offset,
-    limits: RangeLimits,
+    mut limits: RangeLimits,
 ) -> Result<RangeRead, ReadError> {
     let open = open_at(shared, core, from).await?;
     let (segment, file_end) = (open.index.segment, open.index.end);
@@ -162,7 +164,12 @@ async fn read_segment(
         Some(position) => Boundary::new(from, position),
         None => find(&open, from).await?.valid(segment)?,
     };
-    let stop = find_stop(&open, start.position, limits.until).await?;
+    let mut stop = find_stop(&open, start.position, limits.until).await?;
+    if limits.is_for_repair && stop.position == start.position && stop.offset < limits.until {
+        // The first batch, if the segment has one, contains `until`. It is returned alone.
+        stop = file_end;
+        limits.size_max = 1;
+    }
     if stop.position <= start.position {
         let is_past_last = start.position == file_end.position && file_end.offset > from;
         return Ok(if is_past_last {
@@ -269,7 +276,11 @@ async fn read_uncached(
     let wanted = ByteCount(with_header.min(open.index.end.position - start.position)).as_usize();
     let epoch = open.index.floor(start.offset).await?.epoch;
     shared.admit_read(length).await;
-    let mut read = read_to_send(&open.file.file, start.position, wanted, limits.caching).await?;
+    let mut read = if limits.is_for_repair {
+        Box::pin(read_whole_blocks(open, start.position, wanted)).await?
+    } else {
+        read_to_send(&open.file.file, start.position, wanted, limits.caching).await?
+    };
     let end = if skips_check(core, start.offset) && read.bytes.len() == wanted {
         end
     } else {
@@ -288,6 +299,22 @@ async fn read_uncached(
         }
     }
     Ok(RangeRead::Checked(Chunk::Memory(read.bytes), end.offset))
+}
+
+/// Returns the bytes of a range up to the first block with a bad sector, even one outside the range.
+async fn read_whole_blocks(
+    open: &OpenSegment<'_>,
+    position: u64,
+    len: usize,
+) -> Result<Unchecked, ReadError> {
+    let first = block_floor(position);
+    let end = block_ceil(position + ByteCount::from(len).0).min(open.index.end.position);
+    let size = ByteCount(end - first).as_usize();
+    let read = read_to_send(&open.file.file, first, size, Caching::Never).await?;
+    let skipped = ByteCount(position - first).as_usize().min(read.bytes.len());
+    let mut bytes = read.bytes.slice(skipped..);
+    bytes.truncate(len);
+    Ok(Unchecked::direct(bytes, position))
 }
 
 fn skips_check(core: &LogCore, from: Offset) -> bool {

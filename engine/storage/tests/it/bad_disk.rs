@@ -453,3 +453,54 @@ both_backends!(
         }
     }
 );
+
+/// Opens a log with 30 small batches of two records each, which have left the memory.
+async fn with_small_batches(dir: &Path) -> Node {
+    let node = Node::open(dir, 1).await;
+    let log = node.log(0);
+    log.set_config(storage::LogConfig {
+        index_interval: ByteCount(1),
+        ..log.config()
+    });
+    for seed in 0..30 {
+        append_durably(&log, &batch(2, 30, seed)).await;
+    }
+    write_out(&log, 59).await;
+    node
+}
+
+async fn read_for_repair(log: &Log, from: i64, until: i64) -> Result<ReadResult, ReadError> {
+    let limits = ReadLimits {
+        size_max: ByteCount::mib(1),
+        until: offset(until),
+        first_batch: FirstBatch::Whole,
+    };
+    log.read_for_repair(offset(from), limits).await
+}
+
+#[test]
+fn a_read_for_a_repair_finds_a_bad_sector_elsewhere_in_its_block() {
+    for position in [0, 3_600] {
+        on_sim("same-block", move |dir| async move {
+            let node = with_small_batches(&dir).await;
+            let log = node.log(0);
+            let intact = read_for_repair(&log, 20, 22).await.unwrap();
+            assert_eq!(intact.end, Some(offset(22)));
+            spoil(&only_segment(&dir, 0), position);
+            assert_damaged(&read_for_repair(&log, 20, 22).await);
+            node.close().await;
+        });
+    }
+}
+
+both_backends!(
+    a_read_for_a_repair_does_not_present_part_of_a_batch_as_a_gap,
+    |dir| async move {
+        let node = with_small_batches(&dir).await;
+        for (from, until, end) in [(20, 21, 22), (20, 22, 22), (21, 22, 22), (58, 59, 60)] {
+            let found = read_for_repair(&node.log(0), from, until).await.unwrap();
+            assert_eq!(found.end, Some(offset(end)), "{from}..{until}");
+        }
+        node.close().await;
+    }
+);

@@ -132,7 +132,7 @@ impl Partition {
             first_batch: FirstBatch::Whole,
         };
         let tombstones_removed = self.log.tombstones_removed();
-        let read = self.log.read(from, limits).await?;
+        let read = self.log.read_for_repair(from, limits).await?;
         if self.log.tombstones_removed() != tombstones_removed
             || until > self.log.positions().end
             || self.log.is_deleted(from)

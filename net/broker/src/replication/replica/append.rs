@@ -3,9 +3,12 @@
 use std::pin::pin;
 use std::rc::Rc;
 
+use bytes::Bytes;
+use record::{Batch, check_stored, empty_batch};
 use replica::{Fetch, FetchResponse, Follower, Relation};
 use runtime::{Either, Queue, race};
-use storage::CopyError;
+use storage::{CopyError, is_loss_batch, loss_batch};
+use types::{Offset, TimestampMs};
 
 use super::backlog::Entry;
 use super::{Machine, RETRY_AFTER, ReplicaDriver};
@@ -78,7 +81,7 @@ impl ReplicaDriver {
 
     /// Appends records once the log can accept them, or drops them to be fetched again. Returns
     /// `false` if the log is offline.
-    async fn copy_later(&self, records: Records) -> bool {
+    async fn copy_later(&self, mut records: Records) -> bool {
         loop {
             match self.log().copy(&records.bytes, runtime::wall_clock()) {
                 Ok(_) => return true,
@@ -122,6 +125,10 @@ impl ReplicaDriver {
                     }
                 }
                 Err(error) => {
+                    if let Some(rest) = shorten_filler(&records.bytes, self.log().positions().end) {
+                        records.bytes = rest;
+                        continue;
+                    }
                     let (id, reason) = (self.id(), with_causes(&error));
                     tracing::warn!(partition = %id, reason, "cannot append the records fetched from the leader");
                     self.backlog.discard(records);
@@ -131,4 +138,28 @@ impl ReplicaDriver {
             }
         }
     }
+}
+
+/// Makes batches begin at `end`, if that is inside a leading empty batch that a repair has written.
+/// Such a batch covers the offsets of many, so a follower that has some of those ends within it.
+fn shorten_filler(batches: &[u8], end: Offset) -> Option<Bytes> {
+    let (first, rest) = Batch::split_first(batches).ok()?;
+    let first = check_stored(first).ok()?;
+    let header = first.header();
+    let is_filler = header.record_count() == 0
+        && header.producer_id().is_none()
+        && header.max_timestamp() == TimestampMs::NONE;
+    if !is_filler || end <= first.base_offset() || end >= first.end_offset() {
+        return None;
+    }
+    let count = u32::try_from(first.end_offset().since(end)?).ok()?;
+    let epoch = header.leader_epoch()?;
+    let shortened = if is_loss_batch(header) {
+        loss_batch(end, count, epoch)
+    } else {
+        empty_batch(end, count, epoch)
+    };
+    let mut bytes = shortened.to_vec();
+    bytes.extend_from_slice(rest);
+    Some(bytes.into())
 }

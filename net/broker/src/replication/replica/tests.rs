@@ -142,3 +142,37 @@ fn a_copy_that_begins_within_a_batch_keeps_the_tombstone_mark() {
         assert_eq!(log.tombstones_removed(), end);
     });
 }
+
+/// Makes the driver a follower, and passes it the response of a leader that has removed nothing.
+async fn copy_from_leader(driver: &Rc<ReplicaDriver>, batches: bytes::Bytes) {
+    let now = runtime::now();
+    let follower = driver
+        .with_state(|it| Follower::new(it, driver.marks(), Offset::ZERO, FETCH_TIMEOUTS, now));
+    let mut follower = follower.unwrap();
+    let fetch = follower.poll(now).unwrap();
+    let marks = LeaderMarks {
+        epoch_start: Offset::ZERO,
+        high_watermark: Offset::ZERO,
+        log_start: Offset::ZERO,
+        tombstones_removed_to: Offset::ZERO,
+    };
+    assert_eq!(follower.matched(&fetch, &marks, now), Some(Step::Append));
+    driver.machine.replace(Machine::Follower(follower));
+    let mut records = Records::default();
+    records.bytes = batches;
+    driver.copy(records);
+    runtime::sleep(Duration::from_secs(1)).await;
+}
+
+#[test]
+fn a_follower_that_ends_within_a_loss_batch_continues() {
+    on_sim("within-loss", |path| async {
+        let (_directory, _store, partition) = open(path).await;
+        let driver = lead(partition);
+        for count in [3, 8] {
+            let batch = storage::loss_batch(Offset::ZERO, count, LeaderEpoch::ZERO);
+            copy_from_leader(&driver, batch).await;
+            assert_eq!(driver.log().positions().end, Offset::ZERO.advance(count));
+        }
+    });
+}
