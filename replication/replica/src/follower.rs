@@ -688,6 +688,12 @@ impl Follower {
         }
     }
 
+    /// Returns the leader's tombstone mark for the records of the latest [`Step::Append`]. A mark from
+    /// a former leader must not exceed both it and the log end offset when they are appended.
+    pub fn copied_with(&self) -> Option<Offset> {
+        self.copied_with
+    }
+
     /// Returns the current leader, or `None` if the partition has none.
     pub fn leader(&self) -> Option<NodeId> {
         self.leader

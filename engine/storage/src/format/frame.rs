@@ -165,7 +165,8 @@ pub(crate) enum Entry {
     /// offset.
     Epoch { epoch: LeaderEpoch, first: Offset },
     /// Tombstones below `removed` may be missing from the batches copied from the leader.
-    Tombstones { removed: Offset },
+    /// The log's mark rises to that offset, or falls to it if `lowers` is set.
+    Tombstones { removed: Offset, lowers: bool },
 }
 
 impl Entry {
@@ -321,8 +322,9 @@ impl Frame {
                 raw.epoch = epoch.get().into();
                 raw.first = first.get().into();
             }
-            Entry::Tombstones { removed } => {
+            Entry::Tombstones { removed, lowers } => {
                 raw.kind = KIND_TOMBSTONES;
+                raw.position = u64::from(lowers).into();
                 raw.first = removed.get().into();
             }
         }
@@ -368,7 +370,10 @@ impl Frame {
                 has_gaps: raw.flags & FLAG_GAPLESS == 0,
             },
             KIND_EPOCH => Entry::Epoch { epoch, first },
-            KIND_TOMBSTONES => Entry::Tombstones { removed: first },
+            KIND_TOMBSTONES => Entry::Tombstones {
+                removed: first,
+                lowers: raw.position.get() == 1,
+            },
             _ => return None,
         };
         Some(Self {

@@ -178,10 +178,16 @@ impl LogEnd {
                 self.has_gaps |= has_gaps;
                 self.tombstones_removed = self.tombstones_removed.max(tombstones);
             }
-            Entry::Tombstones { removed } => {
-                self.tombstones_removed = self.tombstones_removed.max(removed);
-            }
+            Entry::Tombstones { removed, lowers } => self.move_tombstone_mark(removed, lowers),
         }
+    }
+
+    fn move_tombstone_mark(&mut self, removed: Offset, lowers: bool) {
+        self.tombstones_removed = if lowers {
+            self.tombstones_removed.min(removed)
+        } else {
+            self.tombstones_removed.max(removed)
+        };
     }
 
     fn append(&mut self, extent: &Extent) {

@@ -185,6 +185,7 @@ mod tests {
             },
             Entry::Tombstones {
                 removed: offset(34),
+                lowers: false,
             },
         ];
         let frame = |entry| Frame {

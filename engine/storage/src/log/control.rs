@@ -2,6 +2,7 @@
 
 use types::{LeaderEpoch, Offset};
 
+use super::copy::pending_removal;
 use super::handle::Log;
 use crate::error::{Error, Offline};
 use crate::format::Entry;
@@ -67,7 +68,25 @@ impl Log {
     /// This does not wait, but the entry is journaled before any batch that is copied later.
     pub fn set_tombstones_removed(&self, removed: Offset) {
         if removed > self.tombstones_removed() {
-            self.submit_entry(Entry::Tombstones { removed });
+            self.submit_entry(Entry::Tombstones {
+                removed,
+                lowers: false,
+            });
+        }
+    }
+
+    /// Lowers an inherited [`Log::tombstones_removed`] to `limit`, but not below the log end offset.
+    ///
+    /// The mark promises that the values which were deleted below it are gone. Call this before the
+    /// log gets records of which that is true only below `limit`. It takes effect at once, and is
+    /// journaled before those records.
+    pub fn limit_tombstones_removed(&self, limit: Offset) {
+        let inherited = pending_removal(&self.core.state.borrow());
+        if inherited.is_some_and(|it| it > limit) {
+            self.submit_entry(Entry::Tombstones {
+                removed: limit.max(self.positions().end),
+                lowers: true,
+            });
         }
     }
 

@@ -198,15 +198,21 @@ fn has_gap(batches: &[(CheckedBatch<'_>, LeaderEpoch)], mut end: Offset) -> bool
 }
 
 /// Returns the leader's [`Log::tombstones_removed`], unless the log has already reached it.
-fn pending_removal(state: &LogState) -> Option<Offset> {
-    let submitted = state
-        .controls
-        .iter()
-        .filter_map(|control| match control.entry {
-            Entry::Tombstones { removed } => Some(removed),
-            _ => None,
-        });
-    let removed = submitted.fold(state.staged_end.tombstones_removed, Offset::max);
+pub(super) fn pending_removal(state: &LogState) -> Option<Offset> {
+    let mut removed = state.staged_end.tombstones_removed;
+    for control in &state.controls {
+        if let Entry::Tombstones {
+            removed: to,
+            lowers,
+        } = control.entry
+        {
+            removed = if lowers {
+                removed.min(to)
+            } else {
+                removed.max(to)
+            };
+        }
+    }
     (removed > state.offsets.end()).then_some(removed)
 }
 

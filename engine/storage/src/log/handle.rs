@@ -15,6 +15,7 @@ use crate::config::LogConfig;
 use crate::disk::fs;
 use crate::error::{Error, Offline, ReadError};
 use crate::faults::{FaultKind, LogFault};
+use crate::format::Entry;
 use crate::log_id::LogId;
 use crate::producers::ActiveProducer;
 use crate::segment::load_roll_base;
@@ -305,8 +306,13 @@ impl Log {
     /// received it earlier would mistake uncompacted records for compacted ones.
     pub fn tombstones_removed(&self) -> Offset {
         let state = self.core.state.borrow();
-        let before = state.tombstones_before_commit;
-        before.unwrap_or(state.staged_end.tombstones_removed)
+        let limits = state.controls.iter().filter_map(|it| match it.entry {
+            Entry::Tombstones { removed, lowers } => lowers.then_some(removed),
+            _ => None,
+        });
+        limits
+            .chain(state.tombstones_before_commit)
+            .fold(state.staged_end.tombstones_removed, Offset::min)
     }
 
     /// Returns the largest epoch at or below `epoch` with its end offset, or `None` if there is

@@ -552,3 +552,28 @@ both_backends!(
         assert!(was_interrupted);
     }
 );
+
+both_backends!(
+    a_log_that_was_elected_during_its_copy_does_not_pass_for_compacted,
+    |dir| async move {
+        let node = open(&dir, 2).await;
+        let log = node.log(0);
+        log.set_tombstones_removed(offset(90));
+        copy_durably(&log, &[leader_batch(0, 50, 0, 1)]).await;
+        for (limit, wanted) in [(95, 90), (70, 70), (0, 50)] {
+            log.limit_tombstones_removed(offset(limit));
+            assert_eq!(log.tombstones_removed(), offset(wanted));
+        }
+        copy_durably(&log, &[leader_batch(50, 5, 1, 2)]).await;
+        // The other replica has removed a tombstone that may have deleted one of those values.
+        node.log(1).set_tombstones_removed(offset(60));
+        copy_durably(&node.log(1), &[leader_batch(0, 50, 0, 1)]).await;
+        let node = reopen(node, &dir, 2).await;
+        let (from, until) = (offset(50), offset(55));
+        let found = crate::damage::found_in(&node.log(0), from, until).await;
+        let found = found.unwrap();
+        assert_eq!(found.tombstones_removed, from);
+        assert!(!node.log(1).is_compacted_alike(&found, from, until));
+        node.close().await;
+    }
+);

@@ -276,6 +276,10 @@ impl Partition {
             if let Role::Leader(epoch) = self.role.get() {
                 self.last_led.set(Some((epoch, self.high_watermark())));
             }
+            if role != Role::Follower {
+                // An unclean election may have chosen this replica in the middle of a copy.
+                self.log.limit_tombstones_removed(Offset::ZERO);
+            }
             self.role.set(role);
             if self.is_mirror() {
                 self.stale_at.set(runtime::now().after(COPIER_GRACE));

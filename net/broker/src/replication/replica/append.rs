@@ -35,6 +35,9 @@ impl ReplicaDriver {
     pub(super) fn copy(self: &Rc<Self>, records: Records) {
         if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
             self.inherit(follower);
+            if let Some(mark) = follower.copied_with() {
+                self.log().limit_tombstones_removed(mark);
+            }
         }
         let is_copied = records.bytes.is_empty()
             || self
@@ -119,8 +122,9 @@ impl ReplicaDriver {
                         return false;
                     }
                     // The reset has dropped the mark, and a log that has passed it inherits none.
-                    if let Machine::Follower(follower) = &*self.machine.borrow() {
-                        let mark = follower.inherited_state().tombstones_removed_to;
+                    if let Machine::Follower(follower) = &*self.machine.borrow()
+                        && let Some(mark) = follower.copied_with()
+                    {
                         self.log().set_tombstones_removed(mark);
                     }
                 }

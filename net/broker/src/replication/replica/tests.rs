@@ -176,3 +176,21 @@ fn a_follower_that_ends_within_a_loss_batch_continues() {
         }
     });
 }
+
+#[test]
+fn a_former_leaders_tombstone_mark_does_not_cover_the_records_of_another_leader() {
+    on_sim("former-mark", |path| async {
+        let (_directory, _store, partition) = open(path).await;
+        let inherited = Offset::ZERO.advance(100);
+        partition.set_role(crate::partition::Role::Follower);
+        partition.log().set_tombstones_removed(inherited);
+        runtime::sleep(Duration::from_secs(1)).await;
+        let driver = lead(partition);
+        assert_eq!(driver.log().tombstones_removed(), Offset::ZERO);
+        for end in [0, 3].map(|it| Offset::ZERO.advance(it)) {
+            driver.log().set_tombstones_removed(inherited);
+            copy_from_leader(&driver, record::empty_batch(end, 3, LeaderEpoch::ZERO)).await;
+            assert_eq!(driver.log().tombstones_removed(), end);
+        }
+    });
+}

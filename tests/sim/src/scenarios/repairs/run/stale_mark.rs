@@ -1,4 +1,4 @@
-//! A follower that is elected in the middle of its copy has a tombstone mark beyond its log end.
+//! A follower that is elected in the middle of its copy must give up its tombstone mark.
 //!
 //! This step may follow a loss of records, so it judges only a key that it has written itself.
 
@@ -29,6 +29,13 @@ impl Run {
         let is_stale = self.elect_during_copy()?;
         self.heal()?;
         let value = self.put(b'M')?;
+        for &node in &self.replicas {
+            let mark = self.replica(node).map(|it| it.log().tombstones_removed());
+            if mark.is_some_and(|it| it.get() > value) {
+                let what = format!("node {node} has the new value {value} below its mark");
+                return fail("recovery", what);
+            }
+        }
         let leader = self.leader().unwrap_or(self.replicas[1]);
         let follower = self.replicas[usize::from(leader == self.replicas[0])];
         let voter = self.cluster.ids()[self.replicas.len()];
