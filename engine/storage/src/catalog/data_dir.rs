@@ -23,12 +23,17 @@ pub const UNKNOWN_LOGS_HINT: &str = "no record is lost and nothing deletes these
 /// The name of the file that holds the ID of the last run that shut down cleanly.
 const STOPPED_RUN: &str = "stopped";
 
+/// The name of the clean shutdown marker.
+const CLEAN_NAME: &str = "clean";
+
 /// A locked data directory, owned by the first shard.
 #[derive(Debug)]
 pub struct DataDir {
     layout: Layout,
     meta: Meta,
     shutdown: Shutdown,
+    /// The generation in the clean shutdown marker that this run has found.
+    clean_generation: Option<u32>,
     /// The machine's current boot ID, or zero if it is unknown.
     boot: u64,
     pub(super) has_removed: Cell<bool>,
@@ -38,8 +43,8 @@ pub struct DataDir {
 impl DataDir {
     /// Opens a data directory and starts a new run. An empty or missing directory is initialized.
     ///
-    /// The clean shutdown marker is durably removed before this returns. Fails if the directory is
-    /// locked, damaged, in a newer format, owned by another node, or not a data directory.
+    /// Fails if the directory is locked, damaged, in a newer format, owned by another node, or not a
+    /// data directory.
     pub async fn open(path: &Path, node: NodeId) -> Result<Self, Error> {
         Self::open_in_cluster(path, node, None).await
     }
@@ -73,8 +78,12 @@ impl DataDir {
             generation: meta.generation + 1,
             ..meta
         };
-        let take_marker = async || take_clean_marker(path, meta.generation - 1).await;
-        let shutdown = with_spare_journals(path, take_marker).await?;
+        let clean_generation = read_clean_marker(path).await?;
+        let shutdown = if clean_generation == Some(meta.generation - 1) {
+            Shutdown::Clean
+        } else {
+            Shutdown::Unclean
+        };
         let boot = runtime::boot_id().map_or(0, NonZeroU64::get);
         // The previous boot ID is the evidence of a power failure, so it is kept until
         // `clear_power_failure` is called.
@@ -103,6 +112,7 @@ impl DataDir {
             layout,
             meta,
             shutdown,
+            clean_generation,
             boot,
             _lock: lock,
         })
@@ -248,7 +258,7 @@ impl DataDir {
     ///
     /// Fails if a journal is damaged or has a newer format, or on an I/O error.
     pub async fn read_journals(&self) -> Result<Vec<FoundJournal>, Error> {
-        Box::pin(recovery::read_journals(&self.layout, self.shutdown)).await
+        Box::pin(recovery::read_journals(&self.layout, self.clean_generation)).await
     }
 
     /// Lists the shards that have a journal.
@@ -263,7 +273,19 @@ impl DataDir {
     /// independently.
     pub async fn persist_ends(&self, replayed: &Replayed) -> Result<(), Error> {
         let write = async || recovery::write_ends(&self.layout, replayed.all().collect()).await;
-        with_spare_journals(self.layout.path(), write).await
+        let root = self.layout.path();
+        with_spare_journals(root, write).await?;
+        if self.clean_generation.is_none() {
+            return Ok(());
+        }
+        // Until now, another start would have needed the marker to judge the same journals.
+        let marker = root.join(CLEAN_NAME);
+        let remove = async || {
+            let removed = fs::remove_if_there(&marker).await;
+            removed.map_err(Error::io("removal", &marker))?;
+            fs::sync_dir(root).await
+        };
+        Box::pin(with_spare_journals(root, remove)).await
     }
 
     /// Finds the logs whose directory is missing.
@@ -398,14 +420,20 @@ impl DataDir {
         retired.and(removed).and(self.record_journals().await)
     }
 
-    /// Writes the clean shutdown marker.
+    /// Writes the clean shutdown marker, and records how far each journal is synced.
     pub async fn close_clean(self) -> Result<(), Error> {
         let marker = clean_marker(self.meta.generation);
-        match self.write("clean", &marker).await {
+        match self.write(CLEAN_NAME, &marker).await {
             // Without the marker, the next start merely replays empty journals.
-            Err(error) if error.is_disk_full() => Ok(()),
-            written => written,
+            Err(error) if error.is_disk_full() => {}
+            written => written?,
         }
+        // Damage can take a journal's closing write together with its last chunk. Every record is
+        // durable, so an error is no reason to fail the shutdown.
+        if let Err(error) = Box::pin(recovery::record_journals(&self.layout)).await {
+            tracing::warn!(%error, "the next start may not notice damage at the end of a journal");
+        }
+        Ok(())
     }
 }
 
@@ -507,26 +535,23 @@ async fn lock(path: &Path) -> Result<DirLock, Error> {
     }
 }
 
-/// The marker includes the generation, so that a stale marker that reappears after a crash is
-/// ignored.
+/// The marker includes the generation, so that it says nothing about later runs.
 fn clean_marker(generation: u32) -> Vec<u8> {
     format!("clean {generation}\n").into_bytes()
 }
 
-async fn take_clean_marker(root: &Path, generation: u32) -> Result<Shutdown, Error> {
-    let path = root.join("clean");
+/// Returns the generation in the marker, if there is one. A damaged marker yields 0, which no run has.
+async fn read_clean_marker(root: &Path) -> Result<Option<u32>, Error> {
+    let path = root.join(CLEAN_NAME);
     if !fs::exists(&path).await? {
-        return Ok(Shutdown::Unclean);
+        return Ok(None);
     }
     let content = Salvaged::read_file(root, &path, ByteCount::kib(4)).await;
     let content = content.map_err(Error::io("read", &path))?.bytes;
-    fs::remove_file(&path).await?;
-    fs::sync_dir(root).await?;
-    Ok(if content == clean_marker(generation) {
-        Shutdown::Clean
-    } else {
-        Shutdown::Unclean
-    })
+    let text = String::from_utf8_lossy(&content);
+    let line = text.strip_suffix('\n');
+    let generation = line.and_then(|it| it.strip_prefix("clean ")?.parse::<u32>().ok());
+    Ok(Some(generation.unwrap_or(0)))
 }
 
 /// Truncates the last segment in `directory` to its exact length, as if it had been rolled.

@@ -1,6 +1,6 @@
 //! Ends a journal at a clean shutdown, with the proof that its last write was not torn.
 //!
-//! The `clean` marker is not enough for that, because even a start that fails removes it.
+//! The `clean` marker is not enough for that, because it does not say where the journal ends.
 
 use runtime::Synced;
 

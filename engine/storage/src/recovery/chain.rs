@@ -135,7 +135,7 @@ pub(crate) async fn read_newest(
     // writes no such head if no file is free, or if other shards still need the journal's copies.
     let ends_with_head = newest.last == head.sequence;
     // Only the first and the closing head of a run need no earlier file. The `clean` marker has no say,
-    // because even a start that fails removes it.
+    // because a full disk can prevent it.
     let is_closing_head = head.live_from == head.sequence.counter && head.live_from > 1;
     let is_closed = ends_with_head && is_closing_head;
     if !is_closed {

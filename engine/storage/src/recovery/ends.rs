@@ -7,7 +7,8 @@
 //!
 //! The file is a journal head without chunks. Its run identifies the valid journals, and its
 //! counter is zero. Once the stores are open, it also lists their journals, so that a lost one does not
-//! pass for one that the run never began. See docs/formats/journal.md.
+//! pass for one that the run never began. A clean shutdown adds where they end. See
+//! docs/formats/journal.md.
 
 use std::io;
 use std::path::Path;
@@ -35,7 +36,7 @@ pub(crate) async fn write(layout: &Layout, ends: Vec<LogEnd>) -> Result<(), Erro
     fs::write_file_durably(&layout.ends(), &encode(&head)).await
 }
 
-/// Durably adds the journals that this run has begun to its file. This needs no free space, unless the
+/// Durably records how far each journal of this run is synced. This needs no free space, unless the
 /// file system copies on write.
 pub(crate) async fn record_journals(layout: &Layout) -> Result<(), Error> {
     let head = read(layout)

@@ -39,14 +39,15 @@ impl FoundJournal {
 /// The copies of one shard's chunks, by counter.
 type Copies = BTreeMap<u64, ChunkCopy>;
 
+/// Reads all journals. `clean_generation` is the generation in the clean shutdown marker.
 pub(crate) async fn read_journals(
     layout: &Layout,
-    last: Shutdown,
+    clean_generation: Option<u32>,
 ) -> Result<Vec<FoundJournal>, Error> {
     let shards = list_journals(layout).await?;
     let read = async || {
         Box::pin(confirm_damage(async || {
-            read_all(layout, &shards, last).await
+            read_all(layout, &shards, clean_generation).await
         }))
         .await
     };
@@ -56,10 +57,16 @@ pub(crate) async fn read_journals(
 async fn read_all(
     layout: &Layout,
     shards: &[ShardId],
-    last: Shutdown,
+    clean_generation: Option<u32>,
 ) -> Result<Vec<FoundJournal>, Error> {
     let ends = ends::read(layout).await?;
     let run = ends.as_ref().map(|it| it.sequence.run);
+    // Starts that have failed since that run do not count. Its marker has a higher generation than
+    // its journals if it has skipped some after a restore.
+    let last = match (run, clean_generation) {
+        (Some(run), Some(clean)) if clean >= run.generation => Shutdown::Clean,
+        _ => Shutdown::Unclean,
+    };
     let mut journals = Vec::new();
     let mut copies: BTreeMap<ShardId, Copies> = BTreeMap::new();
     for some in shards.chunks(CONCURRENCY) {

@@ -244,11 +244,19 @@ fn a_truncated_newest_file_is_reported_if_it_may_have_lost_a_chunk() {
     }
 }
 
+/// Stops cleanly but leaves `ends` as it was, like releases up to 0.6.0.
+async fn close_without_recording(dir: &Path, node: Node) {
+    let path = dir.join("data/ends");
+    let before = this_node().content(&path);
+    node.close().await;
+    runtime::write_file_durably(&path, &before).await.unwrap();
+}
+
 #[test]
 fn a_clean_stop_without_a_closing_head_hides_no_damage() {
     for is_truncated in [false, true] {
         on_sim("unclosed", move |dir| async move {
-            with_three_batches(&dir).await.close().await;
+            close_without_recording(&dir, with_three_batches(&dir).await).await;
             // A ring without a free file gets no closing head.
             let closing = newest_file(&dir).await;
             runtime::remove_file(&closing).await.unwrap();
@@ -270,15 +278,45 @@ fn a_flipped_bit_in_the_last_write_before_a_clean_stop_is_not_taken_for_a_torn_w
     on_sim("unclosed_end", |dir| async move {
         let node = with_three_batches(&dir).await;
         let body = read_all(&node.log(0)).await.pop().unwrap().body;
-        node.close().await;
+        close_without_recording(&dir, node).await;
         let closing = newest_file(&dir).await;
         runtime::remove_file(&closing).await.unwrap();
         let newest = newest_file(&dir).await;
         let content = this_node().content(&newest);
         let position = content.windows(body.len()).position(|it| it == body);
-        flip(&newest, u64::try_from(position.unwrap()).unwrap()).await;
-        let opened = Node::open_with(&dir, tiny_options(), 1, config()).await;
-        assert!(matches!(opened, Err(Error::JournalDamaged { .. })));
+        let position = u64::try_from(position.unwrap()).unwrap();
+        flip(&newest, position).await;
+        drop(DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap());
+        assert_damage_is_reported(&dir).await;
+        flip(&newest, position).await;
+        let node = Node::open(&dir, 1).await;
+        assert_eq!(read_all(&node.log(0)).await.len(), 3);
+        assert!(!runtime::exists(&dir.join("data/clean")).await.unwrap());
+    });
+}
+
+#[test]
+fn the_marker_of_an_earlier_run_does_not_turn_a_torn_write_into_damage() {
+    on_sim("stale_marker", |dir| async move {
+        Node::open(&dir, 1).await.close().await;
+        let path = dir.join("data/clean");
+        let marker = this_node().content(&path);
+        with_three_batches(&dir).await.kill();
+        runtime::write_file_durably(&path, &marker).await.unwrap();
+        flip(&newest_file(&dir).await, (HEAD_BLOCKS + 2) * 4096 + 1_000).await;
+        let node = Node::open(&dir, 1).await;
+        assert_eq!(read_all(&node.log(0)).await.len(), 2);
+    });
+}
+
+#[test]
+fn every_start_notices_the_loss_of_the_last_chunk_together_with_the_closing_write() {
+    on_sim("erased_end", |dir| async move {
+        with_unfinished_spare_file(&dir).await.close().await;
+        let path = dir.join("data/shard-0/journal-0");
+        corrupt(&path, HEAD_BLOCKS + 2..HEAD_BLOCKS + 4).await;
+        runtime::remove_file(&dir.join("data/clean")).await.unwrap();
+        assert_damage_is_reported(&dir).await;
     });
 }
 
@@ -306,7 +344,7 @@ fn every_start_refuses_a_damaged_last_write_after_a_clean_stop_without_a_free_fi
     // The first byte is in the chunk's header, and the second in its batch.
     for byte in [32, 1_000] {
         on_sim("no_free_file", move |dir| async move {
-            with_unfinished_spare_file(&dir).await.close().await;
+            close_without_recording(&dir, with_unfinished_spare_file(&dir).await).await;
             let path = dir.join("data/shard-0/journal-0");
             let position = (HEAD_BLOCKS + 2) * 4096 + byte;
             flip(&path, position).await;

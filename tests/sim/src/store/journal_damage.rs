@@ -256,7 +256,7 @@ fn replay(
             }
             let mut ends = Box::pin(stores::inspect(1, logs)).await;
             if is_clean && matches!(ends, Err(Error::JournalDamaged { .. })) {
-                // The refused start has removed the marker, which must not change the verdict.
+                // A refused start must leave the evidence for the next one.
                 ends = Box::pin(stores::inspect(1, logs)).await;
                 assert!(ends.is_err(), "only the first start refuses the journal");
             }
