@@ -300,6 +300,10 @@ fn damaged(shard: ShardId, file: &JournalFile, position: u64) -> Error {
 
 /// Checks the files without a valid head. A crash can tear the newest head before any chunk follows
 /// it. If a chunk does follow, the head had been synced and the journal is damaged.
+///
+/// Unreadable blocks can hide such a chunk only if they have also taken its head. A head that is
+/// readable but invalid is torn, or its file was never finished. If separate faults have destroyed
+/// both its copies and every chunk, the seal or `ends` reports the file as lost (rule 8).
 async fn check_headless(
     shard: ShardId,
     files: &[JournalFile],
@@ -310,8 +314,15 @@ async fn check_headless(
     }
     for file in files {
         let mut window = Window::new(file);
+        let headers = window.at(0, HEADERS_SIZE).await;
+        let headers = headers.map_err(Error::io("read", &file.path))?;
+        // Version 1 has only one copy of a head, so a single flipped bit can destroy it.
+        let has_one_copy = missing.run.secret.is_none();
+        let announced = headers.and_then(announced_head_size);
+        let head_end = announced.filter(|_| !has_one_copy).unwrap_or(HEADERS_SIZE);
         let is_damaged = has_later_synced_chunk(&mut window, 0, missing).await;
-        let may_hide_chunk = window.is_unreadable(HEADERS_SIZE..file.size);
+        let may_hide_head = has_one_copy || window.is_unreadable(0..head_end);
+        let may_hide_chunk = may_hide_head && window.is_unreadable(head_end..file.size);
         if is_damaged.map_err(Error::io("read", &file.path))? || may_hide_chunk {
             return Err(damaged(shard, file, 0));
         }

@@ -380,6 +380,51 @@ fn a_bad_sector_in_an_unfinished_spare_file_is_no_damage() {
 }
 
 #[test]
+fn a_bad_sector_in_a_spare_file_without_a_head_is_no_damage() {
+    for block in [0, 1, 2, 3, 4, 10, 63] {
+        on_sim("headless", move |dir| async move {
+            with_three_batches(&dir).await.kill();
+            // A power failure can undo the first write to a new file, or tear a head.
+            let unfinished = dir.join("data/shard-0/journal-1");
+            let zeros = vec![0; 256 * 1024];
+            runtime::write_file_durably(&unfinished, &zeros)
+                .await
+                .unwrap();
+            let torn = dir.join("data/shard-0/journal-2");
+            corrupt(&torn, 0..2).await;
+            spoil(&unfinished, block * 4096);
+            spoil(&torn, block * 4096);
+            let node = Node::open(&dir, 1).await;
+            assert_eq!(read_all(&node.log(0)).await.len(), 3);
+        });
+    }
+}
+
+#[test]
+fn an_unreadable_newest_file_is_reported_even_without_a_seal() {
+    // The damage begins at the headers or at the tables.
+    for block in [0, 2] {
+        on_sim("unsealed", move |dir| async move {
+            switch_files_and_kill(&dir, DiskError::Full).await;
+            let newest = newest_file(&dir).await;
+            this_node().make_unreadable(&newest, block * 4096..10 * 4096);
+            assert_damage_is_reported(&dir).await;
+        });
+    }
+}
+
+#[test]
+fn a_newest_file_with_a_corrupt_head_and_an_unreadable_chunk_is_reported() {
+    on_sim("hidden_chunk", |dir| async move {
+        switch_files_and_kill(&dir, DiskError::Delay(Duration::from_millis(1))).await;
+        let newest = newest_file(&dir).await;
+        corrupt(&newest, 0..HEAD_BLOCKS).await;
+        spoil(&newest, HEAD_BLOCKS * 4096);
+        assert_damage_is_reported(&dir).await;
+    });
+}
+
+#[test]
 fn a_bad_sector_behind_a_closing_head_is_no_damage_after_an_aborted_start() {
     on_sim("aborted_start", |dir| async move {
         with_three_batches(&dir).await.close().await;
