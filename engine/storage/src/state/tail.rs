@@ -202,7 +202,13 @@ impl Tail {
     /// Iterates over the batches, starting with the one that contains `offset` or the next one
     /// after it.
     pub(crate) fn from(&self, offset: Offset) -> impl Iterator<Item = &TailBatch> {
-        let index = self.batches.partition_point(|batch| batch.next <= offset);
+        let is_before = |batch: &TailBatch| batch.next <= offset;
+        // Rounds and consumers mostly want the last batches. With many logs, each step of a binary
+        // search would be a cache miss.
+        let index = match self.batches.iter().rev().take(4).position(is_before) {
+            Some(wanted) => self.batches.len() - wanted,
+            None => self.batches.partition_point(is_before),
+        };
         self.batches.range(index..)
     }
 
