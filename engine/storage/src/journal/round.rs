@@ -59,6 +59,7 @@ pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Resu
         is_limited: false,
         is_napping: false,
         pacer: Pacer::default(),
+        last_round: (runtime::coarse_now(), runtime::busy_time()),
     };
     (shared.layout).exchange(|it| it.join(shared.shard, rounds.wakeup.waker()));
     loop {
@@ -132,6 +133,8 @@ struct Rounds {
     is_napping: bool,
     /// Spaces out this shard's rounds while the disk has no such limit.
     pacer: Pacer,
+    /// The end of the last round, and the shard's total busy time at that point.
+    last_round: (Monotonic, Duration),
 }
 
 impl Rounds {
@@ -389,6 +392,7 @@ impl Rounds {
             self.complete(deferred);
         }
         let ended = runtime::now();
+        let (awake, asleep) = self.take_activity(ended);
         let round = Round {
             due: turn.due,
             began,
@@ -396,6 +400,8 @@ impl Rounds {
             size: turn.load.size,
             carried: turn.load.appends,
             arrived: shared.queues.backlog.count(),
+            awake,
+            asleep,
         };
         shared.layout.exchange(|exchange| {
             exchange.record_written(shared.shard, counter);
@@ -414,6 +420,14 @@ impl Rounds {
         }
         self.end_sync(counter, ended.since(began), chunk.staged);
         Ok(())
+    }
+
+    /// Returns the times for which the shard has been awake and asleep since the last round.
+    fn take_activity(&mut self, now: Monotonic) -> (Duration, Duration) {
+        let busy_time = runtime::busy_time();
+        let (then, before) = std::mem::replace(&mut self.last_round, (now, busy_time));
+        let awake = busy_time.saturating_sub(before);
+        (awake, now.since(then).saturating_sub(awake))
     }
 
     /// Encodes one write. It begins with the offered chunks, or for a deferred chunk with the existing

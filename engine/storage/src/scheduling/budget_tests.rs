@@ -288,6 +288,8 @@ fn round(began: u64, ended: u64, size: u64) -> Round {
         size,
         carried: 1,
         arrived: 0,
+        awake: Duration::ZERO,
+        asleep: Duration::ZERO,
     }
 }
 

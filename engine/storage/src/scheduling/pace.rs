@@ -21,7 +21,7 @@ use super::naps::{NAP_MARGIN, PAUSE_MIN};
 /// not overlap, so lingering begins at a load of one more, where the journal is idle 2% of the time.
 const FREE_LOAD: u32 = 2;
 
-/// The longest interval between tokens, in round times.
+/// The longest interval between tokens, in round times, unless the shard is busy.
 const INTERVAL_FACTOR_MAX: u32 = 4;
 
 /// The same as a time, which never delays a journal that syncs 1,000 times a second. On a slow
@@ -37,7 +37,8 @@ const SMOOTHING: u32 = 16;
 /// A round starts without lingering once this many bytes are waiting.
 pub(crate) const LINGER_BYTES_MAX: u64 = 128 * 1024;
 
-/// The longest that a round waits for work in progress: direct writes, or the rest of a request.
+/// The longest that a round waits for work in progress: direct writes, the rest of a request, or the
+/// other requests of a busy shard.
 pub(crate) const GATHERING_MAX: Duration = Duration::from_millis(2);
 
 /// The number of rounds in a period of [`Clients`].
@@ -55,6 +56,9 @@ pub(crate) struct Round {
     /// The number of its appends, and of those that came in meanwhile.
     pub(crate) carried: u64,
     pub(crate) arrived: u64,
+    /// The times for which its writer has been awake and asleep since its own previous round.
+    pub(crate) awake: Duration,
+    pub(crate) asleep: Duration,
 }
 
 /// The conditions for starting a delayed round. The first one to be met ends the wait.
@@ -102,6 +106,9 @@ pub(crate) struct Pacer {
     period: Duration,
     /// The moving average of the appends in a round, in thousandths.
     appends: u64,
+    /// The moving averages of [`Round::awake`] and [`Round::asleep`].
+    awake: Duration,
+    asleep: Duration,
     clients: Clients,
     /// The number of appends that are expected to wait concurrently.
     expected: u64,
@@ -158,6 +165,8 @@ impl Pacer {
         self.period = smooth(self.period, began.since(self.last_began).min(WINDOW));
         self.last_began = self.last_began.max(began);
         self.round_time = smooth(self.round_time, round.ended.since(began).min(INTERVAL_MAX));
+        self.awake = smooth(self.awake, round.awake.min(WINDOW));
+        self.asleep = smooth(self.asleep, round.asleep.min(WINDOW));
         let weight = u64::from(SMOOTHING);
         self.appends = (self.appends * (weight - 1) + carried * 1000) / weight;
         // The bucket never goes below empty, because a round only starts early for a good reason.
@@ -168,7 +177,14 @@ impl Pacer {
         let load = u128::from(self.appends) * self.round_time.as_nanos();
         let load = u32::try_from(load / self.period.as_nanos().max(1)).unwrap_or(u32::MAX);
         let factor = load.saturating_sub(FREE_LOAD * 1000);
-        (self.round_time * factor.min(INTERVAL_FACTOR_MAX * 1000) / 1000).min(INTERVAL_MAX)
+        (self.round_time * factor / 1000).min(self.interval_max())
+    }
+
+    /// A shard that is mostly awake needs the CPU time that fewer rounds save.
+    fn interval_max(&self) -> Duration {
+        let usual = (self.round_time * INTERVAL_FACTOR_MAX).min(INTERVAL_MAX);
+        let nanos = usual.as_nanos() * self.awake.as_nanos() / self.asleep.as_nanos().max(1);
+        Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)).clamp(usual, GATHERING_MAX)
     }
 }
 

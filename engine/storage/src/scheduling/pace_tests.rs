@@ -75,6 +75,8 @@ fn round(began: Monotonic, ended: Monotonic, carried: u64) -> Round {
         size: 100,
         carried,
         arrived: 0,
+        awake: Duration::ZERO,
+        asleep: MS,
     }
 }
 
@@ -136,7 +138,12 @@ fn at(us: u64) -> Monotonic {
 }
 
 /// Simulates appends that arrive at fixed times, independently of responses.
-fn open_loop(arrivals: &[Monotonic], mut disk: impl Disk) -> Outcome {
+fn open_loop(arrivals: &[Monotonic], disk: impl Disk) -> Outcome {
+    open_loop_at(0, arrivals, disk)
+}
+
+/// Does the same on a shard that is awake for a percentage of the time.
+fn open_loop_at(busy: u32, arrivals: &[Monotonic], mut disk: impl Disk) -> Outcome {
     let mut budget = with_syncs(None);
     let mut outcome = Outcome::default();
     let mut next = 0;
@@ -161,6 +168,8 @@ fn open_loop(arrivals: &[Monotonic], mut disk: impl Disk) -> Outcome {
         }
         let round = Round {
             arrived: (arrived_by(ended) - next - carried) as u64,
+            awake: ended.since(free) * busy / 100,
+            asleep: ended.since(free) * (100 - busy) / 100,
             ..round(began, ended, carried as u64)
         };
         record(&mut budget, round);
@@ -204,6 +213,15 @@ fn rounds_become_fewer_as_idle_time_runs_out() {
     });
     assert!(rounds[0] > 5_000 && rounds[2] < 2_200, "{rounds:?}");
     assert!(rounds[0] > rounds[1] && rounds[1] > rounds[2], "{rounds:?}");
+}
+
+#[test]
+fn a_busy_shard_lingers_for_up_to_two_milliseconds() {
+    let (many, few) = (arrivals(40_000, 0..1), arrivals(5_000, 0..1));
+    let rounds = [50, 100].map(|busy| open_loop_at(busy, &many, steady(SYNC * 2)).rounds);
+    assert!((1_000..1_250).contains(&rounds[0]), "{rounds:?}");
+    assert!((500..700).contains(&rounds[1]), "{rounds:?}");
+    assert_eq!(open_loop_at(100, &few, steady(SYNC * 2)).delayed.len(), 0);
 }
 
 #[test]
