@@ -75,6 +75,10 @@ struct Run {
 pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let mut rng = Rng::new(seed);
     let plan = Plan::draw(&mut rng);
+    run_plan(seed, plan, rng, verbosity)
+}
+
+fn run_plan(seed: u64, plan: Plan, mut rng: Rng, verbosity: Verbosity) -> Outcome {
     let simulation = Rc::new(Simulation::new(seed));
     // Clients do not bootstrap from a controller.
     let cluster = Cluster::new(&simulation, plan.nodes, &rng, |all| {
@@ -87,7 +91,7 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
         let mut config = draw_config(plan.directories, &settings, &mut rng);
         // The clients read from memory, so only the scrubber meets the faults of reads.
         config.scrubber_period = SCRUBBER_PERIOD;
-        if plan.damages_batches() {
+        if plan.damages_batches() || plan.fault == Fault::HungReads {
             // A small journal makes the node write its segments soon.
             config.journal_size_max = ByteCount::kib(1024);
         }
@@ -141,6 +145,9 @@ impl Run {
         if self.plan.damages_batches() {
             // The first records are only in the journal, where this fault has nothing to damage.
             self.expect("no segment is closed", Self::has_closed_segment)?;
+        } else if self.plan.fault == Fault::HungReads {
+            // Nothing reads a directory without a segment, so no read would hang.
+            self.expect("a directory has no segment", Self::has_segments_everywhere)?;
         }
 
         let (epochs, start) = (self.leader_epochs(), self.simulation().now());
@@ -194,6 +201,14 @@ impl Run {
     fn has_closed_segment(&self) -> bool {
         let segments = damage::segments(self.cluster.host(self.plan.victim), "logs");
         (segments.windows(2)).any(|it| it[0].log == it[1].log && it[0].size > 0)
+    }
+
+    fn has_segments_everywhere(&self) -> bool {
+        let segments = damage::segments(self.cluster.host(self.plan.victim), "logs");
+        let config = self.cluster.node(self.plan.victim).config();
+        config.data_dirs.iter().all(|directory| {
+            (segments.iter()).any(|it| it.size > 0 && it.path.starts_with(directory))
+        })
     }
 
     fn leader_epochs(&self) -> Vec<LeaderEpoch> {
@@ -453,5 +468,21 @@ impl Run {
         if let Some(what) = lost {
             self.violate("acknowledged", &what);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hung_reads_are_reported_although_the_clients_write_little() {
+        let seed = 32_042;
+        let mut rng = Rng::new(seed);
+        let plan = std::iter::repeat_with(|| Plan::draw(&mut rng))
+            .find(|it| it.fault == Fault::HungReads && it.directories == Directories::Two)
+            .unwrap();
+        let violations = run_plan(seed, plan, rng, Verbosity::Outcome).violations;
+        assert!(violations.is_empty(), "{violations:?}");
     }
 }
