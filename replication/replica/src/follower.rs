@@ -306,6 +306,15 @@ impl Follower {
         if is_first && self.is_unconfirmed(fetch, leader) {
             return self.restart_at_tier(fetch, leader, now);
         }
+        if fetch.offset == leader.log_start && self.may_diverge_earlier() {
+            if !self.is_latest(fetch) {
+                return None;
+            }
+            // The log end offset stays, so the leader may go on counting on it (invariant 4).
+            self.state = State::Writing;
+            let (at, keeps_copy) = (leader.log_start, false);
+            return Some(Step::Restart { at, keeps_copy });
+        }
         // Each replica of a tiered partition decides for itself what it keeps.
         let log_start = self.tier.map_or(leader.log_start, |_| Offset::ZERO);
         let marks = self.leader_marks.get_or_insert(LeaderMarks {
@@ -539,7 +548,12 @@ impl Follower {
             Step::Restart { at, keeps_copy }
         } else {
             let shared_end = to;
-            let to = self.truncation_offset(shared_end);
+            // With one offset less, the next fetch is out of range. That saves the rest of the log,
+            // and keeps the replica out of the ISR meanwhile.
+            let is_unproven = to == leader.log_start && self.may_diverge_earlier();
+            let to = Offset::new(to.get() - 1)
+                .filter(|&it| is_unproven && it >= self.log.start)
+                .unwrap_or_else(|| self.truncation_offset(shared_end));
             self.refetched = Some(to.max(leader.log_start)..shared_end);
             Step::Truncate { to, keeps_copy }
         }))
@@ -639,6 +653,29 @@ impl Follower {
         self.state = State::Writing;
         let keeps_copy = false;
         Some(Step::Restart { at, keeps_copy })
+    }
+
+    /// Returns whether the caller must back up the whole log, if there is room, before it executes
+    /// the current `step`. The leader's log starts too late to show where the two diverge.
+    pub fn needs_backup(&self, step: Step) -> bool {
+        matches!(step, Step::Restart { keeps_copy, .. } if !keeps_copy)
+            && self.may_have_abandoned_records()
+    }
+
+    /// Returns whether the log may have the only copy of records that an unclean election has
+    /// abandoned. The leader's deletions then concern other records at the same offsets.
+    fn may_have_abandoned_records(&self) -> bool {
+        self.leader_marks.is_none()
+            && self.tier.is_none()
+            && !self.log.is_empty()
+            && self.is_new_loss()
+            && self.filled_after != self.unclean_epoch
+    }
+
+    /// Returns whether agreement up to the leader's log start offset proves nothing. The leader may
+    /// have forgotten the epochs of its deleted records.
+    fn may_diverge_earlier(&self) -> bool {
+        !self.is_electable && self.may_have_abandoned_records()
     }
 
     /// Handles an error response or a lost connection by backing off.

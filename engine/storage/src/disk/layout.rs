@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use types::{Offset, ShardId};
 
 use super::exchange::Exchange;
+use super::removed_size::RemovedSize;
 use crate::format::Run;
 use crate::log_id::LogId;
 use crate::scheduling::DiskBudget;
@@ -31,6 +32,7 @@ pub struct Layout {
     budget: Arc<Mutex<DiskBudget>>,
     exchange: Arc<Mutex<Exchange>>,
     backup_size: Arc<AtomicU64>,
+    removed_size: Arc<RemovedSize>,
     run: Run,
 }
 
@@ -43,6 +45,7 @@ impl Layout {
             budget: Arc::default(),
             exchange: Arc::default(),
             backup_size: Arc::default(),
+            removed_size: Arc::default(),
             run,
         }
     }
@@ -74,6 +77,10 @@ impl Layout {
     /// Returns the bytes that the optional backups in progress on all shards have claimed.
     pub(crate) fn backup_size(&self) -> &AtomicU64 {
         &self.backup_size
+    }
+
+    pub(crate) fn removed_size(&self) -> &RemovedSize {
+        &self.removed_size
     }
 
     /// Returns the current run, which all journals in the directory share.

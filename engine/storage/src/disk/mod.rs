@@ -9,6 +9,7 @@ pub(crate) mod fs;
 mod layout;
 mod lossy;
 mod read_buffers;
+mod removed_size;
 mod reserve;
 mod salvage;
 mod space;

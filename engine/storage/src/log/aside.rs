@@ -21,6 +21,13 @@ const FILE_SIZE_MAX: ByteCount = ByteCount::mib(16);
 /// The space that an optional copy leaves free, or a fifth of the disk if that is less.
 const SPARE_SIZE: ByteCount = ByteCount::mib(8192);
 
+/// The space that an optional copy must leave free.
+#[derive(Clone, Copy)]
+enum Room {
+    Spare,
+    SpareAndRefill,
+}
+
 /// A backup's share of the free space, which other shards must not count on until it is dropped.
 struct Claim<'a> {
     total: &'a AtomicU64,
@@ -128,6 +135,7 @@ impl Log {
             // `next` may be inside the first batch, which must not begin below its segment.
             let base = BatchHeader::read(&batches).map_or(next, |it| it.base_offset().min(next));
             write_copy(directory, &segment_name(base), &batches).await?;
+            self.record_copy(&batches);
             next = read.end.unwrap_or(end);
             on_progress(next);
         }
@@ -144,14 +152,45 @@ impl Log {
         from: Offset,
         on_progress: &dyn Fn(Offset),
     ) -> Result<Option<PathBuf>, Error> {
+        Box::pin(self.set_aside_leaving(Room::Spare, from, on_progress)).await
+    }
+
+    /// Like [`Log::set_aside_if_room`], but also leaves as much free as `removed/` already holds.
+    ///
+    /// Discarding a log frees what its copy took, until the log is fetched again. The free space
+    /// alone would therefore admit a copy of every log, and their refill would then fill the disk.
+    pub async fn set_aside_if_room_to_refill(
+        &self,
+        from: Offset,
+        on_progress: &dyn Fn(Offset),
+    ) -> Result<Option<PathBuf>, Error> {
+        Box::pin(self.set_aside_leaving(Room::SpareAndRefill, from, on_progress)).await
+    }
+
+    async fn set_aside_leaving(
+        &self,
+        room: Room,
+        from: Offset,
+        on_progress: &dyn Fn(Offset),
+    ) -> Result<Option<PathBuf>, Error> {
+        let layout = &self.shared.layout;
         let end = self.positions().end;
         let all = self.size_on_disk_from(Offset::ZERO).await?;
         let saved = all.saturating_sub(self.size_on_disk_from(from).await?);
         let size = self.size().await?.0.saturating_sub(saved);
-        let claim = Claim::new(self.shared.layout.backup_size(), size);
-        let space = runtime::disk_space(self.shared.layout.path()).await;
+        let claim = Claim::new(layout.backup_size(), size);
+        // This follows the claim, so that a backup that ends meanwhile counts in one of the two.
+        let kept = match room {
+            Room::Spare => 0,
+            Room::SpareAndRefill => {
+                Box::pin(layout.removed_size().estimate(layout.removed())).await
+            }
+        };
+        // This log still has the space of the part that it has saved.
+        let refill = kept.saturating_sub(saved);
+        let space = runtime::disk_space(layout.path()).await;
         let space = space.map_err(ReadError::Io)?;
-        if !claim.fits(space.free, space.total) {
+        if !claim.fits(ByteCount(space.free.0.saturating_sub(refill)), space.total) {
             return Ok(None);
         }
         let directory = self.create_removed_dir().await?;
@@ -167,6 +206,11 @@ impl Log {
             };
         }
         Ok(Some(directory))
+    }
+
+    fn record_copy(&self, bytes: &[u8]) {
+        let removed = self.shared.layout.removed_size();
+        removed.record_copy(ByteCount::of(bytes));
     }
 
     /// Returns the offset at which the segment file with `offset` ends, unless no file has it yet.
@@ -208,6 +252,7 @@ impl Log {
             let name = format!("{}.{position}.damaged", segment_name(segment));
             if !bytes.is_empty() {
                 write_copy(directory, &name, &bytes).await?;
+                self.record_copy(&bytes);
             }
             position += ByteCount::of(&bytes).0;
             if bytes.len() < size.as_usize() {

@@ -333,6 +333,36 @@ fn a_backup_continues_after_a_segment_that_cannot_be_opened() {
     });
 }
 
+/// Backs up a log of 200 kB, on a disk that has 300 kB more free than it must keep.
+async fn back_up_in_little_room(dir: &Path, log: &Log) -> Option<std::path::PathBuf> {
+    // The ring creates its files meanwhile.
+    runtime::sleep(Duration::from_secs(2)).await;
+    let space = runtime::disk_space(dir).await.unwrap();
+    this_node().set_disk(DiskPlan {
+        capacity: ByteCount((space.total.0 - space.free.0 + 300_000) * 5 / 4),
+        ..DiskPlan::default()
+    });
+    let saved = log.set_aside_if_room_to_refill(offset(0), &|_| ()).await;
+    this_node().set_disk(DiskPlan::default());
+    saved.unwrap()
+}
+
+#[test]
+fn earlier_backups_count_against_the_room_until_they_are_deleted() {
+    on_sim("backup_room", |dir| async move {
+        let node = written(&dir).await;
+        let first = back_up_in_little_room(&dir, &node.log(0)).await.unwrap();
+        assert_eq!(back_up_in_little_room(&dir, &node.log(1)).await, None);
+        node.close().await;
+        let node = Node::open(&dir, 2).await;
+        assert_eq!(back_up_in_little_room(&dir, &node.log(1)).await, None);
+        runtime::remove_dir_all(&first).await.unwrap();
+        runtime::sleep(Duration::from_mins(1)).await;
+        assert!(back_up_in_little_room(&dir, &node.log(1)).await.is_some());
+        node.close().await;
+    });
+}
+
 #[test]
 fn damage_across_many_index_entries_is_fetched_as_one_range() {
     on_sim("long_damage", |dir| async move {

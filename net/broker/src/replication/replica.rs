@@ -14,6 +14,7 @@ mod follower;
 mod isolation;
 mod last_copy;
 mod leader;
+mod overtaken;
 mod parked;
 mod refetch;
 #[cfg(test)]
@@ -137,6 +138,8 @@ pub(super) struct ReplicaDriver {
     inspection: Cell<Inspection>,
     checked: Cell<Option<Progress>>,
     check_backoff: Cell<Duration>,
+    /// The last epoch of an overtaken log, and the offset at which its backup continues.
+    backed_up: Cell<Option<(Option<LeaderEpoch>, Offset)>>,
     backlog: Backlog,
     /// The time of the next scheduled wakeup.
     timer: Cell<Option<Monotonic>>,
@@ -173,6 +176,7 @@ impl ReplicaDriver {
             lookups: Lookups::default(),
             inspection: Cell::new(Inspection::NotStarted),
             checked: Cell::new(None),
+            backed_up: Cell::new(None),
             check_backoff: Cell::new(RETRY_AFTER),
             backlog: Backlog::default(),
             timer: Cell::new(None),
@@ -677,11 +681,15 @@ impl ReplicaDriver {
             epoch,
             high_watermark,
         });
+        let needs_backup =
+            matches!(&*self.machine.borrow(), Machine::Follower(it) if it.needs_backup(step));
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
-            if let Some(refetch) = refetch
-                && !Box::pin(driver.confirm_refetch(&refetch)).await
-            {
+            let may_remove = match refetch {
+                Some(refetch) => Box::pin(driver.confirm_refetch(&refetch)).await,
+                None => !needs_backup || Box::pin(driver.back_up_overtaken()).await,
+            };
+            if !may_remove {
                 driver.is_busy.set(false);
                 return driver.step_completed();
             }

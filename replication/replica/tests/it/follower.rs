@@ -345,6 +345,44 @@ fn an_out_of_range_log_restarts_at_the_leaders_log_start() {
     assert_eq!((second.offset, second.last_epoch), (offset(300), None));
 }
 
+#[test]
+fn abandoned_records_below_the_log_start_of_the_leader_are_saved() {
+    let starting_at = |start| LeaderMarks {
+        log_start: offset(start),
+        ..leader_marks(500)
+    };
+    let mut committed = Committed::new(2, 1, 1);
+    for (unclean, has_matched, want) in [(4, false, false), (5, true, false), (5, false, true)] {
+        committed.unclean_epoch = Some(epoch(unclean));
+        let (mut follower, mut fetch) = follower_of(&committed);
+        if has_matched {
+            follower.matched(&fetch, &starting_at(0), at(1));
+            follower.step_completed(log(100, 100), at(1));
+            fetch = follower.poll(at(1)).unwrap();
+        }
+        let step = follower.out_of_range(&fetch, &starting_at(300), at(1));
+        assert_eq!(step, Some(restart(300)));
+        assert_eq!(follower.needs_backup(restart(300)), want);
+    }
+    // These leaders know of no epoch below their log start offsets.
+    let (mut follower, first) = follower_of(&committed);
+    let step = follower.matched(&first, &starting_at(100), at(1));
+    assert_eq!(step, Some(restart(100)));
+    assert!(follower.needs_backup(restart(100)));
+
+    let marks = starting_at(80);
+    let (mut follower, first) = follower_of(&committed);
+    let step = follower.diverged(&first, &marks, theirs(80), offset(100), at(1));
+    let (to, keeps_copy) = (offset(79), true);
+    assert_eq!(step, Ok(Some(Step::Truncate { to, keeps_copy })));
+    assert_eq!(follower.refetched(), None);
+    follower.step_completed(log(79, 79), at(1));
+    let second = follower.poll(at(1)).unwrap();
+    let step = follower.out_of_range(&second, &marks, at(1));
+    assert_eq!(step, Some(restart(80)));
+    assert!(follower.needs_backup(restart(80)));
+}
+
 /// Returns a follower whose log is empty at offset 100, and its first fetch.
 fn emptied(committed: &Committed) -> (Follower, Fetch) {
     let empty = LogMarks {

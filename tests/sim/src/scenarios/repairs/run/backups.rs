@@ -232,3 +232,60 @@ async fn salvage_each(
     }
     Ok(found)
 }
+
+#[cfg(test)]
+mod tests {
+    use wire::messages::delete_records;
+
+    use super::*;
+    use crate::scenarios::repairs::client;
+    use crate::scenarios::restores::TOPIC;
+
+    fn delete_below(run: &mut Run, leader: NodeId, offset: i64) -> Checked {
+        let request = delete_records::Request {
+            topics: vec![delete_records::Topic {
+                name: TOPIC.to_owned(),
+                partitions: vec![delete_records::Partition {
+                    partition_index: 0,
+                    offset,
+                }],
+            }],
+            timeout_ms: 1_000,
+        };
+        let mut caller = run.caller();
+        run.finish("a deletion", Box::pin(caller.call(leader, &request, 1)))?;
+        run.expect("the log start offset stays", |run| {
+            (run.replica(leader)).is_some_and(|it| it.log().positions().start.get() == offset)
+        })
+    }
+
+    #[test]
+    fn a_late_replica_saves_its_abandoned_records_below_the_leaders_log_start() -> Checked {
+        let (leader, late) = (NodeId(1), NodeId(2));
+        let records = b"XYZ".map(|key| Content {
+            key: Some(key),
+            value: Some(u64::from(key)),
+        });
+        // The leader's log starts within, at the end of and beyond the four abandoned records.
+        for distance in [3, 4, 5] {
+            let mut run = Run::new(1, 2, Rng::new(1));
+            run.begin()?;
+            run.stop(&[leader])?;
+            let mut caller = run.caller();
+            let first = run.finish("a write", producer::put(&mut caller, None, &records))?;
+            run.put(b'U')?;
+            run.stop(&[late])?;
+            run.ledger.abandon(first);
+            run.start(&[leader])?;
+            let caller = run.caller();
+            run.finish("an unclean election", client::elect(caller, &[leader]))?;
+            for key in *b"abcdef" {
+                run.put(key)?;
+            }
+            delete_below(&mut run, leader, first + distance)?;
+            run.heal()?;
+            run.check_backups(late, first, &records)?;
+        }
+        Ok(())
+    }
+}
