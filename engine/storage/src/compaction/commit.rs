@@ -176,8 +176,14 @@ impl Compacted {
         self.replace(shared, core, &file);
         // Wait for any write of the old file's index to finish. No new one can start.
         core.locks.finish_index_writes().await;
-        self.keep_old_file(&directory).await;
-        let rename = async || swap_in(&directory, self.first(), self.next(), self.number).await;
+        if self.keep_as.is_some() {
+            let kept = Box::pin(self.keep_old_file(&directory));
+            shared.writes.in_background(kept).await;
+        }
+        let rename = async || {
+            let (first, next) = (self.first(), self.next());
+            Box::pin(swap_in(Some(shared), &directory, first, next, self.number)).await
+        };
         shared.retry_while_full(core, "compaction", rename).await?;
         self.write_new_index(shared, core).await?;
         flush_summaries(shared, core).await?;

@@ -5,7 +5,7 @@
 //! when those logs are deleted, or with the next run. See docs/formats/journal.md.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use types::{ByteCount, Incarnation};
@@ -65,8 +65,8 @@ pub(super) async fn keep_oldest(
         .journal(shared.shard)
         .join(format!("{PREFIX}{index}"));
     let write = async || {
-        runtime::write_file_durably(&path.with_file_name(GUARD_NAME), &refused_head()).await?;
-        runtime::write_file_durably(&path, &bytes).await
+        write_file(shared, &path.with_file_name(GUARD_NAME), &refused_head()).await?;
+        write_file(shared, &path, &bytes).await
     };
     shared
         .space
@@ -90,9 +90,9 @@ pub(super) async fn release_unneeded(
         let Kept { file, note, .. } = kept.remove(position);
         let directory = shared.layout.journal(shared.shard);
         let remove = async || -> io::Result<()> {
-            fs::remove_if_there(&note).await?;
+            remove_file(shared, &note).await?;
             if kept.is_empty() {
-                fs::remove_if_there(&directory.join(GUARD_NAME)).await?;
+                remove_file(shared, &directory.join(GUARD_NAME)).await?;
             }
             Ok(())
         };
@@ -100,10 +100,21 @@ pub(super) async fn release_unneeded(
             .space
             .retry_while_full(|| shared.is_closing(), remove)
             .await?;
-        runtime::sync_dir(&directory).await?;
+        let synced = Box::pin(runtime::sync_dir(&directory));
+        shared.writes.in_background(synced).await?;
         journal.take_back(file);
     }
     Ok(())
+}
+
+async fn write_file(shared: &Shared, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let written = Box::pin(runtime::write_file_durably(path, bytes));
+    shared.writes.in_background(written).await
+}
+
+async fn remove_file(shared: &Shared, path: &Path) -> io::Result<()> {
+    let removed = Box::pin(fs::remove_if_there(path));
+    shared.writes.in_background(removed).await
 }
 
 #[cfg(test)]

@@ -162,7 +162,7 @@ impl Log {
         // Wait for any write of an old index to finish. No new one can start.
         core.locks.finish_index_writes().await;
         let directory = shared.layout.log(&core.id);
-        let remove = async || remove_segments(&directory).await;
+        let remove = async || Box::pin(remove_segments(Some(shared), &directory)).await;
         shared
             .retry_while_full(core, "removal of segments", remove)
             .await?;

@@ -230,7 +230,7 @@ impl Log {
         self.shared
             .indexes
             .remove(self.core.id.incarnation, segment);
-        let truncate_files = async || fs::unless_missing(self.truncate_files(at).await);
+        let truncate_files = async || fs::unless_missing(Box::pin(self.truncate_files(at)).await);
         let (shared, core) = (&self.shared, &self.core);
         // Wait for any write of a removed segment's index to finish. No new one can start.
         core.locks.finish_index_writes().await;
@@ -256,35 +256,43 @@ impl Log {
     async fn truncate_files(&self, at: SegmentPosition) -> io::Result<()> {
         let (shared, core) = (&self.shared, &self.core);
         let directory = shared.layout.log(&core.id);
-        let is_on_disk = runtime::exists(&directory).await?;
+        // Checkpoints wait for this. Each operation counts as progress, because there may be many.
+        let writes = &shared.writes;
+        let remove = async |name: String| {
+            let path = directory.join(name);
+            writes.in_background(fs::remove_if_there(&path)).await
+        };
+        let is_on_disk = writes.in_background(runtime::exists(&directory)).await?;
         if !is_on_disk {
             return Ok(());
         }
-        for entry in runtime::list_dir(&directory).await? {
+        for entry in writes.in_background(runtime::list_dir(&directory)).await? {
             let Some(segment) = any_segment_of(&entry.name) else {
                 continue;
             };
             if segment > at.segment {
-                fs::remove_if_there(&directory.join(&entry.name)).await?;
+                remove(entry.name).await?;
                 // Evict only after the removal. Otherwise the old file could be reopened and then
                 // mistaken for a new one.
                 shared.evict_segment(core, segment);
             }
         }
-        fs::remove_if_there(&directory.join(index_name(at.segment))).await?;
+        remove(index_name(at.segment)).await?;
         if self.has_transactions() {
-            fs::remove_if_there(&directory.join(aborted_name(at.segment))).await?;
+            remove(aborted_name(at.segment)).await?;
         }
         let path = directory.join(segment_name(at.segment));
-        if runtime::exists(&path).await? {
+        if writes.in_background(runtime::exists(&path)).await? {
             let written = core.state.borrow().written_at;
-            let file = shared.open_segment(core, at.segment).await?;
+            let open = Box::pin(shared.open_segment(core, at.segment));
+            let file = writes.in_background(open).await?;
             // The file has the log only up to `written`. The rest is in the tail.
             let size = written.position.min(at.position);
-            fs::truncate_segment(&directory, &file.file, size).await?;
+            let truncated = Box::pin(fs::truncate_segment(&directory, &file.file, size));
+            writes.in_background(truncated).await?;
             file.allocated.set(block_ceil(size));
         }
-        runtime::sync_dir(&directory).await
+        writes.in_background(runtime::sync_dir(&directory)).await
     }
 }
 

@@ -273,11 +273,11 @@ impl Redo {
         unreadable: &mut Vec<SegmentPosition>,
     ) -> Result<(), Error> {
         if self.is_reset {
-            let removed = remove_segments(directory).await;
+            let removed = remove_segments(None, directory).await;
             return removed.map_err(Error::io("removal", directory));
         }
         if let Some(file) = self.compacted {
-            let renamed = swap_in(directory, file.segment, file.next, file.number).await;
+            let renamed = swap_in(None, directory, file.segment, file.next, file.number).await;
             renamed.map_err(Error::io("compaction", directory))?;
         }
         let mut names = Names::Unchanged;

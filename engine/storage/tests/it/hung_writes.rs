@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use runtime::sim::{DiskError, DiskFault, DiskPlan, Operation};
+use runtime::sim::{DiskError, DiskFault, DiskPlan, Operation, this_node};
 use storage::StoreOptions;
 use types::ByteCount;
 
@@ -128,4 +128,63 @@ fn a_direct_write_behind_a_slow_write_out_does_not_look_hung() {
 fn a_direct_write_behind_a_slow_checkpoint_does_not_look_hung() {
     // The other log fills the journal before the direct write can journal its new segment.
     check_slow_direct_write(1, 100);
+}
+
+/// Removes 40 segments of one log, with this delay for each file, while another log fills the
+/// journal. Returns the longest time for which the store has seen no progress.
+async fn longest_wait_behind_removal(dir: &Path, is_reset: bool, delay: Duration) -> Duration {
+    let options = StoreOptions {
+        write_path_window: None,
+        ..roomy_reserve()
+    };
+    let config = small_segments(ByteCount::kib(16));
+    let node = Node::open_with(dir, options, 2, config).await.unwrap();
+    let log = node.log(0);
+    // The later batches push the first 40 out of the journal.
+    for seed in 0..140 {
+        append_durably(&node.log(u64::from(seed >= 40)), &batch(1, 10_000, seed)).await;
+    }
+    runtime::sleep(Duration::from_secs(1)).await;
+    let fault = DiskFault {
+        path_contains: log_id(0).directory_name(),
+        times: u64::MAX,
+        ..DiskFault::once(Operation::Name, 0, DiskError::Delay(delay))
+    };
+    this_node().set_disk(DiskPlan {
+        faults: vec![fault],
+        ..DiskPlan::default()
+    });
+    let removal = Box::pin(async {
+        if is_reset {
+            log.truncate_fully_and_start_at(offset(50)).await.unwrap();
+        } else {
+            log.truncate(offset(1)).await.unwrap();
+        }
+    });
+    let appends = Box::pin(async {
+        for seed in 0..300 {
+            append_durably(&node.log(1), &batch(1, 10_000, seed)).await;
+        }
+    });
+    let mut both = Box::pin(runtime::race(removal, appends));
+    let mut longest = Duration::ZERO;
+    for _ in 0..100 {
+        let ended = runtime::timeout(Duration::from_millis(100), both.as_mut()).await;
+        assert!(ended.is_err());
+        longest = longest.max(node.store.pending_write_age());
+    }
+    longest
+}
+
+#[test]
+fn a_removal_of_segments_looks_hung_only_if_one_operation_hangs() {
+    for is_reset in [false, true] {
+        for (delay_ms, is_hung) in [(500, false), (60_000, true)] {
+            on_node(move |_| async move {
+                let (dir, delay) = (Path::new("/disk"), Duration::from_millis(delay_ms));
+                let longest = Box::pin(longest_wait_behind_removal(dir, is_reset, delay)).await;
+                assert_eq!(longest > Duration::from_secs(2), is_hung, "{longest:?}");
+            });
+        }
+    }
 }

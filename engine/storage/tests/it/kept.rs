@@ -76,6 +76,24 @@ async fn assert_starts_with(dir: &Path, batches: usize) {
 }
 
 #[test]
+fn a_hung_note_is_noticed() {
+    on_sim("hung_note", |dir| async move {
+        let node = with_failed_log(&dir, ByteCount::mib(8)).await;
+        let hang = DiskError::Delay(Duration::from_mins(1));
+        let fault = DiskFault {
+            path_contains: "/kept-".to_owned(),
+            ..DiskFault::once(Operation::Write, 0, hang)
+        };
+        this_node().set_disk(DiskPlan {
+            faults: vec![fault],
+            ..DiskPlan::default()
+        });
+        runtime::sleep(Duration::from_secs(10)).await;
+        assert!(node.store.pending_write_age() > Duration::from_secs(5));
+    });
+}
+
+#[test]
 fn small_files_replace_the_kept_ones_on_a_full_disk() {
     on_sim("small_files", |dir| async move {
         let batches = crash_with_kept_files(&dir, ByteCount::kib(160)).await;
