@@ -235,6 +235,24 @@ mod tests {
     }
 
     #[test]
+    fn a_lowered_tombstone_mark_is_read_back() {
+        let frame = Frame {
+            incarnation: Incarnation(3),
+            entry: Entry::Tombstones {
+                removed: offset(34),
+                lowers: true,
+            },
+        };
+        let payload = &b""[..];
+        let mut bytes = chunk();
+        let last = &mut bytes[LENGTH - frame_size(0)..];
+        let _rest = frame.write(HERE, std::iter::once(payload), last);
+        let header = ChunkHeader::read(RUN, &bytes).unwrap();
+        let read = read_frames(&header, &bytes).unwrap();
+        assert_eq!(read.last(), Some(&(frame, payload)));
+    }
+
+    #[test]
     fn every_flipped_bit_of_a_chunk_is_rejected() {
         let mut bytes = chunk();
         let after = LENGTH - EMPTY * frame_size(0);

@@ -87,6 +87,10 @@ impl Log {
                 removed: limit.max(self.positions().end),
                 lowers: true,
             });
+            // A replica that copies this log ends these transactions when it reaches the new mark.
+            if limit <= self.positions().end && !self.core.state.borrow().needs_load() {
+                self.end_compacted_transactions();
+            }
         }
     }
 

@@ -172,7 +172,7 @@ impl Log {
 
     /// Takes the batches before the last gap out of the open transactions, as a scan does. Call this
     /// once the log has reached the last marker or tombstone that the leader has removed.
-    fn end_compacted_transactions(&self) {
+    pub(super) fn end_compacted_transactions(&self) {
         self.core
             .update(|state| end_before_gap(&mut state.transactions, &mut state.producers));
         self.shared.logs.recount_producers(&self.core);
@@ -199,6 +199,12 @@ fn has_gap(batches: &[(CheckedBatch<'_>, LeaderEpoch)], mut end: Offset) -> bool
 
 /// Returns the leader's [`Log::tombstones_removed`], unless the log has already reached it.
 pub(super) fn pending_removal(state: &LogState) -> Option<Offset> {
+    let removed = submitted_mark(state);
+    (removed > state.offsets.end()).then_some(removed)
+}
+
+/// Returns the tombstone mark that the log will have once all submitted entries are staged.
+pub(super) fn submitted_mark(state: &LogState) -> Offset {
     let mut removed = state.staged_end.tombstones_removed;
     for control in &state.controls {
         if let Entry::Tombstones {
@@ -213,7 +219,7 @@ pub(super) fn pending_removal(state: &LogState) -> Option<Offset> {
             };
         }
     }
-    (removed > state.offsets.end()).then_some(removed)
+    removed
 }
 
 /// Splits bytes into whole batches.

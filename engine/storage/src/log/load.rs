@@ -21,7 +21,7 @@ use crate::segment::{
 };
 use crate::shared::{Shared, health};
 use crate::state::{Epochs, LoadState, LogCore, SegmentPosition, Snapshot};
-use crate::transactions::{CompactedPrefix, Event, Transactions};
+use crate::transactions::{CompactedPrefix, Event, Transactions, end_before_gap};
 
 /// The largest snapshot file that is read.
 const SNAPSHOT_SIZE_MAX: ByteCount = ByteCount::mib(32);
@@ -86,6 +86,7 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
             }
         };
         install(shared, core, &end, result);
+        apply_lowered_mark(core, &end);
         core.publish();
         shared.logs.recount_producers(core);
         health::report_doubts(shared, core);
@@ -96,6 +97,15 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
     }
     drop((permit_for_producers, permit));
     Ok(())
+}
+
+/// Ends the transactions that [`crate::Log::limit_tombstones_removed`] could not end before the load.
+fn apply_lowered_mark(core: &LogCore, opened: &LogEnd) {
+    let is_lowered = opened.tombstones_removed > opened.next
+        && super::copy::submitted_mark(&core.state.borrow()) == opened.next;
+    if is_lowered {
+        core.update(|state| end_before_gap(&mut state.transactions, &mut state.producers));
+    }
 }
 
 /// Restores the file of the segment that was active at startup if it is missing, and records

@@ -38,6 +38,8 @@ pub(super) enum ReadMode {
     InMemory,
     /// See [`Log::read_for_repair`].
     Repair,
+    /// See [`Log::read_whole_blocks`].
+    WholeBlocks,
 }
 
 /// Whole batches in offset order, exactly as stored. Compaction may have left gaps between them.
@@ -64,6 +66,26 @@ impl ReadResult {
         self.size.0 += chunk.size().0;
         self.chunks.push(chunk);
         self.end = Some(end);
+    }
+
+    /// Returns what is left of the limits for the next read from a segment.
+    fn next_range(
+        &self,
+        limits: ReadLimits,
+        memory_max: Option<u64>,
+        mode: ReadMode,
+    ) -> RangeLimits {
+        RangeLimits {
+            size_max: limits.size_max.0.saturating_sub(self.size.0),
+            until: limits.until,
+            first_batch: self.chunks.is_empty().then_some(limits.first_batch),
+            memory_max: memory_max.map(|max| max.saturating_sub(self.checked.0)),
+            may_use_files: matches!(mode, ReadMode::Fetch | ReadMode::Repair),
+            is_for_repair: matches!(mode, ReadMode::Repair | ReadMode::WholeBlocks),
+            whole_blocks: mode == ReadMode::WholeBlocks,
+            // Only consumers read a range often enough for the page cache.
+            caching: memory_max.map_or(Caching::Never, |_| Caching::IfHot),
+        }
     }
 
     /// Adds in-memory batches up to the limits. Returns their end offset if all of them were added.
@@ -113,13 +135,25 @@ impl Log {
     /// Reads like [`Log::read`], for a replica that decides by the result which records to keep.
     ///
     /// An empty result proves a gap, because a first batch that contains `until` is returned too.
-    /// Whole blocks are read, because a bad sector that is found later damages its whole block.
     pub async fn read_for_repair(
         &self,
         from: Offset,
         limits: ReadLimits,
     ) -> Result<ReadResult, ReadError> {
         self.read_with(from, limits, None, ReadMode::Repair).await
+    }
+
+    /// Reads like [`Log::read_for_repair`], for a replica that is about to discard its own copy.
+    ///
+    /// Batches that have left the tail are read from the disk in whole blocks, because a bad sector
+    /// that is found later damages its whole block.
+    pub async fn read_whole_blocks(
+        &self,
+        from: Offset,
+        limits: ReadLimits,
+    ) -> Result<ReadResult, ReadError> {
+        self.read_with(from, limits, None, ReadMode::WholeBlocks)
+            .await
     }
 
     /// Reads for a consumer like [`Log::read`], but keeps at most `memory_max` bytes from disk in
@@ -155,6 +189,7 @@ impl Log {
         // out of range.
         self.core.check_online()?;
         self.check_range(from)?;
+        let may_use_recent = memory_max != Some(0) && mode != ReadMode::WholeBlocks;
         let (mut next, mut truncations) = (from, self.truncations());
         loop {
             self.core.check_online()?;
@@ -167,27 +202,17 @@ impl Log {
                 result.share(self.core.state.borrow().tail.from(next), limits);
                 return Ok(result);
             }
-            if let Some(run) = self.recent(next).filter(|_| memory_max != Some(0)) {
+            if let Some(run) = self.recent(next).filter(|_| may_use_recent) {
                 let Some(end) = result.share(run.iter(), limits) else {
                     return Ok(result);
                 };
                 next = end;
                 continue;
             }
-            let left = limits.size_max.0.saturating_sub(result.size.0);
-            if left == 0 && !result.chunks.is_empty() {
+            let range = result.next_range(limits, memory_max, mode);
+            if range.size_max == 0 && !result.chunks.is_empty() {
                 return Ok(result);
             }
-            let range = RangeLimits {
-                size_max: left,
-                until: limits.until,
-                first_batch: result.chunks.is_empty().then_some(limits.first_batch),
-                memory_max: memory_max.map(|max| max.saturating_sub(result.checked.0)),
-                may_use_files: mode != ReadMode::InMemory,
-                is_for_repair: mode == ReadMode::Repair,
-                // Only consumers read a range often enough for the page cache.
-                caching: memory_max.map_or(Caching::Never, |_| Caching::IfHot),
-            };
             self.load().await?;
             let read = read_range(&self.shared, &self.core, next, range).await;
             if next < self.core.state.borrow().offsets.durable_start() {

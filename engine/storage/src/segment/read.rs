@@ -58,6 +58,8 @@ pub(crate) struct RangeLimits {
     pub(crate) may_use_files: bool,
     /// See [`crate::Log::read_for_repair`].
     pub(crate) is_for_repair: bool,
+    /// See [`crate::Log::read_whole_blocks`].
+    pub(crate) whole_blocks: bool,
     pub(crate) caching: Caching,
 }
 
@@ -276,7 +278,7 @@ async fn read_uncached(
     let wanted = ByteCount(with_header.min(open.index.end.position - start.position)).as_usize();
     let epoch = open.index.floor(start.offset).await?.epoch;
     shared.admit_read(length).await;
-    let mut read = if limits.is_for_repair {
+    let mut read = if limits.whole_blocks {
         Box::pin(read_whole_blocks(open, start.position, wanted)).await?
     } else {
         read_to_send(&open.file.file, start.position, wanted, limits.caching).await?
@@ -308,7 +310,7 @@ async fn read_whole_blocks(
     len: usize,
 ) -> Result<Unchecked, ReadError> {
     let first = block_floor(position);
-    let end = block_ceil(position + ByteCount::from(len).0).min(open.index.end.position);
+    let end = block_ceil(position + ByteCount::from(len).0);
     let size = ByteCount(end - first).as_usize();
     let read = read_to_send(&open.file.file, first, size, Caching::Never).await?;
     let skipped = ByteCount(position - first).as_usize().min(read.bytes.len());

@@ -152,7 +152,7 @@ both_backends!(
     a_transaction_below_a_stale_removal_offset_stays_open,
     |dir| async move {
         let node = open(&dir).await;
-        // A follower that is elected before it has caught up keeps its leader's offset.
+        // Up to release 0.6.0, a follower that was elected during its copy kept its leader's mark.
         node.log(0).set_tombstones_removed(offset(100));
         write(&node.log(0), 1, "open").await;
         plain(&node.log(0), "a").await;
@@ -254,5 +254,33 @@ both_backends!(
             assert_eq!(keys(&node.log(number), 0).await, ["committed"; 3]);
         }
         node.close().await;
+    }
+);
+
+both_backends!(
+    a_lowered_mark_ends_the_same_transactions_as_a_copy_up_to_it,
+    |dir| async move {
+        // A log with the mark 4 is a copy of the one that lowers its mark.
+        for (mark, restarts) in [(4, false), (90, false), (90, true)] {
+            let dir = dir.join(format!("{mark}-{restarts}"));
+            let mut node = open(&dir).await;
+            plain(&node.log(1), "a").await;
+            write(&node.log(1), 1, "before the gap").await;
+            end(&node.log(1), 1, 0, Commit).await;
+            write(&node.log(1), 2, "after the gap").await;
+            node.log(0).set_tombstones_removed(offset(mark));
+            copy(&node, [0, 1, 3]).await;
+            if restarts {
+                node.close().await;
+                node = open(&dir).await;
+            }
+            let log = node.log(0);
+            log.limit_tombstones_removed(offset(0));
+            // This loads the log.
+            log.producers().await.unwrap();
+            let starts: Vec<_> = log.open_transactions().iter().map(|it| it.first).collect();
+            assert_eq!(starts, [offset(3)], "{dir:?}");
+            node.close().await;
+        }
     }
 );

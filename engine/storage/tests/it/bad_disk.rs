@@ -509,15 +509,23 @@ async fn read_for_repair(log: &Log, from: i64, until: i64) -> Result<ReadResult,
 }
 
 #[test]
-fn a_read_for_a_repair_finds_a_bad_sector_elsewhere_in_its_block() {
+fn only_a_whole_block_read_finds_a_bad_sector_elsewhere_in_its_block() {
     for position in [0, 3_600] {
         on_sim("same-block", move |dir| async move {
             let node = with_small_batches(&dir).await;
             let log = node.log(0);
-            let intact = read_for_repair(&log, 20, 22).await.unwrap();
+            let limits = ReadLimits {
+                size_max: ByteCount::mib(1),
+                until: offset(22),
+                first_batch: FirstBatch::Whole,
+            };
+            let intact = log.read_whole_blocks(offset(20), limits).await.unwrap();
             assert_eq!(intact.end, Some(offset(22)));
             spoil(&only_segment(&dir, 0), position);
-            assert_damaged(&read_for_repair(&log, 20, 22).await);
+            // A donor still supplies the batch, which no other replica may have.
+            let supplied = read_for_repair(&log, 20, 22).await.unwrap();
+            assert_eq!(supplied.end, Some(offset(22)));
+            assert_damaged(&log.read_whole_blocks(offset(20), limits).await);
             node.close().await;
         });
     }

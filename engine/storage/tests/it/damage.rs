@@ -239,7 +239,7 @@ pub(crate) async fn found_in(log: &Log, from: Offset, until: Offset) -> Option<F
         until,
         first_batch: FirstBatch::Whole,
     };
-    let read = log.read(from, limits).await.ok()?;
+    let read = log.read_for_repair(from, limits).await.ok()?;
     Some(FoundBatches {
         next: read.end.unwrap_or(until),
         batches: bytes_of(read.chunks).await.into(),

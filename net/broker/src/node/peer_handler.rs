@@ -126,6 +126,7 @@ async fn read_local_batches(
             from,
             until,
             reads_again: request.reads_again,
+            whole_blocks: request.whole_blocks,
         }
     } else {
         PartitionOp::Batches { from, until }

@@ -71,6 +71,7 @@ impl Partition {
         from: Offset,
         until: Offset,
         reads_again: bool,
+        whole_blocks: bool,
     ) -> Result<Offer, PartitionError> {
         if self.damage.has_conflict.get() && self.role() == Role::Follower {
             return Err(PartitionError::NotAvailable);
@@ -95,10 +96,12 @@ impl Partition {
         // A log that its tier holds may have another history even below its high watermark.
         let offer = if from < positions.high_watermark && !self.is_held() {
             let until = until.min(positions.high_watermark);
-            let found = self.committed_batches(from, until).await;
+            let found = self.committed_batches(from, until, whole_blocks).await;
             found.map(Offer::Committed)
         } else {
-            let found = self.batches(from, until.min(positions.end)).await;
+            let found = self
+                .batches(from, until.min(positions.end), whole_blocks)
+                .await;
             found.map(Offer::Unconfirmed)
         };
         match offer {
@@ -114,25 +117,35 @@ impl Partition {
         &self,
         from: Offset,
         until: Offset,
+        whole_blocks: bool,
     ) -> Result<FoundBatches, PartitionError> {
         if until > self.high_watermark() {
             return Err(PartitionError::NotAvailable);
         }
-        let found = self.batches(from, until).await?;
+        let found = self.batches(from, until, whole_blocks).await?;
         if until > self.high_watermark() {
             return Err(PartitionError::NotAvailable);
         }
         Ok(found)
     }
 
-    async fn batches(&self, from: Offset, until: Offset) -> Result<FoundBatches, PartitionError> {
+    async fn batches(
+        &self,
+        from: Offset,
+        until: Offset,
+        whole_blocks: bool,
+    ) -> Result<FoundBatches, PartitionError> {
         let limits = ReadLimits {
             size_max: BATCHES_SIZE_MAX,
             until,
             first_batch: FirstBatch::Whole,
         };
         let tombstones_removed = self.log.tombstones_removed();
-        let read = self.log.read_for_repair(from, limits).await?;
+        let read = if whole_blocks {
+            self.log.read_whole_blocks(from, limits).await?
+        } else {
+            self.log.read_for_repair(from, limits).await?
+        };
         if self.log.tombstones_removed() != tombstones_removed
             || until > self.log.positions().end
             || self.log.is_deleted(from)

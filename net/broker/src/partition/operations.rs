@@ -54,6 +54,7 @@ pub(crate) enum PartitionOp {
         from: Offset,
         until: Offset,
         reads_again: bool,
+        whole_blocks: bool,
     },
     /// Like `Offer`, for a release that takes every batch for committed.
     Batches {
@@ -279,15 +280,16 @@ impl Partition {
                 PartitionOpResult::Start(start)
             }
             PartitionOp::Batches { from, until } => {
-                let found = self.committed_batches(from, until).await?;
+                let found = self.committed_batches(from, until, false).await?;
                 PartitionOpResult::Offer(Offer::Committed(found), reached)
             }
             PartitionOp::Offer {
                 from,
                 until,
                 reads_again,
+                whole_blocks,
             } => {
-                let offer = Box::pin(self.offer(from, until, reads_again)).await?;
+                let offer = Box::pin(self.offer(from, until, reads_again, whole_blocks)).await?;
                 PartitionOpResult::Offer(offer, reached)
             }
         })

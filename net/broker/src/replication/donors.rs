@@ -391,6 +391,7 @@ pub(super) fn batches_request(id: TopicPartition, offsets: Range<Offset>) -> Rea
         until: offsets.end.get(),
         accepts_part: true,
         reads_again: false,
+        whole_blocks: false,
     }
 }
 

@@ -440,6 +440,9 @@ message! {
         pub accepts_part: bool [0+ tag 0],
         /// Whether blocks that have recently been unreadable must be tried again.
         pub reads_again: bool [0+ tag 1],
+        /// Whether a batch counts as absent if its blocks have a bad sector anywhere. It is set by
+        /// a sender that is about to discard its own copy. Releases up to 0.6.0 ignore it.
+        pub whole_blocks: bool [0+ tag 2],
     }
 }
 

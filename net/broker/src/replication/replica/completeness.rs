@@ -17,7 +17,7 @@ pub(super) async fn has_same_records(log: &Log, batches: &[u8], offsets: Range<O
     let mut wanted = Batches::new(batches).flatten().peekable();
     let mut next = offsets.start.max(log.positions().start);
     while next < offsets.end {
-        let Ok(read) = log.read(next, limits).await else {
+        let Ok(read) = log.read_for_repair(next, limits).await else {
             return false;
         };
         for chunk in read.chunks {

@@ -203,7 +203,8 @@ impl ReplicaDriver {
         } else {
             end
         };
-        let request = batches_request(self.id(), from..until);
+        let mut request = batches_request(self.id(), from..until);
+        request.whole_blocks = true;
         let (next, lacking) =
             match request_offer(&downloads.calls, refetch.leader, &request).await? {
                 Some((Offer::Committed(found) | Offer::Unconfirmed(found), _)) => {
@@ -247,7 +248,7 @@ impl ReplicaDriver {
             until: end,
             first_batch: FirstBatch::Whole,
         };
-        let read = self.log().read(start, limits).await;
+        let read = self.log().read_for_repair(start, limits).await;
         let is_empty = read.is_ok_and(|it| {
             it.size.as_usize() <= BATCH_HEADER_SIZE && it.end.is_none_or(|next| next >= end)
         });

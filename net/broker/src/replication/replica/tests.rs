@@ -174,6 +174,16 @@ fn a_follower_that_ends_within_a_loss_batch_continues() {
             copy_from_leader(&driver, batch).await;
             assert_eq!(driver.log().positions().end, Offset::ZERO.advance(count));
         }
+        let from = Offset::ZERO.advance(3);
+        let limits = storage::ReadLimits {
+            size_max: ByteCount::kib(4),
+            until: from.advance(5),
+            first_batch: storage::FirstBatch::Whole,
+        };
+        let mut found = Box::pin(driver.log().read(from, limits)).await.unwrap();
+        let bytes = found.chunks.remove(0).read().await.unwrap();
+        let wanted = storage::loss_batch(from, 5, LeaderEpoch::ZERO);
+        assert_eq!(bytes[..], wanted[..]);
     });
 }
 
