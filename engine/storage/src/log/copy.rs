@@ -16,7 +16,6 @@ use super::handle::Log;
 use super::roll::segments_max;
 use crate::disk::{Priority, Uncovered};
 use crate::error::CopyError;
-use crate::format::Entry;
 use crate::mutants::{self, Mutant};
 use crate::state::{LoadState, LogState};
 use crate::transactions::{Event, end_before_gap};
@@ -199,27 +198,8 @@ fn has_gap(batches: &[(CheckedBatch<'_>, LeaderEpoch)], mut end: Offset) -> bool
 
 /// Returns the leader's [`Log::tombstones_removed`], unless the log has already reached it.
 pub(super) fn pending_removal(state: &LogState) -> Option<Offset> {
-    let removed = submitted_mark(state);
+    let removed = state.submitted_mark();
     (removed > state.offsets.end()).then_some(removed)
-}
-
-/// Returns the tombstone mark that the log will have once all submitted entries are staged.
-pub(super) fn submitted_mark(state: &LogState) -> Offset {
-    let mut removed = state.staged_end.tombstones_removed;
-    for control in &state.controls {
-        if let Entry::Tombstones {
-            removed: to,
-            lowers,
-        } = control.entry
-        {
-            removed = if lowers {
-                removed.min(to)
-            } else {
-                removed.max(to)
-            };
-        }
-    }
-    removed
 }
 
 /// Splits bytes into whole batches.

@@ -102,7 +102,7 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
 /// Ends the transactions that [`crate::Log::limit_tombstones_removed`] could not end before the load.
 fn apply_lowered_mark(core: &LogCore, opened: &LogEnd) {
     let is_lowered = opened.tombstones_removed > opened.next
-        && super::copy::submitted_mark(&core.state.borrow()) == opened.next;
+        && core.state.borrow().submitted_mark() == opened.next;
     if is_lowered {
         core.update(|state| end_before_gap(&mut state.transactions, &mut state.producers));
     }

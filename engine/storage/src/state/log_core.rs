@@ -526,6 +526,25 @@ impl LogState {
             || (self.load_state == LoadState::Unloaded && self.has_producers)
     }
 
+    /// Returns the tombstone mark that the log will have once all submitted entries are staged.
+    pub(crate) fn submitted_mark(&self) -> Offset {
+        let mut removed = self.staged_end.tombstones_removed;
+        for control in &self.controls {
+            if let Entry::Tombstones {
+                removed: to,
+                lowers,
+            } = control.entry
+            {
+                removed = if lowers {
+                    removed.min(to)
+                } else {
+                    removed.max(to)
+                };
+            }
+        }
+        removed
+    }
+
     /// Iterates over the holes that another replica could fill, oldest first.
     pub(crate) fn open_holes(&self) -> impl Iterator<Item = &Hole> {
         let is_open = |hole: &&Hole| {
