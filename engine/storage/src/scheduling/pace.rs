@@ -24,8 +24,8 @@ const FREE_LOAD: u32 = 2;
 /// The longest interval between tokens, in round times, unless the shard is busy.
 const INTERVAL_FACTOR_MAX: u32 = 4;
 
-/// The same as a time, which never delays a journal that syncs 1,000 times a second. On a slow
-/// disk, appends accumulate during the sync anyway.
+/// The same as a time, which never delays a journal that syncs 1,000 times a second unless its shard
+/// is busy. On a slow disk, appends accumulate during the sync anyway.
 pub(super) const INTERVAL_MAX: Duration = Duration::from_micros(950);
 
 /// The size of a bucket: the number of back-to-back rounds after a pause.
