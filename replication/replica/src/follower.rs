@@ -205,7 +205,9 @@ impl Follower {
         self.leader?;
         let persisted_end = if mutants::is_on(Mutant::FollowerPromisesWritten) {
             self.log.end
-        } else if self.copied_with.is_none() && self.may_restart_lower() {
+        } else if self.may_diverge_earlier()
+            || (self.copied_with.is_none() && self.may_restart_lower())
+        {
             Offset::ZERO // invariant 4
         } else {
             self.log.persisted_end
@@ -310,7 +312,7 @@ impl Follower {
             if !self.is_latest(fetch) {
                 return None;
             }
-            // The log end offset stays, so the leader may go on counting on it (invariant 4).
+            // `poll` withholds the progress, which keeps the replica out of the ISR during its backup.
             self.state = State::Writing;
             let (at, keeps_copy) = (leader.log_start, false);
             return Some(Step::Restart { at, keeps_copy });

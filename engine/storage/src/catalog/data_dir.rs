@@ -78,7 +78,7 @@ impl DataDir {
             generation: meta.generation + 1,
             ..meta
         };
-        let clean_generation = read_clean_marker(path).await?;
+        let clean_generation = Box::pin(earlier_clean_marker(path, meta.generation)).await?;
         let shutdown = if clean_generation == Some(meta.generation - 1) {
             Shutdown::Clean
         } else {
@@ -279,13 +279,7 @@ impl DataDir {
             return Ok(());
         }
         // Until now, another start would have needed the marker to judge the same journals.
-        let marker = root.join(CLEAN_NAME);
-        let remove = async || {
-            let removed = fs::remove_if_there(&marker).await;
-            removed.map_err(Error::io("removal", &marker))?;
-            fs::sync_dir(root).await
-        };
-        Box::pin(with_spare_journals(root, remove)).await
+        remove_clean_marker(root).await
     }
 
     /// Finds the logs whose directory is missing.
@@ -552,6 +546,27 @@ async fn read_clean_marker(root: &Path) -> Result<Option<u32>, Error> {
     let line = text.strip_suffix('\n');
     let generation = line.and_then(|it| it.strip_prefix("clean ")?.parse::<u32>().ok());
     Ok(Some(generation.unwrap_or(0)))
+}
+
+/// Like [`read_clean_marker`], but removes a marker that is not older than `generation`. A restore
+/// over a newer directory leaves one behind, and a later run would take it for its predecessor's.
+async fn earlier_clean_marker(root: &Path, generation: u32) -> Result<Option<u32>, Error> {
+    let found = read_clean_marker(root).await?;
+    if found.is_some_and(|it| it >= generation) {
+        remove_clean_marker(root).await?;
+        return Ok(None);
+    }
+    Ok(found)
+}
+
+async fn remove_clean_marker(root: &Path) -> Result<(), Error> {
+    let marker = root.join(CLEAN_NAME);
+    let remove = async || {
+        let removed = fs::remove_if_there(&marker).await;
+        removed.map_err(Error::io("removal", &marker))?;
+        fs::sync_dir(root).await
+    };
+    Box::pin(with_spare_journals(root, remove)).await
 }
 
 /// Truncates the last segment in `directory` to its exact length, as if it had been rolled.

@@ -1,7 +1,7 @@
 //! The paths and file names in a data directory.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use types::{Offset, ShardId};
@@ -31,7 +31,7 @@ pub struct Layout {
     root: PathBuf,
     budget: Arc<Mutex<DiskBudget>>,
     exchange: Arc<Mutex<Exchange>>,
-    backup_size: Arc<AtomicU64>,
+    is_backing_up: Arc<AtomicBool>,
     removed_size: Arc<RemovedSize>,
     run: Run,
 }
@@ -44,7 +44,7 @@ impl Layout {
             root,
             budget: Arc::default(),
             exchange: Arc::default(),
-            backup_size: Arc::default(),
+            is_backing_up: Arc::default(),
             removed_size: Arc::default(),
             run,
         }
@@ -74,9 +74,9 @@ impl Layout {
         result
     }
 
-    /// Returns the bytes that the optional backups in progress on all shards have claimed.
-    pub(crate) fn backup_size(&self) -> &AtomicU64 {
-        &self.backup_size
+    /// Returns the flag that a shard sets while it makes an optional backup.
+    pub(crate) fn backup_flag(&self) -> &AtomicBool {
+        &self.is_backing_up
     }
 
     pub(crate) fn removed_size(&self) -> &RemovedSize {

@@ -3,7 +3,8 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use record::BatchHeader;
 use types::size::block_floor;
@@ -21,40 +22,40 @@ const FILE_SIZE_MAX: ByteCount = ByteCount::mib(16);
 /// The space that an optional copy leaves free, or a fifth of the disk if that is less.
 const SPARE_SIZE: ByteCount = ByteCount::mib(8192);
 
-/// The space that an optional copy must leave free.
+/// A capped copy keeps `removed/` below the disk's capacity divided by this.
+const CAP_DIVISOR: u64 = 20;
+
+/// The interval at which a backup checks whether that of another shard has ended.
+const LOCK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The limits of an optional copy.
 #[derive(Clone, Copy)]
 enum Room {
     Spare,
-    SpareAndRefill,
+    SpareAndCap,
 }
 
-/// A backup's share of the free space, which other shards must not count on until it is dropped.
-struct Claim<'a> {
-    total: &'a AtomicU64,
-    size: u64,
-    /// The size of the claims that were there first.
-    earlier: u64,
-}
+/// Admits one optional backup in a data directory. Backups bypass the disk budget, so those of all
+/// shards together would saturate the disk. They would also count on the same free space.
+struct BackupLock<'a>(&'a AtomicBool);
 
-impl<'a> Claim<'a> {
-    fn new(total: &'a AtomicU64, size: u64) -> Self {
-        let earlier = total.fetch_add(size, Ordering::SeqCst);
-        Self {
-            total,
-            size,
-            earlier,
+impl<'a> BackupLock<'a> {
+    async fn acquire(flag: &'a AtomicBool) -> Self {
+        while flag.swap(true, Ordering::SeqCst) {
+            runtime::sleep(LOCK_INTERVAL).await;
         }
-    }
-
-    fn fits(&self, free: ByteCount, disk_size: ByteCount) -> bool {
-        free.0.saturating_sub(self.earlier + self.size) >= SPARE_SIZE.0.min(disk_size.0 / 5)
+        Self(flag)
     }
 }
 
-impl Drop for Claim<'_> {
+impl Drop for BackupLock<'_> {
     fn drop(&mut self) {
-        self.total.fetch_sub(self.size, Ordering::SeqCst);
+        self.0.store(false, Ordering::SeqCst);
     }
+}
+
+fn leaves_spare(size: u64, free: ByteCount, disk_size: ByteCount) -> bool {
+    free.0.saturating_sub(size) >= SPARE_SIZE.0.min(disk_size.0 / 5)
 }
 
 impl Log {
@@ -143,7 +144,8 @@ impl Log {
     }
 
     /// Like [`Log::set_aside`], unless that would leave too little of the disk free. `on_progress`
-    /// gets the offsets from which a cancelled call can be resumed.
+    /// gets the offsets from which a cancelled call can be resumed. It first gets `from`, once no
+    /// other backup is running in the data directory.
     ///
     /// The caller discards the log even if the copy is incomplete, so this continues after a segment
     /// with an unreadable inode, and after records that are deleted meanwhile.
@@ -155,16 +157,16 @@ impl Log {
         Box::pin(self.set_aside_leaving(Room::Spare, from, on_progress)).await
     }
 
-    /// Like [`Log::set_aside_if_room`], but also leaves as much free as `removed/` already holds.
+    /// Like [`Log::set_aside_if_room`], but also keeps `removed/` below a twentieth of the disk.
     ///
-    /// Discarding a log frees what its copy took, until the log is fetched again. The free space
-    /// alone would therefore admit a copy of every log, and their refill would then fill the disk.
-    pub async fn set_aside_if_room_to_refill(
+    /// A discarded log counts as free space until it is fetched again. The free space alone would
+    /// therefore admit a copy of every log, and their refill would then fill the disk.
+    pub async fn set_aside_capped(
         &self,
         from: Offset,
         on_progress: &dyn Fn(Offset),
     ) -> Result<Option<PathBuf>, Error> {
-        Box::pin(self.set_aside_leaving(Room::SpareAndRefill, from, on_progress)).await
+        Box::pin(self.set_aside_leaving(Room::SpareAndCap, from, on_progress)).await
     }
 
     async fn set_aside_leaving(
@@ -174,23 +176,22 @@ impl Log {
         on_progress: &dyn Fn(Offset),
     ) -> Result<Option<PathBuf>, Error> {
         let layout = &self.shared.layout;
+        let _lock = BackupLock::acquire(layout.backup_flag()).await;
+        on_progress(from);
         let end = self.positions().end;
         let all = self.size_on_disk_from(Offset::ZERO).await?;
         let saved = all.saturating_sub(self.size_on_disk_from(from).await?);
         let size = self.size().await?.0.saturating_sub(saved);
-        let claim = Claim::new(layout.backup_size(), size);
-        // This follows the claim, so that a backup that ends meanwhile counts in one of the two.
-        let kept = match room {
-            Room::Spare => 0,
-            Room::SpareAndRefill => {
-                Box::pin(layout.removed_size().estimate(layout.removed())).await
-            }
-        };
-        // This log still has the space of the part that it has saved.
-        let refill = kept.saturating_sub(saved);
         let space = runtime::disk_space(layout.path()).await;
         let space = space.map_err(ReadError::Io)?;
-        if !claim.fits(ByteCount(space.free.0.saturating_sub(refill)), space.total) {
+        let exceeds_cap = match room {
+            Room::Spare => false,
+            Room::SpareAndCap => {
+                let kept = Box::pin(layout.removed_size().estimate(layout.removed())).await;
+                kept + size >= space.total.0 / CAP_DIVISOR
+            }
+        };
+        if exceeds_cap || !leaves_spare(size, space.free, space.total) {
             return Ok(None);
         }
         let directory = self.create_removed_dir().await?;
@@ -287,14 +288,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn concurrent_backups_together_leave_a_fifth_of_the_disk_free() {
-        let total = AtomicU64::new(0);
-        let fits = |claim: &Claim<'_>| claim.fits(ByteCount(500), ByteCount(1_000));
-        let first = Claim::new(&total, 200);
-        assert!(fits(&first));
-        assert!(!fits(&Claim::new(&total, 101)));
-        assert!(fits(&Claim::new(&total, 100)));
-        drop(first);
-        assert!(fits(&Claim::new(&total, 300)));
+    fn a_backup_leaves_a_fifth_of_the_disk_free() {
+        assert!(leaves_spare(300, ByteCount(500), ByteCount(1_000)));
+        assert!(!leaves_spare(301, ByteCount(500), ByteCount(1_000)));
     }
 }

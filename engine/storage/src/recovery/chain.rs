@@ -303,7 +303,8 @@ fn damaged(shard: ShardId, file: &JournalFile, position: u64) -> Error {
 ///
 /// Unreadable blocks can hide such a chunk only if they have also taken its head. A head that is
 /// readable but invalid is torn, or its file was never finished. If separate faults have destroyed
-/// both its copies and every chunk, the seal or `ends` reports the file as lost (rule 8).
+/// both its copies and every chunk, the seal or `ends` reports the file as lost (rule 8), unless a
+/// full disk or a release up to 0.6.0 has left no seal.
 async fn check_headless(
     shard: ShardId,
     files: &[JournalFile],

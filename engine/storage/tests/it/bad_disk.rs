@@ -333,32 +333,48 @@ fn a_backup_continues_after_a_segment_that_cannot_be_opened() {
     });
 }
 
-/// Backs up a log of 200 kB, on a disk that has 300 kB more free than it must keep.
-async fn back_up_in_little_room(dir: &Path, log: &Log) -> Option<std::path::PathBuf> {
-    // The ring creates its files meanwhile.
-    runtime::sleep(Duration::from_secs(2)).await;
-    let space = runtime::disk_space(dir).await.unwrap();
-    this_node().set_disk(DiskPlan {
-        capacity: ByteCount((space.total.0 - space.free.0 + 300_000) * 5 / 4),
-        ..DiskPlan::default()
+async fn back_up(log: &Log) -> Option<std::path::PathBuf> {
+    log.set_aside_capped(offset(0), &|_| ()).await.unwrap()
+}
+
+#[test]
+fn a_backup_waits_until_another_in_its_data_directory_is_cancelled() {
+    on_sim("backup_lock", |dir| async move {
+        let node = written(&dir).await;
+        let (one, other) = (node.log(0), node.log(1));
+        let (mut first, mut second) = (Box::pin(back_up(&one)), Box::pin(back_up(&other)));
+        // The first backup begins, and is then no longer polled.
+        let raced = runtime::race(first.as_mut(), std::future::ready(())).await;
+        assert!(matches!(raced, runtime::Either::Right(())));
+        let raced = runtime::race(second.as_mut(), runtime::sleep(Duration::from_secs(1))).await;
+        assert!(matches!(raced, runtime::Either::Right(())));
+        drop(first);
+        assert!(second.await.is_some());
+        node.close().await;
     });
-    let saved = log.set_aside_if_room_to_refill(offset(0), &|_| ()).await;
-    this_node().set_disk(DiskPlan::default());
-    saved.unwrap()
 }
 
 #[test]
 fn earlier_backups_count_against_the_room_until_they_are_deleted() {
     on_sim("backup_room", |dir| async move {
         let node = written(&dir).await;
-        let first = back_up_in_little_room(&dir, &node.log(0)).await.unwrap();
-        assert_eq!(back_up_in_little_room(&dir, &node.log(1)).await, None);
+        // The free space has room for both logs of 200 kB, but a twentieth of the disk only for one.
+        this_node().set_disk(DiskPlan {
+            capacity: ByteCount::mib(7),
+            ..DiskPlan::default()
+        });
+        let first = back_up(&node.log(0)).await.unwrap();
+        assert_eq!(back_up(&node.log(1)).await, None);
         node.close().await;
         let node = Node::open(&dir, 2).await;
-        assert_eq!(back_up_in_little_room(&dir, &node.log(1)).await, None);
+        assert_eq!(back_up(&node.log(1)).await, None);
         runtime::remove_dir_all(&first).await.unwrap();
         runtime::sleep(Duration::from_mins(1)).await;
-        assert!(back_up_in_little_room(&dir, &node.log(1)).await.is_some());
+        assert!(back_up(&node.log(1)).await.is_some());
+        let log = node.log(0);
+        assert_eq!(back_up(&log).await, None);
+        let uncapped = log.set_aside_if_room(offset(0), &|_| ()).await;
+        assert!(uncapped.unwrap().is_some());
         node.close().await;
     });
 }

@@ -310,6 +310,23 @@ fn the_marker_of_an_earlier_run_does_not_turn_a_torn_write_into_damage() {
 }
 
 #[test]
+fn the_marker_of_a_later_run_does_not_survive_a_restore() {
+    on_sim("later_marker", |dir| async move {
+        with_three_batches(&dir).await.kill();
+        let path = dir.join("data/clean");
+        runtime::write_file_durably(&path, b"clean 9\n")
+            .await
+            .unwrap();
+        flip(&newest_file(&dir).await, (HEAD_BLOCKS + 2) * 4096 + 1_000).await;
+        // Even a start that fails removes it, because the generation would catch up.
+        drop(DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap());
+        assert!(!runtime::exists(&path).await.unwrap());
+        let node = Node::open(&dir, 1).await;
+        assert_eq!(read_all(&node.log(0)).await.len(), 2);
+    });
+}
+
+#[test]
 fn every_start_notices_the_loss_of_the_last_chunk_together_with_the_closing_write() {
     on_sim("erased_end", |dir| async move {
         with_unfinished_spare_file(&dir).await.close().await;

@@ -355,10 +355,12 @@ fn abandoned_records_below_the_log_start_of_the_leader_are_saved() {
     for (unclean, has_matched, want) in [(4, false, false), (5, true, false), (5, false, true)] {
         committed.unclean_epoch = Some(epoch(unclean));
         let (mut follower, mut fetch) = follower_of(&committed);
+        assert_eq!(fetch.persisted_end == Offset::ZERO, unclean == 5);
         if has_matched {
             follower.matched(&fetch, &starting_at(0), at(1));
             follower.step_completed(log(100, 100), at(1));
             fetch = follower.poll(at(1)).unwrap();
+            assert_eq!(fetch.persisted_end, offset(100));
         }
         let step = follower.out_of_range(&fetch, &starting_at(300), at(1));
         assert_eq!(step, Some(restart(300)));

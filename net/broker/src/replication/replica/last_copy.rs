@@ -30,7 +30,7 @@ const PAUSE_MAX: Duration = Duration::from_mins(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(4);
 
 /// A failed backup waits for this multiple of its duration, because it may have written a whole segment.
-const BACKUP_COST_FACTOR: u32 = 10;
+pub(super) const BACKUP_COST_FACTOR: u32 = 10;
 
 #[derive(Debug, thiserror::Error)]
 enum Unconfirmed {
@@ -132,7 +132,6 @@ impl ReplicaDriver {
                 ..progress
             }));
         };
-        let began = runtime::now();
         let saved = self
             .log()
             .set_aside_if_room(progress.backed_up_to, &on_progress)
@@ -144,7 +143,8 @@ impl ReplicaDriver {
             Ok(None) => tracing::warn!(%partition, "no room to back up a compacted log"),
             // The error may pass, and the removal could not be undone then.
             Err(source @ storage::Error::Read(ReadError::Io(_))) => {
-                let cost = runtime::now().since(began);
+                // Neither the wait for other backups nor the saved part is wasted work.
+                let cost = runtime::now().since(self.checked.get().unwrap_or(progress).at);
                 return Err(Unconfirmed::Backup { source, cost });
             }
             Err(error) => tracing::warn!(%partition, %error, "cannot back up a compacted log"),

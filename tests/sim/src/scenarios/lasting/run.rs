@@ -75,10 +75,18 @@ struct Run {
 pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let mut rng = Rng::new(seed);
     let plan = Plan::draw(&mut rng);
-    run_plan(seed, plan, rng, verbosity)
+    // In the other runs, reads hang with any journal size, and even before the first segment.
+    let awaits_segments = plan.fault == Fault::HungReads && rng.clone().fork().percent(50);
+    run_plan(seed, plan, awaits_segments, rng, verbosity)
 }
 
-fn run_plan(seed: u64, plan: Plan, mut rng: Rng, verbosity: Verbosity) -> Outcome {
+fn run_plan(
+    seed: u64,
+    plan: Plan,
+    awaits_segments: bool,
+    mut rng: Rng,
+    verbosity: Verbosity,
+) -> Outcome {
     let simulation = Rc::new(Simulation::new(seed));
     // Clients do not bootstrap from a controller.
     let cluster = Cluster::new(&simulation, plan.nodes, &rng, |all| {
@@ -91,7 +99,7 @@ fn run_plan(seed: u64, plan: Plan, mut rng: Rng, verbosity: Verbosity) -> Outcom
         let mut config = draw_config(plan.directories, &settings, &mut rng);
         // The clients read from memory, so only the scrubber meets the faults of reads.
         config.scrubber_period = SCRUBBER_PERIOD;
-        if plan.damages_batches() || plan.fault == Fault::HungReads {
+        if plan.damages_batches() || awaits_segments {
             // A small journal makes the node write its segments soon.
             config.journal_size_max = ByteCount::kib(1024);
         }
@@ -105,7 +113,7 @@ fn run_plan(seed: u64, plan: Plan, mut rng: Rng, verbosity: Verbosity) -> Outcom
         violations: Vec::new(),
         rng,
     };
-    let checked = run.execute();
+    let checked = run.execute(awaits_segments);
     let mut outcome = run.cluster.outcome(checked, verbosity);
     outcome.violations.append(&mut run.violations);
     let count = |trace: &RefCell<Trace>| u64::try_from(trace.borrow().records.len()).unwrap_or(0);
@@ -133,7 +141,7 @@ impl Driver for Run {
 }
 
 impl Run {
-    fn execute(&mut self) -> Checked {
+    fn execute(&mut self, awaits_segments: bool) -> Checked {
         for (_, broker) in self.cluster.nodes() {
             broker.start(self.cluster.widen(self.plan.shards));
         }
@@ -145,12 +153,13 @@ impl Run {
         if self.plan.damages_batches() {
             // The first records are only in the journal, where this fault has nothing to damage.
             self.expect("no segment is closed", Self::has_closed_segment)?;
-        } else if self.plan.fault == Fault::HungReads {
-            // Nothing reads a directory without a segment, so no read would hang.
+        } else if awaits_segments {
             self.expect("a directory has no segment", Self::has_segments_everywhere)?;
         }
 
         let (epochs, start) = (self.leader_epochs(), self.simulation().now());
+        // Nothing reads a directory without a segment, so it may be that no read hangs.
+        let must_report = self.plan.fault != Fault::HungReads || self.has_segments_everywhere();
         let injected = self.inject();
         self.simulation().run_for(DEAD_PEER_TIMEOUT);
         if self.plan.scope == Scope::Followers {
@@ -164,7 +173,7 @@ impl Run {
         (self.simulation()).run_for(FAULT_TIME.saturating_sub(FENCING_TIME_MAX));
         let during = start..self.simulation().now();
         self.check_progress(&during);
-        self.check_report();
+        self.check_report(must_report);
         self.check_exits();
         for injected in injected {
             self.cluster.heal(injected);
@@ -427,13 +436,14 @@ impl Run {
     }
 
     /// Checks that the other nodes name the victim with the right cause, and no healthy node.
-    fn check_report(&mut self) {
+    fn check_report(&mut self, must_report: bool) {
         let causes = self.plan.causes();
         let faults = self
             .witness()
             .map(|it| it.node_faults())
             .unwrap_or_default();
         let is_right = match &faults[..] {
+            [] => !must_report,
             [only] => only.node_id == self.plan.victim.0 && causes.contains(&&*only.cause),
             _ => false,
         };
@@ -482,7 +492,7 @@ mod tests {
         let plan = std::iter::repeat_with(|| Plan::draw(&mut rng))
             .find(|it| it.fault == Fault::HungReads && it.directories == Directories::Two)
             .unwrap();
-        let violations = run_plan(seed, plan, rng, Verbosity::Outcome).violations;
+        let violations = run_plan(seed, plan, true, rng, Verbosity::Outcome).violations;
         assert!(violations.is_empty(), "{violations:?}");
     }
 }

@@ -267,13 +267,16 @@ mod tests {
             value: Some(u64::from(key)),
         });
         // The leader's log starts within, at the end of and beyond the four abandoned records.
-        for distance in [3, 4, 5] {
+        // With six of them, the late replica also ends at the leader's high watermark.
+        for (distance, more) in [(3, "U"), (4, "U"), (5, "U"), (6, "UVW")] {
             let mut run = Run::new(1, 2, Rng::new(1));
             run.begin()?;
             run.stop(&[leader])?;
             let mut caller = run.caller();
             let first = run.finish("a write", producer::put(&mut caller, None, &records))?;
-            run.put(b'U')?;
+            for key in more.bytes() {
+                run.put(key)?;
+            }
             run.stop(&[late])?;
             run.ledger.abandon(first);
             run.start(&[leader])?;
