@@ -17,7 +17,7 @@ class Bar:
     advantage: float | None
 
 
-def draw(bars: list[Bar]) -> str:
+def draw(bars: list[Bar], title: str = "Factor between the brokers, logarithmic scale") -> str:
     """The scale is logarithmic, so that a factor is as long in Kafka's favor as in riverrun's."""
     logs = [math.log2(it.advantage) for it in bars if it.advantage]
     low, high = min([-1.0, *logs]), max([1.0, *logs])
@@ -28,7 +28,7 @@ def draw(bars: list[Bar]) -> str:
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}"',
         f'  font-family="Helvetica, Arial, sans-serif" font-size="14" fill="{TEXT}">',
-        text(0, 20, "Factor between the brokers, logarithmic scale", 'font-weight="bold"'),
+        text(0, 20, title, 'font-weight="bold"'),
         text(axis - 8, 20, "← Kafka is better", f'text-anchor="end" font-weight="bold" fill="{WORSE}"'),
         text(axis + 8, 20, "riverrun is better →", f'font-weight="bold" fill="{BETTER}"'),
     ]

@@ -7,11 +7,14 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
+from typing import Any
 
 from . import chart
 from .saved import Figure, Saved
 
 PAGES, CHART = ("README.md", "docs/PERFORMANCE.md"), "docs/performance.svg"
+# If this file exists, the comparison with Kafka is that of `bench/versus-kafka release`.
+RAW = "docs/versus-kafka.jsonl"
 MARKED = re.compile(r"^(<!-- figures: (\S+) -->\n).*?^\1", re.M | re.S)
 RATES = (1000, 2000, 4000, 8000, 16000)
 DISKS = {"tail": "the machine's disk", "tail-capped": "capped at 1,000 writes a second", "tail-memory": "in memory"}
@@ -115,45 +118,58 @@ TABLES = {
 
 def write(saved: Saved, root: Path) -> list[str]:
     """Returns a line for each figure that has no value. Changes nothing unless each part has its place in a page."""
-    writer = Writer(saved)
-    parts = writer.parts()
-    pages = {root / it: (root / it).read_text() for it in PAGES}
-    marked = [name for text in pages.values() for _, name in MARKED.findall(text)]
-    if wrong := set(marked) ^ set(parts):
-        raise SystemExit(f"figures: these markers are missing or unknown: {', '.join(sorted(wrong))}")
-    for path, text in pages.items():
-        path.write_text(MARKED.sub(lambda it: f"{it[1]}{parts[it[2]]}\n{it[1]}", text))
-    (root / CHART).write_text(chart.draw([chart.Bar(it.label, writer.advantage(it)) for it in writer.readme_rows()]))
+    writer = Writer(saved, has_kafka=not (root / RAW).exists())
+    fill(root, writer.parts())
+    if writer.has_kafka:
+        bars = [chart.Bar(it.label, writer.advantage(it)) for it in writer.readme_rows()]
+        (root / CHART).write_text(chart.draw(bars))
     return sorted(writer.missing)
 
 
+def fill(root: Path, parts: dict[str, str]) -> None:
+    pages = {root / it: (root / it).read_text() for it in PAGES}
+    marked = {name for text in pages.values() for _, name in MARKED.findall(text)}
+    if wrong := marked ^ {"setup", "summary", "build", "versus", "tail", *TABLES}:
+        raise SystemExit(f"figures: these markers are missing or unknown: {', '.join(sorted(wrong))}")
+    for path, text in pages.items():
+        path.write_text(MARKED.sub(lambda it: f"{it[1]}{parts[it[2]]}\n{it[1]}" if it[2] in parts else it[0], text))
+
+
+def origin(setup: dict[str, Any], build: str) -> str:
+    machine = f"{setup['cores']}-core {setup['processor']} {'VM' if setup['virtual'] else 'machine'}"
+    return f"{setup['version']} at commit `{setup['commit']}`, as {build}, on a {machine}"
+
+
 class Writer:
-    def __init__(self, saved: Saved) -> None:
-        self.saved = saved
+    def __init__(self, saved: Saved, has_kafka: bool = True) -> None:
+        self.saved, self.has_kafka = saved, has_kafka
         self.missing: set[str] = set()
 
     def parts(self) -> dict[str, str]:
-        headings = ["measurement", "riverrun", "Kafka", "ratio"]
-        return {
-            "setup": self.setup(),
-            "summary": table(headings, (self.versus(it, has_range=False) for it in self.readme_rows())),
-            "build": self.build(),
-            "versus": table(headings, (self.versus(it, has_range=True) for it in VERSUS)),
-            "tail": self.tail(),
-            **{name: table(headings, map(self.cells, rows)) for name, (headings, rows) in TABLES.items()},
-        }
+        parts = {name: table(headings, map(self.cells, rows)) for name, (headings, rows) in TABLES.items()}
+        if self.has_kafka:
+            headings = ["measurement", "riverrun", "Kafka", "ratio"]
+            parts["summary"] = table(headings, (self.versus(it, has_range=False) for it in self.readme_rows()))
+            parts["build"] = self.build()
+            parts["versus"] = table(headings, (self.versus(it, has_range=True) for it in VERSUS))
+        return parts | {"setup": self.setup(), "tail": self.tail()}
 
     def readme_rows(self) -> list[Row]:
         return [it for it in VERSUS if it.is_headline or (self.advantage(it) or 1) < 1]
 
     def setup(self) -> str:
         setup = self.saved.setup
+        kafka = (
+            f"{self.saved.kafka or 'Kafka'} has a heap of 1 GiB, and first gets {setup['warm_up']} s of each kind of "
+            "load for its JIT compiler. A longer warm-up may still improve its figures."
+        )
         return paragraph(
-            f"All figures are from {self.origin()}, with {setup['file_system']} and Linux {setup['kernel']}.",
+            "All figures" if self.has_kafka else "The measured figures without Kafka",
+            f"are from {origin(setup, self.saved.build)}, with {setup['file_system']} and Linux {setup['kernel']}.",
             f"Each is the median of {setup['pairs']} runs, which measure for {setup['seconds']} s unless they move a",
             "fixed amount of data. The two sides of a comparison alternate, and a ratio is the median and range over",
-            f"those pairs. {self.saved.kafka or 'Kafka'} has a heap of 1 GiB, and first gets {setup['warm_up']} s of",
-            "each kind of load for its JIT compiler. A longer warm-up may still improve its figures.",
+            "those pairs.",
+            kafka if self.has_kafka else "",
         )
 
     def build(self) -> str:
@@ -166,16 +182,11 @@ class Writer:
             )
         setup = self.saved.setup
         return paragraph(
-            f"This is {self.origin()}, against {self.saved.kafka or 'Kafka'}.",
+            f"This is {origin(setup, self.saved.build)}, against {self.saved.kafka or 'Kafka'}.",
             f"Each figure comes from {setup['pairs']} pairs of runs of {setup['seconds']} s or of a fixed amount of",
             f"data, and the load generator shared the {setup['cores']} cores with the broker.",
             cost,
         )
-
-    def origin(self) -> str:
-        setup = self.saved.setup
-        machine = f"{setup['cores']}-core {setup['processor']} {'VM' if setup['virtual'] else 'machine'}"
-        return f"{setup['version']} at commit `{setup['commit']}`, as {self.saved.build}, on a {machine}"
 
     def versus(self, row: Row, has_range: bool) -> list[str]:
         cells = self.cells(row, has_range)

@@ -6,6 +6,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -86,13 +87,14 @@ def three_nodes(binary, parent, cores=1, settings=(), **options):
 
 
 @contextmanager
-def kafka(bench, parent):
+def kafka(bench: Path, parent: Path, settings: Sequence[str] = (), client: Sequence[object] = ()) -> Iterator[Cluster]:
     script = """fail() { echo "$*" >&2; exit 1; }; tools=$1; . .ci/kafka; fetch_kafka >&2
         start_kafka "$2" "$3"; echo "$kafka_pid $kafka_at"; wait"""
     words = ["bash", "-c", script, "kafka", TOOLS, tempfile.mkdtemp(dir=parent)]
-    with process(*words, "log.segment.delete.delay.ms=1000", cwd=ROOT, stdout=subprocess.PIPE) as shell:
+    properties = "\n".join(["log.segment.delete.delay.ms=1000", *settings])
+    with process(*words, properties, cwd=ROOT, stdout=subprocess.PIPE) as shell:
         pid, address = shell.stdout.readline().decode().split()
-        wait_for("Kafka", lambda: succeeds(bench, "idle", "-b", address, "--connections", 1, "--seconds", 0))
+        wait_for("Kafka", lambda: succeeds(bench, "idle", "-b", address, "--connections", 1, "--seconds", 0, *client))
         yield Cluster(address, [int(pid)])
 
 

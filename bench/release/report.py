@@ -1,0 +1,169 @@
+"""Makes the tables and charts from the raw results alone."""
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from statistics import median
+
+from published import chart, lines, pages
+from published.pages import number, paragraph, ratio, table
+
+from .loads import KAFKA, KAFKA_AGAIN, LOADS, RIVERRUN, RIVERRUN_AGAIN, SYNCING, Load
+from .raw import FLAT_RUNS, Measured, Raw, Run, cost, is_flat, kept_up, was_late
+
+CURVES = "latency.svg"
+CPU, THROUGHPUT, BROKER_CPU = "CPU time", "throughput", "CPU time without kernel threads"
+COLUMNS = (CPU, "p50 latency", "p99 latency")
+# A JIT compiler can rest on a plateau, so Kafka's cost must not fall by more than this after the warm-up either.
+DRIFT_FACTOR = 1.15
+
+
+def interval(values: list[float]) -> tuple[float, float] | None:
+    """Returns the sign test's interval, which has the median with a probability of at least 95 %."""
+    count, ordered = len(values), sorted(values)
+    ranks = [it for it in range(count) if sum(math.comb(count, k) for k in range(it + 1)) <= 0.025 * 2**count]
+    return (ordered[ranks[-1]], ordered[-1 - ranks[-1]]) if ranks else None
+
+
+def figures(load: Load) -> dict[str, tuple[str, Callable[[Run], float]]]:
+    """Returns the unit of each figure, and how to compute it."""
+    unit, scale = ("s/GiB", 1) if load.unit == "GiB" else (f"µs/{load.unit}", 1e6)
+    found: dict[str, tuple[str, Callable[[Run], float]]] = {
+        CPU: (unit, lambda it: cost(it) * scale),
+        BROKER_CPU: (unit, lambda it: it["broker_cpu_s"] / it["work"] * scale),
+    }
+    if not load.rate:
+        return found | {THROUGHPUT: ("MiB/s", lambda it: it["work"] * 1024 / it["seconds"])}
+    keys = ["latency_us"] if load.unit == "commit" else ["end_to_end_us", "latency_us"]
+    for name, key in zip(("latency", "acknowledgement"), keys):
+        found |= {f"{it} {name}": ("ms", milliseconds(key, it)) for it in ("p50", "p99")}
+    return found
+
+
+def milliseconds(key: str, percentile: str) -> Callable[[Run], float]:
+    return lambda it: it[key][percentile] / 1000
+
+
+@dataclass
+class Row:
+    measured: Measured
+    sides: tuple[str, str]
+
+    def label(self) -> str:
+        load = self.measured.load
+        suffix = {KAFKA: "", SYNCING: ", both syncing"}.get(self.sides[1], f", {self.sides[0]} against itself")
+        return f"{load.title}, {f'{load.rate:,}/s' if load.rate else 'full speed'}{suffix}"
+
+    def behind(self) -> list[str]:
+        return [it for it in self.sides if not all(map(kept_up, self.measured.of("pair", it)))]
+
+    def values(self, name: str) -> list[list[float]]:
+        return [list(map(figures(self.measured.load)[name][1], self.measured.of("pair", it))) for it in self.sides]
+
+    def ratios(self, name: str) -> list[float]:
+        return [a / b for a, b in zip(*self.values(name))]
+
+    def is_worse(self, name: str) -> bool:
+        factor = median(self.ratios(name))
+        return self.sides[1] in (KAFKA, SYNCING) and (factor < 1 if name == THROUGHPUT else factor > 1)
+
+    def cell(self, name: str) -> str:
+        own, peer = (number(median(it)) for it in self.values(name))
+        bounds = interval(self.ratios(name))
+        factor = f"{ratio(median(self.ratios(name)))} ({'–'.join(map(ratio, bounds)) if bounds else 'no interval'})"
+        factor = f"**{factor}**" if self.is_worse(name) else factor
+        return f"{own} / {peer} {figures(self.measured.load)[name][0]}<br>{factor}"
+
+    def cells(self, names: tuple[str, ...]) -> list[str]:
+        label = self.label() + " †" * bool(doubts(self.measured))
+        if self.behind():
+            return [label, f"{' and '.join(self.behind())} did not keep up"]
+        return [label, *(self.cell(it) if it in figures(self.measured.load) else "" for it in names)]
+
+    def summary(self) -> list[str]:
+        """The last cell has the throughput, and every other figure in which Kafka wins."""
+        others = [it for it in figures(self.measured.load) if it not in (*COLUMNS, BROKER_CPU) and not self.behind()]
+        shown = [f"{it}: {self.cell(it)}" for it in others if it == THROUGHPUT or self.is_worse(it)]
+        return [*self.cells(COLUMNS), "<br>".join(shown)]
+
+
+def rows(raw: Raw, *pairs: tuple[str, str]) -> list[Row]:
+    pairs = pairs or ((RIVERRUN, KAFKA), (RIVERRUN, SYNCING))
+    return [Row(it, sides) for it in raw.loads.values() for sides in pairs if sides[1] in it.load.sides]
+
+
+def doubts(measured: Measured) -> list[str]:
+    runs, warm_up = [it for it in measured.runs if it["phase"] == "pair"], measured.of("warm-up", KAFKA)
+    before, after = (median(map(cost, it[-FLAT_RUNS:])) for it in (warm_up, measured.of("pair", KAFKA)))
+    late, behind = sum(map(was_late, runs)), sum(not kept_up(it) for it in runs)
+    found = {
+        "Kafka's cost was not flat": not is_flat(warm_up) or before > DRIFT_FACTOR * after,
+        f"the generator was late in {late} of {len(runs)} runs": late,
+        f"a broker fell behind or failed requests in {behind} of {len(runs)} runs": behind,
+    }
+    return [text for text, applies in found.items() if applies]
+
+
+def quality(measured: Measured) -> list[str]:
+    unit, value = figures(measured.load)[CPU]
+    costs = (f"{', '.join(number(value(it)) for it in measured.of(of, KAFKA))} {unit}" for of in ("warm-up", "pair"))
+    discarded = sum(it["phase"] == "discarded" for it in measured.runs)
+    return [measured.load.title, *costs, str(discarded), "; ".join(doubts(measured))]
+
+
+def parts(raw: Raw) -> dict[str, str]:
+    setup = raw.setup
+    legend = paragraph(
+        f"This is {pages.origin(setup, setup['build'])}, against {setup['kafka']}. All nodes and the load generator",
+        f"shared those cores and one disk. A cell has the medians of riverrun / Kafka over {setup['pairs']} pairs of",
+        f"runs of {setup['seconds']} s, and the median ratio with its 95 % interval. It is bold if Kafka is better,",
+        "and shows no difference if the interval includes 1. CPU time includes the kernel's writeback.",
+        "A † marks a load with a doubt, which the performance page states." * any(map(doubts, raw.loads.values())),
+    )
+    every = rows(raw) + rows(raw, (RIVERRUN, RIVERRUN_AGAIN), (KAFKA, KAFKA_AGAIN))
+    costs, latencies = (CPU, BROKER_CPU, THROUGHPUT), (*COLUMNS[1:], "p50 acknowledgement", "p99 acknowledgement")
+    checks = ["load", "Kafka's CPU time in each warm-up run", "in each measured run", "repeated runs", "doubts"]
+    details = [
+        legend,
+        table(["load", *costs], (it.cells(costs) for it in every)),
+        table(["load", *latencies], (it.cells(latencies) for it in every if it.measured.load.rate)),
+        f"![The latency of single records against their rate]({CURVES})",
+        table(checks, map(quality, raw.loads.values())),
+        f"The [raw results]({Path(pages.RAW).name}) have every run.",
+    ]
+    summary = table(["load", *COLUMNS, "other"], (it.summary() for it in rows(raw)))
+    return {"summary": summary, "build": legend, "versus": "\n\n".join(details)}
+
+
+def curves(raw: Raw) -> str:
+    loads = [it for it in reversed(raw.loads.values()) if it.load.has_curve]
+    runs = [run for it in loads for run in it.runs if run["phase"] == "curve"]
+    rates = sorted({it["rate"] for it in runs})
+
+    def panel(measured: Measured, percentile: str) -> lines.Panel:
+        value = milliseconds("end_to_end_us", percentile)
+        series = {
+            side: {rate: list(map(value, point)) for rate in rates if (point := measured.point(side, rate))}
+            for side in (RIVERRUN, KAFKA, SYNCING)
+        }
+        return lines.Panel(f"{percentile} in ms: {measured.load.title}", series)
+
+    notes = [
+        f"Median and range of runs of {runs[0]['planned_s']} s. A line ends at the last rate that the "
+        "broker sustained in most runs.",
+        f"The generator was late in {sum(was_late(it) for it in runs if kept_up(it))} of the "
+        f"{sum(map(kept_up, runs))} sustained runs. Its delay counts as latency.",
+    ]
+    panels = [[panel(it, percentile) for it in loads] for percentile in ("p50", "p99")]
+    return lines.draw("End-to-end latency against throughput", notes, "records a second", rates, panels)
+
+
+def write(raw: Raw, root: Path) -> None:
+    if missing := [it for it in LOADS if it not in raw.loads]:
+        raise SystemExit(f"versus-kafka: these loads are not measured: {', '.join(missing)}")
+    bars = [chart.Bar(it.label(), None if it.behind() else 1 / median(it.ratios(CPU))) for it in rows(raw)]
+    pages.fill(root, parts(raw))
+    (root / pages.CHART).write_text(chart.draw(bars, "Factor in CPU time, logarithmic scale"))
+    (root / "docs" / CURVES).write_text(curves(raw))
+    raw.write(root / pages.RAW)

@@ -1,0 +1,70 @@
+"""Tests the way from raw results to the pages. Run in bench/: python3 -m unittest release.test_report"""
+
+import tempfile
+import unittest
+from pathlib import Path
+from xml.etree import ElementTree
+
+from published import pages
+from published.saved import Saved
+from published.test_figures import SETUP
+from rows.processes import ROOT
+
+from . import report
+from .loads import KAFKA, LOADS, RIVERRUN
+from .raw import Measured, Raw, Run, is_flat
+
+
+def run(phase: str, side: str, cpu: float = 1) -> Run:
+    """Kafka has more writeback, and acknowledges sooner."""
+    kernel, latency = (3, 500) if side.startswith(KAFKA) else (0, 1000)
+    return {
+        **{"phase": phase, "side": side, "rate": 1000, "planned_s": 20, "seconds": 20, "work": 1, "findings": {}},
+        **{"broker_cpu_s": cpu, "kernel_cpu_s": kernel},
+        **{"latency_us": {"p50": latency, "p99": 2000}, "end_to_end_us": {"p50": 1000, "p99": 2000}},
+    }
+
+
+class Report(unittest.TestCase):
+    def setUp(self) -> None:
+        self.raw = Raw(SETUP | {"build": "a package", "kafka": "Kafka 4"})
+        for name, load in LOADS.items():
+            runs = [run(phase, side) for phase in ("warm-up", "pair", "curve") for side in load.sides * 6]
+            self.raw.loads[name] = Measured(load, runs)
+        self.tls = self.raw.loads["tls"]
+
+    def row(self) -> str:
+        return next(it for it in report.parts(self.raw)["summary"].splitlines() if "TLS" in it)
+
+    def test_an_interval_has_the_ranks_of_the_sign_test(self) -> None:
+        found = [report.interval(list(range(count, 0, -1))) for count in (5, 6, 10, 20)]
+        self.assertEqual(found, [None, (1, 6), (2, 9), (6, 15)])
+
+    def test_a_falling_cost_is_not_flat(self) -> None:
+        for costs, expected in (([5] * 5, False), ([9, 8, 7, 6, 6, 6], False), ([9, 6, 7, 6, 6, 6, 7], True)):
+            self.assertEqual(is_flat([run("warm-up", RIVERRUN, it) for it in costs]), expected)
+        for it in self.tls.of("pair", KAFKA):
+            it["broker_cpu_s"] = 0.1
+        self.assertEqual(report.doubts(self.tls), ["Kafka's cost was not flat"])
+
+    def test_the_summary_has_the_writeback_and_what_kafka_wins(self) -> None:
+        self.assertIn("/s | 1.0 / 4.0 s/GiB<br>0.25 (0.25–0.25) |", self.row())
+        self.assertIn("| p50 acknowledgement: 1.0 / 0.50 ms<br>**2.0 (2.0–2.0)** |", self.row())
+
+    def test_an_overloaded_broker_has_no_ratio(self) -> None:
+        self.tls.of("pair", KAFKA)[0]["findings"] = {"producer_queue": "overloaded"}
+        self.assertTrue(self.row().endswith("† | Kafka did not keep up |  |  |  |"))
+        self.tls.of("pair", RIVERRUN)[0]["seconds"] = 22
+        self.assertIn("riverrun and Kafka did not keep up", self.row())
+
+    def test_the_published_comparison_outlasts_the_other_figures(self) -> None:
+        with tempfile.TemporaryDirectory() as directory:
+            root = Path(directory)
+            (root / "docs").mkdir()
+            for page in pages.PAGES:
+                (root / page).write_text((ROOT / page).read_text())
+            report.write(self.raw, root)
+            pages.write(Saved(SETUP), root)
+            self.assertIn(self.row(), (root / "README.md").read_text())
+            self.assertEqual(Raw.read(root / pages.RAW), self.raw)
+            ElementTree.parse(root / "docs" / report.CURVES)
