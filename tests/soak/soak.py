@@ -41,11 +41,18 @@ PRINTED = (1 / 12, 1 / 2, 1)
 UPGRADE = [Fault(SWAP, node) for _ in ("upgrade", "downgrade", "upgrade") for node in NODES]
 
 
+def shard_counts(text: str) -> list[int]:
+    counts = [int(it) for it in text.split(",")]
+    if len(counts) not in (1, len(NODES)):
+        raise argparse.ArgumentTypeError(f"give one number or {len(NODES)}")
+    return counts * (len(NODES) // len(counts))
+
+
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/soak/run", description="Three nodes under every load, with faults.")
     parser.add_argument("--minutes", type=float, default=120, help=f"length of the run, at least {MINUTES_MIN} (120)")
     parser.add_argument("--rate", type=int, default=500, help="records of 1 KiB per second, in each of 4 topics (500)")
-    parser.add_argument("--cores", type=int, default=2, help="shards of each node (2)")
+    parser.add_argument("--cores", type=shard_counts, default="2", help="shards of all nodes, or of each: 8,8,7 (2)")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="seed of the faults (random)")
     parser.add_argument("--upgrade-from", type=Path, metavar="BINARY", help="start with this release, 0.5.0 or later")
     parser.add_argument("--keep", type=Path, metavar="FOLDER", help="a new directory for the logs, data and samples")
@@ -89,7 +96,9 @@ class Soak(Commands):
         self.releases_0_5 = [it for it in earlier if b" 0.3.0" in subprocess.check_output([it, "--version"])]
         (scratch / "certificates").mkdir()
         self.files = Certificates(scratch / "certificates")
-        self.cluster = Cluster([*earlier, self.riverrun], Loopback(scratch), scratch, options.cores)
+        self.cluster = Cluster([*earlier, self.riverrun], Loopback(scratch), scratch, min(options.cores))
+        for node, cores in zip(NODES, options.cores, strict=True):
+            self.cluster.settings[node]["cores"] = cores
         self.bootstrap, self.client_options = self.cluster.bootstrap, ["--command-config", self.files.properties()]
         self.configure()
         flags = [f"--set={key}={value}" for key, value in (self.shared_settings() | {"cores": 1}).items()]
