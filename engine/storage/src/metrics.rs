@@ -17,6 +17,9 @@ pub struct StoreMetrics {
     pub shared_chunks: u64,
     /// Bytes written to the journal, padding included.
     pub journal_written_bytes: u64,
+    /// Bytes written to fill new journal files, to rewrite segments, and to set records aside. A disk
+    /// that is busy with these must not look idle, and therefore slow.
+    pub other_written_bytes: u64,
     /// Payload bytes written to the journal.
     pub journal_payload_bytes: u64,
     /// The duration of each round's write and sync.

@@ -185,6 +185,7 @@ pub(crate) async fn make_file(
         }
         writes.in_background(file.write_at(piece, position)).await?;
         (shared.layout.budget()).end_write(write, runtime::now(), Pass::Fill, length);
+        shared.count(|counters| counters.other_written_bytes += length);
         position += length;
         runtime::yield_if_due().await;
     }

@@ -211,7 +211,9 @@ impl Log {
 
     fn record_copy(&self, bytes: &[u8]) {
         let removed = self.shared.layout.removed_size();
-        removed.record_copy(ByteCount::of(bytes));
+        let size = ByteCount::of(bytes);
+        removed.record_copy(size);
+        (self.shared).count(|counters| counters.other_written_bytes += size.0);
     }
 
     /// Returns the offset at which the segment file with `offset` ends, unless no file has it yet.

@@ -64,6 +64,22 @@ fn a_small_disk_keeps_the_usual_journal() {
     check_load(40, ByteCount::mib(9), |it| it.journal_size_bytes == 1 << 20);
 }
 
+/// The broker tells a busy disk from a slow one by the bytes that it writes.
+#[test]
+fn the_zeros_of_new_journal_files_count_as_written_bytes() {
+    on_node(|_| async move {
+        let node = Node::open_with(Path::new("/disk"), tiny_options(), 0, config())
+            .await
+            .unwrap();
+        // This time is simulated.
+        runtime::sleep(Duration::from_secs(1)).await;
+        let metrics = node.store.metrics();
+        assert_eq!(metrics.journal_size_bytes, 1 << 20);
+        assert_eq!(metrics.other_written_bytes >> 20, 1, "{metrics:?}");
+        node.close().await;
+    });
+}
+
 #[test]
 fn one_of_many_shards_starts_with_small_files_that_hold_the_largest_batch() {
     on_node(|_| async move {

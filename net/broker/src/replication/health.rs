@@ -44,8 +44,9 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, replicas: Rc<Replicas>, store: 
     while store.offline().is_none() {
         runtime::sleep(DISK_CHECK_INTERVAL).await;
         let metrics = store.metrics();
-        let written = ByteCount(metrics.journal_written_bytes + metrics.segment_written_bytes);
-        health.set_writes(own, metrics.syncs + metrics.segment_written_bytes, written);
+        let completed = metrics.segment_written_bytes + metrics.other_written_bytes;
+        let written = ByteCount(metrics.journal_written_bytes + completed);
+        health.set_writes(own, metrics.syncs + completed, written);
         let (progress, written) = health.writes(directory);
         let sample = DiskSample {
             pending: store.pending_write_age(),
