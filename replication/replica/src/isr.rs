@@ -98,6 +98,12 @@ impl InSyncReplicas {
         self.followers = followers;
     }
 
+    pub(crate) fn set_hung_disks(&mut self, nodes: &[NodeId]) {
+        for follower in &mut self.followers {
+            follower.lag.has_hung_disk = nodes.contains(&follower.broker.node);
+        }
+    }
+
     pub(crate) fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }

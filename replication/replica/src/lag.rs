@@ -18,6 +18,10 @@ pub(crate) const SLOW_FACTOR: u32 = 4;
 /// again.
 const SLOW_FOR: Duration = Duration::from_secs(1);
 
+/// A follower whose node reports a hung disk is removed after being slow for this long. It is not
+/// zero, because only a latency above [`SLOW_LATENCY_MIN`] is compared with those of the peers.
+const HUNG_SLOW_FOR: Duration = Duration::from_millis(50);
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lag {
     /// The leader's log end offset that is being timed. `None` while the follower is caught up.
@@ -30,6 +34,8 @@ pub(crate) struct Lag {
     slow_since: Option<Monotonic>,
     /// Whether the follower has requested records since the measurement began.
     has_fetched: bool,
+    /// Whether the follower's node reports a hung disk.
+    pub(crate) has_hung_disk: bool,
 }
 
 impl Lag {
@@ -41,6 +47,7 @@ impl Lag {
             last: Duration::ZERO,
             slow_since: None,
             has_fetched: false,
+            has_hung_disk: false,
         }
     }
 
@@ -132,7 +139,12 @@ impl Lag {
         self.target?;
         let over = self.since.after(limit);
         let slow_since = self.slow_since.unwrap_or(over);
-        Some(over.max(slow_since.after(SLOW_FOR)))
+        let slow_for = if self.has_hung_disk {
+            HUNG_SLOW_FOR
+        } else {
+            SLOW_FOR
+        };
+        Some(over.max(slow_since.after(slow_for)))
     }
 
     /// Returns the time at which the follower will have lagged for `time`, if it makes no progress.

@@ -145,6 +145,12 @@ impl Leader {
         self.advance();
     }
 
+    /// Names the nodes that report a hung disk. Their followers leave the ISR sooner once they are
+    /// slow. This can change the [`Self::deadline`].
+    pub fn set_hung_disks(&mut self, nodes: &[NodeId]) {
+        self.replicas.set_hung_disks(nodes);
+    }
+
     /// Reports that the log end offset or the persisted end has advanced.
     ///
     /// The cost is linear in the number of followers, and nothing is allocated.

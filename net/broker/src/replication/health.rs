@@ -182,13 +182,17 @@ fn successor(followers: &[(NodeId, Space)], least: Space) -> Option<NodeId> {
     (best.1 > next.1 && best.1 >= least).then_some(best.0)
 }
 
+fn nodes_with_hung_disks(shard: &Shard) -> Vec<NodeId> {
+    let faults = shard.health().faults().into_iter();
+    let hung = faults.filter(|it| it.cause == Cause::HungDisk.name());
+    hung.map(|it| NodeId(it.node_id)).collect()
+}
+
 /// Returns whether an in-sync follower has no hung disk. Otherwise the leadership would rotate,
 /// which would stop the producers too.
 fn has_follower_that_reads(shard: &Shard, id: TopicPartition) -> bool {
-    let mut hung = shard.health().faults();
-    hung.retain(|it| it.cause == Cause::HungDisk.name());
-    let can_read =
-        |node: NodeId| node != shard.node() && hung.iter().all(|it| it.node_id != node.0);
+    let hung = nodes_with_hung_disks(shard);
+    let can_read = |node: NodeId| node != shard.node() && !hung.contains(&node);
     let image = shard.image();
     image.partition(id).is_some_and(|it| it.isr().any(can_read))
 }
@@ -232,10 +236,24 @@ pub(crate) async fn watch_contact(shard: Rc<Shard>, replicas: Rc<Replicas>) {
 
 /// Hands over the partitions whose followers cannot reach this node. Their `acks=all` writes would
 /// otherwise fail for as long as that lasts.
+///
+/// Also tells the leaders about hung disks. A follower whose reads hang keeps up until its journal
+/// is full, so it can stall long after the fault was reported.
 async fn watch_followers(shard: &Shard, replicas: &Rc<Replicas>) {
     let timeout = shard.config.session_timeout;
+    let mut was_any_hung = false;
     loop {
         runtime::sleep(FOLLOWER_CHECK_INTERVAL).await;
+        let mut hung = nodes_with_hung_disks(shard);
+        if hung.contains(&shard.node()) {
+            // The followers are no worse off than their leader.
+            hung.clear();
+        }
+        // In a healthy cluster, this visits no partition.
+        if was_any_hung || !hung.is_empty() {
+            replicas.set_hung_disks(&hung).await;
+        }
+        was_any_hung = !hung.is_empty();
         if shard.health().contact().is_doubtful(timeout)
             || is_on(Mutant::LeaderWithoutFollowersStays)
         {

@@ -257,6 +257,16 @@ impl Replicas {
         without_followers
     }
 
+    /// Tells the leaders which nodes report a hung disk.
+    pub(super) async fn set_hung_disks(&self, nodes: &[NodeId]) {
+        for driver in self.all() {
+            if self.is_current(&driver) {
+                driver.set_hung_disks(nodes);
+            }
+            runtime::yield_if_due().await;
+        }
+    }
+
     /// Records that the controller has processed the resignation of partitions in `revision`.
     pub(super) fn handed_over(&self, partitions: &[TopicPartition], revision: u64) {
         self.handover_revision.update(|known| known.max(revision));

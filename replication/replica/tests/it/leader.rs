@@ -327,6 +327,20 @@ fn a_replica_that_is_slower_than_its_peers_for_a_second_leaves() {
 }
 
 #[test]
+fn a_stalled_replica_with_a_hung_disk_leaves_early_unless_it_is_needed() {
+    for (min_isr, peer_end, isr) in [(2, 110, Some(vec![0, 1])), (3, 110, None), (2, 100, None)] {
+        let mut leader = leader(&Committed::new(3, 3, min_isr));
+        fetched(&mut leader, 1, 100, 100, 1);
+        fetched(&mut leader, 2, 100, 100, 1);
+        leader.set_hung_disks(&[broker(1).node, broker(2).node]);
+        leader.update_log(log(110, 110), at(1_000));
+        fetched(&mut leader, 1, peer_end, peer_end, 1_005);
+        assert_eq!(proposed(&mut leader, 1_299), None);
+        assert_eq!(proposed(&mut leader, 1_300), isr);
+    }
+}
+
+#[test]
 fn replicas_needed_for_min_isr_leave_only_after_the_maximum_lag_time() {
     let mut leader = leader(&Committed::new(2, 2, 2));
     fetched(&mut leader, 1, 100, 100, 1);

@@ -101,6 +101,15 @@ impl ReplicaDriver {
         }
     }
 
+    /// Tells a leader which nodes report a hung disk.
+    pub(in super::super) fn set_hung_disks(&self, nodes: &[NodeId]) {
+        match &mut *self.machine.borrow_mut() {
+            Machine::Leader(leader) => leader.set_hung_disks(nodes),
+            Machine::Waiting | Machine::Follower(_) => return,
+        }
+        self.drive();
+    }
+
     /// Handles a fetch from a follower.
     pub(in super::super) fn fetched(
         self: &Rc<Self>,
