@@ -4,7 +4,7 @@
   bench/versus-kafka release            prints the tables of the saved results
   bench/versus-kafka release --write    puts them into README.md and docs/, with the charts and the raw results
 
-A measurement needs a quiet machine, root, Java 17, Maven, OpenSSL, 30 GiB of disk and about 80 minutes. It saves each
+A measurement needs a quiet machine, root, Java 17, Maven, OpenSSL, 30 GiB of disk and about two hours. It saves each
 load when it ends, and the same command continues with the missing ones. The exit code is 3 if a load has a doubt, such
 as a late generator, which the tables state too. docs/fair-benchmark.md has the method.
 """
@@ -22,7 +22,7 @@ from rows.processes import ROOT, TOOLS, run, succeeds
 
 from . import report
 from .loads import LOADS
-from .measure import brokers, kernel_threads
+from .measure import KAFKA_SETTINGS, brokers, kernel_threads
 from .raw import Raw
 
 
@@ -31,6 +31,7 @@ def resume(options: argparse.Namespace) -> Raw:
     version = next(Path(ROOT, TOOLS, "kafka/libs").glob("kafka-server-[0-9]*.jar")).stem.rsplit("-", 1)[1]
     setup = describe(options.riverrun, options.commit, options.data) | {
         "kafka": f"Kafka {version} on Java {run('java', '--version').split()[1]}",
+        "kafka_settings": list(KAFKA_SETTINGS),
         "build": options.description or "the package of `packaging/build`",
         **{it: getattr(options, it) for it in ("pairs", "seconds", "normal_priority")},
     }
@@ -74,7 +75,7 @@ def main() -> None:
     add("--loads", nargs="+", choices=LOADS, metavar="LOAD", help="measure these, even if they are saved: %(choices)s")
     add("--pairs", type=positive, default=6, help="runs of each side; an interval needs 6 (default: 6)")
     add("--seconds", type=positive, default=20, help="duration of a run (default: 20)")
-    add("--warm-up", type=positive, default=300, help="the most seconds for Kafka's cost to get flat (default: 300)")
+    add("--warm-up", type=positive, default=600, help="the most seconds for Kafka's cost to get flat (default: 600)")
     add("--retries", type=int, default=2, help="runs of a load to repeat because the generator was late (default: 2)")
     add("--normal-priority", action="store_true", help="do not give the generator real-time priority at fixed rates")
     add("--write", action="store_true", help="replace the published figures; all loads must be saved")

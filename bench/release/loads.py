@@ -15,7 +15,7 @@ OPENMESSAGING = (
 )
 SINGLES = "run latency --partitions 16 --producers"
 BATCHES = "run batches --partitions 16 --producers 4 --batch-size 512KiB"
-CURVE_RATES = (1000, 4000, 8000, 16000, 32000)
+CURVE_RATES = (1000, 2000, 4000, 8000, 16000)
 
 
 @dataclass(frozen=True)
@@ -30,6 +30,10 @@ class Load:
     has_tls: bool = False
 
     @property
+    def peers(self) -> list[str]:
+        return [it for it in (KAFKA, SYNCING) if it in self.sides]
+
+    @property
     def has_curve(self) -> bool:
         return self.command.startswith(SINGLES)
 
@@ -38,6 +42,7 @@ class Load:
 # a disk may be slow.
 LOADS = {
     "openmessaging": Load("OpenMessaging shape", OPENMESSAGING, 20000, sides=WITH_THEMSELVES),
+    "synced": Load("OpenMessaging shape", OPENMESSAGING, 10000, sides=(RIVERRUN, SYNCING)),
     "singles-64": Load("single records, 64 connections", f"{SINGLES} 64", 4000, "record"),
     "singles-16": Load("single records, 16 connections", f"{SINGLES} 16", 1000, "record", BOTH_DURABILITIES),
     "singles-1": Load("single records, 1 connection", f"{SINGLES} 1", 1000, "record"),

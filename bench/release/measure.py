@@ -21,6 +21,8 @@ GIB, PF_KTHREAD = 1 << 30, 0x200000
 # Both settings only shorten the time between two runs.
 NO_JOIN_DELAY = "group.initial.rebalance.delay.ms=0"
 KAFKA_SETTINGS = (NO_JOIN_DELAY, "log.segment.delete.delay.ms=200")
+# The cost of a new JVM rests on plateaus, so it gets at least this many runs of load.
+NEW_JVM_RUNS = 18
 
 
 def kernel_threads() -> dict[str, float]:
@@ -28,7 +30,9 @@ def kernel_threads() -> dict[str, float]:
     seconds = {}
     for it in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
-            if int((it / "stat").read_text().rsplit(")", 1)[1].split()[6]) & PF_KTHREAD:
+            name, fields = (it / "stat").read_text().rsplit(")", 1)
+            # DAMON samples the memory at a fixed rate, whatever a broker does.
+            if int(fields.split()[6]) & PF_KTHREAD and "(kdamond" not in name:
                 seconds[it.name] = int((it / "schedstat").read_text().split()[0]) / 1e9
     return seconds
 
@@ -46,6 +50,7 @@ class Brokers:
     options: Namespace
     clusters: dict[str, Cluster]
     client: list[str | Path]
+    warm_up_runs: int = 0
 
     def measure(self, load: Load) -> Measured:
         measured, retries = Measured(load, []), self.options.retries
@@ -70,10 +75,13 @@ class Brokers:
                 self.generate(side, f"produce --topic history --bytes {100 * seconds}MiB --seconds 240")
             # At a low rate, Kafka's cost would look flat long before its code is compiled.
             self.add_run(measured, "first", side, None if load.has_curve else load.rate, seconds)
-        for _ in range(max(1, self.options.warm_up // seconds)):
-            self.add_run(measured, "warm-up", KAFKA, load.rate, seconds)
-            if is_flat(measured.of("warm-up", KAFKA)):
-                break
+        for side in load.peers:
+            for _ in range(max(1, self.options.warm_up // seconds)):
+                self.add_run(measured, "warm-up", side, load.rate, seconds)
+                self.warm_up_runs += 1
+                if self.warm_up_runs >= NEW_JVM_RUNS and is_flat(measured.of("warm-up", side)):
+                    break
+        self.add_run(measured, "warm-up", RIVERRUN, load.rate, seconds)
 
     def add_curve(self, measured: Measured) -> None:
         sides = list(measured.load.sides)
@@ -146,9 +154,12 @@ def extract(result: Run, unit: str, kernel_cpu_s: float) -> Run:
         "generator_cpu_s": result["generator_cpu_s"],
         "other_cpu_s": result["machine"]["other_cpu_s"],
         "steal_s": result["machine"]["steal_s"],
+        "resident_gib": result["broker"]["resident_bytes_after"] / GIB,
+        "read_gib": result["broker"]["storage_read_bytes"] / GIB,
         "written_gib": result["broker"]["storage_write_bytes"] / GIB,
     }
     found: Run = {name: float(f"{value:.6g}") for name, value in figures.items()}
+    found |= {it: result[it] for it in ("date", "records", "batches", "requests", "slip") if it in result}
     for name in ("latency", "end_to_end"):
         if result.get(name):
             found[f"{name}_us"] = {it: round(result[name][f"{it}_us"]) for it in ("p50", "p99", "p999", "max")}

@@ -60,7 +60,10 @@ def cost(run: Run) -> float:
 def is_flat(runs: list[Run]) -> bool:
     """Returns whether the last runs are no longer clearly cheaper than those before them."""
     costs = [cost(it) for it in runs[-2 * FLAT_RUNS :]]
-    return len(costs) == 2 * FLAT_RUNS and median(costs[:FLAT_RUNS]) <= FLAT_FACTOR * median(costs[FLAT_RUNS:])
+    # An overloaded broker has a constant cost too.
+    if len(costs) < 2 * FLAT_RUNS or not all(map(kept_up, runs[-FLAT_RUNS:])):
+        return False
+    return median(costs[:FLAT_RUNS]) <= FLAT_FACTOR * median(costs[FLAT_RUNS:])
 
 
 def was_late(run: Run) -> bool:

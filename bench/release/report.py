@@ -16,7 +16,9 @@ CURVES = "latency.svg"
 CPU, THROUGHPUT, BROKER_CPU = "CPU time", "throughput", "CPU time without kernel threads"
 COLUMNS = (CPU, "p50 latency", "p99 latency")
 # A JIT compiler can rest on a plateau, so Kafka's cost must not fall by more than this after the warm-up either.
-DRIFT_FACTOR = 1.15
+DRIFT_FACTOR = 1.1
+# The share of one core that the hypervisor may take away in the median run.
+MAX_STEAL = 0.1
 
 
 def interval(values: list[float]) -> tuple[float, float] | None:
@@ -78,7 +80,9 @@ class Row:
     def cells(self, names: tuple[str, ...]) -> list[str]:
         label = self.label() + " †" * bool(doubts(self.measured))
         if self.behind():
-            return [label, f"{' and '.join(self.behind())} did not keep up"]
+            runs = [run for it in self.behind() for run in self.measured.of("pair", it)]
+            count = sum(not kept_up(it) for it in runs)
+            return [label, f"{' and '.join(self.behind())} did not keep up in {count} of {len(runs)} runs"]
         return [label, *(self.cell(it) if it in figures(self.measured.load) else "" for it in names)]
 
     def summary(self) -> list[str]:
@@ -93,23 +97,32 @@ def rows(raw: Raw, *pairs: tuple[str, str]) -> list[Row]:
     return [Row(it, sides) for it in raw.loads.values() for sides in pairs if sides[1] in it.load.sides]
 
 
+def was_warm(measured: Measured, side: str) -> bool:
+    warm_up = measured.of("warm-up", side)
+    before, after = (median(map(cost, it[-FLAT_RUNS:])) for it in (warm_up, measured.of("pair", side)))
+    return is_flat(warm_up) and before <= DRIFT_FACTOR * after
+
+
 def doubts(measured: Measured) -> list[str]:
-    runs, warm_up = [it for it in measured.runs if it["phase"] == "pair"], measured.of("warm-up", KAFKA)
-    before, after = (median(map(cost, it[-FLAT_RUNS:])) for it in (warm_up, measured.of("pair", KAFKA)))
+    runs = [it for it in measured.runs if it["phase"] == "pair"]
+    steal = median(it["steal_s"] / it["seconds"] for it in runs)
     late, behind = sum(map(was_late, runs)), sum(not kept_up(it) for it in runs)
     found = {
-        "Kafka's cost was not flat": not is_flat(warm_up) or before > DRIFT_FACTOR * after,
+        "Kafka's cost was not flat": not all(was_warm(measured, it) for it in measured.load.peers),
+        f"the hypervisor took {steal:.2f} cores": steal > MAX_STEAL,
         f"the generator was late in {late} of {len(runs)} runs": late,
         f"a broker fell behind or failed requests in {behind} of {len(runs)} runs": behind,
     }
     return [text for text, applies in found.items() if applies]
 
 
-def quality(measured: Measured) -> list[str]:
+def quality(row: Row) -> list[str]:
+    measured, peer = row.measured, row.sides[1]
     unit, value = figures(measured.load)[CPU]
-    costs = (f"{', '.join(number(value(it)) for it in measured.of(of, KAFKA))} {unit}" for of in ("warm-up", "pair"))
+    costs = (f"{', '.join(number(value(it)) for it in measured.of(of, peer))} {unit}" for of in ("warm-up", "pair"))
     discarded = sum(it["phase"] == "discarded" for it in measured.runs)
-    return [measured.load.title, *costs, str(discarded), "; ".join(doubts(measured))]
+    cores = (median(it["generator_cpu_s"] / it["seconds"] for it in measured.of("pair", side)) for side in row.sides)
+    return [row.label(), *costs, " / ".join(map(number, cores)), str(discarded), "; ".join(doubts(measured))]
 
 
 def parts(raw: Raw) -> dict[str, str]:
@@ -119,17 +132,19 @@ def parts(raw: Raw) -> dict[str, str]:
         f"shared those cores and one disk. A cell has the medians of riverrun / Kafka over {setup['pairs']} pairs of",
         f"runs of {setup['seconds']} s, and the median ratio with its 95 % interval. It is bold if Kafka is better,",
         "and shows no difference if the interval includes 1. CPU time includes the kernel's writeback.",
+        'riverrun syncs before it acknowledges, and Kafka does so only in the rows marked "both syncing".',
         "A † marks a load with a doubt, which the performance page states." * any(map(doubts, raw.loads.values())),
     )
     every = rows(raw) + rows(raw, (RIVERRUN, RIVERRUN_AGAIN), (KAFKA, KAFKA_AGAIN))
     costs, latencies = (CPU, BROKER_CPU, THROUGHPUT), (*COLUMNS[1:], "p50 acknowledgement", "p99 acknowledgement")
-    checks = ["load", "Kafka's CPU time in each warm-up run", "in each measured run", "repeated runs", "doubts"]
+    checks = ["load", "Kafka's CPU time in each warm-up run", "in each measured run"]
+    checks += ["generator's cores", "repeated runs", "doubts"]
     details = [
         legend,
         table(["load", *costs], (it.cells(costs) for it in every)),
         table(["load", *latencies], (it.cells(latencies) for it in every if it.measured.load.rate)),
         f"![The latency of single records against their rate]({CURVES})",
-        table(checks, map(quality, raw.loads.values())),
+        table(checks, map(quality, rows(raw))),
         f"The [raw results]({Path(pages.RAW).name}) have every run.",
     ]
     summary = table(["load", *COLUMNS, "other"], (it.summary() for it in rows(raw)))

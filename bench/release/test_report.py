@@ -11,7 +11,7 @@ from published.test_figures import SETUP
 from rows.processes import ROOT
 
 from . import report
-from .loads import KAFKA, LOADS, RIVERRUN
+from .loads import KAFKA, LOADS, RIVERRUN, SYNCING
 from .raw import Measured, Raw, Run, is_flat
 
 
@@ -20,7 +20,7 @@ def run(phase: str, side: str, cpu: float = 1) -> Run:
     kernel, latency = (3, 500) if side.startswith(KAFKA) else (0, 1000)
     return {
         **{"phase": phase, "side": side, "rate": 1000, "planned_s": 20, "seconds": 20, "work": 1, "findings": {}},
-        **{"broker_cpu_s": cpu, "kernel_cpu_s": kernel},
+        **{"broker_cpu_s": cpu, "kernel_cpu_s": kernel, "generator_cpu_s": 2, "steal_s": 0},
         **{"latency_us": {"p50": latency, "p99": 2000}, "end_to_end_us": {"p50": 1000, "p99": 2000}},
     }
 
@@ -47,13 +47,20 @@ class Report(unittest.TestCase):
             it["broker_cpu_s"] = 0.1
         self.assertEqual(report.doubts(self.tls), ["Kafka's cost was not flat"])
 
+    def test_an_overloaded_warm_up_and_a_busy_host_are_doubts(self) -> None:
+        measured = self.raw.loads["replicated"]
+        measured.of("warm-up", SYNCING)[-1]["seconds"] = 22
+        for it in measured.runs:
+            it["steal_s"] = 5
+        self.assertEqual(report.doubts(measured), ["Kafka's cost was not flat", "the hypervisor took 0.25 cores"])
+
     def test_the_summary_has_the_writeback_and_what_kafka_wins(self) -> None:
         self.assertIn("/s | 1.0 / 4.0 s/GiB<br>0.25 (0.25–0.25) |", self.row())
         self.assertIn("| p50 acknowledgement: 1.0 / 0.50 ms<br>**2.0 (2.0–2.0)** |", self.row())
 
     def test_an_overloaded_broker_has_no_ratio(self) -> None:
         self.tls.of("pair", KAFKA)[0]["findings"] = {"producer_queue": "overloaded"}
-        self.assertTrue(self.row().endswith("† | Kafka did not keep up |  |  |  |"))
+        self.assertTrue(self.row().endswith("† | Kafka did not keep up in 1 of 6 runs |  |  |  |"))
         self.tls.of("pair", RIVERRUN)[0]["seconds"] = 22
         self.assertIn("riverrun and Kafka did not keep up", self.row())
 
