@@ -94,6 +94,13 @@ impl ReplicaDriver {
             if refetch.is_whole_log && progress.backed_up_to < progress.end {
                 Box::pin(self.back_up_second_copy(progress)).await?;
             }
+            // The backup may have waited for those of many other logs, and then found no room.
+            if runtime::now().since(progress.checked_at) > PAUSE_MAX {
+                let next = refetch.offsets.start;
+                let rewound = self.checked.get().map(|it| Progress { next, ..it });
+                self.checked.set(rewound);
+                Box::pin(self.check_leader(refetch)).await?;
+            }
             Box::pin(self.write_note(refetch)).await;
         }
         self.checked.set(None);
@@ -164,6 +171,7 @@ impl ReplicaDriver {
             next: earlier.map_or(start, |it| it.next.max(start)),
             end,
             at: now,
+            checked_at: earlier.map_or(now, |it| it.checked_at),
             may_keep: may_keep && earlier.is_none_or(|it| it.may_keep),
             backed_up_to: earlier.map_or(Offset::ZERO, |it| it.backed_up_to),
         };
@@ -180,6 +188,7 @@ impl ReplicaDriver {
             }
             self.check_backoff.set(RETRY_AFTER);
             progress.at = runtime::now();
+            progress.checked_at = progress.at;
             self.checked.set(Some(progress));
         }
         Ok(progress)

@@ -45,6 +45,8 @@ pub(super) struct Progress {
     pub(super) next: Offset,
     pub(super) end: Offset,
     pub(super) at: Monotonic,
+    /// The time of the check's latest step. Unlike `at`, it does not advance during a backup.
+    pub(super) checked_at: Monotonic,
     /// Whether the log can be kept, as far as the offsets below `next` show.
     pub(super) may_keep: bool,
     pub(super) backed_up_to: Offset,

@@ -252,6 +252,37 @@ fn a_replica_keeps_its_log_while_read_errors_prevent_its_backup() -> Checked {
 }
 
 #[test]
+fn a_replica_checks_its_leader_again_after_a_long_backup() -> Checked {
+    let (mut run, _) = compacted(2, Compaction::RemovesTombstones)?;
+    let name = run.replica(SECOND).unwrap().log().id().directory_name();
+    miss_tombstones(&mut run, &[FIRST], &[SECOND])?;
+    let delay = DiskError::Delay(Duration::from_secs(70));
+    run.cluster.host(SECOND).set_disk(DiskPlan {
+        faults: vec![DiskFault {
+            path_contains: format!("/removed/{name}"),
+            ..DiskFault::once(Operation::Write, 0, delay)
+        }],
+        ..DiskPlan::default()
+    });
+    run.start(&[SECOND])?;
+    run.wait(65_000, 65_000)?;
+    assert!(!has_backup(&run, SECOND));
+    let end = run.replica(SECOND).unwrap().log().positions().end;
+    run.cluster.host(FIRST).set_disk(DiskPlan {
+        faults: vec![lasting(Operation::Read, "/", DiskError::Io)],
+        ..DiskPlan::default()
+    });
+    run.wait(15_000, 15_000)?;
+    assert!(has_backup(&run, SECOND));
+    assert_eq!(run.replica(SECOND).unwrap().log().positions().end, end);
+    run.cluster.host(FIRST).set_disk(DiskPlan::default());
+    run.cluster.crash(FIRST, Crash::Process);
+    run.heal()?;
+    assert!(run.consume(Route::Node(SECOND))?.is_empty());
+    Ok(())
+}
+
+#[test]
 fn a_replica_keeps_its_log_while_its_metadata_is_outdated() -> Checked {
     let (mut run, _) = compacted(2, Compaction::RemovesTombstones)?;
     let restore = |run: &Run, other| {
