@@ -20,7 +20,7 @@ use types::{BLOCK_SIZE, ByteCount};
 use crate::disk::{Layout, Salvaged, fs};
 use crate::error::{DecodeError, Error};
 use crate::format::{LogEnd, Sequence};
-use crate::journal::{Head, head_size, read_head};
+use crate::journal::{Head, announced_head_size, head_size, read_head};
 
 /// Durably writes the end of every log.
 pub(crate) async fn write(layout: &Layout, ends: Vec<LogEnd>) -> Result<(), Error> {
@@ -39,21 +39,31 @@ pub(crate) async fn write(layout: &Layout, ends: Vec<LogEnd>) -> Result<(), Erro
 /// Durably records how far each journal of this run is synced. This needs no free space, unless the
 /// file system copies on write.
 pub(crate) async fn record_journals(layout: &Layout) -> Result<(), Error> {
-    let head = read(layout)
-        .await?
-        .filter(|it| it.sequence.run == layout.run());
-    let mut head = head.ok_or_else(|| missing(layout))?;
+    let found = read_with_bytes(layout).await?;
+    let found = found.filter(|(it, _)| it.sequence.run == layout.run());
+    let (mut head, bytes) = found.ok_or_else(|| missing(layout))?;
     head.synced = layout.exchange(|it| it.written());
     let path = layout.ends();
-    let written = overwrite_headers(&path, &encode(&head)).await;
+    let written = overwrite_headers(&path, &encode(&head), write_order(&bytes)).await;
     written.map_err(Error::io("write", &path))
 }
 
+/// Returns the positions of a file's headers. A damaged one comes first, because a crash could
+/// otherwise tear the only intact one.
+fn write_order(bytes: &[u8]) -> [u64; 2] {
+    let second = bytes.chunks(ByteCount(BLOCK_SIZE).as_usize()).nth(1);
+    if second.and_then(announced_head_size).is_some() {
+        [0, BLOCK_SIZE]
+    } else {
+        [BLOCK_SIZE, 0]
+    }
+}
+
 /// Writes one header block after the other, so that a crash can tear only one.
-async fn overwrite_headers(path: &Path, head: &[u8]) -> io::Result<()> {
+async fn overwrite_headers(path: &Path, head: &[u8], order: [u64; 2]) -> io::Result<()> {
     let (block, _) = head.split_at(ByteCount(BLOCK_SIZE).as_usize());
     let file = File::open(path, OpenMode::Existing).await?;
-    for position in [0, BLOCK_SIZE] {
+    for position in order {
         file.write_at_synced(fs::padded(block), position).await?;
     }
     file.close().await
@@ -68,6 +78,10 @@ fn encode(head: &Head) -> Vec<u8> {
 
 /// Reads the file. Only the journals of its run have newer data. Returns `None` if no run has written it yet.
 pub(crate) async fn read(layout: &Layout) -> Result<Option<Head>, Error> {
+    Ok(read_with_bytes(layout).await?.map(|(head, _)| head))
+}
+
+async fn read_with_bytes(layout: &Layout) -> Result<Option<(Head, Vec<u8>)>, Error> {
     let path = layout.ends();
     if !fs::exists(&path).await? {
         return Ok(None);
@@ -76,7 +90,7 @@ pub(crate) async fn read(layout: &Layout) -> Result<Option<Head>, Error> {
     let read = Salvaged::read_file(layout.path(), &path, size_max).await;
     let bytes = read.map_err(Error::io("read", &path))?.bytes;
     let head = read_head(&bytes).map_err(|error| error.in_file(path))?;
-    Ok(Some(head))
+    Ok(Some((head, bytes)))
 }
 
 /// Returns the error for a lost `ends` file.

@@ -572,3 +572,29 @@ fn a_failed_write_of_either_header_of_the_ends_file_loses_nothing() {
         });
     }
 }
+
+#[test]
+fn a_damaged_header_of_the_ends_file_is_replaced_before_the_intact_one() {
+    for damaged in [0, 1] {
+        on_sim("header_order", move |dir| async move {
+            let node = with_three_batches(&dir).await;
+            let path = dir.join("data/ends");
+            corrupt(&path, std::iter::once(damaged)).await;
+            this_node().set_disk(DiskPlan {
+                faults: vec![DiskFault {
+                    path_contains: "/ends".to_owned(),
+                    times: u64::MAX,
+                    ..DiskFault::once(Operation::Write, 1, DiskError::Io)
+                }],
+                ..DiskPlan::default()
+            });
+            assert!(node.dir.record_journals().await.is_err());
+            node.kill();
+            this_node().set_disk(DiskPlan::default());
+            // A power failure tears the write to the header that was intact.
+            corrupt(&path, std::iter::once(1 - damaged)).await;
+            let node = Node::open(&dir, 1).await;
+            assert_eq!(read_all(&node.log(0)).await.len(), 3);
+        });
+    }
+}
