@@ -17,8 +17,9 @@ pub struct StoreMetrics {
     pub shared_chunks: u64,
     /// Bytes written to the journal, padding included.
     pub journal_written_bytes: u64,
-    /// Bytes written to fill new journal files, to rewrite segments, and to set records aside. A disk
-    /// that is busy with these must not look idle, and therefore slow.
+    /// Bytes written to fill new journal files and to set records aside. A disk that is busy with
+    /// these must not look idle, and therefore slow. Compaction is left out, because it gives way to
+    /// clients, and would hide a slow disk for as long as it runs.
     pub other_written_bytes: u64,
     /// Payload bytes written to the journal.
     pub journal_payload_bytes: u64,

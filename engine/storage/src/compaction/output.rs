@@ -69,7 +69,6 @@ impl Output {
         self.shared.admit_background(size).await;
         self.check_free_space(size).await?;
         self.file.write_at(fs::padded(bytes), self.position).await?;
-        (self.shared).count(|counters| counters.other_written_bytes += size);
         self.position += block_floor(ByteCount::of(bytes).0);
         Ok(())
     }
