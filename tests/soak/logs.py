@@ -33,6 +33,8 @@ FALSE_IN_0_5 = (
     "node .: the object store lacks this cluster's claim",
     "node .: a client's connection was closed: the TLS handshake failed: (the peer closed|Connection reset|Broken)",
 )
+# A node says this at each start if --cores exceeds the CPUs of the machine.
+FEW_CPUS = "node .: there are more shards than CPUs"
 
 
 @dataclass(frozen=True)
@@ -47,8 +49,8 @@ class Fault:
 class Log:
     """A node's log in JSON format, which may go on across restarts."""
 
-    def __init__(self, path: Path, node: int) -> None:
-        self.path, self.node, self.position = path, node, 0
+    def __init__(self, path: Path, node: int, *, lacks_cpus: bool = False) -> None:
+        self.path, self.node, self.position, self.lacks_cpus = path, node, 0, lacks_cpus
         # The accepted warnings, each with the reason for accepting it.
         self.accepted: Counter[str] = Counter()
 
@@ -59,6 +61,8 @@ class Log:
             complete, end, _ = file.read().rpartition(b"\n")
         self.position += len(complete + end)
         excuses = dict.fromkeys(FALSE_IN_0_5 if is_0_5 else (), "false warning of 0.5.0")
+        if self.lacks_cpus:
+            excuses[FEW_CPUS] = "explained by --cores"
         for pattern, kinds in (EXPLAINED | (AFTER_CHURN if deleted_topics >= CHURN_TOPICS_MIN else {})).items():
             if fault and fault.kind in kinds:
                 excuses[pattern.replace("VICTIM", str(fault.node))] = f"explained by {fault.kind}"

@@ -71,6 +71,11 @@ def schedule(rounds: int, rng: random.Random, *, upgrades: bool) -> list[Fault]:
     return faults[:rounds]
 
 
+def sized_for(cores: int) -> dict[str, object]:
+    """With more memory, the caches would still be filling in the second half. With much less, the pools do not fit."""
+    return {"cores": cores, "memory.max.bytes": f"{128 * max(cores, 2)}MiB"}
+
+
 class Certificates(Files):
     def librdkafka(self, _user: str = "") -> dict[str, object]:
         return {"security.protocol": "SSL", "ssl.ca.location": self["ca.pem"]}
@@ -98,12 +103,15 @@ class Soak(Commands):
         self.files = Certificates(scratch / "certificates")
         self.cluster = Cluster([*earlier, self.riverrun], Loopback(scratch), scratch, min(options.cores))
         for node, cores in zip(NODES, options.cores, strict=True):
-            self.cluster.settings[node]["cores"] = cores
+            self.cluster.settings[node] |= sized_for(cores)
         self.bootstrap, self.client_options = self.cluster.bootstrap, ["--command-config", self.files.properties()]
         self.configure()
-        flags = [f"--set={key}={value}" for key, value in (self.shared_settings() | {"cores": 1}).items()]
+        flags = [f"--set={key}={value}" for key, value in (self.shared_settings() | sized_for(1)).items()]
         self.source = stack.enter_context(Dev(self.riverrun, scratch / "source", scratch / "source.log", *flags))
-        self.logs = [Log(self.source.log, 0), *(Log(self.cluster.file(node, "log"), node) for node in NODES)]
+        self.logs = [Log(self.source.log, 0)]
+        cpus = len(os.sched_getaffinity(0))
+        for node, cores in zip(NODES, options.cores, strict=True):
+            self.logs.append(Log(self.cluster.file(node, "log"), node, lacks_cpus=cores > cpus))
         self.create_loads(Path(bench))
 
     def shared_settings(self) -> dict[str, object]:
@@ -116,8 +124,6 @@ class Soak(Commands):
             "log.retention.ms": (2 * self.round_seconds + 30) * 1000,
             "log.retention.check.interval.ms": 1000,
             "log.roll.ms": self.round_seconds * 1000 // 3,
-            # Otherwise the caches would still be filling in the second half.
-            "memory.max.bytes": "256MiB",
         }
 
     def configure(self) -> None:

@@ -71,6 +71,12 @@ class Logs(unittest.TestCase):
         for fault, deleted, count in ((Fault(KILL, 1), 600, 0), (Fault(KILL, 1), 100, 1), (Fault(KILL, 2), 600, 1)):
             self.assertEqual(self.count_unexplained(text, fault, deleted_topics=deleted), count)
 
+    def test_only_a_node_with_more_shards_than_cpus_may_warn_about_that(self) -> None:
+        text = line("WARN", "there are more shards than CPUs, which raises latency") + line("WARN", "other")
+        self.assertEqual(self.count_unexplained(text, None), 2)
+        self.log.lacks_cpus = True
+        self.assertEqual(self.count_unexplained(text, None), 1)
+
     def test_an_incomplete_line_is_judged_once_it_is_complete(self) -> None:
         text = line("WARN", "other")
         self.assertEqual([self.count_unexplained(it, None) for it in (text[:9], text[9:], "")], [0, 1, 0])
