@@ -1,7 +1,7 @@
 //! The listener for connections from other nodes, which is separate from the client listeners.
 
 use std::cell::RefCell;
-use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
+use std::io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -100,8 +100,7 @@ impl<S: ReplicationSink + 'static> NodeListener<S> {
                 let address = accepted.peer_addr();
                 if let Err(error) = node.handle_connection(accepted, ticket).await {
                     // A node that exits resets its connections, which is no refusal.
-                    let is_reset = matches!(&error, Error::Io(it) if matches!(it.kind(), ConnectionReset | BrokenPipe));
-                    if !is_reset {
+                    if !is_reset(&error) {
                         node.rejections.warn(&address, with_causes(&error));
                     }
                     if let Error::ClusterMismatch {
@@ -191,5 +190,21 @@ impl<S: ReplicationSink + 'static> NodeListener<S> {
             // If the inbox is full, the message is dropped and Raft retransmits it.
             let _lost = self.inbox.try_push((from, frame.to_vec()));
         }
+    }
+}
+
+fn is_reset(error: &Error) -> bool {
+    // After a reset, getpeername(2) fails with ENOTCONN when the socket moves to another shard.
+    matches!(error, Error::Io(it) if matches!(it.kind(), ConnectionReset | BrokenPipe | NotConnected))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reset_after_the_handshake_is_no_refusal() {
+        assert!(is_reset(&std::io::Error::from(NotConnected).into()));
+        assert!(!is_reset(&Error::TimedOut));
     }
 }

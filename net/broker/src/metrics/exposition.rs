@@ -14,7 +14,7 @@ const PIECE_SIZE: usize = 128 << 10;
 /// additional bound halfway between the powers of two. Each bound costs Prometheus a time series.
 const HALVED_US: Range<u64> = 1 << 7..1 << 17;
 
-/// Among the names of [selected](Exposition::of) samples, this requests the recorded buckets of
+/// Among the names of selected samples, this requests the recorded buckets of
 /// histograms instead of the fixed ones. Older releases ignore it.
 pub const FINE_BUCKETS: &str = "fine_buckets";
 
