@@ -775,3 +775,21 @@ fn compaction_waits_for_disk_space_and_loses_nothing() {
         node.close().await;
     });
 }
+
+/// The broker tolerates slow syncs for much longer on a disk that looks busy.
+#[test]
+fn compaction_does_not_make_a_disk_look_busy() {
+    runtime::testing::on_sim("busy", |dir| async move {
+        let config = compacted(ByteCount::kib(256));
+        let node = Node::open_with(&dir, tiny_options(), 1, config)
+            .await
+            .unwrap();
+        fill(&node.log(0), 0, 900, 10).await;
+        // The journal fills its new files in this simulated time.
+        runtime::sleep(Duration::from_secs(1)).await;
+        let before = node.store.metrics().other_written_bytes;
+        assert_eq!(compact(&node, NOW.0).await, 1);
+        assert_eq!(node.store.metrics().other_written_bytes, before);
+        node.close().await;
+    });
+}
