@@ -10,6 +10,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import traceback
 from collections import Counter
@@ -104,6 +105,9 @@ class Soak(Commands):
         self.cluster = Cluster([*earlier, self.riverrun], Loopback(scratch), scratch, min(options.cores))
         for node, cores in zip(NODES, options.cores, strict=True):
             self.cluster.settings[node] |= sized_for(cores)
+        self.watcher = usage.Processes(lambda: {node: it.pid for node, it in self.cluster.processes.copy().items()})
+        threading.Thread(target=self.watcher.watch, daemon=True).start()
+        stack.callback(self.watcher.stopped.set)
         self.bootstrap, self.client_options = self.cluster.bootstrap, ["--command-config", self.files.properties()]
         self.configure()
         flags = [f"--set={key}={value}" for key, value in (self.shared_settings() | sized_for(1)).items()]
@@ -327,9 +331,9 @@ class Soak(Commands):
         return (time.monotonic() - self.began) / 60
 
     def sample(self) -> None:
-        sample = usage.of_store(self.scratch / "store")
-        for node, process in self.cluster.processes.items():
-            sample |= usage.of_node(node, process.pid, self.cluster.data(node))
+        sample = usage.of_store(self.scratch / "store") | self.watcher.take_means()
+        for node in NODES:
+            sample |= usage.of_directory(node, self.cluster.data(node))
         self.samples.append(sample)
         self.minutes.append(self.minute())
         (self.scratch / "samples.txt").write_text("\n".join(self.table(list(range(len(self.samples))))) + "\n")

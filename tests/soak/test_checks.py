@@ -5,12 +5,12 @@ import tempfile
 import unittest
 from collections.abc import Iterable
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 from launcher import Failed
 from loads import Reader
 from logs import KILL, STOP, Fault, Log
-from usage import growth
+from usage import Processes, growth
 
 SILENT = "a broker was silent: others have taken over its partitions"
 
@@ -39,6 +39,12 @@ class Growth(unittest.TestCase):
     def test_the_metadata_log_must_be_replaced_by_snapshots(self) -> None:
         self.assertTrue(is_flat("metadata log (KiB)", [100 + 150 * (it % 7) for it in range(20)]))
         self.assertFalse(is_flat("metadata log (KiB)", [100 + 150 * it for it in range(20)]))
+
+    def test_a_round_has_the_mean_of_its_own_readings(self) -> None:
+        key, processes = ("threads", "node 1"), Processes(lambda: {1: 1})
+        processes.readings = [{key: 30}, {key: 30}]
+        with patch("usage.of_process", return_value={key: 42}):
+            self.assertEqual([processes.take_means(), processes.take_means()], [{key: 34}, {key: 42}])
 
     def test_missing_evidence_is_not_flat(self) -> None:
         self.assertFalse(is_flat("objects", [0] * 20))

@@ -3,7 +3,9 @@
 import os
 import statistics
 import struct
-from collections.abc import Iterator
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -38,16 +40,47 @@ LIMITS = {
 }
 
 
-def of_node(node: int, pid: int, data: Path) -> Sample:
+class Processes:
+    """Reads the nodes' memory, descriptors and threads each second.
+
+    Workers and buffers come and go with the load, so a single reading varies by more than the limits allow.
+    """
+
+    def __init__(self, pids: Callable[[], dict[int, int]]) -> None:
+        self.pids, self.stopped = pids, threading.Event()
+        self.readings: list[Sample] = []
+
+    def watch(self) -> None:
+        while not self.stopped.wait(1):
+            for node, pid in self.pids().items():
+                # A fault may have ended the process.
+                with suppress(OSError, KeyError):
+                    self.readings.append(of_process(node, pid))
+
+    def take_means(self) -> Sample:
+        """Returns the means since the last call. Every node must be running."""
+        readings, self.readings = self.readings, []
+        readings += [of_process(*it) for it in self.pids().items()]
+        keys = sorted({key for it in readings for key in it})
+        return {key: statistics.fmean(it[key] for it in readings if key in it) for key in keys}
+
+
+def of_process(node: int, pid: int) -> Sample:
     status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
+    figures = {
+        "memory (MiB)": int(status["VmRSS"].split()[0]) * KIB / MIB,
+        "descriptors": len(os.listdir(f"/proc/{pid}/fd")),
+        "threads": int(status["Threads"]),
+    }
+    return {(name, f"node {node}"): value for name, value in figures.items()}
+
+
+def of_directory(node: int, data: Path) -> Sample:
     with (data / "metadata/log-00000000000000000000").open("rb") as log:
         magic, state_size = SNAPSHOT_STATE.unpack(log.read(SNAPSHOT_STATE.size))
         log_size = log.seek(0, os.SEEK_END)
     assert magic == b"rrmu", "the metadata log has an unknown format"
     figures = {
-        "memory (MiB)": int(status["VmRSS"].split()[0]) * KIB / MIB,
-        "descriptors": len(os.listdir(f"/proc/{pid}/fd")),
-        "threads": int(status["Threads"]),
         "files": sum(len(folders) + len(files) for _, folders, files in os.walk(data)),
         "metadata log (KiB)": log_size / KIB,
         "metadata snapshot (KiB)": state_size / KIB,
