@@ -435,7 +435,7 @@ message! {
         pub from: i64 [0+],
         /// The exclusive upper bound on base offsets.
         pub until: i64 [0+],
-        /// Whether the sender understands [`FoundBatches::outcome`]. Otherwise, and by releases up
+        /// Whether the sender understands `FoundBatches::outcome`. Otherwise, and by releases up
         /// to 0.6.0, the request is refused unless the whole range is committed.
         pub accepts_part: bool [0+ tag 0],
         /// Whether blocks that have recently been unreadable must be tried again.
