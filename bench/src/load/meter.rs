@@ -99,7 +99,13 @@ impl Meter {
     /// Returns the end of the current second, when [`Self::rotate`] should be called.
     pub(crate) fn rotate_at(&self) -> Monotonic {
         let seconds = u32::try_from(self.sample.second + 1).unwrap_or(u32::MAX);
-        self.window.start.after(INTERVAL * seconds)
+        let at = self.window.start.after(INTERVAL * seconds);
+        // The last second includes the grace period. A thread would spin if it woke up earlier.
+        if at >= self.window.end {
+            at.max(self.window.end.after(GRACE))
+        } else {
+            at
+        }
     }
 
     /// Sends the remaining counts to the collector.
@@ -200,6 +206,26 @@ mod tests {
 
     fn at(millis: u64) -> Monotonic {
         Monotonic::from_start(Duration::from_millis(millis))
+    }
+
+    #[test]
+    fn the_next_rotation_is_never_in_the_past() {
+        for (length, expected) in [
+            (2000, [1000, 2500, 3000, 4000]),
+            (2300, [1000, 2000, 3000, 4000]),
+            (2700, [1000, 2000, 3200, 4000]),
+        ] {
+            let window = Window::new(at(0), Duration::ZERO, Duration::from_millis(length));
+            let mut meter = Meter::new(window, 0, Kind::Acked, mpsc::channel().0);
+            let mut rotations = Vec::new();
+            for now in (0..4000).map(at) {
+                meter.rotate(now);
+                assert!(meter.rotate_at() > now, "{length} ms, at {now:?}");
+                rotations.push(meter.rotate_at());
+            }
+            rotations.dedup();
+            assert_eq!(rotations, expected.map(at));
+        }
     }
 
     #[test]
