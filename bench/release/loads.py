@@ -43,12 +43,12 @@ class Load:
 LOADS = {
     "openmessaging": Load("OpenMessaging shape", OPENMESSAGING, 20000, sides=WITH_THEMSELVES),
     "synced": Load("OpenMessaging shape", OPENMESSAGING, 10000, sides=(RIVERRUN, SYNCING)),
-    "singles-64": Load("single records, 64 connections", f"{SINGLES} 64", 4000, "record"),
+    "singles-64": Load("single records, 64 connections", f"{SINGLES} 64", 2000, "record"),
     "singles-16": Load("single records, 16 connections", f"{SINGLES} 16", 1000, "record", BOTH_DURABILITIES),
     "singles-1": Load("single records, 1 connection", f"{SINGLES} 1", 1000, "record"),
-    "commits": Load("offset commits of 100 groups", "groups commit", 5000, "commit"),
+    "commits": Load("offset commits of 100 groups", "groups commit", 2000, "commit"),
     "fetch": Load("fetches from the page cache", "fetch --topic history", None),
     "tls": Load("OpenMessaging shape, TLS", OPENMESSAGING, 20000, has_tls=True),
-    "replicated": Load("OpenMessaging shape, 3 replicas", OPENMESSAGING, 5000, sides=BOTH_DURABILITIES, nodes=3),
+    "replicated": Load("OpenMessaging shape, 3 replicas", OPENMESSAGING, 4000, sides=BOTH_DURABILITIES, nodes=3),
     "throughput": Load("batches of 512 KiB, 3 replicas", BATCHES, None, nodes=3),
 }
