@@ -9,12 +9,9 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from . import chart
 from .saved import Figure, Saved
 
-PAGES, CHART = ("README.md", "docs/PERFORMANCE.md"), "docs/performance.svg"
-# If this file exists, the comparison with Kafka is that of `bench/versus-kafka release`.
-RAW = "docs/versus-kafka.jsonl"
+PAGES = ("README.md", "docs/PERFORMANCE.md")
 MARKED = re.compile(r"^(<!-- figures: (\S+) -->\n).*?^\1", re.M | re.S)
 RATES = (1000, 2000, 4000, 8000, 16000)
 DISKS = {"tail": "the machine's disk", "tail-capped": "capped at 1,000 writes a second", "tail-memory": "in memory"}
@@ -28,44 +25,15 @@ class Row:
     group: str
     name: str
     unit: str
-    # The README has the headline rows, and every row in which Kafka wins.
-    is_headline: bool = False
-
-    @property
-    def is_more_better(self) -> bool:
-        return self.name.endswith("_per_second")
 
 
-QUIET, BUSY, SYNCED = (f"end-to-end-{it}/end_to_end" for it in ("quiet", "busy", "quiet-synced"))
-NODES = "3-large-batches"
-VERSUS = [
-    Row("CPU per GiB produced in 64 KiB batches", "cpu", "batched/broker/cpu_s_per_gib", "s", is_headline=True),
-    Row("CPU per unbatched record", "cpu", "unbatched/broker/cpu_us_per_request", "µs", is_headline=True),
-    Row("CPU per GiB fetched", "cpu", "fetch/broker/cpu_s_per_gib", "s", is_headline=True),
-    Row("unbatched records a second with p99 ≤ 10 ms", "capacity", "capacity/rate_per_second", ""),
-    Row("throughput with three replicas", "three-nodes", f"{NODES}/mib_per_second", "MiB/s", is_headline=True),
-    Row("CPU per GiB with three replicas", "three-nodes", f"{NODES}/broker/cpu_s_per_gib", "s"),
-    Row("p50 latency at 1,000 a second, both syncing", "end-to-end", f"{SYNCED}/p50_us", "ms", is_headline=True),
-    Row("p99 latency at 1,000 a second, both syncing", "end-to-end", f"{SYNCED}/p99_us", "ms"),
-    Row("p50 latency at 1,000 records a second", "end-to-end", f"{QUIET}/p50_us", "ms", is_headline=True),
-    Row("p99 latency at 1,000 records a second", "end-to-end", f"{QUIET}/p99_us", "ms"),
-    Row("p50 acknowledgement at 1,000 records a second", "end-to-end", "end-to-end-quiet/latency/p50_us", "ms"),
-    Row("p50 latency at 5,000 records a second", "end-to-end", f"{BUSY}/p50_us", "ms", is_headline=True),
-    Row("p99 latency at 5,000 records a second", "end-to-end", f"{BUSY}/p99_us", "ms"),
-    Row("p50 latency at 5,000 offset commits a second", "commits", "commit/latency/p50_us", "ms", is_headline=True),
-    Row("p99 latency at 5,000 offset commits a second", "commits", "commit/latency/p99_us", "ms", is_headline=True),
-    Row("CPU per offset commit", "commits", "commit/broker/cpu_us_per_request", "µs"),
-]
-PLAIN = [
-    Row("`cargo install` against this build: CPU per GiB produced", "plain", "batched", "s"),
-    Row("the same: CPU per unbatched record", "plain", "unbatched", "µs"),
-]
 # The headings and the rows of each table with one figure in a row.
 TABLES = {
     "costs": (
         ["figure", "value", "baseline", "ratio"],
         [
-            *PLAIN,
+            Row("`cargo install` against this build: CPU per GiB produced", "plain", "batched", "s"),
+            Row("the same: CPU per unbatched record", "plain", "unbatched", "µs"),
             Row("three nodes against one: total CPU per GiB produced", "replicated", "batched", "s"),
             Row("TLS against plaintext: CPU per GiB produced", "tls", "batched", "s"),
             Row("CPU per GiB fetched over TLS", "tls", "fetch", "s"),
@@ -118,11 +86,8 @@ TABLES = {
 
 def write(saved: Saved, root: Path) -> list[str]:
     """Returns a line for each figure that has no value. Changes nothing unless each part has its place in a page."""
-    writer = Writer(saved, has_kafka=not (root / RAW).exists())
+    writer = Writer(saved)
     fill(root, writer.parts())
-    if writer.has_kafka:
-        bars = [chart.Bar(it.label, writer.advantage(it)) for it in writer.readme_rows()]
-        (root / CHART).write_text(chart.draw(bars))
     return sorted(writer.missing)
 
 
@@ -136,79 +101,38 @@ def fill(root: Path, parts: dict[str, str]) -> None:
 
 
 def origin(setup: dict[str, Any], build: str) -> str:
-    machine = f"{setup['cores']}-core {setup['processor']} {'VM' if setup['virtual'] else 'machine'}"
+    processor = re.sub(r"\((R|TM)\)| Processor", "", setup["processor"])
+    machine = f"{setup['cores']}-core {processor} {'VM' if setup['virtual'] else 'machine'}"
     return f"{setup['version']} at commit `{setup['commit']}`, as {build}, on a {machine}"
 
 
 class Writer:
-    def __init__(self, saved: Saved, has_kafka: bool = True) -> None:
-        self.saved, self.has_kafka = saved, has_kafka
+    def __init__(self, saved: Saved) -> None:
+        self.saved = saved
         self.missing: set[str] = set()
 
     def parts(self) -> dict[str, str]:
         parts = {name: table(headings, map(self.cells, rows)) for name, (headings, rows) in TABLES.items()}
-        if self.has_kafka:
-            headings = ["measurement", "riverrun", "Kafka", "ratio"]
-            parts["summary"] = table(headings, (self.versus(it, has_range=False) for it in self.readme_rows()))
-            parts["build"] = self.build()
-            parts["versus"] = table(headings, (self.versus(it, has_range=True) for it in VERSUS))
         return parts | {"setup": self.setup(), "tail": self.tail()}
-
-    def readme_rows(self) -> list[Row]:
-        return [it for it in VERSUS if it.is_headline or (self.advantage(it) or 1) < 1]
 
     def setup(self) -> str:
         setup = self.saved.setup
-        kafka = (
-            f"{self.saved.kafka or 'Kafka'} has a heap of 1 GiB, and first gets {setup['warm_up']} s of each kind of "
-            "load for its JIT compiler. A longer warm-up may still improve its figures."
-        )
         return paragraph(
-            "All figures" if self.has_kafka else "The measured figures without Kafka",
+            "The measured figures without Kafka",
             f"are from {origin(setup, self.saved.build)}, with {setup['file_system']} and Linux {setup['kernel']}.",
             f"Each is the median of {setup['pairs']} runs, which measure for {setup['seconds']} s unless they move a",
             "fixed amount of data. The two sides of a comparison alternate, and a ratio is the median and range over",
             "those pairs.",
-            kafka if self.has_kafka else "",
         )
 
-    def build(self) -> str:
-        batched, unbatched = figures = [self.find(it.group, it.name) for it in PLAIN]
-        cost = "The cost of the plain `cargo install` build is not measured."
-        if not any(isinstance(it, str) for it in figures):
-            cost = (
-                f"The plain `cargo install` build takes {ratio(median(batched['ratios']))} times this CPU time per "
-                f"GiB produced, and {ratio(median(unbatched['ratios']))} times per unbatched record."
-            )
-        setup = self.saved.setup
-        return paragraph(
-            f"This is {origin(setup, self.saved.build)}, against {self.saved.kafka or 'Kafka'}.",
-            f"Each figure comes from {setup['pairs']} pairs of runs of {setup['seconds']} s or of a fixed amount of",
-            f"data, and the load generator shared the {setup['cores']} cores with the broker.",
-            cost,
-        )
-
-    def versus(self, row: Row, has_range: bool) -> list[str]:
-        cells = self.cells(row, has_range)
-        if (self.advantage(row) or 1) < 1:
-            cells[-1] = f"**{cells[-1]}, worse**"
-        elif row.group == "capacity" and self.advantage(row):
-            cells[-1] = "none, as both are lower bounds"
-        return cells
-
-    def advantage(self, row: Row) -> float | None:
-        if isinstance(figure := self.find(row.group, row.name), str):
-            return None
-        return median(figure["ratios"]) ** (1 if row.is_more_better else -1)
-
-    def cells(self, row: Row, has_range: bool = True) -> list[str]:
+    def cells(self, row: Row) -> list[str]:
         if isinstance(figure := self.find(row.group, row.name), str):
             return [row.label, figure]
         sides = [[it / DIVISORS.get(row.unit, 1) for it in side] for side in figure["sides"]]
         if not (ratios := figure["ratios"]):
             return [row.label, spread(sides[0], number, row.unit)]
         values = (f"{number(median(it))} {row.unit}".strip() for it in sides)
-        return [row.label, *values, spread(ratios, ratio) if has_range else ratio(median(ratios))]
+        return [row.label, *values, spread(ratios, ratio)]
 
     def tail(self) -> str:
         columns = []

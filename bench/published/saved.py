@@ -24,7 +24,6 @@ Figures = dict[str, Figure | None]
 class Saved:
     setup: dict[str, Any]
     build: str = ""
-    kafka: str = ""
     groups: dict[str, Figures] = field(default_factory=dict)
     # The groups that have run to their end, and so have all of their figures.
     finished: list[str] = field(default_factory=list)
@@ -69,9 +68,3 @@ def parse_tiered(text: str) -> Figures:
         name: Figure(sides=[[float(value)], [float(baseline)]], ratios=list(map(float, ratios)))
         for name, value, baseline, *ratios in rows
     }
-
-
-def parse_kafka(text: str) -> str:
-    """Returns the versions in the heading of bench/versus-kafka, or nothing."""
-    found = re.search(r'^(Kafka [\d.]+), .*version "(\d+)', text, re.M)
-    return f"{found[1]} on Java {found[2]}" if found else ""

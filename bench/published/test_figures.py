@@ -7,17 +7,16 @@ import unittest
 from argparse import Namespace
 from contextlib import redirect_stdout
 from pathlib import Path
-from xml.etree import ElementTree
 
 from rows import results
 from rows.processes import Cluster
 from rows.session import Session
 
-from . import chart, pages
-from .saved import Figures, Saved, parse_kafka, parse_lines, parse_tiered
+from . import pages
+from .saved import Figures, Saved, parse_lines, parse_tiered
 
 SETUP = {"version": "riverrun 1.2.3", "commit": "abcd1234", "processor": "Z80", "cores": 2, "virtual": True}
-SETUP |= {"file_system": "ext4", "kernel": "6.1", "pairs": 3, "seconds": 2, "warm_up": 20}
+SETUP |= {"file_system": "ext4", "kernel": "6.1", "pairs": 3, "seconds": 2}
 # Prints the first line of the file beside it, and removes that line.
 GENERATOR = '#!/bin/sh\nhead -n 1 "$0.results"\nsed -i 1d "$0.results"\n'
 
@@ -71,8 +70,6 @@ class Saving(InDirectory):
         table = "| figure | value | baseline | ratio | target | met |\n|---|---|---|---|---|---|\n"
         table += "| CPU-s per GiB | 3.28 | without tiering: 1.92 | 1.71 (1.6-2) | at most 2 | yes |\n"
         self.assertEqual(parse_tiered(table), {"CPU-s per GiB": {"sides": [[3.28], [1.92]], "ratios": [1.71, 1.6, 2]}})
-        heading = 'riverrun: riverrun 1.2.3\nKafka 4.3.0, openjdk version "17.0.15" 2025-04-15, 1 GB heap'
-        self.assertEqual(parse_kafka(heading), "Kafka 4.3.0 on Java 17")
 
     def test_a_group_is_complete_once_it_has_ended_and_has_every_value(self) -> None:
         saved = Saved(SETUP)
@@ -90,50 +87,37 @@ class Saving(InDirectory):
 class Pages(InDirectory):
     def setUp(self) -> None:
         super().setUp()
-        self.saved = Saved(SETUP, "a package", "Kafka 4.3.0")
+        self.saved = Saved(SETUP, "a package")
         self.readme, self.performance = (self.root / it for it in pages.PAGES)
         self.performance.parent.mkdir()
-        marked = {it: f"<!-- figures: {it} -->\nstale\n" * 2 for it in pages.Writer(self.saved).parts()}
-        self.readme.write_text(marked.pop("summary") + marked.pop("build"))
-        self.performance.write_text("".join(marked.values()))
+        own, others = pages.Writer(self.saved).parts(), ("summary", "build", "versus")
+        for page, names in ((self.performance, own), (self.readme, others)):
+            page.write_text("".join(f"<!-- figures: {it} -->\nstale\n" * 2 for it in names))
 
     def written(self, group: str, found: Figures) -> str:
         self.saved.add(group, found, has_failed=False)
         pages.write(self.saved, self.root)
-        return self.readme.read_text() + self.performance.read_text()
+        return self.performance.read_text()
 
     def test_a_ratio_is_the_median_over_the_pairs(self) -> None:
-        text = self.written("commits", figures("commit/latency/p50_us", [100, 300, 200], [1000, 600, 250]))
-        self.assertIn("commits a second | 0.20 ms | 0.60 ms | 0.50 |\n", text)
-        self.assertIn("commits a second | 0.20 ms | 0.60 ms | 0.50 (0.10–0.80) |\n", text)
-
-    def test_the_readme_has_every_row_that_kafka_wins(self) -> None:
-        for own, is_shown in ((1, False), (3, True)):
-            self.written("commits", figures("commit/broker/cpu_us_per_request", [own], [2]))
-            self.assertEqual("| CPU per offset commit |" in self.readme.read_text(), is_shown)
-        self.assertIn("**0.50, worse**", self.written("capacity", figures("capacity/rate_per_second", [1], [2])))
-        self.assertIn("| none, as both", self.written("capacity", figures("capacity/rate_per_second", [2], [1])))
+        text = self.written("tls", figures("batched", [1, 3, 2], [10, 6, 2.5]))
+        self.assertIn("GiB produced | 2.0 s | 6.0 s | 0.50 (0.10–0.80) |\n", text)
 
     def test_a_missing_value_is_explained(self) -> None:
-        text = self.written("cpu", figures("fetch/broker/cpu_s_per_gib", [1, None], [2, 2]))
+        text = self.written("fallback", figures("fetch", [1, None], [2, 2]))
         self.assertIn("| CPU per GiB fetched | no valid run |", text)
         self.assertIn("| CPU per unbatched record | not measured |", text)
 
     def test_only_the_marked_parts_change(self) -> None:
-        text = self.written("cpu", {})
+        text = self.written("tls", {})
         self.assertEqual(text.count("stale"), text.count("<!--") / 2)
-        self.assertEqual(self.written("cpu", {}), text)
+        self.assertEqual(self.written("tls", {}), text)
 
     def test_a_missing_marker_changes_nothing(self) -> None:
-        self.performance.write_text("")
-        before = self.readme.read_text()
+        self.readme.write_text("")
+        before = self.performance.read_text()
         self.assertRaises(SystemExit, pages.write, self.saved, self.root)
-        self.assertEqual(self.readme.read_text(), before)
-
-    def test_equal_factors_have_equal_bars_on_both_sides(self) -> None:
-        svg = ElementTree.fromstring(chart.draw([chart.Bar("a < b", 4), chart.Bar("b", 0.25), chart.Bar("c", None)]))
-        right, left = ({key: float(it.get(key)) for key in ("x", "width")} for it in svg.findall("{*}rect"))
-        self.assertEqual(left, {"x": right["x"] - right["width"], "width": right["width"]})
+        self.assertEqual(self.performance.read_text(), before)
 
     def test_numbers_keep_their_significant_digits(self) -> None:
         shown = [pages.number(it) for it in (0, 0.0996, 0.3, 9.96, 57.4, 105.4, 64_321)]

@@ -47,6 +47,7 @@ LOADS = {
     "singles-16": Load("single records, 16 connections", f"{SINGLES} 16", 1000, "record", BOTH_DURABILITIES),
     "singles-1": Load("single records, 1 connection", f"{SINGLES} 1", 1000, "record"),
     "commits": Load("offset commits of 100 groups", "groups commit", 2000, "commit"),
+    "more-commits": Load("offset commits of 100 groups", "groups commit", 5000, "commit"),
     "fetch": Load("fetches from the page cache", "fetch --topic history", None),
     "tls": Load("OpenMessaging shape, TLS", OPENMESSAGING, 20000, has_tls=True),
     "replicated": Load("OpenMessaging shape, 3 replicas", OPENMESSAGING, 4000, sides=BOTH_DURABILITIES, nodes=3),

@@ -12,7 +12,7 @@ from published.pages import number, paragraph, ratio, table
 from .loads import KAFKA, KAFKA_AGAIN, LOADS, RIVERRUN, RIVERRUN_AGAIN, SYNCING, Load
 from .raw import FLAT_RUNS, Measured, Raw, Run, cost, is_flat, kept_up, was_late
 
-CURVES = "latency.svg"
+RAW, CHART, CURVES = "versus-kafka.jsonl", "performance.svg", "latency.svg"
 CPU, THROUGHPUT, BROKER_CPU = "CPU time", "throughput", "CPU time without kernel threads"
 COLUMNS = (CPU, "p50 latency", "p99 latency")
 # A JIT compiler can rest on a plateau, so Kafka's cost must not fall by more than this after the warm-up either.
@@ -70,15 +70,27 @@ class Row:
         factor = median(self.ratios(name))
         return self.sides[1] in (KAFKA, SYNCING) and (factor < 1 if name == THROUGHPUT else factor > 1)
 
+    def is_tie(self, name: str) -> bool:
+        bounds = interval(self.ratios(name))
+        return not bounds or bounds[0] <= 1 <= bounds[1]
+
+    def bar(self, name: str) -> chart.Bar | None:
+        if self.behind() or name not in figures(self.measured.load):
+            return None
+        return chart.Bar(1 / median(self.ratios(name)), self.is_tie(name))
+
     def cell(self, name: str) -> str:
         own, peer = (number(median(it)) for it in self.values(name))
         bounds = interval(self.ratios(name))
         factor = f"{ratio(median(self.ratios(name)))} ({'–'.join(map(ratio, bounds)) if bounds else 'no interval'})"
-        factor = f"**{factor}**" if self.is_worse(name) else factor
+        if self.is_tie(name):
+            factor = f"*{factor}*"
+        elif self.is_worse(name):
+            factor = f"**{factor}**"
         return f"{own} / {peer} {figures(self.measured.load)[name][0]}<br>{factor}"
 
     def cells(self, names: tuple[str, ...]) -> list[str]:
-        label = self.label() + " †" * bool(doubts(self.measured))
+        label = self.label() + " †" * bool(doubts(self.measured, self.sides))
         if self.behind():
             runs = [run for it in self.behind() for run in self.measured.of("pair", it)]
             count = sum(not kept_up(it) for it in runs)
@@ -97,19 +109,30 @@ def rows(raw: Raw, *pairs: tuple[str, str]) -> list[Row]:
     return [Row(it, sides) for it in raw.loads.values() for sides in pairs if sides[1] in it.load.sides]
 
 
+def headline_rows(raw: Raw) -> list[Row]:
+    """The README omits a doubtful row, unless Kafka wins anything in it or a broker fell behind."""
+    return [
+        it
+        for it in rows(raw)
+        if not doubts(it.measured, it.sides) or it.behind() or any(map(it.is_worse, figures(it.measured.load)))
+    ]
+
+
 def was_warm(measured: Measured, side: str) -> bool:
     warm_up = measured.of("warm-up", side)
     before, after = (median(map(cost, it[-FLAT_RUNS:])) for it in (warm_up, measured.of("pair", side)))
     return is_flat(warm_up) and before <= DRIFT_FACTOR * after
 
 
-def doubts(measured: Measured) -> list[str]:
-    runs = [it for it in measured.runs if it["phase"] == "pair"]
-    steal = median(it["steal_s"] / it["seconds"] for it in runs)
+def doubts(measured: Measured, sides: tuple[str, ...] = ()) -> list[str]:
+    sides = sides or measured.load.sides
+    runs = [it for side in sides for it in measured.of("pair", side)]
+    # The hypervisor may hinder only one broker, which a median over both would hide.
+    steal, hindered = max((median(it["steal_s"] / it["seconds"] for it in measured.of("pair", of)), of) for of in sides)
     late, behind = sum(map(was_late, runs)), sum(not kept_up(it) for it in runs)
     found = {
-        "Kafka's cost was not flat": not all(was_warm(measured, it) for it in measured.load.peers),
-        f"the hypervisor took {steal:.2f} cores": steal > MAX_STEAL,
+        "Kafka's cost was not flat": not all(was_warm(measured, it) for it in measured.load.peers if it in sides),
+        f"the hypervisor took {steal:.2f} cores from {hindered}": steal > MAX_STEAL,
         f"the generator was late in {late} of {len(runs)} runs": late,
         f"a broker fell behind or failed requests in {behind} of {len(runs)} runs": behind,
     }
@@ -120,9 +143,10 @@ def quality(row: Row) -> list[str]:
     measured, peer = row.measured, row.sides[1]
     unit, value = figures(measured.load)[CPU]
     costs = (f"{', '.join(number(value(it)) for it in measured.of(of, peer))} {unit}" for of in ("warm-up", "pair"))
-    discarded = sum(it["phase"] == "discarded" for it in measured.runs)
+    discarded = sum(len(measured.of("discarded", it)) for it in row.sides)
     cores = (median(it["generator_cpu_s"] / it["seconds"] for it in measured.of("pair", side)) for side in row.sides)
-    return [row.label(), *costs, " / ".join(map(number, cores)), str(discarded), "; ".join(doubts(measured))]
+    found = "; ".join(doubts(measured, row.sides))
+    return [row.label(), *costs, " / ".join(map(number, cores)), str(discarded), found]
 
 
 def parts(raw: Raw) -> dict[str, str]:
@@ -131,23 +155,23 @@ def parts(raw: Raw) -> dict[str, str]:
         f"This is {pages.origin(setup, setup['build'])}, against {setup['kafka']}. All nodes and the load generator",
         f"shared those cores and one disk. A cell has the medians of riverrun / Kafka over {setup['pairs']} pairs of",
         f"runs of {setup['seconds']} s, and the median ratio with its 95 % interval. It is bold if Kafka is better,",
-        "and shows no difference if the interval includes 1. CPU time includes the kernel's writeback.",
+        "and italic if the runs cannot tell the brokers apart. CPU time includes the kernel's writeback.",
         'riverrun syncs before it acknowledges, and Kafka does so only in the rows marked "both syncing".',
-        "A † marks a load with a doubt, which the performance page states." * any(map(doubts, raw.loads.values())),
     )
     every = rows(raw) + rows(raw, (RIVERRUN, RIVERRUN_AGAIN), (KAFKA, KAFKA_AGAIN))
     costs, latencies = (CPU, BROKER_CPU, THROUGHPUT), (*COLUMNS[1:], "p50 acknowledgement", "p99 acknowledgement")
     checks = ["load", "Kafka's CPU time in each warm-up run", "in each measured run"]
     checks += ["generator's cores", "repeated runs", "doubts"]
     details = [
-        legend,
+        legend + "\nA † marks a row with a doubt, which the last table states." * any(map(doubts, raw.loads.values())),
         table(["load", *costs], (it.cells(costs) for it in every)),
         table(["load", *latencies], (it.cells(latencies) for it in every if it.measured.load.rate)),
         f"![The latency of single records against their rate]({CURVES})",
         table(checks, map(quality, rows(raw))),
-        f"The [raw results]({Path(pages.RAW).name}) have every run.",
+        f"The [raw results]({RAW}) have every run.",
     ]
-    summary = table(["load", *COLUMNS, "other"], (it.summary() for it in rows(raw)))
+    summary = table(["load", *COLUMNS, "other"], (it.summary() for it in headline_rows(raw)))
+    legend += "\nA † marks a row with a doubt, which the performance page states." * ("†" in summary)
     return {"summary": summary, "build": legend, "versus": "\n\n".join(details)}
 
 
@@ -177,8 +201,9 @@ def curves(raw: Raw) -> str:
 def write(raw: Raw, root: Path) -> None:
     if missing := [it for it in LOADS if it not in raw.loads]:
         raise SystemExit(f"versus-kafka: these loads are not measured: {', '.join(missing)}")
-    bars = [chart.Bar(it.label(), None if it.behind() else 1 / median(it.ratios(CPU))) for it in rows(raw)]
+    shown = headline_rows(raw)
+    panels = {name: [it.bar(name) for it in shown] for name in COLUMNS[:2]}
     pages.fill(root, parts(raw))
-    (root / pages.CHART).write_text(chart.draw(bars, "Factor in CPU time, logarithmic scale"))
+    (root / "docs" / CHART).write_text(chart.draw([it.label() for it in shown], panels))
     (root / "docs" / CURVES).write_text(curves(raw))
-    raw.write(root / pages.RAW)
+    raw.write(root / "docs" / RAW)

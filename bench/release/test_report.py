@@ -5,7 +5,7 @@ import unittest
 from pathlib import Path
 from xml.etree import ElementTree
 
-from published import pages
+from published import chart, pages
 from published.saved import Saved
 from published.test_figures import SETUP
 from rows.processes import ROOT
@@ -50,9 +50,18 @@ class Report(unittest.TestCase):
     def test_an_overloaded_warm_up_and_a_busy_host_are_doubts(self) -> None:
         measured = self.raw.loads["replicated"]
         measured.of("warm-up", SYNCING)[-1]["seconds"] = 22
-        for it in measured.runs:
+        for it in measured.of("pair", SYNCING):
             it["steal_s"] = 5
-        self.assertEqual(report.doubts(measured), ["Kafka's cost was not flat", "the hypervisor took 0.25 cores"])
+        expected = ["Kafka's cost was not flat", "the hypervisor took 0.25 cores from Kafka syncing"]
+        self.assertEqual(report.doubts(measured), expected)
+        self.assertEqual(report.doubts(measured, (RIVERRUN, KAFKA)), [])
+
+    def test_the_summary_has_a_doubtful_row_only_if_kafka_wins_in_it(self) -> None:
+        self.tls.of("pair", KAFKA)[0]["findings"] = {"late_generator": "doubtful"}
+        self.assertIn("†", self.row())
+        for it in self.tls.of("pair", KAFKA):
+            it["latency_us"]["p50"] = 2000
+        self.assertNotIn("TLS", report.parts(self.raw)["summary"])
 
     def test_the_summary_has_the_writeback_and_what_kafka_wins(self) -> None:
         self.assertIn("/s | 1.0 / 4.0 s/GiB<br>0.25 (0.25–0.25) |", self.row())
@@ -64,6 +73,23 @@ class Report(unittest.TestCase):
         self.tls.of("pair", RIVERRUN)[0]["seconds"] = 22
         self.assertIn("riverrun and Kafka did not keep up", self.row())
 
+    def test_equal_factors_have_equal_bars_on_both_sides(self) -> None:
+        svg = chart.draw(["a < b", "b", "c"], {"CPU": [chart.Bar(4), chart.Bar(0.25), None]})
+        bars = ElementTree.fromstring(svg).findall("{*}rect")
+        right, left = ({key: float(it.get(key)) for key in ("x", "width")} for it in bars)
+        self.assertEqual(left, {"x": right["x"] - right["width"], "width": right["width"]})
+
+    def test_a_bar_is_a_tie_if_its_interval_includes_1(self) -> None:
+        row = report.Row(self.tls, (RIVERRUN, KAFKA))
+        self.assertEqual(row.bar(report.CPU), chart.Bar(4))
+        self.tls.of("pair", RIVERRUN)[0]["broker_cpu_s"] = 5
+        self.assertEqual(row.bar(report.CPU), chart.Bar(4, is_tie=True))
+
+    def test_the_pages_agree_with_the_published_raw_results(self) -> None:
+        text = "".join((ROOT / it).read_text() for it in pages.PAGES)
+        for name, part in report.parts(Raw.read(ROOT / "docs" / report.RAW)).items():
+            self.assertTrue(f"<!-- figures: {name} -->\n{part}\n<!--" in text, name)
+
     def test_the_published_comparison_outlasts_the_other_figures(self) -> None:
         with tempfile.TemporaryDirectory() as directory:
             root = Path(directory)
@@ -73,5 +99,5 @@ class Report(unittest.TestCase):
             report.write(self.raw, root)
             pages.write(Saved(SETUP), root)
             self.assertIn(self.row(), (root / "README.md").read_text())
-            self.assertEqual(Raw.read(root / pages.RAW), self.raw)
+            self.assertEqual(Raw.read(root / "docs" / report.RAW), self.raw)
             ElementTree.parse(root / "docs" / report.CURVES)
