@@ -48,7 +48,7 @@ LOADS = {
     "singles-1": Load("single records, 1 connection", f"{SINGLES} 1", 1000, "record"),
     "commits": Load("offset commits of 100 groups", "groups commit", 2000, "commit"),
     "more-commits": Load("offset commits of 100 groups", "groups commit", 5000, "commit"),
-    "fetch": Load("fetches from the page cache", "fetch --topic history", None),
+    "fetch": Load("cached fetches, 1 connection", "fetch --topic history", None),
     "tls": Load("OpenMessaging shape, TLS", OPENMESSAGING, 20000, has_tls=True),
     "replicated": Load("OpenMessaging shape, 3 replicas", OPENMESSAGING, 4000, sides=BOTH_DURABILITIES, nodes=3),
     "throughput": Load("batches of 512 KiB, 3 replicas", BATCHES, None, nodes=3),

@@ -98,9 +98,9 @@ class Row:
         return [label, *(self.cell(it) if it in figures(self.measured.load) else "" for it in names)]
 
     def summary(self) -> list[str]:
-        """The last cell has the throughput, and every other figure in which Kafka wins."""
+        """The last cell has every other figure in which Kafka wins."""
         others = [it for it in figures(self.measured.load) if it not in (*COLUMNS, BROKER_CPU) and not self.behind()]
-        shown = [f"{it}: {self.cell(it)}" for it in others if it == THROUGHPUT or self.is_worse(it)]
+        shown = [f"{it}: {self.cell(it)}" for it in others if self.is_worse(it)]
         return [*self.cells(COLUMNS), "<br>".join(shown)]
 
 
@@ -170,7 +170,7 @@ def parts(raw: Raw) -> dict[str, str]:
         table(checks, map(quality, rows(raw))),
         f"The [raw results]({RAW}) have every run.",
     ]
-    summary = table(["load", *COLUMNS, "other"], (it.summary() for it in headline_rows(raw)))
+    summary = table(["load", *COLUMNS, "also in Kafka's favor"], (it.summary() for it in headline_rows(raw)))
     legend += "\nA † marks a row with a doubt, which the performance page states." * ("†" in summary)
     return {"summary": summary, "build": legend, "versus": "\n\n".join(details)}
 
