@@ -67,6 +67,12 @@ class Report(unittest.TestCase):
         self.assertIn("/s | 1.0 / 4.0 s/GiB<br>0.25 (0.25–0.25) |", self.row())
         self.assertIn("| p50 acknowledgement: 1.0 / 0.50 ms<br>**2.0 (2.0–2.0)** |", self.row())
 
+    def test_the_summary_has_a_throughput_that_is_lower_than_kafkas(self) -> None:
+        for seconds, is_shown in ((10, False), (40, True)):
+            for it in self.raw.loads["fetch"].of("pair", RIVERRUN):
+                it |= {"rate": None, "seconds": seconds}
+            self.assertEqual("throughput: " in report.parts(self.raw)["summary"], is_shown)
+
     def test_an_overloaded_broker_has_no_ratio(self) -> None:
         self.tls.of("pair", KAFKA)[0]["findings"] = {"producer_queue": "overloaded"}
         self.assertTrue(self.row().endswith("† | Kafka did not keep up in 1 of 6 runs |  |  |  |"))
