@@ -165,8 +165,10 @@ def parts(raw: Raw) -> dict[str, str]:
     details = [
         legend + "\nA † marks a row with a doubt, which the last table states." * any(map(doubts, raw.loads.values())),
         table(["load", *costs], (it.cells(costs) for it in every)),
+        "The loads with a fixed rate have these latencies:",
         table(["load", *latencies], (it.cells(latencies) for it in every if it.measured.load.rate)),
         f"![The latency of single records against their rate]({CURVES})",
+        "This table shows whether Kafka was warm, and whether the runs were disturbed:",
         table(checks, map(quality, rows(raw))),
         f"The [raw results]({RAW}) have every run.",
     ]
