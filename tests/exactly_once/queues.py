@@ -1,6 +1,9 @@
 """The checks of share groups, which deliver each record at least once."""
 
+import copy
+import json
 import os
+import re
 import subprocess
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -21,13 +24,22 @@ LIBRDKAFKA_SETTINGS = {"group.share.min.record.lock.duration.ms": 1000, "num.par
 # The last assertion of test 0172 expects both consumers to get some of 400 records. A member gets its partitions within
 # moments, so one consumer can take them all before the other has joined.
 UNEVEN_SPLIT = '"explicit_cnt > 0": Explicit consumer received no records'
+# A worker prints a record and its newline separately, so a log message in the same file could come between them.
+WORKER_LOG_CONFIGURATION = """
+<Configuration shutdownHook="disable">
+<Appenders><File name="F" fileName="{log}"><PatternLayout pattern="%p %d %m%n"/></File></Appenders>
+<Loggers><Logger name="org.apache.kafka.clients.NetworkClient" level="DEBUG"/>
+<Root level="INFO"><AppenderRef ref="F"/></Root></Loggers></Configuration>
+"""
+SUCCESSFUL_HEARTBEAT = re.compile(r"ShareGroupHeartbeatResponseData\(throttleTimeMs=\d+, errorCode=0,")
 
 
 def console(kafka, nodes, _):
     """Two console share consumers get every record, and none again once the group has had no lag."""
     topic, group, written, finished = nodes.topic("jobs", 3), "workers", [], Counter()
     nodes.run_ok("config", "set", "--group", group, "share.auto.offset.reset=earliest")
-    workers = [kafka.start(CONSUMER, "--topic", topic, "--group", group) for _ in range(2)]
+    logs = [kafka.file("") for _ in range(2)]
+    workers = [start_worker(kafka, topic, group, log) for log in logs]
 
     def delivered():
         return Counter(line for worker in workers for line in worker.text().splitlines() if line.isdigit())
@@ -48,12 +60,47 @@ def console(kafka, nodes, _):
             before, finished = finished, delivered()
             same(written, sorted(finished, key=int), "delivered")
             expect(all(finished[line] == before[line] for line in before), "a finished record was delivered again")
-    finally:
+        # Java sends its leave only once, to the coordinator that it knows, and only a heartbeat tells it of a move.
+        await_heartbeats(workers, logs)
         for worker in workers:
             worker.stop()
+        expect_no_members(nodes, group, "after the workers have left")
+    except Exception:
+        for log in logs:
+            print(text([line for line in log.read_text().splitlines() if not line.startswith("DEBUG")][-25:]))
+        raise
+    finally:
+        for worker in workers:
+            kill(worker)
     kafka(GROUPS, "--reset-offsets", "--group", group, "--topic", topic, "--to-earliest", "--execute").expect_output()
     nodes.crash()
     until(lambda: lag(kafka, group) == len(written), "the reset has outlasted a crash")
+    expect_no_members(nodes, group, "after a crash")
+
+
+def start_worker(kafka, topic, group, log):
+    """Starts a console share consumer that writes its log, including the responses that it gets, to the file `log`."""
+    verbose = copy.copy(kafka)
+    verbose.log = log.with_suffix(".xml")
+    verbose.log.write_text(WORKER_LOG_CONFIGURATION.format(log=log))
+    return verbose.start(CONSUMER, "--topic", topic, "--group", group)
+
+
+def await_heartbeats(workers, logs):
+    """Waits until another heartbeat of each worker has succeeded."""
+
+    def count(log):
+        return len(SUCCESSFUL_HEARTBEAT.findall(log.read_text()))
+
+    counts = [count(log) for log in logs]
+    for worker, log, before in zip(workers, logs, counts):
+        worker.until(lambda: count(log) > before, "a heartbeat succeeds")
+
+
+def expect_no_members(nodes, group, when):
+    """Does not wait, because the session timeout would also remove a member whose leave was lost."""
+    members = json.loads(nodes.run_ok("group", "describe", group, "-o", "json"))["members"]
+    expect(not members, f"the group has members {when}: {members}")
 
 
 def franz_go(kafka, nodes, _):
