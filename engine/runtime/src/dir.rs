@@ -68,6 +68,11 @@ pub async fn rename(from: &Path, to: &Path) -> io::Result<()> {
     dispatch!(rename(from, to).await)
 }
 
+/// Returns the ID of the device that contains `path` (`st_dev`).
+pub async fn device_id(path: &Path) -> io::Result<u64> {
+    dispatch!(device_id(path).await)
+}
+
 /// Returns the size and free space of the file system that contains `path`.
 pub async fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     dispatch!(disk_space(path).await)

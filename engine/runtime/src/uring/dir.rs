@@ -126,6 +126,10 @@ fn reclaimer_of(path: &Path) -> Arc<Reclaimer> {
     context::with(|context| Arc::clone(&context.files.pool_of(path).reclaimer))
 }
 
+pub(crate) async fn device_id(path: &Path) -> io::Result<u64> {
+    on_path(path, |path| fs::metadata(path).map(|it| it.dev())).await
+}
+
 pub(crate) async fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     on_path(path, sys::disk_space).await
 }

@@ -4,8 +4,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use runtime::{
-    EntryKind, File, LockError, OpenMode, both_backends, create_dir_all, disk_space, exists,
-    list_dir, lock_file, read_file, remove_dir_all, remove_file, rename, sync_dir,
+    EntryKind, File, LockError, OpenMode, both_backends, create_dir_all, device_id, disk_space,
+    exists, list_dir, lock_file, read_file, remove_dir_all, remove_file, rename, sync_dir,
     write_file_durably,
 };
 use types::ByteCount;
@@ -96,6 +96,14 @@ both_backends!(a_lock_is_exclusive_until_it_is_dropped, |dir| async move {
     drop(lock);
     let again = lock_file(&path).await.unwrap();
     drop((again, other));
+});
+
+both_backends!(a_subdirectory_is_on_the_same_device, |dir| async move {
+    let inner = dir.join("inner");
+    assert!(device_id(&inner).await.is_err());
+    create_dir_all(&inner).await.unwrap();
+    let device = device_id(&dir).await.unwrap();
+    assert_eq!(device_id(&inner).await.unwrap(), device);
 });
 
 both_backends!(disk_space_is_reported, |dir| async move {

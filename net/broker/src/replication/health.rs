@@ -1,6 +1,7 @@
 //! Takes a shard's replicas out of the way when their disk or their contact with the cluster fails.
 
 use std::cell::Cell;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,8 +42,15 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, replicas: Rc<Replicas>, store: 
     let (mut was_full, resigning) = (false, TaskGroup::new());
     let mut trials = Trials::default();
     let mut probe = ReadProbe::new();
+    // The samples must go on if the disk hangs during this lookup.
+    let mut lookup = pin!(async {
+        if let Ok(device) = runtime::device_id(&path).await {
+            health.set_device(directory, device);
+        }
+        std::future::pending::<()>().await;
+    });
     while store.offline().is_none() {
-        runtime::sleep(DISK_CHECK_INTERVAL).await;
+        race(lookup.as_mut(), runtime::sleep(DISK_CHECK_INTERVAL)).await;
         let metrics = store.metrics();
         let completed = metrics.segment_written_bytes + metrics.other_written_bytes;
         let written = ByteCount(metrics.journal_written_bytes + completed);

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use replica::DiskCondition;
@@ -130,6 +130,8 @@ struct StoreHealth {
 #[derive(Debug)]
 pub(crate) struct NodeHealth {
     shards: Vec<ShardHealth>,
+    /// The device of each data directory, from the first shard that has looked it up.
+    devices: Vec<OnceLock<u64>>,
     /// The ID of the hung shard, or a number that is none.
     hung_shard: AtomicU32,
     partition_count: AtomicU64,
@@ -154,6 +156,7 @@ impl NodeHealth {
         };
         Self {
             shards: (0..shards).map(shard).collect(),
+            devices: vec![OnceLock::new(); directories],
             hung_shard: AtomicU32::new(u32::MAX),
             partition_count: AtomicU64::new(0),
             staleness_ms: AtomicU64::new(0),
@@ -209,13 +212,21 @@ impl NodeHealth {
         store.written.store(written.0, Relaxed);
     }
 
-    /// Returns the sums of [`Self::set_writes`] for a data directory.
+    pub(crate) fn set_device(&self, directory: usize, device: u64) {
+        self.devices[directory].get_or_init(|| device);
+    }
+
+    /// Returns the sums of [`Self::set_writes`]: the progress of a data directory, and the bytes
+    /// written to its device. Directories on one device share its bandwidth, but each can hang alone.
     pub(crate) fn writes(&self, directory: usize) -> (u64, ByteCount) {
-        let sum = |counter: fn(&StoreHealth) -> &AtomicU64| {
-            let stores = self.stores(directory);
-            stores.map(|it| counter(it).load(Relaxed)).sum()
-        };
-        (sum(|it| &it.progress), ByteCount(sum(|it| &it.written)))
+        let device = |index: usize| self.devices.get(index).and_then(OnceLock::get);
+        let own = device(directory);
+        let written = (0..self.devices.len())
+            .filter(|&it| it == directory || (own.is_some() && device(it) == own))
+            .flat_map(|it| self.stores(it))
+            .map(|it| it.written.load(Relaxed));
+        let progress = self.stores(directory).map(|it| it.progress.load(Relaxed));
+        (progress.sum(), ByteCount(written.sum()))
     }
 
     pub(crate) fn set_disk(&self, store: (ShardId, usize), condition: DiskCondition) {
@@ -369,4 +380,25 @@ pub(crate) fn hung_shard_reason(shard: ShardId) -> String {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directories_on_one_device_share_their_written_bytes() {
+        let health = NodeHealth::new(2, 5);
+        for (directory, bytes) in [1, 10, 100, 1_000, 10_000].into_iter().enumerate() {
+            health.set_writes((ShardId(0), directory), 1, ByteCount(bytes));
+            health.set_writes((ShardId(1), directory), 1, ByteCount(bytes));
+        }
+        // The devices of the last two directories are unknown.
+        for (directory, device) in [(0, 7), (1, 8), (2, 7)] {
+            health.set_device(directory, device);
+        }
+        for (directory, bytes) in [202, 20, 202, 2_000, 20_000].into_iter().enumerate() {
+            assert_eq!(health.writes(directory), (2, ByteCount(bytes)));
+        }
+    }
 }

@@ -133,6 +133,11 @@ pub(crate) fn pending_read_age(directory: &Path) -> Duration {
 
 pub(crate) fn offload_disk_operations() {}
 
+/// A node has one disk, so every path that exists has the same ID.
+pub(crate) async fn device_id(path: &Path) -> io::Result<u64> {
+    disk_space(path).await.map(|_| 0)
+}
+
 pub(crate) async fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     let disk = disk();
     disk.names.borrow().find(path)?;
