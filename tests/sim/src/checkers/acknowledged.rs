@@ -24,13 +24,19 @@ struct AckedBatch<'a> {
 
 pub(super) fn check(history: &History) -> Vec<String> {
     let found = audit(history);
+    let mut events = history.events();
+    let doubt = if events.any(|(_, it)| matches!(it, Event::AuditBegan)) {
+        ""
+    } else {
+        " (the run had no audit, so a missing record may only be unread)"
+    };
     let mut violations = Vec::new();
     for acked in acked_batches(history) {
         let Some(found) = found.get(&acked.log) else {
             violations.push(format!("{} was not audited", acked.log));
             continue;
         };
-        violations.extend(first_mismatch(&acked, found));
+        violations.extend(first_mismatch(&acked, found).map(|it| it + doubt));
     }
     violations
 }

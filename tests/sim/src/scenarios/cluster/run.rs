@@ -72,6 +72,8 @@ pub(crate) struct Plan {
 struct Run {
     cluster: Rc<Cluster>,
     plan: Plan,
+    /// The limit of the round-trip times between the nodes.
+    round_trip: Duration,
     view: Rc<View>,
     rng: Rng,
     /// The host of the client that reassigns the partition, in runs that have one.
@@ -106,6 +108,7 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
             is_durability_os: rng.percent(25),
             replicas_min: cluster.ids().len(),
         },
+        round_trip: 2 * latency,
         view: Rc::default(),
         rng,
         reassigner: None,
@@ -249,8 +252,7 @@ impl Run {
         if fault.is_damage() {
             // A new cluster has a single voter until its first node is ready.
             cluster.node(node).wait_ready()?;
-            let mut segments = damage::segments(cluster.host(node), "logs");
-            segments.retain(|it| it.log.partition.topic == self.topic && it.size > 0);
+            let segments = self.segments(node);
             let index = self.rng.index(segments.len().max(1));
             injection.segment = segments.get(index).map(|it| it.path.clone());
         }
@@ -276,13 +278,31 @@ impl Run {
 
     fn heal(&self) -> Checked {
         let count = self.cluster.nodes().count();
-        self.await_view(HEALING_TIMEOUT, "the cluster does not heal", |view| {
+        let limit = HEALING_TIMEOUT + self.copy_time();
+        self.await_view(limit, "the cluster does not heal", |view| {
             if !self.cluster.nodes().all(|(_, it)| it.is_ready()) {
                 // An ISR that was observed before the last restart is stale.
                 view.in_sync.set(0);
             }
             view.brokers.get() == count && view.in_sync.get() == count
         })
+    }
+
+    /// Returns the time that a copy of the partition can take because a node has drawn a tiny
+    /// replication window, of which one passes in each round trip.
+    fn copy_time(&self) -> Duration {
+        let round_trips = self.cluster.nodes().filter_map(|(node, broker)| {
+            let window = broker.config().replication_window?;
+            let size: u64 = self.segments(node).iter().map(|it| it.size).sum();
+            u32::try_from(size / window.0).ok()
+        });
+        self.round_trip * round_trips.max().unwrap_or(0)
+    }
+
+    fn segments(&self, node: NodeId) -> Vec<damage::Segment> {
+        let mut segments = damage::segments(self.cluster.host(node), "logs");
+        segments.retain(|it| it.log.partition.topic == self.topic && it.size > 0);
+        segments
     }
 
     fn await_view(
