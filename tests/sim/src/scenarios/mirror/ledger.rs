@@ -176,7 +176,9 @@ impl Ledger {
         {
             let ends = mirror.sealed.as_ref();
             let end = ends.map(|it| it.get(index_of(log)).copied().unwrap_or(0));
-            if end.is_some_and(|end| offset >= end) {
+            // Markers have no unique number, so both clusters may write equal ones at the same time.
+            let is_own = found.has_local_producer && matches!(entry.content, Content::Marker(_));
+            if end.is_some_and(|end| offset >= end) && !is_own {
                 return fail(PROMOTION, format!("{place} was copied after the promotion"));
             }
             return Ok(());
@@ -318,6 +320,7 @@ mod tests {
             },
             leader_epoch: 0,
             is_committed: true,
+            has_local_producer: false,
         }
     }
 
@@ -353,6 +356,23 @@ mod tests {
         assert_eq!(checker(ledger(true, None), 4), Some(RECORDS));
         assert_eq!(checker(ledger(false, None), 3), Some(TRANSACTIONS));
         assert_eq!(checker(ledger(true, Some(3)), 3), Some(PROMOTION));
+    }
+
+    #[test]
+    fn a_marker_after_a_promotion_may_equal_the_source_only_with_a_local_producer() {
+        let checker = |has_local_producer| {
+            let mut marker = record(4);
+            marker.entry.content = Content::Marker(TransactionResult::Commit);
+            marker.has_local_producer = has_local_producer;
+            let mut ledger = ledger(true, Some(4));
+            ledger.show(SOURCE, &[marker]);
+            ledger
+                .check_origin(COPY, &marker)
+                .err()
+                .map(|it| it.checker)
+        };
+        assert_eq!(checker(true), None);
+        assert_eq!(checker(false), Some(PROMOTION));
     }
 
     #[test]

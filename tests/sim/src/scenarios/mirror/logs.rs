@@ -45,6 +45,8 @@ pub(super) struct Found {
     pub(super) leader_epoch: i32,
     /// Whether a `read_committed` consumer would hand it to the application.
     pub(super) is_committed: bool,
+    /// Whether the producer ID is one that this cluster has assigned, which that of a copy is not.
+    pub(super) has_local_producer: bool,
 }
 
 /// Returns the entries of a response, and the offset after its last batch.
@@ -77,6 +79,8 @@ pub(super) fn decode(
                 },
                 leader_epoch: header.leader_epoch().map_or(-1, types::LeaderEpoch::get),
                 is_committed,
+                has_local_producer: (header.producer_id())
+                    .is_some_and(|id| id.0 <= PRODUCER_ID_MASK),
             });
         }
     }
