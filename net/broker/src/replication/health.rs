@@ -1,6 +1,7 @@
 //! Takes a shard's replicas out of the way when their disk or their contact with the cluster fails.
 
 use std::cell::Cell;
+use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use types::{ByteCount, Monotonic, NodeId, Offset, TopicPartition};
 
 use super::replicas::Replicas;
 use crate::mutants::{Mutant, is_on};
-use crate::shard::{Cause, Shard, Space};
+use crate::shard::{Cause, NodeHealth, Shard, Space};
 
 /// The bounds on the interval between checks of the node's contact with the controller.
 const CONTACT_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -43,12 +44,7 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, replicas: Rc<Replicas>, store: 
     let mut trials = Trials::default();
     let mut probe = ReadProbe::new();
     // The samples must go on if the disk hangs during this lookup.
-    let mut lookup = pin!(async {
-        if let Ok(device) = runtime::device_id(&path).await {
-            health.set_device(directory, device);
-        }
-        std::future::pending::<()>().await;
-    });
+    let mut lookup = pin!(look_up_device(&health, directory, &path));
     while store.offline().is_none() {
         race(lookup.as_mut(), runtime::sleep(DISK_CHECK_INTERVAL)).await;
         let metrics = store.metrics();
@@ -104,6 +100,14 @@ pub(crate) async fn watch_disk(shard: Rc<Shard>, replicas: Rc<Replicas>, store: 
     }
     health.set_disk(own, DiskCondition::Healthy);
     health.set_outlier(own, false);
+}
+
+/// Records the device of a data directory. It never returns, so that a loop can keep polling it.
+async fn look_up_device(health: &NodeHealth, directory: usize, path: &Path) {
+    if let Ok(device) = runtime::device_id(path).await {
+        health.set_device(directory, device);
+    }
+    std::future::pending::<()>().await;
 }
 
 /// Finds out whether a failed read concerns the whole disk. A healthy disk is never probed.
