@@ -288,13 +288,14 @@ impl Run {
         })
     }
 
-    /// Returns the time that a copy of the partition can take because a node has drawn a tiny
+    /// Returns the time that a copy of the missing bytes can take because a node has drawn a tiny
     /// replication window, of which one passes in each round trip.
     fn copy_time(&self) -> Duration {
+        let size = |node| self.segments(node).iter().map(|it| it.size).sum::<u64>();
+        let least = self.cluster.ids().into_iter().map(size).min().unwrap_or(0);
         let round_trips = self.cluster.nodes().filter_map(|(node, broker)| {
             let window = broker.config().replication_window?;
-            let size: u64 = self.segments(node).iter().map(|it| it.size).sum();
-            u32::try_from(size / window.0).ok()
+            u32::try_from((size(node) - least) / window.0).ok()
         });
         self.round_trip * round_trips.max().unwrap_or(0)
     }
