@@ -71,7 +71,8 @@ impl Shard {
     /// Runs a read that needs the disk, and fails it at `deadline`.
     ///
     /// The kernel cannot cancel a read, so an abandoned one keeps its reserved buffers until it
-    /// completes. Until then, further reads of the log fail at once.
+    /// completes. Until then, further reads of the log fail at once. A change of the role says
+    /// nothing about the disk, so they then report a storage error only after that read's deadline.
     pub(crate) async fn read_from_disk<T: 'static>(
         &self,
         partition: &Partition,
@@ -80,14 +81,22 @@ impl Shard {
     ) -> Result<T, PartitionError> {
         let (limit, log) = (self.wait_limit(deadline), partition.log().id().incarnation);
         let abandoned = &self.abandoned_reads;
-        if partition.is_hung(limit) || abandoned.borrow().contains(&log) {
+        let hung_from = abandoned.borrow().get(&log).copied();
+        if partition.is_hung(limit) || hung_from.is_some_and(|it| it <= runtime::coarse_now()) {
             return Err(partition.read_error(GaveUp::DirectoryHung));
+        }
+        if hung_from.is_some() {
+            return Err(partition.read_error(GaveUp::RoleChanged));
         }
         let why = match partition.within(limit, Phase::Disk.during(&mut read)).await {
             Ok(result) => return result,
             Err(why) => why,
         };
-        abandoned.borrow_mut().insert(log);
+        let hung_from = match why {
+            GaveUp::RoleChanged => deadline,
+            GaveUp::TimedOut | GaveUp::DirectoryHung => runtime::coarse_now(),
+        };
+        abandoned.borrow_mut().entry(log).or_insert(hung_from);
         let abandoned = Rc::clone(abandoned);
         self.tasks.spawn(Queue::Latency, async move {
             let _unused = read.await;

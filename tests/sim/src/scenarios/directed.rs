@@ -24,7 +24,7 @@ use crate::harness::cluster::Cluster;
 use crate::harness::damage;
 use crate::harness::driver::Driver;
 use crate::harness::link::Link;
-use crate::harness::settings::{Directories, draw_config};
+use crate::harness::settings::{Directories, FIRST_DIRECTORY, draw_config};
 use crate::rng::Rng;
 
 mod rebuilds;
@@ -320,6 +320,34 @@ fn copied_without_a_sync() -> Checked<i64> {
         positions().high_watermark.get() == 9
     })?;
     Ok(copied)
+}
+
+#[test]
+fn a_leader_change_during_a_read_is_no_storage_error_unless_the_read_hangs() -> Checked {
+    let run = Run::new(3, &[3])?;
+    run.create(TOPIC, &[1, 2])?;
+    run.write(1, 0);
+    // The record is then only on the disk.
+    run.restart_with(1, 1)?;
+    assert_eq!(run.leader(1), Some(NodeId(2)));
+    let (host, directory) = (run.cluster.host(NodeId(1)), Path::new(FIRST_DIRECTORY));
+    host.hang_reads(directory);
+    let mut link = run.dial(1);
+    run.send(&mut link, &fetch_request());
+    run.stop(2)?;
+    let code = |it: fetch::Response| it.responses[0].partitions[0].error_code;
+    let abandoned = code(run.receive::<fetch::Request>(&mut link));
+    assert_eq!(abandoned, ErrorCode::NotLeaderOrFollower.code());
+
+    let fetch_after = |seconds| {
+        run.simulation().run_for(Duration::from_secs(seconds));
+        code(run.call(1, &fetch_request()))
+    };
+    assert_eq!(fetch_after(0), ErrorCode::NotLeaderOrFollower.code());
+    assert_eq!(fetch_after(10), ErrorCode::KafkaStorageError.code());
+    host.resume_directory(directory);
+    assert_eq!(fetch_after(1), 0);
+    Ok(())
 }
 
 #[test]
