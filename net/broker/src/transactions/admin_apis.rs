@@ -331,7 +331,10 @@ async fn abort_here(
     }
     let log = partition.log();
     let loaded = waits::load(&shard, &partition, waits::deadline()).await;
-    loaded.map_err(|_| ErrorCode::KafkaStorageError)?;
+    loaded.map_err(|rejection| match rejection {
+        AppendRejection::NotLeader => ErrorCode::NotLeaderOrFollower,
+        _ => ErrorCode::KafkaStorageError,
+    })?;
     let mut open = log.open_transactions().into_iter();
     let Some(open) = open.find(|it| it.producer == by.id) else {
         return Ok(());

@@ -14,6 +14,7 @@ use types::{ErrorCode, NodeId, ProducerEpoch, ProducerId, Sequence, TimestampMs}
 use wire::Call;
 use wire::messages::{
     alter_partition_reassignments as reassign, create_topics, delete_records, fetch, produce,
+    write_txn_markers,
 };
 
 use super::operations::SWEEP_TIME;
@@ -347,6 +348,37 @@ fn a_leader_change_during_a_read_is_no_storage_error_unless_the_read_hangs() -> 
     assert_eq!(fetch_after(10), ErrorCode::KafkaStorageError.code());
     host.resume_directory(directory);
     assert_eq!(fetch_after(1), 0);
+    Ok(())
+}
+
+#[test]
+fn a_leader_change_during_an_operators_abort_is_no_storage_error() -> Checked {
+    let run = Run::new(2, &[2])?;
+    run.create(TOPIC, &[1])?;
+    run.write(1, 0);
+    // The abort then has to load the partition's producers.
+    run.stop(1)?;
+    let host = run.cluster.host(NodeId(1));
+    host.hang_reads(&Path::new(FIRST_DIRECTORY).join("logs"));
+    run.cluster.node(NodeId(1)).start(1);
+    run.heal()?;
+    assert!(run.replica(1).unwrap().log().needs_producers_loaded());
+    let markers = vec![write_txn_markers::Marker {
+        producer_id: 7,
+        topics: vec![write_txn_markers::Topic {
+            name: TOPIC.to_owned(),
+            partition_indexes: vec![0],
+        }],
+        ..write_txn_markers::Marker::default()
+    }];
+    let mut link = run.dial(1);
+    run.send(&mut link, &write_txn_markers::Request { markers });
+    run.simulation().pause(host);
+    run.expect("the node is not fenced", |it| it.leader(2).is_none())?;
+    run.simulation().resume(host);
+    let response = run.receive::<write_txn_markers::Request>(&mut link);
+    let code = response.markers[0].topics[0].partitions[0].error_code;
+    assert_eq!(code, ErrorCode::NotLeaderOrFollower.code());
     Ok(())
 }
 
