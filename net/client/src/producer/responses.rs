@@ -263,6 +263,7 @@ fn is_ambiguous(code: Option<ErrorCode>) -> bool {
         code,
         None | Some(
             ErrorCode::Network
+                | ErrorCode::NotLeaderOrFollower
                 | ErrorCode::RequestTimedOut
                 | ErrorCode::NotEnoughReplicasAfterAppend
                 | ErrorCode::KafkaStorageError

@@ -98,6 +98,8 @@ enum Handling {
     Served,
     /// Every partition returns this error and appends nothing.
     Refused(ErrorCode),
+    /// The broker appends the records, but loses its leadership before it has committed them.
+    Deposed,
     /// The connection fails, either before or after the broker appends the records.
     Lost {
         appended: bool,
@@ -179,6 +181,9 @@ impl Fixture {
                 let log = self.logs.entry(data.index).or_default();
                 let appended = match handling {
                     Handling::Refused(code) => Err(code),
+                    Handling::Deposed => log
+                        .append(data.records.as_ref().unwrap())
+                        .and(Err(ErrorCode::NotLeaderOrFollower)),
                     _ if serves => log.append(data.records.as_ref().unwrap()),
                     _ => Err(ErrorCode::Network),
                 };
@@ -277,6 +282,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let handling = prop_oneof![
         6 => Just(Handling::Served),
         2 => Just(Handling::Refused(ErrorCode::NotLeaderOrFollower)),
+        1 => Just(Handling::Deposed),
         1 => Just(Handling::Lost { appended: true }),
         1 => Just(Handling::Lost { appended: false }),
     ];
@@ -364,6 +370,20 @@ fn a_fatal_error_resets_the_sequence_and_later_batches_succeed() {
     };
     assert_eq!(fixture.logs[&0].values, fixture.pushed[&0][lost..]);
     assert_eq!(fixture.check_outcomes().len(), 24);
+}
+
+#[test]
+fn a_batch_that_a_former_leader_has_appended_is_not_repeated_under_a_new_producer_id() {
+    let mut fixture = Fixture::new(small_batches(Idempotence::On));
+    for partition in [0, 1] {
+        fixture.push(partition);
+        fixture.poll();
+    }
+    fixture.serve(Handling::Deposed);
+    fixture.serve(Handling::Refused(ErrorCode::MessageTooLarge));
+    fixture.finish();
+    assert_eq!(fixture.logs[&0].values, [0]);
+    assert_eq!(fixture.check_outcomes(), [0, 1]);
 }
 
 #[test]
