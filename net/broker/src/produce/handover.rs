@@ -74,14 +74,14 @@ async fn forward(
         return None; // The client must not learn the leaders.
     }
     let deadline = runtime::now().after(NEW_LEADER_TIMEOUT);
+    let leader = runtime::timeout(NEW_LEADER_TIMEOUT, next_leader(shard, &view))
+        .await
+        .ok()??;
+    if view.version() < produce::LEADER_VERSION {
+        return None;
+    }
+    let epochs = leader_epochs(shard, &view);
     loop {
-        let left = deadline.since(runtime::now());
-        let leader = runtime::timeout(left, next_leader(shard, &view))
-            .await
-            .ok()??;
-        if view.version() < produce::LEADER_VERSION {
-            return None;
-        }
         let decoded = match send_to_leader(context, controller, leader, request).await {
             Ok(body) => produce::Response::decode(&body, request.version).ok(),
             Err(CallError::Lost | CallError::TimedOut | CallError::Malformed) => None,
@@ -89,7 +89,7 @@ async fn forward(
         };
         // Without a response, it is unknown whether the batches were appended.
         let response = decoded.unwrap_or_else(|| error_response(&view, ErrorCode::RequestTimedOut));
-        if is_not_leader(&response) && runtime::now() < deadline {
+        if is_not_leader_yet(&response, leader, &epochs) && runtime::now() < deadline {
             runtime::sleep(RETRY_BACKOFF).await;
             continue;
         }
@@ -195,9 +195,29 @@ fn errors(response: &produce::Response) -> impl Iterator<Item = i16> {
     topics.flat_map(|topic| topic.partition_responses.iter().map(|it| it.error_code))
 }
 
-/// Returns whether every partition failed because the other node is not the leader yet.
-fn is_not_leader(response: &produce::Response) -> bool {
-    errors(response).all(|code| code == ErrorCode::NotLeaderOrFollower.code())
+fn leader_epochs(shard: &Shard, view: &RequestView) -> Vec<i32> {
+    let image = shard.image();
+    let (mut leaders, mut epochs) = (LeaderHints::new(shard, &image), Vec::new());
+    for topic in view.topics() {
+        for partition in topic.partitions {
+            epochs.push(leaders.of(&topic.topic, partition.index).leader_epoch);
+        }
+    }
+    epochs
+}
+
+/// Returns whether every partition failed because `node` still names an earlier leader.
+///
+/// A node returns the same error if it stops leading after the append. Only the client may repeat
+/// such a batch, because that can duplicate it.
+fn is_not_leader_yet(response: &produce::Response, node: NodeId, epochs: &[i32]) -> bool {
+    let topics = response.responses.iter();
+    let outcomes = topics.flat_map(|topic| &topic.partition_responses);
+    outcomes.zip(epochs).all(|(outcome, &epoch)| {
+        outcome.error_code == ErrorCode::NotLeaderOrFollower.code()
+            && outcome.current_leader.leader_id != node.0
+            && (0..epoch).contains(&outcome.current_leader.leader_epoch)
+    })
 }
 
 fn error_response(view: &RequestView, code: ErrorCode) -> produce::Response {
