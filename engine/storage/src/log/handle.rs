@@ -144,7 +144,15 @@ impl Log {
     /// Records a read error as the log's fault, and returns it.
     pub(crate) fn record_error(&self, error: ReadError) -> ReadError {
         health::record_read_error(&self.shared, &self.core, &error);
-        error
+        self.blame_removal(error)
+    }
+
+    /// Replaces the error of a read if the log was removed meanwhile, together with its files.
+    pub(super) fn blame_removal(&self, error: ReadError) -> ReadError {
+        match self.core.check_online() {
+            Err(Offline::Removed) => Offline::Removed.into(),
+            _ => error,
+        }
     }
 
     pub fn config(&self) -> LogConfig {
@@ -231,6 +239,7 @@ impl Log {
                         // append fails. The log stays online, because its journaled records must
                         // still reach the segments.
                         self.record_error(error);
+                        self.core.check_online()?;
                         return Err(Offline::Failed);
                     }
                 }

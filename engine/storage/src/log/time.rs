@@ -168,7 +168,8 @@ impl Log {
         let mut largest = TimestampMs::NONE;
         let mut from = first();
         while is_on_disk(&self.core.state.borrow(), from) {
-            let index = index_at(&self.shared, &self.core, from).await?;
+            let index = index_at(&self.shared, &self.core, from).await;
+            let index = index.map_err(|error| self.blame_removal(error))?;
             let of_segment = match index.max_timestamp() {
                 Some(timestamp) => timestamp,
                 None => self.open_max_timestamp(index.segment),

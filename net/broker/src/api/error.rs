@@ -1,7 +1,7 @@
 //! Error codes and messages that several features share. The match is exhaustive, so a new failure
 //! needs an explicit code.
 
-use storage::ReadError;
+use storage::{Offline, ReadError};
 use types::ErrorCode;
 
 use crate::causes::with_causes;
@@ -19,13 +19,27 @@ pub(crate) fn partition_error_code(error: &PartitionError) -> ErrorCode {
         PartitionError::TimedOut => ErrorCode::RequestTimedOut,
         PartitionError::NotAvailable => ErrorCode::OffsetNotAvailable,
         PartitionError::BeyondHighWatermark { .. } => ErrorCode::OffsetOutOfRange,
-        PartitionError::Read(error) => match error {
-            ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-            ReadError::Corrupt { .. } => ErrorCode::CorruptMessage,
-            ReadError::Offline(_) | ReadError::Io(_) => ErrorCode::KafkaStorageError,
-        },
+        PartitionError::Read(error)
+        | PartitionError::Storage(storage::Error::Read(error @ ReadError::Offline(_))) => {
+            match error {
+                ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+                ReadError::Corrupt { .. } => ErrorCode::CorruptMessage,
+                ReadError::Offline(why) => offline_code(*why),
+                ReadError::Io(_) => ErrorCode::KafkaStorageError,
+            }
+        }
+        PartitionError::Storage(storage::Error::Offline(why)) => offline_code(*why),
         PartitionError::Remote(RemoteError::Damaged { .. }) => ErrorCode::CorruptMessage,
         PartitionError::Storage(_) | PartitionError::Remote(_) => ErrorCode::KafkaStorageError,
+    }
+}
+
+/// Returns the error code for an offline log. A request can outlive its replica or its store, which
+/// says nothing about the disk.
+pub(crate) fn offline_code(why: Offline) -> ErrorCode {
+    match why {
+        Offline::Failed => ErrorCode::KafkaStorageError,
+        Offline::Removed | Offline::Closed => ErrorCode::NotLeaderOrFollower,
     }
 }
 

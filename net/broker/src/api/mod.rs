@@ -21,7 +21,7 @@ pub(crate) use affinity::Requester;
 pub(crate) use bounds::{Budget, distinct, limit_repeated_partitions, limit_repeats};
 pub(crate) use context::{HandlerResult, RequestContext};
 pub(crate) use endpoints::{Address, LeaderHints, address, is_stale_leader_error};
-pub(crate) use error::{error_text, partition_error_code};
+pub(crate) use error::{error_text, offline_code, partition_error_code};
 pub(crate) use items::{Failure, code_and_message, merge, repeated};
 pub(crate) use message::{decode, outcome, respond, respond_large, respond_later};
 #[cfg(test)]

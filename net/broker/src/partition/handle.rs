@@ -474,7 +474,10 @@ impl Partition {
             // The log must record a new leader epoch before the first batch of that epoch.
             AppendError::LeaderEpoch { got, current } if got > current => {
                 let started = self.log.start_epoch(got).await;
-                started.map_err(|_| self.append_error(Offline::Failed.into()))
+                started.map_err(|error| match error {
+                    storage::Error::Offline(why) => self.append_error(why.into()),
+                    _ => self.append_error(Offline::Failed.into()),
+                })
             }
             error => Err(self.append_error(error)),
         }

@@ -5,6 +5,7 @@ use record::{Invalid, Malformed, RecordErrors};
 use storage::AppendError;
 use types::ErrorCode;
 
+use crate::api::offline_code;
 use crate::partition::AppendRejection;
 use crate::transactions::unconfirmed_code;
 
@@ -25,9 +26,8 @@ pub(super) fn append_code(rejection: &AppendRejection) -> ErrorCode {
         }
         AppendRejection::Storage(error) => match error {
             AppendError::Busy | AppendError::LeaderEpoch { .. } => ErrorCode::NotLeaderOrFollower,
-            AppendError::Full | AppendError::Repairing | AppendError::Offline(_) => {
-                ErrorCode::KafkaStorageError
-            }
+            AppendError::Offline(why) => offline_code(*why),
+            AppendError::Full | AppendError::Repairing => ErrorCode::KafkaStorageError,
             AppendError::TooLarge { .. } => ErrorCode::MessageTooLarge,
             AppendError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
             AppendError::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use record::{Damaged, Malformed, Unmirrorable};
 use runtime::Queue;
 use server::{Reply, Request};
-use storage::AppendError;
+use storage::{AppendError, ReadError};
 use types::{ByteCount, ErrorCode, LeaderEpoch, Monotonic, Offset, TopicId, TopicPartition};
 use wire::messages::mirror_append::{self as message, ANY_END, PartitionResult};
 
@@ -416,7 +416,9 @@ fn code_of(failure: &Failure) -> ErrorCode {
         Failure::Partition(
             PartitionError::NotAvailable | PartitionError::BeyondHighWatermark { .. },
         ) => ErrorCode::NotLeaderOrFollower,
-        Failure::Partition(PartitionError::Read(_)) => ErrorCode::KafkaStorageError,
+        Failure::Partition(PartitionError::Read(
+            ReadError::OutOfRange { .. } | ReadError::Corrupt { .. },
+        )) => ErrorCode::KafkaStorageError,
         Failure::Partition(error) => partition_error_code(error),
         Failure::Rejected(rejection) => match rejection {
             MirrorRejection::NotMirror => ErrorCode::PolicyViolation,

@@ -4,9 +4,10 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use types::Monotonic;
+use types::{ErrorCode, Monotonic};
 
-use crate::partition::{AppendRejection, Partition, PartitionError};
+use crate::api::partition_error_code;
+use crate::partition::{AppendRejection, Partition};
 use crate::shard::Shard;
 
 /// Shorter than the timeout of a call from another node, so that the caller gets the results for
@@ -47,7 +48,9 @@ pub(super) async fn load(
     let load = Box::pin(async move { Ok(log.load_producers().await?) });
     match shard.read_from_disk(partition, deadline, load).await {
         Ok(()) => Ok(()),
-        Err(PartitionError::NotLeader) => Err(AppendRejection::NotLeader),
+        Err(error) if partition_error_code(&error) == ErrorCode::NotLeaderOrFollower => {
+            Err(AppendRejection::NotLeader)
+        }
         Err(error) => Err(AppendRejection::LogOffline(error.to_string())),
     }
 }
