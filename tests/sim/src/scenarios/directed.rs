@@ -1,5 +1,6 @@
 //! Fixed sequences of events on whole nodes, each of which a random run has once found. Unlike a
-//! seed, they stay the same when the broker or a scenario changes.
+//! seed, they stay the same when the broker or a scenario changes. Only [`error_codes`] draws its
+//! events at random.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -13,8 +14,8 @@ use storage::{AppendContext, FirstSequence};
 use types::{ErrorCode, NodeId, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use wire::Call;
 use wire::messages::{
-    alter_partition_reassignments as reassign, create_topics, delete_records, fetch, produce,
-    write_txn_markers,
+    alter_partition_reassignments as reassign, create_topics, delete_records, elect_leaders, fetch,
+    produce, write_txn_markers,
 };
 
 use super::operations::SWEEP_TIME;
@@ -28,13 +29,14 @@ use crate::harness::link::Link;
 use crate::harness::settings::{Directories, FIRST_DIRECTORY, draw_config};
 use crate::rng::Rng;
 
+mod error_codes;
 mod rebuilds;
 mod streams;
 
 const TOPIC: &str = "t";
 
 struct Run {
-    cluster: Cluster,
+    cluster: Rc<Cluster>,
     rng: Rng,
 }
 
@@ -64,6 +66,7 @@ impl Run {
         let mut cluster = Cluster::with_seed(seed, count, &rng);
         cluster.has_many_shards = false;
         cluster.use_latest_version();
+        let cluster = Rc::new(cluster);
         let run = Self { cluster, rng };
         for node in 1..=count {
             run.start(node, voters);
@@ -210,6 +213,14 @@ fn produce_to(topics: &[&str], mut sequence: i32) -> produce::Request {
     }
 }
 
+/// Has no producer ID, so the leader cannot recognize a repetition.
+fn plain_produce() -> produce::Request {
+    let mut request = produce_to(&[TOPIC], 0);
+    let batch = with_record(BatchBuilder::new(Compression::None));
+    request.topic_data[0].partition_data[0].records = Some(batch);
+    request
+}
+
 fn fetch_request() -> fetch::Request {
     fetch::Request {
         max_wait_ms: 5_000,
@@ -228,13 +239,26 @@ fn fetch_request() -> fetch::Request {
     }
 }
 
-fn move_to(node: i32) -> reassign::Request {
+/// An operator's abort for the producer of [`builder`].
+fn abort_request() -> write_txn_markers::Request {
+    let markers = vec![write_txn_markers::Marker {
+        producer_id: 7,
+        topics: vec![write_txn_markers::Topic {
+            name: TOPIC.to_owned(),
+            partition_indexes: vec![0],
+        }],
+        ..write_txn_markers::Marker::default()
+    }];
+    write_txn_markers::Request { markers }
+}
+
+fn move_to(replicas: &[i32]) -> reassign::Request {
     reassign::Request {
         topics: vec![reassign::Topic {
             name: TOPIC.to_owned(),
             partitions: vec![reassign::Partition {
                 partition_index: 0,
-                replicas: Some(vec![node]),
+                replicas: Some(replicas.to_vec()),
             }],
         }],
         ..reassign::Request::default()
@@ -257,10 +281,10 @@ fn a_connection_finds_a_replica_that_has_come_back_on_another_shard() -> Checked
         shards[0].router.owner(run.replica(1).unwrap().id()).0
     };
     assert_eq!(fetch(), 3);
-    run.call(1, &move_to(2));
+    run.call(1, &move_to(&[2]));
     run.expect("the replica stays", |it| it.replica(1).is_none())?;
     run.create("other", &[1])?;
-    run.call(1, &move_to(1));
+    run.call(1, &move_to(&[1]));
     run.expect("it does not return", |it| it.replica(2).is_none())?;
     run.heal()?;
     assert_eq!(fetch(), 2);
@@ -363,16 +387,8 @@ fn a_leader_change_during_an_operators_abort_is_no_storage_error() -> Checked {
     run.cluster.node(NodeId(1)).start(1);
     run.heal()?;
     assert!(run.replica(1).unwrap().log().needs_producers_loaded());
-    let markers = vec![write_txn_markers::Marker {
-        producer_id: 7,
-        topics: vec![write_txn_markers::Topic {
-            name: TOPIC.to_owned(),
-            partition_indexes: vec![0],
-        }],
-        ..write_txn_markers::Marker::default()
-    }];
     let mut link = run.dial(1);
-    run.send(&mut link, &write_txn_markers::Request { markers });
+    run.send(&mut link, &abort_request());
     run.simulation().pause(host);
     run.expect("the node is not fenced", |it| it.leader(2).is_none())?;
     run.simulation().resume(host);
@@ -388,9 +404,48 @@ fn a_fetch_of_a_partition_that_moves_away_is_sent_to_the_new_leader() -> Checked
     run.create(TOPIC, &[1])?;
     let mut link = run.dial(1);
     run.send(&mut link, &fetch_request());
-    run.call(1, &move_to(2));
+    run.call(1, &move_to(&[2]));
     let response = run.receive::<fetch::Request>(&mut link);
     let code = response.responses[0].partitions[0].error_code;
+    assert_eq!(code, ErrorCode::NotLeaderOrFollower.code());
+    Ok(())
+}
+
+#[test]
+fn a_stopping_node_repeats_a_batch_until_the_new_leader_knows_of_its_election() -> Checked {
+    let run = Run::new(3, &[3])?;
+    run.create(TOPIC, &[1, 2])?;
+    let (mut link, host) = (run.dial(1), run.cluster.host(NodeId(2)));
+    let metadata = Path::new(FIRST_DIRECTORY).join("metadata");
+    host.hang_directory(&metadata);
+    run.cluster.node(NodeId(1)).request_stop();
+    run.expect("there is no handover", |it| it.leader(1) == Some(NodeId(2)))?;
+    run.send(&mut link, &produce_to(&[TOPIC], 0));
+    assert_eq!(run.leader(2), Some(NodeId(1)));
+    host.resume_directory(&metadata);
+    let response = run.receive::<produce::Request>(&mut link);
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    Ok(())
+}
+
+#[test]
+fn a_stopping_node_does_not_repeat_a_batch_that_the_new_leader_has_appended() -> Checked {
+    let run = Run::new(4, &[3])?;
+    run.create(TOPIC, &[1, 2, 3, 4])?;
+    let mut link = run.dial(1);
+    // The batch is then still uncommitted when the leader changes again.
+    run.simulation().pause(run.cluster.host(NodeId(4)));
+    run.cluster.node(NodeId(1)).request_stop();
+    run.expect("there is no handover", |it| it.leader(2) == Some(NodeId(2)))?;
+    run.send(&mut link, &plain_produce());
+    let end = || run.replica(3).unwrap().log().positions().end.get();
+    assert_eq!(end(), 1);
+    run.call(3, &move_to(&[3, 2, 4]));
+    run.call(3, &elect_leaders::Request::default());
+    assert_eq!(run.leader(3), Some(NodeId(3)));
+    let response = run.receive::<produce::Request>(&mut link);
+    assert_eq!(end(), 1);
+    let code = response.responses[0].partition_responses[0].error_code;
     assert_eq!(code, ErrorCode::NotLeaderOrFollower.code());
     Ok(())
 }

@@ -109,6 +109,7 @@ impl Streams {
             read: Cell::new(0),
             sent: Cell::new(0),
         });
+        let cluster = Rc::new(cluster);
         let run = Run { cluster, rng };
         run.heal()?;
         run.simulation().set_hardware(meter.clone());
