@@ -177,8 +177,12 @@ impl Run {
 }
 
 fn builder(sequence: i32) -> BatchBuilder {
+    builder_of(ProducerId(7), sequence)
+}
+
+fn builder_of(id: ProducerId, sequence: i32) -> BatchBuilder {
     BatchBuilder::new(Compression::None).with_producer(Producer {
-        id: ProducerId(7),
+        id,
         epoch: ProducerEpoch(0),
         base_sequence: Sequence::new(sequence).unwrap(),
     })
@@ -215,9 +219,13 @@ fn produce_to(topics: &[&str], mut sequence: i32) -> produce::Request {
 
 /// Has no producer ID, so the leader cannot recognize a repetition.
 fn plain_produce() -> produce::Request {
-    let mut request = produce_to(&[TOPIC], 0);
-    let batch = with_record(BatchBuilder::new(Compression::None));
-    request.topic_data[0].partition_data[0].records = Some(batch);
+    produce_with(&[TOPIC], BatchBuilder::new(Compression::None))
+}
+
+/// Like [`produce_to`], with another batch for the first topic.
+fn produce_with(topics: &[&str], builder: BatchBuilder) -> produce::Request {
+    let mut request = produce_to(topics, 0);
+    request.topic_data[0].partition_data[0].records = Some(with_record(builder));
     request
 }
 
@@ -425,6 +433,29 @@ fn a_stopping_node_repeats_a_batch_until_the_new_leader_knows_of_its_election() 
     host.resume_directory(&metadata);
     let response = run.receive::<produce::Request>(&mut link);
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    Ok(())
+}
+
+#[test]
+fn a_stopping_node_forwards_no_batch_behind_one_that_it_has_refused() -> Checked {
+    let run = Run::new(3, &[3])?;
+    run.create(TOPIC, &[1, 2])?;
+    run.create("other", &[1, 3])?;
+    let mut link = run.dial(1);
+    run.cluster.node(NodeId(1)).request_stop();
+    run.expect("there is no handover", |it| it.leader(1) == Some(NodeId(2)))?;
+    // A request for two new leaders is not forwarded.
+    let first = produce_to(&[TOPIC, "other"], 0);
+    let send = link.send(&run.cluster.context, &first);
+    run.simulation().block_on(send).unwrap();
+    run.send(&mut link, &produce_to(&[TOPIC], 1));
+    for sequence in [0, 1] {
+        let response = run.receive::<produce::Request>(&mut link);
+        let code = response.responses[0].partition_responses[0].error_code;
+        assert_eq!(code, ErrorCode::NotLeaderOrFollower.code());
+        run.write(2, sequence);
+    }
+    assert_eq!(run.replica(2).unwrap().log().positions().end.get(), 2);
     Ok(())
 }
 

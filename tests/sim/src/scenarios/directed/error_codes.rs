@@ -9,12 +9,16 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use types::{ErrorCode, NodeId};
+use types::{ErrorCode, NodeId, ProducerId};
 use wire::messages::{
     delete_records, describe_producers, elect_leaders, list_offsets, offset_for_leader_epoch,
+    produce,
 };
 
-use super::{Run, TOPIC, abort_request, fetch_request, move_to, plain_produce, produce_to};
+use super::{
+    Run, TOPIC, abort_request, builder_of, fetch_request, move_to, plain_produce, produce_to,
+    produce_with,
+};
 use crate::checkers::{Checked, check};
 use crate::harness::caller::NAMES_VERSION_MAX;
 use crate::harness::context::{ClientContext, error_name};
@@ -71,6 +75,8 @@ enum Probe {
     /// Repeats the first batch, for which the leader needs the state of its producer.
     Retry,
     Produce,
+    /// A new producer pipelines two batches and retries the first, which must not be overtaken.
+    Pipeline,
     Fetch,
     ListOffsets(i64),
     OffsetForLeaderEpoch,
@@ -83,7 +89,8 @@ enum Probe {
 type Seen = Rc<RefCell<BTreeSet<(Probe, i16)>>>;
 
 impl Probe {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
+        Self::Pipeline,
         Self::Retry,
         Self::Produce,
         Self::Fetch,
@@ -102,6 +109,24 @@ impl Probe {
             Self::Produce => {
                 let response = link.call(context, &plain_produce()).await?;
                 response.responses[0].partition_responses[0].error_code
+            }
+            Self::Pipeline => {
+                let id = ProducerId(runtime::now().since_start().as_nanos().try_into().unwrap());
+                // A stopping node does not forward a request with an unknown topic.
+                let topics: &[&str] = if id.0 % 2 == 0 {
+                    &[TOPIC]
+                } else {
+                    &[TOPIC, "unknown"]
+                };
+                link.send(context, &produce_with(topics, builder_of(id, 0)))
+                    .await?;
+                link.send(context, &produce_with(&[TOPIC], builder_of(id, 1)))
+                    .await?;
+                for _ in 0..2 {
+                    link.receive::<produce::Request>(context).await?;
+                }
+                let retry = produce_with(&[TOPIC], builder_of(id, 0));
+                link.call(context, &retry).await?.responses[0].partition_responses[0].error_code
             }
             Self::Retry => {
                 let response = link.call(context, &produce_to(&[TOPIC], 0)).await?;
