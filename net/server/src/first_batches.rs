@@ -40,6 +40,11 @@ impl FirstBatches {
         self.0.is_empty()
     }
 
+    /// Returns whether the partition has a batch that later ones must not overtake.
+    pub fn contains(&self, topic: &TopicRef<'_>, partition: i32) -> bool {
+        self.0.contains_key(&key(topic, partition))
+    }
+
     /// Records a batch that later ones must not overtake, unless it follows such a batch itself.
     /// Call this when its request is read, after [`Self::is_behind`].
     pub fn note(

@@ -80,6 +80,9 @@ async fn forward(
     if view.version() < produce::LEADER_VERSION {
         return None;
     }
+    if sequences::may_overtake(session, &view) {
+        return None; // The new leader would accept any sequence number from an unknown producer.
+    }
     let epochs = leader_epochs(shard, &view);
     loop {
         let decoded = match send_to_leader(context, controller, leader, request).await {
@@ -93,6 +96,10 @@ async fn forward(
             runtime::sleep(RETRY_BACKOFF).await;
             continue;
         }
+        // The next request may be read before this one's response is built.
+        let failed = errors(&response).enumerate().filter(|&(_, code)| code != 0);
+        let slots: Vec<usize> = failed.map(|(slot, _)| slot).collect();
+        sequences::note_unsent(session, &view, &slots, request.received);
         let (shard, session) = (Rc::clone(shard), Rc::clone(session));
         return Some(Reply::later(async move {
             respond(&shard, &session, &view, response)
@@ -215,6 +222,8 @@ fn is_not_leader_yet(response: &produce::Response, node: NodeId, epochs: &[i32])
     let outcomes = topics.flat_map(|topic| &topic.partition_responses);
     outcomes.zip(epochs).all(|(outcome, &epoch)| {
         outcome.error_code == ErrorCode::NotLeaderOrFollower.code()
+            // The partition's shard adds a message, and may have led an earlier epoch.
+            && outcome.error_message.is_none()
             && outcome.current_leader.leader_id != node.0
             && (0..epoch).contains(&outcome.current_leader.leader_epoch)
     })

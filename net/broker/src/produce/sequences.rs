@@ -40,7 +40,15 @@ pub(super) fn first_sequence(
     FirstSequence::Any
 }
 
-/// Holds back the batches behind those in `slots`, which did not reach their shard in time.
+/// Returns whether a batch of the request may be behind one that its client will retry.
+pub(super) fn may_overtake(session: &Session, view: &RequestView) -> bool {
+    let first_batches = session.first_batches();
+    view.topics().any(|mut topic| {
+        (topic.partitions).any(|it| first_batches.contains(&topic.topic, it.index))
+    })
+}
+
+/// Holds back the batches behind those in `slots`, which may not have reached their shard.
 pub(super) fn note_unsent(
     session: &Session,
     view: &RequestView,
