@@ -43,6 +43,9 @@ pub(super) struct Batch {
     pub(super) encoded: Option<Bytes>,
     /// Whether an earlier attempt may have appended the batch.
     pub(super) ambiguous: bool,
+    /// Whether a later batch was delivered first. This one is then retried alone, because the
+    /// broker recognizes only the last five batches.
+    pub(super) is_passed: bool,
     /// The error from the most recent attempt.
     pub(super) refusal: Option<BrokerError>,
 }
@@ -55,6 +58,7 @@ impl Batch {
             since: now,
             encoded: None,
             ambiguous: false,
+            is_passed: false,
             refusal: None,
         }
     }

@@ -53,7 +53,10 @@ impl Queue {
 
     /// Returns whether a batch could be sent, ignoring any retry backoff.
     pub(super) fn has_room(&self, in_flight_max: usize) -> bool {
-        !self.ready.is_empty() && self.retries.is_empty() && self.in_flight.len() < in_flight_max
+        !self.ready.is_empty()
+            && self.retries.is_empty()
+            && self.in_flight.len() < in_flight_max
+            && !self.in_flight.front().is_some_and(|it| it.is_passed)
     }
 
     /// Returns the oldest ready batch, after encoding it if necessary.
@@ -104,12 +107,11 @@ impl Queue {
         self.paused_until = self.paused_until.max(paused_until);
     }
 
-    /// Removes the batches that are waiting for a retry and are older than `first`, oldest first.
-    pub(super) fn take_retries_before(&mut self, first: RecordNumber) -> Vec<Batch> {
-        let is_older = |batch: &mut Batch| batch.numbers.first() < Some(&first);
-        let mut older: Vec<_> = self.retries.extract_if(.., is_older).collect();
-        older.sort_by_key(|batch| batch.numbers.first().copied());
-        older
+    /// Records that the batch that starts with `first` was delivered.
+    pub(super) fn mark_passed(&mut self, first: RecordNumber) {
+        for batch in self.retries.iter_mut().chain(&mut self.in_flight) {
+            batch.is_passed |= batch.numbers.first() < Some(&first);
+        }
     }
 
     /// Moves the batches that are waiting for a retry to the front of `ready`, once nothing is in

@@ -74,13 +74,10 @@ impl Producer {
         let Some((batch, _)) = queue.take(first) else {
             return;
         };
-        // The broker appends sequence numbers in order, so any older batches that are waiting for a
-        // retry must have been appended too.
-        let implied = queue.take_retries_before(first);
+        // Older batches still need their retry, because a broker that does not know the producer
+        // accepts any sequence number.
+        queue.mark_passed(first);
         queue.requeue_retries();
-        for batch in implied {
-            self.deliver(partition_key, batch, None);
-        }
         self.deliver(
             partition_key,
             batch,

@@ -387,6 +387,26 @@ fn a_batch_that_a_former_leader_has_appended_is_not_repeated_under_a_new_produce
 }
 
 #[test]
+fn a_batch_that_a_later_one_has_overtaken_is_not_reported_as_delivered() {
+    let mut fixture = Fixture::new(small_batches(Idempotence::On));
+    for _ in 0..2 {
+        fixture.push(0);
+        fixture.poll();
+    }
+    assert_eq!(fixture.wire.len(), 2);
+    fixture.serve(Handling::Refused(ErrorCode::NotLeaderOrFollower));
+    // A partition that does not know the producer accepts its second batch.
+    let log = fixture.logs.entry(0).or_default();
+    (log.producer, log.sequence_next) = (Some(ProducerId(0)), 1);
+    fixture.finish();
+    assert_eq!(fixture.logs[&0].values, [1]);
+    let [Outcome::Delivered { .. }, Outcome::Failed { records, .. }] = &fixture.outcomes[..] else {
+        panic!("expected a delivery and a failure: {:?}", fixture.outcomes)
+    };
+    assert_eq!(records[..], [RecordNumber(0)]);
+}
+
+#[test]
 fn records_fail_after_the_delivery_timeout() {
     let mut fixture = Fixture::new(small_batches(Idempotence::On));
     fixture.push(1);
