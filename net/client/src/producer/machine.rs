@@ -318,11 +318,15 @@ impl Producer {
                 self.metadata_is_stale = true;
                 continue;
             };
+            if queue.is_in_flight_elsewhere(node) {
+                queue.paused_until = now.after(self.options.retry_backoff);
+                continue;
+            }
             let builder = builders.entry(node).or_default();
             match queue.encode_front(producer_id, self.transaction.is_some()) {
                 Ok(Some(batch)) if builder.fits(batch) => {
                     builder.add(partition_key.clone(), batch, metadata);
-                    queue.sent();
+                    queue.sent(node);
                 }
                 Ok(_) => {}
                 Err(error) => failures.push((partition_key.clone(), error)),

@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 
 use record::{BuildError, Producer as Identity};
-use types::{Monotonic, ProducerEpoch, ProducerId, Sequence};
+use types::{Monotonic, NodeId, ProducerEpoch, ProducerId, Sequence};
 
 use super::batch::{Batch, RecordNumber};
 
@@ -21,6 +21,8 @@ pub(super) struct Queue {
     pub(super) open: Option<Batch>,
     pub(super) ready: VecDeque<Batch>,
     pub(super) in_flight: VecDeque<Batch>,
+    /// The broker to which the latest batch was sent.
+    node: Option<NodeId>,
     retries: Vec<Batch>,
     /// The end of the current retry backoff.
     pub(super) paused_until: Monotonic,
@@ -33,6 +35,7 @@ impl Default for Queue {
             open: None,
             ready: VecDeque::new(),
             in_flight: VecDeque::new(),
+            node: None,
             retries: Vec::new(),
             paused_until: Monotonic::ZERO,
             sequence_next: Sequence::ZERO,
@@ -87,8 +90,14 @@ impl Queue {
         Ok(Some(batch))
     }
 
+    /// Returns whether a batch for `node` could overtake one that is in flight to another broker.
+    pub(super) fn is_in_flight_elsewhere(&self, node: NodeId) -> bool {
+        !self.in_flight.is_empty() && self.node != Some(node)
+    }
+
     /// Marks the oldest ready batch as in flight.
-    pub(super) fn sent(&mut self) {
+    pub(super) fn sent(&mut self, node: NodeId) {
+        self.node = Some(node);
         self.in_flight.extend(self.ready.pop_front());
     }
 
@@ -128,7 +137,7 @@ impl Queue {
     }
 
     /// Resets the sequence for a new producer ID, and removes the batches that may have been
-    /// appended under the old one. Panics if a batch is in flight.
+    /// appended under the old one or would be out of order. Panics if a batch is in flight.
     pub(super) fn restart(&mut self) -> Vec<Batch> {
         assert!(
             self.in_flight.is_empty(),
@@ -136,8 +145,10 @@ impl Queue {
         );
         self.requeue_retries();
         self.sequence_next = Sequence::ZERO;
-        let (ambiguous, mut certain): (Vec<_>, Vec<_>) =
-            self.ready.drain(..).partition(|batch| batch.ambiguous);
+        let (ambiguous, mut certain): (Vec<_>, Vec<_>) = self
+            .ready
+            .drain(..)
+            .partition(|batch| batch.ambiguous || batch.is_passed);
         for batch in &mut certain {
             batch.encoded = None;
         }

@@ -15,9 +15,13 @@ use crate::metadata::Metadata;
 const PARTITIONS: i32 = 3;
 
 fn cluster() -> Metadata {
+    cluster_after(0)
+}
+
+fn cluster_after(elections: i32) -> Metadata {
     let partition = |partition_index| metadata::Partition {
         partition_index,
-        leader_id: partition_index % 2,
+        leader_id: (partition_index + elections) % 2,
         ..Default::default()
     };
     let broker = |node_id| metadata::Broker {
@@ -389,21 +393,40 @@ fn a_batch_that_a_former_leader_has_appended_is_not_repeated_under_a_new_produce
 #[test]
 fn a_batch_that_a_later_one_has_overtaken_is_not_reported_as_delivered() {
     let mut fixture = Fixture::new(small_batches(Idempotence::On));
-    for _ in 0..2 {
+    for _ in 0..3 {
         fixture.push(0);
         fixture.poll();
     }
-    assert_eq!(fixture.wire.len(), 2);
-    fixture.serve(Handling::Refused(ErrorCode::NotLeaderOrFollower));
-    // A partition that does not know the producer accepts its second batch.
+    assert_eq!(fixture.wire.len(), 3);
+    for _ in 0..2 {
+        fixture.serve(Handling::Refused(ErrorCode::NotEnoughReplicas));
+    }
+    // A partition that does not know the producer accepts its third batch.
     let log = fixture.logs.entry(0).or_default();
-    (log.producer, log.sequence_next) = (Some(ProducerId(0)), 1);
+    (log.producer, log.sequence_next) = (Some(ProducerId(0)), 2);
     fixture.finish();
-    assert_eq!(fixture.logs[&0].values, [1]);
-    let [Outcome::Delivered { .. }, Outcome::Failed { records, .. }] = &fixture.outcomes[..] else {
-        panic!("expected a delivery and a failure: {:?}", fixture.outcomes)
-    };
-    assert_eq!(records[..], [RecordNumber(0)]);
+    assert_eq!(fixture.logs[&0].values, [2]);
+    let failed = fixture
+        .outcomes
+        .iter()
+        .map(|it| matches!(it, Outcome::Failed { .. }));
+    assert_eq!(failed.collect::<Vec<_>>(), [false, true, true]);
+    assert_eq!(fixture.check_outcomes(), [0, 1, 2]);
+}
+
+#[test]
+fn a_new_leader_gets_no_batch_while_an_earlier_one_is_in_flight_to_the_old_leader() {
+    let mut fixture = Fixture::new(small_batches(Idempotence::On));
+    for elections in 0..2 {
+        fixture.cluster = cluster_after(elections);
+        fixture.push(0);
+        fixture.poll();
+    }
+    assert_eq!(fixture.wire.len(), 1);
+    assert!(fixture.producer.deadline() > Some(at(fixture.now)));
+    fixture.serve(Handling::Refused(ErrorCode::NotLeaderOrFollower));
+    fixture.finish();
+    assert_eq!(fixture.logs[&0].values, [0, 1]);
 }
 
 #[test]
