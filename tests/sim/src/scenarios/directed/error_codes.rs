@@ -110,24 +110,7 @@ impl Probe {
                 let response = link.call(context, &plain_produce()).await?;
                 response.responses[0].partition_responses[0].error_code
             }
-            Self::Pipeline => {
-                let id = ProducerId(runtime::now().since_start().as_nanos().try_into().unwrap());
-                // A stopping node does not forward a request with an unknown topic.
-                let topics: &[&str] = if id.0 % 2 == 0 {
-                    &[TOPIC]
-                } else {
-                    &[TOPIC, "unknown"]
-                };
-                link.send(context, &produce_with(topics, builder_of(id, 0)))
-                    .await?;
-                link.send(context, &produce_with(&[TOPIC], builder_of(id, 1)))
-                    .await?;
-                for _ in 0..2 {
-                    link.receive::<produce::Request>(context).await?;
-                }
-                let retry = produce_with(&[TOPIC], builder_of(id, 0));
-                link.call(context, &retry).await?.responses[0].partition_responses[0].error_code
-            }
+            Self::Pipeline => pipeline(link, context).await?,
             Self::Retry => {
                 let response = link.call(context, &produce_to(&[TOPIC], 0)).await?;
                 response.responses[0].partition_responses[0].error_code
@@ -201,6 +184,25 @@ impl Probe {
             pause(&mut rng, 10, 100).await;
         }
     }
+}
+
+async fn pipeline(link: &mut Link, context: &ClientContext) -> Result<i16, LinkError> {
+    let id = ProducerId(runtime::now().since_start().as_nanos().try_into().unwrap());
+    // A stopping node does not forward a request with an unknown topic.
+    let topics: &[&str] = if id.0 % 2 == 0 {
+        &[TOPIC]
+    } else {
+        &[TOPIC, "unknown"]
+    };
+    link.send(context, &produce_with(topics, builder_of(id, 0)))
+        .await?;
+    link.send(context, &produce_with(&[TOPIC], builder_of(id, 1)))
+        .await?;
+    for _ in 0..2 {
+        link.receive::<produce::Request>(context).await?;
+    }
+    let retry = produce_with(&[TOPIC], builder_of(id, 0));
+    Ok(link.call(context, &retry).await?.responses[0].partition_responses[0].error_code)
 }
 
 /// Keeps moving the partition, or only reordering its replicas, and electing its preferred leader.
