@@ -143,14 +143,17 @@ mod tests {
     use super::*;
     use crate::OpenMode;
     use crate::testing::on_uring;
+    use crate::uring::tests::support::alone;
 
     const SIZE: usize = 5 << 20;
 
     /// Runs a test on tmpfs, because the usual directory may be on a file system without such leases.
     fn on_tmpfs<F: Future<Output = ()> + 'static>(body: fn(PathBuf) -> F) {
-        let dir = tempfile::tempdir_in("/dev/shm").unwrap();
-        let path = dir.path().to_owned();
-        on_uring("reclaim", move |_| body(path.clone()));
+        alone(|| {
+            let dir = tempfile::tempdir_in("/dev/shm").unwrap();
+            let path = dir.path().to_owned();
+            on_uring("reclaim", move |_| body(path.clone()));
+        });
     }
 
     /// Creates a file, and returns a descriptor that shows its length without having opened it.

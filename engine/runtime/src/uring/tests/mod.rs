@@ -10,4 +10,4 @@ mod scheduling;
 mod send_file;
 mod shards;
 mod sockets;
-mod support;
+pub(super) mod support;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use types::ByteCount;
 
-use super::support::{Pair, any_port, in_child, is_child, on_shard, pair, pattern};
+use super::support::{Pair, alone, any_port, in_child, is_child, on_shard, pair, pattern};
 use crate::{Chunk, Listener, Queue, spawn};
 
 const FRAME_MAX: ByteCount = ByteCount::mib(8);
@@ -284,10 +284,12 @@ fn responses_are_delivered_after_a_half_close() {
 
 #[test]
 fn a_refused_connection_is_an_error() {
-    on_shard("refused", |_| async move {
-        let address = Listener::bind(any_port()).unwrap().local_addr();
-        let refused = crate::connect(address).await;
-        assert_eq!(refused.unwrap_err().kind(), ErrorKind::ConnectionRefused);
+    alone(|| {
+        on_shard("refused", |_| async move {
+            let address = Listener::bind(any_port()).unwrap().local_addr();
+            let refused = crate::connect(address).await;
+            assert_eq!(refused.unwrap_err().kind(), ErrorKind::ConnectionRefused);
+        });
     });
 }
 

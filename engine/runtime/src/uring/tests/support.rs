@@ -102,6 +102,19 @@ pub(super) fn in_child(test: &str, prepare: impl FnOnce(&mut Command)) -> Output
     command.output().unwrap()
 }
 
+/// Runs the body of the calling test in a process of its own.
+///
+/// A test needs this if a close must take effect at once. While another test starts a process, that
+/// process holds a copy of every descriptor until it has called exec.
+pub(in crate::uring) fn alone(body: impl FnOnce()) {
+    if is_child() {
+        return body();
+    }
+    let output = in_child(std::thread::current().name().unwrap(), |_| ());
+    let has_passed = String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed");
+    assert!(output.status.success() && has_passed, "{output:?}");
+}
+
 /// Returns whether this process was started by [`in_child`].
 pub(super) fn is_child() -> bool {
     std::env::var_os("RIVERRUN_TEST_CHILD").is_some()
