@@ -192,6 +192,17 @@ impl Cluster {
         self.exchange.send(link, message, version_max)
     }
 
+    /// Like [`Self::send`], but uses the connection of `earlier`, and fails if that has closed.
+    pub(super) fn send_behind<C: Call>(
+        &mut self,
+        earlier: CallId,
+        message: &C,
+        version_max: i16,
+    ) -> Result<CallId, Error> {
+        let link = self.exchange.link_of(earlier)?;
+        self.exchange.send(link, message, version_max)
+    }
+
     /// Sends a request for which the broker sends no response.
     pub fn send_without_response<C: Call>(
         &mut self,

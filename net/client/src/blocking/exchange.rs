@@ -202,6 +202,13 @@ impl Exchange {
         Ok(id)
     }
 
+    /// Returns the link on which a request was sent, unless that link has closed.
+    pub(super) fn link_of(&mut self, call: CallId) -> Result<LinkKey, Error> {
+        self.poll_inbox(Duration::ZERO);
+        let found = self.links.iter().find(|(_, link)| link.id == call.link);
+        found.map(|(&key, _)| key).ok_or(Error::NotConnected)
+    }
+
     /// Sends a request for which the broker sends no response.
     pub(super) fn send_without_response<C: Call>(
         &mut self,

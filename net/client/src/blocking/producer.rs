@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use record::NewRecord;
-use types::{Monotonic, ProducerEpoch, ProducerId, TimestampMs, TransactionResult};
+use types::{Monotonic, NodeId, ProducerEpoch, ProducerId, TimestampMs, TransactionResult};
 use wire::messages::{init_producer_id, produce};
 
 use super::cluster::{Cluster, Peer};
@@ -30,7 +30,7 @@ pub struct Producer {
     cluster: Cluster,
     machine: Machine,
     session: Option<TransactionSession>,
-    in_flight: BTreeMap<CallId, RequestId>,
+    in_flight: BTreeMap<CallId, (NodeId, RequestId)>,
     drive_next: Monotonic,
     /// The lookup state of a topic that is not in the metadata yet.
     missing: Option<MissingTopic>,
@@ -288,9 +288,15 @@ impl Producer {
                 .send_without_response(peer, body, request.version_max);
             return;
         }
-        match self.cluster.send(peer, &request.body, request.version_max) {
+        let (body, version_max) = (&request.body, request.version_max);
+        let sent = match self.in_flight.iter().find(|(_, it)| it.0 == request.node) {
+            // On a new connection, this request would overtake those that the old one has lost.
+            Some((&earlier, _)) => self.cluster.send_behind(earlier, body, version_max),
+            None => self.cluster.send(peer, body, version_max),
+        };
+        match sent {
             Ok(call) => {
-                self.in_flight.insert(call, request.id);
+                self.in_flight.insert(call, (request.node, request.id));
             }
             Err(error) => {
                 self.last_error = Some(error);
@@ -303,7 +309,7 @@ impl Producer {
         let now = self.cluster.now();
         match event {
             Event::Response(call, received) => {
-                let Some(id) = self.in_flight.remove(&call) else {
+                let Some((_, id)) = self.in_flight.remove(&call) else {
                     return;
                 };
                 match received.decode::<produce::Request>() {
@@ -319,7 +325,7 @@ impl Producer {
                 }
             }
             Event::Failed(call, error) => {
-                if let Some(id) = self.in_flight.remove(&call) {
+                if let Some((_, id)) = self.in_flight.remove(&call) {
                     self.last_error = Some(error);
                     self.machine.handle_failure(now, id);
                 }
@@ -341,7 +347,101 @@ fn first_error(response: &produce::Response) -> Option<Error> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{self, Read as _, Write as _};
+    use std::net::{TcpListener, TcpStream};
+    use std::sync::mpsc::{Sender, channel};
+    use std::thread;
+
+    use wire::api::ApiKey;
+    use wire::frame;
+    use wire::header::ResponseHeader;
+    use wire::messages::{api_versions, metadata};
+
     use super::*;
+    use crate::blocking::ClusterOptions;
+
+    fn one_partition(port: u16) -> metadata::Response {
+        metadata::Response {
+            brokers: vec![metadata::Broker {
+                node_id: 0,
+                host: "127.0.0.1".into(),
+                port: port.into(),
+                ..Default::default()
+            }],
+            topics: vec![metadata::Topic {
+                name: Some("t".into()),
+                partitions: vec![metadata::Partition {
+                    leader_id: 0,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    }
+
+    /// Reports the connection's first Produce request, and closes it at the request after that.
+    fn lose_produce(mut stream: TcpStream, lost: &Sender<Vec<u8>>) -> io::Result<()> {
+        loop {
+            let mut length = [0; 4];
+            stream.read_exact(&mut length)?;
+            let mut request = vec![0; u32::from_be_bytes(length).try_into().unwrap()];
+            stream.read_exact(&mut request)?;
+            let [key, version] =
+                [0, 2].map(|at| i16::from_be_bytes([request[at], request[at + 1]]));
+            let correlation_id = i32::from_be_bytes(request[4..8].try_into().unwrap());
+            let header = ResponseHeader { correlation_id };
+            let response = if key == ApiKey::ApiVersions.wire() {
+                let versions = api_versions::Response::advertising(version, Vec::new());
+                frame::response(header, &versions, version)
+            } else if key == ApiKey::Metadata.wire() {
+                frame::response(header, &one_partition(stream.local_addr()?.port()), version)
+            } else {
+                lost.send(request).map_err(io::Error::other)?;
+                return stream.read_exact(&mut length);
+            };
+            stream.write_all(&response.unwrap().concat())?;
+        }
+    }
+
+    #[test]
+    fn a_new_connection_starts_with_the_batch_that_the_old_one_has_lost() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let (sender, lost) = channel();
+        thread::spawn(move || {
+            for stream in listener.incoming() {
+                let sender = sender.clone();
+                thread::spawn(move || lose_produce(stream?, &sender));
+            }
+        });
+        let cluster = Cluster::connect(&[&address], ClusterOptions::default()).unwrap();
+        let mut producer = Producer::new(cluster, ProducerOptions::default());
+        (producer.machine).set_producer_id(ProducerId(1), ProducerEpoch(0));
+        for value in [b"older", b"newer"] {
+            let record = NewRecord {
+                timestamp: TimestampMs(1),
+                key: None,
+                value: Some(value),
+                headers: &[],
+            };
+            let (now, known) = (producer.cluster.now(), producer.cluster.metadata());
+            let pushed = producer.machine.push(now, known, ("t", Some(0)), &record);
+            pushed.unwrap();
+            producer.machine.flush();
+            let request = loop {
+                producer.poll(DRIVE_INTERVAL).unwrap();
+                assert!(producer.next_outcome().is_none());
+                if let Ok(request) = lost.try_recv() {
+                    break request;
+                }
+            };
+            assert!(request.windows(5).any(|it| it == b"older"));
+            // This closes the connection, which the producer learns only in its next poll.
+            let request = metadata::Request::default();
+            let _closed = producer.cluster.call(Peer::Node(NodeId(0)), &request);
+        }
+    }
 
     #[test]
     fn an_error_is_found_after_successful_partitions() {
