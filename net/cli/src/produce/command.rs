@@ -200,10 +200,10 @@ fn rejection_message(rejected: &Rejected, line: u64, topic: &str) -> String {
         Some(ErrorCode::MessageTooLarge) => {
             format!("; to allow more: riverrun topic alter {topic} --config max.message.bytes=N")
         }
-        Some(ErrorCode::NotLeaderOrFollower) => "; the record may have been written".to_owned(),
         Some(ErrorCode::Network) => {
             "; the broker did not respond, so the record may have been written".to_owned()
         }
+        _ if rejected.is_ambiguous => "; the record may have been written".to_owned(),
         _ => String::new(),
     };
     format!("line {line}: {refusal}{hint}")

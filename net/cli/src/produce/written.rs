@@ -25,6 +25,8 @@ pub(super) struct Rejected {
     /// The 0-based index of the record.
     pub(super) record: u64,
     pub(super) refusal: BrokerError,
+    /// Whether the record may have been written all the same.
+    pub(super) is_ambiguous: bool,
 }
 
 /// The outcomes received so far.
@@ -58,7 +60,10 @@ impl Written {
                 self.settled += count;
             }
             Outcome::Failed {
-                refusal, records, ..
+                refusal,
+                is_ambiguous,
+                records,
+                ..
             } => {
                 self.settled += u64::try_from(records.len()).unwrap_or(u64::MAX);
                 let Some(record) = records.first().map(|first| first.0) else {
@@ -69,7 +74,11 @@ impl Written {
                     .as_ref()
                     .is_none_or(|known| record < known.record)
                 {
-                    self.rejected = Some(Rejected { record, refusal });
+                    self.rejected = Some(Rejected {
+                        record,
+                        refusal,
+                        is_ambiguous,
+                    });
                 }
             }
         }
@@ -191,6 +200,7 @@ mod tests {
                 code,
                 message: None,
             },
+            is_ambiguous: code == 7,
             records: numbers(range),
         }
     }
@@ -218,6 +228,7 @@ mod tests {
         written.count(failed(5, 8..9));
         let rejected = written.rejected.expect("some records failed");
         assert_eq!((rejected.record, rejected.refusal.code), (3, 7));
+        assert!(rejected.is_ambiguous);
         assert_eq!((written.records, written.settled), (0, 5));
     }
 

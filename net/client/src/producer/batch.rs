@@ -28,6 +28,8 @@ pub enum Outcome {
         topic: Arc<str>,
         partition: i32,
         refusal: BrokerError,
+        /// Whether any attempt may have appended the records.
+        is_ambiguous: bool,
         records: Vec<RecordNumber>,
     },
 }

@@ -145,6 +145,7 @@ impl Producer {
             topic: Arc::clone(&partition_key.0),
             partition: partition_key.1,
             refusal,
+            is_ambiguous: batch.ambiguous,
             records: batch.numbers,
         });
     }

@@ -387,6 +387,17 @@ fn a_batch_that_a_former_leader_has_appended_is_not_repeated_under_a_new_produce
     fixture.serve(Handling::Refused(ErrorCode::MessageTooLarge));
     fixture.finish();
     assert_eq!(fixture.logs[&0].values, [0]);
+    for outcome in &fixture.outcomes {
+        let Outcome::Failed {
+            partition,
+            is_ambiguous,
+            ..
+        } = *outcome
+        else {
+            panic!("expected a failure: {outcome:?}")
+        };
+        assert_eq!(is_ambiguous, partition == 0);
+    }
     assert_eq!(fixture.check_outcomes(), [0, 1]);
 }
 
