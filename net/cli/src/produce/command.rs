@@ -197,7 +197,7 @@ fn compression(codec: Codec) -> Compression {
 fn rejection_message(rejected: &Rejected, line: u64, topic: &str) -> String {
     let refusal = &rejected.refusal;
     let hint = match refusal.known() {
-        Some(ErrorCode::MessageTooLarge) => {
+        Some(ErrorCode::MessageTooLarge) if !rejected.is_ambiguous => {
             format!("; to allow more: riverrun topic alter {topic} --config max.message.bytes=N")
         }
         Some(ErrorCode::Network) => {
@@ -259,4 +259,24 @@ fn report(
         }
     }
     Ok(stdout.flush()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_that_may_have_been_written_is_reported_as_such() {
+        for code in [ErrorCode::MessageTooLarge, ErrorCode::NotEnoughReplicas] {
+            for is_ambiguous in [false, true] {
+                let rejected = Rejected {
+                    record: 0,
+                    refusal: code.into(),
+                    is_ambiguous,
+                };
+                let message = rejection_message(&rejected, 1, "t");
+                assert_eq!(message.ends_with("may have been written"), is_ambiguous);
+            }
+        }
+    }
 }
