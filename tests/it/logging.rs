@@ -112,8 +112,12 @@ fn a_node_survives_a_closed_log_pipe_and_reports_the_lost_lines() {
     // Opening a FIFO for both reading and writing does not block.
     let reader = File::options().read(true).write(true).open(&pipe).unwrap();
     let writer = File::options().write(true).open(&pipe).unwrap();
+    let mut probe = writer.try_clone().unwrap();
     let node = Node::start(&scratch, writer.into());
     drop(reader);
+    // A process that another test is starting may still hold a copy of the reader.
+    while probe.write(b"\n").is_ok() {}
+    drop(probe);
     node.signal("-HUP");
     let started = Instant::now();
     while node.lost() < 1.0 {

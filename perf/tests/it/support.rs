@@ -5,7 +5,6 @@ use std::ffi::OsStr;
 use std::fs;
 use std::io::Read as _;
 use std::net::TcpListener;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
@@ -162,8 +161,12 @@ run = ["sh", "{{build}}/work.sh", "{{binary}}"]
     /// Writes a stub program.
     pub(crate) fn program(&self, name: &str, text: &str) {
         let path = self.dir.join("bin").join(name);
-        fs::write(&path, text).unwrap();
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+        let source = self.dir.join("stub");
+        fs::write(&source, text).unwrap();
+        // A file that is open for writing cannot be executed, and a process that another test is
+        // starting may hold a copy of any descriptor of this one.
+        let installed = Command::new("install").arg(source).arg(path).status();
+        assert!(installed.unwrap().success());
     }
 
     /// Returns a search path that starts with the stubs.

@@ -1,17 +1,24 @@
 //! Tests of how commands exit: without arguments, with an unreachable broker, and on signals.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, Stdio};
 
 use super::fixture::{Fixture, error_line, signal, stderr, wait_for_exit};
 use crate::support::{Broker, Scratch};
 
+/// Returns an address on which nothing listens while the sockets are open. The port of a closed
+/// listener could go to another test, or stay open in a process that another test is starting.
+fn refusing_address() -> (String, (TcpListener, TcpStream)) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    (client.local_addr().unwrap().to_string(), (listener, client))
+}
+
 #[test]
 fn an_unreachable_broker_gives_an_error_with_a_hint() {
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = free.local_addr().unwrap().to_string();
-    drop(free);
+    let (address, _sockets) = refusing_address();
     for args in ["topic list", "produce t", "consume t"] {
         let output = Command::new(env!("CARGO_BIN_EXE_riverrun"))
             .args(args.split_whitespace())
@@ -115,9 +122,7 @@ fn a_signal_ends_a_produce_whose_broker_is_gone() {
 
 #[test]
 fn an_unreachable_advertised_address_is_named_in_the_error() {
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let nowhere = free.local_addr().unwrap().to_string();
-    drop(free);
+    let (nowhere, _sockets) = refusing_address();
     let scratch = Scratch::new("cli-advertised");
     let setting = format!("advertised={nowhere}");
     let broker = Broker::start_with(scratch.path(), &["--set", &setting]);
