@@ -145,7 +145,7 @@ fn an_unreachable_advertised_address_is_named_in_the_error() {
 #[test]
 fn a_signal_ends_commands_that_wait_for_a_hung_broker() {
     // This listener accepts connections but never responds.
-    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
     for args in [
         "consume t",
