@@ -405,6 +405,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "the mock broker blocks")]
     fn a_new_connection_starts_with_the_batch_that_the_old_one_has_lost() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
