@@ -1,5 +1,6 @@
 """Finds the riverrun binary, and runs its client commands."""
 
+import json
 import os
 import shutil
 import subprocess
@@ -51,6 +52,11 @@ class Commands:
         if ran.returncode != 0:
             raise Failed(f"riverrun {' '.join(map(str, arguments))} on {self.bootstrap}: {ran.stderr}")
         return ran.stdout
+
+    def is_healthy(self, brokers: int) -> bool:
+        """Also counts the brokers, because the health check does not know of a node that has yet to join."""
+        result = self.run("cluster", "health", "-o", "json")
+        return result.returncode == 0 and json.loads(result.stdout)["brokers"] >= brokers
 
     def topic(self, name: str, partitions: int = 1) -> str:
         """Creates a topic, and returns its name."""

@@ -167,7 +167,7 @@ class Nodes(Commands):
             raise Failed(f"{what}: not within {SECONDS} s{logs}")
 
     def await_health(self) -> None:
-        self.until(lambda: self.run("cluster", "health").returncode == 0, "the cluster is healthy")
+        self.until(lambda: self.is_healthy(len(self.processes)), "the cluster is healthy")
 
     def kill(self, node: int) -> None:
         self.processes[node].end()

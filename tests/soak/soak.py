@@ -268,7 +268,7 @@ class Soak(Commands):
         expect(verdict["equal"] and verdict["records"], f"the mirror is not verified: {verdict}")
 
     def await_health(self) -> None:
-        self.until(lambda: self.run("cluster", "health").returncode == 0, "the cluster is healthy")
+        self.until(lambda: self.is_healthy(len(NODES)), "the cluster is healthy")
 
     def await_progress(self) -> None:
         """Waits until every thread has succeeded again, and both groups have read all that was committed by then."""
