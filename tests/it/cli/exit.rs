@@ -115,7 +115,7 @@ fn a_signal_ends_a_produce_whose_broker_is_gone() {
     let written = ["0 records", "1 record"];
     let reports_count = |count: &str| message.contains(&format!("interrupted; {count} written, "));
     assert!(
-        written.into_iter().any(reports_count) && message.contains(" not acknowledged"),
+        written.into_iter().any(reports_count) && message.contains(" may have been written"),
         "{message}"
     );
 }
@@ -222,7 +222,6 @@ fn a_produce_ends_when_its_topic_is_deleted() {
     stdin.write_all(b"two\n").unwrap();
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(1));
-    let want =
-        "there is no topic t; see: riverrun topic list; 1 record written, 1 not acknowledged";
+    let want = "there is no topic t; see: riverrun topic list; 1 record written, 1 more may have been written";
     assert_eq!(stderr(&output), format!("riverrun: {want}\n"));
 }

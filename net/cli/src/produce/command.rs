@@ -54,26 +54,24 @@ pub(crate) fn run(args: &Produce) -> Result<(), Failure> {
     let drained = session.drain();
     session.end_transaction(sent.is_ok() && drained.is_ok())?;
     let pushed = session.pushed();
-    let rejected_line = session.rejected_line();
+    let describe = |(rejected, line)| rejection_message(rejected, line, &args.topic);
+    let failures: Vec<String> = session.failures().map(describe).collect();
     let (written, bytes, elapsed) = session.finish(started);
-    let or_uncommitted = |summary: String| match args.transactional_id {
-        Some(_) => "the transaction was not committed".to_owned(),
-        None => summary,
+    let summary = Summary {
+        pushed,
+        written: written.records,
+        certain: written.certain(),
     };
-    if let Some(rejected) = &written.rejected {
-        let refusal = rejection_message(rejected, rejected_line, &args.topic);
-        let summary = or_uncommitted(counted(written.records, "record") + " written");
-        return Err(format!("{refusal}; {summary}").into());
+    let summary = match args.transactional_id {
+        Some(_) => "the transaction was not committed".to_owned(),
+        None => summary.to_string(),
+    };
+    if !failures.is_empty() {
+        return Err(format!("{}; {summary}", failures.join("; ")).into());
     }
     let Err(error) = sent.and(drained) else {
         return report(args, &written, bytes, elapsed);
     };
-    let summary = Summary {
-        pushed,
-        written: written.records,
-        settled: written.settled,
-    };
-    let summary = or_uncommitted(summary.to_string());
     let message = format!("{}; {summary}", with_causes(error.as_ref()));
     if error.is::<Stopped>() {
         return Err(interrupt.ended(message).into());

@@ -12,7 +12,7 @@ use types::{ByteCount, ErrorCode, Monotonic, TimestampMs, TransactionResult};
 
 use super::blocks::{Blocks, IDLE_WAIT, NextBlock};
 use super::parser::{LineParser, lines};
-use super::written::{LineNumbers, Tally, Written};
+use super::written::{LineNumbers, Rejected, Tally, Written};
 use crate::args::RecordFormat;
 use crate::connect::{check_faults, describe_error, partitions_of, refusal_code, topic_error};
 use crate::failure::Failure;
@@ -96,7 +96,7 @@ impl<'a> Session<'a> {
     }
 
     /// Sends records until the input ends, an error occurs or a signal arrives. A rejected record
-    /// also stops the loop, but is reported through [`Self::finish`] instead of as an error.
+    /// also stops the loop, but is reported through [`Self::failures`] instead of as an error.
     pub(super) fn send_all(&mut self, blocks: &Blocks) -> Result<(), Failure> {
         while self.written.rejected.is_none() {
             self.check_interrupt()?;
@@ -161,11 +161,10 @@ impl<'a> Session<'a> {
         self.pushed
     }
 
-    /// Returns the 1-based line number of the first rejected record, or of the next record if none
-    /// was rejected.
-    pub(super) fn rejected_line(&self) -> u64 {
-        let rejected = self.written.rejected.as_ref();
-        self.lines.of(rejected.map_or(self.pushed, |it| it.record))
+    /// Returns the failures to report, each with its 1-based line number.
+    pub(super) fn failures(&self) -> impl Iterator<Item = (&Rejected, u64)> {
+        let failures = self.written.failures();
+        failures.map(|it| (it, self.lines.of(it.record)))
     }
 
     fn check_interrupt(&self) -> Result<(), Stopped> {
@@ -191,7 +190,7 @@ impl<'a> Session<'a> {
             self.notice_shown = false;
         }
         let settled = self.written.settled;
-        self.tally.set_outcomes(self.written.records, settled);
+        self.tally.set_outcomes(&self.written);
         self.check_topic(now)?;
         while self
             .in_flight

@@ -36,11 +36,27 @@ pub(super) struct Written {
     pub(super) records: u64,
     /// The number of records that have succeeded or failed.
     pub(super) settled: u64,
+    /// The number of failed records that may have been written all the same.
+    ambiguous: u64,
     /// The failed record with the lowest index.
     pub(super) rejected: Option<Rejected>,
+    /// The same among those whose error is not retriable. Such an error can end the retries of
+    /// earlier records in other partitions.
+    fatal: Option<Rejected>,
 }
 
 impl Written {
+    /// Returns the number of records that were either certainly written or certainly not.
+    pub(super) fn certain(&self) -> u64 {
+        self.settled - self.ambiguous
+    }
+
+    /// Returns the first failed record, and a later one whose error may have caused that failure.
+    pub(super) fn failures(&self) -> impl Iterator<Item = &Rejected> {
+        let cause = self.fatal.iter().filter(|_| self.fatal != self.rejected);
+        self.rejected.iter().chain(cause)
+    }
+
     pub(super) fn count(&mut self, outcome: Outcome) {
         match outcome {
             Outcome::Delivered {
@@ -65,23 +81,31 @@ impl Written {
                 records,
                 ..
             } => {
-                self.settled += u64::try_from(records.len()).unwrap_or(u64::MAX);
+                let count = u64::try_from(records.len()).unwrap_or(u64::MAX);
+                self.settled += count;
+                if is_ambiguous {
+                    self.ambiguous += count;
+                }
                 let Some(record) = records.first().map(|first| first.0) else {
                     return;
                 };
-                if self
-                    .rejected
-                    .as_ref()
-                    .is_none_or(|known| record < known.record)
-                {
-                    self.rejected = Some(Rejected {
-                        record,
-                        refusal,
-                        is_ambiguous,
-                    });
+                let failure = Rejected {
+                    record,
+                    refusal,
+                    is_ambiguous,
+                };
+                if !failure.refusal.is_retriable() {
+                    keep_first(&mut self.fatal, failure.clone());
                 }
+                keep_first(&mut self.rejected, failure);
             }
         }
+    }
+}
+
+fn keep_first(first: &mut Option<Rejected>, failure: Rejected) {
+    if first.as_ref().is_none_or(|it| failure.record < it.record) {
+        *first = Some(failure);
     }
 }
 
@@ -123,7 +147,7 @@ impl LineNumbers {
 pub(super) struct Tally {
     pushed: AtomicU64,
     written: AtomicU64,
-    settled: AtomicU64,
+    certain: AtomicU64,
 }
 
 impl Tally {
@@ -131,43 +155,43 @@ impl Tally {
         self.pushed.store(pushed, Ordering::Relaxed);
     }
 
-    pub(super) fn set_outcomes(&self, written: u64, settled: u64) {
-        self.written.store(written, Ordering::Relaxed);
-        self.settled.store(settled, Ordering::Relaxed);
+    pub(super) fn set_outcomes(&self, written: &Written) {
+        self.written.store(written.records, Ordering::Relaxed);
+        self.certain.store(written.certain(), Ordering::Relaxed);
     }
 }
 
 /// The message for an interrupted command.
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [pushed, written, settled] =
-            [&self.pushed, &self.written, &self.settled].map(|it| it.load(Ordering::Relaxed));
+        let [pushed, written, certain] =
+            [&self.pushed, &self.written, &self.certain].map(|it| it.load(Ordering::Relaxed));
         write!(
             f,
             "interrupted; {}",
             Summary {
                 pushed,
                 written,
-                settled
+                certain
             }
         )
     }
 }
 
-/// Formats the number of records written and the number still unacknowledged.
+/// Formats the number of records written and the number whose fate is unknown.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Summary {
     pub(super) pushed: u64,
     pub(super) written: u64,
-    pub(super) settled: u64,
+    pub(super) certain: u64,
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} written", counted(self.written, "record"))?;
-        match self.pushed.saturating_sub(self.settled) {
+        match self.pushed.saturating_sub(self.certain) {
             0 => Ok(()),
-            unknown => write!(f, ", {unknown} not acknowledged"),
+            unknown => write!(f, ", {unknown} more may have been written"),
         }
     }
 }
@@ -233,6 +257,20 @@ mod tests {
     }
 
     #[test]
+    fn a_later_fatal_error_is_reported_once_beside_the_first_failure() {
+        let failures = |written: &Written| -> Vec<_> {
+            let codes = written.failures().map(|it| (it.record, it.refusal.code));
+            codes.collect()
+        };
+        let mut written = Written::default();
+        written.count(failed(10, 7..8));
+        written.count(failed(10, 9..10));
+        assert_eq!(failures(&written), [(7, 10)]);
+        written.count(failed(7, 3..6));
+        assert_eq!(failures(&written), [(3, 7), (7, 10)]);
+    }
+
+    #[test]
     fn line_numbers_include_blank_lines() {
         let mut lines = LineNumbers::default();
         assert_eq!(lines.of(0), 1);
@@ -244,13 +282,17 @@ mod tests {
     }
 
     #[test]
-    fn the_summary_mentions_unacknowledged_records() {
-        let tally = Tally::default();
-        tally.set_pushed(3);
-        tally.set_outcomes(1, 2);
-        let message = "interrupted; 1 record written, 1 not acknowledged";
+    fn the_summary_counts_pending_records_and_ambiguous_failures() {
+        let (tally, mut written) = (Tally::default(), Written::default());
+        written.count(delivered(Some(0), 0..1));
+        written.count(failed(10, 1..2));
+        tally.set_pushed(2);
+        tally.set_outcomes(&written);
+        assert_eq!(tally.to_string(), "interrupted; 1 record written");
+        written.count(failed(7, 2..4));
+        tally.set_pushed(5);
+        tally.set_outcomes(&written);
+        let message = "interrupted; 1 record written, 3 more may have been written";
         assert_eq!(tally.to_string(), message);
-        tally.set_outcomes(3, 3);
-        assert_eq!(tally.to_string(), "interrupted; 3 records written");
     }
 }
