@@ -116,7 +116,14 @@ fn a_node_survives_a_closed_log_pipe_and_reports_the_lost_lines() {
     let node = Node::start(&scratch, writer.into());
     drop(reader);
     // A process that another test is starting may still hold a copy of the reader.
-    while probe.write(b"\n").is_ok() {}
+    let dropped = Instant::now();
+    while probe.write(b"\n").is_ok() {
+        assert!(
+            dropped.elapsed() < Duration::from_secs(20),
+            "the pipe still has a reader"
+        );
+        std::thread::sleep(Duration::from_millis(1));
+    }
     drop(probe);
     node.signal("-HUP");
     let started = Instant::now();

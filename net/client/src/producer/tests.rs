@@ -252,8 +252,8 @@ impl Fixture {
                 } => {
                     for (index, number) in records.iter().enumerate() {
                         seen.push(number.0);
-                        let Some(offset) = base_offset else { continue };
-                        let position = usize::try_from(*offset).unwrap() + index;
+                        let offset = base_offset.expect("the broker has acknowledged the batch");
+                        let position = usize::try_from(offset).unwrap() + index;
                         assert_eq!(self.logs[partition].values[position], number.0);
                     }
                 }
