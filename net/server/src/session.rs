@@ -29,6 +29,7 @@ pub struct Session {
     local: SocketAddr,
     opened: Monotonic,
     endpoint: Option<Arc<Endpoint>>,
+    is_forwarded: bool,
     principal: RefCell<Principal>,
     login: Cell<Option<Login>>,
     client_id: RefCell<ClientId>,
@@ -72,6 +73,7 @@ impl Session {
             local,
             opened,
             endpoint: None,
+            is_forwarded: false,
             principal: RefCell::default(),
             login: Cell::new(None),
             client_id: RefCell::new(ClientId::sanitised("")),
@@ -97,6 +99,19 @@ impl Session {
     pub fn on(self, endpoint: Arc<Endpoint>) -> Self {
         let endpoint = Some(endpoint);
         Self { endpoint, ..self }
+    }
+
+    /// Marks this as the session of a single request that did not arrive on its client's connection.
+    #[must_use]
+    pub fn forwarded(mut self) -> Self {
+        self.is_forwarded = true;
+        self
+    }
+
+    /// Returns whether the session was [forwarded](Self::forwarded), and so knows nothing of its
+    /// client's earlier requests.
+    pub fn is_forwarded(&self) -> bool {
+        self.is_forwarded
     }
 
     /// Returns the listener that accepted the connection, or else the default one.

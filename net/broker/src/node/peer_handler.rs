@@ -161,7 +161,7 @@ async fn execute_forwarded(
              not: use the same authorizer.class.name and super.users on all nodes"
         );
     }
-    let session = Rc::new(Session::new((caller.address, 0).into(), local, now));
+    let session = Rc::new(Session::new((caller.address, 0).into(), local, now).forwarded());
     session.set_principal(caller.principal.clone());
     let request = Request {
         key,

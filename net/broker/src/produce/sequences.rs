@@ -29,7 +29,8 @@ pub(super) fn first_sequence(
         return FirstSequence::Any;
     };
     let (mut first_batches, sequence) = (session.first_batches(), producer.base_sequence);
-    if first_batches.is_behind(topic, index, sequence, received) {
+    // The node that has forwarded a batch may have refused the one before it.
+    if session.is_forwarded() || first_batches.is_behind(topic, index, sequence, received) {
         return FirstSequence::Zero;
     }
     let may_be_forgotten = (is_refused || header.attributes().is_transactional())

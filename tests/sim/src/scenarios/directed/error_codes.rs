@@ -194,15 +194,35 @@ async fn pipeline(link: &mut Link, context: &ClientContext) -> Result<i16, LinkE
     } else {
         &[TOPIC, "unknown"]
     };
+    // Behind a proxy, another producer's response can arrive between the two batches.
+    let is_shared = id.0 % 4 >= 2;
+    if is_shared {
+        link.send(context, &plain_produce()).await?;
+    }
     link.send(context, &produce_with(topics, builder_of(id, 0)))
         .await?;
-    link.send(context, &produce_with(&[TOPIC], builder_of(id, 1)))
-        .await?;
-    for _ in 0..2 {
+    if is_shared {
         link.receive::<produce::Request>(context).await?;
     }
+    link.send(context, &produce_with(&[TOPIC], builder_of(id, 1)))
+        .await?;
+    let code =
+        |response: produce::Response| response.responses[0].partition_responses[0].error_code;
+    let first = code(link.receive::<produce::Request>(context).await?);
+    let second = code(link.receive::<produce::Request>(context).await?);
     let retry = produce_with(&[TOPIC], builder_of(id, 0));
-    Ok(link.call(context, &retry).await?.responses[0].partition_responses[0].error_code)
+    if first != 0 && second == 0 {
+        // Only the leader reports a gap in the sequence numbers.
+        for &to in &context.brokers {
+            if let Ok(mut other) = Link::dial_at(context, to, NAMES_VERSION_MAX).await
+                && let Ok(response) = other.call(context, &retry).await
+                && code(response) == ErrorCode::OutOfOrderSequenceNumber.code()
+            {
+                return Ok(ErrorCode::OutOfOrderSequenceNumber.code());
+            }
+        }
+    }
+    Ok(code(link.call(context, &retry).await?))
 }
 
 /// Keeps moving the partition, or only reordering its replicas, and electing its preferred leader.
