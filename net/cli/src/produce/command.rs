@@ -198,7 +198,7 @@ fn rejection_message(rejected: &Rejected, line: u64, topic: &str) -> String {
         Some(ErrorCode::MessageTooLarge) if !rejected.is_ambiguous => {
             format!("; to allow more: riverrun topic alter {topic} --config max.message.bytes=N")
         }
-        Some(ErrorCode::Network) => {
+        Some(ErrorCode::Network) if rejected.is_ambiguous => {
             "; the broker did not respond, so the record may have been written".to_owned()
         }
         _ if rejected.is_ambiguous => "; the record may have been written".to_owned(),
@@ -265,7 +265,8 @@ mod tests {
 
     #[test]
     fn a_record_that_may_have_been_written_is_reported_as_such() {
-        for code in [ErrorCode::MessageTooLarge, ErrorCode::NotEnoughReplicas] {
+        use ErrorCode::{MessageTooLarge, Network, NotEnoughReplicas};
+        for code in [MessageTooLarge, NotEnoughReplicas, Network] {
             for is_ambiguous in [false, true] {
                 let rejected = Rejected {
                     record: 0,

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use client::BrokerError;
 use client::producer::Outcome;
+use types::ErrorCode;
 
 use crate::output::counted;
 
@@ -94,7 +95,9 @@ impl Written {
                     refusal,
                     is_ambiguous,
                 };
-                if !failure.refusal.is_retriable() {
+                // A gap in the sequence numbers is the result of another batch's failure.
+                let is_gap = failure.refusal.known() == Some(ErrorCode::OutOfOrderSequenceNumber);
+                if !failure.refusal.is_retriable() && !is_gap {
                     keep_first(&mut self.fatal, failure.clone());
                 }
                 keep_first(&mut self.rejected, failure);
@@ -267,6 +270,7 @@ mod tests {
         written.count(failed(10, 9..10));
         assert_eq!(failures(&written), [(7, 10)]);
         written.count(failed(7, 3..6));
+        written.count(failed(45, 6..7));
         assert_eq!(failures(&written), [(3, 7), (7, 10)]);
     }
 
