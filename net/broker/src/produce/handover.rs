@@ -91,13 +91,11 @@ async fn forward(
             Err(_) => return None,
         };
         // Without a response, it is unknown whether the batches were appended.
-        let mut response =
-            decoded.unwrap_or_else(|| error_response(&view, ErrorCode::RequestTimedOut));
+        let response = decoded.unwrap_or_else(|| error_response(&view, ErrorCode::RequestTimedOut));
         if is_not_leader_yet(&response, leader, &epochs) && runtime::now() < deadline {
             runtime::sleep(RETRY_BACKOFF).await;
             continue;
         }
-        redirect_gaps(&mut response);
         // The next request may be read before this one's response is built.
         let failed = errors(&response).enumerate().filter(|&(_, code)| code != 0);
         let slots: Vec<usize> = failed.map(|(slot, _)| slot).collect();
@@ -202,18 +200,6 @@ fn with_short_timeout(request: &Request) -> Option<Bytes> {
 fn errors(response: &produce::Response) -> impl Iterator<Item = i16> {
     let topics = response.responses.iter();
     topics.flat_map(|topic| topic.partition_responses.iter().map(|it| it.error_code))
-}
-
-/// Sends batches with a sequence error to the new leader directly. It also reports that error for a
-/// forwarded batch of a producer that it has forgotten, and a client could take it as fatal.
-fn redirect_gaps(response: &mut produce::Response) {
-    let topics = response.responses.iter_mut();
-    for outcome in topics.flat_map(|topic| &mut topic.partition_responses) {
-        if outcome.error_code == ErrorCode::OutOfOrderSequenceNumber.code() {
-            outcome.error_code = ErrorCode::NotLeaderOrFollower.code();
-            outcome.error_message = None;
-        }
-    }
 }
 
 fn leader_epochs(shard: &Shard, view: &RequestView) -> Vec<i32> {

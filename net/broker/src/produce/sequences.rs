@@ -73,7 +73,7 @@ pub(super) fn note_unsent(
     }
 }
 
-/// Adjusts the error codes of batches that follow a rejected batch.
+/// Adjusts the error codes of batches that follow a rejected batch, or may do so.
 ///
 /// This must see a connection's responses in order, so call it from a [`server::Reply::Later`].
 pub(super) fn adjust_errors<'a>(
@@ -99,7 +99,13 @@ pub(super) fn adjust_errors<'a>(
                 // The topic may have been deleted since the batch was held back.
                 _ => code,
             };
-            let adjusted = held_back.filter(|_| adjusted == code).unwrap_or(adjusted);
+            let adjusted = match held_back.filter(|_| adjusted == code).unwrap_or(adjusted) {
+                // The producer may only have been forgotten, so its client must retry directly.
+                ErrorCode::OutOfOrderSequenceNumber if session.is_forwarded() => {
+                    ErrorCode::NotLeaderOrFollower
+                }
+                adjusted => adjusted,
+            };
             if adjusted != code {
                 outcome.error_code = adjusted.code();
                 outcome.error_message = None;
