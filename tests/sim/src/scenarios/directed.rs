@@ -463,21 +463,23 @@ fn a_stopping_node_forwards_no_batch_behind_one_that_it_has_refused() -> Checked
 fn a_forwarded_batch_of_an_unknown_producer_must_be_its_first() -> Checked {
     let run = Run::new(3, &[3])?;
     run.create(TOPIC, &[1, 2])?;
-    let mut links = [run.dial(1), run.dial(1)];
+    run.write(1, 5);
+    let (mut known, mut unknown) = (run.dial(1), run.dial(1));
     run.cluster.node(NodeId(1)).request_stop();
     run.expect("there is no handover", |it| it.leader(1) == Some(NodeId(2)))?;
-    let forward = |link: &mut Link, sequence| {
-        run.send(link, &produce_to(&[TOPIC], sequence));
-        let response = run.receive::<produce::Request>(link);
-        let outcome = &response.responses[0].partition_responses[0];
-        assert_eq!(outcome.current_leader.leader_id, 2);
-        outcome.error_code
-    };
-    let code = forward(&mut links[0], 6);
-    assert_eq!(code, ErrorCode::NotLeaderOrFollower.code());
-    run.write(2, 5);
-    assert_eq!(forward(&mut links[1], 6), 0);
-    assert_eq!(run.replica(2).unwrap().log().positions().end.get(), 2);
+    let batch = |id, sequence| produce_with(&[TOPIC], builder_of(ProducerId(id), sequence));
+    let code = |it: produce::Response| it.responses[0].partition_responses[0].error_code;
+    let next = batch(7, 6);
+    let send = known.send(&run.cluster.context, &next);
+    run.simulation().block_on(send).unwrap();
+    run.send(&mut unknown, &batch(8, 6));
+    assert_eq!(code(run.receive::<produce::Request>(&mut known)), 0);
+    let refused = code(run.receive::<produce::Request>(&mut unknown));
+    assert_eq!(refused, ErrorCode::NotLeaderOrFollower.code());
+    for sequence in [5, 6] {
+        assert_eq!(code(run.call(2, &batch(8, sequence))), 0);
+    }
+    assert_eq!(run.replica(2).unwrap().log().positions().end.get(), 4);
     Ok(())
 }
 
