@@ -252,6 +252,7 @@ fn plan(
                         partition,
                         records,
                         first_sequence,
+                        is_forwarded: session.is_forwarded(),
                         leader_epoch,
                         deadline: disk_deadline(view, received),
                     };

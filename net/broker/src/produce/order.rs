@@ -52,7 +52,7 @@ pub(super) fn record_result(shard: &Shard, part: &AppendPart, result: &AppendRes
         Ok(_) => refusals.with(partition, epoch, |it| it.appended(batch.0)),
         Err(AppendRejection::Transaction(error)) if !error.is_temporary() => {}
         // A transaction cannot commit without the batch, whereas another producer may move on.
-        Err(rejection) if is_transactional || is_retried(append_code(rejection)) => {
+        Err(rejection) if is_transactional || is_retried(part, append_code(rejection)) => {
             let view = view_of(shard, part, batch.0);
             refusals.with(partition, epoch, |it| it.refused(batch, view));
         }
@@ -60,7 +60,10 @@ pub(super) fn record_result(shard: &Shard, part: &AppendPart, result: &AppendRes
     }
 }
 
-fn is_retried(code: ErrorCode) -> bool {
+fn is_retried(part: &AppendPart, code: ErrorCode) -> bool {
+    if code == ErrorCode::OutOfOrderSequenceNumber {
+        return part.is_forwarded;
+    }
     matches!(
         code,
         ErrorCode::UnknownTopicOrPartition

@@ -103,6 +103,9 @@ pub struct AppendPart {
     /// frame.
     pub(crate) records: Bytes,
     pub(crate) first_sequence: FirstSequence,
+    /// Whether a stopping node has forwarded the batch. Its client then retries after a sequence
+    /// error too.
+    pub(crate) is_forwarded: bool,
     /// The epoch in which the sender's metadata names this node as the leader.
     pub(crate) leader_epoch: LeaderEpoch,
     /// The time until which the request waits for this node's disk.

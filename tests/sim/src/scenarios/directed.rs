@@ -476,10 +476,13 @@ fn a_forwarded_batch_of_an_unknown_producer_must_be_its_first() -> Checked {
     assert_eq!(code(run.receive::<produce::Request>(&mut known)), 0);
     let refused = code(run.receive::<produce::Request>(&mut unknown));
     assert_eq!(refused, ErrorCode::NotLeaderOrFollower.code());
-    for sequence in [5, 6] {
+    // The client learns of the new leader while the refused batch is still in flight.
+    let overtaking = code(run.call(2, &batch(8, 7)));
+    assert_eq!(overtaking, ErrorCode::OutOfOrderSequenceNumber.code());
+    for sequence in [5, 6, 7] {
         assert_eq!(code(run.call(2, &batch(8, sequence))), 0);
     }
-    assert_eq!(run.replica(2).unwrap().log().positions().end.get(), 4);
+    assert_eq!(run.replica(2).unwrap().log().positions().end.get(), 5);
     Ok(())
 }
 
