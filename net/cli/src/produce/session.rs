@@ -72,7 +72,7 @@ impl<'a> Session<'a> {
         mut producer: Producer,
         progress: Progress,
     ) -> Self {
-        let tally = Arc::new(Tally::default());
+        let tally = Arc::new(Tally::new(parser.args.transactional_id.is_some()));
         let shared = Arc::clone(&tally);
         interrupt.set_exit_message(move || shared.to_string());
         let last_activity = producer.cluster().now();

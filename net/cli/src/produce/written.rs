@@ -148,12 +148,21 @@ impl LineNumbers {
 /// Record counts that are shared with the signal thread.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
+    /// The counts of a transaction mean nothing until it is committed.
+    is_transactional: bool,
     pushed: AtomicU64,
     written: AtomicU64,
     certain: AtomicU64,
 }
 
 impl Tally {
+    pub(super) fn new(is_transactional: bool) -> Self {
+        Self {
+            is_transactional,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn set_pushed(&self, pushed: u64) {
         self.pushed.store(pushed, Ordering::Relaxed);
     }
@@ -167,6 +176,9 @@ impl Tally {
 /// The message for an interrupted command.
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_transactional {
+            return f.write_str("interrupted; the commit was not confirmed");
+        }
         let [pushed, written, certain] =
             [&self.pushed, &self.written, &self.certain].map(|it| it.load(Ordering::Relaxed));
         write!(
@@ -287,7 +299,7 @@ mod tests {
 
     #[test]
     fn the_summary_counts_pending_records_and_ambiguous_failures() {
-        let (tally, mut written) = (Tally::default(), Written::default());
+        let (tally, mut written) = (Tally::new(false), Written::default());
         written.count(delivered(Some(0), 0..1));
         written.count(failed(10, 1..2));
         tally.set_pushed(2);
@@ -297,6 +309,16 @@ mod tests {
         tally.set_pushed(5);
         tally.set_outcomes(&written);
         let message = "interrupted; 1 record written, 3 more may have been written";
+        assert_eq!(tally.to_string(), message);
+    }
+
+    #[test]
+    fn an_interrupted_transaction_reports_no_record_as_written() {
+        let (tally, mut written) = (Tally::new(true), Written::default());
+        written.count(delivered(Some(0), 0..1));
+        tally.set_pushed(1);
+        tally.set_outcomes(&written);
+        let message = "interrupted; the commit was not confirmed";
         assert_eq!(tally.to_string(), message);
     }
 }
