@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use serde_json::json;
 
-use super::fixture::{Fixture, error_line, spawn_consumer};
+use super::fixture::{Fixture, error_line, signal, spawn_consumer, stderr};
 
 const COMMITTED: &str = "orders --isolation read-committed";
 
@@ -68,6 +68,22 @@ fn an_open_transaction_can_be_found_and_aborted() {
     committed.interrupt();
     assert_eq!(uncommitted.line(), "behind");
     uncommitted.interrupt();
+}
+
+#[test]
+fn an_input_that_ends_after_a_signal_is_not_committed() {
+    let fixture = Fixture::new("cli-txn-signal");
+    fixture.run_ok("topic create orders --partitions 1");
+    let mut command = fixture.command("produce orders --transactional-id import");
+    let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
+    let mut input = child.stdin.take().unwrap();
+    input.write_all(b"a\n").unwrap();
+    assert_eq!(fixture.run_ok("consume orders -n 1"), "a\n");
+    signal(&child, "-INT");
+    drop(input);
+    let output = child.wait_with_output().unwrap();
+    assert_eq!(output.status.code(), Some(130), "{}", stderr(&output));
+    assert_eq!(fixture.consumed(COMMITTED), b"");
 }
 
 #[test]

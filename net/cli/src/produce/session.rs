@@ -109,7 +109,10 @@ impl<'a> Session<'a> {
             } else {
                 BUSY_WAIT
             };
-            match blocks.next(wait).map_err(|fault| self.at_line(fault))? {
+            let next = blocks.next(wait);
+            // Ctrl-C also ends the program that writes to the pipe, so the input may be cut short.
+            self.check_interrupt()?;
+            match next.map_err(|fault| self.at_line(fault))? {
                 NextBlock::Block(block) => self.push(&block)?,
                 NextBlock::Nothing => {}
                 NextBlock::End => return Ok(()),
@@ -145,9 +148,11 @@ impl<'a> Session<'a> {
         }
         if is_complete && self.written.rejected.is_none() {
             let committed = self.producer.end_transaction(TransactionResult::Commit);
-            return committed.map_err(|error| {
-                format!("the commit was not confirmed: {}", describe_error(&error)).into()
-            });
+            committed.map_err(|error| {
+                format!("the commit was not confirmed: {}", describe_error(&error))
+            })?;
+            self.tally.set_committed();
+            return Ok(());
         }
         // After a signal, the command must not wait for an unresponsive broker.
         if self.written.settled == self.pushed && !self.interrupt.is_requested() {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use client::BrokerError;
 use client::producer::Outcome;
@@ -149,7 +149,7 @@ impl LineNumbers {
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     /// The counts of a transaction mean nothing until it is committed.
-    is_transactional: bool,
+    is_uncommitted: AtomicBool,
     pushed: AtomicU64,
     written: AtomicU64,
     certain: AtomicU64,
@@ -158,9 +158,13 @@ pub(super) struct Tally {
 impl Tally {
     pub(super) fn new(is_transactional: bool) -> Self {
         Self {
-            is_transactional,
+            is_uncommitted: is_transactional.into(),
             ..Self::default()
         }
+    }
+
+    pub(super) fn set_committed(&self) {
+        self.is_uncommitted.store(false, Ordering::Relaxed);
     }
 
     pub(super) fn set_pushed(&self, pushed: u64) {
@@ -176,7 +180,7 @@ impl Tally {
 /// The message for an interrupted command.
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_transactional {
+        if self.is_uncommitted.load(Ordering::Relaxed) {
             return f.write_str("interrupted; the commit was not confirmed");
         }
         let [pushed, written, certain] =
@@ -313,12 +317,14 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_transaction_reports_no_record_as_written() {
+    fn a_transaction_reports_no_record_as_written_before_its_commit() {
         let (tally, mut written) = (Tally::new(true), Written::default());
         written.count(delivered(Some(0), 0..1));
         tally.set_pushed(1);
         tally.set_outcomes(&written);
         let message = "interrupted; the commit was not confirmed";
         assert_eq!(tally.to_string(), message);
+        tally.set_committed();
+        assert_eq!(tally.to_string(), "interrupted; 1 record written");
     }
 }

@@ -476,7 +476,7 @@ fn a_forwarded_batch_of_an_unknown_producer_must_be_its_first() -> Checked {
     assert_eq!(code(run.receive::<produce::Request>(&mut known)), 0);
     let refused = code(run.receive::<produce::Request>(&mut unknown));
     assert_eq!(refused, ErrorCode::NotLeaderOrFollower.code());
-    // The client learns of the new leader while the refused batch is still in flight.
+    // A client may learn of the new leader before it reads that response.
     let overtaking = code(run.call(2, &batch(8, 7)));
     assert_eq!(overtaking, ErrorCode::OutOfOrderSequenceNumber.code());
     for sequence in [5, 6, 7] {
