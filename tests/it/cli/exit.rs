@@ -201,7 +201,7 @@ fn a_member_that_is_still_joining_leaves_on_sigint() {
 
 #[test]
 fn a_produce_ends_when_its_topic_is_deleted() {
-    let scratch = Scratch::new("cli-deleted");
+    let scratch = Scratch::new("cli-produce-deleted");
     let setting = ["--set", "auto.create.topics.enable=false"];
     let broker = Broker::start_with(scratch.path(), &setting);
     let address = broker.bootstrap();

@@ -1,11 +1,12 @@
 //! Tests of `txn`, `produce --transactional-id` and `consume --isolation`.
 
-use std::io::Write as _;
-use std::process::Stdio;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Child, Stdio};
 
 use serde_json::json;
 
-use super::fixture::{Fixture, error_line, signal, spawn_consumer, stderr};
+use super::fixture::{Fixture, error_line, signal, spawn_consumer, stderr, wait_for_exit};
+use crate::support::broker::signal_node;
 
 const COMMITTED: &str = "orders --isolation read-committed";
 
@@ -70,19 +71,44 @@ fn an_open_transaction_can_be_found_and_aborted() {
     uncommitted.interrupt();
 }
 
-#[test]
-fn an_input_that_ends_after_a_signal_is_not_committed() {
-    let fixture = Fixture::new("cli-txn-signal");
+/// Starts a `produce` whose transaction has one record and outlasts the test unless it is ended.
+fn open_transaction(fixture: &Fixture) -> Child {
     fixture.run_ok("topic create orders --partitions 1");
     let mut command = fixture.command("produce orders --transactional-id import");
+    command.args(["--transaction-timeout", "600s"]);
     let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
-    let mut input = child.stdin.take().unwrap();
-    input.write_all(b"a\n").unwrap();
+    child.stdin.as_mut().unwrap().write_all(b"a\n").unwrap();
     assert_eq!(fixture.run_ok("consume orders -n 1"), "a\n");
+    child
+}
+
+#[test]
+fn an_input_that_ends_after_a_signal_is_aborted() {
+    let fixture = Fixture::new("cli-txn-signal");
+    let mut child = open_transaction(&fixture);
     signal(&child, "-INT");
-    drop(input);
+    drop(child.stdin.take());
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(130), "{}", stderr(&output));
+    fixture.produce("orders", b"behind\n");
+    let mut committed = spawn_consumer(&fixture, &format!("{COMMITTED} -n 1"));
+    assert_eq!(committed.line(), "behind");
+    assert!(wait_for_exit(committed.child).success());
+}
+
+#[test]
+fn a_signal_between_the_end_of_the_input_and_the_commit_prevents_it() {
+    let fixture = Fixture::new("cli-txn-late-signal");
+    let mut child = open_transaction(&fixture);
+    signal_node(fixture.broker.pid(), "-STOP");
+    child.stdin.take().unwrap().write_all(b"b\n").unwrap();
+    // The notice shows that the command is waiting for its last acknowledgement.
+    let mut messages = BufReader::new(child.stderr.take().unwrap()).lines();
+    let notice = messages.next().unwrap().unwrap();
+    assert!(notice.contains("still trying"), "{notice}");
+    signal(&child, "-INT");
+    signal_node(fixture.broker.pid(), "-CONT");
+    assert_eq!(wait_for_exit(child).code(), Some(130));
     assert_eq!(fixture.consumed(COMMITTED), b"");
 }
 

@@ -4,6 +4,9 @@ use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
+use std::time::Instant;
+
+use super::librdkafka::TIMEOUT;
 
 /// A temporary directory that is removed on drop.
 pub(crate) struct Scratch(PathBuf);
@@ -169,12 +172,7 @@ impl Broker {
 
     /// Sends SIGTERM, and returns the exit status and the rest of standard output.
     pub(crate) fn terminate(mut self) -> (ExitStatus, String) {
-        let pid = self.child.id().to_string();
-        let sent = Command::new("kill")
-            .args(["-TERM", &pid])
-            .status()
-            .expect("kill runs");
-        assert!(sent.success(), "SIGTERM to {pid}");
+        signal_node(self.pid(), "-TERM");
         let status = self.child.wait().expect("it was our child");
         let mut rest = String::new();
         self.stdout
@@ -193,4 +191,26 @@ impl Drop for Broker {
         let _already_exited = self.child.kill();
         let _already_reaped = self.child.wait();
     }
+}
+
+/// Sends a signal to a node's process. After `-STOP`, waits until its shards have stopped.
+pub(crate) fn signal_node(pid: u32, name: &str) {
+    let pid = pid.to_string();
+    let sent = Command::new("kill").args([name, &pid]).status().unwrap();
+    assert!(sent.success(), "{name} to {pid}");
+    // The other threads run on until the one that gets the signal has been scheduled.
+    let deadline = Instant::now() + TIMEOUT;
+    while name == "-STOP" && !is_stopped(&pid) {
+        assert!(Instant::now() < deadline, "process {pid} does not stop");
+        std::thread::yield_now();
+    }
+}
+
+/// Returns whether the shards of a process have stopped.
+fn is_stopped(pid: &str) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
+    let stats = threads.filter_map(|it| std::fs::read_to_string(it.ok()?.path().join("stat")).ok());
+    stats
+        .filter(|it| it.contains("(shard-"))
+        .all(|it| it.contains(") T "))
 }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use super::broker::signal_node;
 use super::librdkafka::TIMEOUT;
 use super::{Port, Scratch};
 
@@ -152,15 +153,7 @@ impl Nodes {
     }
 
     pub(crate) fn signal(&self, id: usize, name: &str) {
-        let pid = self.running[&id].child.id().to_string();
-        let sent = Command::new("kill").args([name, &pid]).status().unwrap();
-        assert!(sent.success(), "{name} to node {id}");
-        // The other threads run on until the one that gets the signal has been scheduled.
-        let deadline = Instant::now() + TIMEOUT;
-        while name == "-STOP" && !is_stopped(&pid) {
-            assert!(Instant::now() < deadline, "node {id} does not stop");
-            std::thread::yield_now();
-        }
+        signal_node(self.running[&id].child.id(), name);
     }
 
     /// Returns the client addresses of all nodes, separated by commas.
@@ -256,13 +249,4 @@ impl Drop for Nodes {
             let _already_reaped = node.child.wait();
         }
     }
-}
-
-/// Returns whether the shards of a process have stopped.
-fn is_stopped(pid: &str) -> bool {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
-    let stats = threads.filter_map(|it| std::fs::read_to_string(it.ok()?.path().join("stat")).ok());
-    stats
-        .filter(|it| it.contains("(shard-"))
-        .all(|it| it.contains(") T "))
 }

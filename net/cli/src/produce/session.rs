@@ -125,7 +125,7 @@ impl<'a> Session<'a> {
     }
 
     /// Waits for the outcome of every pushed record. After a signal, waits at most
-    /// [`INTERRUPTED_WAIT_MAX`].
+    /// [`INTERRUPTED_WAIT_MAX`]. A signal fails a transaction even if all outcomes have arrived.
     pub(super) fn drain(&mut self) -> Result<(), Failure> {
         let mut deadline = None;
         while self.written.settled < self.pushed {
@@ -136,6 +136,9 @@ impl<'a> Session<'a> {
                 }
             }
             self.poll(IDLE_WAIT)?;
+        }
+        if self.parser.args.transactional_id.is_some() {
+            self.check_interrupt()?;
         }
         Ok(())
     }
@@ -154,8 +157,9 @@ impl<'a> Session<'a> {
             self.tally.set_committed();
             return Ok(());
         }
-        // After a signal, the command must not wait for an unresponsive broker.
-        if self.written.settled == self.pushed && !self.interrupt.is_requested() {
+        // An open transaction blocks read-committed consumers until its timeout. After a signal,
+        // the grace period limits the wait for an unresponsive broker.
+        if self.written.settled == self.pushed {
             let _aborted_at_its_timeout = self.producer.end_transaction(TransactionResult::Abort);
         }
         Ok(())
