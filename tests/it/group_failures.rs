@@ -1,6 +1,5 @@
 //! What groups and their operators see when nodes stop or are missing.
 
-use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
@@ -16,6 +15,7 @@ use wire::messages::{
 
 use crate::support::Caller;
 use crate::support::librdkafka::TIMEOUT;
+use crate::support::messages::message_lines;
 use crate::support::nodes::Nodes;
 
 fn start(name: &str, count: usize) -> Nodes {
@@ -245,13 +245,13 @@ fn the_log_and_the_commands_say_that_groups_lack_brokers() {
     let mut consume = Command::new(env!("CARGO_BIN_EXE_riverrun"));
     consume.args(["consume", "t", "--group", "g", "-b", &nodes.bootstrap()]);
     let mut child = consume.stderr(Stdio::piped()).spawn().unwrap();
-    let stderr = BufReader::new(child.stderr.take().unwrap());
+    let stderr = child.stderr.take().unwrap();
     let (sender, receiver) = channel();
-    std::thread::spawn(move || sender.send(stderr.lines().next()));
+    std::thread::spawn(move || sender.send(message_lines(stderr).next()));
     let printed = receiver.recv_timeout(TIMEOUT);
     child.kill().unwrap();
     child.wait().unwrap();
-    assert!(printed.unwrap().unwrap().unwrap().contains(CREATION));
+    assert!(printed.unwrap().unwrap().contains(CREATION));
     nodes.await_log(1, CREATION);
 }
 

@@ -261,9 +261,14 @@ fn the_preferred_replica_leads_again_after_its_return() {
 
 #[test]
 fn a_throttled_reassignment_is_slow_and_can_be_cancelled() {
-    let nodes = start("replicas-move", &[1], "cores=4");
+    let mut nodes = start("replicas-move", &[1], "cores=4");
     let lines = format!("{}\n", "line ".repeat(200)).repeat(8_000);
     nodes.run_ok("produce t", lines.as_bytes());
+    // Only reads from the disk are throttled, and a slow disk keeps more of the log in memory.
+    nodes.stop(1);
+    nodes.spawn(1, &["rack=rack-1".to_owned(), "cores=4".to_owned()]);
+    nodes.await_log(1, " ready");
+    nodes.await_health();
     nodes.run_ok(
         "config set --topic t leader.replication.throttled.replicas=*",
         b"",
@@ -278,8 +283,7 @@ fn a_throttled_reassignment_is_slow_and_can_be_cancelled() {
     let began = Instant::now();
     reassign(&nodes, Some(&[3]));
     nodes.await_partition("t", |it| it["replicas"] == json!([3]));
-    // Moving 8 MB takes less than 8 s, because the first read and the in-memory end of the log are
-    // not throttled.
+    // Moving 8 MB takes less than 8 s, because the first read is not delayed.
     assert!(began.elapsed() > Duration::from_secs(4));
     // One partition gets the rate of the node, and not only its shard's quarter.
     assert!(began.elapsed() < Duration::from_secs(24));

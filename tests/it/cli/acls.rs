@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use crate::authorization::{AUTHORIZER, SUPER_USER};
+use crate::support::messages::messages;
 use crate::support::{Broker, Scratch};
 
 /// Runs `riverrun acl`, and returns its exit code and output.
@@ -13,7 +14,7 @@ fn acl(broker: &Broker, args: &str) -> (i32, String) {
         .args(args.split(' '))
         .args(["-b", &broker.bootstrap()]);
     let output = command.output().unwrap();
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    let text = String::from_utf8(output.stdout).unwrap() + &messages(&output.stderr);
     (output.status.code().unwrap(), text)
 }
 

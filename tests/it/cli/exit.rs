@@ -6,6 +6,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, Stdio};
 
 use super::fixture::{Fixture, error_line, signal, stderr, wait_for_exit};
+use crate::support::messages::message_lines;
 use crate::support::{Broker, Scratch};
 
 /// Returns an address on which nothing listens while the sockets are open. The port of a closed
@@ -102,15 +103,13 @@ fn a_signal_ends_a_produce_whose_broker_is_gone() {
     fixture.broker.kill();
     // With the header on every record, this overflows the producer's buffer.
     stdin.write_all(&b"\n".repeat(60_000)).unwrap();
-    let mut stderr = BufReader::new(child.stderr.take().expect("stderr is piped"));
-    let mut message = String::new();
-    stderr.read_line(&mut message).unwrap();
+    let mut lines = message_lines(child.stderr.take().expect("stderr is piped"));
+    let message = lines.next().unwrap();
     let want = format!("cannot connect to {address}: connection refused; still trying");
     assert!(message.contains(&want), "{message}");
     signal(&child, "-INT");
     assert_eq!(wait_for_exit(child).code(), Some(130));
-    let mut message = String::new();
-    stderr.read_to_string(&mut message).unwrap();
+    let message: String = lines.collect();
     // The first record may or may not have been acknowledged before the broker died.
     let written = ["0 records", "1 record"];
     let reports_count = |count: &str| message.contains(&format!("interrupted; {count} written, "));

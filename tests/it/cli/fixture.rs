@@ -7,6 +7,7 @@ use std::sync::mpsc;
 use serde_json::Value;
 
 use crate::support::librdkafka::TIMEOUT;
+use crate::support::messages::messages;
 use crate::support::{Broker, Port, Scratch};
 
 /// A broker to run commands against.
@@ -91,7 +92,7 @@ impl Fixture {
 }
 
 pub(super) fn stderr(output: &Output) -> String {
-    String::from_utf8(output.stderr.clone()).expect("messages are UTF-8")
+    messages(&output.stderr)
 }
 
 pub(super) fn error_line(output: &Output) -> String {

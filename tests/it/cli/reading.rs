@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::process::Stdio;
 
 use super::fixture::{Fixture, error_line, spawn_consumer, stderr, wait_for_exit};
+use crate::support::messages::message_lines;
 use crate::support::{Broker, Port};
 
 #[test]
@@ -47,11 +48,9 @@ fn a_closed_pipe_ends_consume_without_an_error() {
     stdout.read_exact(&mut first).unwrap();
     assert_eq!(&first, b"a line");
     drop(stdout);
-    let mut stderr = child.stderr.take().expect("stderr is piped");
+    let stderr = child.stderr.take().expect("stderr is piped");
     assert_eq!(wait_for_exit(child).code(), Some(0));
-    let mut message = String::new();
-    stderr.read_to_string(&mut message).unwrap();
-    assert_eq!(message, "");
+    assert_eq!(message_lines(stderr).next(), None);
 }
 
 #[test]

@@ -104,8 +104,7 @@ fn a_signal_between_the_end_of_the_input_and_the_commit_prevents_it() {
     child.stdin.take().unwrap().write_all(b"b\n").unwrap();
     // The notice shows that the command is waiting for its last acknowledgement.
     let mut messages = BufReader::new(child.stderr.take().unwrap()).lines();
-    let notice = messages.next().unwrap().unwrap();
-    assert!(notice.contains("still trying"), "{notice}");
+    assert!(messages.any(|it| it.unwrap().contains("still trying")));
     signal(&child, "-INT");
     signal_node(fixture.broker.pid(), "-CONT");
     assert_eq!(wait_for_exit(child).code(), Some(130));

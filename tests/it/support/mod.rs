@@ -4,6 +4,7 @@ pub(crate) mod bomb;
 pub(crate) mod broker;
 pub(crate) mod caller;
 pub(crate) mod librdkafka;
+pub(crate) mod messages;
 pub(crate) mod nodes;
 pub(crate) mod raw;
 pub(crate) mod requests;
