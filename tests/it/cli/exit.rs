@@ -109,7 +109,7 @@ fn a_signal_ends_a_produce_whose_broker_is_gone() {
     assert!(message.contains(&want), "{message}");
     signal(&child, "-INT");
     assert_eq!(wait_for_exit(child).code(), Some(130));
-    let message: String = lines.collect();
+    let message = lines.last().unwrap();
     // The first record may or may not have been acknowledged before the broker died.
     let written = ["0 records", "1 record"];
     let reports_count = |count: &str| message.contains(&format!("interrupted; {count} written, "));
@@ -169,6 +169,25 @@ fn a_signal_ends_commands_that_wait_for_a_hung_broker() {
         let took = started.elapsed();
         assert!(took.as_secs() < 5, "{args}: {took:?}");
     }
+}
+
+#[test]
+fn a_command_says_that_it_is_waiting_only_after_two_seconds() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    let started = std::time::Instant::now();
+    let mut child = Command::new(env!("CARGO_BIN_EXE_riverrun"))
+        .args(["topic", "list", "-b", &address])
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(child.stderr.take().expect("stderr is piped")).lines();
+    let (notice, waited) = (lines.next().unwrap().unwrap(), started.elapsed());
+    signal(&child, "-TERM");
+    wait_for_exit(child);
+    let want = format!("riverrun: waiting for {address}: ");
+    assert!(notice.starts_with(&want), "{notice}");
+    assert!(waited.as_secs() >= 2, "{waited:?}");
 }
 
 #[test]

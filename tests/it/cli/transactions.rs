@@ -82,6 +82,13 @@ fn open_transaction(fixture: &Fixture) -> Child {
     child
 }
 
+fn assert_is_aborted(fixture: &Fixture) {
+    fixture.produce("orders", b"behind\n");
+    let mut committed = spawn_consumer(fixture, &format!("{COMMITTED} -n 1"));
+    assert_eq!(committed.line(), "behind");
+    assert!(wait_for_exit(committed.child).success());
+}
+
 #[test]
 fn an_input_that_ends_after_a_signal_is_aborted() {
     let fixture = Fixture::new("cli-txn-signal");
@@ -90,25 +97,59 @@ fn an_input_that_ends_after_a_signal_is_aborted() {
     drop(child.stdin.take());
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(130), "{}", stderr(&output));
-    fixture.produce("orders", b"behind\n");
-    let mut committed = spawn_consumer(&fixture, &format!("{COMMITTED} -n 1"));
-    assert_eq!(committed.line(), "behind");
-    assert!(wait_for_exit(committed.child).success());
+    assert_is_aborted(&fixture);
 }
 
 #[test]
 fn a_signal_between_the_end_of_the_input_and_the_commit_prevents_it() {
     let fixture = Fixture::new("cli-txn-late-signal");
+    let started = std::time::Instant::now();
     let mut child = open_transaction(&fixture);
     signal_node(fixture.broker.pid(), "-STOP");
     child.stdin.take().unwrap().write_all(b"b\n").unwrap();
     // The notice shows that the command is waiting for its last acknowledgement.
     let mut messages = BufReader::new(child.stderr.take().unwrap()).lines();
     assert!(messages.any(|it| it.unwrap().contains("still trying")));
+    assert!(started.elapsed().as_secs() >= 5, "the notice came early");
     signal(&child, "-INT");
     signal_node(fixture.broker.pid(), "-CONT");
     assert_eq!(wait_for_exit(child).code(), Some(130));
     assert_eq!(fixture.consumed(COMMITTED), b"");
+}
+
+#[test]
+fn a_signal_aborts_a_transaction_whose_records_are_throttled() {
+    let fixture = Fixture::new("cli-txn-throttled");
+    fixture.run_ok("quota set --client-id riverrun producer_byte_rate=1");
+    let mut child = open_transaction(&fixture);
+    // The first record has muted the connection, so this one gets no response.
+    let mut stdin = child.stdin.take().unwrap();
+    stdin.write_all(b"b\n").unwrap();
+    let mut messages = BufReader::new(child.stderr.take().unwrap()).lines();
+    assert!(messages.any(|it| it.unwrap().contains("still trying")));
+    signal(&child, "-INT");
+    assert_eq!(wait_for_exit(child).code(), Some(130));
+    assert_eq!(
+        messages.last().unwrap().unwrap(),
+        "riverrun: interrupted; the transaction was not committed"
+    );
+    fixture.run_ok("quota unset --client-id riverrun producer_byte_rate");
+    assert_is_aborted(&fixture);
+}
+
+#[test]
+fn a_signal_to_a_fenced_producer_spares_its_successor() {
+    let fixture = Fixture::new("cli-txn-fenced");
+    let fenced = open_transaction(&fixture);
+    let mut command = fixture.command("produce orders --transactional-id import");
+    let mut successor = command.stdin(Stdio::piped()).spawn().unwrap();
+    successor.stdin.as_mut().unwrap().write_all(b"b\n").unwrap();
+    assert_eq!(fixture.run_ok("consume orders -n 2"), "a\nb\n");
+    signal(&fenced, "-INT");
+    assert_eq!(wait_for_exit(fenced).code(), Some(130));
+    let output = successor.wait_with_output().unwrap();
+    assert!(output.status.success(), "{}", stderr(&output));
+    assert_eq!(fixture.run_ok(&format!("consume {COMMITTED} -n 1")), "b\n");
 }
 
 #[test]

@@ -125,10 +125,17 @@ impl<'a> Session<'a> {
     }
 
     /// Waits for the outcome of every pushed record. After a signal, waits at most
-    /// [`INTERRUPTED_WAIT_MAX`]. A signal fails a transaction even if all outcomes have arrived.
+    /// [`INTERRUPTED_WAIT_MAX`]. A signal fails a transaction at once, even if all outcomes have
+    /// arrived.
     pub(super) fn drain(&mut self) -> Result<(), Failure> {
         let mut deadline = None;
-        while self.written.settled < self.pushed {
+        loop {
+            if self.parser.args.transactional_id.is_some() {
+                self.check_interrupt()?;
+            }
+            if self.written.settled == self.pushed {
+                return Ok(());
+            }
             if self.interrupt.is_requested() {
                 let now = self.producer.cluster().now();
                 if now >= *deadline.get_or_insert_with(|| now.after(INTERRUPTED_WAIT_MAX)) {
@@ -137,10 +144,6 @@ impl<'a> Session<'a> {
             }
             self.poll(IDLE_WAIT)?;
         }
-        if self.parser.args.transactional_id.is_some() {
-            self.check_interrupt()?;
-        }
-        Ok(())
     }
 
     /// Commits the transaction if the input `is_complete` and no record was rejected, and otherwise
@@ -150,6 +153,7 @@ impl<'a> Session<'a> {
             return Ok(());
         }
         if is_complete && self.written.rejected.is_none() {
+            self.tally.set_committing();
             let committed = self.producer.end_transaction(TransactionResult::Commit);
             committed.map_err(|error| {
                 format!("the commit was not confirmed: {}", describe_error(&error))
@@ -159,9 +163,7 @@ impl<'a> Session<'a> {
         }
         // An open transaction blocks read-committed consumers until its timeout. After a signal,
         // the grace period limits the wait for an unresponsive broker.
-        if self.written.settled == self.pushed {
-            let _aborted_at_its_timeout = self.producer.end_transaction(TransactionResult::Abort);
-        }
+        let _aborted_at_its_timeout = self.producer.abandon_transaction();
         Ok(())
     }
 

@@ -150,6 +150,7 @@ impl LineNumbers {
 pub(super) struct Tally {
     /// The counts of a transaction mean nothing until it is committed.
     is_uncommitted: AtomicBool,
+    is_committing: AtomicBool,
     pushed: AtomicU64,
     written: AtomicU64,
     certain: AtomicU64,
@@ -161,6 +162,10 @@ impl Tally {
             is_uncommitted: is_transactional.into(),
             ..Self::default()
         }
+    }
+
+    pub(super) fn set_committing(&self) {
+        self.is_committing.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn set_committed(&self) {
@@ -181,7 +186,11 @@ impl Tally {
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_uncommitted.load(Ordering::Relaxed) {
-            return f.write_str("interrupted; the commit was not confirmed");
+            return f.write_str(if self.is_committing.load(Ordering::Relaxed) {
+                "interrupted; the commit was not confirmed"
+            } else {
+                "interrupted; the transaction was not committed"
+            });
         }
         let [pushed, written, certain] =
             [&self.pushed, &self.written, &self.certain].map(|it| it.load(Ordering::Relaxed));
@@ -322,6 +331,9 @@ mod tests {
         written.count(delivered(Some(0), 0..1));
         tally.set_pushed(1);
         tally.set_outcomes(&written);
+        let message = "interrupted; the transaction was not committed";
+        assert_eq!(tally.to_string(), message);
+        tally.set_committing();
         let message = "interrupted; the commit was not confirmed";
         assert_eq!(tally.to_string(), message);
         tally.set_committed();

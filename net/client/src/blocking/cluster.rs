@@ -151,6 +151,11 @@ impl Cluster {
         self.exchange.pause(self.options().retry_backoff);
     }
 
+    /// Closes all connections. The next request opens a new one.
+    pub(super) fn disconnect(&mut self) {
+        self.exchange.close_all();
+    }
+
     /// Sends a request and waits for its response. Other responses are queued for
     /// [`Self::receive`].
     ///

@@ -308,6 +308,13 @@ impl Exchange {
         }
     }
 
+    /// Closes all links and fails their requests in flight.
+    pub(super) fn close_all(&mut self) {
+        while let Some(&key) = self.links.keys().next() {
+            self.close(key, Error::NotConnected);
+        }
+    }
+
     fn close_timed_out(&mut self) {
         let now = self.now();
         let limit = self.options.request_timeout;

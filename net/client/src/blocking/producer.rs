@@ -106,6 +106,17 @@ impl Producer {
         Ok(())
     }
 
+    /// Aborts the transaction without waiting for its records, unless another producer has taken
+    /// over the ID. The broker refuses all later records of this producer.
+    pub fn abandon_transaction(&mut self) -> Result<(), Error> {
+        let Some(mut session) = self.session.take() else {
+            return Ok(());
+        };
+        // On an open connection, the request would wait behind the records and their throttle time.
+        self.cluster.disconnect();
+        session.bump_epoch(&mut self.cluster)
+    }
+
     pub fn cluster(&mut self) -> &mut Cluster {
         &mut self.cluster
     }
