@@ -116,7 +116,10 @@ fn the_recovery_of_a_compacted_topic_announces_that_keys_may_return() {
         nodes.stop(id);
         std::fs::remove_file(folder(&nodes.data(id)).join("00000000000000000000.log")).unwrap();
     }
-    nodes.start_all();
+    // A node can report the loss before or after it is ready.
+    for id in 1..=2 {
+        nodes.spawn(id, &[]);
+    }
     for id in 1..=2 {
         nodes.await_log(id, "segment files are missing");
     }

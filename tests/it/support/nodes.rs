@@ -117,7 +117,8 @@ impl Nodes {
         command
     }
 
-    /// Waits for a line that contains `text` in a node's log, and returns it.
+    /// Waits for a line that contains `text` in a node's log, and returns it. Later calls do not
+    /// see the lines before it.
     pub(crate) fn await_log(&self, id: usize, text: &str) -> String {
         let deadline = Instant::now() + TIMEOUT;
         loop {
