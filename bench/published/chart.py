@@ -1,4 +1,4 @@
-"""Draws the README's chart. It has no background, and its colors are legible on both white and black."""
+"""Draws the comparison's bar chart. It has no background, and its colors are legible on both white and black."""
 
 import math
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""Draws a grid of line charts with logarithmic axes, in the colors of the README's chart."""
+"""Draws a grid of line charts with logarithmic axes, in the colors of the bar chart."""
 
 import math
 from dataclasses import dataclass

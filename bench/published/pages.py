@@ -11,7 +11,7 @@ from typing import Any
 
 from .saved import Figure, Saved
 
-PAGES = ("README.md", "docs/PERFORMANCE.md")
+PAGES = ("README.md", "docs/PERFORMANCE.md", "bench/results/README.md")
 MARKED = re.compile(r"^(<!-- figures: (\S+) -->\n).*?^\1", re.M | re.S)
 RATES = (1000, 2000, 4000, 8000, 16000)
 DISKS = {"tail": "the machine's disk", "tail-capped": "capped at 1,000 writes a second", "tail-memory": "in memory"}
@@ -94,7 +94,7 @@ def write(saved: Saved, root: Path) -> list[str]:
 def fill(root: Path, parts: dict[str, str]) -> None:
     pages = {root / it: (root / it).read_text() for it in PAGES}
     marked = {name for text in pages.values() for _, name in MARKED.findall(text)}
-    if wrong := marked ^ {"setup", "summary", "build", "versus", "tail", *TABLES}:
+    if wrong := marked ^ {"setup", "summary", "build", "versus", "checks", "tail", *TABLES}:
         raise SystemExit(f"figures: these markers are missing or unknown: {', '.join(sorted(wrong))}")
     for path, text in pages.items():
         path.write_text(MARKED.sub(lambda it: f"{it[1]}{parts[it[2]]}\n{it[1]}" if it[2] in parts else it[0], text))

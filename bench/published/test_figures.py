@@ -88,10 +88,10 @@ class Pages(InDirectory):
     def setUp(self) -> None:
         super().setUp()
         self.saved = Saved(SETUP, "a package")
-        self.readme, self.performance = (self.root / it for it in pages.PAGES)
-        self.performance.parent.mkdir()
+        self.readme, self.performance, checks = (self.root / it for it in pages.PAGES)
         own, others = pages.Writer(self.saved).parts(), ("summary", "build", "versus")
-        for page, names in ((self.performance, own), (self.readme, others)):
+        for page, names in ((self.performance, own), (self.readme, others), (checks, ["checks"])):
+            page.parent.mkdir(parents=True, exist_ok=True)
             page.write_text("".join(f"<!-- figures: {it} -->\nstale\n" * 2 for it in names))
 
     def written(self, group: str, found: Figures) -> str:

@@ -2,7 +2,7 @@
 
   bench/versus-kafka release riverrun-VERSION-x86_64-linux-gnu.tar.gz --commit REV
   bench/versus-kafka release            prints the tables of the saved results
-  bench/versus-kafka release --write    puts them into README.md and docs/, with the charts and the raw results
+  bench/versus-kafka release --write    puts them into README.md and docs/, and the raw results into bench/results/
 
 A measurement needs a quiet machine, root, Java 17, Maven, OpenSSL, 30 GiB of disk and about two hours. It saves each
 load when it ends, and the same command continues with the missing ones. The exit code is 3 if a load has a doubt, such
@@ -89,7 +89,8 @@ def main() -> None:
         if options.build:
             measure(options)
         raw = Raw.read(options.results)
-        print(report.parts(raw)["versus"])
+        parts = report.parts(raw)
+        print(parts["versus"], parts["checks"], sep="\n\n")
         if options.write:
             report.write(raw, ROOT)
     except (OSError, ValueError, subprocess.SubprocessError) as error:

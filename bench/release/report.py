@@ -12,9 +12,12 @@ from published.pages import number, paragraph, ratio, table
 from .loads import KAFKA, KAFKA_AGAIN, LOADS, RIVERRUN, RIVERRUN_AGAIN, SYNCING, Load
 from .raw import FLAT_RUNS, Measured, Raw, Run, cost, is_flat, kept_up, was_late
 
-RAW, CHART, CURVES = "versus-kafka.jsonl", "performance.svg", "latency.svg"
+RAW, CHART, CURVES = "bench/results/versus-kafka.jsonl", "performance.svg", "latency.svg"
 CPU, THROUGHPUT, BROKER_CPU = "CPU time", "throughput", "CPU time without kernel threads"
-COLUMNS = (CPU, "p50 latency", "p99 latency")
+P50 = "p50 latency"
+LATENCIES = (P50, "p99 latency", "p50 acknowledgement", "p99 acknowledgement")
+# The README's rows compare at equal durability first, and then with the defaults.
+SUMMARY = (("synced", SYNCING), ("singles-16", SYNCING), ("singles-16", KAFKA), ("openmessaging", KAFKA))
 # A JIT compiler can rest on a plateau, so Kafka's cost must not fall by more than this after the warm-up either.
 DRIFT_FACTOR = 1.1
 # The share of one core that the hypervisor may take away in the median run.
@@ -52,10 +55,16 @@ class Row:
     measured: Measured
     sides: tuple[str, str]
 
-    def label(self) -> str:
+    def title(self) -> str:
         load = self.measured.load
+        return f"{load.title}, {f'{load.rate:,}/s' if load.rate else 'full speed'}"
+
+    def label(self) -> str:
         suffix = {KAFKA: "", SYNCING: ", both syncing"}.get(self.sides[1], f", {self.sides[0]} against itself")
-        return f"{load.title}, {f'{load.rate:,}/s' if load.rate else 'full speed'}{suffix}"
+        return self.title() + suffix
+
+    def mark(self) -> str:
+        return " †" * bool(doubts(self.measured, self.sides))
 
     def behind(self) -> list[str]:
         return [it for it in self.sides if not all(map(kept_up, self.measured.of("pair", it)))]
@@ -74,6 +83,9 @@ class Row:
         bounds = interval(self.ratios(name))
         return not bounds or bounds[0] <= 1 <= bounds[1]
 
+    def is_lost(self, name: str) -> bool:
+        return name in figures(self.measured.load) and self.is_worse(name) and not self.is_tie(name)
+
     def bar(self, name: str) -> chart.Bar | None:
         if self.behind() or name not in figures(self.measured.load):
             return None
@@ -90,7 +102,7 @@ class Row:
         return f"{own} / {peer} {figures(self.measured.load)[name][0]}<br>{factor}"
 
     def cells(self, names: tuple[str, ...]) -> list[str]:
-        label = self.label() + " †" * bool(doubts(self.measured, self.sides))
+        label = self.label() + self.mark()
         if self.behind():
             runs = [run for it in self.behind() for run in self.measured.of("pair", it)]
             count = sum(not kept_up(it) for it in runs)
@@ -98,10 +110,15 @@ class Row:
         return [label, *(self.cell(it) if it in figures(self.measured.load) else "" for it in names)]
 
     def summary(self) -> list[str]:
-        """The last cell has every other figure in which Kafka wins."""
-        others = [it for it in figures(self.measured.load) if it not in (*COLUMNS, BROKER_CPU) and not self.behind()]
-        shown = [f"{it}: {self.cell(it)}" for it in others if self.is_worse(it)]
-        return [*self.cells(COLUMNS), "<br>".join(shown)]
+        """Returns the README's cells, with one number in each. A median that is clearly lower is bold."""
+        first = [self.title() + self.mark(), "both" if self.sides[1] == SYNCING else "only riverrun"]
+        if self.behind():
+            return [*first, *self.cells(())[1:]]
+        medians = [f"{number(median(it))} ms" for it in self.values(P50)]
+        if not self.is_tie(P50):
+            winner = int(self.is_worse(P50))
+            medians[winner] = f"**{medians[winner]}**"
+        return [*first, *medians, ratio(median(self.ratios(CPU)))]
 
 
 def rows(raw: Raw, *pairs: tuple[str, str]) -> list[Row]:
@@ -110,12 +127,29 @@ def rows(raw: Raw, *pairs: tuple[str, str]) -> list[Row]:
 
 
 def headline_rows(raw: Raw) -> list[Row]:
-    """The README omits a doubtful row, unless Kafka wins anything in it or a broker fell behind."""
+    """The README and the chart omit a doubtful row, unless Kafka wins anything in it or a broker fell behind."""
     return [
         it
         for it in rows(raw)
         if not doubts(it.measured, it.sides) or it.behind() or any(map(it.is_worse, figures(it.measured.load)))
     ]
+
+
+def summary(raw: Raw) -> str:
+    """The table is a selection, so a sentence counts Kafka's wins in all rows."""
+    eligible = headline_rows(raw)
+    shown = [it for name, peer in SUMMARY for it in eligible if it.measured is raw.loads.get(name) and peer in it.sides]
+    shown += [it for it in eligible if it.behind() and it not in shown]
+    headings = ["load", "who syncs", "riverrun's p50", "Kafka's p50", "riverrun's CPU time, Kafka = 1"]
+    compared = [it for it in rows(raw) if not it.behind()]
+    counts = {name: sum(it.is_lost(name) for it in compared) for name in (CPU, THROUGHPUT, *LATENCIES)}
+    wins = [f"{name} in {count}" for name, count in counts.items() if count]
+    listed = " and ".join(filter(None, [", ".join(wins[:-1]), *wins[-1:]])) or "result in none"
+    notes = paragraph(
+        f"Of [all {len(rows(raw))} comparisons](docs/PERFORMANCE.md#against-kafka), Kafka has the better {listed}.",
+        "A † marks a row with a doubt." * any(it.mark() for it in shown),
+    )
+    return f"{table(headings, (it.summary() for it in shown))}\n\n{notes}"
 
 
 def was_warm(measured: Measured, side: str) -> bool:
@@ -159,22 +193,30 @@ def parts(raw: Raw) -> dict[str, str]:
         'riverrun syncs before it acknowledges, and Kafka does so only in the rows marked "both syncing".',
     )
     every = rows(raw) + rows(raw, (RIVERRUN, RIVERRUN_AGAIN), (KAFKA, KAFKA_AGAIN))
-    costs, latencies = (CPU, BROKER_CPU, THROUGHPUT), (*COLUMNS[1:], "p50 acknowledgement", "p99 acknowledgement")
-    checks = ["load", "Kafka's CPU time in each warm-up run", "in each measured run"]
-    checks += ["generator's cores", "repeated runs", "doubts"]
+    costs = (CPU, BROKER_CPU, THROUGHPUT)
+    doubted = [f"- {it.label()}: {'; '.join(doubts(it.measured, it.sides))}." for it in every if it.mark()]
     details = [
-        legend + "\nA † marks a row with a doubt, which the last table states." * any(map(doubts, raw.loads.values())),
+        f"![The factors between the brokers in CPU time and median latency]({CHART})",
+        legend,
         table(["load", *costs], (it.cells(costs) for it in every)),
         "The loads with a fixed rate have these latencies:",
-        table(["load", *latencies], (it.cells(latencies) for it in every if it.measured.load.rate)),
+        table(["load", *LATENCIES], (it.cells(LATENCIES) for it in every if it.measured.load.rate)),
+        *(["A † marks a row with a doubt:", "\n".join(doubted)] if doubted else []),
         f"![The latency of single records against their rate]({CURVES})",
-        "This table shows whether Kafka was warm, and whether the runs were disturbed:",
-        table(checks, map(quality, rows(raw))),
-        f"The [raw results]({RAW}) have every run.",
     ]
-    summary = table(["load", *COLUMNS, "also in Kafka's favor"], (it.summary() for it in headline_rows(raw)))
-    legend += "\nA † marks a row with a doubt, which the performance page states." * ("†" in summary)
-    return {"summary": summary, "build": legend, "versus": "\n\n".join(details)}
+    method = paragraph(
+        f"These are medians of {setup['pairs']} runs of {setup['version']} and {setup['kafka'].split(' on ')[0]}, both",
+        f"untuned, on a {setup['cores']}-core {'VM' if setup['virtual'] else 'machine'}, with latency measured from",
+        "producer to consumer.",
+    )
+    checks = ["load", "Kafka's CPU time in each warm-up run", "in each measured run"]
+    checks += ["generator's cores", "repeated runs", "doubts"]
+    return {
+        "summary": summary(raw),
+        "build": method,
+        "versus": "\n\n".join(details),
+        "checks": table(checks, map(quality, rows(raw))),
+    }
 
 
 def curves(raw: Raw) -> str:
@@ -204,8 +246,8 @@ def write(raw: Raw, root: Path) -> None:
     if missing := [it for it in LOADS if it not in raw.loads]:
         raise SystemExit(f"versus-kafka: these loads are not measured: {', '.join(missing)}")
     shown = headline_rows(raw)
-    panels = {name: [it.bar(name) for it in shown] for name in COLUMNS[:2]}
+    panels = {name: [it.bar(name) for it in shown] for name in (CPU, P50)}
     pages.fill(root, parts(raw))
     (root / "docs" / CHART).write_text(chart.draw([it.label() for it in shown], panels))
     (root / "docs" / CURVES).write_text(curves(raw))
-    raw.write(root / "docs" / RAW)
+    raw.write(root / RAW)

@@ -33,8 +33,8 @@ class Report(unittest.TestCase):
             self.raw.loads[name] = Measured(load, runs)
         self.tls = self.raw.loads["tls"]
 
-    def row(self) -> str:
-        return next(it for it in report.parts(self.raw)["summary"].splitlines() if "TLS" in it)
+    def row(self, title: str = "TLS", part: str = "summary") -> str:
+        return next(it for it in report.parts(self.raw)[part].splitlines() if title in it)
 
     def test_an_interval_has_the_ranks_of_the_sign_test(self) -> None:
         found = [report.interval(list(range(count, 0, -1))) for count in (5, 6, 10, 20)]
@@ -57,25 +57,36 @@ class Report(unittest.TestCase):
         self.assertEqual(report.doubts(measured, (RIVERRUN, KAFKA)), [])
 
     def test_the_summary_has_a_doubtful_row_only_if_kafka_wins_in_it(self) -> None:
-        self.tls.of("pair", KAFKA)[0]["findings"] = {"late_generator": "doubtful"}
-        self.assertIn("†", self.row())
-        for it in self.tls.of("pair", KAFKA):
+        runs = self.raw.loads["openmessaging"].of("pair", KAFKA)
+        runs[0]["findings"] = {"late_generator": "doubtful"}
+        self.assertIn("†", self.row("20,000/s"))
+        self.assertIn("- OpenMessaging shape, 20,000/s: the generator was late", report.parts(self.raw)["versus"])
+        for it in runs:
             it["latency_us"]["p50"] = 2000
-        self.assertNotIn("TLS", report.parts(self.raw)["summary"])
+        self.assertNotIn("20,000/s", report.parts(self.raw)["summary"])
 
     def test_the_summary_has_the_writeback_and_what_kafka_wins(self) -> None:
-        self.assertIn("/s | 1.0 / 4.0 s/GiB<br>0.25 (0.25–0.25) |", self.row())
-        self.assertIn("| p50 acknowledgement: 1.0 / 0.50 ms<br>**2.0 (2.0–2.0)** |", self.row())
+        for it in self.raw.loads["openmessaging"].of("pair", KAFKA):
+            it["end_to_end_us"]["p50"] = 400
+        self.assertIn("/s | only riverrun | 1.0 ms | **0.40 ms** | 0.25 |", self.row("20,000/s"))
+        parts = report.parts(self.raw)
+        self.assertIn("p50 latency in 3 and p50 acknowledgement in 9.", " ".join(parts["summary"].split()))
+        self.assertIn("/s | 1.0 / 4.0 s/GiB<br>0.25 (0.25–0.25) |", self.row(part="versus"))
+        self.assertIn("| 1.0 / 0.50 ms<br>**2.0 (2.0–2.0)** |", parts["versus"])
+
+    def test_the_summary_compares_at_equal_durability_first(self) -> None:
+        table = [it.split(" | ") for it in report.parts(self.raw)["summary"].splitlines() if it.startswith("| ")]
+        self.assertEqual([it[1] for it in table[1:]], ["both", "both", "only riverrun", "only riverrun"])
 
     def test_the_summary_has_a_throughput_that_is_lower_than_kafkas(self) -> None:
         for seconds, is_shown in ((10, False), (40, True)):
             for it in self.raw.loads["fetch"].of("pair", RIVERRUN):
                 it |= {"rate": None, "seconds": seconds}
-            self.assertEqual("throughput: " in report.parts(self.raw)["summary"], is_shown)
+            self.assertEqual("throughput in 1" in report.parts(self.raw)["summary"], is_shown)
 
     def test_an_overloaded_broker_has_no_ratio(self) -> None:
         self.tls.of("pair", KAFKA)[0]["findings"] = {"producer_queue": "overloaded"}
-        self.assertTrue(self.row().endswith("† | Kafka did not keep up in 1 of 6 runs |  |  |  |"))
+        self.assertTrue(self.row().endswith("† | only riverrun | Kafka did not keep up in 1 of 6 runs |  |  |"))
         self.tls.of("pair", RIVERRUN)[0]["seconds"] = 22
         self.assertIn("riverrun and Kafka did not keep up", self.row())
 
@@ -93,17 +104,17 @@ class Report(unittest.TestCase):
 
     def test_the_pages_agree_with_the_published_raw_results(self) -> None:
         text = "".join((ROOT / it).read_text() for it in pages.PAGES)
-        for name, part in report.parts(Raw.read(ROOT / "docs" / report.RAW)).items():
+        for name, part in report.parts(Raw.read(ROOT / report.RAW)).items():
             self.assertTrue(f"<!-- figures: {name} -->\n{part}\n<!--" in text, name)
 
     def test_the_published_comparison_outlasts_the_other_figures(self) -> None:
         with tempfile.TemporaryDirectory() as directory:
             root = Path(directory)
-            (root / "docs").mkdir()
             for page in pages.PAGES:
+                (root / page).parent.mkdir(parents=True, exist_ok=True)
                 (root / page).write_text((ROOT / page).read_text())
             report.write(self.raw, root)
             pages.write(Saved(SETUP), root)
-            self.assertIn(self.row(), (root / "README.md").read_text())
-            self.assertEqual(Raw.read(root / "docs" / report.RAW), self.raw)
+            self.assertIn(self.row("20,000/s"), (root / "README.md").read_text())
+            self.assertEqual(Raw.read(root / report.RAW), self.raw)
             ElementTree.parse(root / "docs" / report.CURVES)
