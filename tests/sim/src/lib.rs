@@ -11,7 +11,7 @@
 //!   command ─► campaign (many seeds, many processes) ─► run ─► history ─► checkers ─► outcome
 //! ```
 //!
-//! The simulated machine itself is in `engine/runtime/src/sim`. See docs/TESTING.md for usage.
+//! The simulated machine itself is in `engine/runtime/src/sim`. See docs/simulator.md for usage.
 
 mod arguments;
 mod campaign;

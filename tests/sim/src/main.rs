@@ -1,4 +1,4 @@
-//! Entry point of `cargo sim`. See `docs/TESTING.md` or `cargo sim --help`.
+//! Entry point of `cargo sim`. See `docs/simulator.md` or `cargo sim --help`.
 
 use std::process::ExitCode;
 

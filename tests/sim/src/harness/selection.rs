@@ -31,7 +31,7 @@ pub(crate) struct Exclusion<P> {
     pub(crate) faults: fn(Fault) -> bool,
     /// The runs to which the exclusion applies, or `None` for all.
     pub(crate) when: Option<fn(&P) -> bool>,
-    /// Complete sentences for the table in docs/TESTING.md.
+    /// Complete sentences for the table in docs/simulator.md.
     #[cfg_attr(not(test), expect(dead_code, reason = "a test writes the table"))]
     pub(crate) reason: &'static str,
 }

@@ -1,4 +1,4 @@
-//! The modelled disks. docs/TESTING.md gives the source of each figure.
+//! The modelled disks. docs/capacity-model.md gives the source of each figure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

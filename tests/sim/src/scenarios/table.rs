@@ -1,4 +1,4 @@
-//! Keeps the table of scenarios and faults in docs/TESTING.md true.
+//! Keeps the table of scenarios and faults in docs/simulator.md true.
 
 use std::fmt::Write as _;
 
@@ -84,7 +84,7 @@ fn wrap(marker: &str, item: &str) -> String {
 
 #[test]
 fn the_table_of_faults_is_up_to_date() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/TESTING.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/simulator.md");
     let text = std::fs::read_to_string(path).unwrap();
     let (before, rest) = text.split_once(BEGIN).unwrap();
     let (_, after) = rest.split_once(END).unwrap();
@@ -93,6 +93,9 @@ fn the_table_of_faults_is_up_to_date() {
         std::fs::write(path, wanted).unwrap();
     } else {
         let command = "UPDATE_DOCS=1 cargo test -p sim table_of_faults";
-        assert!(text == wanted, "docs/TESTING.md is out of date: {command}");
+        assert!(
+            text == wanted,
+            "docs/simulator.md is out of date: {command}"
+        );
     }
 }
