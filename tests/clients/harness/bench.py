@@ -6,7 +6,13 @@ import threading
 from . import wire
 from .driver import Drivers, expect
 
-TEXTS = ("LICENSE-APACHE", "LICENSE-MIT", "README.md", "ARCHITECTURE.md")
+TEXTS = ("LICENSE-APACHE", "LICENSE-MIT")
+# The licences are plain ASCII in short lines, so these add quotes, markup, multibyte characters and a long line.
+SAMPLES = (
+    "| `key` | \"1.5 µs\" × 3 | <a href='#'>%s</a> \\ |",
+    "    ┌─ größer → 日志 ─┐",
+    "a long line, " * 40 + "and its end",
+)
 
 
 def same(sent, got, what):
@@ -16,8 +22,9 @@ def same(sent, got, what):
 
 
 def text_lines(root):
-    """Returns lines of the repository's own texts, except empty ones and those with tabs (kcat's key separator)."""
+    """Returns lines of sample text, without empty ones and those with tabs (kcat's key separator)."""
     lines = [line for name in TEXTS for line in (root / name).read_text().splitlines()]
+    lines += [f"{sample} {number}" for number in range(100) for sample in SAMPLES]
     return [line for line in lines if line and "\t" not in line]
 
 

@@ -182,7 +182,7 @@ fn a_folder_removes_only_what_is_within_its_prefixes() {
     write("b/b.toml", "prefix = 'b.'\ntopics = [{ name = 'b.new' }]");
     write("shared.toml", "topics = [{ name = 'shared' }]");
     write("..data/shared.toml", "topics = [{ name = 'shared' }]");
-    write("README.md", "Our topics");
+    write("topics.md", "Our topics");
     let command = format!("apply {} --prune --delete-topics", folder.path().display());
     let result = fixture.json(&format!(
         "{command} --delete-internal a.1-changelog -o json"
