@@ -132,7 +132,7 @@ def check_bencher() -> None:
     for version, files in enumerate(zip(*texts)):
         schema = Path(os.environ["BENCHER_SCHEMAS"], f"v{version}", "bmf.json")
         if not schema.exists():
-            print(f"Version {version} follows Bencher's rules. Its schema was NOT run, because {schema} is missing")
+            print(f"SKIPPED: Bencher's rules hold, but its schema is missing at {schema}")
             continue
         for text in files:
             jsonschema.validate(json.loads(text), json.loads(schema.read_text()))

@@ -376,6 +376,14 @@ mod tests {
         assert_eq!(named("padded-redo,bogus"), None);
     }
 
+    /// `.ci/mutants` takes the names from that file.
+    #[test]
+    fn every_mutant_has_a_recorded_run() {
+        let missing = all().filter(|&it| known_catch(it).is_none());
+        let names: Vec<String> = missing.map(name).collect();
+        assert!(names.is_empty(), "mutants.txt lacks {names:?}");
+    }
+
     #[test]
     fn every_mutant_belongs_to_a_campaign() {
         let storage = all().filter(|it| matches!(it, Mutant::Storage(_)));

@@ -1,0 +1,1 @@
+"""Runs the checks of `.ci/run` and `.ci/campaign`. docs/TESTING.md describes the tiers."""
