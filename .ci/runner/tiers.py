@@ -9,8 +9,8 @@ from typing import Any
 from .step import Inputs, Lane, Step
 from .workspace import GIVEN_PROGRAMS, RELEASED, RELEASES, ROOT, TARGET, TOOLS
 
-# The profile in which the gate builds the simulator and its tests. Longer simulations always use `sim`.
-GATE_SIMULATOR_PROFILE = "dev"
+# The profiles `dev` and `test` both link their node to debug/riverrun, so other steps use copies of the programs.
+DEV_PROGRAMS = TARGET / "programs"
 
 RUST_VERSIONS = "rustc -vV; cc --version; python3 --version"
 # Tests can read any file except the scripts of the other suites. The key adds the pages that they name.
@@ -30,8 +30,10 @@ CLIENTS = "tests/clients !*.md"
 # The packages contain the manual, and the licences of the dependencies.
 PACKAGED = "packaging docs *.md bench/workloads *Cargo.toml Cargo.lock .ci/debian"
 
-# Clippy and rustdoc lock the build directory for minutes, so they follow the other steps that call Cargo there.
-CARGO_STEPS = ("features", "test", "test_clusters", "test_tools", "threads", "filesystem_tests")
+# These steps call Cargo in one lane, so that none replaces the node under another. The steps that call it in another
+# lane follow them, also because Clippy and rustdoc lock the build directory for minutes.
+BUILDS = ("build", "build_programs")
+CARGO_STEPS = (*BUILDS, "features", "test", "test_clusters", "test_tools", "threads", "filesystem_tests")
 THREADS = {"RIVERRUN_IO_BACKEND": "threads"}
 IS_ROOT = os.geteuid() == 0
 
@@ -50,17 +52,24 @@ class Tier:
 
     def builds(self) -> list[Step]:
         """Builds always run, because only Cargo knows whether their products are still there."""
-        cargo = "cargo build --quiet --locked"
-        simulator = f"{cargo} --profile {self.simulator_profile} --package sim --bins --tests"
-        workspace = for_all_targets(f"{cargo} --workspace {self.without_simulator} {{}}", "--bins --tests")
-        steps = [Step("install", f".ci/install {self.flag}"), Step("build", workspace, Lane.COMPUTE)]
+        cargo, tests = "cargo build --quiet --locked", "cargo test --quiet --locked --no-run"
+        # These tests run simulations or several nodes, which repays the optimization of `dev`.
+        optimized = [f"{tests} --profile dev {it}" for it in (selection(other_packages()), named_targets()) if it]
+        names = "{riverrun,riverrun-bench,riverrun-perf,sim,differential}"
+        copy = f'install -D -t "{DEV_PROGRAMS}" "{TARGET}"/debug/{names}'
+        programs = " && ".join([*optimized, f"{cargo} --workspace --bins", copy])
+        steps = [
+            Step("install", f".ci/install {self.flag}"),
+            Step("build", tests, Lane.COMPUTE),
+            Step("build_programs", programs, Lane.COMPUTE),
+        ]
         if self.is_full and not GIVEN_PROGRAMS:
             packages = "--package riverrun --package riverrun-bench --package riverrun-perf"
             # Its link-time optimization uses one core for minutes, so it runs beside the other builds.
             command = f"RUSTFLAGS='-D warnings' nice {cargo} --profile dist --bins {packages}"
             steps.append(Step("build_dist", command, Lane.SLEEP))
-        steps.append(Step("build_sim", simulator, Lane.COMPUTE))
         if self.is_full:
+            steps.append(Step("build_sim", f"{cargo} --profile sim --package sim --bins --tests", Lane.COMPUTE))
             steps.append(Step("build_release", f".ci/earlier {RELEASES[0]}", Lane.COMPUTE))
             steps.append(Step("build_arm", ".ci/arm --build", Lane.COMPUTE, needs=("install",)))
         return steps
@@ -74,29 +83,37 @@ class Tier:
         ]
 
     def tests(self) -> list[Step]:
-        tools = " ".join(f"--package {name}" for name in other_packages() if name != "sim")
+        tools = selection([name for name in other_packages() if name != "sim"])
+        threads = f".ci/threads --full {named_targets()}" if self.is_full else ".ci/threads"
         steps = [
-            rust("features", ".ci/features", ".ci/features"),
             # This is the README's command.
             rust("test", ".ci/test", environment=self.seeds),
-            rust("test_tools", f".ci/test {tools}", environment=self.seeds),
-            rust("threads", f".ci/threads {f'--full {named_targets()}' if self.is_full else ''}", ".ci/threads"),
+            rust("test_tools", f".ci/test --profile dev {tools}", needs=("build_programs",), environment=self.seeds),
+            rust("threads", threads, ".ci/threads"),
+            rust("features", ".ci/features", ".ci/features", needs=BUILDS),
         ]
         if named_targets():
-            steps.insert(2, rust("test_clusters", f".ci/test {named_targets()}", environment=self.seeds))
+            clusters = f".ci/test --profile dev {named_targets()}"
+            steps.insert(1, rust("test_clusters", clusters, needs=("build_programs",), environment=self.seeds))
+        if self.is_full:
+            scripts = ".ci/filesystems tests/launcher"
+            steps.append(rust("filesystem_tests", ".ci/filesystems storage", scripts, environment=self.seeds))
         return steps
 
     def simulations(self) -> list[Step]:
-        tests = f".ci/test --profile {self.simulator_profile} --package sim"
+        tests = f".ci/test --profile {'sim' if self.is_full else 'dev'} --package sim"
         clippy = "cargo clippy --quiet --locked"
-        lints = for_all_targets(f"{clippy} --workspace {{}} -- -D warnings", "--all-targets")
+        # Beside `--all-targets`, Cargo ignores the named targets.
+        lints = " && ".join(
+            f"{clippy} --workspace {it} -- -D warnings" for it in ("--all-targets", named_targets()) if it
+        )
         # Every other step has the simulator's backend, which an installed node lacks.
         lints += f" && {clippy} --package riverrun-runtime -- -D warnings"
         return [
             self.simulator("simulate", f".ci/simulate {self.flag}", ".ci/simulate"),
-            Step("test_sim", tests, Lane.COMPUTE, RUST, needs=("build_sim",), environment=self.seeds),
             Step("orderings", f".ci/orderings {self.flag}", Lane.COMPUTE, also(RUST, ".ci/orderings")),
-            Step("clippy", lints, Lane.COMPUTE, RUST, after=("build", *CARGO_STEPS)),
+            Step("test_sim", tests, Lane.COMPUTE, RUST, self.simulator_build, CARGO_STEPS, self.seeds),
+            Step("clippy", lints, Lane.COMPUTE, RUST, after=CARGO_STEPS),
         ]
 
     def suites(self) -> list[Step]:
@@ -105,9 +122,9 @@ class Tier:
         seeds = "" if self.is_full else "--seeds 0..30"
         return [
             self.suite("documented", '.ci/documented "$(dirname "$RIVERRUN")"', ".ci/documented"),
-            self.suite("tutorials", ".ci/tutorials", ".ci/tutorials"),
+            sleeping(self.suite("tutorials", ".ci/tutorials", ".ci/tutorials")),
             self.suite("bench", ".ci/bench", ".ci/bench bench !*.rs"),
-            self.suite("released", ".ci/released", ".ci/released", paths=(str(RELEASED),)),
+            sleeping(self.suite("released", ".ci/released", ".ci/released", paths=(str(RELEASED),))),
             self.clients(),
             self.cluster("cluster", f"{self.faults} --seed 1"),
             self.exactly_once("exactly_once", exactly_once),
@@ -127,9 +144,6 @@ class Tier:
             "--steps 150 --only topics --without Metadata,DescribeTopicPartitions,Produce,IncrementalAlterConfigs"
         )
         return [
-            rust(
-                "filesystem_tests", ".ci/filesystems storage", ".ci/filesystems tests/launcher", environment=self.seeds
-            ),
             self.exactly_once("exactly_once_cluster", "tests/exactly_once/run --nodes 3"),
             self.differential("differential_acls", "--acls"),
             self.differential("differential_cluster", "--nodes 3 --seeds 0..6 --without DeleteTopics"),
@@ -169,10 +183,10 @@ class Tier:
         )
         return [
             self.simulator("mutants", ".ci/mutants", ".ci/mutants tests/sim/mutants.txt"),
-            Step("rustdoc", rustdoc, Lane.COMPUTE, RUST, after=("build", *CARGO_STEPS)),
+            Step("rustdoc", rustdoc, Lane.COMPUTE, RUST, after=CARGO_STEPS),
             # New advisories appear at any time, so this step always runs.
             Step("deny", ".ci/deny", needs=("install",)),
-            Step("perf", ".ci/perf", Lane.COMPUTE, counted, needs=("install", "build")),
+            Step("perf", ".ci/perf", Lane.COMPUTE, counted, needs=("install", "build_programs")),
         ]
 
     def suite(
@@ -186,8 +200,8 @@ class Tier:
         sources: tuple[str, ...] = (),
     ) -> Step:
         """Returns a black-box step, which reads the programs and its scripts but not the source code."""
-        folder = GIVEN_PROGRAMS or TARGET / ("dist" if self.is_full else "debug")
-        build = () if GIVEN_PROGRAMS else ("build_dist" if self.is_full else "build",)
+        folder = GIVEN_PROGRAMS or (TARGET / "dist" if self.is_full else DEV_PROGRAMS)
+        build = () if GIVEN_PROGRAMS else ("build_dist" if self.is_full else "build_programs",)
         node, bench, perf = (str(folder / it) for it in ("riverrun", "riverrun-bench", "riverrun-perf"))
         inputs = Inputs((SUITE_SOURCES, scripts, *sources), (node, bench, perf, *paths), SUITE_VERSIONS)
         environment = {"RIVERRUN": node, "RIVERRUN_BENCH": bench}
@@ -213,9 +227,9 @@ class Tier:
         return sleeping(self.suite("filesystems", f".ci/filesystems {tests}", scripts))
 
     def differential(self, name: str, options: str) -> Step:
-        program = str(TARGET / "debug/differential")
+        program = str(DEV_PROGRAMS / "differential")
         scripts = ".ci/differential bench/nodes"
-        step = self.suite(name, f".ci/differential {options}", scripts, needs=("build",), paths=(program,))
+        step = self.suite(name, f".ci/differential {options}", scripts, needs=("build_programs",), paths=(program,))
         return replace(step, environment={**step.environment, "RIVERRUN_DIFFERENTIAL": program})
 
     def arm(self) -> Step:
@@ -225,20 +239,18 @@ class Tier:
             (SUITE_SOURCES, scripts), (node, f"{node}-bench", f"{node}-perf", str(RELEASED)), SUITE_VERSIONS
         )
         needs = ("install", "build_arm")
-        return Step("arm", ".ci/arm", inputs=inputs, needs=needs, environment={"RIVERRUN_AARCH64": node})
+        # Both check the released data on the same ports.
+        return Step("arm", ".ci/arm", Lane.WAIT, inputs, needs, ("released",), {"RIVERRUN_AARCH64": node})
 
     def simulator(self, name: str, command: str, scripts: str) -> Step:
-        program = str(TARGET / ("debug" if self.simulator_profile == "dev" else "sim") / "sim")
+        program = str(TARGET / "sim/sim" if self.is_full else DEV_PROGRAMS / "sim")
         inputs = Inputs((scripts,), (program,))
-        return Step(name, command, Lane.COMPUTE, inputs, needs=("build_sim",), environment={"RIVERRUN_SIM": program})
+        return Step(name, command, Lane.COMPUTE, inputs, self.simulator_build, environment={"RIVERRUN_SIM": program})
 
     @property
-    def simulator_profile(self) -> str:
-        return "sim" if self.is_full else GATE_SIMULATOR_PROFILE
-
-    @property
-    def without_simulator(self) -> str:
-        return "" if GATE_SIMULATOR_PROFILE == "dev" else "--exclude sim"
+    def simulator_build(self) -> tuple[str]:
+        """Only long simulations repay a build with more optimization."""
+        return ("build_sim",) if self.is_full else ("build_programs",)
 
     @property
     def flag(self) -> str:
@@ -253,9 +265,16 @@ class Tier:
         return "--faults 30 --operations 20" if self.is_full else "--faults 3 --operations 4"
 
 
-def rust(name: str, command: str, scripts: str = "", environment: Mapping[str, str] | None = None) -> Step:
+def rust(
+    name: str,
+    command: str,
+    scripts: str = "",
+    *,
+    needs: tuple[str, ...] = ("build",),
+    environment: Mapping[str, str] | None = None,
+) -> Step:
     inputs = also(RUST, scripts) if scripts else RUST
-    return Step(name, command, inputs=inputs, needs=("build",), environment=environment or {})
+    return Step(name, command, inputs=inputs, needs=needs, after=BUILDS, environment=environment or {})
 
 
 def also(inputs: Inputs, scripts: str) -> Inputs:
@@ -289,9 +308,8 @@ def other_packages() -> list[str]:
     return [manifest(it)["package"]["name"] for it in workspace["members"] if it not in workspace["default-members"]]
 
 
-def for_all_targets(command: str, options: str) -> str:
-    """Repeats a command for the named targets, which Cargo ignores beside `--tests` and `--all-targets`."""
-    return " && ".join(command.format(it) for it in (options, named_targets()) if it)
+def selection(packages: list[str]) -> str:
+    return " ".join(f"--package {name}" for name in packages)
 
 
 def named_targets() -> str:
