@@ -2,17 +2,24 @@
 //! kernel.
 
 use std::future::Future;
-use std::path::PathBuf;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use crate::contract::{IoBackend, LaunchOptions};
+use crate::contract::{IoBackend, LaunchOptions, Outcome};
 
-/// Declares a test that runs on every backend that is enabled in the calling crate.
+/// The limit of every wait on the real kernel. Only a hang reaches it, however busy the machine is.
+pub const DEADLINE: Duration = Duration::from_mins(3);
+
+/// The variable that chooses the backend of a node, and so of the tests.
+const BACKEND_VARIABLE: &str = "RIVERRUN_IO_BACKEND";
+
+/// Declares a test that runs in the simulator and on the real kernel.
 ///
 /// The body is a non-capturing closure that takes the path of an empty directory and returns a
 /// future. The macro expands to a module with one `#[test]` per backend. `name::sim` runs several
-/// seeds. `name::uring` runs on one shard, in a directory under `RIVERRUN_TEST_DIR` or the system's
-/// temporary directory. The calling crate must have `sim` and `uring` features that forward to this
-/// crate's.
+/// seeds, and needs this crate's feature `sim`. `name::uring` runs [`on_uring`], which uses threads
+/// where the kernel refuses io_uring.
 ///
 /// ```text
 /// runtime::both_backends!(a_write_is_read_back, |dir| async move {
@@ -75,17 +82,102 @@ where
     }
 }
 
-/// Returns the options for one shard on the backend that `RIVERRUN_IO_BACKEND` names, as it does for
-/// a node. The default is io_uring without a fallback, so that a refusal cannot go unnoticed.
+/// Returns the limit for a wait on the current shard. In the simulator, where time is exact, it is
+/// `promised`. On the real kernel it is [`DEADLINE`].
+pub fn time_limit(promised: Duration) -> Duration {
+    match crate::io_backend() {
+        Some(_) => DEADLINE,
+        None => promised,
+    }
+}
+
+/// Returns the options for one shard, whose backend is chosen as a node's is: the one that
+/// `RIVERRUN_IO_BACKEND` names, or else io_uring with a fallback to threads.
 pub fn launch_options() -> LaunchOptions {
-    let name = std::env::var("RIVERRUN_IO_BACKEND").unwrap_or_else(|_| "uring".to_owned());
     LaunchOptions {
-        io_backend: IoBackend::from_name(&name),
+        io_backend: wanted_backend(),
         ..LaunchOptions::default()
     }
 }
 
-/// Runs a test body on one shard of the real kernel, with [`launch_options`].
+/// Panics on an unknown name, so that a misspelled `uring` cannot permit the fallback.
+fn wanted_backend() -> Option<IoBackend> {
+    let name = std::env::var(BACKEND_VARIABLE).ok();
+    let name = name.filter(|it| !it.is_empty() && it != "auto")?;
+    let backend = IoBackend::from_name(&name);
+    assert!(backend.is_some(), "{BACKEND_VARIABLE}={name} is unknown");
+    backend
+}
+
+/// Returns whether a test of io_uring itself can run, and calls [`skip`] if it cannot.
+pub fn has_io_uring() -> bool {
+    if wanted_backend() == Some(IoBackend::Threads) {
+        skip(&format!(
+            "it needs io_uring, and {BACKEND_VARIABLE}=threads"
+        ));
+        return false;
+    }
+    let mut checks = crate::preflight(Some(IoBackend::Uring)).into_iter();
+    let refusal = checks.find_map(|check| match check.outcome {
+        Outcome::Failed { what, .. } => Some(what),
+        _ => None,
+    });
+    let refusal = refusal.inspect(|it| skip(&format!("it needs io_uring, but {it}")));
+    refusal.is_none()
+}
+
+/// Returns whether the kernel reports which pages of the files in `directory` are cached, and calls
+/// [`skip`] if it does not. It does not before Linux 6.5, on overlayfs or on tmpfs.
+pub fn shows_page_cache(directory: &Path) -> bool {
+    let probed = crate::uring::probe_page_cache(directory);
+    if let Err(error) = &probed {
+        let directory = directory.display();
+        skip(&format!(
+            "it cannot observe the page cache in {directory}: {error}"
+        ));
+    }
+    probed.is_ok()
+}
+
+/// Reports that this machine cannot run the calling test, or the rest of it.
+///
+/// Panics if `RIVERRUN_IO_BACKEND` demands io_uring. The gate does, so that it omits nothing.
+pub fn skip(reason: &str) {
+    let thread = std::thread::current();
+    let test = thread.name().unwrap_or("a test");
+    assert!(
+        wanted_backend() != Some(IoBackend::Uring),
+        "{BACKEND_VARIABLE}=uring forbids skipping {test}: {reason}"
+    );
+    // The test harness would hide the output of `eprintln!`, because the test passes.
+    let line = format!("skipped {test}: {reason}\n");
+    let _closed = std::io::stderr().write_all(line.as_bytes());
+}
+
+/// Runs `body` on a thread whose calls of io_uring fail with the error number `error`, as in a
+/// container. The threads and processes that it starts inherit that.
+#[cfg(feature = "sim")]
+pub fn without_io_uring<T: Send>(error: i32, body: impl FnOnce() -> T + Send) -> T {
+    let confined = || {
+        crate::uring::deny_syscall(libc::SYS_io_uring_setup, error);
+        crate::uring::deny_syscall(libc::SYS_io_uring_enter, error);
+        crate::uring::deny_syscall(libc::SYS_io_uring_register, error);
+        body()
+    };
+    let ended = std::thread::scope(|scope| scope.spawn(confined).join());
+    ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// Returns the directory for the files of tests: `RIVERRUN_TEST_DIR`, or the system's temporary
+/// directory.
+pub fn directory() -> PathBuf {
+    let path = std::env::var_os("RIVERRUN_TEST_DIR").map_or_else(std::env::temp_dir, PathBuf::from);
+    std::fs::create_dir_all(&path).expect("the directory for tests can be created");
+    path
+}
+
+/// Runs a test body on one shard of the real kernel, with [`launch_options`] and an empty directory
+/// below [`directory`].
 ///
 /// Panics if the body panics or the shard cannot start.
 pub fn on_uring<M, F>(name: &'static str, body: M)
@@ -93,9 +185,7 @@ where
     M: Fn(PathBuf) -> F + Clone + Send + 'static,
     F: Future<Output = ()> + 'static,
 {
-    let base = std::env::var_os("RIVERRUN_TEST_DIR").map_or_else(std::env::temp_dir, PathBuf::from);
-    let dir = std::fs::create_dir_all(&base)
-        .and_then(|()| tempfile::TempDir::with_prefix_in(format!("riverrun-{name}-"), &base))
+    let dir = tempfile::TempDir::with_prefix_in(format!("riverrun-{name}-"), directory())
         .expect("a temporary directory can be created");
     let path = dir.path().to_owned();
     let main = move |_mesh: crate::Mesh<(), ()>| body(path.clone());

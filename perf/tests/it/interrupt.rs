@@ -27,8 +27,8 @@ fn interrupted_in(name: &str, config: &str) {
     let started = started.trim().to_owned();
     let id = comparison.id().to_string();
     assert!(
-        Command::new("kill")
-            .args(["-INT", &id])
+        Command::new("sh")
+            .args(["-c", "kill -INT $0", &id])
             .status()
             .unwrap()
             .success()

@@ -36,6 +36,7 @@
 mod arena;
 mod background;
 mod buffer;
+mod cache_probe;
 mod cgroup;
 mod clock;
 mod cold_limits;
@@ -68,6 +69,8 @@ mod read_ahead;
 mod reclaim;
 mod residency;
 mod ring_probe;
+#[cfg(any(test, feature = "sim"))]
+mod seccomp;
 mod send_file;
 mod shard;
 mod slice;
@@ -87,6 +90,7 @@ mod tests;
 
 pub(crate) use background::{BackgroundThreads, in_background};
 pub(crate) use buffer::{AlignedBuffer, ReadBuffer};
+pub(crate) use cache_probe::probe_page_cache;
 pub(crate) use cgroup::{memory_limit, throttled_time};
 pub(crate) use clock::{boot_id, fill_random, now, wall_clock};
 pub(crate) use context::{
@@ -104,6 +108,8 @@ pub(crate) use file::{File, FileReader};
 pub(crate) use mesh::{Mesh, Reply, Responder};
 pub(crate) use pool::{Lease, Pool};
 pub(crate) use preflight::{direct_io, preflight, raise_limits};
+#[cfg(any(test, feature = "sim"))]
+pub(crate) use seccomp::deny_syscall;
 pub(crate) use shard::launch;
 pub(crate) use supervisor::Supervisor;
 pub(crate) use sys::{block_signals, register_memory_barrier};

@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn this_machine_passes_and_nothing_is_left_behind() {
         let dir = tempfile::tempdir().unwrap();
-        let checks = preflight(Some(IoBackend::Uring));
+        let checks = preflight(crate::testing::launch_options().io_backend);
         assert!(checks.iter().all(Check::is_ok), "{checks:#?}");
         assert!(matches!(direct_io(dir.path()), Outcome::Ok { .. }));
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);

@@ -142,7 +142,7 @@ mod tests {
 
     use super::*;
     use crate::OpenMode;
-    use crate::testing::on_uring;
+    use crate::testing::{DEADLINE, on_uring};
     use crate::uring::tests::support::alone;
 
     const SIZE: usize = 5 << 20;
@@ -170,7 +170,7 @@ mod tests {
                 crate::sleep(PAUSE_MIN).await;
             }
         };
-        let in_time = crate::timeout(Duration::from_mins(1), emptied).await;
+        let in_time = crate::timeout(DEADLINE, emptied).await;
         in_time.expect("the file is truncated");
     }
 

@@ -224,7 +224,7 @@ mod tests {
             let mut response = Vec::new();
             client.read_to_end(&mut response).map(|_| response)
         });
-        assert!(!ports.serve(Duration::from_mins(1)).is_zero());
+        assert!(!ports.serve(crate::testing::DEADLINE).is_zero());
         reading.join().unwrap().unwrap()
     }
 

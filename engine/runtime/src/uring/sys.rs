@@ -296,39 +296,6 @@ pub(super) struct CacheStat {
 /// The system call number, which is the same on all architectures.
 pub(super) const SYS_CACHESTAT: libc::c_long = 451;
 
-/// Installs a seccomp filter, as a service manager might, that fails one system call with `EPERM`
-/// on this thread and on threads that it starts.
-#[cfg(test)]
-pub(super) fn deny_syscall(call: libc::c_long) {
-    let step = |code: u32, k: u32, jf: u8| libc::sock_filter {
-        code: u16::try_from(code).unwrap(),
-        jt: 0,
-        jf,
-        k,
-    };
-    let mut steps = [
-        step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
-        step(libc::BPF_JMP | libc::BPF_JEQ, call.try_into().unwrap(), 1),
-        step(
-            libc::BPF_RET,
-            libc::SECCOMP_RET_ERRNO | libc::EPERM.cast_unsigned(),
-            0,
-        ),
-        step(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0),
-    ];
-    let program = libc::sock_fprog {
-        len: 4,
-        filter: steps.as_mut_ptr(),
-    };
-    // SAFETY: no pointers are passed.
-    let result = unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_u64, 0_u64, 0_u64, 0_u64) };
-    check(result.into()).unwrap();
-    let mode = u64::from(libc::SECCOMP_MODE_FILTER);
-    // SAFETY: `program` and its instructions are valid for reads during the call.
-    let result = unsafe { libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const program) };
-    check(result.into()).unwrap();
-}
-
 /// Counts the pages of a file range that are in the page cache.
 ///
 /// Fails with `ENOSYS` before Linux 6.5, with `EPERM` under most seccomp filters, and with

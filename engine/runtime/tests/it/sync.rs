@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use runtime::testing::time_limit;
 use runtime::{
     Closed, Dropped, LocalQueue, Queue, Semaphore, TaskGroup, TryPushError, Watch, both_backends,
     oneshot, sleep, spawn, timeout, yield_if_due,
@@ -109,7 +110,7 @@ both_backends!(a_cancelled_pop_passes_its_wake_up_on, |_dir| async {
     // The push wakes the first consumer, which is cancelled before it can run.
     queue.try_push(9).unwrap();
     drop(first);
-    let taken = timeout(Duration::from_secs(10), second).await;
+    let taken = timeout(time_limit(Duration::from_secs(10)), second).await;
     assert_eq!(taken, Ok(Some(9)));
 });
 
@@ -152,7 +153,9 @@ both_backends!(a_cancelled_waiter_releases_its_permits, |_dir| async {
     // The permits are granted to the first waiter, which is cancelled before it can run.
     drop(held);
     drop(large);
-    timeout(Duration::from_secs(10), small).await.unwrap();
+    timeout(time_limit(Duration::from_secs(10)), small)
+        .await
+        .unwrap();
     assert_eq!(semaphore.available(), 4);
     let mut permit = semaphore.try_acquire(3).unwrap();
     permit.shrink_to(1);

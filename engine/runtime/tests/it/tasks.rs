@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use runtime::testing::time_limit;
 use runtime::{
     BlockingWork, Either, Elapsed, Queue, TaskGroup, both_backends, join_all, now, offload, race,
     random_bytes, random_u64, sleep, sleep_until, spawn, timeout, wall_clock, yield_if_due,
@@ -53,7 +54,7 @@ both_backends!(a_sleep_never_ends_early, |_dir| async {
     assert!(woken.since(start) >= SHORT);
     sleep_until(start).await;
     assert!(
-        now().since(woken) < LONG,
+        now().since(woken) < time_limit(LONG),
         "a past deadline returns immediately"
     );
 });
@@ -81,7 +82,10 @@ both_backends!(a_long_turn_that_yields_lets_others_run, |_dir| async {
     });
     let start = now();
     while !stop.get() {
-        assert!(now().since(start) < LONG, "the other task never ran");
+        assert!(
+            now().since(start) < time_limit(LONG),
+            "the other task never ran"
+        );
         yield_if_due().await;
     }
     stopper.await;

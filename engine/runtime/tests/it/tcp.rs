@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use runtime::testing::time_limit;
 use runtime::{
     AlignedBuffer, Chunk, ChunkWriter, Connection, File, FrameReader, Listener, OpenMode, Queue,
     bind_retrying, both_backends, connect, sleep, spawn, timeout,
@@ -105,7 +106,11 @@ both_backends!(many_small_frames_are_split_in_order, |_dir| async {
     for number in 0..5000_u32 {
         let ready = reader.has_frame();
         together += u32::from(ready);
-        let wait = if ready { Duration::ZERO } else { TIMEOUT };
+        let wait = if ready {
+            Duration::ZERO
+        } else {
+            time_limit(TIMEOUT)
+        };
         let received = timeout(wait, reader.frame(ByteCount(4))).await.unwrap();
         assert_eq!(received.unwrap().unwrap()[..], number.to_be_bytes());
     }
@@ -126,7 +131,7 @@ both_backends!(an_invalid_length_is_rejected_immediately, |_dir| async {
         writer.queue(raw(length));
         writer.flush().await.unwrap();
         // The frame's body is never sent.
-        let refused = timeout(TIMEOUT, reader.frame(ByteCount(1024)))
+        let refused = timeout(time_limit(TIMEOUT), reader.frame(ByteCount(1024)))
             .await
             .unwrap();
         assert_eq!(refused.unwrap_err().kind(), ErrorKind::InvalidData);
@@ -172,10 +177,17 @@ both_backends!(a_dropped_connection_is_aborted, |_dir| async {
     let (connecting, accepting) = pair().await;
     let (mut reader, mut writer) = accepting.split();
     drop(connecting);
-    let ended = timeout(TIMEOUT, reader.frame(FRAME_MAX)).await.unwrap();
+    let ended = timeout(time_limit(TIMEOUT), reader.frame(FRAME_MAX))
+        .await
+        .unwrap();
     assert_eq!(ended.unwrap_err().kind(), ErrorKind::ConnectionReset);
     writer.queue(frame(&pattern(1_000_000)));
-    assert!(timeout(TIMEOUT, writer.flush()).await.unwrap().is_err());
+    assert!(
+        timeout(time_limit(TIMEOUT), writer.flush())
+            .await
+            .unwrap()
+            .is_err()
+    );
 });
 
 both_backends!(a_stalled_reader_blocks_the_writer, |_dir| async {
@@ -272,7 +284,7 @@ both_backends!(a_file_range_past_the_end_is_an_error, |dir| async move {
         position: 4000,
         length: 200,
     });
-    let ended = timeout(TIMEOUT, writer.flush()).await.unwrap();
+    let ended = timeout(time_limit(TIMEOUT), writer.flush()).await.unwrap();
     assert_eq!(ended.unwrap_err().kind(), ErrorKind::UnexpectedEof);
     file.close().await.unwrap();
 });

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use record::{Batch, Compression};
 use runtime::both_backends;
+use runtime::testing::time_limit;
 use storage::{
     CompactionLimits, Compactor, CopyError, FirstBatch, FoundBatches, Log, ReadLimits, StoreOptions,
 };
@@ -227,7 +228,7 @@ both_backends!(
                     runtime::sleep(Duration::from_millis(1)).await;
                 }
             };
-            runtime::timeout(Duration::from_secs(30), fits)
+            runtime::timeout(time_limit(Duration::from_secs(30)), fits)
                 .await
                 .unwrap();
         };

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use runtime::testing::time_limit;
 use runtime::{Queue, TaskGroup, both_backends};
 use storage::{FirstBatch, ReadError, ReadLimits, Shutdown, StoreOptions};
 use types::{ByteCount, Offset};
@@ -138,7 +139,10 @@ both_backends!(
                 }
             });
         }
-        let written = runtime::timeout(Duration::from_mins(1), Box::pin(writers.join_all()));
+        let written = runtime::timeout(
+            time_limit(Duration::from_mins(1)),
+            Box::pin(writers.join_all()),
+        );
         written.await.unwrap();
         node.close().await;
     }

@@ -76,6 +76,10 @@ pub(crate) fn assert_damaged(read: &Result<ReadResult, ReadError>) {
 both_backends!(
     batches_are_trusted_only_while_they_are_cached,
     |dir| async move {
+        let is_simulated = runtime::io_backend().is_none();
+        if !is_simulated && !runtime::testing::shows_page_cache(&dir) {
+            return;
+        }
         let node = written(&dir).await;
         let log = node.log(0);
         let memory = ByteCount::mib(1);

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use runtime::testing::time_limit;
 use runtime::{Chunk, both_backends};
 use storage::{FirstBatch, Log, LogConfig, ReadLimits, StoreOptions};
 use types::{ByteCount, TimestampMs};
@@ -162,7 +163,7 @@ both_backends!(
                 runtime::sleep(Duration::from_millis(10)).await;
             }
         };
-        runtime::timeout(Duration::from_secs(30), settled)
+        runtime::timeout(time_limit(Duration::from_secs(30)), settled)
             .await
             .unwrap();
         node.kill();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use record::Producer;
 use runtime::both_backends;
+use runtime::testing::time_limit;
 use storage::StoreOptions;
 use types::{ByteCount, ProducerEpoch, ProducerId, Sequence};
 
@@ -28,7 +29,7 @@ async fn wait_for_size(path: &Path, size_min: usize) {
             runtime::sleep(Duration::from_millis(5)).await;
         }
     };
-    let waited = runtime::timeout(Duration::from_secs(20), has_grown).await;
+    let waited = runtime::timeout(time_limit(Duration::from_secs(20)), has_grown).await;
     assert!(waited.is_ok(), "{} did not grow", path.display());
 }
 

@@ -195,7 +195,11 @@ impl reqsign_core::HttpSend for Scripted {
         _: Request<Bytes>,
     ) -> impl Future<Output = reqsign_core::Result<Response<Bytes>>> + Send {
         self.0.send(()).unwrap();
-        let next = self.1.lock().unwrap().recv_timeout(Duration::from_mins(1));
+        let next = self
+            .1
+            .lock()
+            .unwrap()
+            .recv_timeout(runtime::testing::DEADLINE);
         let (status, body) = next.unwrap();
         let response = Response::builder().status(status).body(body.into());
         std::future::ready(Ok(response.unwrap()))

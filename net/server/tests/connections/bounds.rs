@@ -137,6 +137,12 @@ runtime::both_backends!(
                 .await;
             clients.push(client);
         }
+        within(async {
+            while host.server.metrics().memory_held == ByteCount::ZERO {
+                runtime::sleep(Duration::from_millis(1)).await;
+            }
+        })
+        .await;
         runtime::sleep(SETTLED).await;
         assert_eq!(host.server.metrics().memory_held, ByteCount::mib(90));
         host.assert_serves_others().await;

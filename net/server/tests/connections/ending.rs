@@ -144,7 +144,9 @@ runtime::both_backends!(
         within(host.service.calls.wait_until(|&calls| calls == 2)).await;
         let server = Rc::clone(&host.server);
         let stopping = runtime::spawn(Queue::Latency, async move {
-            server.shutdown(Duration::from_secs(10)).await;
+            server
+                .shutdown(runtime::testing::time_limit(Duration::from_secs(10)))
+                .await;
         });
         idle.assert_closed().await;
         client.send(&[request(1, b"nunread")]).await;

@@ -54,7 +54,7 @@ runtime::both_backends!(
         let mut client = host.client().await;
         let burst = [
             request(0, b"l\x01owed"),
-            muting(1, b'm', Duration::from_secs(15)),
+            muting(1, b'm', Duration::from_mins(1)),
             request(2, b"nunread"),
         ];
         client.send(&burst).await;
@@ -73,7 +73,7 @@ runtime::both_backends!(
         let host = Host::start(ServerOptions::default());
         let mut client = host.client().await;
         client
-            .send(&[muting(0, b'M', Duration::from_secs(15))])
+            .send(&[muting(0, b'M', Duration::from_mins(1))])
             .await;
         within(host.service.calls.wait_until(|&calls| calls == 1)).await;
         // Let the reading half start waiting for the next frame before the mute begins.
@@ -130,7 +130,7 @@ runtime::both_backends!(shutdown_does_not_wait_for_the_mute, |_dir| async move {
         .await;
     assert_eq!(client.response().await.0, 0);
     runtime::sleep(SETTLED).await;
-    let grace_period = Duration::from_secs(10);
+    let grace_period = runtime::testing::time_limit(Duration::from_secs(10));
     let begun = runtime::now();
     within(host.server.shutdown(grace_period)).await;
     assert!(runtime::now().since(begun) < grace_period);

@@ -39,7 +39,7 @@ use types::{ByteCount, ErrorCode, Principal, ShardId};
 
 pub(crate) const METADATA: i16 = 3;
 
-/// A wait that takes this long fails the test.
+/// A wait that takes this long in the simulator fails the test.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The server timeout for tests that wait for one to expire. It is long enough that a stalled
@@ -419,9 +419,9 @@ pub(crate) fn framed(header: &[u8], body: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// Awaits `future`, and panics if it takes longer than [`TEST_TIMEOUT`].
+/// Awaits `future`, and panics if it hangs, or takes longer than [`TEST_TIMEOUT`] in the simulator.
 pub(crate) async fn within<F: Future>(future: F) -> F::Output {
-    runtime::timeout(TEST_TIMEOUT, future)
+    runtime::timeout(runtime::testing::time_limit(TEST_TIMEOUT), future)
         .await
         .expect("the test timed out")
 }

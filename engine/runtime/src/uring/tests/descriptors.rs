@@ -4,6 +4,7 @@
 use std::cell::Cell;
 use std::fs;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::super::cold_limits;
@@ -98,6 +99,7 @@ fn open_waits_for_a_descriptor_and_reports_the_shortage() {
 #[test]
 fn shards_and_files_stay_within_their_descriptor_counts() {
     const SHARDS: usize = 3;
+    static IS_COUNTED: AtomicBool = AtomicBool::new(false);
     if !is_child() {
         let name =
             "uring::tests::descriptors::shards_and_files_stay_within_their_descriptor_counts";
@@ -109,7 +111,10 @@ fn shards_and_files_stay_within_their_descriptor_counts() {
     let before = count();
     on_shards(SHARDS, move |mesh: Mesh<(), ()>| async move {
         if mesh.id().0 > 0 {
-            crate::sleep(Duration::from_millis(500)).await;
+            // A shard that ends would close its descriptors while they are counted.
+            while !IS_COUNTED.load(Ordering::Relaxed) {
+                crate::sleep(Duration::from_millis(10)).await;
+            }
             return;
         }
         crate::sleep(Duration::from_millis(100)).await;
@@ -123,6 +128,7 @@ fn shards_and_files_stay_within_their_descriptor_counts() {
             .await
             .unwrap();
         assert_eq!(count() - before, FILE_DESCRIPTORS);
+        IS_COUNTED.store(true, Ordering::Relaxed);
         file.close().await.unwrap();
     })
     .unwrap();

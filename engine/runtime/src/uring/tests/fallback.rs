@@ -9,8 +9,9 @@ use super::super::direct::open_direct;
 use super::super::disk::Driver;
 use super::super::disk_threads::Pools;
 use super::super::file_threads::Pool;
-use super::super::{context, disk_threads, sys};
+use super::super::{context, deny_syscall, disk_threads, sys};
 use super::support::{any_port, in_child, is_child, on_backend, on_shard, pattern, write_pattern};
+use crate::testing::{DEADLINE, has_io_uring};
 use crate::{
     AlignedBuffer, Chunk, Either, IoBackend, LaunchError, LaunchOptions, Mesh, Outcome, Transferred,
 };
@@ -53,7 +54,7 @@ fn assert_refused(reason: &str) {
 fn with_denied(call: libc::c_long, body: impl FnOnce() + Send) {
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            sys::deny_syscall(call);
+            deny_syscall(call, libc::EPERM);
             body();
         });
     });
@@ -61,9 +62,11 @@ fn with_denied(call: libc::c_long, body: impl FnOnce() + Send) {
 
 #[test]
 fn io_uring_is_the_default_and_threads_can_be_chosen() {
-    assert_eq!(backend_of(None).unwrap(), IoBackend::Uring);
     let threads = IoBackend::Threads;
     assert_eq!(backend_of(Some(threads)).unwrap(), threads);
+    if has_io_uring() {
+        assert_eq!(backend_of(None).unwrap(), IoBackend::Uring);
+    }
 }
 
 #[test]
@@ -73,6 +76,10 @@ fn a_refusal_of_any_call_of_io_uring_causes_the_fallback() {
         (libc::SYS_io_uring_enter, "io_uring_enter failed"),
         (libc::SYS_io_uring_register, "io_uring_register failed"),
     ] {
+        // The later calls are only made if the first one succeeds.
+        if call != libc::SYS_io_uring_setup && !has_io_uring() {
+            return;
+        }
         with_denied(call, || {
             assert_refused(name);
             let is_warning = |check: &crate::Check| matches!(&check.outcome, Outcome::Warning { detail } if detail.contains(name));
@@ -87,6 +94,10 @@ fn a_refusal_of_any_call_of_io_uring_causes_the_fallback() {
 /// cannot be looked up, which only glommio needs to do.
 #[test]
 fn a_failure_after_the_probe_causes_the_fallback() {
+    if !has_io_uring() {
+        return;
+    }
+
     let options = LaunchOptions {
         cpus: crate::allowed_cpus().unwrap(),
         pinning: crate::Pinning::Pinned,
@@ -102,6 +113,10 @@ fn a_failure_after_the_probe_causes_the_fallback() {
 
 #[test]
 fn a_low_limit_on_locked_memory_causes_the_fallback() {
+    if !has_io_uring() {
+        return;
+    }
+
     if !is_child() {
         let name = "uring::tests::fallback::a_low_limit_on_locked_memory_causes_the_fallback";
         let output = in_child(name, |_| ());
@@ -136,7 +151,7 @@ fn blocked_disk_threads_of_one_directory_delay_nothing_else() {
             crate::sync_dir(&hung).await.unwrap();
             crate::offload(|| ()).await;
         };
-        let others = crate::timeout(Duration::from_secs(20), Box::pin(others));
+        let others = crate::timeout(DEADLINE, Box::pin(others));
         let first = crate::race(&mut write, others).await;
         assert!(matches!(first, Either::Right(Ok(()))));
         drop(releases);
@@ -155,7 +170,7 @@ fn blocked_reads_delay_no_write_in_their_directory() {
             let file = write_pattern(&dir.join("written"), 8192).await;
             file.sync_data().await.unwrap();
         };
-        let write = crate::timeout(Duration::from_secs(20), Box::pin(write));
+        let write = crate::timeout(DEADLINE, Box::pin(write));
         let first = crate::race(&mut read, write).await;
         assert!(matches!(first, Either::Right(Ok(()))));
         drop(releases);
@@ -185,13 +200,13 @@ fn without_epoll_pwait2_timers_and_events_still_wake_the_shard() {
             let (began, nap) = (crate::now(), Duration::from_micros(300));
             crate::sleep(nap).await;
             assert!(crate::now().since(began) >= nap);
-            // With only the watchdog's wake-ups, these would take minutes.
+            // With only the watchdog's wake-ups, these would outlast the deadline.
             let file = write_pattern(&dir.join("file"), 4096).await;
-            for _ in 0..100 {
+            for _ in 0..300 {
                 file.read_at(0, 4096).await.unwrap();
                 crate::sleep(nap).await;
             }
-            assert!(crate::now().since(began) < Duration::from_secs(30));
+            assert!(crate::now().since(began) < DEADLINE);
         });
     });
 }
@@ -205,7 +220,7 @@ fn without_the_kernels_byte_counters_a_connection_still_shows_progress() {
         let mut client = connection.split();
         let accepted = listener.accept().await.unwrap();
         let mut server = accepted.into_connection().unwrap().split();
-        sys::deny_syscall(libc::SYS_getsockopt);
+        deny_syscall(libc::SYS_getsockopt, libc::EPERM);
         assert_eq!(traffic.now(), Transferred::default());
         for (writer, len) in [(&mut client.1, 3), (&mut server.1, 5)] {
             writer.queue(Chunk::Memory(vec![0; len].into()));

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::super::{disk_ring, sys};
 use super::support::{in_child, is_child, on_backend, on_shard, pattern, write_pattern};
+use crate::testing::{DEADLINE, has_io_uring};
 use crate::{AlignedBuffer, File, IoBackend, OpenMode};
 
 /// With glommio's own ring, this fails with `EOPNOTSUPP` on ext4 and XFS. glommio probes the empty
@@ -208,6 +209,10 @@ fn an_oversized_allocation_fails_with_a_specific_error() {
 /// The default limit allows only two concurrent syncs. Querying the limit shows that it was raised.
 #[test]
 fn the_io_uring_worker_limit_is_raised() {
+    if !has_io_uring() {
+        return;
+    }
+
     on_backend(IoBackend::Uring, |_| async move {
         let rings = disk_ring::ring_descriptors();
         assert!(rings.len() >= 3, "glommio has three rings: {rings:?}");
@@ -308,7 +313,7 @@ fn blocked_operations_in_one_directory_delay_nothing_else() {
             assert!(crate::exists(&dir).await.unwrap());
             crate::offload(|| ()).await;
         };
-        let others = crate::timeout(Duration::from_secs(20), Box::pin(others));
+        let others = crate::timeout(DEADLINE, Box::pin(others));
         let first = crate::race(crate::join_all(blocked.collect()), others).await;
         let _writer = std::fs::File::options().read(true).write(true).open(&pipe);
         assert!(matches!(first, crate::Either::Right(Ok(()))));

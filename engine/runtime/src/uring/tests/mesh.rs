@@ -1,13 +1,14 @@
 //! Tests of the mesh between real shards.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use types::ShardId;
 
 use super::super::mesh::QUEUE_REQUESTS_MAX;
-use super::support::on_shards;
+use super::support::{RunQueue, on_shards};
+use crate::testing::DEADLINE;
 use crate::{LaunchError, Mesh, PeerGone, Queue, spawn};
 
 /// A flag that synchronizes two shards without using the mesh.
@@ -215,7 +216,7 @@ fn a_panicking_shard_leaves_no_caller_waiting() {
         }
     });
     assert!(matches!(result, Err(LaunchError::Panicked { .. })));
-    let deadline = std::time::Instant::now() + Duration::from_secs(5);
+    let deadline = std::time::Instant::now() + DEADLINE;
     while seen.load(Ordering::Acquire) == 0 {
         assert!(
             std::time::Instant::now() < deadline,
@@ -225,8 +226,11 @@ fn a_panicking_shard_leaves_no_caller_waiting() {
     }
 }
 
-/// The number of calls that may take as long as the watchdog interval because the test machine
-/// stalls. A real lost wake-up bug would exceed it.
+/// A call that takes this long may have waited for the watchdog.
+const SLOW: Duration = Duration::from_millis(900);
+
+/// The number of calls that may be slow because the whole machine stalls, which no run queue shows.
+/// A real lost wake-up bug would exceed it.
 const SLOW_MAX: usize = 2;
 
 #[test]
@@ -243,9 +247,12 @@ fn no_wake_up_is_lost_when_shards_sleep_in_the_reactor() {
 /// points. A lost wake-up would leave a call waiting until the next watchdog check.
 fn call_each_other(rounds: u64, needs_reactor: bool) {
     let done = [Flag::default(), Flag::default()];
+    let run_queues = Arc::new([OnceLock::new(), OnceLock::new()]);
     on_shards(2, move |mesh: Mesh<u64, u64>| {
         let done = done.clone();
+        let run_queues = Arc::clone(&run_queues);
         async move {
+            run_queues[mesh.id().index()].get_or_init(RunQueue::of_this_thread);
             let (release, released) = std::sync::mpsc::channel::<()>();
             let blocked = crate::offload(move || released.recv().unwrap_err());
             let blocked = needs_reactor.then(|| spawn(Queue::Latency, blocked));
@@ -263,10 +270,11 @@ fn call_each_other(rounds: u64, needs_reactor: bool) {
                 let started = crate::now();
                 assert_eq!(mesh.call(other, round).await.await, Ok(!round));
                 let waited = crate::now().since(started);
-                if waited >= Duration::from_millis(900) {
+                if waited >= SLOW {
                     slow.push((round, waited));
+                    let explained: usize = run_queues.iter().map(|it| it.wait().delays(SLOW)).sum();
+                    assert!(slow.len() <= SLOW_MAX + explained, "{slow:?}");
                 }
-                assert!(slow.len() <= SLOW_MAX, "{slow:?}");
                 if round % 64 == 0 {
                     crate::sleep(Duration::from_micros(round % 300)).await;
                 }

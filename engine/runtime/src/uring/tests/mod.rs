@@ -1,5 +1,5 @@
-//! Regression tests for this backend's workarounds of glommio and kernel behaviour. With
-//! `RIVERRUN_IO_BACKEND=threads`, they run without io_uring.
+//! Regression tests for this backend's workarounds of glommio and kernel behaviour. They choose
+//! between io_uring and threads as a node does, except those that test one of the two.
 
 mod descriptors;
 mod fallback;

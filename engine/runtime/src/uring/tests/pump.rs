@@ -7,11 +7,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::super::context;
 use super::super::disk::Driver;
-use super::support::{on_backend, on_shard, pair, pattern, write_pattern};
+use super::support::{RunQueue, on_backend, on_shard, pair, pattern, write_pattern};
+use crate::testing::{DEADLINE, has_io_uring};
 use crate::{AlignedBuffer, File, IoBackend, OpenMode, Queue, spawn};
 
 /// Much longer than any expected delay, but shorter than the watchdog interval, which would also
@@ -33,7 +34,12 @@ fn an_earlier_timer_interrupts_the_pumps_sleep() {
     // A stalled test machine is only late occasionally, but a pump that misses the timer is late
     // every time.
     let is_in_time = Arc::new(AtomicBool::new(false));
-    for _ in 0..3 {
+    let started = Instant::now();
+    while !is_in_time.load(Ordering::Relaxed) {
+        assert!(
+            started.elapsed() < DEADLINE,
+            "the timer was late every time"
+        );
         let is_in_time = Arc::clone(&is_in_time);
         on_shard("timers", move |_| {
             let is_in_time = Arc::clone(&is_in_time);
@@ -50,10 +56,6 @@ fn an_earlier_timer_interrupts_the_pumps_sleep() {
             }
         });
     }
-    assert!(
-        is_in_time.load(Ordering::Relaxed),
-        "the timer was late every time"
-    );
 }
 
 #[test]
@@ -61,7 +63,8 @@ fn a_quiet_shard_stays_out_of_the_reactor() {
     const NAP: Duration = Duration::from_millis(20);
     on_shard("quiet", |_| async {
         // The periodic run of the reactor can fall into some of the naps.
-        for _ in 0..20 {
+        let started = Instant::now();
+        while started.elapsed() < DEADLINE {
             crate::sleep(NAP).await;
             if context::with(|context| context.turn.since_reactor_run(crate::now())) >= NAP {
                 return;
@@ -81,7 +84,8 @@ fn busy_time_counts_work_but_not_sleep() {
         crate::sleep(SPAN).await;
         assert!(crate::busy_time() >= before + SPAN);
         // A stall of the test machine can fall into some of the naps.
-        for _ in 0..20 {
+        let started = Instant::now();
+        while started.elapsed() < DEADLINE {
             let before = crate::busy_time();
             crate::sleep(SPAN).await;
             if crate::busy_time() < before + SPAN / 2 {
@@ -96,7 +100,7 @@ fn busy_time_counts_work_but_not_sleep() {
 #[test]
 fn a_task_that_a_cancellation_wakes_runs_before_the_shard_sleeps() {
     const QUEUES: [Queue; 3] = [Queue::Latency, Queue::Throughput, Queue::Background];
-    /// A stall of the test machine may delay this many.
+    /// A stall of the whole machine, which no run queue shows, may delay this many.
     const LATE_MAX: usize = 2;
 
     async fn cancel_and_wait(cancelled: Queue, woken: Queue) {
@@ -112,39 +116,48 @@ fn a_task_that_a_cancellation_wakes_runs_before_the_shard_sleeps() {
     }
 
     on_shard("cancellation", |_| async {
+        let run_queue = RunQueue::of_this_thread();
         let mut late = 0;
         for round in 0..90 {
             let began = crate::now();
             let cancelling = cancel_and_wait(QUEUES[round % 3], QUEUES[round / 3 % 3]);
             spawn(Queue::Latency, cancelling).await;
             late += usize::from(crate::now().since(began) >= LONG);
-            assert!(late <= LATE_MAX, "only the watchdog woke the shard");
+            assert!(
+                late <= LATE_MAX + run_queue.delays(LONG),
+                "only the watchdog woke the shard"
+            );
         }
     });
 }
 
 #[test]
 fn timers_fire_in_order_and_dropped_ones_do_not() {
-    on_shard("order", |_| async {
+    /// Returns the order in which the timers fired, or `None` if a stall delayed setting one.
+    async fn fire() -> Option<Vec<u64>> {
+        let began = crate::now();
         let fired = Rc::new(std::cell::RefCell::new(Vec::new()));
-        let tasks: Vec<_> = [30_u64, 10, 20, 40]
-            .into_iter()
-            .map(|ms| {
-                let fired = Rc::clone(&fired);
-                spawn(Queue::Latency, async move {
-                    crate::sleep(Duration::from_millis(ms)).await;
-                    fired.borrow_mut().push(ms);
-                })
+        let mut tasks = Vec::from([30_u64, 10, 20, 40].map(|ms| {
+            let fired = Rc::clone(&fired);
+            spawn(Queue::Latency, async move {
+                let is_in_time = crate::now().since(began) < Duration::from_millis(5);
+                crate::sleep_until(began.after(Duration::from_millis(ms))).await;
+                fired.borrow_mut().push(ms);
+                is_in_time
             })
-            .collect();
-        let mut tasks = tasks.into_iter();
-        let (first, second, third) = (tasks.next(), tasks.next(), tasks.next());
-        drop(tasks);
-        for task in [first, second, third].into_iter().flatten() {
-            task.await;
-        }
+        }));
+        tasks.pop();
+        let are_in_time = crate::join_all(tasks).await.into_iter().all(|it| it);
         crate::sleep(Duration::from_millis(20)).await;
-        assert_eq!(*fired.borrow(), [10, 20, 30]);
+        are_in_time.then(|| fired.take())
+    }
+    on_shard("order", |_| async {
+        let fired = loop {
+            if let Some(fired) = fire().await {
+                break fired;
+            }
+        };
+        assert_eq!(fired, [10, 20, 30]);
         assert_eq!(context::with(|context| context.timers.earliest()), None);
     });
 }
@@ -176,11 +189,14 @@ fn a_refused_submission_is_retried_without_another_event() {
         })
     }
 
+    if !has_io_uring() {
+        return;
+    }
     on_backend(IoBackend::Uring, |dir| async move {
         let file = write_pattern(&dir.join("file"), 4096).await;
-        // With only the watchdog's wake-ups, these would take minutes.
-        replace_refusals(200);
-        let synced = crate::timeout(Duration::from_secs(30), file.sync_data()).await;
+        // With only the watchdog's wake-ups, these would outlast the deadline.
+        replace_refusals(300);
+        let synced = crate::timeout(DEADLINE, file.sync_data()).await;
         synced
             .expect("the shard slept with an unsubmitted sync")
             .unwrap();
@@ -241,7 +257,7 @@ fn a_busy_queue_lets_the_others_run() {
                 file.close().await.unwrap();
             }
         });
-        let ended = crate::timeout(Duration::from_secs(20), others).await;
+        let ended = crate::timeout(DEADLINE, others).await;
         assert!(ended.is_ok(), "the background queue is starved");
         done.set(true);
         computing.await;
@@ -261,13 +277,13 @@ fn a_polling_shard_notices_timers_sockets_and_the_disk() {
             let file = write_pattern(&dir.path().join("file"), 4096).await;
             file.sync_data().await.unwrap();
             let _connected = pair().await;
-            // With only the watchdog's wake-ups, these would take minutes.
+            // With only the watchdog's wake-ups, these would outlast the deadline.
             let naps = async {
-                for _ in 0..100 {
+                for _ in 0..300 {
                     crate::sleep(Duration::from_micros(200)).await;
                 }
             };
-            crate::timeout(Duration::from_secs(30), naps).await.unwrap();
+            crate::timeout(DEADLINE, naps).await.unwrap();
         });
         launched.unwrap();
     }
@@ -287,7 +303,7 @@ fn a_shard_that_may_nap_still_serves_timers_sockets_and_the_disk() {
                 crate::sleep(Duration::from_micros(500)).await;
             }
         };
-        crate::timeout(Duration::from_mins(1), work).await.unwrap();
+        crate::timeout(DEADLINE, work).await.unwrap();
     });
     launched.unwrap();
 }

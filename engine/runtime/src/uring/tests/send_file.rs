@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use super::super::cold_limits::{COLD_READ_SIZE, LARGE_READ_SIZE};
 use super::super::file_threads::LongJob;
-use super::super::{context, read_ahead, residency, send_file, sys, tcp};
-use super::support::{Pair, any_port, on_shard, pair, pattern};
+use super::super::{context, deny_syscall, read_ahead, residency, send_file, sys, tcp};
+use super::support::{Pair, any_port, on_page_cache, on_shard, pair, pattern};
 use crate::chunk::SendQueue;
 use crate::file::FileReaderBackend;
+use crate::testing::{DEADLINE, directory, shows_page_cache};
 use crate::{AlignedBuffer, Caching, Chunk, File, FileReader, FrameReader, Listener, OpenMode};
 use bytes::Bytes;
 
@@ -128,7 +129,7 @@ async fn sends_the_range(reader: &FileReader, position: u64, length: u64) {
 
 #[test]
 fn a_cold_range_arrives_whole_and_leaves_the_page_cache_alone() {
-    on_shard("cold_range", |dir| async move {
+    on_page_cache("cold_range", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
         let reader = file.reader();
         let length = u64::try_from(FILE_SIZE).unwrap() - 777;
@@ -144,7 +145,7 @@ fn a_cold_range_arrives_whole_and_leaves_the_page_cache_alone() {
 
 #[test]
 fn a_hot_range_is_read_into_the_page_cache() {
-    on_shard("read_often", |dir| async move {
+    on_page_cache("read_often", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
         let reader = file.reader();
         let length = u64::try_from(FILE_SIZE).unwrap();
@@ -165,7 +166,7 @@ fn a_hot_range_is_read_into_the_page_cache() {
 
 #[test]
 fn a_piece_that_is_evicted_during_its_fill_is_not_read_by_the_shard() {
-    on_shard("evicted_fill", |dir| async move {
+    on_page_cache("evicted_fill", |dir| async move {
         let (file, length) = (cold_file(&dir.join("file")).await, 1024 * 1024);
         let reader = file.reader();
         for _ in 0..3 {
@@ -201,7 +202,7 @@ fn a_piece_that_is_evicted_during_its_fill_is_not_read_by_the_shard() {
 
 #[test]
 fn only_the_range_being_filled_counts_as_not_resident() {
-    on_shard("filling", |dir| async move {
+    on_page_cache("filling", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
         let reader = file.reader();
         let reader = uring(&reader);
@@ -219,7 +220,7 @@ fn only_the_range_being_filled_counts_as_not_resident() {
 
 #[test]
 fn read_ahead_stays_within_its_extent_and_does_not_continue_on_the_shard() {
-    on_shard("read_ahead", |dir| async move {
+    on_page_cache("read_ahead", |dir| async move {
         let file = sparse_file(&dir.join("file"), 2 * read_ahead::EXTENT_SIZE).await;
         let reader = file.reader();
         assume_quiet(true);
@@ -253,7 +254,7 @@ fn read_ahead_stays_within_its_extent_and_does_not_continue_on_the_shard() {
 
 #[test]
 fn read_ahead_ends_when_its_barrier_is_evicted() {
-    on_shard("evicted_barrier", |dir| async move {
+    on_page_cache("evicted_barrier", |dir| async move {
         let (path, end) = (dir.join("file"), read_ahead::EXTENT_SIZE);
         let file = sparse_file(&path, 2 * end).await;
         let reader = file.reader();
@@ -273,7 +274,7 @@ fn read_ahead_ends_when_its_barrier_is_evicted() {
 
 #[test]
 fn nothing_is_read_ahead_while_the_file_or_the_disk_may_be_written() {
-    on_shard("no_read_ahead", |dir| async move {
+    on_page_cache("no_read_ahead", |dir| async move {
         let file = sparse_file(&dir.join("file"), read_ahead::EXTENT_SIZE).await;
         let reader = file.reader();
         let step = 1024 * 1024;
@@ -303,7 +304,7 @@ fn nothing_is_read_ahead_while_the_file_or_the_disk_may_be_written() {
 
 #[test]
 fn a_hot_range_is_only_read_ahead_after_a_run() {
-    on_shard("read_ahead_run", |dir| async move {
+    on_page_cache("read_ahead_run", |dir| async move {
         let file = sparse_file(&dir.join("file"), 2 * read_ahead::EXTENT_SIZE).await;
         let reader = file.reader();
         reader.allow_read_ahead(u64::MAX);
@@ -340,7 +341,7 @@ fn a_hot_range_is_only_read_ahead_after_a_run() {
 
 #[test]
 fn bytes_that_replace_a_truncated_range_are_sent_instead_of_the_cached_ones() {
-    on_shard("truncated", |dir| async move {
+    on_page_cache("truncated", |dir| async move {
         let file = File::open(&dir.join("file"), OpenMode::CreateNew)
             .await
             .unwrap();
@@ -372,7 +373,7 @@ fn bytes_that_replace_a_truncated_range_are_sent_instead_of_the_cached_ones() {
 
 #[test]
 fn the_third_pass_in_pieces_caches_every_byte() {
-    on_shard("hot_pieces", |dir| async move {
+    on_page_cache("hot_pieces", |dir| async move {
         let size: u64 = 4 * 1024 * 1024;
         let response: u64 = 1000 * 1024;
         let file = sparse_file(&dir.join("file"), size).await;
@@ -399,7 +400,7 @@ fn the_third_pass_in_pieces_caches_every_byte() {
 
 #[test]
 fn checked_bytes_that_left_the_page_cache_are_only_sent_unchanged() {
-    on_shard("evicted_and_changed", |dir| async move {
+    on_page_cache("evicted_and_changed", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
         while file.cached_reader(100, 9_000).is_none() {
             warm(&file.reader(), 0, 3 * 4096).await;
@@ -432,7 +433,7 @@ fn checked_bytes_that_left_the_page_cache_are_only_sent_unchanged() {
 
 #[test]
 fn a_warm_range_arrives_whole() {
-    on_shard("warm_range", |dir| async move {
+    on_page_cache("warm_range", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
         let reader = file.reader();
         warm(&reader, 0, FILE_SIZE).await;
@@ -510,7 +511,9 @@ fn a_range_past_the_end_of_the_file_is_an_error() {
 /// Returns true in the child, where `calls` fail with `EPERM`.
 fn run_with_denied(test: &str, calls: &[libc::c_long]) -> bool {
     if super::support::is_child() {
-        calls.iter().copied().for_each(sys::deny_syscall);
+        for &call in calls {
+            deny_syscall(call, libc::EPERM);
+        }
         return true;
     }
     let output = super::support::in_child(&format!("uring::tests::send_file::{test}"), |_| ());
@@ -521,7 +524,7 @@ fn run_with_denied(test: &str, calls: &[libc::c_long]) -> bool {
 #[test]
 fn without_cachestat_cached_ranges_are_still_recognized() {
     let name = "without_cachestat_cached_ranges_are_still_recognized";
-    if !run_with_denied(name, &[sys::SYS_CACHESTAT]) {
+    if !shows_page_cache(&directory()) || !run_with_denied(name, &[sys::SYS_CACHESTAT]) {
         return;
     }
     on_shard("no_cachestat", |dir| async move {
@@ -595,14 +598,14 @@ fn slow_readers_do_not_stop_others(name: &'static str, read_size: u64) {
                 crate::sleep(Duration::from_millis(1)).await;
             }
         };
-        let stuck = crate::timeout(Duration::from_secs(20), stuck).await;
+        let stuck = crate::timeout(DEADLINE, stuck).await;
         assert!(
             stuck.is_ok(),
             "the slow readers did not fill their read-ahead"
         );
         let reader = file.reader();
         let sent = sends_the_range(&reader, 0, length);
-        let in_time = crate::timeout(Duration::from_secs(20), sent).await;
+        let in_time = crate::timeout(DEADLINE, sent).await;
         assert!(in_time.is_ok(), "the read is blocked by slow readers");
     });
 }
@@ -618,7 +621,7 @@ fn a_cold_read_waits_for_a_permit() {
         let early = crate::timeout(Duration::from_millis(100), sent.as_mut()).await;
         assert!(early.is_err(), "the read did not wait for a permit");
         drop(all);
-        let in_time = crate::timeout(Duration::from_secs(20), sent).await;
+        let in_time = crate::timeout(DEADLINE, sent).await;
         assert!(in_time.is_ok(), "the read did not resume");
     });
 }
@@ -631,14 +634,14 @@ fn a_cold_range_is_sent_when_read_ahead_memory_is_exhausted() {
         let _all = memory.try_acquire(memory.capacity()).unwrap();
         let reader = file.reader();
         let sent = sends_the_range(&reader, 777, 3 * 1024 * 1024);
-        let in_time = crate::timeout(Duration::from_secs(20), sent).await;
+        let in_time = crate::timeout(DEADLINE, sent).await;
         assert!(in_time.is_ok(), "the read is blocked on memory");
     });
 }
 
 #[test]
 fn residency_is_reported_per_page() {
-    on_shard("residency", |dir| async move {
+    on_page_cache("residency", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
         let reader = file.reader();
         warm(&reader, 8192, 100).await;

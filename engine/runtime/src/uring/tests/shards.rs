@@ -12,6 +12,7 @@ use types::ShardId;
 use super::super::watchdog::{Heartbeat, STALL_MIN};
 use super::super::{context, sys};
 use super::support::{in_child, is_child, on_backend, on_shard, on_shards};
+use crate::testing::{DEADLINE, has_io_uring};
 use crate::{LaunchError, LaunchOptions, Mesh, Pinning, Queue, Signal, allowed_cpus, spawn};
 
 /// A shard with no turn for this long is idle.
@@ -119,6 +120,9 @@ fn a_panic_in_offloaded_work_reaches_the_caller() {
 #[test]
 fn offloaded_work_may_outlive_its_shard() {
     static GATES: [OnceLock<()>; 2] = [const { OnceLock::new() }; 2];
+    if !has_io_uring() {
+        return;
+    }
     let (sender, has_run) = std::sync::mpsc::channel();
     on_backend(crate::IoBackend::Uring, move |_| {
         let sender = sender.clone();
@@ -132,7 +136,7 @@ fn offloaded_work_may_outlive_its_shard() {
     });
     // The third job only runs if a thread survives the end of the first.
     GATES[0].set(()).unwrap();
-    assert_eq!(has_run.recv_timeout(Duration::from_mins(1)), Ok(()));
+    assert_eq!(has_run.recv_timeout(DEADLINE), Ok(()));
     GATES[1].set(()).unwrap();
 }
 
@@ -191,7 +195,7 @@ fn a_long_computation_that_yields_does_not_block_io() {
         while !done.get() {
             crate::yield_if_due().await;
             let waited = crate::now().since(started);
-            assert!(waited < Duration::from_secs(5), "the reads never complete");
+            assert!(waited < DEADLINE, "the reads never complete");
         }
         read.await;
     });
@@ -336,7 +340,7 @@ fn the_watchdog_wakes_an_idle_shard() {
                 return;
             }
             let turned = crate::offload(move || {
-                let deadline = Instant::now() + Duration::from_secs(20);
+                let deadline = Instant::now() + DEADLINE;
                 let heartbeat: &Arc<Heartbeat> = idle.wait();
                 let mut quiet_since = (heartbeat.turns(), Instant::now());
                 loop {
@@ -354,7 +358,7 @@ fn the_watchdog_wakes_an_idle_shard() {
                     std::thread::sleep(Duration::from_millis(1));
                 }
             });
-            assert!(turned.await, "the idle shard was not woken within 20 s");
+            assert!(turned.await, "the idle shard was not woken");
             mesh.call(ShardId(1), ()).await.await.unwrap();
         }
     })

@@ -1,13 +1,16 @@
 //! Tests of listeners and connections.
 
+use std::cell::Cell;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use types::ByteCount;
 
 use super::support::{Pair, alone, any_port, in_child, is_child, on_shard, pair, pattern};
+use crate::testing::DEADLINE;
 use crate::{Chunk, Listener, Queue, spawn};
 
 const FRAME_MAX: ByteCount = ByteCount::mib(8);
@@ -222,20 +225,24 @@ fn other_connections_are_served_during_a_long_flush() {
             }
             server.1.close().await.unwrap();
         });
+        let received = Rc::new(Cell::new(0));
+        let counter = Rc::clone(&received);
         let reading = spawn(Queue::Latency, async move {
-            while client.0.bytes().await.unwrap().is_some() {}
+            while let Some(bytes) = client.0.bytes().await.unwrap() {
+                counter.set(counter.get() + bytes.len());
+            }
         });
         let mut other = pair().await;
-        let started = crate::now();
+        let before = received.get();
         other.client.1.queue(Chunk::Memory(framed(b"ping")));
         other.client.1.flush().await.unwrap();
         let frame = other.server.0.frame(FRAME_MAX).await.unwrap().unwrap();
         assert_eq!(frame, b"ping"[..]);
-        let waited = crate::now().since(started);
+        let during_ping = received.get() - before;
         long.await;
         reading.await;
-        let flushed = crate::now().since(started);
-        assert!(waited < flushed / 2, "{waited:?} of {flushed:?}");
+        let all = received.get() - before;
+        assert!(during_ping < all / 2, "{during_ping} of {all} bytes");
     });
 }
 
@@ -327,7 +334,7 @@ fn accept_backs_off_without_descriptors_and_resumes() {
             "accept is spinning: {used:?}"
         );
         held.truncate(held.len() - 8);
-        let accepted = crate::timeout(Duration::from_secs(5), listener.accept()).await;
+        let accepted = crate::timeout(DEADLINE, listener.accept()).await;
         let accepted = accepted.unwrap().unwrap();
         assert_eq!(accepted.peer_addr(), client.local_addr().unwrap());
     });

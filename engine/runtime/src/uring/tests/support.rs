@@ -4,6 +4,7 @@ use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::time::Duration;
 
 use crate::{
     AlignedBuffer, ChunkWriter, Connection, File, FrameReader, IoBackend, LaunchError,
@@ -17,6 +18,17 @@ where
     F: Future<Output = ()> + 'static,
 {
     crate::testing::on_uring(name, body);
+}
+
+/// Like [`on_shard`], for a body that looks at the page cache. It is skipped where it cannot.
+pub(super) fn on_page_cache<M, F>(name: &'static str, body: M)
+where
+    M: Fn(PathBuf) -> F + Clone + Send + 'static,
+    F: Future<Output = ()> + 'static,
+{
+    if crate::testing::shows_page_cache(&crate::testing::directory()) {
+        on_shard(name, body);
+    }
 }
 
 /// Like [`on_shard`], but on the given backend.
@@ -47,6 +59,23 @@ where
         ..crate::testing::launch_options()
     };
     crate::launch(&options, main)
+}
+
+/// Measures how long a busy machine has kept a thread from running.
+pub(super) struct RunQueue(PathBuf);
+
+impl RunQueue {
+    pub(super) fn of_this_thread() -> Self {
+        let thread = std::fs::canonicalize("/proc/thread-self").unwrap();
+        Self(thread.join("schedstat"))
+    }
+
+    /// Returns how many delays of `length` the thread's time in the run queue can explain.
+    pub(super) fn delays(&self, length: Duration) -> usize {
+        let times = std::fs::read_to_string(&self.0).unwrap();
+        let waited_ns: u128 = times.split(' ').nth(1).unwrap().parse().unwrap();
+        usize::try_from(waited_ns / length.as_nanos()).unwrap()
+    }
 }
 
 /// Returns a loopback address with port 0.
