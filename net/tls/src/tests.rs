@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::path::Path;
-use std::process::Command;
+use std::path::{Path, PathBuf};
 
 use proptest::prelude::*;
 use types::cipher::{Cipher, Records};
@@ -205,20 +204,10 @@ fn nodes_see_each_others_keys() {
     assert_ne!(dialer.public(), listener.public());
 }
 
-/// Makes stores in the formats of OpenSSL, from `key` and `cert`.
-const OPENSSL: &str = r#"set -e
-export P="-passout pass:s3cret"
-openssl pkcs12 -export -inkey key -in cert -out new.p12 $P
-openssl pkcs12 -export -inkey key -in cert -out old.p12 $P \
-  -keypbe PBE-SHA1-3DES -certpbe PBE-SHA1-3DES -macalg sha1
-openssl pkcs8 -topk8 -in key $P | cat - cert > pbes2.pem
-openssl pkcs8 -topk8 -in key -v1 PBE-SHA1-3DES $P | cat cert - > 3des.pem
-openssl pkcs8 -topk8 -in key -scrypt $P | cat - cert > scrypt.pem
-openssl ec -in key | cat - cert > sec1.pem
-openssl ec -in key -aes128 $P | cat - cert > traditional.pem
-openssl req -x509 -key key -utf8 -multivalue-rdn -outform DER -out name.der \
-  -subj '/DC=com/O=A, B/OU=x+UID=y/CN= Grün #1=<a> /emailAddress=a@b'
-"#;
+/// Returns the directory of the stores that `tests/openssl/make` has written.
+fn made_by_openssl() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/openssl")
+}
 
 #[test]
 fn stores_are_recognized_by_content_and_errors_name_the_file() {
@@ -227,25 +216,18 @@ fn stores_are_recognized_by_content_and_errors_name_the_file() {
         std::fs::write(directory.path().join(name), parts.concat()).unwrap();
     };
     let root = Authority::new("Root").unwrap();
-    let own = root.issue("CN=broker", &[]).unwrap();
     let expired = root.issue_for("CN=old", &[], 0..1).unwrap();
-    let (key, cert) = (
-        own.key_pem.expose().as_bytes(),
-        own.certificate_pem.as_bytes(),
-    );
-    write("key", &[key]);
-    write("cert", &[cert]);
+    for entry in made_by_openssl().join("formats").read_dir().unwrap() {
+        let entry = entry.unwrap();
+        std::fs::copy(entry.path(), directory.path().join(entry.file_name())).unwrap();
+    }
+    let key = &std::fs::read(directory.path().join("key")).unwrap();
+    let cert = &std::fs::read(directory.path().join("cert")).unwrap();
     write("mismatch", &[expired.key_pem.expose().as_bytes(), cert]);
     write("expired", &[expired.keystore_pem().expose().as_bytes()]);
     write("truncated", &[key, &cert[..100]]);
     write("java", &[b"\xfe\xed\xfe\xed\0\0\0\x02"]);
     write("text", &[b"s3cret"]);
-    let mut script = Command::new("sh");
-    let output = script
-        .args(["-c", OPENSSL])
-        .current_dir(&directory)
-        .output();
-    assert!(output.as_ref().unwrap().status.success(), "{output:?}");
 
     for (name, password, want) in [
         ("new.p12", "s3cret", ""),
@@ -437,18 +419,6 @@ fn a_tunnel_through_a_proxy_verifies_the_server_behind_it() {
     }
 }
 
-/// Runs a shell script in a new directory.
-fn made_by(script: &str) -> tempfile::TempDir {
-    let directory = tempfile::tempdir().expect("there is room");
-    let mut shell = Command::new("sh");
-    let output = shell.args(["-ec", script]).current_dir(&directory).output();
-    assert!(
-        output.as_ref().is_ok_and(|it| it.status.success()),
-        "{output:?}"
-    );
-    directory
-}
-
 /// Uses a key store against a trust store, once as a client and once as a server, and in both
 /// versions of TLS unless `more` names one. Returns the verdicts of the trusting side.
 fn verdicts(
@@ -502,40 +472,11 @@ fn assert_verdicts(verdicts: &[String], want: &str, name: &str) {
     assert!(verdicts.iter().all(is_right), "{name}: {verdicts:#?}");
 }
 
-/// `root NAME ARGUMENTS` makes a self-signed certificate, and `leaf NAME ISSUER ARGUMENTS` one for
-/// localhost. `NAME.pem` is a key store, and `NAME.crt` a trust store.
-const CERTIFICATES: &str = r#"
-EC="-newkey ec -pkeyopt ec_paramgen_curve"
-root() { n=$1; shift; openssl req -x509 -nodes -subj /CN=localhost/O=$n -keyout $n.key -out $n.crt "$@"; cat $n.key $n.crt > $n.pem; }
-leaf() {
-  n=$1 i=$2; shift 2
-  openssl req -nodes -subj /CN=localhost/O=$n -keyout $n.key ${KEY:-$EC:P-256} |
-    openssl x509 -req -CA $i.crt -CAkey $i.key -out $n.crt "$@"
-  cat $n.key $n.crt > $n.pem
-}
-echo basicConstraints=CA:FALSE > ext; V3="-extfile ext"
-root p384 $EC:P-384; root p521 $EC:P-521; root rsa -newkey rsa:2048; root pss -newkey rsa-pss
-root alice $EC:P-256 -addext basicConstraints=CA:FALSE
-root signer $EC:P-256 -addext keyUsage=digitalSignature
-root limited $EC:P-256 -addext 'nameConstraints=permitted;DNS:example.com'
-openssl req -x509 -nodes $EC:P-256 -subj /CN=localhost/O=p384 -keyout twin.key -out twin.crt
-openssl req -x509 -nodes -newkey rsa:2048 -subj /CN=localhost/O=rsa -keyout rsa_twin.key -out rsa_twin.crt
-PSS="-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen"
-leaf sha512 p384 $V3 -sha512; KEY=$EC:P-521 leaf of_p521 p521 $V3 -sha512; KEY="-newkey ed25519" leaf sha1 rsa $V3 -sha1
-leaf salt_max rsa $V3 $PSS:max; leaf salt_20 rsa $V3 -sha384 $PSS:20; leaf salt_0 rsa $V3 -sha512 $PSS:0
-leaf forged_pss rsa_twin $V3 $PSS:max; leaf of_pss pss $V3; leaf md5 rsa $V3 -md5
-leaf of_alice alice $V3; leaf of_signer signer $V3; leaf of_leaf sha512 $V3; cat sha512.crt >> of_leaf.pem
-printf 'basicConstraints=CA:TRUE\nkeyUsage=digitalSignature\n' > mute.ext
-leaf mute p384 -extfile mute.ext; leaf of_mute mute $V3; cat mute.crt >> of_mute.pem
-leaf plain p384; leaf plain_forged twin; leaf plain_limited limited; leaf of_plain plain $V3
-"#;
-
 #[test]
 fn certificates_are_judged_as_java_judges_them() {
-    let directory = made_by(CERTIFICATES);
-    let plain = CertificateDer::from_pem_file(directory.path().join("plain.crt")).unwrap();
-    // From release 3.2 on, OpenSSL issues version 3 even without extensions.
-    let is_version_1 = Certificate::parse(&plain).unwrap().is_version_1;
+    let directory = made_by_openssl().join("authorities");
+    let plain = CertificateDer::from_pem_file(directory.join("plain.crt")).unwrap();
+    assert!(Certificate::parse(&plain).unwrap().is_version_1);
     for (own, trusted, want) in [
         ("sha512", "p384", ""),
         ("of_p521", "p521", ""),
@@ -556,27 +497,23 @@ fn certificates_are_judged_as_java_judges_them() {
         ("of_mute", "p384", "is not an authority"),
         ("plain", "p384", ""),
         ("plain_forged", "p384", "was not signed by"),
-        (
-            "plain_limited",
-            "limited",
-            if is_version_1 { "name constraints" } else { "" },
-        ),
+        ("plain_limited", "limited", "name constraints"),
         ("of_plain", "plain", "is not an authority"),
     ] {
         let stores = (format!("{own}.pem"), format!("{trusted}.crt"));
-        let verdicts = verdicts(directory.path(), (&stores.0, &stores.1), &[]);
+        let verdicts = verdicts(&directory, (&stores.0, &stores.1), &[]);
         assert_verdicts(&verdicts, want, &format!("{own} by {trusted}"));
     }
     let newest = [("ssl.enabled.protocols", "TLSv1.3")];
     assert_verdicts(
-        &verdicts(directory.path(), ("pss.pem", "pss.crt"), &newest),
+        &verdicts(&directory, ("pss.pem", "pss.crt"), &newest),
         "",
         "a PSS key",
     );
 
     let own = Properties::from([(
         "ssl.keystore.location",
-        directory.path().join("p384.pem").display().to_string(),
+        directory.join("p384.pem").display().to_string(),
     )]);
     let port = serve_https(server(&own, ClientAuth::None).unwrap());
     let pinned = Properties::from([(
