@@ -3,39 +3,14 @@
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
+use crate::support::admin::{get, sample};
 use crate::support::librdkafka::Producer;
-use crate::support::{Broker, Scratch};
-
-pub(crate) fn get(address: SocketAddr, path: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(address).expect("the admin port accepts");
-    write!(stream, "GET {path} HTTP/1.1\r\nhost: {address}\r\n\r\n").unwrap();
-    let mut text = String::new();
-    stream
-        .read_to_string(&mut text)
-        .expect("a response, then EOF");
-    let status = text
-        .split(' ')
-        .nth(1)
-        .and_then(|code| code.parse().ok())
-        .expect("a status");
-    let body = text
-        .split_once("\r\n\r\n")
-        .map(|(_, body)| body.to_owned())
-        .unwrap_or_default();
-    (status, body)
-}
-
-/// Returns the value of the first sample whose line begins with `start`.
-pub(crate) fn sample(page: &str, start: &str) -> f64 {
-    let line = page.lines().find(|line| line.starts_with(start));
-    let line = line.unwrap_or_else(|| panic!("no sample {start} in:\n{page}"));
-    line.rsplit(' ').next().unwrap().parse().unwrap()
-}
+use crate::support::{Node, Scratch};
 
 #[test]
 fn metrics_reflect_produced_records() {
     let scratch = Scratch::new("metrics");
-    let broker = Broker::start_with(scratch.path(), &["--admin", "127.0.0.1:0"]);
+    let broker = Node::dev(scratch.path()).admin().start();
     let producer = Producer::new(&broker.bootstrap(), &[]);
     for number in 0..100 {
         producer.send("counted", 0, number, b"hello");
@@ -92,7 +67,7 @@ fn metrics_reflect_produced_records() {
 #[test]
 fn histograms_keep_their_bounds_and_have_fine_ones_on_request() {
     let scratch = Scratch::new("buckets");
-    let broker = Broker::start_with(scratch.path(), &["--admin", "127.0.0.1:0"]);
+    let broker = Node::dev(scratch.path()).admin().start();
     let producer = Producer::new(&broker.bootstrap(), &[]);
     producer.send("timed", 0, 0, b"x");
     producer.flush();
@@ -144,7 +119,7 @@ fn histograms_keep_their_bounds_and_have_fine_ones_on_request() {
 #[test]
 fn health_and_readiness_endpoints_respond() {
     let scratch = Scratch::new("health");
-    let broker = Broker::start_with(scratch.path(), &["--admin", "127.0.0.1:0"]);
+    let broker = Node::dev(scratch.path()).admin().start();
     assert_eq!(get(broker.admin(), "/healthz"), (200, "ok\n".to_owned()));
     // The producer's Metadata request waits until the node is ready.
     let producer = Producer::new(&broker.bootstrap(), &[]);
@@ -169,7 +144,7 @@ fn send_raw(address: SocketAddr, request: &[u8]) -> String {
 #[test]
 fn other_methods_and_malformed_requests_get_a_complete_response() {
     let scratch = Scratch::new("http");
-    let broker = Broker::start_with(scratch.path(), &["--admin", "127.0.0.1:0"]);
+    let broker = Node::dev(scratch.path()).admin().start();
     let admin = broker.admin();
     let whole = send_raw(admin, b"GET /healthz HTTP/1.1\r\nhost: a\r\n\r\n");
     let head = send_raw(admin, b"HEAD /healthz HTTP/1.1\r\nhost: a\r\n\r\n");

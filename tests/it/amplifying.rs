@@ -8,9 +8,9 @@ use wire::messages::{
     describe_producers, elect_leaders, offset_commit, offset_fetch, produce,
 };
 
-use crate::admin::{get, sample};
+use crate::support::admin::{get, sample};
 use crate::support::requests::{await_coordinators, create_topic, produce_request};
-use crate::support::{Broker, Caller, Scratch};
+use crate::support::{Caller, Node, Scratch};
 
 const TOPIC: &str = "amplified";
 
@@ -21,9 +21,9 @@ const FEW: std::ops::Range<usize> = 1..100;
 /// More entries than a response may have error messages.
 const MANY: usize = 5_000;
 
-fn start(name: &str) -> (Scratch, Broker, Caller) {
+fn start(name: &str) -> (Scratch, Node, Caller) {
     let scratch = Scratch::new(name);
-    let broker = Broker::start_with(scratch.path(), &["--cores", "2"]);
+    let broker = Node::dev(scratch.path()).cores(2).start();
     let mut caller = Caller::new(broker.address(), "client");
     create_topic(&mut caller, TOPIC, 1);
     (scratch, broker, caller)
@@ -175,9 +175,11 @@ fn batches_for_one_partition_are_capped_in_a_request() {
 fn invented_producer_ids_evict_only_each_other() {
     const PARTITIONS: i32 = 50;
     let scratch = Scratch::new("amplifying-producers");
-    let settings = ["--cores", "1", "--admin", "127.0.0.1:0"];
-    let bound = ["--set", "producer.ids.max=1000"];
-    let broker = Broker::start_with(scratch.path(), &[&settings[..], &bound].concat());
+    let broker = Node::dev(scratch.path())
+        .cores(1)
+        .admin()
+        .set("producer.ids.max=1000")
+        .start();
     let mut caller = Caller::new(broker.address(), "client");
     create_topic(&mut caller, TOPIC, PARTITIONS);
     create_topic(&mut caller, "quiet", 1);

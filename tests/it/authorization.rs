@@ -9,19 +9,17 @@ use types::{ErrorCode, TopicId};
 use wire::api::ApiKey;
 use wire::messages as m;
 
-use crate::authorization_rules::{
-    ALTER, ALTER_CONFIGS, CLUSTER, CLUSTER_ACTION, CREATE, DESCRIBE, GROUP, ID, OPEN, Permission,
-    READ, Rule, TOPIC, WRITE, creation, group, metadata, msg, one, rules,
+use crate::authorization_rules::{OPEN, Rule, group, rules};
+use crate::support::acls::{
+    ALTER, ALTER_CONFIGS, AUTHORIZER, CLUSTER, CLUSTER_ACTION, CREATE, DESCRIBE, GROUP, ID,
+    Permission, READ, SUPER_USER, TOPIC, WRITE, grant,
 };
+use crate::support::mirror::{SOURCE, mirror_creation};
 use crate::support::nodes::Nodes;
 use crate::support::requests::{
-    await_coordinators, commit, create_topic, fetch_request, produce_request,
+    await_coordinators, commit, create_topic, fetch_request, metadata, msg, one, produce_request,
 };
-use crate::support::{Broker, Caller, Port, Scratch};
-
-pub(crate) const AUTHORIZER: &str =
-    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-pub(crate) const SUPER_USER: &str = "super.users=User:ANONYMOUS";
+use crate::support::{Caller, Node, Scratch, such_that, wait_for};
 
 /// Returns the authorization errors in a response.
 fn refusals(response: &str) -> Vec<ErrorCode> {
@@ -32,20 +30,6 @@ fn refusals(response: &str) -> Vec<ErrorCode> {
             .any(|end| response.contains(&format!("error_code: {}{end}", code.code())))
     };
     codes.into_iter().filter(is_there).collect()
-}
-
-fn grant(caller: &mut Caller, ((resource_type, _, name), operation): Permission) {
-    let creations = vec![m::create_acls::Creation {
-        resource_type,
-        resource_name: name.to_owned(),
-        resource_pattern_type: 3,
-        principal: "User:ANONYMOUS".to_owned(),
-        host: "127.0.0.1".to_owned(),
-        operation,
-        permission_type: 3,
-    }];
-    let response = caller.call(&m::create_acls::Request { creations }, 3);
-    assert_eq!(response.results[0].error_code, 0, "{response:?}");
 }
 
 fn revoke(caller: &mut Caller, ((resource_type, ..), operation): Permission) {
@@ -59,16 +43,13 @@ fn revoke(caller: &mut Caller, ((resource_type, ..), operation): Permission) {
 }
 
 /// Starts a broker with a topic and a group, whose client has only these permissions.
-fn restricted(data: &Path, permissions: &[Permission]) -> (Broker, Caller) {
-    let settings = [
-        "--set",
-        AUTHORIZER,
-        "--set",
-        "offsets.topic.num.partitions=1",
-        "--set",
-        SUPER_USER,
-    ];
-    let broker = Broker::start_with(data, &settings);
+fn restricted(data: &Path, permissions: &[Permission]) -> (Node, Caller) {
+    let node = || {
+        Node::dev(data)
+            .set(AUTHORIZER)
+            .set("offsets.topic.num.partitions=1")
+    };
+    let broker = node().set(SUPER_USER).start();
     let mut caller = Caller::new(broker.address(), "admin");
     create_topic(&mut caller, TOPIC.2, 1);
     await_coordinators(&mut caller);
@@ -77,7 +58,7 @@ fn restricted(data: &Path, permissions: &[Permission]) -> (Broker, Caller) {
         grant(&mut caller, permission);
     }
     broker.kill();
-    let broker = Broker::start_with(data, &settings[..4]);
+    let broker = node().start();
     let caller = Caller::new(broker.address(), "client");
     (broker, caller)
 }
@@ -88,8 +69,9 @@ fn loaded(mut call: impl FnMut() -> String) -> String {
         " error_code: {}",
         ErrorCode::CoordinatorLoadInProgress.code()
     );
-    let mut responses = std::iter::repeat_with(&mut call).take(100_000);
-    responses.find(|it| !it.contains(&loading)).unwrap()
+    wait_for("the coordinator to load", || {
+        such_that(call(), |it| !it.contains(&loading))
+    })
 }
 
 /// CVE-2018-17196 and others were APIs that nobody had given a check.
@@ -97,7 +79,7 @@ fn loaded(mut call: impl FnMut() -> String) -> String {
 fn every_advertised_api_has_an_authorization_rule() {
     let rules: BTreeSet<i16> = rules().iter().map(|rule| rule.key.wire()).collect();
     let scratch = Scratch::new("acl-apis");
-    let broker = Broker::start(scratch.path());
+    let broker = Node::dev(scratch.path()).start();
     let advertised = Caller::new(broker.address(), "client")
         .call(&m::api_versions::Request::default(), 0)
         .api_keys;
@@ -115,7 +97,7 @@ fn every_advertised_api_has_an_authorization_rule() {
 fn a_client_without_acls_is_refused_and_cannot_tell_what_exists() {
     let (scratch, empty) = (Scratch::new("acl-none"), Scratch::new("acl-empty"));
     let (_broker, mut caller) = restricted(scratch.path(), &[]);
-    let other = Broker::start_with(empty.path(), &["--set", AUTHORIZER]);
+    let other = Node::dev(empty.path()).set(AUTHORIZER).start();
     let mut of_empty = Caller::new(other.address(), "client");
     for Rule { key, needs, call } in rules() {
         let response = call(&mut caller);
@@ -178,7 +160,7 @@ fn creating_or_promoting_a_mirror_also_needs_cluster_action() {
     let scratch = Scratch::new("acl-mirror");
     let permissions = [(CLUSTER, ALTER), (CLUSTER, CREATE), (TOPIC, ALTER_CONFIGS)];
     let (_broker, mut caller) = restricted(scratch.path(), &permissions);
-    let request = crate::mirror_topics::requests::mirror_creation("copy", &[]);
+    let request = mirror_creation("copy", &[]);
     let promotion = msg!(incremental_alter_configs::Request {
         resources: vec![m::incremental_alter_configs::Resource {
             resource_type: 2,
@@ -202,8 +184,6 @@ fn creating_or_promoting_a_mirror_also_needs_cluster_action() {
 
 #[test]
 fn cluster_action_may_empty_the_cleanup_policy_of_a_mirror_and_alter_nothing_else() {
-    use crate::mirror_topics::requests::{SOURCE, mirror_creation};
-
     let scratch = Scratch::new("acl-cleanup");
     let permissions = [
         (CLUSTER, ALTER),
@@ -445,7 +425,7 @@ fn a_waiting_fetch_and_its_session_lose_a_revoked_permission() {
     let waiting = msg!(fetch::Request {
         session_id,
         session_epoch: 1,
-        max_wait_ms: 60_000,
+        max_wait_ms: 600_000,
         min_bytes: 1,
         max_bytes: 1
     });
@@ -457,93 +437,6 @@ fn a_waiting_fetch_and_its_session_lose_a_revoked_permission() {
         response.responses[0].partitions[0].error_code,
         TOPIC.1.code()
     );
-}
-
-/// Node 1 is the controller. Only node 2 takes the client for a super user.
-#[test]
-fn the_controller_judges_a_forwarded_request_by_its_client_and_audits_it() {
-    let (mut nodes, port) = (Nodes::reserve("acl-forwarded", 2), Port::reserve());
-    let voters = nodes.voters();
-    let voters = format!("quorum.voters={}", voters.split(',').next().unwrap());
-    let listen = format!("cluster.listen={}", port.address());
-    let start = |nodes: &mut Nodes, id, settings: &[&str]| {
-        let all = [AUTHORIZER, &voters]
-            .into_iter()
-            .chain(settings.iter().copied());
-        nodes.spawn(id, &all.map(str::to_owned).collect::<Vec<_>>());
-        nodes.await_log(id, " ready");
-        Caller::new(nodes.client_port(id).address(), "client")
-    };
-    grant(&mut start(&mut nodes, 1, &[SUPER_USER]), (CLUSTER, ALTER));
-    nodes.kill(1);
-    start(&mut nodes, 1, &[]);
-    let mut caller = start(
-        &mut nodes,
-        2,
-        &[SUPER_USER, "process.roles=broker", &listen],
-    );
-    let create = |caller: &mut Caller, name| caller.call(&creation(name), 4).topics[0].error_code;
-    assert_eq!(create(&mut caller, "a"), TOPIC.1.code());
-    grant(&mut caller, (CLUSTER, CREATE));
-    assert_eq!(create(&mut caller, "b"), 0);
-
-    let controller = 1;
-    let denied = nodes.await_log(controller, "audit: request denied");
-    for part in [
-        "User:ANONYMOUS",
-        "127.0.0.1",
-        "CreateTopics",
-        "Topic:a",
-        "has no ACLs",
-    ] {
-        assert!(denied.contains(part), "{denied}");
-    }
-    let created = nodes.await_log(controller, "created topic b");
-    assert!(
-        created.contains("Allow User:ANONYMOUS from 127.0.0.1 to Create Cluster"),
-        "{created}"
-    );
-}
-
-/// Any of three voters may be the controller, so two of them forward.
-#[test]
-fn every_voter_applies_the_same_acls_and_the_controller_audits_the_change() {
-    let mut nodes = Nodes::reserve("acl-voters", 3);
-    let open = [AUTHORIZER, "allow.everyone.if.no.acl.found=true"].map(str::to_owned);
-    for id in 1..=3 {
-        nodes.spawn(id, &open);
-    }
-    let mut callers = [1, 2, 3].map(|id| {
-        nodes.await_log(id, " ready");
-        Caller::new(nodes.client_port(id).address(), "client")
-    });
-    // The first ACLs of the cluster and the topics close them to all other operations.
-    grant(&mut callers[0], (CLUSTER, ALTER));
-    nodes.run_ok(
-        "acl add --principal other --operation read --topic t --prefixed",
-        b"",
-    );
-    let names = ["t1", "t2", "t3"];
-    let create = |caller: &mut Caller, name| caller.call(&creation(name), 4).topics[0].error_code;
-    for (caller, name) in callers.iter_mut().zip(names) {
-        assert_eq!(create(caller, name), TOPIC.1.code());
-    }
-    grant(&mut callers[0], (CLUSTER, CREATE));
-    for (caller, name) in callers.iter_mut().zip(names) {
-        assert_eq!(create(caller, name), 0);
-    }
-    let controller = callers[0].call(&metadata("t1", false), 12).controller_id;
-    let controller = usize::try_from(controller).unwrap();
-    let rule = "Allow User:ANONYMOUS from 127.0.0.1 to Create Cluster";
-    for (id, name) in (1..).zip(names) {
-        let denied = nodes.await_log(controller, &format!("Topic:{name}"));
-        assert!(denied.contains("request denied"), "{denied}");
-        assert_eq!(denied.contains("forwarded"), id != controller, "{denied}");
-    }
-    for name in names {
-        let created = nodes.await_log(controller, &format!("created topic {name}"));
-        assert!(created.contains(rule), "{created}");
-    }
 }
 
 #[test]

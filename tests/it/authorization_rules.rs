@@ -2,33 +2,16 @@
 
 use std::fmt::Debug;
 
-use types::ErrorCode;
 use wire::Call;
 use wire::api::ApiKey;
 use wire::messages as m;
 
 use crate::support::Caller;
-use crate::support::requests::{fetch_request, produce_request};
-
-/// The protocol codes of a resource type and its refusal, and the name that the requests use.
-pub(crate) type Resource = (i8, ErrorCode, &'static str);
-pub(crate) const TOPIC: Resource = (2, ErrorCode::TopicAuthorizationFailed, "orders");
-pub(crate) const GROUP: Resource = (3, ErrorCode::GroupAuthorizationFailed, "billing");
-pub(crate) const CLUSTER: Resource = (4, ErrorCode::ClusterAuthorizationFailed, "kafka-cluster");
-pub(crate) const ID: Resource = (5, ErrorCode::TransactionalIdAuthorizationFailed, "payments");
-
-pub(crate) const READ: i8 = 3;
-pub(crate) const WRITE: i8 = 4;
-pub(crate) const CREATE: i8 = 5;
-pub(crate) const DELETE: i8 = 6;
-pub(crate) const ALTER: i8 = 7;
-pub(crate) const DESCRIBE: i8 = 8;
-pub(crate) const CLUSTER_ACTION: i8 = 9;
-pub(crate) const DESCRIBE_CONFIGS: i8 = 10;
-pub(crate) const ALTER_CONFIGS: i8 = 11;
-pub(crate) const IDEMPOTENT_WRITE: i8 = 12;
-
-pub(crate) type Permission = (Resource, i8);
+use crate::support::acls::{
+    ALTER, ALTER_CONFIGS, CLUSTER, CLUSTER_ACTION, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS,
+    GROUP, ID, IDEMPOTENT_WRITE, Permission, READ, TOPIC, WRITE,
+};
+use crate::support::requests::{creation, fetch_request, metadata, msg, one, produce_request};
 
 /// The APIs that refuse nobody. Those that list something omit what the client may not describe.
 pub(crate) const OPEN: &[ApiKey] = &[
@@ -39,14 +22,6 @@ pub(crate) const OPEN: &[ApiKey] = &[
     ApiKey::SaslAuthenticate,
     ApiKey::SaslHandshake,
 ];
-
-/// Builds a message whose other fields have their defaults.
-macro_rules! msg {
-    ($module:ident::$name:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
-        m::$module::$name { $($field $(: $value)?,)* ..Default::default() }
-    };
-}
-pub(crate) use msg;
 
 /// A request, and the permissions that it needs in the order in which they are checked.
 pub(crate) struct Rule {
@@ -75,11 +50,6 @@ pub(crate) fn topic() -> String {
 
 pub(crate) fn group() -> String {
     GROUP.2.to_owned()
-}
-
-/// Returns a list with one default element.
-pub(crate) fn one<T: Default>() -> Vec<T> {
-    vec![T::default()]
 }
 
 fn record_rules() -> Vec<Rule> {
@@ -545,25 +515,4 @@ pub(crate) fn rules() -> Vec<Rule> {
     .into_iter()
     .flatten()
     .collect()
-}
-
-pub(crate) fn metadata(name: &str, creates: bool) -> m::metadata::Request {
-    let topic = msg!(metadata::RequestTopic {
-        name: Some(name.to_owned())
-    });
-    msg!(metadata::Request {
-        topics: Some(vec![topic]),
-        allow_auto_topic_creation: creates
-    })
-}
-
-pub(crate) fn creation(name: &str) -> m::create_topics::Request {
-    let topic = msg!(create_topics::Topic {
-        name: name.to_owned(),
-        num_partitions: 1,
-        replication_factor: 1
-    });
-    msg!(create_topics::Request {
-        topics: vec![topic]
-    })
 }

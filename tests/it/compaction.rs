@@ -1,16 +1,15 @@
 //! Compaction keeps the last value of each key, as seen by librdkafka.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 use record::{BatchBuilder, Compression, NewRecord};
 use types::{ErrorCode, TimestampMs};
 use wire::messages::{create_topics, produce};
 
-use crate::admin::{get, sample};
-use crate::support::librdkafka::{Consumed, TIMEOUT, read_partition};
+use crate::support::admin::{get, sample};
+use crate::support::librdkafka::{Consumed, read_partition};
 use crate::support::requests::produce_request;
-use crate::support::{Broker, Caller, Scratch};
+use crate::support::{Caller, Node, Scratch, such_that, wait_for};
 
 const TOPIC: &str = "latest";
 
@@ -75,19 +74,11 @@ fn send(caller: &mut Caller, records: &[(String, Option<String>)], compression: 
 }
 
 /// Rereads the topic until its records satisfy the predicate.
-fn read_until(broker: &Broker, predicate: impl Fn(&[Consumed]) -> bool) -> Vec<Consumed> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
+fn read_until(broker: &Node, predicate: impl Fn(&[Consumed]) -> bool) -> Vec<Consumed> {
+    wait_for("the compacted records", || {
         let found = read_partition(&broker.bootstrap(), TOPIC, 0);
-        if predicate(&found) {
-            return found;
-        }
-        assert!(
-            Instant::now() < deadline,
-            "{} records are left",
-            found.len()
-        );
-    }
+        such_that(found, |it| predicate(it)).map_err(|it| format!("{} records", it.len()))
+    })
 }
 
 /// Produces many values for a few keys, using every codec. Returns the last offset and value of
@@ -115,7 +106,7 @@ fn fill(caller: &mut Caller) -> Vec<(usize, Vec<u8>)> {
 #[test]
 fn compaction_keeps_the_last_value_of_each_key() {
     let scratch = Scratch::new("compaction");
-    let broker = Broker::start_with(scratch.path(), &SETTINGS);
+    let broker = Node::dev(scratch.path()).args(&SETTINGS).start();
     let mut caller = Caller::new(broker.address(), "compaction");
     create_compacted(&mut caller);
     let refused = caller.call(&produce_request(TOPIC, b"without a key"), 9);
@@ -139,7 +130,7 @@ fn compaction_keeps_the_last_value_of_each_key() {
 #[test]
 fn compaction_removes_a_deleted_key_permanently() {
     let scratch = Scratch::new("compaction-deleted");
-    let broker = Broker::start_with(scratch.path(), &SETTINGS);
+    let broker = Node::dev(scratch.path()).args(&SETTINGS).start();
     let mut caller = Caller::new(broker.address(), "compaction");
     create_compacted(&mut caller);
     let (deleted, _) = fill(&mut caller).swap_remove(3);
@@ -154,17 +145,15 @@ fn compaction_removes_a_deleted_key_permanently() {
         found.iter().any(|it| offsets.contains(&it.offset))
     };
     // The tombstone is removed too, once a later record follows it.
-    let deadline = Instant::now() + TIMEOUT;
-    for number in 0.. {
-        assert!(Instant::now() < deadline, "the deleted key was not removed");
+    let mut number = 0;
+    wait_for("the removal of the deleted key", || {
+        number += 1;
         let other = ("another".to_owned(), Some(number.to_string()));
         send(&mut caller, &[other], Compression::None);
-        if !has_deleted_key(&read_partition(&broker.bootstrap(), TOPIC, 0)) {
-            break;
-        }
-    }
+        !has_deleted_key(&read_partition(&broker.bootstrap(), TOPIC, 0))
+    });
     broker.kill();
-    let broker = Broker::start_with(scratch.path(), &SETTINGS);
+    let broker = Node::dev(scratch.path()).args(&SETTINGS).start();
     let after = read_until(&broker, |found| !found.is_empty());
     let others = after.iter().filter(|it| it.offset < tombstone).count();
     assert!(!has_deleted_key(&after) && others == KEYS - 1);

@@ -1,21 +1,22 @@
 //! Groups that use the consumer protocol (KIP-848), with librdkafka and with plain requests.
 
 use std::collections::BTreeSet;
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::{ClientConfig, Message};
 use serde_json::Value;
 use types::ErrorCode;
 use wire::messages::consumer_group_heartbeat::{Request as Heartbeat, Response};
-use wire::messages::describe_configs::{self, RESOURCE_GROUP};
-use wire::messages::incremental_alter_configs::{self as alter, OPERATION_SET};
-use wire::messages::{consumer_group_describe, list_groups};
+use wire::messages::describe_configs::RESOURCE_GROUP;
+use wire::messages::incremental_alter_configs::OPERATION_SET;
+use wire::messages::{
+    consumer_group_describe, describe_configs, incremental_alter_configs as alter, list_groups,
+};
 
-use crate::support::librdkafka::{Producer, TIMEOUT};
+use crate::support::librdkafka::Producer;
 use crate::support::requests::{await_coordinators, call_latest, create_topic};
-use crate::support::{Broker, Caller, Port, Scratch};
+use crate::support::{Caller, Node, Port, Scratch, riverrun, such_that, wait_for};
 
 const FAST: &[&str] = &[
     "--set",
@@ -24,14 +25,14 @@ const FAST: &[&str] = &[
     "group.initial.rebalance.delay.ms=0",
 ];
 
-fn start(port: &Port, scratch: &Scratch, arguments: &[&str]) -> (Broker, Caller) {
-    let broker = Broker::start_at(port, scratch.path(), arguments);
+fn start(port: &Port, scratch: &Scratch, arguments: &[&str]) -> (Node, Caller) {
+    let broker = Node::dev(scratch.path()).port(port).args(arguments).start();
     let mut caller = Caller::new(broker.address(), "test");
     await_coordinators(&mut caller);
     (broker, caller)
 }
 
-fn consumer(broker: &Broker, protocol: &str, subscription: &str) -> BaseConsumer {
+fn consumer(broker: &Node, protocol: &str, subscription: &str) -> BaseConsumer {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", broker.bootstrap());
     config.set("group.id", "g").set("group.protocol", protocol);
@@ -46,18 +47,11 @@ fn consumer(broker: &Broker, protocol: &str, subscription: &str) -> BaseConsumer
     consumer
 }
 
-fn describe(broker: &Broker) -> Value {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
-    command.args([
-        "group",
-        "describe",
-        "g",
-        "-o",
-        "json",
-        "-b",
-        &broker.bootstrap(),
-    ]);
-    let output = command.output().unwrap();
+fn describe(broker: &Node) -> Value {
+    let output = riverrun("group describe g -o json -b")
+        .arg(broker.bootstrap())
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{output:?}");
     serde_json::from_slice(&output.stdout).unwrap()
 }
@@ -72,14 +66,7 @@ struct Load {
 impl Load {
     /// Produces until the consumers share the partitions equally, and then reads everything.
     fn settle(&mut self, consumers: &[&BaseConsumer]) {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            assert!(
-                Instant::now() < deadline,
-                "read {} of {}",
-                self.read.len(),
-                self.sent
-            );
+        wait_for("equal shares and all records", || {
             let has_share =
                 |it: &&BaseConsumer| it.assignment().unwrap().count() == 4 / consumers.len();
             if !consumers.iter().all(has_share) {
@@ -88,16 +75,17 @@ impl Load {
                     .send("t", partition, self.sent, &self.sent.to_be_bytes());
                 self.sent += 1;
             } else if self.read.len() == self.sent {
-                return;
+                return Ok(());
             }
             for consumer in consumers {
-                if let Some(Ok(message)) = consumer.poll(Duration::from_millis(10)) {
+                while let Some(Ok(message)) = consumer.poll(Duration::from_millis(10)) {
                     let number =
                         usize::from_be_bytes(message.payload().unwrap().try_into().unwrap());
                     assert!(self.read.insert(number), "record {number} was read twice");
                 }
             }
-        }
+            Err(format!("{} of {} records", self.read.len(), self.sent))
+        });
     }
 }
 
@@ -210,13 +198,10 @@ fn a_partition_is_handed_over_promptly_and_a_crash_causes_no_rebalance() {
     );
 
     create_topic(&mut caller, "t2", 2);
-    let deadline = Instant::now() + TIMEOUT;
-    let grown = loop {
+    let grown = wait_for("a new assignment", || {
         let response = caller.call(&stay("b", second.member_epoch), 1);
-        if response.assignment.is_some() || Instant::now() > deadline {
-            break response;
-        }
-    };
+        such_that(response, |it| it.assignment.is_some())
+    });
     assert_eq!(
         assigned_count(&grown),
         2,
@@ -234,12 +219,14 @@ fn a_costly_pattern_is_resolved_by_a_job() {
         subscribed_topic_regex: Some(r"\pL{1,249}".to_owned()),
         ..join("a")
     };
-    let mut response = caller.call(&costly, 1);
+    let response = caller.call(&costly, 1);
     assert_eq!(assigned_count(&response), 0);
-    let (epoch, deadline) = (response.member_epoch, Instant::now() + TIMEOUT);
-    while response.member_epoch == epoch && Instant::now() < deadline {
-        response = caller.call(&stay("a", epoch), 1);
-    }
+    let epoch = response.member_epoch;
+    let response = wait_for("the next epoch", || {
+        such_that(caller.call(&stay("a", epoch), 1), |it| {
+            it.member_epoch != epoch
+        })
+    });
     assert_eq!(assigned_count(&response), 2);
 }
 

@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Instant;
 
 use types::{ErrorCode, TopicId};
 use wire::messages::{
@@ -12,10 +10,11 @@ use wire::messages::{
     describe_topic_partitions, fetch, list_groups, list_offsets, metadata, offset_fetch,
 };
 
-use crate::admin::{get, sample};
-use crate::support::librdkafka::{Consumed, Producer, TIMEOUT, read_partition};
+use crate::support::admin::{get, sample};
+use crate::support::librdkafka::{Consumed, Producer, read_partition};
 use crate::support::requests::{await_coordinators, call_latest, commit, produce_request};
-use crate::support::{Broker, Caller, Scratch};
+use crate::support::scratch::copy_directory;
+use crate::support::{Caller, Node, NodeBuilder, Scratch, equal, riverrun, such_that, wait_for};
 
 /// Creates a replacement at the path of the second directory.
 type Replace = fn(&Path);
@@ -26,14 +25,14 @@ const OFFLINE: i16 = 56;
 /// `LEADER_NOT_AVAILABLE`.
 const LEADERLESS: i16 = 5;
 
-/// A node with two data directories.
-struct Node {
+/// The two data directories of a node.
+struct Disks {
     first: PathBuf,
     second: PathBuf,
     scratch: Scratch,
 }
 
-impl Node {
+impl Disks {
     fn new(name: &str) -> Self {
         let scratch = Scratch::new(name);
         let (first, second) = (scratch.path().join("a"), scratch.path().join("b"));
@@ -44,34 +43,16 @@ impl Node {
         }
     }
 
-    fn start(&self, arguments: &[&str]) -> Broker {
-        self.start_command(Command::new(env!("CARGO_BIN_EXE_riverrun")), arguments)
-    }
-
-    fn start_command(&self, command: Command, arguments: &[&str]) -> Broker {
+    fn node(&self) -> NodeBuilder {
         let (first, second) = (self.first.display(), self.second.display());
-        let directories = format!("data.dir={first},{second}");
-        let both = ["--set", &directories, "--admin", "127.0.0.1:0"];
-        Broker::start_command(command, &self.first, &[&both, arguments].concat())
-    }
-
-    /// Starts the node with its log redirected to a file.
-    fn start_logged(&self, arguments: &[&str]) -> Broker {
-        let mut command = Command::new("sh");
-        command.env("LOG", self.log());
-        command.args(["-c", "exec \"$0\" \"$@\" 2>\"$LOG\""]);
-        command.arg(env!("CARGO_BIN_EXE_riverrun"));
-        self.start_command(command, arguments)
-    }
-
-    fn log(&self) -> PathBuf {
-        self.scratch.path().join("log")
+        Node::dev(&self.first)
+            .set(&format!("data.dir={first},{second}"))
+            .admin()
     }
 
     /// Asserts that the stopped node logged `count` errors. The first must name the second
     /// directory, and the last must count at least as many offline partitions as `partitions` has.
-    fn assert_logged(&self, count: usize, partitions: &[i32]) {
-        let log = fs::read_to_string(self.log()).unwrap();
+    fn assert_logged(&self, log: &str, count: usize, partitions: &[i32]) {
         let errors: Vec<&str> = log.lines().filter(|line| line.contains("ERROR")).collect();
         assert_eq!(errors.len(), count, "{log}");
         let directory = format!("directory={} ", self.second.display());
@@ -96,7 +77,7 @@ impl Node {
     }
 
     /// Asserts that the admin port reports the second directory as offline.
-    fn assert_reported_offline(&self, broker: &Broker) {
+    fn assert_reported_offline(&self, broker: &Node) {
         let (status, page) = get(broker.admin(), "/healthz");
         assert_eq!(status, 503);
         let named = format!("offline: {}: ", self.second.display());
@@ -118,7 +99,7 @@ impl Node {
     }
 }
 
-fn create(broker: &Broker, name: &str) -> TopicId {
+fn create(broker: &Node, name: &str) -> TopicId {
     let topic = create_topics::Topic {
         name: name.to_owned(),
         num_partitions: PARTITIONS,
@@ -135,7 +116,7 @@ fn create(broker: &Broker, name: &str) -> TopicId {
 }
 
 /// Writes to every partition and waits for the acknowledgements.
-fn produce(broker: &Broker, topic: &str, count: usize) {
+fn produce(broker: &Node, topic: &str, count: usize) {
     let producer = Producer::new(&broker.bootstrap(), &[]);
     for number in 0..count {
         for partition in 0..PARTITIONS {
@@ -147,13 +128,13 @@ fn produce(broker: &Broker, topic: &str, count: usize) {
     assert!(reports.iter().all(|report| report.position.is_some()));
 }
 
-fn read(broker: &Broker, topic: &str) -> Vec<Vec<Consumed>> {
+fn read(broker: &Node, topic: &str) -> Vec<Vec<Consumed>> {
     let read = |partition| read_partition(&broker.bootstrap(), topic, partition);
     (0..PARTITIONS).map(read).collect()
 }
 
 /// Returns the path, the error code and the topic's partitions for each directory.
-fn described(broker: &Broker, topic: &str) -> Vec<(String, i16, Vec<i32>)> {
+fn described(broker: &Node, topic: &str) -> Vec<(String, i16, Vec<i32>)> {
     let response = call_latest(broker, &describe_log_dirs::Request::default());
     let reported = response.results.into_iter().map(|dir| {
         let topics = dir.topics.into_iter().filter(|it| it.name == topic);
@@ -166,7 +147,7 @@ fn described(broker: &Broker, topic: &str) -> Vec<(String, i16, Vec<i32>)> {
     reported.collect()
 }
 
-fn move_to(broker: &Broker, path: &Path, partition: i32) -> i16 {
+fn move_to(broker: &Node, path: &Path, partition: i32) -> i16 {
     let topic = alter_replica_log_dirs::Topic {
         name: "t".to_owned(),
         partitions: vec![partition],
@@ -180,7 +161,7 @@ fn move_to(broker: &Broker, path: &Path, partition: i32) -> i16 {
 }
 
 /// Returns the error code of a fetch at offset `from`.
-fn fetch_code(broker: &Broker, topic: TopicId, partition: i32, from: i64) -> i16 {
+fn fetch_code(broker: &Node, topic: TopicId, partition: i32, from: i64) -> i16 {
     let request = fetch::Request {
         max_bytes: 1_000_000,
         topics: vec![fetch::Topic {
@@ -199,7 +180,7 @@ fn fetch_code(broker: &Broker, topic: TopicId, partition: i32, from: i64) -> i16
 }
 
 /// Returns the error code of a ListOffsets request.
-fn list_offsets_code(broker: &Broker, partition: i32, timestamp: i64) -> i16 {
+fn list_offsets_code(broker: &Node, partition: i32, timestamp: i64) -> i16 {
     let request = list_offsets::Request {
         replica_id: -1,
         topics: vec![list_offsets::Topic {
@@ -219,7 +200,7 @@ fn list_offsets_code(broker: &Broker, partition: i32, timestamp: i64) -> i16 {
 type Leader = (i16, i32, Vec<i32>);
 
 /// Returns the state of each partition according to Metadata.
-fn leaders(broker: &Broker, topic: &str) -> Vec<Leader> {
+fn leaders(broker: &Node, topic: &str) -> Vec<Leader> {
     let requested = metadata::RequestTopic {
         name: Some(topic.to_owned()),
         ..metadata::RequestTopic::default()
@@ -236,7 +217,7 @@ fn leaders(broker: &Broker, topic: &str) -> Vec<Leader> {
 }
 
 /// Returns the state of each partition according to DescribeTopicPartitions.
-fn leaders_by_page(broker: &Broker, topic: &str) -> Vec<Leader> {
+fn leaders_by_page(broker: &Node, topic: &str) -> Vec<Leader> {
     let requested = describe_topic_partitions::Topic {
         name: topic.to_owned(),
     };
@@ -253,7 +234,7 @@ fn leaders_by_page(broker: &Broker, topic: &str) -> Vec<Leader> {
 }
 
 /// Waits until exactly these partitions of `t` have no leader.
-fn assert_leaderless(broker: &Broker, partitions: &[i32]) {
+fn assert_leaderless(broker: &Node, partitions: &[i32]) {
     let leader = |partition| {
         if partitions.contains(&partition) {
             (LEADERLESS, -1, vec![1])
@@ -262,17 +243,13 @@ fn assert_leaderless(broker: &Broker, partitions: &[i32]) {
         }
     };
     let wanted: Vec<Leader> = (0..PARTITIONS).map(leader).collect();
-    let deadline = Instant::now() + TIMEOUT;
-    while leaders(broker, "t") != wanted {
-        let reported = leaders(broker, "t");
-        assert!(Instant::now() < deadline, "{reported:?}, not {wanted:?}");
-    }
+    wait_for("the leaders", || equal(&leaders(broker, "t"), &wanted));
     assert_eq!(leaders_by_page(broker, "t"), wanted);
 }
 
 /// Runs a command. Returns whether it succeeded, and its combined standard output and error.
-fn cli(broker: &Broker, arguments: &[&str]) -> (bool, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
+fn cli(broker: &Node, arguments: &[&str]) -> (bool, String) {
+    let mut command = riverrun("");
     command.args(arguments).args(["-b", &broker.bootstrap()]);
     let output = command.output().unwrap();
     let printed = [output.stdout, output.stderr].concat();
@@ -280,7 +257,7 @@ fn cli(broker: &Broker, arguments: &[&str]) -> (bool, String) {
 }
 
 /// Asserts that the CLI reports the leaderless partitions and can still read the others.
-fn assert_cli_reports(broker: &Broker, lost: &[i32]) {
+fn assert_cli_reports(broker: &Node, lost: &[i32]) {
     let (is_healthy, text) = cli(broker, &["cluster", "health"]);
     assert!(!is_healthy && text.contains("no leader"), "{text}");
     let (is_healthy, reported) = cli(broker, &["cluster", "health", "-o", "json"]);
@@ -305,7 +282,7 @@ fn assert_cli_reports(broker: &Broker, lost: &[i32]) {
 
 /// Asserts that Fetch and ListOffsets return `KAFKA_STORAGE_ERROR` at every offset. Any other
 /// result could make a consumer reset its position.
-fn assert_offline(broker: &Broker, topic: TopicId, partitions: &[i32]) {
+fn assert_offline(broker: &Node, topic: TopicId, partitions: &[i32]) {
     for &partition in partitions {
         for from in [0, 5, 1_000_000] {
             let code = fetch_code(broker, topic, partition, from);
@@ -323,11 +300,11 @@ fn assert_offline(broker: &Broker, topic: TopicId, partitions: &[i32]) {
 
 #[test]
 fn partitions_are_balanced_over_directories_and_do_not_move() {
-    let node = Node::new("directories-share");
-    let (first, second) = (node.first.clone(), node.second.clone());
+    let disks = Disks::new("directories-share");
+    let (first, second) = (disks.first.clone(), disks.second.clone());
     // Each shard balances its own partitions, starting at a different directory, so use one shard
     // for an even split.
-    let broker = node.start(&["--cores", "1"]);
+    let broker = disks.node().cores(1).start();
     create(&broker, "t");
     let before = described(&broker, "t");
     let [a, b] = before.as_slice() else {
@@ -347,20 +324,20 @@ fn partitions_are_balanced_over_directories_and_do_not_move() {
     let written = read(&broker, "t");
     // Every partition is found again after a kill and a change in the number of shards.
     broker.kill();
-    let broker = node.start(&[]);
+    let broker = disks.node().start();
     assert_eq!(read(&broker, "t"), written);
     assert_eq!(described(&broker, "t"), before);
     let (status, _) = broker.terminate();
     assert!(status.success());
-    let broker = node.start(&["--cores", "1"]);
+    let broker = disks.node().cores(1).start();
     assert_eq!(read(&broker, "t"), written);
     assert_eq!(described(&broker, "t"), before);
 }
 
 #[test]
 fn partitions_of_an_unusable_directory_are_offline_and_return_intact() {
-    let node = Node::new("directories-lost");
-    let broker = node.start(&[]);
+    let disks = Disks::new("directories-lost");
+    let broker = disks.node().start();
     let topic = create(&broker, "t");
     let idle = create(&broker, "idle");
     produce(&broker, "t", 200);
@@ -379,8 +356,11 @@ fn partitions_of_an_unusable_directory_are_offline_and_return_intact() {
         }),
     ];
     for (index, (fault, replace)) in faults.into_iter().enumerate() {
-        node.replace_second(replace);
-        let broker = node.start(if index == 0 { &["--cores", "1"] } else { &[] });
+        disks.replace_second(replace);
+        let broker = disks
+            .node()
+            .args(if index == 0 { &["--cores", "1"] } else { &[] })
+            .start();
         assert_offline(&broker, topic, &in_b);
         for &partition in &in_a {
             let index = usize::try_from(partition).unwrap();
@@ -398,9 +378,9 @@ fn partitions_of_an_unusable_directory_are_offline_and_return_intact() {
         let now = described(&broker, "t");
         assert_eq!((now[0].1, &now[0].2), (0, &in_a), "{fault}");
         assert_eq!((now[1].1, now[1].2.len()), (OFFLINE, 0), "{fault}");
-        assert_eq!(move_to(&broker, &node.second, in_a[0]), OFFLINE);
-        assert_eq!(move_to(&broker, &node.first, in_b[0]), OFFLINE);
-        node.assert_reported_offline(&broker);
+        assert_eq!(move_to(&broker, &disks.second, in_a[0]), OFFLINE);
+        assert_eq!(move_to(&broker, &disks.first, in_b[0]), OFFLINE);
+        disks.assert_reported_offline(&broker);
         // New partitions go to the working directory, and stay there.
         let name = format!("new-{index}");
         create(&broker, &name);
@@ -412,11 +392,11 @@ fn partitions_of_an_unusable_directory_are_offline_and_return_intact() {
             assert!(broker.terminate().0.success());
         }
         if index == 0 {
-            assert_eq!(fs::read_dir(&node.second).unwrap().count(), 0);
+            assert_eq!(fs::read_dir(&disks.second).unwrap().count(), 0);
         }
-        node.restore_second();
+        disks.restore_second();
     }
-    let broker = node.start(&[]);
+    let broker = disks.node().start();
     assert_eq!(described(&broker, "t"), before);
     assert_eq!(read(&broker, "t"), written, "byte for byte");
     assert_leaderless(&broker, &[]);
@@ -431,20 +411,21 @@ fn partitions_of_an_unusable_directory_are_offline_and_return_intact() {
 
 #[test]
 fn the_log_names_a_directory_that_cannot_be_used_and_counts_its_partitions() {
-    let node = Node::new("directories-log");
-    let broker = node.start(&[]);
+    let disks = Disks::new("directories-log");
+    let broker = disks.node().start();
     create(&broker, "t");
     produce(&broker, "t", 1);
     let in_b = described(&broker, "t")[1].2.clone();
     assert!(broker.terminate().0.success());
-    node.replace_second(|path| fs::write(path, "x").unwrap());
-    let broker = node.start_logged(&[]);
+    disks.replace_second(|path| fs::write(path, "x").unwrap());
+    let broker = disks.node().start();
     assert_leaderless(&broker, &in_b);
-    node.assert_reported_offline(&broker);
-    assert!(broker.terminate().0.success());
+    disks.assert_reported_offline(&broker);
+    let (status, log) = broker.terminate();
+    assert!(status.success());
     // There are two errors, because the node cannot know that the missing partitions are in that
     // directory.
-    node.assert_logged(2, &in_b);
+    disks.assert_logged(&log, 2, &in_b);
 }
 
 /// Returns the error code of a produce request to one partition of `t`.
@@ -457,16 +438,16 @@ fn produce_code(caller: &mut Caller, partition: i32, value: &[u8]) -> i16 {
 
 #[test]
 fn a_directory_failure_at_runtime_affects_only_its_partitions() {
-    let node = Node::new("directories-fail");
+    let disks = Disks::new("directories-fail");
     // With one shard, the whole directory fails at once.
-    let broker = node.start_logged(&["--cores", "1"]);
+    let broker = disks.node().cores(1).start();
     let topic = create(&broker, "t");
     produce(&broker, "t", 10);
     let before = described(&broker, "t");
     let (in_a, in_b) = (before[0].2.clone(), before[1].2.clone());
     let written = read(&broker, "t");
     // The logs in this directory have no files yet, so creating the first file fails.
-    node.replace_second(|path| fs::write(path, "x").unwrap());
+    disks.replace_second(|path| fs::write(path, "x").unwrap());
     let producer = Producer::new(&broker.bootstrap(), &[]);
     let large = vec![b'.'; 100_000];
     for number in 0..20 {
@@ -479,15 +460,11 @@ fn a_directory_failure_at_runtime_affects_only_its_partitions() {
     // Records are acknowledged from the journal, so the failure only shows at the first write to a
     // segment.
     let mut caller = Caller::new(broker.address(), "client");
-    let deadline = Instant::now() + TIMEOUT;
-    while produce_code(&mut caller, in_b[0], &large) != OFFLINE {
-        assert!(
-            Instant::now() < deadline,
-            "the failed directory still accepts writes"
-        );
-    }
+    wait_for("the directory to refuse a write", || {
+        equal(&produce_code(&mut caller, in_b[0], &large), &OFFLINE)
+    });
     assert_offline(&broker, topic, &in_b);
-    node.assert_reported_offline(&broker);
+    disks.assert_reported_offline(&broker);
     for &partition in &in_a {
         let found = read_partition(&broker.bootstrap(), "t", partition);
         assert_eq!(found.len(), 30, "{partition}");
@@ -496,13 +473,11 @@ fn a_directory_failure_at_runtime_affects_only_its_partitions() {
     assert_eq!(described(&broker, "t")[1].1, OFFLINE);
     create(&broker, "new");
     assert_eq!(described(&broker, "new")[0].2.len(), 4);
-    assert!(
-        broker.terminate().0.success(),
-        "the node shuts down cleanly"
-    );
-    node.assert_logged(1, &in_b);
-    node.restore_second();
-    let broker = node.start(&[]);
+    let (status, log) = broker.terminate();
+    assert!(status.success(), "the node shuts down cleanly");
+    disks.assert_logged(&log, 1, &in_b);
+    disks.restore_second();
+    let broker = disks.node().start();
     for (now, then) in read(&broker, "t").iter().zip(&written) {
         assert!(now.starts_with(then), "acknowledged records survive");
     }
@@ -511,33 +486,31 @@ fn a_directory_failure_at_runtime_affects_only_its_partitions() {
 
 #[test]
 fn partitions_of_an_unlisted_or_duplicated_directory_are_offline() {
-    let node = Node::new("directories-twice");
-    let broker = node.start(&[]);
+    let disks = Disks::new("directories-twice");
+    let broker = disks.node().start();
     let topic = create(&broker, "t");
     produce(&broker, "t", 3);
     let before = described(&broker, "t");
     let written = read(&broker, "t");
     broker.kill();
-    let copy = node.scratch.path().join("copy");
-    let paths = [&node.second, &copy];
-    let copied = Command::new("cp").arg("-a").args(paths).status();
-    assert!(copied.unwrap().success());
-    let [first, second, copy] = [&node.first, &node.second, &copy].map(|path| path.display());
+    let copy = disks.scratch.path().join("copy");
+    copy_directory(&disks.second, &copy);
+    let [first, second, copy] = [&disks.first, &disks.second, &copy].map(|path| path.display());
     let three = format!("data.dir={first},{second},{copy}");
-    let broker = node.start(&["--set", &three]);
+    let broker = disks.node().set(&three).start();
     assert_offline(&broker, topic, &before[1].2);
     for &partition in &before[0].2 {
         let found = read_partition(&broker.bootstrap(), "t", partition);
         assert_eq!(found.len(), 3, "{partition}");
     }
     assert!(broker.terminate().0.success());
-    let broker = node.start(&["--set", &format!("data.dir={first}")]);
+    let broker = disks.node().set(&format!("data.dir={first}")).start();
     assert_offline(&broker, topic, &before[1].2);
     let (status, page) = get(broker.admin(), "/healthz");
     assert_eq!(status, 503);
     assert!(page.starts_with("offline: missing: "), "{page}");
     assert!(broker.terminate().0.success());
-    let broker = node.start(&[]);
+    let broker = disks.node().start();
     assert_eq!(read(&broker, "t"), written);
 }
 
@@ -556,15 +529,12 @@ fn committed(caller: &mut Caller, group: &str) -> (i16, Vec<String>) {
 /// Asserts that some groups have no coordinator, and that ListGroups returns all the others.
 fn assert_some_groups_unavailable(caller: &mut Caller, groups: &[String]) {
     let list = list_groups::Request::default();
-    let deadline = Instant::now() + TIMEOUT;
-    let listed = loop {
-        let response = caller.call(&list, 4);
-        if response.error_code != ErrorCode::CoordinatorLoadInProgress.code() {
-            assert_eq!(response.error_code, 0);
-            break response.groups;
-        }
-        assert!(Instant::now() < deadline, "the coordinators do not load");
-    };
+    let loading = ErrorCode::CoordinatorLoadInProgress.code();
+    let response = wait_for("the coordinators to load", || {
+        such_that(caller.call(&list, 4), |it| it.error_code != loading)
+    });
+    assert_eq!(response.error_code, 0);
+    let listed = response.groups;
     let listed: BTreeSet<String> = listed.into_iter().map(|group| group.group_id).collect();
     let count = listed.len();
     assert!((1..groups.len()).contains(&count), "{count} are listed");
@@ -586,9 +556,9 @@ fn assert_some_groups_unavailable(caller: &mut Caller, groups: &[String]) {
 
 #[test]
 fn groups_of_a_lost_directory_come_back_without_the_topics_deleted_meanwhile() {
-    let node = Node::new("directories-groups");
+    let disks = Disks::new("directories-groups");
     let arguments = ["--cores", "1", "--set", "offsets.topic.num.partitions=4"];
-    let broker = node.start(&arguments);
+    let broker = disks.node().args(&arguments).start();
     for topic in ["t", "deleted", "kept"] {
         create(&broker, topic);
     }
@@ -601,8 +571,8 @@ fn groups_of_a_lost_directory_come_back_without_the_topics_deleted_meanwhile() {
         }
     }
     broker.kill();
-    node.replace_second(|path| fs::create_dir(path).unwrap());
-    let broker = node.start(&arguments);
+    disks.replace_second(|path| fs::create_dir(path).unwrap());
+    let broker = disks.node().args(&arguments).start();
     let delete = delete_topics::Request {
         topic_names: vec!["t".to_owned(), "deleted".to_owned()],
         timeout_ms: 30_000,
@@ -616,8 +586,8 @@ fn groups_of_a_lost_directory_come_back_without_the_topics_deleted_meanwhile() {
     create(&broker, "t");
     assert_some_groups_unavailable(&mut caller, &groups);
     broker.kill();
-    node.restore_second();
-    let broker = node.start(&arguments);
+    disks.restore_second();
+    let broker = disks.node().args(&arguments).start();
     let mut caller = Caller::new(broker.address(), "client");
     await_coordinators(&mut caller);
     for group in &groups {
@@ -628,19 +598,15 @@ fn groups_of_a_lost_directory_come_back_without_the_topics_deleted_meanwhile() {
 
 #[test]
 fn without_its_first_directory_a_node_does_not_start_and_nothing_is_written() {
-    let node = Node::new("directories-first");
-    let broker = node.start(&[]);
+    let disks = Disks::new("directories-first");
+    let broker = disks.node().start();
     create(&broker, "t");
     broker.kill();
-    let (first, second) = (node.first.display(), node.second.display());
+    let (first, second) = (disks.first.display(), disks.second.display());
     let refusal = |directories: String| {
-        let set = format!("data.dir={directories}");
-        let output = Command::new(env!("CARGO_BIN_EXE_riverrun"))
-            .args(["dev", "--listen", "127.0.0.1:0", "--set", &set])
-            .output()
-            .unwrap();
-        assert_eq!(output.status.code(), Some(1));
-        String::from_utf8(output.stderr).unwrap()
+        Node::dev(&disks.first)
+            .set(&format!("data.dir={directories}"))
+            .fail()
     };
     let swapped = refusal(format!("{second},{first}"));
     assert!(
@@ -649,12 +615,12 @@ fn without_its_first_directory_a_node_does_not_start_and_nothing_is_written() {
     );
     let alone = refusal(second.to_string());
     assert!(alone.contains("is it the first?"), "{alone}");
-    fs::rename(&node.first, node.away()).unwrap();
+    fs::rename(&disks.first, disks.away()).unwrap();
     let unmounted = refusal(format!("{first},{second}"));
     assert!(unmounted.contains("is its disk mounted"), "{unmounted}");
-    assert_eq!(fs::read_dir(&node.first).unwrap().count(), 0);
-    fs::remove_dir(&node.first).unwrap();
-    fs::rename(node.away(), &node.first).unwrap();
-    let broker = node.start(&[]);
+    assert_eq!(fs::read_dir(&disks.first).unwrap().count(), 0);
+    fs::remove_dir(&disks.first).unwrap();
+    fs::rename(disks.away(), &disks.first).unwrap();
+    let broker = disks.node().start();
     assert_eq!(described(&broker, "t")[0].1, 0);
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::support::librdkafka::{DeliveryReport, Producer, read_partition};
-use crate::support::{Broker, Port, Scratch};
+use crate::support::{Node, Port, Scratch};
 
 const PARTITIONS: usize = 4;
 
@@ -35,8 +35,10 @@ fn number_of(value: &[u8]) -> usize {
 fn acknowledged_records_survive_kill_9() {
     let scratch = Scratch::new("kill");
     let port = Port::reserve();
-    let arguments = ["--set", "num.partitions=4"];
-    let mut broker = Broker::start_at(&port, scratch.path(), &arguments);
+    let mut broker = Node::dev(scratch.path())
+        .port(&port)
+        .set("num.partitions=4")
+        .start();
     let settings = [
         ("enable.idempotence", "true"),
         ("linger.ms", "1"),
@@ -60,19 +62,19 @@ fn acknowledged_records_survive_kill_9() {
             reports.extend(producer.reported());
         }
         broker.kill();
-        broker = Broker::start_at(&port, scratch.path(), &[]);
+        broker = Node::dev(scratch.path()).port(&port).start();
     }
     reports.extend(producer.flush());
     assert_eq!(reports.len(), sent, "every record is reported");
     check(&broker, &reports);
 
     broker.kill();
-    let broker = Broker::start_at(&port, scratch.path(), &[]);
+    let broker = Node::dev(scratch.path()).port(&port).start();
     check(&broker, &reports);
 }
 
 /// Compares the logs with the delivery reports.
-fn check(broker: &Broker, reports: &[DeliveryReport]) {
+fn check(broker: &Node, reports: &[DeliveryReport]) {
     let mut acknowledged: BTreeMap<(i32, i64), usize> = BTreeMap::new();
     for report in reports {
         let position = report.position.expect("no record times out");

@@ -2,29 +2,26 @@
 
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::Output;
 use std::time::{Duration, Instant};
 
-use crate::admin::get;
-use crate::support::{Broker, Scratch};
+use crate::support::admin::get;
+use crate::support::process::{output_with_input, under};
+use crate::support::{Node, Scratch, riverrun, such_that, wait_for, wait_for_quick};
 
-/// Returns a command that runs the binary without root's ability to bypass file permissions.
-fn unprivileged() -> Command {
-    let binary = env!("CARGO_BIN_EXE_riverrun");
-    if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
-        return Command::new(binary);
+const INPUT: &[u8] = b"record\n";
+
+/// Returns the wrapper that takes away root's ability to bypass file permissions.
+fn unprivileged() -> &'static [&'static str] {
+    if std::fs::metadata("/proc/self").unwrap().uid() == 0 {
+        &["setpriv", "--bounding-set", "-all"]
+    } else {
+        &[]
     }
-    let mut command = Command::new("setpriv");
-    command.args(["--bounding-set", "-all", binary]);
-    command
 }
 
-fn cli(broker: &Broker, args: &str) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
-    command.args(args.split_whitespace());
-    command.args(["-b", &broker.bootstrap()]);
-    command.stdin(Stdio::from(std::fs::File::open("/etc/hostname").unwrap()));
-    command.output().unwrap()
+fn cli(broker: &Node, args: &str) -> Output {
+    output_with_input(riverrun(args).args(["-b", &broker.bootstrap()]), INPUT)
 }
 
 fn output_text(output: &Output) -> String {
@@ -35,7 +32,7 @@ fn output_text(output: &Output) -> String {
 /// Creates a data directory with one partition per topic, and returns their paths in the same
 /// order.
 fn partitions(data: &Path, topics: &[&str]) -> Vec<PathBuf> {
-    let broker = Broker::start(data);
+    let broker = Node::dev(data).start();
     for topic in topics {
         let output = cli(&broker, &format!("produce {topic}"));
         assert!(output.status.success(), "{}", output_text(&output));
@@ -58,15 +55,9 @@ fn set_mode(path: &Path, mode: u32) {
 }
 
 /// Polls `/healthz` until it fails, and returns the response body.
-fn problems(broker: &Broker) -> String {
-    let started = Instant::now();
-    loop {
-        let (status, body) = get(broker.admin(), "/healthz");
-        if status == 503 {
-            return body;
-        }
-        assert!(started.elapsed() < Duration::from_secs(20), "{body}");
-    }
+fn problems(broker: &Node) -> String {
+    let health = || such_that(get(broker.admin(), "/healthz"), |it| it.0 == 503);
+    wait_for("a failing health check", health).1
 }
 
 #[test]
@@ -76,9 +67,7 @@ fn a_permission_error_is_reported_and_affects_only_its_partition() {
     let denied = logs[0].to_str().unwrap();
     set_mode(&logs[0], 0o000);
 
-    let doctor = unprivileged()
-        .arg("doctor")
-        .arg("--data")
+    let doctor = under(unprivileged(), riverrun("doctor --data"))
         .arg(scratch.path())
         .output()
         .unwrap();
@@ -89,7 +78,10 @@ fn a_permission_error_is_reported_and_affects_only_its_partition() {
         output_text(&doctor)
     );
 
-    let broker = Broker::start_command(unprivileged(), scratch.path(), &["--admin", "127.0.0.1:0"]);
+    let broker = Node::dev(scratch.path())
+        .admin()
+        .under(unprivileged())
+        .start();
     let health = problems(&broker);
     assert_eq!(health.lines().count(), 1, "{health}");
     for want in ["t partition 0: ", denied, "Permission denied"] {
@@ -103,23 +95,29 @@ fn a_permission_error_is_reported_and_affects_only_its_partition() {
         "produce t",
         "cluster health",
     ] {
-        let started = Instant::now();
-        let output = cli(&broker, command);
-        let text = output_text(&output);
-        assert_eq!(output.status.code(), Some(1), "{command}: {text}");
-        for want in [denied, "Permission denied"] {
-            assert!(text.contains(want), "{command}: {text}");
-        }
-        assert!(started.elapsed() < Duration::from_secs(15), "{command}");
+        wait_for_quick(
+            &format!("{command} to fail"),
+            Duration::from_secs(15),
+            || {
+                let started = Instant::now();
+                let output = cli(&broker, command);
+                let text = output_text(&output);
+                assert_eq!(output.status.code(), Some(1), "{command}: {text}");
+                for want in [denied, "Permission denied"] {
+                    assert!(text.contains(want), "{command}: {text}");
+                }
+                started.elapsed()
+            },
+        );
     }
     assert!(cli(&broker, "produce u").status.success());
     assert!(cli(&broker, "consume u --exit").status.success());
     assert!(broker.terminate().0.success());
 
     set_mode(&logs[0], 0o755);
-    let broker = Broker::start(scratch.path());
+    let broker = Node::dev(scratch.path()).start();
     let output = cli(&broker, "consume t --exit");
-    assert_eq!(output.stdout, std::fs::read("/etc/hostname").unwrap());
+    assert_eq!(output.stdout, INPUT);
 }
 
 #[test]
@@ -132,7 +130,7 @@ fn corruption_fails_a_consumer_with_the_file_and_position() {
     bytes[65] ^= 0xff;
     std::fs::write(&segment, bytes).unwrap();
 
-    let broker = Broker::start_with(scratch.path(), &["--admin", "127.0.0.1:0"]);
+    let broker = Node::dev(scratch.path()).admin().start();
     let output = cli(&broker, "consume t --exit");
     let text = output_text(&output);
     assert_eq!(output.status.code(), Some(1), "{text}");

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use types::ErrorCode;
@@ -16,9 +16,8 @@ use wire::messages::{
     offset_fetch, produce, sync_group,
 };
 
-use crate::support::librdkafka::TIMEOUT;
 use crate::support::requests::{self, await_coordinators, create_topic, produce_request};
-use crate::support::{Broker, Caller, Port, Scratch};
+use crate::support::{Caller, Node, Port, Scratch, such_that, wait_for};
 
 const TOPIC: &str = "read-by-groups";
 
@@ -36,8 +35,8 @@ fn kills() -> usize {
 }
 
 /// Starts a broker and creates the topic.
-fn start(port: &Port, scratch: &Scratch) -> Broker {
-    let broker = Broker::start_at(port, scratch.path(), NO_DELAY);
+fn start(port: &Port, scratch: &Scratch) -> Node {
+    let broker = Node::dev(scratch.path()).port(port).args(NO_DELAY).start();
     let mut admin = Caller::new(broker.address(), "admin");
     let created = admin.call(
         &create_topics::Request {
@@ -303,20 +302,19 @@ fn acknowledged_commits_survive_kill_9_in_the_middle_of_rebalances() {
             .collect();
         // Wait for every group to commit. A group that is killed earlier would wait for its dead
         // member for longer than the test runs.
-        let deadline = Instant::now() + TIMEOUT;
-        while begun.load(Ordering::Relaxed) < GROUPS {
-            assert!(Instant::now() < deadline, "a group commits nothing");
-            std::thread::park_timeout(Duration::from_millis(1));
-        }
+        wait_for("a commit of every group", || {
+            such_that(begun.load(Ordering::Relaxed), |it| *it >= GROUPS)
+        });
+        // Vary the delay, so that each kill finds the groups in a different state.
         let moment = 80 + 37 * u64::try_from(kill % 9).unwrap();
-        std::thread::park_timeout(Duration::from_millis(moment));
+        std::thread::sleep(Duration::from_millis(moment));
         broker.kill();
         stop.store(true, Ordering::Relaxed);
         pairs = workers
             .into_iter()
             .map(|worker| worker.join().expect("no worker panics"))
             .collect();
-        broker = Broker::start_at(&port, scratch.path(), NO_DELAY);
+        broker = Node::dev(scratch.path()).port(&port).args(NO_DELAY).start();
         let mut caller = Caller::new(address, "auditor");
         await_coordinators(&mut caller);
         for pair in &mut pairs {
@@ -409,11 +407,12 @@ fn offsets_are_deleted_with_their_topic_and_protected_from_clients() {
         ..Default::default()
     };
     assert_eq!(caller.call(&delete, 5).responses[0].error_code, 0);
-    let until = Instant::now() + Duration::from_secs(30);
-    while caller.call(&fetch_request("forgetful"), 7).topics[0].partitions[0].committed_offset >= 0
-    {
-        assert!(Instant::now() < until, "the offset outlives its topic");
-    }
+    wait_for("the offset to be deleted", || {
+        let fetched = caller.call(&fetch_request("forgetful"), 7);
+        such_that(fetched.topics[0].partitions[0].committed_offset, |it| {
+            *it < 0
+        })
+    });
 
     let produce = produce::Request {
         acks: -1,
@@ -497,7 +496,10 @@ fn retention_does_not_apply_to_the_offsets_topic() {
         "log.retention.check.interval.ms=20",
     ];
     let port = Port::reserve();
-    let broker = Broker::start_at(&port, scratch.path(), arguments);
+    let broker = Node::dev(scratch.path())
+        .port(&port)
+        .args(arguments)
+        .start();
     let mut caller = Caller::new(port.address(), "client");
     create_topic(&mut caller, TOPIC, 1);
     await_coordinators(&mut caller);
@@ -510,13 +512,15 @@ fn retention_does_not_apply_to_the_offsets_topic() {
         let produced = caller.call(&produce_request(TOPIC, b"old"), 9);
         let produced = &produced.responses[0].partition_responses[0];
         assert_eq!((produced.error_code, produced.base_offset), (0, offset));
-        let until = Instant::now() + Duration::from_secs(30);
-        while log_start(&mut caller, TOPIC) <= offset {
-            assert!(Instant::now() < until, "nothing is deleted");
-        }
+        wait_for("a deletion by retention", || {
+            such_that(log_start(&mut caller, TOPIC), |it| *it > offset)
+        });
     }
     broker.kill();
-    let _broker = Broker::start_at(&port, scratch.path(), arguments);
+    let _broker = Node::dev(scratch.path())
+        .port(&port)
+        .args(arguments)
+        .start();
     let mut caller = Caller::new(port.address(), "client");
     await_coordinators(&mut caller);
     let fetched = caller.call(&fetch_request("reader"), 7);

@@ -1,26 +1,10 @@
 //! Malformed input does not crash the broker, exhaust its memory or starve other clients.
 
-use std::process::Command;
-
 use crate::support::raw::{Raw, api_versions, request};
-use crate::support::{Broker, Scratch};
-
-/// Returns the anonymous resident memory of a process, in KiB. File-backed pages are excluded
-/// because they vary with the machine's load.
-pub(crate) fn memory_kib(pid: u32) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it is running");
-    let line = status
-        .lines()
-        .find(|line| line.starts_with("RssAnon:"))
-        .expect("it has memory");
-    line.split_whitespace()
-        .nth(1)
-        .and_then(|kib| kib.parse().ok())
-        .expect("a number of KiB")
-}
+use crate::support::{Node, Scratch};
 
 /// Asserts that a well-behaved client still gets a response.
-fn assert_still_serves(broker: &mut Broker) {
+fn assert_still_serves(broker: &mut Node) {
     let mut client = Raw::connect(broker.address());
     client.send_frame(&api_versions(7));
     let response = client.frame().expect("a valid request gets a response");
@@ -29,7 +13,7 @@ fn assert_still_serves(broker: &mut Broker) {
 }
 
 /// Returns every advertised API key with its lowest and highest version.
-fn advertised(broker: &Broker) -> Vec<(i16, i16, i16)> {
+fn advertised(broker: &Node) -> Vec<(i16, i16, i16)> {
     let mut client = Raw::connect(broker.address());
     client.send_frame(&api_versions(1));
     let response = client.frame().expect("versions");
@@ -44,8 +28,8 @@ fn advertised(broker: &Broker) -> Vec<(i16, i16, i16)> {
 #[test]
 fn array_lengths_without_elements_are_rejected_in_every_api() {
     let scratch = Scratch::new("counts");
-    let mut broker = Broker::start(scratch.path());
-    let before = memory_kib(broker.pid());
+    let mut broker = Node::dev(scratch.path()).start();
+    let before = broker.memory_kib();
     for (key, min, max) in advertised(&broker) {
         for version in min..=max {
             for flood in [
@@ -67,7 +51,7 @@ fn array_lengths_without_elements_are_rejected_in_every_api() {
         }
     }
     assert_still_serves(&mut broker);
-    let after = memory_kib(broker.pid());
+    let after = broker.memory_kib();
     assert!(
         after < before + 64 * 1024,
         "memory went from {before} KiB to {after} KiB"
@@ -77,7 +61,7 @@ fn array_lengths_without_elements_are_rejected_in_every_api() {
 #[test]
 fn a_truncated_frame_closes_only_its_connection() {
     let scratch = Scratch::new("cut");
-    let mut broker = Broker::start(scratch.path());
+    let mut broker = Node::dev(scratch.path()).start();
     let mut frame = Vec::new();
     let request = api_versions(3);
     frame.extend(u32::try_from(request.len()).unwrap().to_be_bytes());
@@ -94,8 +78,8 @@ fn a_truncated_frame_closes_only_its_connection() {
 #[test]
 fn invalid_frame_lengths_are_rejected_before_allocation() {
     let scratch = Scratch::new("lengths");
-    let mut broker = Broker::start(scratch.path());
-    let before = memory_kib(broker.pid());
+    let mut broker = Node::dev(scratch.path()).start();
+    let before = broker.memory_kib();
     let mut clients = Vec::new();
     for length in [-1, i32::MIN, i32::MAX, 101 * 1024 * 1024] {
         let mut client = Raw::connect(broker.address());
@@ -110,7 +94,7 @@ fn invalid_frame_lengths_are_rejected_before_allocation() {
         clients.push(client);
     }
     assert_still_serves(&mut broker);
-    let after = memory_kib(broker.pid());
+    let after = broker.memory_kib();
     assert!(
         after < before + 64 * 1024,
         "memory went from {before} KiB to {after} KiB"
@@ -120,7 +104,7 @@ fn invalid_frame_lengths_are_rejected_before_allocation() {
 #[test]
 fn unknown_keys_and_versions_end_the_connection() {
     let scratch = Scratch::new("unknown");
-    let mut broker = Broker::start(scratch.path());
+    let mut broker = Node::dev(scratch.path()).start();
     for (key, version) in [
         (-1, 0),
         (4, 0),
@@ -143,29 +127,17 @@ fn unknown_keys_and_versions_end_the_connection() {
 }
 
 /// Waits for a log line that contains all of `words`, and returns it.
-fn logged(log: &std::path::Path, words: &[&str]) -> String {
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
-    while std::time::Instant::now() < deadline {
-        let text = std::fs::read_to_string(log).expect("the broker writes it");
-        let has_all = |line: &&str| words.iter().all(|word| line.contains(word));
-        if let Some(line) = text.lines().find(has_all) {
-            return line.to_owned();
-        }
-        std::thread::yield_now();
-    }
-    panic!("no line with {words:?}");
+fn logged(broker: &Node, words: &[&str]) -> String {
+    let has_all = |line: &str| words.iter().all(|word| line.contains(word));
+    broker.log().await_line(&format!("{words:?}"), has_all)
 }
 
 #[test]
 fn a_warning_explains_why_a_connection_was_closed() {
     let scratch = Scratch::new("warnings");
-    let log = scratch.path().join("log");
-    let mut logging = Command::new("sh");
-    logging.args(["-c", "exec \"$0\" \"$@\" 2> \"$LOG\""]);
-    logging.arg(env!("CARGO_BIN_EXE_riverrun")).env("LOG", &log);
+
     // Each shard has its own limit on warnings.
-    let cores = ["--cores", "2"];
-    let mut broker = Broker::start_command(logging, &scratch.path().join("data"), &cores);
+    let mut broker = Node::dev(scratch.path()).cores(2).start();
     let named = |key: i16, version: i16, body: &[u8]| {
         let mut bytes = request(key, version, 77, &[]);
         bytes.truncate(8);
@@ -186,13 +158,13 @@ fn a_warning_explains_why_a_connection_was_closed() {
         let address = client.local_addr().to_string();
         client.send_frame(&frame);
         assert!(client.is_closed(), "{words:?}");
-        let line = logged(&log, &[words, &["WARN", &address]].concat());
+        let line = logged(&broker, &[words, &["WARN", &address]].concat());
         assert!(line.contains("tester"), "{line}");
     }
     let mut client = Raw::connect(broker.address());
     client.send(b"GET / HTTP/1.1\r\n\r\n");
     assert!(client.is_closed());
-    logged(&log, &["WARN", "limit of 100 MiB", "HTTP"]);
+    logged(&broker, &["WARN", "limit of 100 MiB", "HTTP"]);
     // A port scanner must not flood the log.
     for _ in 0..500 {
         let mut client = Raw::connect(broker.address());
@@ -200,14 +172,14 @@ fn a_warning_explains_why_a_connection_was_closed() {
         assert!(client.is_closed());
     }
     assert_still_serves(&mut broker);
-    let text = std::fs::read_to_string(&log).expect("the broker writes it");
+    let (_, text) = broker.terminate();
     assert!(text.lines().count() < 100, "{text}");
 }
 
 #[test]
 fn the_broker_survives_a_connection_storm() {
     let scratch = Scratch::new("storm");
-    let mut broker = Broker::start(scratch.path());
+    let mut broker = Node::dev(scratch.path()).start();
     for _ in 0..20 {
         let clients: Vec<Raw> = (0..100).map(|_| Raw::connect(broker.address())).collect();
         drop(clients);
@@ -223,20 +195,20 @@ fn idle_connections_cost_little() {
     // The first connections fill the broker's pools, so they are not measured.
     const WARM_UP: u64 = 50;
     let scratch = Scratch::new("idle");
-    let mut broker = Broker::start(scratch.path());
+    let mut broker = Node::dev(scratch.path()).start();
     assert_still_serves(&mut broker);
     let mut clients = Vec::new();
     let mut before = 0;
     for correlation in 0..CONNECTIONS + WARM_UP {
         if correlation == WARM_UP {
-            before = memory_kib(broker.pid());
+            before = broker.memory_kib();
         }
         let mut client = Raw::connect(broker.address());
         client.send_frame(&api_versions(i32::try_from(correlation).unwrap()));
         client.frame().expect("served once, then idle");
         clients.push(client);
     }
-    let after = memory_kib(broker.pid());
+    let after = broker.memory_kib();
     let each = after.saturating_sub(before) * 1024 / CONNECTIONS;
     assert!(each <= 16 * 1024, "{each} bytes for an idle connection");
     assert_still_serves(&mut broker);
@@ -245,11 +217,11 @@ fn idle_connections_cost_little() {
 #[test]
 fn decompression_bombs_are_refused() {
     let scratch = Scratch::new("bomb");
-    let mut broker = Broker::start(scratch.path());
-    let before = memory_kib(broker.pid());
+    let mut broker = Node::dev(scratch.path()).start();
+    let before = broker.memory_kib();
     crate::support::bomb::send_each_codec(&broker.bootstrap());
     assert_still_serves(&mut broker);
-    let after = memory_kib(broker.pid());
+    let after = broker.memory_kib();
     assert!(
         after < before + 96 * 1024,
         "memory went from {before} KiB to {after} KiB"
@@ -259,7 +231,7 @@ fn decompression_bombs_are_refused() {
 #[test]
 fn slow_senders_do_not_hold_up_others() {
     let scratch = Scratch::new("slow");
-    let mut broker = Broker::start(scratch.path());
+    let mut broker = Node::dev(scratch.path()).start();
     let mut slow: Vec<Raw> = (0..50).map(|_| Raw::connect(broker.address())).collect();
     let request = api_versions(9);
     let mut frame = u32::try_from(request.len()).unwrap().to_be_bytes().to_vec();

@@ -1,33 +1,16 @@
-//! Tests of nodes without io_uring, and of data directories and clusters that mix both backends.
+//! Tests of nodes without io_uring, and of data directories that both backends use in turn.
 
-use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Stdio};
+use runtime::testing::{has_io_uring, without_io_uring};
+use serde_json::Value;
 
-use serde_json::{Value, json};
-
-use crate::admin::get;
+use crate::support::admin::get;
 use crate::support::librdkafka::{Producer, read_partition};
-use crate::support::nodes::Nodes;
-use crate::support::{Broker, Scratch};
+use crate::support::{Node, Scratch, riverrun};
 
 const EPERM: i32 = 1;
 const ENOSYS: i32 = 38;
 
-/// Returns a command that runs the binary under a seccomp filter that fails the calls of io_uring.
-fn confined(scratch: &Scratch, error: i32) -> Command {
-    let calls = ["io_uring_setup", "io_uring_enter", "io_uring_register"];
-    let rule = json!({ "names": calls, "action": "SCMP_ACT_ERRNO", "errnoRet": error });
-    let profile = scratch.path().join("seccomp.json");
-    let content = json!({ "defaultAction": "SCMP_ACT_ALLOW", "syscalls": [rule] });
-    std::fs::write(&profile, content.to_string()).unwrap();
-    let confine = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/container/confine");
-    let mut command = Command::new(confine);
-    command.arg(profile).arg(env!("CARGO_BIN_EXE_riverrun"));
-    command.env_remove("RIVERRUN_IO_BACKEND");
-    command
-}
-
-fn assert_backend(broker: &Broker, name: &str) {
+fn assert_backend(broker: &Node, name: &str) {
     let (_, page) = get(broker.admin(), "/metrics");
     let mut samples = page.lines();
     let sample = samples.find(|it| it.starts_with("riverrun_io_backend_info"));
@@ -36,7 +19,7 @@ fn assert_backend(broker: &Broker, name: &str) {
 }
 
 /// Appends small and large records, and checks that the partition holds these and all earlier ones.
-fn append_and_check(broker: &Broker, values: &mut Vec<Vec<u8>>) {
+fn append_and_check(broker: &Node, values: &mut Vec<Vec<u8>>) {
     let producer = Producer::new(&broker.bootstrap(), &[]);
     for len in [10, 700_000, 3_000] {
         let value = vec![u8::try_from(values.len()).unwrap(); len];
@@ -54,8 +37,8 @@ fn a_node_serves_records_under_a_filter_that_refuses_io_uring() {
     let (data, mut values) = (scratch.path().join("data"), Vec::new());
     // Docker and containerd return the first error, and Podman the second.
     for error in [EPERM, ENOSYS] {
-        let arguments = ["--admin", "127.0.0.1:0"];
-        let broker = Broker::start_command(confined(&scratch, error), &data, &arguments);
+        let node = Node::dev(&data).admin().env_remove("RIVERRUN_IO_BACKEND");
+        let broker = without_io_uring(error, || node.start());
         assert_backend(&broker, "threads");
         append_and_check(&broker, &mut values);
         broker.kill();
@@ -66,17 +49,19 @@ fn a_node_serves_records_under_a_filter_that_refuses_io_uring() {
 fn a_refusal_is_logged_once_and_stops_only_a_node_that_requires_io_uring() {
     let scratch = Scratch::new("refusal");
     let serve = |backend: &str| {
-        let mut command = confined(&scratch, EPERM);
-        command.args(["serve", "--set", "listen=127.0.0.1:0", "--set", "cores=2"]);
-        command.env("RIVERRUN_DATA_DIR", scratch.path().join("data"));
-        command.env("RIVERRUN_IO_BACKEND", backend);
-        let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
-        let lines = BufReader::new(child.stderr.take().unwrap()).lines();
-        let lines = lines.map(Result::unwrap);
-        let mut lines: Vec<_> = lines.take_while(|it| !it.ends_with(" ready")).collect();
-        child.kill().unwrap();
-        lines.retain(|it| it.contains("io_uring"));
-        (child.wait().unwrap().code(), lines)
+        let node = Node::serve()
+            .set("listen=127.0.0.1:0")
+            .cores(2)
+            .env("RIVERRUN_DATA_DIR", scratch.path().join("data"))
+            .env("RIVERRUN_IO_BACKEND", backend);
+        let node = without_io_uring(EPERM, || node.spawn());
+        if backend != "uring" {
+            node.await_log(" ready");
+            node.signal("-KILL");
+        }
+        let (status, log) = node.finish();
+        let lines = log.lines().filter(|it| it.contains("io_uring"));
+        (status.code(), lines.map(str::to_owned).collect::<Vec<_>>())
     };
     for (backend, want) in [("auto", None), ("uring", Some(1))] {
         let (code, lines) = serve(backend);
@@ -90,9 +75,11 @@ fn a_refusal_is_logged_once_and_stops_only_a_node_that_requires_io_uring() {
 #[test]
 fn doctor_names_the_backend_and_warns_of_a_refusal() {
     let scratch = Scratch::new("doctor-confined");
-    let mut command = confined(&scratch, EPERM);
-    command.args(["doctor", "--output", "json", "--data"]);
-    let output = command.arg(scratch.path().join("data")).output().unwrap();
+    let mut command = riverrun("doctor --output json --data");
+    command
+        .arg(scratch.path().join("data"))
+        .env_remove("RIVERRUN_IO_BACKEND");
+    let output = without_io_uring(EPERM, || command.output().unwrap());
     assert!(output.status.success(), "{output:?}");
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     let checks = report["checks"].as_array().unwrap();
@@ -104,12 +91,14 @@ fn doctor_names_the_backend_and_warns_of_a_refusal() {
 
 #[test]
 fn each_backend_opens_the_data_of_the_other_after_a_crash_and_after_a_stop() {
+    if !has_io_uring() {
+        return;
+    }
     let (scratch, mut values) = (Scratch::new("mixed-directory"), Vec::new());
     let backends = ["uring", "threads", "uring", "threads", "uring"];
     for (round, backend) in backends.into_iter().enumerate() {
         let setting = format!("io.backend={backend}");
-        let arguments = ["--admin", "127.0.0.1:0", "--set", &setting];
-        let broker = Broker::start_with(scratch.path(), &arguments);
+        let broker = Node::dev(scratch.path()).admin().set(&setting).start();
         assert_backend(&broker, backend);
         append_and_check(&broker, &mut values);
         if round < 2 {
@@ -117,31 +106,5 @@ fn each_backend_opens_the_data_of_the_other_after_a_crash_and_after_a_stop() {
         } else {
             assert!(broker.terminate().0.success());
         }
-    }
-}
-
-#[test]
-fn a_cluster_can_mix_the_backends_and_switch_node_by_node() {
-    let on = |backend: &str| [format!("io.backend={backend}")];
-    let mut nodes = Nodes::reserve("mixed-cluster", 3);
-    for (id, backend) in [(1, "uring"), (2, "threads"), (3, "threads")] {
-        nodes.spawn(id, &on(backend));
-    }
-    for id in 1..=3 {
-        nodes.await_log(id, " ready");
-    }
-    nodes.await_health();
-    nodes.run_ok("topic create mixed --partitions 1 --replication 3", b"");
-    let mut written = String::new();
-    for (id, backend) in [(1, "threads"), (2, "uring"), (3, "uring")] {
-        let line = format!("before node {id} switches\n");
-        nodes.run_ok("produce mixed", line.as_bytes());
-        written.push_str(&line);
-        nodes.stop(id);
-        let read = nodes.run_ok("consume mixed --offset beginning --exit", b"");
-        assert_eq!(read, written);
-        nodes.spawn(id, &on(backend));
-        nodes.await_log(id, " ready");
-        nodes.await_health();
     }
 }

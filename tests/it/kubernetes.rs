@@ -1,11 +1,11 @@
 //! Tests of what a pod meets: the variables of Services, variables that were not expanded, and a
 //! name that does not resolve yet. `tests/kubernetes` tests the chart, and names that resolve late.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
-use crate::admin::get;
+use crate::support::admin::get;
 use crate::support::nodes::Nodes;
-use crate::support::{Port, Scratch};
+use crate::support::{Node, Port, Scratch, riverrun};
 
 /// The resolver rejects an empty label without asking a name server.
 const UNKNOWN_NAME: &str = "riverrun-0..invalid";
@@ -16,8 +16,8 @@ fn config_check(variables: &[(String, String)]) -> Output {
     let scratch = Scratch::new(&format!("pod-variables-{:?}", std::thread::current().id()));
     let file = scratch.path().join("server.properties");
     std::fs::write(&file, "node.id=7\n").unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
-    command.args(["config", "check"]).arg(file).env_clear();
+    let mut command = riverrun("config check");
+    command.arg(file).env_clear();
     let output = command.envs(variables.iter().cloned()).output().unwrap();
     let file = scratch.path().to_str().unwrap();
     let stdout = String::from_utf8(output.stdout).unwrap().replace(file, "");
@@ -129,8 +129,9 @@ fn a_node_in_a_cluster_waits_for_the_names_of_its_other_ports() {
 #[test]
 fn a_standalone_node_whose_name_does_not_resolve_exits() {
     let scratch = Scratch::new("standalone-name");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
-    command.args(["serve", "--set", &format!("listen={UNKNOWN_NAME}:0")]);
+    let mut command = Node::serve()
+        .set(&format!("listen={UNKNOWN_NAME}:0"))
+        .into_command();
     let output = command.current_dir(scratch.path()).output().unwrap();
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1));

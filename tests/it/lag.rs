@@ -8,10 +8,9 @@ use record::{BatchBuilder, Compression, NewRecord};
 use types::TimestampMs;
 use wire::messages::{create_topics, delete_groups, delete_records, offset_commit, produce};
 
-use crate::admin::{get, sample};
-use crate::support::nodes::Nodes;
+use crate::support::admin::{RECORDS_FAMILY, SECONDS_FAMILY, get, sample};
 use crate::support::requests::{self, await_coordinators, create_topic};
-use crate::support::{Broker, Caller, Scratch};
+use crate::support::{Caller, Node, Scratch};
 
 const TOPIC: &str = "left-to-read";
 
@@ -20,13 +19,9 @@ const RECORDS: i64 = 10;
 
 const HOUR_MS: i64 = 3_600_000;
 
-const RECORDS_FAMILY: &str = "riverrun_group_lag_records";
-const SECONDS_FAMILY: &str = "riverrun_group_lag_seconds";
-
 /// Starts a broker with two batches in the second of two partitions.
-fn start(scratch: &Scratch) -> (Broker, Caller) {
-    let arguments = ["--admin", "127.0.0.1:0", "--cores", "2"];
-    let broker = Broker::start_with(scratch.path(), &arguments);
+fn start(scratch: &Scratch) -> (Node, Caller) {
+    let broker = Node::dev(scratch.path()).admin().cores(2).start();
     let mut client = Caller::new(broker.address(), "client");
     let created = client.call(
         &create_topics::Request {
@@ -139,7 +134,7 @@ fn commit(client: &mut Caller, group: &str, offset: i64) {
     requests::commit(client, group, TOPIC, 1, offset);
 }
 
-fn metrics(broker: &Broker) -> String {
+fn metrics(broker: &Node) -> String {
     let (status, page) = get(broker.admin(), "/metrics");
     assert_eq!(status, 200, "{page}");
     page
@@ -237,61 +232,9 @@ fn lag_follows_the_log_and_ends_with_the_group() {
     }
 
     broker.kill();
-    let broker = Broker::start_with(scratch.path(), &["--admin", "127.0.0.1:0"]);
+    let broker = Node::dev(scratch.path()).admin().start();
     let mut client = Caller::new(broker.address(), "client");
     await_coordinators(&mut client);
     commit(&mut client, "late", 8);
     assert_lag(&metrics(&broker), "late", 2);
-}
-
-#[test]
-fn lag_is_reported_for_partitions_on_other_nodes() {
-    let mut nodes = Nodes::reserve("cluster-lag", 3);
-    for id in 1..=3 {
-        nodes.spawn(id, &["admin.listen=127.0.0.1:0".to_owned()]);
-    }
-    for id in 1..=3 {
-        nodes.await_log(id, " ready");
-    }
-    // Each node has one of the partitions, and one node coordinates the group.
-    nodes.run_ok("topic create spread -p 3 -r 1", b"");
-    for partition in 0..3 {
-        nodes.run_ok(&format!("produce spread -p {partition}"), b"a\nb\n");
-    }
-    nodes.run_ok(
-        "group reset readers --topic spread --to-offset 1 --execute",
-        b"",
-    );
-    let reported = nodes.run_ok("cluster describe -o json", b"");
-    let reported: serde_json::Value = serde_json::from_str(&reported).unwrap();
-    let brokers = reported["brokers"].as_array().unwrap();
-    let pages = brokers.iter().map(|broker| {
-        let address = broker["admin_address"].as_str().unwrap();
-        get(address.parse().unwrap(), "/metrics").1
-    });
-    let pages: String = pages.collect();
-    let rows = |family: &str| {
-        let start = format!("{family}{{group=\"readers\",topic=\"spread\",partition=");
-        let lines = pages.lines();
-        let rows = lines.filter_map(|line| line.strip_prefix(&start)?.split_once("} "));
-        let mut rows: Vec<(String, f64)> = rows
-            .map(|(partition, value)| (partition.to_owned(), value.parse().unwrap()))
-            .collect();
-        rows.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        rows
-    };
-    let partitions = ["\"0\"", "\"1\"", "\"2\""];
-    let records = partitions.map(|partition| (partition.to_owned(), 1.0));
-    assert_eq!(rows(RECORDS_FAMILY), records);
-    let seconds = rows(SECONDS_FAMILY);
-    assert!(
-        seconds
-            .iter()
-            .map(|(partition, _)| partition)
-            .eq(partitions),
-        "{seconds:?}"
-    );
-    // The records were produced a moment ago.
-    let are_new = seconds.iter().all(|(_, age)| (0.0..600.0).contains(age));
-    assert!(are_new, "{seconds:?}");
 }

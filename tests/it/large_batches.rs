@@ -6,7 +6,7 @@ use types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use wire::messages::{create_topics, init_producer_id, list_offsets, produce};
 
 use crate::support::requests::{fetch_request, produce_request};
-use crate::support::{Broker, Caller, Scratch};
+use crate::support::{Caller, Node, Scratch, wait_for};
 
 const LIST_VERSION: i16 = 7;
 
@@ -106,14 +106,14 @@ fn others_progress(waiting: &Caller, other: &mut Caller) -> bool {
 }
 
 /// A blocked shard fails every attempt. A busy machine fails one by not running the test's thread.
-fn assert_some_attempt_succeeds(mut attempt: impl FnMut() -> bool) {
-    assert!((0..5).any(|_| attempt()), "the other client has waited");
+fn assert_some_attempt_succeeds(attempt: impl FnMut() -> bool) {
+    wait_for("the other client to make progress", attempt);
 }
 
 #[test]
 fn a_timestamp_lookup_in_a_large_batch_does_not_block_other_clients() {
     let scratch = Scratch::new("large-time");
-    let broker = Broker::start_with(scratch.path(), &["--set", "cores=1"]);
+    let broker = Node::dev(scratch.path()).set("cores=1").start();
     let mut caller = Caller::new(broker.address(), "looking");
     let mut other = Caller::new(broker.address(), "other");
     create_topic(&mut caller, "producer");
@@ -135,7 +135,7 @@ fn a_timestamp_lookup_in_a_large_batch_does_not_block_other_clients() {
 #[test]
 fn recompressing_a_large_batch_does_not_block_other_clients() {
     let scratch = Scratch::new("large-recompressed");
-    let broker = Broker::start_with(scratch.path(), &["--set", "cores=1"]);
+    let broker = Node::dev(scratch.path()).set("cores=1").start();
     let mut caller = Caller::new(broker.address(), "producing");
     let mut other = Caller::new(broker.address(), "other");
     create_topic(&mut caller, "gzip");
@@ -153,7 +153,7 @@ fn recompressing_a_large_batch_does_not_block_other_clients() {
 #[test]
 fn recompression_keeps_the_order_of_a_producers_batches() {
     let scratch = Scratch::new("large-order");
-    let broker = Broker::start_with(scratch.path(), &["--set", "cores=1"]);
+    let broker = Node::dev(scratch.path()).set("cores=1").start();
     let mut caller = Caller::new(broker.address(), "idempotent");
     create_topic(&mut caller, "gzip");
     let given = caller.call(&init_producer_id::Request::default(), 4);

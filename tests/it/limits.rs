@@ -4,10 +4,10 @@ use std::net::TcpStream;
 
 use wire::messages::{fetch, produce};
 
-use crate::admin::{get, sample};
+use crate::support::admin::{get, sample};
 use crate::support::raw::{Raw, api_versions};
 use crate::support::requests::{create_topic, fetch_request, produce_request};
-use crate::support::{Broker, Caller, Scratch};
+use crate::support::{Caller, Node, Scratch, wait_for};
 
 const TOPIC: &str = "wide";
 
@@ -78,7 +78,7 @@ fn read_all(client: &mut Caller, fetch_offset: i64) -> usize {
     found
 }
 
-fn open_files(broker: &Broker) -> usize {
+fn open_files(broker: &Node) -> usize {
     let descriptors = format!("/proc/{}/fd", broker.pid());
     std::fs::read_dir(descriptors).unwrap().count()
 }
@@ -88,7 +88,10 @@ fn partitions_and_clients_beyond_the_limit_take_nothing_offline() {
     runtime::raise_limits();
     let all = usize::try_from(PARTITIONS).unwrap();
     let scratch = Scratch::new("limits");
-    let broker = Broker::start_limited(scratch.path(), OPEN_FILES, ARGUMENTS);
+    let broker = Node::dev(scratch.path())
+        .open_files_max(OPEN_FILES)
+        .args(ARGUMENTS)
+        .start();
     let mut client = Caller::new(broker.address(), "steady");
     create_topic(&mut client, TOPIC, PARTITIONS);
     write_all(&mut client);
@@ -106,20 +109,21 @@ fn partitions_and_clients_beyond_the_limit_take_nothing_offline() {
     assert!(open < 1_024, "{open} descriptors");
 
     drop(clients);
-    let mut late = loop {
-        // Retry until the broker has noticed the closed connections.
+    wait_for("the broker to notice the closed connections", || {
         let mut client = Raw::connect(broker.address());
         client.send_frame(&api_versions(1));
-        if client.frame().is_some() {
-            break Caller::new(broker.address(), "late");
-        }
-    };
+        client.frame()
+    });
+    let mut late = Caller::new(broker.address(), "late");
     write_all(&mut late);
     assert_eq!(read_all(&mut late, 2), all);
     let (status, _) = broker.terminate();
     assert!(status.success(), "{status}");
 
-    let broker = Broker::start_limited(scratch.path(), OPEN_FILES, ARGUMENTS);
+    let broker = Node::dev(scratch.path())
+        .open_files_max(OPEN_FILES)
+        .args(ARGUMENTS)
+        .start();
     let mut client = Caller::new(broker.address(), "afterwards");
     for offset in 0..3 {
         assert_eq!(read_all(&mut client, offset), all);
@@ -132,17 +136,11 @@ fn partitions_and_clients_beyond_the_limit_take_nothing_offline() {
 fn a_low_open_file_limit_is_reported_at_startup() {
     let scratch = Scratch::new("few-files");
     let data = scratch.path().join("data");
-    let output = Broker::command_limited(100)
-        .args(["dev", "--listen", "127.0.0.1:0", "--cores", "1", "--data"])
-        .arg(&data)
-        .output()
-        .unwrap();
-    let text = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{text}");
+    let text = Node::dev(&data).cores(1).open_files_max(100).fail();
     assert!(text.contains("the limit on open files is 100"), "{text}");
     let needed = text.split("but ").nth(1).unwrap();
     let needed: u64 = needed.split(' ').next().unwrap().parse().unwrap();
-    let broker = Broker::start_limited(&data, needed, &["--cores", "1"]);
+    let broker = Node::dev(&data).open_files_max(needed).cores(1).start();
     let mut client = Caller::new(broker.address(), "client");
     create_topic(&mut client, "t", 1);
 }

@@ -2,7 +2,7 @@
 
 use wire::messages::metadata;
 
-use crate::support::{Broker, Caller, Port, Scratch};
+use crate::support::{Caller, Node, Port, Scratch};
 
 fn advertised_brokers(address: std::net::SocketAddr) -> Vec<(String, i32)> {
     let response = Caller::new(address, "client").call(&metadata::Request::default(), 9);
@@ -21,7 +21,7 @@ fn a_client_gets_the_advertised_address_of_its_listener() {
         "--set",
         "advertised=out://broker.example:9999",
     ];
-    let broker = Broker::start_with(scratch.path(), &set);
+    let broker = Node::dev(scratch.path()).args(&set).start();
     let inside = broker.address();
     assert_eq!(
         advertised_brokers(inside),

@@ -18,12 +18,12 @@ use wire::messages::{
 
 use crate::support::librdkafka::Producer;
 use crate::support::requests::{call, call_all_versions, call_latest};
-use crate::support::{Broker, Scratch};
+use crate::support::{Node, Scratch};
 
 /// Starts a broker with one topic, `known`, of two partitions.
-fn broker(name: &str) -> (Scratch, Broker) {
+fn broker(name: &str) -> (Scratch, Node) {
     let scratch = Scratch::new(name);
-    let broker = Broker::start(scratch.path());
+    let broker = Node::dev(scratch.path()).start();
     let topic = create_topics::Topic {
         name: "known".to_owned(),
         num_partitions: 2,

@@ -1,4 +1,5 @@
-//! Black-box tests that run the built binary and talk to it over sockets.
+//! Black-box tests that run one node of the built binary and talk to it over sockets. Those with
+//! several nodes are in `clusters.rs`.
 
 #![expect(
     clippy::unwrap_used,
@@ -15,18 +16,14 @@ mod amplifying;
 mod authorization;
 mod authorization_rules;
 mod cli;
-mod cluster;
 mod compaction;
 mod consumer_groups;
-mod control_plane;
 mod directories;
 mod durability;
 mod faults;
-mod group_failures;
 mod groups;
 mod hostile;
 mod io_backends;
-mod kafka_setups;
 mod kubernetes;
 mod lag;
 mod large_batches;
@@ -35,11 +32,9 @@ mod listeners;
 mod logging;
 mod logins;
 mod lone_node;
-mod membership;
 mod memory;
 mod metadata_damage;
 mod mirror_topics;
-mod missing_files;
 mod moving;
 mod offsets_topic;
 mod operating;
@@ -47,12 +42,9 @@ mod process;
 mod produce_fetch;
 mod queues;
 mod quotas;
-mod replication;
-mod restores;
-mod rollbacks;
 mod salvage;
-mod scrubber;
 mod service;
+#[expect(dead_code, reason = "the target `clusters` uses the rest")]
 mod support;
 mod tiered;
 mod tls;

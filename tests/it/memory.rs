@@ -3,29 +3,26 @@
 use types::ErrorCode;
 use wire::messages::{fetch, list_offsets};
 
-use crate::admin::{get, sample};
+use crate::support::admin::{get, sample};
 use crate::support::requests::{create_topic, fetch_request, produce_request};
-use crate::support::{Broker, Caller, Scratch};
+use crate::support::{Caller, Node, Scratch, wait_for};
 
 const TOPIC: &str = "events";
 
 /// Starts a one-shard node with the minimum request memory, and creates a topic with one record.
-fn start(name: &str) -> (Scratch, Broker, Caller) {
+fn start(name: &str) -> (Scratch, Node, Caller) {
     start_with(name, &[])
 }
 
-fn start_with(name: &str, further: &[&str]) -> (Scratch, Broker, Caller) {
+fn start_with(name: &str, further: &[&str]) -> (Scratch, Node, Caller) {
     let scratch = Scratch::new(name);
-    let arguments = [
-        ["--cores", "1"],
-        ["--admin", "127.0.0.1:0"],
-        ["--set", "memory.max.bytes=256MiB"],
-        ["--set", "request.memory.max.bytes=4MiB"],
-    ];
-    let broker = Broker::start_with(
-        scratch.path(),
-        &[arguments.as_flattened(), further].concat(),
-    );
+    let broker = Node::dev(scratch.path())
+        .cores(1)
+        .admin()
+        .set("memory.max.bytes=256MiB")
+        .set("request.memory.max.bytes=4MiB")
+        .args(further)
+        .start();
     let mut caller = Caller::new(broker.address(), "client");
     create_topic(&mut caller, TOPIC, 1);
     produce(&mut caller, b"value");
@@ -97,11 +94,9 @@ fn fetches_that_wait_for_data_make_room_for_others() {
     first.send(&waiting, 4);
     second.send(&waiting, 4);
     assert!(record_bytes(&caller.call(&wide_fetch(1, 0), 4)) > 0);
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
-    while !first.has_response() && !second.has_response() {
-        assert!(std::time::Instant::now() < deadline);
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
+    wait_for("one of the fetches to return", || {
+        first.has_response() || second.has_response()
+    });
     produce(&mut caller, b"next");
     let sizes = [first, second].map(|mut it| record_bytes(&it.receive::<fetch::Request>(4)));
     assert!(sizes.contains(&0), "{sizes:?}");

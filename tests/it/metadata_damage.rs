@@ -3,13 +3,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use crate::admin::get;
+use crate::support::admin::get;
 use crate::support::librdkafka::{Producer, read_partition};
-use crate::support::{Broker, Scratch};
+use crate::support::{Node, Scratch, riverrun};
 
-fn produce(broker: &Broker, topic: &str, records: usize) {
+fn produce(broker: &Node, topic: &str, records: usize) {
     let producer = Producer::new(&broker.bootstrap(), &[]);
     for number in 0..records {
         producer.send(topic, 0, number, format!("{topic} {number}").as_bytes());
@@ -18,7 +17,7 @@ fn produce(broker: &Broker, topic: &str, records: usize) {
     assert!(reports.iter().all(|report| report.position.is_some()));
 }
 
-fn assert_holds(broker: &Broker, topic: &str, records: usize) {
+fn assert_holds(broker: &Node, topic: &str, records: usize) {
     let found = read_partition(&broker.bootstrap(), topic, 0);
     let values = found.iter().map(|record| record.value.clone());
     let want = (0..records).map(|number| format!("{topic} {number}").into_bytes());
@@ -46,13 +45,13 @@ fn set_aside(data: &Path) -> Vec<PathBuf> {
 fn logs_missing_from_the_metadata_are_kept_and_never_reused() {
     let scratch = Scratch::new("lost_topic");
     let data = scratch.path();
-    let broker = Broker::start(data);
+    let broker = Node::dev(data).start();
     produce(&broker, "kept", 300);
     produce(&broker, "lost", 200);
     broker.kill();
     damage(data);
 
-    let broker = Broker::start_with(data, &["--admin", "127.0.0.1:0"]);
+    let broker = Node::dev(data).admin().start();
     assert_holds(&broker, "kept", 300);
     let [lost] = &set_aside(data)[..] else {
         panic!("{:?}", set_aside(data));
@@ -70,17 +69,13 @@ fn logs_missing_from_the_metadata_are_kept_and_never_reused() {
     produce(&broker, "next", 100);
     broker.kill();
     for _ in 0..2 {
-        let broker = Broker::start(data);
+        let broker = Node::dev(data).start();
         assert_holds(&broker, "kept", 300);
         assert_holds(&broker, "next", 100);
         assert_eq!(set_aside(data), std::slice::from_ref(lost));
         assert!(broker.terminate().0.success());
     }
-    let doctor = Command::new(env!("CARGO_BIN_EXE_riverrun"))
-        .args(["doctor", "--data"])
-        .arg(data)
-        .output()
-        .unwrap();
+    let doctor = riverrun("doctor --data").arg(data).output().unwrap();
     let report = String::from_utf8(doctor.stdout).unwrap();
     assert!(report.contains("1 logs of partitions missing"), "{report}");
 }
@@ -91,11 +86,11 @@ fn a_lost_deletion_record_affects_no_other_topic() {
     for is_clean_shutdown in [true, false] {
         let scratch = Scratch::new("lost_deletion");
         let data = scratch.path();
-        let broker = Broker::start(data);
+        let broker = Node::dev(data).start();
         produce(&broker, "kept", 300);
         produce(&broker, "deleted", 2_000);
-        let deleted = Command::new(env!("CARGO_BIN_EXE_riverrun"))
-            .args(["topic", "delete", "deleted", "-b", &broker.bootstrap()])
+        let deleted = riverrun("topic delete deleted -b")
+            .arg(broker.bootstrap())
             .status();
         assert!(deleted.unwrap().success());
         if is_clean_shutdown {
@@ -105,7 +100,7 @@ fn a_lost_deletion_record_affects_no_other_topic() {
         }
         damage(data);
         for _ in 0..2 {
-            let broker = Broker::start(data);
+            let broker = Node::dev(data).start();
             assert_holds(&broker, "kept", 300);
             produce(&broker, "other", 10);
             broker.kill();

@@ -1,13 +1,11 @@
 //! A connection moves to the shard that handles its requests.
 
-use std::time::Instant;
-
 use wire::messages::{heartbeat, join_group, sync_group};
 
-use crate::admin::get;
-use crate::support::librdkafka::{Producer, TIMEOUT, read_partition};
+use crate::support::admin::get;
+use crate::support::librdkafka::{Producer, read_partition};
 use crate::support::requests::{await_coordinators, create_topic, fetch_request, produce_request};
-use crate::support::{Broker, Caller, Scratch};
+use crate::support::{Caller, Node, Scratch, wait_for};
 
 /// The number of connections that write to one partition. They are spread over both shards, so half
 /// of them must move.
@@ -16,7 +14,7 @@ const PRODUCERS: usize = 4;
 /// Requests per connection, more than are needed to trigger a move.
 const REQUESTS: usize = 200;
 
-fn moved(broker: &Broker) -> f64 {
+fn moved(broker: &Node) -> f64 {
     let (status, page) = get(broker.admin(), "/metrics");
     assert_eq!(status, 200);
     page.lines()
@@ -28,8 +26,7 @@ fn moved(broker: &Broker) -> f64 {
 #[test]
 fn connections_move_to_their_partition_and_lose_nothing() {
     let scratch = Scratch::new("moving");
-    let arguments = ["--admin", "127.0.0.1:0", "--cores", "2"];
-    let broker = Broker::start_with(scratch.path(), &arguments);
+    let broker = Node::dev(scratch.path()).admin().cores(2).start();
     let bootstrap = broker.bootstrap();
     // One request per record, with five in flight.
     let settings = [("enable.idempotence", "true"), ("batch.num.messages", "1")];
@@ -37,10 +34,8 @@ fn connections_move_to_their_partition_and_lose_nothing() {
         .map(|_| Producer::new(&bootstrap, &settings))
         .collect();
     let mut sent = 0;
-    let deadline = Instant::now() + TIMEOUT;
     // A busy shard declines connections, so repeat until one has moved.
-    while sent < REQUESTS || moved(&broker) < 1.0 {
-        assert!(Instant::now() < deadline, "no connection moved");
+    wait_for("a connection to move", || {
         for request in sent..sent + REQUESTS {
             for (index, producer) in producers.iter().enumerate() {
                 let number = request * PRODUCERS + index;
@@ -52,7 +47,8 @@ fn connections_move_to_their_partition_and_lose_nothing() {
             let delivered = producer.flush();
             assert!(delivered.iter().all(|it| it.position.is_some()));
         }
-    }
+        moved(&broker) >= 1.0
+    });
     let values: Vec<String> = read_partition(&bootstrap, "moving", 0)
         .into_iter()
         .map(|record| String::from_utf8(record.value).unwrap())
@@ -106,15 +102,19 @@ fn join(caller: &mut Caller, group: String) -> heartbeat::Request {
 fn members_move_to_their_coordinator_with_their_first_heartbeat() {
     const MEMBERS: usize = 16;
     let scratch = Scratch::new("members-move");
-    let mut arguments = vec!["--admin", "127.0.0.1:0", "--cores", "2"];
-    arguments.extend(["--set", "group.initial.rebalance.delay.ms=0"]);
-    let broker = Broker::start_with(scratch.path(), &arguments);
+    let broker = Node::dev(scratch.path())
+        .admin()
+        .cores(2)
+        .set("group.initial.rebalance.delay.ms=0")
+        .start();
     await_coordinators(&mut Caller::new(broker.address(), "boss"));
-    let deadline = Instant::now() + TIMEOUT;
+
     let mut round = 0;
     // A busy shard declines connections, so repeat with new members until one has moved.
-    while moved(&broker) < 1.0 {
-        assert!(Instant::now() < deadline, "no member moved");
+    wait_for("a member to move", || {
+        if moved(&broker) >= 1.0 {
+            return true;
+        }
         round += 1;
         let mut members: Vec<_> = (0..MEMBERS)
             .map(|member| {
@@ -133,20 +133,19 @@ fn members_move_to_their_coordinator_with_their_first_heartbeat() {
                 assert_eq!(caller.call(heartbeat_request, 3).error_code, 0);
             }
         }
-    }
+        false
+    });
 }
 
 #[test]
 fn a_consumer_moves_to_its_partition_and_keeps_its_fetch_session() {
     let scratch = Scratch::new("consumers-move");
-    let arguments = ["--admin", "127.0.0.1:0", "--cores", "2"];
-    let broker = Broker::start_with(scratch.path(), &arguments);
+    let broker = Node::dev(scratch.path()).admin().cores(2).start();
     create_topic(&mut Caller::new(broker.address(), "boss"), "t", 1);
     let mut request = fetch_request("t", 1_000);
-    let deadline = Instant::now() + TIMEOUT;
+
     // Half of the connections start on the partition's shard, and a busy shard declines the others.
-    while moved(&broker) < 1.0 {
-        assert!(Instant::now() < deadline, "no consumer moved");
+    wait_for("a consumer to move", || {
         let mut caller = Caller::new(broker.address(), "consumer");
         (request.session_id, request.session_epoch) = (0, 0);
         request.session_id = caller.call(&request, 12).session_id;
@@ -159,15 +158,16 @@ fn a_consumer_moves_to_its_partition_and_keeps_its_fetch_session() {
                 (0, request.session_id)
             );
         }
-    }
+        moved(&broker) >= 1.0
+    });
 }
 
 #[test]
 fn a_node_may_have_more_shards_than_the_machine_has_cpus() {
     const PARTITIONS: i32 = 32;
     let scratch = Scratch::new("many-shards");
-    let shards = (std::thread::available_parallelism().unwrap().get() + 1).to_string();
-    let broker = Broker::start_with(scratch.path(), &["--cores", &shards]);
+    let shards = std::thread::available_parallelism().unwrap().get() + 1;
+    let broker = Node::dev(scratch.path()).cores(shards).start();
     let mut caller = Caller::new(broker.address(), "client");
     create_topic(&mut caller, "t", PARTITIONS);
     let mut request = produce_request("t", b"value");

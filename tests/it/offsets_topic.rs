@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Instant;
 
 use coordinator::Record;
 use storage::LogId;
@@ -12,9 +11,9 @@ use wire::messages::{
     create_partitions, delete_topics, describe_log_dirs, metadata, offset_commit, offset_fetch,
 };
 
-use crate::support::librdkafka::{TIMEOUT, read_partition};
+use crate::support::librdkafka::read_partition;
 use crate::support::requests::{self, await_coordinators, call_latest, create_topic};
-use crate::support::{Broker, Caller, Port, Scratch};
+use crate::support::{Caller, Node, Port, Scratch, such_that, wait_for};
 
 const TOPIC: &str = "read";
 
@@ -44,7 +43,7 @@ fn fetch(caller: &mut Caller, group: &str, topic: &str, partition: i32) -> (i64,
 
 /// Replays the offsets topic as an external tool would, and returns the offsets by group, topic and
 /// partition.
-fn replay_offsets(broker: &Broker) -> BTreeMap<(String, String, i32), i64> {
+fn replay_offsets(broker: &Node) -> BTreeMap<(String, String, i32), i64> {
     let mut offsets = BTreeMap::new();
     for read in read_partition(&broker.bootstrap(), "__consumer_offsets", 0) {
         let value = Some(read.value).filter(|value| !value.is_empty());
@@ -81,7 +80,7 @@ fn metadata_request(topic: &str) -> metadata::Request {
 #[test]
 fn clients_cannot_resize_or_delete_the_offsets_topic() {
     let scratch = Scratch::new("group-topic");
-    let broker = Broker::start(scratch.path());
+    let broker = Node::dev(scratch.path()).start();
     let mut caller = Caller::new(broker.address(), "client");
     create_topic(&mut caller, TOPIC, 1);
     await_coordinators(&mut caller);
@@ -132,7 +131,7 @@ fn clients_cannot_resize_or_delete_the_offsets_topic() {
 }
 
 /// Returns the size of the offsets topic in bytes.
-fn size(broker: &Broker) -> i64 {
+fn size(broker: &Node) -> i64 {
     let described = call_latest(broker, &describe_log_dirs::Request::default());
     let topics = described.results.into_iter().flat_map(|it| it.topics);
     let ours = topics.filter(|it| it.name == "__consumer_offsets");
@@ -144,7 +143,10 @@ fn size(broker: &Broker) -> i64 {
 fn offsets_survive_compaction_and_can_be_read_from_the_topic() {
     let scratch = Scratch::new("group-compaction");
     let port = Port::reserve();
-    let broker = Broker::start_at(&port, scratch.path(), &ONE_PARTITION);
+    let broker = Node::dev(scratch.path())
+        .port(&port)
+        .args(&ONE_PARTITION)
+        .start();
     let mut caller = Caller::new(broker.address(), "client");
     create_topic(&mut caller, TOPIC, 1);
     await_coordinators(&mut caller);
@@ -173,16 +175,14 @@ fn offsets_survive_compaction_and_can_be_read_from_the_topic() {
         commit("busy", offset);
     }
     // The active segment, of up to 4 MiB, is not compacted.
-    let deadline = Instant::now() + TIMEOUT;
-    while size(&broker) > 5_000_000 {
-        assert!(
-            Instant::now() < deadline,
-            "{} bytes are left",
-            size(&broker)
-        );
-    }
+    wait_for("a compaction", || {
+        such_that(size(&broker), |it| *it <= 5_000_000)
+    });
     broker.kill();
-    let broker = Broker::start_at(&port, scratch.path(), &ONE_PARTITION);
+    let broker = Node::dev(scratch.path())
+        .port(&port)
+        .args(&ONE_PARTITION)
+        .start();
     let mut caller = Caller::new(broker.address(), "client");
     await_coordinators(&mut caller);
     let want = [("early", 7), ("busy", 2_499)];
@@ -212,7 +212,10 @@ fn snapshot_path(scratch: &Scratch, topic: TopicId) -> PathBuf {
 fn the_snapshot_of_release_0_1_0_moves_into_the_log() {
     let scratch = Scratch::new("group-upgrade");
     let port = Port::reserve();
-    let broker = Broker::start_at(&port, scratch.path(), &ONE_PARTITION);
+    let broker = Node::dev(scratch.path())
+        .port(&port)
+        .args(&ONE_PARTITION)
+        .start();
     let mut caller = Caller::new(broker.address(), "client");
     create_topic(&mut caller, "t", 3);
     create_topic(&mut caller, "u", 6);
@@ -236,7 +239,10 @@ fn the_snapshot_of_release_0_1_0_moves_into_the_log() {
         ("simple", "u", 5, 77),
     ];
     for _ in 0..2 {
-        let broker = Broker::start_at(&port, scratch.path(), &ONE_PARTITION);
+        let broker = Node::dev(scratch.path())
+            .port(&port)
+            .args(&ONE_PARTITION)
+            .start();
         let mut caller = Caller::new(broker.address(), "client");
         await_coordinators(&mut caller);
         assert!(!path.exists());

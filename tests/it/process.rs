@@ -1,12 +1,13 @@
 //! Tests of the process: error messages, exit codes, signals and locks.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
+use crate::support::messages::count_lines;
 use crate::support::raw::{Raw, api_versions};
-use crate::support::{Broker, Port, Scratch};
+use crate::support::{Node, Port, Scratch, riverrun};
 
-fn riverrun(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_riverrun"))
+fn run(arguments: &[&str]) -> Output {
+    riverrun("")
         .args(arguments)
         .output()
         .expect("the built binary runs")
@@ -19,23 +20,23 @@ fn stderr(output: &Output) -> String {
 #[test]
 fn a_port_in_use_is_reported_with_its_owner_and_a_hint() {
     let (first, second) = (Scratch::new("port-a"), Scratch::new("port-b"));
-    let broker = Broker::start(first.path());
+    let broker = Node::dev(first.path()).start();
     let data = second.path().to_str().unwrap();
-    let output = riverrun(&["dev", "--listen", &broker.bootstrap(), "--data", data]);
+    let output = run(&["dev", "--listen", &broker.bootstrap(), "--data", data]);
     assert_eq!(output.status.code(), Some(1));
     let message = stderr(&output);
     let owner = format!("riverrun (process {})", broker.pid());
     assert!(message.contains(&owner), "{message}");
     assert!(message.contains("--listen"), "{message}");
-    assert_eq!(message.trim().lines().count(), 1, "{message}");
+    assert_eq!(count_lines(message.trim()), 1, "{message}");
 }
 
 #[test]
 fn a_data_directory_belongs_to_one_process() {
     let scratch = Scratch::new("lock");
-    let broker = Broker::start(scratch.path());
+    let broker = Node::dev(scratch.path()).start();
     let data = scratch.path().to_str().unwrap();
-    let output = riverrun(&["dev", "--listen", "127.0.0.1:0", "--data", data]);
+    let output = run(&["dev", "--listen", "127.0.0.1:0", "--data", data]);
     assert_eq!(output.status.code(), Some(1));
     let message = stderr(&output);
     assert!(
@@ -47,18 +48,18 @@ fn a_data_directory_belongs_to_one_process() {
 #[test]
 fn sigterm_ends_with_zero_and_a_clean_marker() {
     let scratch = Scratch::new("sigterm");
-    let broker = Broker::start(scratch.path());
+    let broker = Node::dev(scratch.path()).start();
     let (status, _) = broker.terminate();
     assert_eq!(status.code(), Some(0));
     // The next start also succeeds and exits cleanly.
-    let (status, _) = Broker::start(scratch.path()).terminate();
+    let (status, _) = Node::dev(scratch.path()).start().terminate();
     assert_eq!(status.code(), Some(0));
 }
 
 #[test]
 fn a_stopping_node_refuses_a_client_that_reconnects() {
     let (scratch, port) = (Scratch::new("reconnect"), Port::reserve());
-    let broker = Broker::start_at(&port, scratch.path(), &[]);
+    let broker = Node::dev(scratch.path()).port(&port).start();
     let mut client = Raw::connect(port.address());
     client.send_frame(&api_versions(1));
     assert!(client.frame().is_some());
@@ -74,7 +75,7 @@ fn a_stopping_node_refuses_a_client_that_reconnects() {
 fn an_unknown_key_is_refused_with_the_nearest_name() {
     let scratch = Scratch::new("key");
     let data = scratch.path().to_str().unwrap();
-    let output = riverrun(&["dev", "--data", data, "--set", "num.partition=3"]);
+    let output = run(&["dev", "--data", data, "--set", "num.partition=3"]);
     assert_eq!(output.status.code(), Some(1));
     assert!(
         stderr(&output).contains("did you mean num.partitions?"),
@@ -84,7 +85,7 @@ fn an_unknown_key_is_refused_with_the_nearest_name() {
 
     let file = scratch.path().join("node.toml");
     std::fs::write(&file, "node.id = 1\nlisten.on = \"127.0.0.1:0\"\n").unwrap();
-    let output = riverrun(&["serve", "--config", file.to_str().unwrap()]);
+    let output = run(&["serve", "--config", file.to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(1));
     assert!(stderr(&output).contains("line 2"), "{}", stderr(&output));
 }
@@ -96,7 +97,7 @@ fn a_required_mount_is_checked_before_the_directory_is_created() {
     let file = scratch.path().join("node.toml");
     let toml = format!("data.dir = {data:?}\ndata.mount.required = true\n");
     std::fs::write(&file, toml).unwrap();
-    let output = riverrun(&["serve", "--config", file.to_str().unwrap()]);
+    let output = run(&["serve", "--config", file.to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(1));
     let message = stderr(&output);
     assert!(message.contains(data.to_str().unwrap()), "{message}");
@@ -105,7 +106,7 @@ fn a_required_mount_is_checked_before_the_directory_is_created() {
 
 #[test]
 fn config_explain_describes_a_key() {
-    let output = riverrun(&["config", "explain", "journal.max.bytes"]);
+    let output = run(&["config", "explain", "journal.max.bytes"]);
     assert_eq!(output.status.code(), Some(0));
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(
@@ -113,7 +114,7 @@ fn config_explain_describes_a_key() {
         "{text}"
     );
     assert_eq!(
-        riverrun(&["config", "explain", "nonsense"]).status.code(),
+        run(&["config", "explain", "nonsense"]).status.code(),
         Some(1)
     );
 }
@@ -121,7 +122,7 @@ fn config_explain_describes_a_key() {
 #[test]
 fn completions_and_manual_pages_follow_the_command_line() {
     for shell in ["bash", "zsh", "fish"] {
-        let output = riverrun(&["generate", "completions", shell]);
+        let output = run(&["generate", "completions", shell]);
         assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
         let script = String::from_utf8(output.stdout).unwrap();
         assert!(script.contains("recover-quorum"), "{script}");
@@ -129,7 +130,7 @@ fn completions_and_manual_pages_follow_the_command_line() {
     }
     let scratch = Scratch::new("manual");
     let folder = scratch.path().join("man1");
-    let output = riverrun(&["generate", "man", folder.to_str().unwrap()]);
+    let output = run(&["generate", "man", folder.to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     let page = |name: &str| std::fs::read_to_string(folder.join(name)).unwrap();
     assert!(page("riverrun.1").contains("riverrun\\-serve(1)"));
@@ -143,7 +144,7 @@ fn doctor_runs_checks_and_measurements() {
     let scratch = Scratch::new("doctor");
     let data = scratch.path().to_str().unwrap();
     let data = format!("{data}/a,{data}/b");
-    let output = riverrun(&["doctor", "--data", &data, "--output", "json"]);
+    let output = run(&["doctor", "--data", &data, "--output", "json"]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     let text = String::from_utf8(output.stdout).unwrap();
     for wanted in [
@@ -167,7 +168,7 @@ fn doctor_runs_checks_and_measurements() {
 fn doctor_can_skip_the_search_for_the_sync_rate() {
     let scratch = Scratch::new("doctor-no-rate");
     let data = scratch.path().to_str().unwrap();
-    let output = riverrun(&["doctor", "--data", data, "--no-sync-rate"]);
+    let output = run(&["doctor", "--data", data, "--no-sync-rate"]);
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.contains("sync time"), "{text}");
     assert!(!text.contains("sync rate"), "{text}");
@@ -178,7 +179,7 @@ fn doctor_reports_both_passed_and_failed_checks() {
     let scratch = Scratch::new("doctor-failure");
     let data = scratch.path().join("a/b");
     let data = format!("/proc/riverrun/a,{}", data.display());
-    let output = riverrun(&["doctor", "--data", &data, "--output", "json"]);
+    let output = run(&["doctor", "--data", &data, "--output", "json"]);
     assert_eq!(output.status.code(), Some(1), "{}", stderr(&output));
     assert!(stderr(&output).contains("cannot run a node yet"));
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -232,7 +233,7 @@ fn listen_errors_name_the_option() {
             "tcp.congestion = nope: ",
         ),
     ] {
-        let output = riverrun(&[command, &more].concat());
+        let output = run(&[command, &more].concat());
         assert_eq!(output.status.code(), Some(1));
         let report = stderr(&output);
         assert!(report.contains(want), "{want} in {report}");
@@ -253,7 +254,7 @@ fn listen_errors_name_the_option() {
 #[test]
 fn data_of_a_newer_release_is_refused_and_left_alone() {
     let scratch = Scratch::new("newer");
-    Broker::start(scratch.path()).terminate();
+    Node::dev(scratch.path()).start().terminate();
     let meta = scratch.path().join("meta");
     let mut bytes = std::fs::read(&meta).unwrap();
     let before = bytes.clone();
@@ -261,7 +262,7 @@ fn data_of_a_newer_release_is_refused_and_left_alone() {
     bytes[8] = 0xff;
     std::fs::write(&meta, &bytes).unwrap();
     let data = scratch.path().to_str().unwrap();
-    let output = riverrun(&["dev", "--listen", "127.0.0.1:0", "--data", data]);
+    let output = run(&["dev", "--listen", "127.0.0.1:0", "--data", data]);
     assert_eq!(output.status.code(), Some(1));
     assert!(
         stderr(&output).contains("format version"),
@@ -270,5 +271,5 @@ fn data_of_a_newer_release_is_refused_and_left_alone() {
     );
     assert_eq!(std::fs::read(&meta).unwrap(), bytes, "nothing was written");
     std::fs::write(&meta, &before).unwrap();
-    Broker::start(scratch.path()).terminate();
+    Node::dev(scratch.path()).start().terminate();
 }

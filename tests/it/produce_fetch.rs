@@ -3,12 +3,13 @@
 
 use bytes::Bytes;
 use record::{BatchBuilder, Compression, NewRecord};
+use runtime::testing::shows_page_cache;
 use types::{ErrorCode, TimestampMs};
 use wire::messages::fetch;
 
 use crate::support::librdkafka::{Producer, read_partition};
 use crate::support::requests::{create_topic, fetch_request, produce_request};
-use crate::support::{Broker, Caller, Scratch};
+use crate::support::{Caller, Node, Scratch, wait_for};
 
 /// Returns lines of the repository's licence, numbered to make them unique.
 fn lines(count: usize) -> Vec<Vec<u8>> {
@@ -21,7 +22,7 @@ fn lines(count: usize) -> Vec<Vec<u8>> {
 
 fn round_trip(name: &str, settings: &[(&str, &str)]) {
     let scratch = Scratch::new(name);
-    let broker = Broker::start_with(scratch.path(), &["--set", "num.partitions=3"]);
+    let broker = Node::dev(scratch.path()).set("num.partitions=3").start();
     let producer = Producer::new(&broker.bootstrap(), settings);
     let lines = lines(5_000);
     for (number, line) in lines.iter().enumerate() {
@@ -93,7 +94,7 @@ fn lz4_records_round_trip() {
 fn records_survive_a_clean_restart_and_another_core_count() {
     let scratch = Scratch::new("restart");
     let lines = lines(1_000);
-    let broker = Broker::start_with(scratch.path(), &["--cores", "2"]);
+    let broker = Node::dev(scratch.path()).cores(2).start();
     let producer = Producer::new(&broker.bootstrap(), &[]);
     for (number, line) in lines.iter().enumerate() {
         producer.send("kept", 0, number, line);
@@ -103,7 +104,7 @@ fn records_survive_a_clean_restart_and_another_core_count() {
     let (status, _) = broker.terminate();
     assert!(status.success(), "SIGTERM ends with {status}");
 
-    let broker = Broker::start_with(scratch.path(), &["--cores", "1"]);
+    let broker = Node::dev(scratch.path()).cores(1).start();
     let got = read_partition(&broker.bootstrap(), "kept", 0);
     assert!(got.iter().map(|record| &record.value).eq(&lines));
 }
@@ -147,7 +148,7 @@ fn many_partitions_are_read_from_the_disk_at_once_within_the_limits() {
     /// The broker rewrites the first bytes of a batch: base offset, length and leader epoch.
     const REWRITTEN_BYTES: usize = 16;
     let scratch = Scratch::new("many-cold");
-    let broker = Broker::start_with(scratch.path(), &["--cores", "1"]);
+    let broker = Node::dev(scratch.path()).cores(1).start();
     let mut caller = Caller::new(broker.address(), "many-cold");
     let count = i32::try_from(PARTITIONS).unwrap();
     create_topic(&mut caller, "many", count);
@@ -168,7 +169,7 @@ fn many_partitions_are_read_from_the_disk_at_once_within_the_limits() {
     broker.kill();
 
     // After the restart, all reads come from disk.
-    let broker = Broker::start_with(scratch.path(), &["--cores", "1"]);
+    let broker = Node::dev(scratch.path()).cores(1).start();
     let mut caller = Caller::new(broker.address(), "many-cold");
     let is_like = |read: &Bytes, written: &Bytes| {
         read.get(REWRITTEN_BYTES..) == written.get(REWRITTEN_BYTES..)
@@ -179,13 +180,17 @@ fn many_partitions_are_read_from_the_disk_at_once_within_the_limits() {
 
     // A consumer makes progress even with a partition limit of zero. As in Kafka, it gets the first
     // batch. It gets the others too once they are checked in the page cache and need no memory.
-    let gets_all = (0..20).any(|_| {
+    let read = fetch_all(&mut caller, "many", count, (0, i32::MAX));
+    assert!(is_like(&read[0], &batches[0]));
+    let gets_all = || {
         let read = fetch_all(&mut caller, "many", count, (0, i32::MAX));
         assert!(is_like(&read[0], &batches[0]));
         fetch_all(&mut caller, "many", count, (size, i32::MAX));
         read.iter().zip(&batches).all(|(r, w)| is_like(r, w))
-    });
-    assert!(gets_all);
+    };
+    if shows_page_cache(scratch.path()) {
+        wait_for("a response with all batches", gets_all);
+    }
 
     let max_bytes = size * i32::try_from(FITTING).unwrap() + size / 2;
     // The response limit holds whether the partition limit is one batch or the whole response.
@@ -216,7 +221,7 @@ fn cpu_ms(pid: u32) -> u64 {
 fn a_fetch_below_min_bytes_waits_without_using_cpu() {
     const WAIT_MS: i32 = 2_000;
     let scratch = Scratch::new("fetch-waits");
-    let broker = Broker::start_with(scratch.path(), &["--cores", "2"]);
+    let broker = Node::dev(scratch.path()).cores(2).start();
     let mut caller = Caller::new(broker.address(), "waiting");
     create_topic(&mut caller, "little", 8);
     // Give each shard some data, and leave some partitions empty.
@@ -264,7 +269,7 @@ fn a_fetch_below_min_bytes_waits_without_using_cpu() {
 #[test]
 fn a_highly_compressed_batch_round_trips() {
     let scratch = Scratch::new("large-inside");
-    let broker = Broker::start_with(scratch.path(), &[]);
+    let broker = Node::dev(scratch.path()).start();
     let mut caller = Caller::new(broker.address(), "large");
     create_topic(&mut caller, "large", 1);
     let value = vec![7; 16 << 20];

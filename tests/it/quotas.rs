@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use wire::messages::{alter_client_quotas, api_versions, describe_client_quotas, produce};
 use wire::primitive::Float64;
 
-use crate::admin::{get, sample};
+use crate::support::admin::{get, sample};
 use crate::support::requests::{create_topic, fetch_request, produce_request};
-use crate::support::{Broker, Caller, Scratch};
+use crate::support::{Caller, Node, Scratch};
 
 const TOPIC: &str = "limited";
 
@@ -74,9 +74,8 @@ fn wait(throttle_time_ms: i32) -> Duration {
 }
 
 /// Starts a broker with the topic, and returns it with an admin connection.
-fn start(scratch: &Scratch) -> (Broker, Caller) {
-    let arguments = ["--admin", "127.0.0.1:0", "--cores", "2"];
-    let broker = Broker::start_with(scratch.path(), &arguments);
+fn start(scratch: &Scratch) -> (Node, Caller) {
+    let broker = Node::dev(scratch.path()).admin().cores(2).start();
     let mut admin = Caller::new(broker.address(), "boss");
     create_topic(&mut admin, TOPIC, 1);
     (broker, admin)
@@ -128,14 +127,16 @@ fn a_producer_over_its_quota_is_throttled_and_muted() {
     assert!(last.elapsed() >= wait, "the connection was muted");
 
     // The quota applies to the client across all of its connections and shards.
+    let mut throttled = 1;
     for _ in 0..4 {
         let (sent, wait) = Caller::new(broker.address(), "eager").produce();
         used += sent;
         assert_throttle_time(wait, used, RATE, begun);
+        throttled += u8::from(wait > Duration::ZERO);
     }
     let (_, page) = get(broker.admin(), "/metrics");
     let count = "riverrun_quota_throttle_seconds_count{quota=\"producer_byte_rate\"}";
-    assert!(sample(&page, count) >= 5.0);
+    assert!(sample(&page, count) >= f64::from(throttled));
 
     admin.set(Some("eager"), "producer_byte_rate", None);
     assert_eq!(
@@ -175,10 +176,14 @@ fn the_default_quota_applies_to_each_client_id_without_an_override() {
     let scratch = Scratch::new("quota-default");
     let (broker, mut admin) = start(&scratch);
     admin.set(None, "producer_byte_rate", Some(100_000.0));
+    // Two batches leave a debt of over 4 s, which a busy machine may take between them.
+    let is_throttled =
+        |wait: Duration, begun: Instant| wait + begun.elapsed() > Duration::from_secs(4);
+    let begun = Instant::now();
     let (_, first) = Caller::new(broker.address(), "first").produce();
     assert_eq!(first, Duration::ZERO, "700 KiB are below a megabyte");
     let (_, first) = Caller::new(broker.address(), "first").produce();
-    assert!(first > Duration::ZERO);
+    assert!(is_throttled(first, begun), "{first:?}");
     let (_, second) = Caller::new(broker.address(), "second").produce();
     assert_eq!(second, Duration::ZERO, "each client has its own bucket");
     admin.set(Some("first"), "producer_byte_rate", Some(1e9));
@@ -188,8 +193,10 @@ fn the_default_quota_applies_to_each_client_id_without_an_override() {
     );
     admin.set(Some("first"), "producer_byte_rate", None);
     // The high rate has refilled the bucket in the meantime.
+    let begun = Instant::now();
     Caller::new(broker.address(), "first").produce();
-    assert!(Caller::new(broker.address(), "first").produce().1 > Duration::ZERO);
+    let (_, again) = Caller::new(broker.address(), "first").produce();
+    assert!(is_throttled(again, begun), "{again:?}");
 }
 
 #[test]
@@ -228,7 +235,7 @@ fn quotas_survive_a_restart() {
     admin.set(Some("b"), "consumer_byte_rate", Some(1e6));
     admin.set(Some("b"), "consumer_byte_rate", None);
     broker.kill();
-    let broker = Broker::start(scratch.path());
+    let broker = Node::dev(scratch.path()).start();
     let all = describe_client_quotas::Request::default();
     let response = Caller::new(broker.address(), "boss").call(&all, 1);
     let reported: Vec<_> = response

@@ -1,15 +1,16 @@
 //! `riverrun salvage` returns the records of a node whose journal is damaged.
 
 use std::fs;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use crate::support::nodes::Nodes;
+use crate::support::riverrun;
 
 const RECORD: &str = r#"{"key":"k","value_base64":"/wA=","headers":[{"key":"h","value":"x"}]}"#;
 
 fn salvage(nodes: &Nodes, args: &str) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
-    command.arg("salvage").arg(nodes.data(1));
+    let mut command = riverrun("salvage");
+    command.arg(nodes.data(1));
     command.args(args.split_whitespace()).output().unwrap()
 }
 

@@ -1,126 +1,41 @@
 //! Tiered topics, with a directory as the store.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use record::{BatchBuilder, Batches, Compression, NewRecord};
+use record::Batches;
 use serde_json::json;
-use types::{ErrorCode, TimestampMs};
+use types::ErrorCode;
 use wire::messages as m;
 use wire::messages::list_offsets::{
-    EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
+    EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST_TIERED, MAX_TIMESTAMP,
 };
 
-use crate::admin::{get, sample};
-use crate::authorization_rules::{creation, msg};
-use crate::hostile::memory_kib;
-use crate::mirror_topics::requests::eventually;
-use crate::support::librdkafka::read_partition;
-use crate::support::nodes::Nodes;
-use crate::support::requests::{fetch_request, produce_request};
-use crate::support::{Broker, Caller, Scratch};
-
-const TOPIC: &str = "events";
-
-pub(crate) const TASK_INTERVAL: &str = "remote.log.manager.task.interval.ms=50";
-
-/// Every record leaves the disk as soon as it is tiered.
-pub(crate) const CONFIGS: [(&str, &str); 3] = [
-    ("remote.storage.enable", "true"),
-    ("retention.ms", "-1"),
-    ("local.retention.ms", "1"),
-];
-
-pub(crate) fn create_topic(address: SocketAddr, name: &str) {
-    let config = |(name, value): (&str, &str)| m::create_topics::Config {
-        name: name.to_owned(),
-        value: Some(value.to_owned()),
-    };
-    let mut request = creation(name);
-    request.topics[0].configs = CONFIGS.map(config).into();
-    let created = Caller::new(address, "test").call(&request, 7);
-    assert_eq!(created.topics[0].error_code, 0, "{created:?}");
-}
-
-/// Returns the result of ListOffsets for partition 0, as soon as there is one.
-fn offset(address: SocketAddr, topic: &str, timestamp: i64) -> i64 {
-    offset_at_level(address, topic, timestamp, 0)
-}
-
-pub(crate) fn offset_at_level(
-    address: SocketAddr,
-    topic: &str,
-    timestamp: i64,
-    isolation_level: i8,
-) -> i64 {
-    let topics = vec![m::list_offsets::Topic {
-        name: topic.to_owned(),
-        partitions: vec![msg!(list_offsets::Partition { timestamp })],
-    }];
-    let request = msg!(list_offsets::Request {
-        replica_id: -1,
-        isolation_level,
-        topics
-    });
-    let (mut caller, mut found) = (Caller::new(address, "test"), -1);
-    eventually(|| {
-        let response = caller.call(&request, 11);
-        let partition = &response.topics[0].partitions[0];
-        found = partition.offset;
-        partition.error_code == 0
-    });
-    found
-}
-
-/// Waits until the records of partition 0 are only in the store.
-pub(crate) fn await_eviction(address: SocketAddr, topic: &str) {
-    let end = offset(address, topic, LATEST);
-    eventually(|| offset(address, topic, EARLIEST_LOCAL) == end);
-}
-
-/// Produces a batch, and waits until it is evicted.
-fn write(address: SocketAddr, timestamps: &[i64]) {
-    produce(address, timestamps);
-    await_eviction(address, TOPIC);
-}
-
-/// Produces a batch with these timestamps, which are also its values.
-fn produce(address: SocketAddr, timestamps: &[i64]) {
-    let mut batch = BatchBuilder::new(Compression::None);
-    for &timestamp in timestamps {
-        let record = NewRecord {
-            timestamp: TimestampMs(timestamp),
-            key: None,
-            value: Some(&timestamp.to_be_bytes()),
-            headers: &[],
-        };
-        batch.push(&record).unwrap();
-    }
-    let mut request = produce_request(TOPIC, b"");
-    request.acks = -1;
-    request.topic_data[0].partition_data[0].records = Some(batch.build().unwrap());
-    let mut caller = Caller::new(address, "test");
-    eventually(|| caller.call(&request, 9).responses[0].partition_responses[0].error_code == 0);
-}
-
-fn read(bootstrap: &str) -> Vec<i64> {
-    let records = read_partition(bootstrap, TOPIC, 0).into_iter();
-    let values = records.map(|it| i64::from_be_bytes(it.value.try_into().unwrap()));
-    values.collect()
-}
+use crate::support::admin::{get, sample};
+use crate::support::requests::{creation, fetch_request, msg, produce_request};
+use crate::support::tiered::{
+    TASK_INTERVAL, TOPIC, await_eviction, create_topic, objects, offset, produce, read, settings,
+    start, write,
+};
+use crate::support::{Caller, Node, Scratch, equal, riverrun, such_that, wait_for};
 
 /// Fetches until there are records or an error.
 fn fetch(address: SocketAddr, from: i64) -> ErrorCode {
     let mut request = fetch_request(TOPIC, 1 << 20);
     request.topics[0].partitions[0].fetch_offset = from;
-    let (mut caller, mut code) = (Caller::new(address, "test"), 0);
-    eventually(|| {
-        let response = caller.call(&request, 12);
-        let partition = &response.responses[0].partitions[0];
-        code = partition.error_code;
-        code != 0 || partition.records.as_ref().is_some_and(|it| !it.is_empty())
+    let mut caller = Caller::new(address, "test");
+    let partition = wait_for("records or an error", || {
+        let partition = caller
+            .call(&request, 12)
+            .responses
+            .remove(0)
+            .partitions
+            .remove(0);
+        such_that(partition, |it| {
+            it.error_code != 0 || it.records.as_ref().is_some_and(|it| !it.is_empty())
+        })
     });
-    ErrorCode::from_wire(code).unwrap()
+    ErrorCode::from_wire(partition.error_code).unwrap()
 }
 
 fn delete_records(address: SocketAddr, offset: i64) {
@@ -135,63 +50,17 @@ fn delete_records(address: SocketAddr, offset: i64) {
     assert_eq!((partition.error_code, partition.low_watermark), (0, offset));
 }
 
-/// Returns the objects of all tiers below a directory, oldest first.
-pub(crate) fn objects(directory: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
-        let path = entry.path();
-        if path.is_dir() {
-            found.extend(objects(&path));
-        } else if path.iter().any(|it| it == "tiers") {
-            found.push(path);
-        }
-    }
-    found.sort_unstable();
-    found
-}
-
 /// Replaces an object with a link to itself, which is neither readable nor missing.
 fn make_unreadable(object: &Path) {
     std::fs::rename(object, object.with_extension("moved")).unwrap();
     std::os::unix::fs::symlink(object, object).unwrap();
 }
 
-fn settings(store: &Path) -> Vec<String> {
-    vec![
-        "default.replication.factor=1".to_owned(),
-        "remote.log.storage.system.enable=true".to_owned(),
-        format!("remote.storage.url=file://{}", store.display()),
-        TASK_INTERVAL.to_owned(),
-    ]
-}
-
-/// Starts a cluster with the topic, and returns it with the topic's leader.
-fn start(name: &str, count: usize, store: &Scratch) -> (Nodes, usize) {
-    let mut nodes = Nodes::reserve(name, count);
-    for id in 1..=count {
-        nodes.spawn(id, &settings(store.path()));
-    }
-    for id in 1..=count {
-        nodes.await_log(id, " ready");
-    }
-    let configs = CONFIGS.map(|(name, value)| format!("-c {name}={value}"));
-    nodes.run_ok(&format!("topic create {TOPIC} {}", configs.join(" ")), b"");
-    let leader = nodes.partition(TOPIC)["leader"].as_u64().unwrap();
-    (nodes, leader.try_into().unwrap())
-}
-
-fn await_problem(nodes: &Nodes, text: &str) {
-    eventually(|| {
-        let health = nodes.run("cluster health", b"");
-        !health.status.success() && String::from_utf8_lossy(&health.stdout).contains(text)
-    });
-}
-
 #[test]
 fn tiered_records_are_read_and_found_by_time_also_after_a_crash() {
     let scratch = Scratch::new("tiered-reads");
     let arguments = ["--cores", "2", "--set", TASK_INTERVAL];
-    let mut broker = Broker::start_with(scratch.path(), &arguments);
+    let mut broker = Node::dev(scratch.path()).args(&arguments).start();
     create_topic(broker.address(), TOPIC);
     assert_eq!(offset(broker.address(), TOPIC, LATEST_TIERED), -1);
     let mut written = vec![10, 30, 20, 90, 40, 50];
@@ -216,7 +85,7 @@ fn tiered_records_are_read_and_found_by_time_also_after_a_crash() {
         assert_eq!(read(&broker.bootstrap()), written);
 
         broker.kill();
-        broker = Broker::start_with(scratch.path(), &arguments);
+        broker = Node::dev(scratch.path()).args(&arguments).start();
         written.push(60);
         write(broker.address(), &[60]);
     }
@@ -225,7 +94,7 @@ fn tiered_records_are_read_and_found_by_time_also_after_a_crash() {
 #[test]
 fn a_fetch_that_is_behind_does_not_wait_for_more_than_one_object_has() {
     let scratch = Scratch::new("tiered-min-bytes");
-    let broker = Broker::start_with(scratch.path(), &["--set", TASK_INTERVAL]);
+    let broker = Node::dev(scratch.path()).set(TASK_INTERVAL).start();
     create_topic(broker.address(), TOPIC);
     for timestamp in [10, 20] {
         write(broker.address(), &[timestamp]);
@@ -243,13 +112,12 @@ fn large_batches_are_tiered_and_read_within_the_memory_budget() {
     const BATCHES: u16 = 8;
     const BATCHES_READ: u16 = 3;
     let scratch = Scratch::new("tiered-memory");
-    let arguments = [
-        ["--cores", "2"],
-        ["--set", TASK_INTERVAL],
-        ["--set", "memory.max.bytes=96MiB"],
-        ["--set", "message.max.bytes=4000000"],
-    ];
-    let broker = Broker::start_with(scratch.path(), arguments.as_flattened());
+    let broker = Node::dev(scratch.path())
+        .cores(2)
+        .set(TASK_INTERVAL)
+        .set("memory.max.bytes=96MiB")
+        .set("message.max.bytes=4000000")
+        .start();
     let (mut caller, value) = (Caller::new(broker.address(), "test"), vec![7; 3_000_000]);
     let mut request = fetch_request(TOPIC, 1 << 20);
     (request.min_bytes, request.max_wait_ms) = (1, 100);
@@ -258,8 +126,11 @@ fn large_batches_are_tiered_and_read_within_the_memory_budget() {
         create_topic(broker.address(), name);
         let batch = produce_request(name, &value);
         for _ in 0..BATCHES {
-            eventually(|| {
-                caller.call(&batch, 9).responses[0].partition_responses[0].error_code == 0
+            wait_for("an acknowledgement", || {
+                equal(
+                    &caller.call(&batch, 9).responses[0].partition_responses[0].error_code,
+                    &0,
+                )
             });
         }
         await_eviction(broker.address(), name);
@@ -268,7 +139,7 @@ fn large_batches_are_tiered_and_read_within_the_memory_budget() {
         request.topics.extend(topics);
     }
     for mut request in [request.clone(), request] {
-        eventually(|| {
+        wait_for("the last batch of every topic", || {
             let responses = caller.call(&request, 12).responses;
             for (topic, response) in request.topics.iter_mut().zip(responses) {
                 let records = response.partitions[0].records.as_deref();
@@ -276,9 +147,9 @@ fn large_batches_are_tiered_and_read_within_the_memory_budget() {
                 topic.partitions[0].fetch_offset += i64::try_from(count).unwrap();
             }
             (request.topics).retain(|it| it.partitions[0].fetch_offset < i64::from(BATCHES));
-            request.topics.is_empty()
+            such_that(request.topics.clone(), Vec::is_empty)
         });
-        let used = memory_kib(broker.pid());
+        let used = broker.memory_kib();
         assert!(used < 96 << 10, "{used} KiB");
     }
 }
@@ -287,14 +158,22 @@ fn large_batches_are_tiered_and_read_within_the_memory_budget() {
 fn a_fetch_gets_its_local_records_while_slow_readers_leave_no_memory_for_tiered_ones() {
     let scratch = Scratch::new("tiered-slow-readers");
     let memory = "request.memory.max.bytes=4MiB";
-    let arguments = ["--cores", "1", "--set", TASK_INTERVAL, "--set", memory];
-    let broker = Broker::start_with(scratch.path(), &arguments);
+    let broker = Node::dev(scratch.path())
+        .cores(1)
+        .set(TASK_INTERVAL)
+        .set(memory)
+        .start();
     let mut caller = Caller::new(broker.address(), "test");
     create_topic(broker.address(), TOPIC);
     caller.call(&creation("local"), 7);
     for (topic, size) in [(TOPIC, 1_000_000), ("local", 1)] {
         let batch = produce_request(topic, &vec![7; size]);
-        eventually(|| caller.call(&batch, 9).responses[0].partition_responses[0].error_code == 0);
+        wait_for("an acknowledgement", || {
+            equal(
+                &caller.call(&batch, 9).responses[0].partition_responses[0].error_code,
+                &0,
+            )
+        });
     }
     await_eviction(broker.address(), TOPIC);
     assert_eq!(fetch(broker.address(), 0), ErrorCode::None);
@@ -308,10 +187,11 @@ fn a_fetch_gets_its_local_records_while_slow_readers_leave_no_memory_for_tiered_
         slow
     });
     request.topics.extend(fetch_request("local", 1).topics);
-    eventually(|| {
+    wait_for("a response with only the local records", || {
         let responses = caller.call(&request, 12).responses;
         let records = |index: usize| responses[index].partitions[0].records.as_deref();
-        [0, 1].map(|it| records(it).unwrap_or_default().is_empty()) == [true, false]
+        let are_empty = [0, 1].map(|it| records(it).unwrap_or_default().is_empty());
+        equal(&are_empty, &[true, false])
     });
 }
 
@@ -319,14 +199,16 @@ fn a_fetch_gets_its_local_records_while_slow_readers_leave_no_memory_for_tiered_
 fn a_lookup_by_time_does_not_wait_for_the_limit_on_fetches() {
     let scratch = Scratch::new("tiered-rate");
     let limit = "remote.log.manager.fetch.max.bytes.per.second=1";
-    let broker = Broker::start_with(scratch.path(), &["--set", TASK_INTERVAL, "--set", limit]);
+    let broker = Node::dev(scratch.path())
+        .set(TASK_INTERVAL)
+        .set(limit)
+        .start();
     create_topic(broker.address(), TOPIC);
-    for timestamp in [10, 20] {
-        write(broker.address(), &[timestamp]);
-    }
-    // The first download is free, and uses up the rate for over a minute.
+    write(broker.address(), &[10; 50]);
+    write(broker.address(), &[20]);
+    // The first download is free, and uses up the rate for longer than a test may take.
     assert_eq!(fetch(broker.address(), 0), ErrorCode::None);
-    assert_eq!(offset(broker.address(), TOPIC, 20), 1);
+    assert_eq!(offset(broker.address(), TOPIC, 20), 50);
 }
 
 #[test]
@@ -340,7 +222,7 @@ fn an_upload_holds_no_memory_while_its_head_keeps_failing() {
         "--set",
         TASK_INTERVAL,
     ];
-    let broker = Broker::start_with(scratch.path(), &arguments);
+    let broker = Node::dev(scratch.path()).args(&arguments).start();
     create_topic(broker.address(), TOPIC);
     write(broker.address(), &[5]);
     write(broker.address(), &[10]);
@@ -351,15 +233,17 @@ fn an_upload_holds_no_memory_while_its_head_keeps_failing() {
         make_unreadable(object);
     }
 
-    let broker = Broker::start_with(scratch.path(), &arguments);
+    let broker = Node::dev(scratch.path()).args(&arguments).start();
     produce(broker.address(), &[20]);
     let metric = |name: &str| sample(&get(broker.admin(), "/metrics").1, name);
     let failed = "riverrun_remote_requests_total{operation=\"get\",result=\"failed\"}";
-    eventually(|| metric(failed) >= 4.0);
-    eventually(|| {
+    wait_for("four failed reads", || {
+        such_that(metric(failed), |it| *it >= 4.0)
+    });
+    wait_for("another failed read", || {
         let used = metric("riverrun_memory_pool_used_bytes{shard=\"0\",pool=\"remote\"}");
         assert!(used < 1.0, "{used}");
-        metric(failed) >= 5.0
+        such_that(metric(failed), |it| *it >= 5.0)
     });
     for object in &uploaded {
         std::fs::rename(object.with_extension("moved"), object).unwrap();
@@ -383,13 +267,19 @@ fn deletions_and_retention_raise_the_log_start_and_remove_the_objects() {
     assert_eq!(read(&nodes.bootstrap()), [30, 40, 50]);
     let times = [EARLIEST, 0, 60, MAX_TIMESTAMP];
     assert_eq!(times.map(|it| offset(address, TOPIC, it)), [3, 3, -1, 5]);
-    eventually(|| objects(store.path()) == uploaded[1..]);
+    wait_for("the removal of the first object", || {
+        equal(&objects(store.path()), &uploaded[1..])
+    });
 
     nodes.run_ok(&format!("config set --topic {TOPIC} retention.ms=1"), b"");
-    eventually(|| offset(address, TOPIC, EARLIEST) == 6);
-    eventually(|| uploaded.iter().all(|it| !it.exists()));
+    wait_for("retention", || equal(&offset(address, TOPIC, EARLIEST), &6));
+    wait_for("the removal of the expired objects", || {
+        such_that(uploaded.iter().find(|it| it.exists()), Option::is_none)
+    });
     nodes.run_ok(&format!("topic delete {TOPIC}"), b"");
-    eventually(|| objects(store.path()).is_empty());
+    wait_for("the removal of all objects", || {
+        such_that(objects(store.path()), Vec::is_empty)
+    });
 }
 
 #[test]
@@ -410,8 +300,8 @@ fn a_damaged_or_missing_object_costs_only_its_own_records_and_is_reported() {
     assert_eq!(fetch(address, 0), ErrorCode::CorruptMessage);
     assert_eq!(fetch(address, 1), ErrorCode::KafkaStorageError);
     assert_eq!(fetch(address, 2), ErrorCode::None);
-    await_problem(&nodes, "/tiers/");
-    await_problem(&nodes, "give up the records before offset 2 ");
+    nodes.await_problem("/tiers/");
+    nodes.await_problem("give up the records before offset 2 ");
     delete_records(address, 2);
     nodes.await_health();
     assert_eq!(read(&nodes.bootstrap()), [30]);
@@ -432,24 +322,12 @@ fn a_lost_directory_that_stops_the_uploads_is_reported_until_its_records_are_del
     nodes.spawn(1, &settings(store.path()));
     nodes.await_log(1, " ready");
     produce(address, &[40]);
-    await_problem(&nodes, "the records below offset 3 are deleted");
+    nodes.await_problem("the records below offset 3 are deleted");
 
     delete_records(address, 3);
     await_eviction(address, TOPIC);
     nodes.await_health();
     assert_eq!(read(&nodes.bootstrap()), [40]);
-}
-
-#[test]
-fn a_voter_without_a_store_starts_with_a_warning_and_a_fault() {
-    let store = Scratch::new("tiered-voter-store");
-    let (mut nodes, leader) = start("tiered-voter", 2, &store);
-    let other = 3 - leader;
-    nodes.stop(other);
-    nodes.spawn(other, &["remote.log.storage.system.enable=true".to_owned()]);
-    nodes.await_log(other, "remote.storage.url is not set");
-    nodes.await_log(other, " ready");
-    await_problem(&nodes, "tiered storage is disabled on this node");
 }
 
 #[test]
@@ -463,7 +341,7 @@ fn a_node_reports_the_wrong_store_and_does_not_start_without_one() {
     nodes.await_failure(1, "remote.log.storage.system.enable");
     nodes.spawn(1, &settings(wrong.path()));
     nodes.await_log(1, " ready");
-    await_problem(&nodes, "claim");
+    nodes.await_problem("claim");
     nodes.stop(1);
     assert_eq!(std::fs::read_dir(wrong.path()).unwrap().count(), 0);
 
@@ -471,28 +349,6 @@ fn a_node_reports_the_wrong_store_and_does_not_start_without_one() {
     nodes.await_log(1, " ready");
     write(nodes.client_port(1).address(), &[20]);
     assert_eq!(read(&nodes.bootstrap()), [10, 20]);
-}
-
-#[test]
-fn a_new_replica_serves_and_extends_the_tier() {
-    let store = Scratch::new("tiered-move-store");
-    let (nodes, leader) = start("tiered-move", 2, &store);
-    write(nodes.client_port(leader).address(), &[10, 20]);
-
-    let other = 3 - leader;
-    nodes.run_ok(
-        &format!("topic reassign {TOPIC} --brokers {other} --replication 1"),
-        b"",
-    );
-    nodes.await_partition(TOPIC, |it| it["replicas"] == json!([other]));
-    write(nodes.client_port(other).address(), &[30]);
-    assert_eq!(read(&nodes.bootstrap()), [10, 20, 30]);
-    let partition = nodes.partition(TOPIC);
-    let offsets = ["first_offset", "first_local_offset", "next_tiered_offset"];
-    assert_eq!(
-        offsets.map(|it| partition[it].as_i64()),
-        [0, 3, 3].map(Some)
-    );
 }
 
 #[test]
@@ -508,18 +364,22 @@ fn a_description_shows_how_long_records_have_waited_for_their_upload() {
         serde_json::from_str::<serde_json::Value>(&output).unwrap()["uploads"].take()
     };
     configure(-2);
-    eventually(|| {
+    wait_for("a waiting record", || {
         produce(nodes.client_port(leader).address(), &[10]);
-        uploads()["wait_seconds"].as_u64() >= Some(1)
+        such_that(uploads(), |it| it["wait_seconds"].as_u64() >= Some(1))
     });
     configure(1);
-    eventually(|| uploads() == json!({ "wait_seconds": 0, "overdue": false }));
+    wait_for("the upload", || {
+        equal(&uploads(), &json!({ "wait_seconds": 0, "overdue": false }))
+    });
 
-    eventually(|| {
+    wait_for("the size of the tier", || {
         let output = nodes.run_ok(&format!("topic describe {TOPIC} -o json"), b"");
         let topic: serde_json::Value = serde_json::from_str(&output).unwrap();
-        let tiered = topic["tiered_bytes"].as_u64();
-        tiered > Some(0) && topic["total_bytes"].as_u64() >= tiered
+        let sizes = ["tiered_bytes", "total_bytes"].map(|it| topic[it].as_u64());
+        such_that(sizes, |[tiered, total]| {
+            *tiered > Some(0) && total >= tiered
+        })
     });
 }
 
@@ -529,11 +389,7 @@ fn doctor_warns_of_a_store_that_is_named_but_not_enabled() {
     let (root, file) = (scratch.path().display(), scratch.path().join("node.toml"));
     let config = format!("data.dir = '{root}/data'\nremote.storage.url = 'file://{root}/store'\n");
     std::fs::write(&file, config).unwrap();
-    let output = std::process::Command::new(env!("CARGO_BIN_EXE_riverrun"))
-        .args(["doctor", "--config"])
-        .arg(file)
-        .output()
-        .unwrap();
+    let output = riverrun("doctor --config").arg(file).output().unwrap();
     let report = String::from_utf8(output.stdout).unwrap();
     assert!(report.contains("warning remote store"), "{report}");
 }

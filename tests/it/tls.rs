@@ -1,31 +1,31 @@
 //! TLS listeners: data, client certificates, reloading, secrets and the limits before a handshake.
 
-use std::io::{self, Read as _, Write as _};
+use std::io;
+use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::MetadataExt as _;
-use std::process::Command;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tls::{Authority, Certificate, ClientStream, ClientTls, Issued, Settings};
 use wire::messages::{describe_configs, incremental_alter_configs as alter, metadata};
 use wire::{Call, Message as _};
 
-use crate::admin::get;
-use crate::support::librdkafka::TIMEOUT;
-use crate::support::raw::{self, Raw};
+use crate::support::admin::get;
+use crate::support::bundle::read_bundle;
+use crate::support::messages::count_lines;
+use crate::support::raw::Raw;
 use crate::support::requests::{create_topic, fetch_request, produce_request};
-use crate::support::{Broker, Caller, Port, Scratch};
+use crate::support::{Caller, DEADLINE, Node, Port, Scratch, raw, riverrun, such_that, wait_for};
 
-/// A node with a plaintext listener and one for TLS.
-struct Node {
-    broker: Broker,
+/// The plaintext listener and the TLS listener of a node, and the authority of its certificate.
+struct Listeners {
+    broker: Node,
     port: Port,
     authority: Authority,
     scratch: Scratch,
 }
 
-impl Node {
+impl Listeners {
     fn start(name: &str, settings: &[&str]) -> Self {
         let (scratch, port) = (Scratch::new(name), Port::reserve());
         let path = |name| scratch.path().join(name).display().to_string();
@@ -42,16 +42,11 @@ impl Node {
             ),
             "admin.listen=127.0.0.1:0".to_owned(),
         ];
-        let all = common
-            .iter()
-            .map(String::as_str)
-            .chain(settings.iter().copied());
-        let arguments: Vec<_> = all.flat_map(|it| ["--set", it]).collect();
-        let mut command = Command::new("sh");
-        let logged = format!("exec \"$0\" \"$@\" 2>'{}'", path("log"));
-        command.args(["-c", &logged, env!("CARGO_BIN_EXE_riverrun")]);
+        let node = Node::dev(&scratch.path().join("data"))
+            .settings(&common)
+            .settings(settings);
         Self {
-            broker: Broker::start_command(command, &scratch.path().join("data"), &arguments),
+            broker: node.start(),
             port,
             authority,
             scratch,
@@ -75,11 +70,13 @@ impl Node {
     }
 
     fn log(&self) -> String {
-        std::fs::read_to_string(self.scratch.path().join("log")).unwrap()
+        self.broker.log().text()
     }
 
     fn await_log(&self, text: &str) {
-        await_true(text, || self.log().contains(text));
+        wait_for(&format!("{text:?} in the log"), || {
+            such_that(self.log(), |it| it.contains(text))
+        });
     }
 
     fn metric(&self, prefix: &str) -> f64 {
@@ -93,17 +90,9 @@ impl Node {
 
 fn socket(address: SocketAddr) -> TcpStream {
     let socket = TcpStream::connect(address).unwrap();
-    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    socket.set_read_timeout(Some(DEADLINE)).unwrap();
     socket.set_nodelay(true).unwrap();
     socket
-}
-
-fn await_true(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }
 
 struct Client(ClientStream<TcpStream>);
@@ -155,7 +144,7 @@ impl Client {
 
 #[test]
 fn records_cross_tls_connections_that_move_between_shards() {
-    let node = Node::start("tls-data", &["cores=2"]);
+    let node = Listeners::start("tls-data", &["cores=2"]);
     create_topic(&mut Caller::new(node.broker.address(), "plain"), "t", 1);
     let mut clients = [(); 4].map(|()| node.connect(None));
     let brokers = clients[0].call(&metadata::Request::default(), 4).brokers;
@@ -170,7 +159,7 @@ fn records_cross_tls_connections_that_move_between_shards() {
         next += 1;
     };
     produce(&mut clients[0], &large);
-    await_true("a connection moves", || {
+    wait_for("a connection to move", || {
         for client in &mut clients {
             (0..40).for_each(|_| produce(client, b"small"));
         }
@@ -194,7 +183,7 @@ fn a_rejected_client_gets_one_line_with_the_cause() {
         authorizer,
         "super.users=User:alice",
     ];
-    let node = Node::start("tls-clients", &settings);
+    let node = Listeners::start("tls-clients", &settings);
     let issue = |subject| node.authority.issue(subject, &[]).unwrap();
     let path = node.scratch.path().join("node.pem").display().to_string();
     for (subject, code) in [("CN=Alice,OU=apps", 0), ("CN=Bob,OU=apps", 31)] {
@@ -229,17 +218,17 @@ fn a_rejected_client_gets_one_line_with_the_cause() {
 
 #[test]
 fn an_abandoned_handshake_is_counted_and_logged_without_a_warning() {
-    let node = Node::start("tls-abandoned", &[]);
+    let node = Listeners::start("tls-abandoned", &[]);
     socket(node.port.address()).write_all(&[22, 3, 1]).unwrap();
     let broken = "riverrun_connections_broken_total{reason=\"tls\"";
-    await_true("the connection ends", || node.metric(broken) > 0.0);
+    wait_for("the connection to end", || node.metric(broken) > 0.0);
     node.await_log("INFO the client left during the TLS handshake");
     assert!(!node.log().contains("connection was closed"));
 }
 
 #[test]
 fn only_valid_certificates_replace_the_current_ones() {
-    let node = Node::start("tls-reload", &["ssl.key.password=hunter2"]);
+    let node = Listeners::start("tls-reload", &["ssl.key.password=hunter2"]);
     let path = node.scratch.path().join("node.pem").display().to_string();
     let mut old = node.connect(None);
     let second = node
@@ -288,7 +277,7 @@ fn only_valid_certificates_replace_the_current_ones() {
 
 #[test]
 fn silent_connections_make_room_for_clients_and_do_not_delay_a_stop() {
-    let node = Node::start("tls-silent", &["connections.max=4"]);
+    let node = Listeners::start("tls-silent", &["connections.max=4"]);
     let mut first = node.connect(None);
     assert!(first.is_served());
     let mut silent: Vec<_> = (0..12).map(|_| Raw::connect(node.port.address())).collect();
@@ -303,10 +292,8 @@ fn an_unusable_store_stops_the_start() {
     let scratch = Scratch::new("tls-start");
     let path = scratch.path().join("server.jks");
     std::fs::write(&path, b"\xfe\xed\xfe\xed").unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
-    command
-        .args(["dev", "--listen", "SSL://127.0.0.1:0", "--data"])
-        .arg(scratch.path().join("data"));
+    let mut command = riverrun("dev --listen SSL://127.0.0.1:0 --data");
+    command.arg(scratch.path().join("data"));
     command.args([
         "--set",
         &format!("ssl.keystore.location={}", path.display()),
@@ -314,7 +301,7 @@ fn an_unusable_store_stops_the_start() {
     let output = command.output().unwrap();
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!(
-        (output.status.code(), error.lines().count()),
+        (output.status.code(), count_lines(&error)),
         (Some(1), 1),
         "{error}"
     );
@@ -325,21 +312,21 @@ fn an_unusable_store_stops_the_start() {
 fn a_secure_development_node_serves_only_its_user_across_restarts() {
     let scratch = Scratch::new("tls-dev");
     let properties = scratch.path().join("client.properties");
-    let run = |broker: &Broker, arguments: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
+    let run = |broker: &Node, arguments: &[&str]| {
+        let mut command = riverrun("");
         command
             .args(arguments)
             .args(["-b", &broker.bootstrap(), "--command-config"]);
         command.arg(&properties).output().unwrap()
     };
-    let broker = Broker::start_with(scratch.path(), &["--secure"]);
+    let broker = Node::dev(scratch.path()).args(&["--secure"]).start();
     let created = run(&broker, &["topic", "create", "orders"]);
     assert!(created.status.success(), "{created:?}");
     let first = std::fs::read_to_string(&properties).unwrap();
     assert_eq!(properties.metadata().unwrap().mode() & 0o777, 0o600);
     broker.terminate();
 
-    let broker = Broker::start_with(scratch.path(), &["--secure"]);
+    let broker = Node::dev(scratch.path()).args(&["--secure"]).start();
     assert_eq!(std::fs::read_to_string(&properties).unwrap(), first);
     let listed = run(&broker, &["topic", "list"]).stdout;
     assert!(String::from_utf8(listed).unwrap().contains("orders"));
@@ -359,11 +346,10 @@ fn no_output_has_a_secret_from_a_file_or_a_provider() {
         format!("config.providers.dir.class={class}"),
     ];
     let password = format!("ssl.key.password={placeholder}");
-    let node = Node::start("secrets-node", &[&provider[0], &provider[1], &password]);
+    let node = Listeners::start("secrets-node", &[&provider[0], &provider[1], &password]);
     let mut printed = String::new();
     let mut run = |arguments: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
-        let output = command.args(arguments.split(' ')).output().unwrap();
+        let output = riverrun(arguments).output().unwrap();
         printed.extend([output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap()));
         output.status.success()
     };
@@ -409,11 +395,7 @@ fn no_output_has_a_secret_from_a_file_or_a_provider() {
         assert!(run(&format!(
             "debug bundle --config {file} --out {bundle} -b {broker}"
         )));
-        let archive = Command::new("tar")
-            .args(["xzOf", &bundle])
-            .output()
-            .unwrap();
-        let archive = String::from_utf8_lossy(&archive.stdout);
+        let archive: String = read_bundle(bundle.as_ref()).into_values().collect();
         assert!(
             archive.contains("log.retention.ms") && !archive.contains("zq7"),
             "{content}"

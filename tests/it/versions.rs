@@ -18,12 +18,12 @@ use wire::messages::{
 
 use crate::support::librdkafka::Producer;
 use crate::support::requests::call_all_versions;
-use crate::support::{Broker, Scratch};
+use crate::support::{Node, Scratch};
 
 #[test]
 fn every_advertised_version_gets_a_response() {
     let scratch = Scratch::new("versions");
-    let broker = Broker::start(scratch.path());
+    let broker = Node::dev(scratch.path()).start();
     let producer = Producer::new(&broker.bootstrap(), &[]);
     producer.send("known", 0, 0, b"x");
     producer.flush();
@@ -96,7 +96,7 @@ fn every_advertised_version_gets_a_response() {
     call_remaining_apis(&broker);
 }
 
-fn call_cluster_admin_apis(broker: &Broker) {
+fn call_cluster_admin_apis(broker: &Node) {
     call_all_versions(broker, |_| describe_acls::Request::default());
     call_all_versions(broker, |_| create_acls::Request::default());
     call_all_versions(broker, |_| delete_acls::Request::default());
@@ -123,7 +123,7 @@ fn call_cluster_admin_apis(broker: &Broker) {
     call_all_versions(broker, |_| list_transactions::Request::default());
 }
 
-fn call_remaining_apis(broker: &Broker) {
+fn call_remaining_apis(broker: &Node) {
     call_all_versions(broker, |version| {
         let unknown = metadata::RequestTopic {
             topic_id: types::TopicId([9; 16]),
@@ -178,7 +178,7 @@ fn call_remaining_apis(broker: &Broker) {
     );
 }
 
-fn call_share_group_apis(broker: &Broker) {
+fn call_share_group_apis(broker: &Node) {
     use wire::messages as m;
     call_all_versions(broker, |_| m::share_group_heartbeat::Request::default());
     call_all_versions(broker, |_| m::share_group_describe::Request::default());
@@ -194,7 +194,7 @@ fn call_share_group_apis(broker: &Broker) {
 }
 
 /// Uses an empty group ID, so that no request waits for other members.
-fn call_group_apis(broker: &Broker) {
+fn call_group_apis(broker: &Node) {
     for (version, found) in call_all_versions(broker, |_| find_coordinator::Request::default()) {
         assert_eq!(found.error_code, 0, "{version}");
     }

@@ -6,7 +6,7 @@ use types::ErrorCode;
 use wire::messages::{create_topics, fetch};
 
 use crate::support::requests::{create_topic, produce_request};
-use crate::support::{Broker, Caller, Scratch};
+use crate::support::{Caller, Node, Scratch};
 
 /// Longer than any test timeout, so a fetch that waits this long fails the test.
 const FOREVER_MS: i32 = 600_000;
@@ -55,7 +55,7 @@ fn produce(address: SocketAddr, topic: &str) {
 #[test]
 fn a_fetch_without_valid_partitions_returns_immediately() {
     let scratch = Scratch::new("fetch-nothing");
-    let broker = Broker::start(scratch.path());
+    let broker = Node::dev(scratch.path()).start();
     let mut caller = Caller::new(broker.address(), "consumer");
     create_topic(&mut caller, "quiet", 1);
     assert_eq!(outcomes(&caller.call(&long_poll(&[]), VERSION)), []);
@@ -98,10 +98,9 @@ fn a_fetch_without_valid_partitions_returns_immediately() {
 #[test]
 fn an_unknown_partition_does_not_end_the_wait_for_others() {
     let scratch = Scratch::new("fetch-unknown");
-    let broker = Broker::start_with(
-        scratch.path(),
-        &["--set", "auto.create.topics.enable=false"],
-    );
+    let broker = Node::dev(scratch.path())
+        .set("auto.create.topics.enable=false")
+        .start();
     let mut caller = Caller::new(broker.address(), "consumer");
     create_topic(&mut caller, "quiet", 1);
     let unknown = (ErrorCode::UnknownTopicOrPartition.code(), false);
@@ -123,7 +122,7 @@ fn an_unknown_partition_does_not_end_the_wait_for_others() {
 #[test]
 fn a_partition_error_is_returned_immediately() {
     let scratch = Scratch::new("fetch-wrong");
-    let broker = Broker::start(scratch.path());
+    let broker = Node::dev(scratch.path()).start();
     let mut caller = Caller::new(broker.address(), "consumer");
     create_topic(&mut caller, "quiet", 1);
     create_topic(&mut caller, "other", 1);
@@ -145,7 +144,7 @@ fn a_partition_error_is_returned_immediately() {
 #[test]
 fn a_repeated_partition_appears_once_in_the_response() {
     let scratch = Scratch::new("fetch-twice");
-    let broker = Broker::start(scratch.path());
+    let broker = Node::dev(scratch.path()).start();
     let mut caller = Caller::new(broker.address(), "consumer");
     create_topic(&mut caller, "twice", 1);
     produce(broker.address(), "twice");
@@ -157,7 +156,7 @@ fn a_repeated_partition_appears_once_in_the_response() {
 #[test]
 fn the_first_batch_is_sent_whatever_the_limits() {
     let scratch = Scratch::new("fetch-limits");
-    let broker = Broker::start(scratch.path());
+    let broker = Node::dev(scratch.path()).start();
     let mut caller = Caller::new(broker.address(), "consumer");
     create_topic(&mut caller, "one", 1);
     produce(broker.address(), "one");
@@ -176,7 +175,7 @@ fn the_first_batch_is_sent_whatever_the_limits() {
 #[test]
 fn a_fetch_above_the_high_watermark_is_empty_and_not_an_error() {
     let scratch = Scratch::new("fetch-behind");
-    let broker = Broker::start(scratch.path());
+    let broker = Node::dev(scratch.path()).start();
     let mut caller = Caller::new(broker.address(), "consumer");
     let created = create_topics::Request {
         topics: vec![create_topics::Topic {

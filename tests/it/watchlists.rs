@@ -1,13 +1,11 @@
 //! Consecutive fetches on one connection see every change, and cost few requests between shards.
 
-use std::time::{Duration, Instant};
-
 use types::ErrorCode;
 use wire::messages::{delete_records, delete_topics, fetch};
 
-use crate::admin::{get, sample};
+use crate::support::admin::{get, sample};
 use crate::support::requests::{create_topic, produce_request};
-use crate::support::{Broker, Caller, Scratch};
+use crate::support::{Caller, Node, Scratch, such_that, wait_for};
 
 const TOPIC: &str = "watched";
 const PARTITIONS: i32 = 16;
@@ -19,9 +17,9 @@ const FOREVER_MS: i32 = 600_000;
 const VERSION: i16 = 11;
 
 /// Starts a node with four shards and one topic, and connects a producer.
-fn start(name: &str) -> (Scratch, Broker, Caller) {
+fn start(name: &str) -> (Scratch, Node, Caller) {
     let scratch = Scratch::new(name);
-    let broker = Broker::start_with(scratch.path(), &["--cores", "4", "--admin", "127.0.0.1:0"]);
+    let broker = Node::dev(scratch.path()).cores(4).admin().start();
     let mut producer = Caller::new(broker.address(), "producer");
     create_topic(&mut producer, TOPIC, PARTITIONS);
     (scratch, broker, producer)
@@ -73,7 +71,7 @@ fn consume(request: &mut fetch::Request, response: &fetch::Response) -> Vec<i32>
 }
 
 /// Sums the samples whose line starts with `name` and contains `label`.
-fn metric(broker: &Broker, name: &str, label: &str) -> f64 {
+fn metric(broker: &Node, name: &str, label: &str) -> f64 {
     let (_, page) = get(broker.admin(), "/metrics");
     let lines = page
         .lines()
@@ -224,8 +222,7 @@ fn a_watchlist_is_charged_until_its_connection_closes() {
     consumer.call(&fetch_all(0), VERSION);
     assert!(used() > 0.0);
     drop(consumer);
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while used() > 0.0 {
-        assert!(Instant::now() < deadline, "the watchlist is still charged");
-    }
+    wait_for("the watchlist to be released", || {
+        such_that(used(), |it| *it <= 0.0)
+    });
 }

@@ -1,16 +1,13 @@
 //! `riverrun acl`.
 
-use std::process::Command;
-
-use crate::authorization::{AUTHORIZER, SUPER_USER};
+use crate::support::acls::{AUTHORIZER, SUPER_USER};
 use crate::support::messages::messages;
-use crate::support::{Broker, Scratch};
+use crate::support::{Node, Scratch, riverrun};
 
 /// Runs `riverrun acl`, and returns its exit code and output.
-fn acl(broker: &Broker, args: &str) -> (i32, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
+fn acl(broker: &Node, args: &str) -> (i32, String) {
+    let mut command = riverrun("acl");
     command
-        .arg("acl")
         .args(args.split(' '))
         .args(["-b", &broker.bootstrap()]);
     let output = command.output().unwrap();
@@ -21,7 +18,10 @@ fn acl(broker: &Broker, args: &str) -> (i32, String) {
 #[test]
 fn the_acl_command_adds_explains_lists_and_removes() {
     let scratch = Scratch::new("acl-command");
-    let broker = Broker::start_with(scratch.path(), &["--set", AUTHORIZER, "--set", SUPER_USER]);
+    let broker = Node::dev(scratch.path())
+        .set(AUTHORIZER)
+        .set(SUPER_USER)
+        .start();
     let run = |args: &str| acl(&broker, args);
     let deny = "--principal * --operation read --topic orders.secret --deny --host 10.0.0.1";
     let test = "test --principal alice --operation";

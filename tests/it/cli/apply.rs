@@ -4,16 +4,19 @@ use std::fs;
 
 use serde_json::Value;
 
-use super::fixture::{Fixture, error_line, stderr};
-use crate::authorization::{AUTHORIZER, SUPER_USER};
+use crate::support::acls::{AUTHORIZER, SUPER_USER};
+use crate::support::cli::{Fixture, error_line, stderr};
 use crate::support::nodes::Nodes;
-use crate::support::{Broker, Scratch};
+use crate::support::{Node, Scratch};
 
 const EXAMPLE: &str = include_str!("../../fixtures/kafka.toml");
 
 fn secured(name: &str) -> Fixture {
     let scratch = Scratch::new(name);
-    let broker = Broker::start_with(scratch.path(), &["--set", AUTHORIZER, "--set", SUPER_USER]);
+    let broker = Node::dev(scratch.path())
+        .set(AUTHORIZER)
+        .set(SUPER_USER)
+        .start();
     Fixture { scratch, broker }
 }
 
@@ -95,7 +98,7 @@ fn a_refused_line_stops_every_change() {
 fn a_topic_is_deleted_under_its_acls_and_only_if_they_can_be_pruned() {
     let scratch = Scratch::new("apply-restricted");
     let open = "allow.everyone.if.no.acl.found=true";
-    let broker = Broker::start_with(scratch.path(), &["--set", AUTHORIZER, "--set", open]);
+    let broker = Node::dev(scratch.path()).set(AUTHORIZER).set(open).start();
     let fixture = Fixture { scratch, broker };
     let flags = "--prune --delete-topics";
     let others = "[[acls]]\nprincipal = 'b'\ntopic = '*'\noperations = 'read'\n";

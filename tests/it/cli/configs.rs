@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::fixture::Fixture;
+use crate::support::cli::Fixture;
 
 #[test]
 fn topic_configs_can_be_read_set_and_unset() {

@@ -3,26 +3,30 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::process::ExitStatusExt as _;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+use std::time::Duration;
 
-use super::fixture::{Fixture, error_line, signal, stderr, wait_for_exit};
+use crate::support::cli::{Fixture, error_line, stderr};
 use crate::support::messages::message_lines;
-use crate::support::{Broker, Scratch};
+use crate::support::process::{signal, wait_for_exit};
+use crate::support::{Node, Port, Scratch, riverrun, wait_for, wait_for_quick};
 
-/// Returns an address on which nothing listens while the sockets are open. The port of a closed
-/// listener could go to another test, or stay open in a process that another test is starting.
-fn refusing_address() -> (String, (TcpListener, TcpStream)) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-    (client.local_addr().unwrap().to_string(), (listener, client))
+/// Returns an address on which nothing listens while its port is reserved. The port of a client's
+/// socket would not do, because a command could get the same one and connect to itself.
+fn refusing_address() -> (String, Port) {
+    let port = Port::reserve();
+    // A process that another test is starting may still hold a copy of the listener.
+    wait_for("the port to refuse connections", || {
+        TcpStream::connect(port.address()).is_err()
+    });
+    (port.address().to_string(), port)
 }
 
 #[test]
 fn an_unreachable_broker_gives_an_error_with_a_hint() {
-    let (address, _sockets) = refusing_address();
+    let (address, _port) = refusing_address();
     for args in ["topic list", "produce t", "consume t"] {
-        let output = Command::new(env!("CARGO_BIN_EXE_riverrun"))
-            .args(args.split_whitespace())
+        let output = riverrun(args)
             .args(["-b", &address])
             .stdin(Stdio::null())
             .output()
@@ -40,10 +44,7 @@ fn an_unreachable_broker_gives_an_error_with_a_hint() {
 #[test]
 fn without_a_command_the_help_is_shown() {
     for args in [&[][..], &["topic"]] {
-        let output = Command::new(env!("CARGO_BIN_EXE_riverrun"))
-            .args(args)
-            .output()
-            .unwrap();
+        let output = riverrun("").args(args).output().unwrap();
         assert_eq!(output.status.code(), Some(2));
         assert!(
             stderr(&output).contains("Usage: riverrun"),
@@ -56,32 +57,17 @@ fn without_a_command_the_help_is_shown() {
 #[test]
 fn a_second_signal_ends_a_node_at_once() {
     let scratch = Scratch::new("cli-signals");
-    let mut child = Command::new(env!("CARGO_BIN_EXE_riverrun"))
-        .args(["dev", "--listen", "127.0.0.1:0", "--data"])
-        .arg(scratch.path())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));
-    let mut line = String::new();
-    while !line.starts_with("listening on ") {
-        line.clear();
-        assert!(stdout.read_line(&mut line).unwrap() > 0, "it ended early");
-    }
+    let node = Node::dev(scratch.path()).start();
     // Both signals are pending when the process resumes, so the second arrives before the shutdown
     // can finish.
-    signal(&child, "-STOP");
-    signal(&child, "-TERM");
-    signal(&child, "-INT");
-    signal(&child, "-CONT");
-    let mut stderr = child.stderr.take().expect("stderr is piped");
-    assert_eq!(wait_for_exit(child).code(), Some(1));
-    let mut message = String::new();
-    stderr.read_to_string(&mut message).unwrap();
+    for name in ["-STOP", "-TERM", "-INT", "-CONT"] {
+        node.signal(name);
+    }
+    let (status, message) = node.finish();
+    assert_eq!(status.code(), Some(1));
     assert!(message.contains("stopped at once"), "{message}");
     // The next start recovers, and then shuts down cleanly.
-    let (status, _) = Broker::start(scratch.path()).terminate();
+    let (status, _) = Node::dev(scratch.path()).start().terminate();
     assert_eq!(status.code(), Some(0));
 }
 
@@ -107,7 +93,7 @@ fn a_signal_ends_a_produce_whose_broker_is_gone() {
     let message = lines.next().unwrap();
     let want = format!("cannot connect to {address}: connection refused; still trying");
     assert!(message.contains(&want), "{message}");
-    signal(&child, "-INT");
+    signal(child.id(), "-INT");
     assert_eq!(wait_for_exit(child).code(), Some(130));
     let message = lines.last().unwrap();
     // The first record may or may not have been acknowledged before the broker died.
@@ -121,13 +107,12 @@ fn a_signal_ends_a_produce_whose_broker_is_gone() {
 
 #[test]
 fn an_unreachable_advertised_address_is_named_in_the_error() {
-    let (nowhere, _sockets) = refusing_address();
+    let (nowhere, _port) = refusing_address();
     let scratch = Scratch::new("cli-advertised");
     let setting = format!("advertised={nowhere}");
-    let broker = Broker::start_with(scratch.path(), &["--set", &setting]);
+    let broker = Node::dev(scratch.path()).set(&setting).start();
     for args in ["produce t", "consume t", "topic describe t"] {
-        let output = Command::new(env!("CARGO_BIN_EXE_riverrun"))
-            .args(args.split_whitespace())
+        let output = riverrun(args)
             .args(["-b", &broker.bootstrap()])
             .stdin(Stdio::null())
             .output()
@@ -143,32 +128,36 @@ fn an_unreachable_advertised_address_is_named_in_the_error() {
 
 #[test]
 fn a_signal_ends_commands_that_wait_for_a_hung_broker() {
-    // This listener accepts connections but never responds.
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = silent.local_addr().unwrap().to_string();
     for args in [
         "consume t",
         "consume t --group g",
         "produce t",
         "topic list",
     ] {
-        let child = Command::new(env!("CARGO_BIN_EXE_riverrun"))
-            .args(args.split_whitespace())
-            .args(["-b", &address])
-            .stdin(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        // The command installs its signal handlers before it connects.
-        let (_connection, _) = silent.accept().unwrap();
-        let started = std::time::Instant::now();
-        signal(&child, "-TERM");
-        let status = wait_for_exit(child);
-        let was_terminated = status.code() == Some(143) || status.signal() == Some(15);
-        assert!(was_terminated, "{args}: {status}");
-        let took = started.elapsed();
-        assert!(took.as_secs() < 5, "{args}: {took:?}");
+        wait_for_quick(&format!("{args} to end"), Duration::from_secs(5), || {
+            time_to_terminate(args)
+        });
     }
+}
+
+fn time_to_terminate(args: &str) -> Duration {
+    // This listener accepts connections but never responds.
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    let child = riverrun(args)
+        .args(["-b", &address])
+        .stdin(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    // The command installs its signal handlers before it connects.
+    let (_connection, _) = silent.accept().unwrap();
+    let started = std::time::Instant::now();
+    signal(child.id(), "-TERM");
+    let status = wait_for_exit(child);
+    let was_terminated = status.code() == Some(143) || status.signal() == Some(15);
+    assert!(was_terminated, "{args}: {status}");
+    started.elapsed()
 }
 
 #[test]
@@ -176,14 +165,14 @@ fn a_command_says_that_it_is_waiting_only_after_two_seconds() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
     let started = std::time::Instant::now();
-    let mut child = Command::new(env!("CARGO_BIN_EXE_riverrun"))
-        .args(["topic", "list", "-b", &address])
+    let mut child = riverrun("topic list -b")
+        .args([&address])
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
     let mut lines = BufReader::new(child.stderr.take().expect("stderr is piped")).lines();
     let (notice, waited) = (lines.next().unwrap().unwrap(), started.elapsed());
-    signal(&child, "-TERM");
+    signal(child.id(), "-TERM");
     wait_for_exit(child);
     let want = format!("riverrun: waiting for {address}: ");
     assert!(notice.starts_with(&want), "{notice}");
@@ -197,7 +186,7 @@ fn a_signal_ends_a_consume_that_is_blocked_on_its_output() {
     let mut child = fixture.command("consume t").spawn().unwrap();
     let mut stdout = child.stdout.take().expect("stdout is piped");
     stdout.read_exact(&mut [0]).unwrap();
-    signal(&child, "-TERM");
+    signal(child.id(), "-TERM");
     assert_eq!(wait_for_exit(child).code(), Some(143));
 }
 
@@ -211,8 +200,8 @@ fn a_member_that_is_still_joining_leaves_on_sigint() {
         let described: serde_json::Value = serde_json::from_slice(&described).unwrap_or_default();
         described["members"].as_array().map_or(0, Vec::len)
     };
-    while members() == 0 {}
-    signal(&child, "-INT");
+    wait_for("the member to join", || members() > 0);
+    signal(child.id(), "-INT");
     assert_eq!(wait_for_exit(child).code(), Some(0));
     assert_eq!(members(), 0);
 }
@@ -220,12 +209,13 @@ fn a_member_that_is_still_joining_leaves_on_sigint() {
 #[test]
 fn a_produce_ends_when_its_topic_is_deleted() {
     let scratch = Scratch::new("cli-produce-deleted");
-    let setting = ["--set", "auto.create.topics.enable=false"];
-    let broker = Broker::start_with(scratch.path(), &setting);
+    let broker = Node::dev(scratch.path())
+        .set("auto.create.topics.enable=false")
+        .start();
     let address = broker.bootstrap();
     let command = |args: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
-        command.args(args.split_whitespace()).args(["-b", &address]);
+        let mut command = riverrun(args);
+        command.args(["-b", &address]);
         command.stdin(Stdio::piped()).stderr(Stdio::piped());
         command.stdout(Stdio::piped());
         command

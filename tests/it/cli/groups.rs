@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::fixture::{Fixture, spawn_consumer};
+use crate::support::cli::{Fixture, spawn_consumer};
 
 /// Creates a topic with two partitions of ten records each.
 fn two_partitions(name: &str) -> Fixture {

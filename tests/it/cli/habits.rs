@@ -1,9 +1,8 @@
 //! Tests of what users of kcat and rpk expect: relative offsets, format strings, several topics,
 //! trimming and profiles.
 
-use std::process::Command;
-
-use super::fixture::{Fixture, error_line, stderr};
+use crate::support::cli::{Fixture, error_line, stderr};
+use crate::support::riverrun;
 
 #[test]
 fn several_topics_are_created_read_and_deleted_together() {
@@ -78,9 +77,10 @@ fn trimming_deletes_only_what_was_previewed_and_confirmed() {
 fn a_profile_replaces_the_bootstrap_option() {
     let fixture = Fixture::new("profiles");
     let run = |args: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
-        let command = command.env("XDG_CONFIG_HOME", fixture.scratch.path());
-        command.args(args.split_whitespace()).output().unwrap()
+        riverrun(args)
+            .env("XDG_CONFIG_HOME", fixture.scratch.path())
+            .output()
+            .unwrap()
     };
     let run_ok = |args: &str| {
         let output = run(args);
@@ -184,11 +184,7 @@ fn an_address_may_name_its_listener_but_not_tls_that_is_off() {
     let fixture = Fixture::new("listener-names");
     let run = |listener: &str| {
         let address = format!("{listener}://{}", fixture.broker.bootstrap());
-        let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
-        command
-            .args(["topic", "list", "-b", &address])
-            .output()
-            .unwrap()
+        riverrun("topic list -b").arg(address).output().unwrap()
     };
     assert!(run("PLAINTEXT").status.success());
     assert!(error_line(&run("sasl_ssl")).contains("security.protocol=SSL"));

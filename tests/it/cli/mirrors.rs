@@ -1,210 +1,11 @@
-//! Tests of `riverrun mirror` between two nodes.
-
-use std::io::{BufRead as _, BufReader, Lines, Read as _, Write as _};
-use std::net::TcpStream;
-use std::process::{Child, ChildStdout};
-use std::time::Instant;
+//! Tests of `riverrun mirror` that need no source.
 
 use serde_json::{Value, json};
 
-use super::fixture::{Fixture, signal, stderr, wait_for_exit};
-use crate::authorization::AUTHORIZER;
-use crate::mirror_topics::requests::{Mirror, TOPIC, eventually};
-use crate::replication::{self, caller, code, record};
-use crate::support::librdkafka::TIMEOUT;
-use crate::support::{Broker, Port, Scratch};
-use crate::tiered::TASK_INTERVAL;
-
-/// The most events that a test reads while it waits for one. A copier prints one per second.
-const EVENTS_MAX: usize = 90;
-
-pub(super) struct Clusters {
-    pub(super) source: Fixture,
-    pub(super) target: Fixture,
-}
-
-impl Clusters {
-    /// Starts two nodes. The source has the topic `t` with four records, of which one is deleted.
-    pub(super) fn new(name: &str) -> Self {
-        let [source, target] = ["source", "target"].map(|it| Fixture::new(&format!("{name}-{it}")));
-        source.run_ok("topic create t --partitions 2 --config retention.ms=123456789");
-        source.produce("t --partition 0", b"a\nb\nc\nd\n");
-        source.run_ok("topic trim t --partitions 0 --before 1 --execute");
-        Self { source, target }
-    }
-
-    pub(super) fn line(&self, args: &str) -> String {
-        format!("mirror {args} --source {}", self.source.broker.bootstrap())
-    }
-
-    pub(super) fn copier(&self, args: &str) -> Copier {
-        Copier::start(&self.source.broker.bootstrap(), &self.target, args)
-    }
-
-    pub(super) fn status(&self) -> Value {
-        let output = self.target.run(&self.line("status -o json --topics t"));
-        let status: Value = serde_json::from_slice(&output.stdout).unwrap();
-        let is_healthy = status["state"] == "mirroring" || status["state"] == "promoted";
-        assert_eq!(output.status.success(), is_healthy, "{status}");
-        status
-    }
-
-    /// Returns the obstacle that a promotion names.
-    fn refusal(&self) -> String {
-        let output = self.target.run(&self.line("promote --wait 0s"));
-        assert_eq!(output.status.code(), Some(1));
-        stderr(&output)
-    }
-
-    /// Repeats a promotion until it names an obstacle. A loading coordinator is one too.
-    pub(super) fn await_refusal(&self, text: &str) {
-        let mut refusals = std::iter::repeat_with(|| self.refusal()).take(EVENTS_MAX);
-        assert!(refusals.any(|it| it.contains(text)), "{}", self.refusal());
-    }
-}
-
-pub(super) struct Copier {
-    child: Option<Child>,
-    events: Lines<BufReader<ChildStdout>>,
-}
-
-impl Copier {
-    pub(super) fn start(source: &str, target: &Fixture, args: &str) -> Self {
-        let line = format!("mirror run --source {source} --interval 100ms -o json {args}");
-        let mut child = target.command(&line).spawn().unwrap();
-        let events = BufReader::new(child.stdout.take().unwrap()).lines();
-        let child = Some(child);
-        Self { child, events }
-    }
-
-    fn await_event(&mut self, is_wanted: impl Fn(&Value) -> bool) {
-        let mut seen = Vec::new();
-        for line in self.events.by_ref().take(EVENTS_MAX) {
-            seen.push(serde_json::from_str(&line.unwrap()).unwrap());
-            if seen.last().is_some_and(&is_wanted) {
-                return;
-            }
-        }
-        panic!("{seen:#?}");
-    }
-
-    pub(super) fn await_warning(&mut self, text: &str) {
-        self.await_event(|it| it.to_string().contains(text));
-    }
-
-    pub(super) fn await_copy(&mut self) {
-        self.await_event(|it| it["topics"] == 1 && it["lag"] == 0);
-    }
-
-    pub(super) fn stop(mut self) {
-        let child = self.child.take().unwrap();
-        signal(&child, "-TERM");
-        assert!(wait_for_exit(child).success());
-    }
-}
-
-impl Drop for Copier {
-    fn drop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _already_gone = (child.kill(), child.wait());
-        }
-    }
-}
-
-#[test]
-fn a_topic_and_its_group_move_with_their_offsets() {
-    let clusters = Clusters::new("mirror-move");
-    let Clusters { source, target } = &clusters;
-    source.run_ok("group reset g --topic t --to-latest --execute");
-    assert_eq!(clusters.status()["state"], "missing");
-    let mut copier = clusters.copier("");
-    copier.await_copy();
-    copier.stop();
-
-    source.produce("t --partition 0", b"e\n");
-    assert_eq!(clusters.status()["lag"], 1);
-    let refusal = clusters.refusal();
-    assert!(
-        refusal.contains("t partition 0 ends at offset 4"),
-        "{refusal}"
-    );
-    assert!(!target.run_with_input("produce t", b"x\n").status.success());
-
-    let _copier = clusters.copier("");
-    let promoted = target.json(&clusters.line("promote --quiet-for 200ms -o json"));
-    assert_eq!(promoted["promoted"], json!(["t"]));
-    let status = clusters.status();
-    assert_eq!(status["state"], "promoted");
-    assert_eq!(
-        status["groups"],
-        json!([{ "group": "g", "behind": 0, "ahead": 0, "missing": 0, "repeats": 0 }])
-    );
-    assert!(
-        target
-            .run_ok("topic describe t -o json")
-            .contains("123456789")
-    );
-    for cluster in [source, target] {
-        assert_eq!(cluster.records("t")[0]["offset"], 1);
-    }
-    assert_eq!(target.records("t"), source.records("t"));
-    target.produce("t --partition 0", b"f\n");
-    assert_eq!(target.records("t")[4]["offset"], 5);
-}
-
-#[test]
-fn a_mirror_outlives_its_source_and_is_promoted_only_by_force() {
-    let clusters = Clusters::new("mirror-force");
-    let Clusters { source, target } = &clusters;
-    let port = Port::reserve();
-    let address = port.address();
-    let mut copier = clusters.copier(&format!("--metrics {address} --max-rate 1MiB"));
-    copier.await_copy();
-    source.run_ok("topic delete t");
-    source.run_ok("topic create t --partitions 2");
-    source.produce("t --partition 0", b"1\n2\n3\n4\n5\n6\n");
-    copier.await_event(|it| it["stopped"] == 1);
-    // The metrics of a reading are published after its event.
-    copier.await_event(|it| it["stopped"] == 1);
-    let (mut stream, mut metrics) = (TcpStream::connect(address).unwrap(), String::new());
-    stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
-    stream.read_to_string(&mut metrics).unwrap();
-    let state = r#"riverrun_mirror_topic_state{topic="t",state="source_gone"} 1"#;
-    assert!(metrics.contains(state), "{metrics}");
-
-    assert!(clusters.refusal().contains("source_gone"));
-    let promoted = target.json("mirror promote --force -o json");
-    assert_eq!(
-        promoted["ends"][0],
-        json!({ "topic": "t", "partition": 0, "end": 4 })
-    );
-    assert_eq!(target.consumed("t"), b"b\nc\nd\n");
-    assert_eq!(clusters.status()["state"], "conflict");
-}
-
-#[test]
-fn a_status_waits_for_the_download_of_tiered_batches() {
-    let scratch = Scratch::new("mirror-slow-source");
-    // At this rate, the second download takes longer than a status repeats its fetches.
-    let rate = "remote.log.manager.fetch.max.bytes.per.second=60";
-    let arguments = ["--cores", "1", "--set", TASK_INTERVAL, "--set", rate];
-    let broker = Broker::start_with(scratch.path(), &arguments);
-    let clusters = Clusters {
-        source: Fixture { scratch, broker },
-        target: Fixture::new("mirror-slow-target"),
-    };
-    let source = &clusters.source;
-    source.run_ok("topic create t --partitions 2");
-    source.produce("t --partition 0", b"a\n");
-    source.produce("t --partition 1", b"b\n");
-    clusters.copier("").await_copy();
-    source.run_ok("config set --topic t remote.storage.enable=true local.retention.ms=1");
-    eventually(|| {
-        let partitions = &source.json("topic describe t -o json")["partitions"];
-        (0..2_usize).all(|index| partitions[index]["first_local_offset"] == 1)
-    });
-    assert_eq!(clusters.status()["state"], "mirroring");
-}
+use crate::support::acls::AUTHORIZER;
+use crate::support::cli::{Fixture, stderr};
+use crate::support::mirror::{Mirror, TOPIC};
+use crate::support::{Node, Scratch, equal, such_that, wait_for};
 
 #[test]
 fn a_cluster_is_not_mirrored_to_itself() {
@@ -214,138 +15,13 @@ fn a_cluster_is_not_mirrored_to_itself() {
 }
 
 #[test]
-fn a_group_that_would_skip_records_stops_a_promotion() {
-    let clusters = Clusters::new("mirror-ahead");
-    let Clusters { source, target } = &clusters;
-    let mut copier = clusters.copier("");
-    copier.await_copy();
-    copier.stop();
-    target.run_ok("group reset g --topic t --to-latest --execute");
-    clusters.await_refusal("would skip records: g;");
-    source.run_ok("group reset g --topic t --to-earliest --execute");
-    clusters.await_refusal("would skip records: g;");
-    target.run_ok("group reset h --topic t --to-latest --execute");
-    clusters.await_refusal("would skip records: g, h;");
-    let line = clusters.line("promote --keep-groups-ahead --quiet-for 200ms -o json");
-    assert_eq!(target.json(&line)["groups_ahead"], json!(["g", "h"]));
-}
-
-#[test]
-fn a_record_that_the_source_has_not_replicated_is_not_taken_for_copied() {
-    let mut nodes = replication::start("mirror-acks", &[1, 3], "broker.session.timeout.ms=3000");
-    let target = Fixture::new("mirror-acks-target");
-    let source = nodes.client_port(1).address().to_string();
-    nodes.run_ok("config set --topic t min.insync.replicas=2", b"");
-    nodes.run_ok("group reset g --topic t --to-earliest --execute", b"");
-    let mut copier = Copier::start(&source, &target, "");
-    copier.await_copy();
-    nodes.kill(3);
-    nodes.await_partition("t", |it| it["in_sync"] == json!([1]));
-    assert_eq!(code(&caller(&nodes, 1).call(&record(1, 30_000), 9)), None);
-    nodes.run_ok("group reset g --topic t --to-latest --execute", b"");
-
-    copier.await_warning("t partition 0 is replicated and copied up to offset 2");
-    let status = target.json(&format!("mirror status --source {source} -o json"));
-    assert_eq!(status["lag"], 1);
-    assert_eq!(status["groups"][0]["behind"], 1, "{status}");
-    let error = target.run_failing(&format!("mirror verify --source {source} --wait 0s"));
-    assert!(error.contains("has not replicated offset 1"), "{error}");
-    let forced = target.json(&format!("mirror promote --force --source {source} -o json"));
-    assert_eq!(forced["lost"][0]["lag"], 1, "{forced}");
-}
-
-#[test]
-fn a_share_group_with_unfinished_records_stops_a_promotion() {
-    let clusters = Clusters::new("mirror-queue");
-    let Clusters { source, target } = &clusters;
-    clusters.copier("").await_copy();
-    source.run_ok("config set --group q share.auto.offset.reset=earliest");
-    source.run_ok("consume t --share-group q -n 1");
-    clusters.await_refusal("share group q has unfinished records in t partition 0");
-    source.run_ok("consume t --share-group q --exit");
-    // A group whose unfinished records are deleted has none.
-    source.run_ok("config set --group idle share.auto.offset.reset=earliest");
-    source.run_ok("consume t --share-group idle -n 1");
-    source.run_ok("topic trim t --partitions 0 --before 4 --execute");
-    let _copier = clusters.copier("");
-    let line = clusters.line("promote --quiet-for 200ms -o json");
-    assert_eq!(target.json(&line)["promoted"], json!(["t"]));
-}
-
-#[test]
-fn swapped_addresses_are_refused() {
-    let clusters = Clusters::new("mirror-swapped");
-    let Clusters { source, target } = &clusters;
-    clusters.copier("").await_copy();
-    let swapped = |args: &str| format!("mirror {args} --source {}", target.broker.bootstrap());
-    for args in [
-        "promote --wait 0s",
-        "access --execute",
-        "access --execute --prune --force",
-    ] {
-        let output = source.run(&swapped(args));
-        assert_eq!(output.status.code(), Some(1), "{args}");
-        assert!(stderr(&output).contains("swapped"), "{}", stderr(&output));
-    }
-    source.run_ok(&swapped("access --execute --force"));
-}
-
-#[test]
-fn a_mirror_is_not_copied_back_to_the_cluster_that_has_deleted_its_topic() {
-    let clusters = Clusters::new("mirror-back");
-    let Clusters { source, target } = &clusters;
-    clusters.copier("").await_copy();
-    source.run_ok("topic delete t");
-    let mut reverse = Copier::start(&target.broker.bootstrap(), source, "");
-    reverse.await_warning("a mirror of one that the target has deleted");
-    source.run_ok("topic create t");
-}
-
-#[test]
-fn an_unrelated_topic_is_not_taken_for_a_promoted_one_after_compaction() {
-    let scratch = Scratch::new("mirror-compacted-target");
-    let broker = Broker::start_with(scratch.path(), &["--set", "log.cleaner.backoff.ms=50"]);
-    let clusters = Clusters {
-        source: Fixture::new("mirror-compacted-source"),
-        target: Fixture { scratch, broker },
-    };
-    let Clusters { source, target } = &clusters;
-    let create = "topic create t --partitions 1 --config cleanup.policy=compact";
-    source.run_ok(create);
-    source.produce("t -f json", br#"{"key": "a", "value": "1"}"#);
-    target.run_ok(&format!(
-        "{create} --config segment.ms=100 --config min.cleanable.dirty.ratio=0"
-    ));
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        target.produce("t -f json", br#"{"key": "b", "value": "2"}"#);
-        if target.records("t")[0]["offset"] != 0 {
-            break;
-        }
-        assert!(Instant::now() < deadline, "nothing is compacted");
-    }
-    let reason = clusters.status()["reason"].to_string();
-    assert!(reason.contains("nothing was compared"), "{reason}");
-    let refusal = clusters.refusal();
-    assert!(refusal.contains("has no value for its key"), "{refusal}");
-}
-
-#[test]
-fn a_topic_without_an_offset_in_common_is_not_taken_for_a_promoted_one() {
-    let clusters = Clusters::new("mirror-unrelated");
-    let target = &clusters.target;
-    target.run_ok("topic create t --partitions 2");
-    target.produce("t --partition 0", b"1\n2\n3\n4\n5\n6\n");
-    target.run_ok("topic trim t --partitions 0 --before 5 --execute");
-    assert_eq!(clusters.status()["state"], "conflict");
-    clusters.await_refusal("cannot be compared");
-}
-
-#[test]
 fn a_forced_promotion_fails_if_it_leaves_out_a_topic() {
     let scratch = Scratch::new("mirror-undescribed");
     let everyone = "allow.everyone.if.no.acl.found=true";
-    let broker = Broker::start_with(scratch.path(), &["--set", AUTHORIZER, "--set", everyone]);
+    let broker = Node::dev(scratch.path())
+        .set(AUTHORIZER)
+        .set(everyone)
+        .start();
     Mirror::create(broker.address(), &[]);
     let target = Fixture { scratch, broker };
     target.run_ok(&format!(
@@ -371,8 +47,10 @@ fn a_cluster_is_unhealthy_while_no_copier_keeps_a_mirror_up_to_date() {
     let lag =
         || target.json(&format!("topic describe {TOPIC} -o json"))["mirror_lag_seconds"].as_u64();
     mirror.keep_fresh(1);
-    eventually(|| lag() >= Some(1));
-    eventually(|| problems()[0]["kind"] == "mirror_stale");
+    wait_for("a lag", || such_that(lag(), |it| *it >= Some(1)));
+    wait_for("a stale mirror", || {
+        equal(&problems()[0]["kind"], &"mirror_stale")
+    });
     // A copier that lags sends zero.
     mirror.keep_fresh(0);
     assert_eq!(problems()[0]["topic"], TOPIC);
@@ -380,5 +58,5 @@ fn a_cluster_is_unhealthy_while_no_copier_keeps_a_mirror_up_to_date() {
     assert_eq!(problems(), json!([]));
     mirror.keep_fresh(1);
     mirror.promote();
-    eventually(|| problems() == json!([]));
+    wait_for("a healthy cluster", || equal(&problems(), &json!([])));
 }

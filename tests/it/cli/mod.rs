@@ -3,16 +3,10 @@
 
 mod acls;
 mod apply;
-mod apply_pairs;
-mod clusters;
 mod configs;
-mod ephemeral;
 mod exit;
-mod fixture;
 mod groups;
 mod habits;
-mod mirror_checks;
-mod mirror_faults;
 mod mirrors;
 mod quotas;
 mod reading;

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::fixture::Fixture;
+use crate::support::cli::Fixture;
 
 #[test]
 fn quotas_are_set_listed_described_and_unset() {

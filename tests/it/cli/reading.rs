@@ -3,9 +3,10 @@
 use std::io::{Read as _, Write as _};
 use std::process::Stdio;
 
-use super::fixture::{Fixture, error_line, spawn_consumer, stderr, wait_for_exit};
+use crate::support::cli::{Fixture, error_line, spawn_consumer, stderr};
 use crate::support::messages::message_lines;
-use crate::support::{Broker, Port};
+use crate::support::process::wait_for_exit;
+use crate::support::{Node, Port};
 
 #[test]
 fn produce_sends_each_line_without_waiting_for_the_next() {
@@ -169,7 +170,7 @@ fn a_consumer_outlives_a_restart_of_its_broker() {
     assert_eq!(consumer.line(), "before");
     let Fixture { scratch, broker } = fixture;
     broker.kill();
-    let broker = Broker::start_at(&port, &scratch.path().join("data"), &[]);
+    let broker = Node::dev(&scratch.path().join("data")).port(&port).start();
     let fixture = Fixture { scratch, broker };
     fixture.produce("t", b"after\n");
     assert_eq!(consumer.line(), "after");

@@ -3,7 +3,7 @@
 
 use std::io::Write as _;
 
-use super::fixture::{Fixture, error_line};
+use crate::support::cli::{Fixture, error_line};
 use crate::support::librdkafka::Producer;
 
 /// Returns text with empty lines, long lines, invalid UTF-8, carriage returns and NUL bytes.

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 
 use serde_json::json;
 
-use super::fixture::{Fixture, error_line};
+use crate::support::cli::{Fixture, error_line};
 
 /// Starts a registry that requires a password, and returns its URL.
 fn start_registry() -> String {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::fixture::Fixture;
+use crate::support::cli::Fixture;
 
 #[test]
 fn topics_are_created_listed_described_altered_and_deleted() {

@@ -5,8 +5,8 @@ use std::process::{Child, Stdio};
 
 use serde_json::json;
 
-use super::fixture::{Fixture, error_line, signal, spawn_consumer, stderr, wait_for_exit};
-use crate::support::broker::signal_node;
+use crate::support::cli::{Fixture, error_line, spawn_consumer, stderr};
+use crate::support::process::{signal, wait_for_exit};
 
 const COMMITTED: &str = "orders --isolation read-committed";
 
@@ -93,7 +93,7 @@ fn assert_is_aborted(fixture: &Fixture) {
 fn an_input_that_ends_after_a_signal_is_aborted() {
     let fixture = Fixture::new("cli-txn-signal");
     let mut child = open_transaction(&fixture);
-    signal(&child, "-INT");
+    signal(child.id(), "-INT");
     drop(child.stdin.take());
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(130), "{}", stderr(&output));
@@ -105,14 +105,14 @@ fn a_signal_between_the_end_of_the_input_and_the_commit_prevents_it() {
     let fixture = Fixture::new("cli-txn-late-signal");
     let started = std::time::Instant::now();
     let mut child = open_transaction(&fixture);
-    signal_node(fixture.broker.pid(), "-STOP");
+    fixture.broker.signal("-STOP");
     child.stdin.take().unwrap().write_all(b"b\n").unwrap();
     // The notice shows that the command is waiting for its last acknowledgement.
     let mut messages = BufReader::new(child.stderr.take().unwrap()).lines();
     assert!(messages.any(|it| it.unwrap().contains("still trying")));
     assert!(started.elapsed().as_secs() >= 5, "the notice came early");
-    signal(&child, "-INT");
-    signal_node(fixture.broker.pid(), "-CONT");
+    signal(child.id(), "-INT");
+    fixture.broker.signal("-CONT");
     assert_eq!(wait_for_exit(child).code(), Some(130));
     assert_eq!(fixture.consumed(COMMITTED), b"");
 }
@@ -127,7 +127,7 @@ fn a_signal_aborts_a_transaction_whose_records_are_throttled() {
     stdin.write_all(b"b\n").unwrap();
     let mut messages = BufReader::new(child.stderr.take().unwrap()).lines();
     assert!(messages.any(|it| it.unwrap().contains("still trying")));
-    signal(&child, "-INT");
+    signal(child.id(), "-INT");
     assert_eq!(wait_for_exit(child).code(), Some(130));
     assert_eq!(
         messages.last().unwrap().unwrap(),
@@ -145,7 +145,7 @@ fn a_signal_to_a_fenced_producer_spares_its_successor() {
     let mut successor = command.stdin(Stdio::piped()).spawn().unwrap();
     successor.stdin.as_mut().unwrap().write_all(b"b\n").unwrap();
     assert_eq!(fixture.run_ok("consume orders -n 2"), "a\nb\n");
-    signal(&fenced, "-INT");
+    signal(fenced.id(), "-INT");
     assert_eq!(wait_for_exit(fenced).code(), Some(130));
     let output = successor.wait_with_output().unwrap();
     assert!(output.status.success(), "{}", stderr(&output));

@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use super::fixture::{Fixture, stderr};
+use crate::support::cli::{Fixture, stderr};
 
 const MONTHS: [&str; 2] = ["6m (minutes)", "180d (months)"];
 const BITS: [&str; 2] = ["8MB (bytes)", "1MB (bits)"];

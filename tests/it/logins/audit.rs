@@ -1,23 +1,16 @@
 //! What the audit log records, also while nobody reads it.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Stdio};
 
 use sasl::oauth::basic_authorization;
 use types::ErrorCode;
 use wire::messages as m;
 
-use super::fixture::{PASSWORD, Secured, log_in, plain};
-use crate::authorization::{AUTHORIZER, SUPER_USER};
-use crate::authorization_rules::{creation, metadata};
 use crate::support::Caller;
+use crate::support::acls::{AUTHORIZER, SUPER_USER};
+use crate::support::logins::{PASSWORD, Secured, assert_line, log_in, plain};
 use crate::support::nodes::Nodes;
-use crate::support::requests::{await_coordinators, commit, create_topic};
-
-fn assert_line(node: &Nodes, id: usize, parts: &[&str]) {
-    let line = node.await_log(id, parts[0]);
-    assert!(parts.iter().all(|it| line.contains(it)), "{line}");
-}
+use crate::support::requests::{await_coordinators, commit, create_topic, creation, metadata};
 
 #[test]
 fn logins_console_reads_and_deletions_of_groups_have_lines() {
@@ -89,47 +82,18 @@ fn logins_console_reads_and_deletions_of_groups_have_lines() {
 }
 
 #[test]
-fn a_change_that_times_out_has_a_line_because_it_may_still_take_effect() {
-    let mut nodes = Nodes::reserve("audit-unknown", 2);
-    for id in 1..=2 {
-        nodes.spawn(id, &[AUTHORIZER, SUPER_USER].map(str::to_owned));
-    }
-    for id in 1..=2 {
-        nodes.await_log(id, " ready");
-    }
-    nodes.signal(2, "-STOP");
-    let mut request = creation("doubtful");
-    request.timeout_ms = 200;
-    let mut caller = Caller::new(nodes.client_port(1).address(), "client");
-    assert_ne!(caller.call(&request, 4).topics[0].error_code, 0);
-    assert_line(
-        &nodes,
-        1,
-        &["may have taken effect", "CreateTopics", "doubtful"],
-    );
-}
-
-/// Kills a process when it is dropped.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _already_exited = self.0.kill();
-        let _already_reaped = self.0.wait();
-    }
-}
-
-#[test]
 fn changes_wait_for_a_stalled_reader_and_none_loses_its_line() {
     const COUNT: usize = 1_300;
     let nodes = Nodes::reserve("audit-stalled", 1);
     // An unoptimized node on a busy machine can take longer than its lease to format the lines.
     let settings = [AUTHORIZER, SUPER_USER, "broker.session.timeout.ms=60000"];
-    let mut command = nodes.command("serve", 1, &settings.map(str::to_owned));
-    let mut node = Running(command.stderr(Stdio::piped()).spawn().unwrap());
-    let mut lines = BufReader::new(node.0.stderr.take().unwrap())
-        .lines()
-        .map(Result::unwrap);
+    let (reader, writer) = std::io::pipe().unwrap();
+    let _node = nodes
+        .builder("serve", 1)
+        .settings(&settings)
+        .stderr(writer)
+        .spawn();
+    let mut lines = BufReader::new(reader).lines().map(Result::unwrap);
     assert!(lines.any(|it| it.contains(" ready")));
 
     // Together, the lines are larger than the pipe and the queue.
@@ -160,7 +124,7 @@ fn changes_wait_for_a_stalled_reader_and_none_loses_its_line() {
         0
     );
 
-    request.timeout_ms = 60_000;
+    request.timeout_ms = 600_000;
     caller.send(&request, 4);
     let before = lines.take_while(|it| !it.contains("created topic later"));
     let created: Vec<_> = before.filter(|it| it.contains("created ACL")).collect();

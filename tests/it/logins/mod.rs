@@ -3,8 +3,6 @@
 mod admin_port;
 mod audit;
 mod commands;
-mod fixture;
 mod nodes;
 mod protocol;
 mod tokens;
-mod ways_in;

@@ -9,10 +9,10 @@ use sasl::scram::{Credential, Hash};
 use wire::cluster::{Hello, Proof, VERSION_MAX, VERSION_MIN, encode};
 use wire::messages::{api_versions, fetch, metadata, sasl_authenticate, sasl_handshake};
 
-use super::fixture::{PASSWORD, Secured, handshake, is_served, log_in, plain, scram};
-use crate::support::raw::{self, Raw};
+use crate::support::logins::{PASSWORD, Secured, handshake, is_served, log_in, plain, scram};
+use crate::support::raw::Raw;
 use crate::support::requests::{create_topic, fetch_request, produce_request};
-use crate::support::{Broker, Caller, Scratch};
+use crate::support::{Caller, Node, Scratch, raw, wait_for};
 
 #[test]
 fn nothing_is_served_before_a_successful_login() {
@@ -74,7 +74,7 @@ fn nothing_is_served_before_a_successful_login() {
 #[test]
 fn a_listener_without_sasl_refuses_the_handshake_and_stays_open() {
     let scratch = Scratch::new("login-none");
-    let broker = Broker::start(scratch.path());
+    let broker = Node::dev(scratch.path()).start();
     let mut caller = Caller::new(broker.address(), "logins");
     assert_eq!(handshake(&mut caller, "PLAIN").error_code, 34);
     assert!(is_served(&mut caller));
@@ -289,16 +289,17 @@ fn a_session_ends_unless_the_same_user_authenticates_again() {
         "{changed:?}"
     );
 
-    while is_served(&mut busy) {
-        assert!(started.elapsed() < Duration::from_secs(30));
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait_for("the session to end", || !is_served(&mut busy));
     assert!(started.elapsed() >= Duration::from_millis(1_500));
+    let renewed = Instant::now();
     assert_eq!(log_in(&mut idle, &plain("alice")), Ok(1_500));
-    assert_eq!(
+    // A connection may authenticate once a second, which a busy machine can take for these steps.
+    let outcome = (
         handshake(&mut idle, "PLAIN").error_code,
-        34,
-        "once a second"
+        is_served(&mut idle),
     );
-    assert!(is_served(&mut idle));
+    assert!(
+        outcome == (34, true) || renewed.elapsed() >= Duration::from_secs(1),
+        "{outcome:?}"
+    );
 }

@@ -6,10 +6,10 @@ use types::ErrorCode;
 use wire::messages as m;
 use wire::primitive::Float64;
 
-use super::requests::{Mirror, build, eventually, part, plain, transactional};
-use crate::admin::{get, sample};
-use crate::authorization_rules::msg;
-use crate::support::{Broker, Scratch};
+use crate::support::admin::{get, sample};
+use crate::support::mirror::{Mirror, build, part, plain, transactional};
+use crate::support::requests::msg;
+use crate::support::{Node, Scratch, such_that, wait_for};
 
 fn large(first: i64) -> Bytes {
     let builder = BatchBuilder::new(Compression::None);
@@ -25,7 +25,7 @@ fn copied_bytes_count_against_the_producer_quota_unless_it_is_a_default() {
 /// Appends more than the quota of a client ID allows.
 fn throttle_time_ms(name: &str, client_id: Option<&str>) -> i32 {
     let scratch = Scratch::new(name);
-    let broker = Broker::start(scratch.path());
+    let broker = Node::dev(scratch.path()).start();
     let entries = vec![m::alter_client_quotas::Entry {
         entity: vec![m::alter_client_quotas::EntityPart {
             entity_type: "client-id".to_owned(),
@@ -49,13 +49,12 @@ fn throttle_time_ms(name: &str, client_id: Option<&str>) -> i32 {
 #[test]
 fn requests_larger_than_the_memory_budget_are_served_and_release_it() {
     let scratch = Scratch::new("mirror-memory");
-    let arguments = [
-        ["--cores", "1"],
-        ["--admin", "127.0.0.1:0"],
-        ["--set", "memory.max.bytes=256MiB"],
-        ["--set", "request.memory.max.bytes=4MiB"],
-    ];
-    let broker = Broker::start_with(scratch.path(), arguments.as_flattened());
+    let broker = Node::dev(scratch.path())
+        .cores(1)
+        .admin()
+        .set("memory.max.bytes=256MiB")
+        .set("request.memory.max.bytes=4MiB")
+        .start();
     let mut mirror = Mirror::create(broker.address(), &[]);
     for end in [0, 100, 200] {
         let batches: Vec<Bytes> = (end..end + 100).map(large).collect();
@@ -80,13 +79,15 @@ fn requests_larger_than_the_memory_budget_are_served_and_release_it() {
             "riverrun_request_memory_bytes{",
         )
     };
-    eventually(|| held() < 65_536.0);
+    wait_for("the memory to be released", || {
+        such_that(held(), |it| *it < 65_536.0)
+    });
 }
 
 #[test]
 fn the_open_transactions_of_a_mirror_are_limited() {
     let scratch = Scratch::new("mirror-open");
-    let broker = Broker::start(scratch.path());
+    let broker = Node::dev(scratch.path()).start();
     let mut mirror = Mirror::create(broker.address(), &[]);
     let batches: Vec<Bytes> = (0..20_500).map(|id| transactional(id, id)).collect();
     assert_eq!(mirror.append(0, &batches), Err(ErrorCode::InvalidRecord));

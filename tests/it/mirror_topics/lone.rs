@@ -8,14 +8,13 @@ use types::{ErrorCode, LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
 use wire::messages as m;
 use wire::messages::mirror_append::{ANY_END, Partition};
 
-use super::requests::{
-    Mirror, SOURCE, TIME, TOPIC, at, build, check, eventually, marker, mirror_creation,
-    of_producer, part, plain, transactional,
+use crate::support::mirror::{
+    Mirror, SOURCE, TIME, TOPIC, at, build, check, marker, mirror_creation, of_producer, part,
+    plain, transactional,
 };
-use crate::authorization_rules::{creation, msg, one};
-use crate::support::requests::{await_coordinators, produce_request};
-use crate::support::{Broker, Scratch};
-use crate::tiered;
+use crate::support::requests::{await_coordinators, creation, msg, one, produce_request};
+use crate::support::tiered;
+use crate::support::{Node, Scratch, equal, riverrun, such_that, wait_for};
 
 const SETTINGS: [[&str; 2]; 6] = [
     ["--cores", "2"],
@@ -26,16 +25,20 @@ const SETTINGS: [[&str; 2]; 6] = [
     ["--set", tiered::TASK_INTERVAL],
 ];
 
-fn start(name: &str, configs: &[(&str, &str)]) -> (Scratch, Broker, Mirror) {
+fn start(name: &str, configs: &[(&str, &str)]) -> (Scratch, Node, Mirror) {
     let scratch = Scratch::new(name);
-    let broker = Broker::start_with(scratch.path(), SETTINGS.as_flattened());
+    let broker = Node::dev(scratch.path())
+        .args(SETTINGS.as_flattened())
+        .start();
     let mirror = Mirror::create(broker.address(), configs);
     (scratch, broker, mirror)
 }
 
-fn restart(scratch: &Scratch, broker: Broker, mirror: &mut Mirror) -> Broker {
+fn restart(scratch: &Scratch, broker: Node, mirror: &mut Mirror) -> Node {
     broker.kill();
-    let broker = Broker::start_with(scratch.path(), SETTINGS.as_flattened());
+    let broker = Node::dev(scratch.path())
+        .args(SETTINGS.as_flattened())
+        .start();
     *mirror = Mirror::at(broker.address(), mirror.id);
     broker
 }
@@ -256,11 +259,16 @@ fn the_log_start_follows_the_source_and_retention_waits_for_the_promotion() {
     for _ in 0..2 {
         mirror.caller.call(&produce_request("ordinary", b"old"), 9);
         let read = crate::support::librdkafka::read_partition;
-        eventually(|| read(&mirror.address.to_string(), "ordinary", 0).is_empty());
+        wait_for("retention", || {
+            such_that(
+                read(&mirror.address.to_string(), "ordinary", 0),
+                Vec::is_empty,
+            )
+        });
     }
     assert_eq!(mirror.visible(), [first + 3, first + 9]);
     mirror.promote();
-    eventually(|| mirror.visible().is_empty());
+    wait_for("retention", || such_that(mirror.visible(), Vec::is_empty));
 }
 
 #[test]
@@ -281,12 +289,12 @@ fn a_mirror_is_compacted_up_to_its_open_transaction() {
         plain(far + 20, 1),
     ];
     assert_eq!(mirror.append(0, &batches), Ok(far + 21));
-    eventually(|| mirror.visible() == [far + 9]);
+    wait_for("a compaction", || equal(&mirror.visible(), &[far + 9]));
     let _broker = restart(&scratch, broker, &mut mirror);
     assert_eq!(mirror.offsets(), Ok([0, far + 10, far + 21]));
     let last = [marker(far + 30, 2, Commit), plain(far + 40, 1)];
     assert_eq!(mirror.append(far + 21, &last), Ok(far + 41));
-    eventually(|| mirror.visible() == [far + 40]);
+    wait_for("a compaction", || equal(&mirror.visible(), &[far + 40]));
 }
 
 fn abort(mirror: &mut Mirror, producer: ProducerId) -> Result<(), ErrorCode> {
@@ -368,7 +376,9 @@ fn a_promotion_fences_a_copiers_commits_partitions_and_configs() {
     mirror.promote();
     let late = Err(ErrorCode::PolicyViolation);
     let want = [late, late, Err(ErrorCode::InvalidConfig)];
-    eventually(|| attempt(&mut mirror, 3) == want);
+    wait_for("the promotion to fence the copier", || {
+        equal(&attempt(&mut mirror, 3), &want)
+    });
 }
 
 #[test]
@@ -388,7 +398,9 @@ fn no_copied_batch_follows_a_produced_one_when_a_promotion_races_with_both() {
             (0..1_000_000).find(refused)
         });
         let producing = scope.spawn(|| (0..1_000_000).find_map(|_| producer.produce("new").ok()));
-        eventually(|| mirror.offsets().unwrap()[2] >= 20);
+        wait_for("20 copied batches", || {
+            such_that(mirror.offsets().unwrap(), |it| it[2] >= 20)
+        });
         mirror.promote();
         (copying.join().unwrap(), producing.join().unwrap())
     });
@@ -397,9 +409,9 @@ fn no_copied_batch_follows_a_produced_one_when_a_promotion_races_with_both() {
     assert_eq!(mirror.visible(), all);
 }
 
-fn described(broker: &Broker, format: &str) -> String {
-    let output = std::process::Command::new(env!("CARGO_BIN_EXE_riverrun"))
-        .args(["topic", "describe", TOPIC, "-o", format])
+fn described(broker: &Node, format: &str) -> String {
+    let output = riverrun("topic describe")
+        .args([TOPIC, "-o", format])
         .args(["-b", &broker.bootstrap()])
         .output();
     String::from_utf8(output.unwrap().stdout).unwrap()
@@ -438,7 +450,9 @@ fn only_an_empty_source_promotes_and_a_mirror_is_described_as_one() {
     assert!(text.contains("\nmirror of topic AAECAwQF"), "{text}");
     mirror.promote();
     mirror.promote();
-    eventually(|| json()["mirror_of"].is_null());
+    wait_for("the promotion", || {
+        such_that(json(), |it| it["mirror_of"].is_null())
+    });
     assert!(json()["configs"].get(SOURCE_KEY).is_none());
 }
 
@@ -464,7 +478,7 @@ fn a_new_topic_is_a_mirror_only_with_a_valid_source_and_an_ordinary_name() {
 #[test]
 fn the_console_marks_mirrors() {
     let scratch = Scratch::new("mirror-console");
-    let broker = Broker::start_with(scratch.path(), &["--admin", "127.0.0.1:0"]);
+    let broker = Node::dev(scratch.path()).admin().start();
     let mut mirror = Mirror::create(broker.address(), &[]);
     mirror.caller.call(&creation("plain"), 7);
     let page = |path: &str| {

@@ -1,40 +1,18 @@
 //! Share groups on tiered topics.
 
 use std::net::SocketAddr;
-use std::time::Instant;
 
 use types::ErrorCode;
 use wire::messages::share_acknowledge::{ACCEPT, RELEASE};
 
-use super::{
-    GROUP, ONE_COORDINATOR, Records, TOPIC, Worker, await_offsets, await_starts, cluster,
-    create_group, elect_uncleanly, join, produce,
-};
-use crate::authorization_rules::metadata;
-use crate::support::librdkafka::TIMEOUT;
 use crate::support::nodes::Nodes;
-use crate::support::requests::await_coordinators;
-use crate::support::{Caller, Scratch};
-use crate::tiered;
-
-fn tier_settings(store: &Scratch) -> Vec<String> {
-    let url = format!("remote.storage.url=file://{}/store", store.path().display());
-    let all = [
-        "remote.log.storage.system.enable=true",
-        &url,
-        tiered::TASK_INTERVAL,
-        "transaction.state.log.num.partitions=1",
-        ONE_COORDINATOR,
-    ];
-    all.map(str::to_owned).into()
-}
-
-/// Makes every access to the store fail.
-fn interrupt(store: &Scratch) {
-    let path = store.path().join("store");
-    std::fs::rename(&path, path.with_extension("away")).unwrap();
-    std::fs::write(path, b"").unwrap();
-}
+use crate::support::queues::{
+    GROUP, Records, TOPIC, Worker, await_starts, create_group, interrupt, join, produce,
+    tier_settings,
+};
+use crate::support::requests::{await_coordinators, metadata};
+use crate::support::tiered;
+use crate::support::{Caller, Scratch, such_that, wait_for};
 
 /// A node with a small pool, a tiered topic, and a group that starts an hour ago.
 struct TieredQueue {
@@ -122,12 +100,13 @@ fn a_released_record_in_a_damaged_object_holds_back_no_local_one() {
     flip();
     let mut worker = Worker::new(&queue.addresses, "b");
     worker.template.max_wait_ms = 100;
-    let deadline = Instant::now() + TIMEOUT;
-    while queue.nodes.run("cluster health", b"").status.success() {
-        assert!(Instant::now() < deadline, "the damage is not reported");
+    wait_for("the damage to be reported", || {
         worker.send_fetch(1);
         assert_eq!(worker.receive_fetch(), Ok(Records::new()));
-    }
+        such_that(queue.nodes.run("cluster health", b""), |it| {
+            !it.status.success()
+        })
+    });
     produce(&queue.addresses, 1);
     assert_eq!(worker.take(1), [(1, 1)]);
     flip();
@@ -137,7 +116,7 @@ fn a_released_record_in_a_damaged_object_holds_back_no_local_one() {
 #[test]
 fn searches_in_an_unavailable_store_delay_no_other_start_beyond_the_pool() {
     // One after another, this many searches would take longer than a test may.
-    const TIERED: i32 = 16;
+    const TIERED: i32 = 32;
     let mut queue = TieredQueue::new("queue-searches", TIERED);
     for index in (0..TIERED).rev() {
         queue.run(&format!("produce jobs --partition {index}"));
@@ -158,38 +137,4 @@ fn searches_in_an_unavailable_store_delay_no_other_start_beyond_the_pool() {
     let count = usize::try_from(TIERED).unwrap();
     join(&queue.addresses, &[TOPIC, "plain"], 400 + count);
     await_starts(&queue.addresses, TOPIC, count);
-}
-
-#[test]
-fn local_records_pass_one_that_needs_the_store_since_an_unclean_election() {
-    let store = Scratch::new("queue-overruled-store");
-    let settings = tier_settings(&store);
-    let (mut nodes, addresses, [leader, follower, _]) = cluster("queue-overruled", 2, &settings);
-    let configs = "min.insync.replicas=1 remote.storage.enable=true retention.ms=-1";
-    nodes.run_ok(&format!("config set --topic jobs {configs}"), b"");
-    nodes.run_ok("produce jobs --transactional-id t", b"job\n");
-    create_group(&addresses, GROUP, 1);
-    // The marker has offset 1.
-    await_offsets(&addresses, (0, 2));
-    nodes.run_ok("produce jobs", b"job\n");
-    let mut worker = Worker::new(&addresses, "a");
-    assert_eq!(worker.take(2), [(0, 1), (2, 1)]);
-    assert_eq!(
-        worker.acknowledge(&[(0, RELEASE), (2, ACCEPT)]),
-        ErrorCode::None
-    );
-
-    nodes.stop(follower);
-    nodes.await_partition(TOPIC, |it| it["in_sync"].as_array().unwrap().len() == 1);
-    // The records are tiered, but stay on the follower's disk.
-    nodes.run_ok("config set --topic jobs local.retention.ms=1", b"");
-    tiered::await_eviction(addresses[leader - 1], TOPIC);
-    nodes.run_ok("config unset --topic jobs local.retention.ms", b"");
-    nodes.kill(leader);
-    nodes.spawn(follower, &settings);
-    nodes.await_log(follower, " ready");
-    elect_uncleanly(&addresses);
-    produce(&addresses, 1);
-    interrupt(&store);
-    assert_eq!(Worker::new(&addresses, "b").take(1), [(3, 1)]);
 }

@@ -1,7 +1,7 @@
 //! Wrappers around librdkafka, on which the Kafka clients of most languages are built.
 
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
@@ -10,8 +10,7 @@ use rdkafka::message::{DeliveryResult, Message as _};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _, ProducerContext};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
-/// The timeout for any step of a test. It allows for a busy machine.
-pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
+use super::{DEADLINE, wait_for};
 
 /// The delivery report of one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,25 +61,15 @@ impl Producer {
 
     /// Queues a record, waiting while librdkafka's queue is full.
     pub(crate) fn send(&self, topic: &str, partition: i32, number: usize, value: &[u8]) {
-        let mut record: BaseRecord<'_, [u8], [u8], usize> =
-            BaseRecord::with_opaque_to(topic, number)
-                .partition(partition)
-                .payload(value);
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            match self.inner.send(record) {
-                Ok(()) => break,
-                Err((error, back)) => {
-                    assert!(
-                        Instant::now() < deadline,
-                        "librdkafka does not accept the record: {error}"
-                    );
-                    record = back;
-                    self.inner.poll(Duration::from_millis(10));
-                }
-            }
-        }
-        self.inner.poll(Duration::ZERO);
+        wait_for("librdkafka to accept a record", || {
+            let record: BaseRecord<'_, [u8], [u8], usize> =
+                BaseRecord::with_opaque_to(topic, number)
+                    .partition(partition)
+                    .payload(value);
+            let queued = self.inner.send(record).map_err(|(error, _)| error);
+            self.inner.poll(Duration::ZERO);
+            queued
+        });
     }
 
     /// Returns the delivery reports that have arrived so far.
@@ -92,7 +81,7 @@ impl Producer {
     /// Waits until every record is delivered or has failed, and returns the reports.
     pub(crate) fn flush(&self) -> Vec<DeliveryReport> {
         self.inner
-            .flush(TIMEOUT)
+            .flush(DEADLINE)
             .expect("every record is delivered in time");
         self.reports.try_iter().collect()
     }
@@ -122,24 +111,21 @@ pub(crate) fn read_partition(bootstrap: &str, topic: &str, partition: i32) -> Ve
         .expect("a valid offset");
     consumer.assign(&list).expect("the assignment is valid");
     let mut consumed = Vec::new();
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        assert!(
-            Instant::now() < deadline,
-            "{topic}-{partition}: no end after {}",
-            consumed.len()
-        );
-        match consumer.poll(Duration::from_millis(200)) {
-            Some(Ok(message)) => consumed.push(Consumed {
-                offset: message.offset(),
-                key: message.key().map(<[u8]>::to_vec),
-                value: message.payload().unwrap_or_default().to_vec(),
-            }),
-            Some(Err(KafkaError::PartitionEOF(_))) => return consumed,
-            // librdkafka reconnects by itself, and the deadline bounds the retries.
-            Some(Err(_)) | None => {}
+    wait_for(&format!("the end of {topic}-{partition}"), || {
+        loop {
+            match consumer.poll(Duration::from_millis(200)) {
+                Some(Ok(message)) => consumed.push(Consumed {
+                    offset: message.offset(),
+                    key: message.key().map(<[u8]>::to_vec),
+                    value: message.payload().unwrap_or_default().to_vec(),
+                }),
+                Some(Err(KafkaError::PartitionEOF(_))) => return Ok(()),
+                // librdkafka reconnects by itself.
+                other => return Err(format!("{other:?} after {} records", consumed.len())),
+            }
         }
-    }
+    });
+    consumed
 }
 
 /// Calls `init_transactions`, the first step of every transactional producer.
@@ -148,5 +134,5 @@ pub(crate) fn init_transactions(bootstrap: &str) -> Result<(), KafkaError> {
     config.set("bootstrap.servers", bootstrap);
     config.set("transactional.id", "any");
     let producer: BaseProducer = config.create().expect("the settings are valid");
-    producer.init_transactions(TIMEOUT)
+    producer.init_transactions(DEADLINE)
 }

@@ -1,4 +1,4 @@
-//! Reads what client commands print to standard error.
+//! Reads what commands print to standard error.
 
 use std::io::{BufRead as _, BufReader, Read};
 
@@ -21,4 +21,10 @@ pub(crate) fn messages(stderr: &[u8]) -> String {
 pub(crate) fn message_lines(stderr: impl Read) -> impl Iterator<Item = String> {
     let lines = BufReader::new(stderr).lines().map(Result::unwrap);
     lines.filter(|it| !is_delay_notice(it))
+}
+
+/// Counts the lines of a node's log, without the warning that it gives wherever io_uring is refused.
+pub(crate) fn count_lines(log: &str) -> usize {
+    let is_fallback = |line: &&str| line.contains("WARN using epoll and disk threads");
+    log.lines().filter(|it| !is_fallback(it)).count()
 }

@@ -1,23 +1,13 @@
 //! Runs a cluster with one process of the built binary per node.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;
-use std::process::{Child, Command, Output, Stdio};
-use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::process::{Command, Output};
 
 use serde_json::Value;
 
-use super::broker::signal_node;
-use super::librdkafka::TIMEOUT;
-use super::{Port, Scratch};
-
-/// A running node and its log lines.
-struct Node {
-    child: Child,
-    log: Receiver<String>,
-}
+use super::process::output_with_input;
+use super::{Node, NodeBuilder, Port, Scratch, equal, riverrun, such_that, wait_for};
 
 /// The cluster's shared secret.
 pub(crate) const SECRET: &str = "a shared secret";
@@ -79,82 +69,60 @@ impl Nodes {
 
     /// Starts a node. `settings` override the common ones.
     pub(crate) fn spawn(&mut self, id: usize, settings: &[String]) {
-        let mut command = self.command("serve", id, settings);
-        let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
-        let stderr = child.stderr.take().expect("it is piped");
-        let (sender, log) = channel();
-        std::thread::spawn(move || {
-            for line in BufReader::new(stderr).lines().map_while(Result::ok) {
-                // The test harness shows this output if the test fails.
-                eprintln!("node {id}: {line}");
-                let _test_is_over = sender.send(line);
-            }
-        });
-        self.running.insert(id, Node { child, log });
+        let node = self.builder("serve", id).settings(settings).spawn();
+        self.running.insert(id, node);
     }
 
     /// Returns the subcommand `name` with a node's configuration.
     pub(crate) fn command(&self, name: &str, id: usize, settings: &[String]) -> Command {
-        let data = self.data(id);
-        let secret = self.scratch.path().join("secret");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun"));
-        command.arg(name).arg("--config");
-        command.arg(self.scratch.path().join("node.toml"));
-        // A node without a reserved port listens on any free one.
-        let client = self.ports.get(id - 1).map(|(client, _)| client.address());
-        let client = client.unwrap_or_else(|| ([127, 0, 0, 1], 0).into());
-        let usual = [
-            format!("node.id={id}"),
-            format!("data.dir={}", data.display()),
-            format!("listen={client}"),
-            format!("quorum.voters={}", self.voters()),
-            format!("cluster.secret.file={}", secret.display()),
-            "default.replication.factor=3".to_owned(),
-        ];
-        for setting in usual.iter().chain(settings) {
-            command.args(["--set", setting]);
+        self.builder(name, id).settings(settings).into_command()
+    }
+
+    /// Describes a subcommand with a node's configuration.
+    pub(crate) fn builder(&self, subcommand: &str, id: usize) -> NodeBuilder {
+        let file = |name: &str| self.scratch.path().join(name).display().to_string();
+        let builder = NodeBuilder::new(subcommand)
+            .name(&format!("node {id}"))
+            .args(&["--config", &file("node.toml")])
+            .set(&format!("node.id={id}"))
+            .set(&format!("data.dir={}", self.data(id).display()))
+            .set(&format!("quorum.voters={}", self.voters()))
+            .set(&format!("cluster.secret.file={}", file("secret")))
+            .set("default.replication.factor=3");
+        match self.ports.get(id - 1) {
+            Some((client, _)) => builder.port(client),
+            None => builder.set("listen=127.0.0.1:0"),
         }
-        command
     }
 
     /// Waits for a line that contains `text` in a node's log, and returns it. Later calls do not
     /// see the lines before it.
+    #[track_caller]
     pub(crate) fn await_log(&self, id: usize, text: &str) -> String {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let line = self.running[&id].log.recv_timeout(left);
-            let line = line.unwrap_or_else(|_| panic!("node {id} did not log {text:?}"));
-            if line.contains(text) {
-                return line;
-            }
-        }
+        self.running[&id].await_log(text)
     }
 
     /// Kills a node with SIGKILL.
     pub(crate) fn kill(&mut self, id: usize) {
-        let mut node = self.running.remove(&id).expect("it runs");
-        node.child.kill().unwrap();
-        node.child.wait().unwrap();
+        self.running.remove(&id).expect("it runs").kill();
     }
 
     /// Shuts a node down cleanly and waits for it to exit.
     pub(crate) fn stop(&mut self, id: usize) {
-        self.signal(id, "-TERM");
-        let mut node = self.running.remove(&id).expect("it runs");
-        assert!(node.child.wait().unwrap().success());
+        let node = self.running.remove(&id).expect("it runs");
+        assert!(node.terminate().0.success());
     }
 
     /// Waits for a node to exit with an error whose text contains `text`, and returns that line.
     pub(crate) fn await_failure(&mut self, id: usize, text: &str) -> String {
         let line = self.await_log(id, text);
         let mut node = self.running.remove(&id).expect("it runs");
-        assert!(!node.child.wait().unwrap().success());
+        assert!(!node.await_exit().success());
         line
     }
 
     pub(crate) fn signal(&self, id: usize, name: &str) {
-        signal_node(self.running[&id].child.id(), name);
+        self.running[&id].signal(name);
     }
 
     /// Returns the client addresses of all nodes, separated by commas.
@@ -166,19 +134,7 @@ impl Nodes {
 
     /// Runs a command against the cluster.
     pub(crate) fn run(&self, args: &str, input: &[u8]) -> Output {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_riverrun"))
-            .args(args.split_whitespace())
-            .args(["-b", &self.bootstrap()])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut stdin = child.stdin.take().expect("it is piped");
-        // A command that fails may exit without reading all of its input.
-        let _closed_early = stdin.write_all(input);
-        drop(stdin);
-        child.wait_with_output().unwrap()
+        output_with_input(riverrun(args).args(["-b", &self.bootstrap()]), input)
     }
 
     /// Runs a command that must succeed, and returns its standard output.
@@ -196,22 +152,18 @@ impl Nodes {
     }
 
     /// Waits until the description of partition 0 satisfies the predicate.
+    #[track_caller]
     pub(crate) fn await_partition(&self, topic: &str, predicate: impl Fn(&Value) -> bool) {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let partition = self.partition(topic);
-            if predicate(&partition) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "{partition}");
-        }
+        wait_for(&format!("a state of {topic}-0"), || {
+            such_that(self.partition(topic), &predicate)
+        });
     }
 
     /// Waits until the controller quorum has exactly these nodes and roles. The leader counts as a
     /// voter.
+    #[track_caller]
     pub(crate) fn await_roles(&self, wanted: &[(i64, &str)]) {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
+        wait_for("the roles in the quorum", || {
             let output = self.run_ok("cluster quorum -o json", b"");
             let output: Value = serde_json::from_str(&output).unwrap();
             let members = output["members"].as_array().unwrap();
@@ -219,35 +171,26 @@ impl Nodes {
                 .map(|it| (it["node"].as_i64().unwrap(), it["role"].as_str().unwrap()))
                 .collect();
             roles.sort_unstable();
-            if roles == wanted {
-                return;
-            }
-            assert!(Instant::now() < deadline, "{output}");
-        }
+            equal(&roles, wanted)
+        });
     }
 
     /// Waits until all brokers are up and all replicas are in sync.
+    #[track_caller]
     pub(crate) fn await_health(&self) {
-        self.await_health_within(TIMEOUT);
+        wait_for("a healthy cluster", || {
+            such_that(self.run("cluster health", b""), |it| it.status.success())
+        });
     }
 
-    pub(crate) fn await_health_within(&self, timeout: Duration) {
-        let deadline = Instant::now() + timeout;
-        loop {
-            let health = self.run("cluster health", b"");
-            if health.status.success() {
-                return;
-            }
-            assert!(Instant::now() < deadline, "{health:?}");
-        }
-    }
-}
-
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        for node in self.running.values_mut() {
-            let _already_exited = node.child.kill();
-            let _already_reaped = node.child.wait();
-        }
+    /// Waits until `cluster health` fails with a problem that contains `text`.
+    #[track_caller]
+    pub(crate) fn await_problem(&self, text: &str) {
+        let health = wait_for(&format!("the problem {text:?}"), || {
+            such_that(self.run("cluster health", b""), |it| {
+                !it.status.success() && String::from_utf8_lossy(&it.stdout).contains(text)
+            })
+        });
+        assert_eq!(health.status.code(), Some(1));
     }
 }

@@ -2,7 +2,8 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+
+use super::DEADLINE;
 
 /// A TCP connection with read and write timeouts.
 pub(crate) struct Raw(TcpStream);
@@ -15,14 +16,8 @@ impl Raw {
     /// Like [`Self::connect`], but returns `None` if the connection fails.
     pub(crate) fn try_connect(address: SocketAddr) -> Option<Self> {
         let stream = TcpStream::connect(address).ok()?;
-        // A helper thread gets a small share of a busy machine, and an unoptimized one may have to
-        // decompress for seconds.
-        stream
-            .set_read_timeout(Some(Duration::from_mins(3)))
-            .expect("a valid timeout");
-        stream
-            .set_write_timeout(Some(Duration::from_secs(30)))
-            .expect("a valid timeout");
+        stream.set_read_timeout(Some(DEADLINE)).unwrap();
+        stream.set_write_timeout(Some(DEADLINE)).unwrap();
         Some(Self(stream))
     }
 
@@ -46,10 +41,10 @@ impl Raw {
     /// Reads one frame. Returns `None` if the broker closed the connection.
     pub(crate) fn frame(&mut self) -> Option<Vec<u8>> {
         let mut length = [0; 4];
-        self.0.read_exact(&mut length).ok()?;
+        unless_closed(self.0.read_exact(&mut length))?;
         let length = usize::try_from(i32::from_be_bytes(length)).expect("a valid frame length");
         let mut frame = vec![0; length];
-        self.0.read_exact(&mut frame).ok()?;
+        unless_closed(self.0.read_exact(&mut frame))?;
         Some(frame)
     }
 
@@ -63,13 +58,24 @@ impl Raw {
 
     /// Whether the broker closes the connection without responding.
     pub(crate) fn is_closed(&mut self) -> bool {
-        matches!(self.0.read(&mut [0; 1]), Ok(0) | Err(_))
+        unless_closed(self.0.read(&mut [0; 1])).is_none_or(|count| count == 0)
     }
 
     /// Shuts down the write half of the connection.
     pub(crate) fn finish(&mut self) {
         let _closed_already = self.0.shutdown(std::net::Shutdown::Write);
     }
+}
+
+/// Returns `None` if a read failed. Panics if it timed out, which must not pass for a close.
+fn unless_closed<T>(read: std::io::Result<T>) -> Option<T> {
+    let kind = read.as_ref().err().map(std::io::Error::kind);
+    assert_ne!(
+        kind,
+        Some(std::io::ErrorKind::WouldBlock),
+        "the broker neither responds nor closes the connection"
+    );
+    read.ok()
 }
 
 /// Returns an ApiVersions request of version 0.

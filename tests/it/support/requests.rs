@@ -1,13 +1,12 @@
 //! Helpers that build and send common requests.
 
-use std::time::{Duration, Instant};
-
 use record::{BatchBuilder, Compression, NewRecord};
 use types::{ErrorCode, TimestampMs};
 use wire::Call;
+use wire::messages as m;
 use wire::messages::{create_topics, fetch, find_coordinator, list_groups, offset_commit, produce};
 
-use super::{Broker, Caller};
+use super::{Caller, Node, wait_for};
 
 pub(crate) fn create_topic(caller: &mut Caller, topic: &str, num_partitions: i32) {
     let request = create_topics::Request {
@@ -67,13 +66,13 @@ pub(crate) fn fetch_request(topic: &str, max_bytes: i32) -> fetch::Request {
 }
 
 /// Sends a request in the given version on a new connection.
-pub(crate) fn call<C: Call>(broker: &Broker, version: i16, request: &C) -> C::Response {
+pub(crate) fn call<C: Call>(broker: &Node, version: i16, request: &C) -> C::Response {
     Caller::new(broker.address(), "client").call(request, version)
 }
 
 /// Sends a request in every supported version.
 pub(crate) fn call_all_versions<C: Call>(
-    broker: &Broker,
+    broker: &Node,
     request: impl Fn(i16) -> C,
 ) -> Vec<(i16, C::Response)> {
     let served = C::KEY.api().served;
@@ -83,7 +82,7 @@ pub(crate) fn call_all_versions<C: Call>(
 }
 
 /// Sends a request in the latest supported version.
-pub(crate) fn call_latest<C: Call>(broker: &Broker, request: &C) -> C::Response {
+pub(crate) fn call_latest<C: Call>(broker: &Node, request: &C) -> C::Response {
     call(broker, C::KEY.api().served.max, request)
 }
 
@@ -94,20 +93,20 @@ pub(crate) fn await_coordinators(caller: &mut Caller) {
         key: "any".to_owned(),
         ..find_coordinator::Request::default()
     };
-    let until = Instant::now() + Duration::from_secs(30);
-    loop {
+    wait_for("the coordinators to load", || {
         let mut code = caller.call(&find, 2).error_code;
         if code == 0 {
             // ListGroups only succeeds when all coordinators have loaded.
             code = caller.call(&list_groups::Request::default(), 4).error_code;
         }
         match ErrorCode::from_wire(code) {
-            Some(ErrorCode::None) => return,
-            Some(ErrorCode::CoordinatorLoadInProgress | ErrorCode::CoordinatorNotAvailable) => {}
+            Some(ErrorCode::None) => Ok(()),
+            Some(
+                code @ (ErrorCode::CoordinatorLoadInProgress | ErrorCode::CoordinatorNotAvailable),
+            ) => Err(code),
             other => panic!("{other:?}"),
         }
-        assert!(Instant::now() < until, "the coordinators do not get ready");
-    }
+    });
 }
 
 /// Commits an offset without joining the group.
@@ -128,4 +127,39 @@ pub(crate) fn commit(caller: &mut Caller, group: &str, topic: &str, partition: i
     };
     let response = caller.call(&request, 7);
     assert_eq!(response.topics[0].partitions[0].error_code, 0);
+}
+
+/// Builds a message whose other fields have their defaults.
+macro_rules! msg {
+    ($module:ident::$name:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
+        m::$module::$name { $($field $(: $value)?,)* ..Default::default() }
+    };
+}
+
+pub(crate) use msg;
+
+/// Returns a list with one default element.
+pub(crate) fn one<T: Default>() -> Vec<T> {
+    vec![T::default()]
+}
+
+pub(crate) fn metadata(name: &str, creates: bool) -> m::metadata::Request {
+    let topic = msg!(metadata::RequestTopic {
+        name: Some(name.to_owned())
+    });
+    msg!(metadata::Request {
+        topics: Some(vec![topic]),
+        allow_auto_topic_creation: creates
+    })
+}
+
+pub(crate) fn creation(name: &str) -> create_topics::Request {
+    let topic = msg!(create_topics::Topic {
+        name: name.to_owned(),
+        num_partitions: 1,
+        replication_factor: 1
+    });
+    msg!(create_topics::Request {
+        topics: vec![topic]
+    })
 }

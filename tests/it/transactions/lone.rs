@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use types::{ErrorCode, Sequence};
 use wire::messages as m;
 
-use super::producer::{GROUP, PROTOCOLS, Producer, Protocol, TOPIC, call, check, eventually};
 use crate::support::librdkafka::init_transactions;
 use crate::support::requests::{commit, create_topic, fetch_request};
-use crate::support::{Broker, Caller, Port, Scratch};
+use crate::support::transactions::{GROUP, PROTOCOLS, Producer, Protocol, TOPIC, call, check};
+use crate::support::{Caller, Node, Port, Scratch, equal, wait_for};
 
 const SETTINGS: &[&str] = &[
     "--cores",
@@ -21,16 +21,17 @@ const SETTINGS: &[&str] = &[
     "transactional.ids.max=3",
 ];
 
-struct Node {
-    broker: Broker,
+/// A node with the topic, which keeps its port and its data across restarts.
+struct Fixture {
+    broker: Node,
     port: Port,
     scratch: Scratch,
 }
 
-impl Node {
+impl Fixture {
     fn start(name: &str) -> Self {
         let (port, scratch) = (Port::reserve(), Scratch::new(name));
-        let broker = Broker::start_at(&port, scratch.path(), SETTINGS);
+        let broker = Node::dev(scratch.path()).port(&port).args(SETTINGS).start();
         create_topic(&mut Caller::new(port.address(), "admin"), TOPIC, 2);
         Self {
             broker,
@@ -41,7 +42,10 @@ impl Node {
 
     fn kill_and_restart(self) -> Self {
         self.broker.kill();
-        let broker = Broker::start_at(&self.port, self.scratch.path(), SETTINGS);
+        let broker = Node::dev(self.scratch.path())
+            .port(&self.port)
+            .args(SETTINGS)
+            .start();
         Self { broker, ..self }
     }
 
@@ -61,7 +65,7 @@ impl Node {
 #[test]
 fn consumers_see_committed_transactions_and_nothing_behind_an_open_one() {
     for protocol in PROTOCOLS {
-        let node = Node::start("txn-visibility");
+        let node = Fixture::start("txn-visibility");
         let (mut slow, mut quick) = (
             node.producer("slow", protocol),
             node.producer("quick", protocol),
@@ -114,7 +118,7 @@ fn consumers_see_committed_transactions_and_nothing_behind_an_open_one() {
 #[test]
 fn a_new_instance_aborts_the_open_transaction_and_fences_the_old_one() {
     for protocol in PROTOCOLS {
-        let node = Node::start("txn-fencing");
+        let node = Fixture::start("txn-fencing");
         let mut old = node.producer("payments", protocol);
         old.send(0, "old").unwrap();
         let mut new = node.producer("payments", protocol);
@@ -131,7 +135,7 @@ fn a_new_instance_aborts_the_open_transaction_and_fences_the_old_one() {
 
 #[test]
 fn a_transaction_is_aborted_at_its_timeout() {
-    let node = Node::start("txn-timeout");
+    let node = Fixture::start("txn-timeout");
     for protocol in PROTOCOLS {
         let mut producer = Producer::with_timeout(&node.address(), "idle", protocol, 300).unwrap();
         // On a busy machine, the timeout can pass before the record is written.
@@ -145,9 +149,9 @@ fn a_transaction_is_aborted_at_its_timeout() {
 #[test]
 fn offsets_take_effect_only_with_their_transaction() {
     for protocol in PROTOCOLS {
-        let mut node = Node::start("txn-offsets");
+        let mut node = Fixture::start("txn-offsets");
         let mut producer = node.producer("copier", protocol);
-        let stable = |producer: &Producer| eventually(|| producer.stable_offset().ok());
+        let stable = |producer: &Producer| wait_for("a stable offset", || producer.stable_offset());
         producer.send_offset(4).unwrap();
         producer.send_offset(5).unwrap();
         assert_eq!(
@@ -182,7 +186,7 @@ fn offsets_take_effect_only_with_their_transaction() {
 #[test]
 fn decided_and_open_transactions_survive_a_kill() {
     for protocol in PROTOCOLS {
-        let node = Node::start("txn-restart");
+        let node = Fixture::start("txn-restart");
         let (mut open, mut done) = (
             node.producer("open", protocol),
             node.producer("done", protocol),
@@ -206,7 +210,7 @@ fn decided_and_open_transactions_survive_a_kill() {
 
 #[test]
 fn invalid_and_late_requests_do_not_affect_a_transaction() {
-    let node = Node::start("txn-invalid");
+    let node = Fixture::start("txn-invalid");
     for timeout_ms in [0, 900_001] {
         let refused = Producer::with_timeout(&node.address(), "a", Protocol::V1, timeout_ms);
         assert_eq!(refused.unwrap_err(), ErrorCode::InvalidTransactionTimeout);
@@ -268,7 +272,7 @@ fn invalid_and_late_requests_do_not_affect_a_transaction() {
 
 #[test]
 fn a_forgotten_producer_continues_at_any_sequence_but_in_order() {
-    let node = Node::start("txn-forgotten");
+    let node = Fixture::start("txn-forgotten");
     let mut producer = node.producer("idle", Protocol::V1);
     let mut write = |partition: u8, sequence, value: &str| {
         producer.sequences[usize::from(partition)] = Sequence::new(sequence).unwrap();
@@ -295,7 +299,7 @@ fn a_forgotten_producer_continues_at_any_sequence_but_in_order() {
 
 #[test]
 fn a_forgotten_producer_continues_version_2_writes_after_a_version_1_commit() {
-    let node = Node::start("txn-mixed");
+    let node = Fixture::start("txn-mixed");
     let mut producer = node.producer("mixed", Protocol::V2);
     // Partition 0 knows nothing of the producer, and partition 1 has only its marker.
     node.caller().call(&producer.add_request(1), 3);
@@ -315,7 +319,7 @@ fn a_forgotten_producer_continues_version_2_writes_after_a_version_1_commit() {
 
 #[test]
 fn a_standby_commits_on_a_connection_that_is_older_than_its_predecessor() {
-    let node = Node::start("txn-standby");
+    let node = Fixture::start("txn-standby");
     let mut connection = node.caller();
     connection.call(&m::api_versions::Request::default(), 0);
     let mut first = node.producer("shared", Protocol::V1);
@@ -330,7 +334,7 @@ fn a_standby_commits_on_a_connection_that_is_older_than_its_predecessor() {
 
 #[test]
 fn an_operator_finds_a_transaction_and_can_only_abort_all_of_it() {
-    let node = Node::start("txn-admin");
+    let node = Fixture::start("txn-admin");
     init_transactions(&node.broker.bootstrap()).unwrap();
     let mut producer = node.producer("stuck", Protocol::V2);
     producer.send(0, "a").unwrap();
@@ -388,7 +392,7 @@ fn an_operator_finds_a_transaction_and_can_only_abort_all_of_it() {
 fn a_full_response_after_a_restart_has_every_last_stable_offset() {
     const PARTITIONS: u8 = 16;
     let (port, scratch) = (Port::reserve(), Scratch::new("txn-stable"));
-    let broker = Broker::start_at(&port, scratch.path(), SETTINGS);
+    let broker = Node::dev(scratch.path()).port(&port).args(SETTINGS).start();
     let mut admin = Caller::new(port.address(), "admin");
     create_topic(&mut admin, TOPIC, PARTITIONS.into());
     let mut producer = Producer::start(&[port.address()], "writer", PROTOCOLS[0]);
@@ -397,10 +401,10 @@ fn a_full_response_after_a_restart_has_every_last_stable_offset() {
     }
     producer.commit().unwrap();
     for partition in 0..PARTITIONS {
-        eventually(|| (producer.ends(partition) == [2, 2]).then_some(()));
+        wait_for("the marker", || equal(&producer.ends(partition), &[2, 2]));
     }
     broker.kill();
-    let _restarted = Broker::start_at(&port, scratch.path(), SETTINGS);
+    let _restarted = Node::dev(scratch.path()).port(&port).args(SETTINGS).start();
     // The first batch fills the response.
     let mut request = fetch_request(TOPIC, 1);
     request.isolation_level = 1;

@@ -3,18 +3,17 @@
 use types::ErrorCode;
 use wire::messages as m;
 
-use super::producer::{PROTOCOLS, Producer, Protocol, TOPIC};
-use crate::mirror_topics::requests::{Mirror, transactional};
+use crate::support::mirror::{Mirror, transactional};
 use crate::support::requests::{call, create_topic};
-use crate::support::{Broker, Caller, Scratch};
+use crate::support::transactions::{PROTOCOLS, Producer, Protocol, TOPIC};
+use crate::support::{Caller, Node, Scratch};
 
-fn start(name: &str) -> (Scratch, Broker) {
+fn start(name: &str) -> (Scratch, Node) {
     let scratch = Scratch::new(name);
-    let settings = [
-        ["--set", "offsets.topic.num.partitions=1"],
-        ["--set", "transaction.state.log.num.partitions=1"],
-    ];
-    let broker = Broker::start_with(scratch.path(), settings.as_flattened());
+    let broker = Node::dev(scratch.path())
+        .set("offsets.topic.num.partitions=1")
+        .set("transaction.state.log.num.partitions=1")
+        .start();
     (scratch, broker)
 }
 

@@ -1,0 +1,103 @@
+//! The cluster secret, and nodes whose security settings differ.
+
+use sasl::scram::Hash;
+use types::ErrorCode;
+use wire::cluster::{Challenge, Hello, VERSION_MIN, decode, encode};
+use wire::messages as m;
+
+use crate::support::acls::AUTHORIZER;
+use crate::support::logins::{Secured, log_in, plain, scram};
+use crate::support::nodes::Nodes;
+use crate::support::raw::Raw;
+use crate::support::requests::{creation, metadata, msg};
+use crate::support::{Caller, Port};
+
+#[test]
+fn a_broker_without_an_authorizer_cannot_vouch_for_its_clients() {
+    let (mut cluster, port) = (Secured::reserve("nodes-lax", 2), Port::reserve());
+    let voters = cluster.voters();
+    let first = voters.split(',').next().unwrap();
+    cluster.set(&[
+        &format!("quorum.voters={first}"),
+        "default.replication.factor=1",
+    ]);
+    cluster.spawn_with(1, &[AUTHORIZER, "super.users=User:admin"]);
+    let listen = format!("cluster.listen={}", port.address());
+    cluster.spawn_with(2, &["process.roles=broker", &listen]);
+    cluster.await_log(2, " ready");
+
+    let [mut bob, mut admin] = [plain("bob"), scram(Hash::Sha256, "admin", "admin")].map(|login| {
+        let mut caller = Caller::new(cluster.address(2), "client");
+        log_in(&mut caller, &login).unwrap();
+        caller
+    });
+    let deletion = msg!(alter_user_scram_credentials::Request {
+        deletions: vec![m::alter_user_scram_credentials::Deletion {
+            name: "admin".to_owned(),
+            mechanism: Hash::Sha256.code()
+        }]
+    });
+    let code = bob.call(&deletion, 0).results[0].error_code;
+    assert_eq!(code, ErrorCode::ClusterAuthorizationFailed.code());
+    cluster.await_log(1, "use the same authorizer.class.name");
+    let forbidden = ErrorCode::TopicAuthorizationFailed.code();
+    assert_eq!(bob.call(&creation("a"), 4).topics[0].error_code, forbidden);
+    assert_eq!(
+        bob.call(&metadata("a", true), 12).topics[0].error_code,
+        forbidden
+    );
+    assert_eq!(admin.call(&creation("a"), 4).topics[0].error_code, 0);
+
+    let login = cluster.login("admin", "SCRAM-SHA-256");
+    cluster.run_ok(
+        &format!("acl add --principal bob --operation read --topic a {login}"),
+        b"",
+    );
+    cluster.await_log(2, "the cluster has ACLs, but this node has no authorizer");
+}
+
+#[test]
+fn the_cluster_secret_is_replaced_by_rolling_restarts() {
+    let mut cluster = Secured::reserve("nodes-rotation", 2);
+    let [old, new] = ["a", "b"].map(|it| it.repeat(64));
+    let file = cluster.write("secret", &old);
+    cluster.set(&[&format!("cluster.secret.file={file}")]);
+    cluster.start_all();
+    // With two voters, a node becomes ready only if it can talk to the other one.
+    for secrets in [format!("{old}\n{new}\n"), format!("{new}\n{old}\n"), new] {
+        cluster.write("secret", &secrets);
+        for id in 1..=2 {
+            cluster.nodes.kill(id);
+            cluster.spawn_with(id, &[]);
+            cluster.await_log(id, " ready");
+        }
+    }
+}
+
+/// In version 0, the listener would send its proof before the peer has shown anything.
+#[test]
+fn a_node_that_waits_for_its_quorum_refuses_the_unencrypted_version() {
+    let is_refused = |nodes: &Nodes| {
+        let voters = nodes.voters();
+        let address = voters.split([',', '@']).nth(1).unwrap().parse().unwrap();
+        nodes.await_log(1, "the cluster secret has fewer than 32 characters");
+        let hello = Hello {
+            node_id: 9,
+            ..Hello::default()
+        };
+        let mut raw = Raw::connect(address);
+        raw.send_frame(&encode(&hello, VERSION_MIN).unwrap().into_bytes());
+        let (challenge, _) =
+            decode::<Challenge>(&raw.frame().unwrap().into(), VERSION_MIN).unwrap();
+        challenge.refusal.is_some() && raw.frame().is_none()
+    };
+    let mut new = Nodes::reserve("nodes-new", 2);
+    new.spawn(1, &[AUTHORIZER.to_owned()]);
+    assert!(is_refused(&new));
+
+    let mut restarted = Nodes::start("nodes-restarted", 2);
+    restarted.kill(1);
+    restarted.kill(2);
+    restarted.spawn(1, &[]);
+    assert!(is_refused(&restarted));
+}

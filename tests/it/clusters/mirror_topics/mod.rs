@@ -1,0 +1,3 @@
+//! The broker's side of mirroring, with replicas.
+
+mod cluster;

@@ -1,0 +1,3 @@
+//! Transactions whose coordinators fail.
+
+mod cluster;
