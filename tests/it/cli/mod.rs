@@ -3,6 +3,7 @@
 
 mod acls;
 mod apply;
+mod clusters;
 mod configs;
 mod exit;
 mod groups;
