@@ -1,5 +1,5 @@
-//! Black-box tests that run several nodes of the built binary. `cargo test` leaves them out, and
-//! `cargo test --test clusters` runs them.
+//! Black-box tests that run several nodes of the built binary, or take long with one. `cargo test`
+//! leaves them out, and `cargo test --test clusters` runs them.
 
 #![expect(
     clippy::unwrap_used,
@@ -25,6 +25,8 @@ mod cluster;
 mod control_plane;
 #[path = "clusters/group_failures.rs"]
 mod group_failures;
+#[path = "clusters/hostile.rs"]
+mod hostile;
 #[path = "clusters/io_backends.rs"]
 mod io_backends;
 #[path = "clusters/kafka_setups.rs"]

@@ -24,18 +24,17 @@ fn fetch(address: SocketAddr, from: i64) -> ErrorCode {
     let mut request = fetch_request(TOPIC, 1 << 20);
     request.topics[0].partitions[0].fetch_offset = from;
     let mut caller = Caller::new(address, "test");
-    let partition = wait_for("records or an error", || {
+    let (code, _) = wait_for("records or an error", || {
         let partition = caller
             .call(&request, 12)
             .responses
             .remove(0)
             .partitions
             .remove(0);
-        such_that(partition, |it| {
-            it.error_code != 0 || it.records.as_ref().is_some_and(|it| !it.is_empty())
-        })
+        let size = partition.records.map_or(0, |it| it.len());
+        such_that((partition.error_code, size), |it| *it != (0, 0))
     });
-    ErrorCode::from_wire(partition.error_code).unwrap()
+    ErrorCode::from_wire(code).unwrap()
 }
 
 fn delete_records(address: SocketAddr, offset: i64) {

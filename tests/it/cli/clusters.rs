@@ -1,8 +1,8 @@
 //! Tests of `cluster describe` and `cluster health`.
 
-use serde_json::{json};
+use serde_json::json;
 
-use crate::support::cli::{Fixture};
+use crate::support::cli::Fixture;
 
 #[test]
 fn a_cluster_is_described_with_its_brokers_and_directories() {

@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
-use super::DEADLINE;
+use super::{DEADLINE, Node};
 
 /// A TCP connection with read and write timeouts.
 pub(crate) struct Raw(TcpStream);
@@ -92,4 +92,13 @@ pub(crate) fn request(key: i16, version: i16, correlation: i32, body: &[u8]) -> 
     bytes.extend((-1_i16).to_be_bytes());
     bytes.extend(body);
     bytes
+}
+
+/// Asserts that a well-behaved client still gets a response.
+pub(crate) fn assert_still_serves(broker: &mut Node) {
+    let mut client = Raw::connect(broker.address());
+    client.send_frame(&api_versions(7));
+    let response = client.frame().expect("a valid request gets a response");
+    assert_eq!(response[..4], 7_i32.to_be_bytes(), "correlation id");
+    assert!(broker.is_alive());
 }

@@ -612,7 +612,7 @@ fn slow_readers_do_not_stop_others(name: &'static str, read_size: u64) {
 
 #[test]
 fn a_cold_read_waits_for_a_permit() {
-    on_shard("cold_turn", |dir| async move {
+    on_page_cache("cold_turn", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
         let permits = context::with(|context| context.cold.of(None).in_flight);
         let all = permits.try_acquire(permits.capacity()).unwrap();
