@@ -1,5 +1,5 @@
-//! A flipped bit in the last unit of the metadata log looks like a torn write. The partitions that
-//! the unit describes may disappear, but their records must be kept.
+//! Without its copy, a flipped bit in the last unit of the metadata log looks like a torn write. The
+//! partitions that the unit describes may disappear, but their records must be kept.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,8 +24,9 @@ fn assert_holds(broker: &Node, topic: &str, records: usize) {
     assert!(values.eq(want), "{topic} has {} records", found.len());
 }
 
-/// Flips a bit in the last unit of the metadata log.
+/// Flips a bit in the last unit of the metadata log, and removes its copy.
 fn damage(data: &Path) {
+    fs::remove_file(data.join("metadata/tail")).unwrap();
     let listed = fs::read_dir(data.join("metadata")).unwrap();
     let logs = listed.map(|entry| entry.unwrap().path());
     let log = logs.filter(|path| path.to_str().unwrap().contains("/log-"));

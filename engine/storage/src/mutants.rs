@@ -132,5 +132,7 @@ types::mutants! {
         TailExceedsReserve,
         /// A full disk releases the part of the reserve that the next replay needs.
         FullDiskReleasesDebt,
+        /// A write to the metadata log overwrites the only copy of the block that it repeats.
+        MetadataCopyOverwritten,
     }
 }

@@ -60,7 +60,7 @@ const SNAPSHOT_HEADER_SIZE: usize = size_of::<RawSnapshot>();
 const UNIT_HEADER_SIZE: usize = size_of::<RawUnit>();
 
 /// The append position of a file.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct End {
     pub(super) secret: Secret,
     /// The position of the first unit.
@@ -241,6 +241,15 @@ fn read_unit(bytes: &[u8], secret: Secret) -> Option<(RawUnit, &[u8])> {
     }
     let body = rest.get(..ByteCount(raw.length.get().into()).as_usize())?;
     (raw.crc == checksum(0, &raw, body)).then_some((raw, body))
+}
+
+/// Returns whether `bytes` contain a valid unit of a file with another secret.
+pub(super) fn has_foreign_unit(bytes: &[u8], secret: Secret) -> bool {
+    (0..bytes.len()).step_by(UNIT_ALIGNMENT).any(|position| {
+        let (_, rest) = bytes.split_at(position);
+        RawUnit::read_from_prefix(rest)
+            .is_ok_and(|(raw, _)| raw.secret != secret && read_unit(rest, raw.secret).is_some())
+    })
 }
 
 /// Applies a unit to `content`. Returns `None` if the two are inconsistent.

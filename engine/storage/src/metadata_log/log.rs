@@ -4,16 +4,18 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use runtime::{File, OpenMode, Semaphore, is_disk_full};
+use runtime::{File, OpenMode, Semaphore, is_disk_full, join_all};
 use types::quorum::{Entry, HardState, LogContent};
 use types::size::{block_ceil, block_floor};
 use types::{ByteCount, VoterId};
 
 use super::content::{ENTRY_OVERHEAD, End, read_file, write_file, write_unit};
 use super::earlier::{self, log_path};
+use super::tail::{self, Ending, Tail};
 use crate::disk::{Layout, REGISTERED_NAME, RESERVE_NAME, Reserve, Salvaged, confirm_damage, fs};
 use crate::error::{Error, Offline};
 use crate::recovery::with_spare_journals;
@@ -44,6 +46,8 @@ struct State {
     pending: VecDeque<Pending>,
     /// The number of writes so far.
     written: u64,
+    /// Whether the tail file has a copy of the last block, without which it must not be written.
+    is_copied: bool,
     has_failed: bool,
 }
 
@@ -54,6 +58,7 @@ struct State {
 pub struct MetadataLog {
     directory: PathBuf,
     path: PathBuf,
+    tail: Tail,
     reserve: Reserve,
     /// Serializes operations on the file.
     lock: Semaphore,
@@ -114,10 +119,11 @@ impl MetadataLog {
         fs::create_dir_all(&directory).await?;
         // Earlier releases look for this name, and reject the file by its version.
         let path = log_path(&directory, 0);
-        let bytes = Box::pin(confirm_damage(async || read_stored(layout, &path).await)).await?;
+        let (bytes, repaired) =
+            Box::pin(confirm_damage(async || read_stored(layout, &path).await)).await?;
         let found = read_file(&bytes).map_err(|error| error.in_file(&path))?;
         let (content, file, end, crc) = if let Some((content, end)) = found {
-            let file = open_at_end(&path, end.position).await;
+            let file = open_repaired(&path, &bytes, &repaired).await;
             let crc = crc_up_to(&bytes, &end);
             (
                 content,
@@ -132,16 +138,24 @@ impl MetadataLog {
             let (file, end, crc) = begun.map_err(Error::io("creation", &path))?;
             (content, file, end, crc)
         };
+        let tail = Tail::open(&directory).await;
+        let tail = tail.map_err(Error::io("opening", &directory))?;
         // Always sync, because a run that was killed may have left directory entries that are not
         // durable yet.
         for directory in [directory.as_path(), layout.path()] {
             fs::sync_dir(directory).await?;
         }
+        // The truncation may write the last block.
+        let copied = tail.reset(Ending::at(&end, crc)).await;
+        copied.map_err(Error::io("write", &directory))?;
+        let truncated = fs::truncate_file(&file, end.position).await;
+        truncated.map_err(Error::io("opening", &path))?;
         earlier::remove(&directory, &path).await?;
         let reserve = Reserve::new(directory.join(RESERVE_NAME), ByteCount(ALLOCATION_STEP));
         let log = Self {
             directory,
             path,
+            tail,
             reserve,
             lock: Semaphore::new(1),
             state: RefCell::new(State {
@@ -151,6 +165,7 @@ impl MetadataLog {
                 crc,
                 pending: VecDeque::new(),
                 written: 0,
+                is_copied: true,
                 has_failed: false,
             }),
         };
@@ -205,7 +220,7 @@ impl MetadataLog {
         });
     }
 
-    /// Makes all earlier writes durable with a single disk write.
+    /// Makes all earlier writes durable with one write to the log and a concurrent one to its copy.
     ///
     /// If the disk is full, the writes stay buffered for the next sync. After any other error, all
     /// further operations fail with [`Error::Offline`].
@@ -216,19 +231,16 @@ impl MetadataLog {
             return Ok(());
         }
         self.allocate(ByteCount::of(&units)).await?;
-        let (file, bytes, floor) = {
-            let state = self.state.borrow();
-            let bytes = [&state.end.partial[..], &units].concat();
-            (
-                Rc::clone(&state.file),
-                bytes,
-                block_floor(state.end.position),
-            )
+        let bytes = [&self.state.borrow().end.partial[..], &units].concat();
+        let ending = Ending {
+            position: block_floor(self.state.borrow().end.position),
+            bytes: &bytes,
+            log_crc: crc32c::crc32c_append(self.state.borrow().crc, &units),
         };
-        let mut synced = file.write_at_synced(fs::padded(&bytes), floor).await;
+        let mut synced = self.write_ending(ending).await;
         if synced.as_ref().is_err_and(is_disk_full) {
             self.release_reserve().await?;
-            synced = file.write_at_synced(fs::padded(&bytes), floor).await;
+            synced = self.write_ending(ending).await;
         }
         if let Err(error) = synced {
             // A write that failed on a full disk is simply overwritten. After any other error the
@@ -236,10 +248,42 @@ impl MetadataLog {
             self.state.borrow_mut().has_failed |= !is_disk_full(&error);
             return Err(Error::io("write", &self.path)(error));
         }
-        self.state.borrow_mut().advance(&bytes, floor, written);
+        self.state.borrow_mut().advance(ending, written);
         if let Err(error) = self.reserve.try_acquire().await {
             tracing::warn!(%error, "cannot reserve disk space for the metadata log");
         }
+        Ok(())
+    }
+
+    /// Writes the next unit to the log and to the tail file. If both fail, a full disk is reported
+    /// only if it is the cause of both.
+    async fn write_ending(&self, ending: Ending<'_>) -> io::Result<()> {
+        self.copy_last_block().await?;
+        let file = Rc::clone(&self.state.borrow().file);
+        let unit = self.state.borrow().end.next_unit;
+        let write = async |is_copy| {
+            if is_copy {
+                return self.tail.write(unit, ending).await;
+            }
+            let written = file.write_at_synced(fs::padded(ending.bytes), ending.position);
+            written.await.map(drop)
+        };
+        let outcomes = join_all(vec![write(false), write(true)]).await;
+        let errors = outcomes.into_iter().filter_map(Result::err);
+        errors.min_by_key(is_disk_full).map_or(Ok(()), Err)
+    }
+
+    /// Copies the last block of a file that has replaced the log, unless that is already done.
+    async fn copy_last_block(&self) -> io::Result<()> {
+        let (end, crc) = {
+            let state = self.state.borrow();
+            if state.is_copied {
+                return Ok(());
+            }
+            (state.end.clone(), state.crc)
+        };
+        self.tail.reset(Ending::at(&end, crc)).await?;
+        self.state.borrow_mut().is_copied = true;
         Ok(())
     }
 
@@ -302,6 +346,7 @@ impl MetadataLog {
             state.allocated = block_ceil(end.position);
             state.end = end;
             state.crc = crc;
+            state.is_copied = false;
             state.pending.retain(|write| write.number > written);
         }
         let synced = runtime::sync_dir(&self.directory).await;
@@ -309,7 +354,10 @@ impl MetadataLog {
             // After a power failure, the name could refer to either file.
             self.state.borrow_mut().has_failed = true;
             Error::io("sync", &self.directory)(error)
-        })
+        })?;
+        // The copies of the old file should go at once. After a failure, the next sync tries again.
+        let _retried = self.copy_last_block().await;
+        Ok(())
     }
 }
 
@@ -329,12 +377,12 @@ impl State {
         (unit.unwrap_or_default(), self.written)
     }
 
-    /// Advances the end past `bytes`, which were written at `floor`.
-    fn advance(&mut self, bytes: &[u8], floor: u64, written: u64) {
+    /// Advances the end past a unit that was written.
+    fn advance(&mut self, ending: Ending<'_>, written: u64) {
+        let (floor, bytes) = (ending.position, ending.bytes);
         self.pending.retain(|write| write.number > written);
+        self.crc = ending.log_crc;
         let end = &mut self.end;
-        let added = bytes.get(end.partial.len()..).unwrap_or_default();
-        self.crc = crc32c::crc32c_append(self.crc, added);
         end.next_unit += 1;
         end.position = floor + ByteCount::of(bytes).0;
         let kept = ByteCount(block_floor(end.position) - floor).as_usize();
@@ -342,12 +390,17 @@ impl State {
     }
 }
 
-/// Returns the bytes of the log, or none if it does not exist.
-async fn read_stored(layout: &Layout, path: &Path) -> Result<Vec<u8>, Error> {
+/// Returns the bytes of the log, or none if it does not exist, and the blocks among them that come
+/// from the tail file.
+async fn read_stored(layout: &Layout, path: &Path) -> Result<(Vec<u8>, Vec<Range<u64>>), Error> {
     let read = Salvaged::read_file(layout.path(), path, FILE_SIZE_MAX).await;
-    let Some(read) = fs::unless_missing(read.map(Some)).map_err(Error::io("read", path))? else {
-        return Ok(Vec::new());
+    let read = fs::unless_missing(read.map(Some)).map_err(Error::io("read", path))?;
+    let Some(mut read) = read else {
+        return Ok(Default::default());
     };
+    let directory = layout.metadata();
+    let copies = tail::read(layout.path(), &directory).await;
+    let repaired = tail::repair(&mut read, &copies.map_err(Error::io("read", &directory))?);
     // Zeros are a valid log only in the releases without clusters. A member of a cluster would
     // become the only voter of a new quorum.
     let is_erased = read.bytes.iter().all(|&byte| byte == 0)
@@ -361,7 +414,7 @@ async fn read_stored(layout: &Layout, path: &Path) -> Result<Vec<u8>, Error> {
             path: path.into(),
             position,
         }),
-        None => Ok(read.bytes),
+        None => Ok((read.bytes, repaired)),
     }
 }
 
@@ -408,9 +461,19 @@ fn crc_up_to(bytes: &[u8], end: &End) -> u32 {
     crc32c::crc32c(used.unwrap_or(bytes))
 }
 
-/// Opens a log, truncates it at `end`, and syncs it.
-async fn open_at_end(path: &Path, end: u64) -> io::Result<File> {
+/// Opens a log, writes the `repaired` ranges of its `bytes`, and syncs it.
+async fn open_repaired(path: &Path, bytes: &[u8], repaired: &[Range<u64>]) -> io::Result<File> {
     let file = File::open(path, OpenMode::Existing).await?;
-    fs::truncate_file(&file, end).await?;
+    for range in repaired {
+        tracing::info!(
+            position = range.start,
+            "the end of the metadata log is incomplete or damaged, and is restored from its copy"
+        );
+        let (_, rest) = bytes.split_at(ByteCount(range.start).as_usize());
+        let blocks = rest.get(..ByteCount(range.end - range.start).as_usize());
+        let blocks = fs::padded(blocks.unwrap_or(rest));
+        file.write_at(blocks, range.start).await?;
+    }
+    file.sync_data().await?;
     Ok(file)
 }

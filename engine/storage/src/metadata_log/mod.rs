@@ -12,6 +12,7 @@ mod content;
 mod earlier;
 mod head;
 mod log;
+mod tail;
 mod version_1;
 mod version_2;
 

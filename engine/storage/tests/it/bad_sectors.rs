@@ -185,7 +185,7 @@ fn a_bad_sector_in_meta_is_no_outage_of_the_disk() {
 
 #[test]
 fn a_bad_sector_in_the_metadata_log_is_damage_only_up_to_its_last_unit() {
-    for block in 0..6 {
+    for (block, has_copies) in (0..6).flat_map(|block| [(block, false), (block, true)]) {
         on_sim("metadata_tail", move |dir| async move {
             let data = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
             let (log, mut content) = metadata::open_log(data.layout()).await;
@@ -193,8 +193,12 @@ fn a_bad_sector_in_the_metadata_log_is_damage_only_up_to_its_last_unit() {
             log.sync().await.unwrap();
             drop(log);
             spoil(&dir.join("data").join(metadata::FILE), block * BLOCK_SIZE);
+            if !has_copies {
+                let tail = dir.join("data").join(metadata::TAIL);
+                runtime::remove_file(&tail).await.unwrap();
+            }
             let opened = MetadataLog::open(data.layout(), metadata::founder()).await;
-            if block < 3 {
+            if block < 3 && !has_copies {
                 assert!(matches!(opened, Err(Error::Damaged { .. })), "{block}");
             } else {
                 assert_eq!(opened.unwrap().1, content);
@@ -294,6 +298,8 @@ both_backends!(
         let data = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
         drop(metadata::open_log(data.layout()).await);
         data.record_registration().await.unwrap();
+        let tail = dir.join("data").join(metadata::TAIL);
+        runtime::remove_file(&tail).await.unwrap();
         for content in [&[][..], &[0; 4096]] {
             runtime::write_file_durably(&dir.join("data").join(metadata::FILE), content)
                 .await

@@ -10,6 +10,9 @@ use types::{ByteCount, NodeId, VoterId};
 /// The path of the log file within a data directory.
 pub(crate) const FILE: &str = "metadata/log-00000000000000000000";
 
+/// The path of the copies of its last writes.
+pub(crate) const TAIL: &str = "metadata/tail";
+
 pub(crate) fn founder() -> VoterId {
     VoterId::new(NodeId(1), [7; 16])
 }
@@ -99,12 +102,58 @@ both_backends!(a_torn_write_is_truncated, |dir| async move {
     buffer[last] ^= 1;
     file.write_at_synced(buffer, 0).await.unwrap();
     file.close().await.unwrap();
+    // A write that is torn in the log may have no copy either.
+    let tail = dir.layout().path().join(TAIL);
+    runtime::remove_file(&tail).await.unwrap();
     let (log, mut content) = open_log(dir.layout()).await;
     assert_eq!(content, kept);
     append(&log, &mut content, b"next");
     log.sync().await.unwrap();
     drop(log);
     assert_eq!(open_log(dir.layout()).await.1, content);
+});
+
+both_backends!(a_garbled_last_block_loses_no_entry, |dir| async move {
+    let dir = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
+    let path = dir.layout().path().join(FILE);
+    let (mut log, mut content) = open_log(dir.layout()).await;
+    for (round, size) in [10, 3_000, 10, 5_000, 20_000, 10].into_iter().enumerate() {
+        append(&log, &mut content, &vec![7; size]);
+        // The last block is also at risk right after a snapshot.
+        if round % 3 == 2 {
+            log.replace(&content).await.unwrap();
+        } else {
+            log.sync().await.unwrap();
+        }
+        drop(log);
+        let bytes = runtime::read_file(&path, ByteCount::mib(1)).await.unwrap();
+        let last = bytes.iter().rposition(|&byte| byte != 0).unwrap();
+        let mut garbage = runtime::AlignedBuffer::zeroed(4096);
+        garbage.fill(0xa5);
+        let file = File::open(&path, OpenMode::Existing).await.unwrap();
+        let block = ByteCount::from(last - last % 4096).0;
+        file.write_at_synced(garbage, block).await.unwrap();
+        file.close().await.unwrap();
+        let (reopened, found) = open_log(dir.layout()).await;
+        assert_eq!(found, content, "round {round}");
+        assert!(reopened.is_intact().await);
+        log = reopened;
+    }
+});
+
+both_backends!(a_tail_file_of_any_size_is_harmless, |dir| async move {
+    let dir = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
+    let (log, mut content) = open_log(dir.layout()).await;
+    append(&log, &mut content, b"kept");
+    log.sync().await.unwrap();
+    drop(log);
+    for size in [0, 100, 20_000, 100_000] {
+        let tail = dir.layout().path().join(TAIL);
+        runtime::write_file_durably(&tail, &vec![0xa5; size])
+            .await
+            .unwrap();
+        assert_eq!(open_log(dir.layout()).await.1, content);
+    }
 });
 
 /// Encoders for the single-node format that predates the quorum. See docs/formats/metadata_log.md.
@@ -207,7 +256,7 @@ both_backends!(
             .into_iter()
             .map(|entry| entry.name)
             .collect();
-        assert_eq!(names, ["log-00000000000000000000", "reserve"]);
+        assert_eq!(names, ["log-00000000000000000000", "reserve", "tail"]);
         append(&log, &mut content, b"new");
         log.sync().await.unwrap();
         drop(log);
