@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use types::{EpochOffset, LeaderEpoch, Marker, Monotonic, Offset};
+use types::{EpochOffset, LeaderEpoch, Marker, Monotonic, Offset, ProducerId};
 
 use crate::connections::Connections;
 use crate::identity::Partitions;
@@ -26,6 +26,9 @@ pub(crate) struct Entry {
     pub(crate) committed: Option<Transaction>,
     /// The location of the last committed record.
     pub(crate) at: EpochOffset,
+    /// The producer ID that an earlier coordinator has stored. That coordinator may also have issued
+    /// later epochs of it, if the log has been restored from a backup since.
+    pub(crate) inherited: Option<ProducerId>,
     pub(crate) writing: Option<Write>,
     /// The partitions in which the marker of the latest decision is not committed yet.
     pub(crate) unmarked: Partitions,
@@ -69,6 +72,7 @@ impl Entry {
         Self {
             committed: None,
             at: UNKNOWN_LOCATION,
+            inherited: None,
             writing: None,
             unmarked: Partitions::new(),
             connections: Connections::default(),
@@ -138,6 +142,7 @@ impl Entry {
         let Some(state) = &self.committed else {
             return;
         };
+        self.inherited = Some(state.producer.id);
         self.connections = Connections::inherited(now.monotonic);
         // The earlier coordinator's clock may have been ahead, so the elapsed time is at least
         // zero.

@@ -17,6 +17,8 @@ types::mutants! {
         TimeoutKeepsEpoch,
         /// A timeout at the last epoch does not allocate a new producer ID.
         TimeoutKeepsProducerId,
+        /// A coordinator only bumps the epoch of a producer ID that it has read from its log.
+        InheritedProducerIdKept,
         /// A repeated EndTxn succeeds without a leadership check.
         DeposedRepeats,
         /// AddPartitionsToTxn succeeds without a record or a leadership check.

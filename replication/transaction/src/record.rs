@@ -27,6 +27,7 @@ const HAS_REPLACED: u8 = 1;
 const HAS_DECISION: u8 = 2;
 const IS_COMMIT: u8 = 4;
 const IS_COMPLETE: u8 = 8;
+const IS_RENEWED: u8 = 16;
 
 /// The deciders by their stored numbers.
 const DECIDERS: [Decider; 4] = [
@@ -121,6 +122,7 @@ fn encode_extension(state: &Transaction) -> Vec<u8> {
     let decision = state.decision.as_ref();
     let flag = |flag, is_set| if is_set { flag } else { 0 };
     let flags = flag(HAS_REPLACED, state.replaced.is_some())
+        | flag(IS_RENEWED, state.is_renewed)
         | decision.map_or(0, |it| {
             HAS_DECISION
                 | flag(IS_COMMIT, it.result == TransactionResult::Commit)
@@ -180,6 +182,7 @@ fn decode(input: &[u8]) -> Result<Transaction, DecodeError> {
     let mut state = Transaction {
         producer,
         replaced: None,
+        is_renewed: false,
         timeout: Duration::from_millis(timeout),
         phase: match shown {
             State::Empty => Phase::Empty,
@@ -216,6 +219,7 @@ fn decode(input: &[u8]) -> Result<Transaction, DecodeError> {
 
 fn decode_extension(input: &mut Reader<'_>, state: &mut Transaction) -> Result<(), DecodeError> {
     let [flags] = input.array()?;
+    state.is_renewed = flags & IS_RENEWED != 0;
     if flags & HAS_REPLACED != 0 {
         state.replaced = Some(get_producer(input)?);
     }

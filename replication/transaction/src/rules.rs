@@ -51,6 +51,16 @@ impl Scope<'_> {
         }
         Some(Producer::new(producer.id.0, producer.epoch.0 + 1))
     }
+
+    /// Like [`Self::bump`], but always with a new producer ID. The epoch goes on counting, because
+    /// Flink takes epoch 0 for a transactional ID that has never been used.
+    fn renew(&mut self, producer: Producer) -> Option<Producer> {
+        if producer.epoch.0 >= EPOCH_MAX {
+            return self.new_producer();
+        }
+        let id = self.spare.take()?;
+        Some(Producer::new(id.0, producer.epoch.0 + 1))
+    }
 }
 
 fn fail(error: TransactionError) -> Step {
@@ -177,6 +187,7 @@ fn decide(
     write(Transaction {
         producer,
         replaced,
+        is_renewed: state.is_renewed,
         timeout: state.timeout,
         phase: Phase::Prepare,
         protocol: match by {
@@ -208,6 +219,7 @@ fn init(
     claimed: Option<Producer>,
 ) -> Step {
     let stage = entry.waiting[0].stage;
+    let mut is_renewed = entry.committed.as_ref().is_some_and(|it| it.is_renewed);
     let producer = match &entry.committed {
         None => scope.new_producer(),
         Some(state) if stage == InitStage::Initialized => {
@@ -229,7 +241,13 @@ fn init(
             if !entry.unmarked.is_empty() {
                 return Step::Wait;
             }
-            if bumps {
+            // A partition would take the batches of a repeated epoch for retries, and drop them.
+            let may_repeat = entry.inherited == Some(state.producer.id)
+                && !is_on(Mutant::InheritedProducerIdKept);
+            if bumps && may_repeat {
+                is_renewed = true;
+                scope.renew(state.producer)
+            } else if bumps {
                 scope.bump(state.producer)
             } else {
                 Some(state.producer)
@@ -243,6 +261,7 @@ fn init(
     write(Transaction {
         producer,
         replaced: claimed,
+        is_renewed,
         timeout,
         phase: Phase::Empty,
         protocol: Protocol::V1,
@@ -258,9 +277,10 @@ fn authenticate(entry: &Entry, producer: Producer) -> Result<&Transaction, Trans
     let state = entry.committed.as_ref();
     let state = state.ok_or(TransactionError::WrongProducerId)?;
     let earlier = [state.replaced, entry.decision().map(|it| it.producer)];
+    let is_known = producer.id == state.producer.id || state.is_renewed;
     if producer == state.producer {
         Ok(state)
-    } else if producer.id == state.producer.id || earlier.contains(&Some(producer)) {
+    } else if is_known || earlier.contains(&Some(producer)) {
         Err(TransactionError::Fenced)
     } else {
         Err(TransactionError::WrongProducerId)
@@ -361,6 +381,7 @@ fn record_additions(entry: &Entry, state: &Transaction, scope: &Scope<'_>) -> St
     write(Transaction {
         producer: state.producer,
         replaced: None,
+        is_renewed: state.is_renewed,
         timeout: state.timeout,
         phase: Phase::Ongoing,
         protocol,

@@ -15,6 +15,9 @@ pub struct Transaction {
     pub producer: Producer,
     /// What `producer` replaced, as long as the client may not have learned of that (KIP-360).
     pub replaced: Option<Producer>,
+    /// Whether an instance has ever got a new producer ID before its epochs were used up. Any other
+    /// producer ID is then taken for that of a fenced instance.
+    pub is_renewed: bool,
     pub timeout: Duration,
     pub phase: Phase,
     /// `V2` if a version 2 request was part of the current transaction.

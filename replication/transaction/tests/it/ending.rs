@@ -190,7 +190,8 @@ fn an_end_on_an_older_connection_is_refused() {
 
 #[test]
 fn the_connections_of_a_replaced_producer_do_not_count() {
-    let mut harness = Harness::with(producer(0));
+    let mut harness = Harness::issuing(producer(0).id);
+    harness.call(init(None)).unwrap();
     harness.call(add(producer(0), &[0])).unwrap();
     harness.call(end(producer(0), V1, Commit)).unwrap();
     harness.commit_markers();

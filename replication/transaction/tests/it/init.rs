@@ -17,12 +17,30 @@ fn each_new_instance_gets_the_next_epoch() {
 }
 
 #[test]
+fn a_restored_log_repeats_no_producer_id_and_epoch() {
+    let old = Producer::new(7, 3);
+    for claimed in [None, Some(old)] {
+        // The lost part of the log may have issued epoch 4 of this producer ID.
+        let mut harness = Harness::with(old);
+        assert_eq!(harness.call(init(claimed)), granted(100, 4));
+        assert_eq!(harness.call(add(Producer::new(7, 4), &[0])), Err(Fenced));
+        assert_eq!(harness.call(add(old, &[0])), Err(Fenced));
+        assert_eq!(harness.call(init(None)), granted(100, 5));
+        let new = Producer::new(100, 5);
+        harness.call(add(new, &[0])).unwrap();
+        harness.call(end(new, V1, Commit)).unwrap();
+        // Clients handle this error, and not the one for an unknown producer ID.
+        assert_eq!(harness.successor().call(add(old, &[0])), Err(Fenced));
+    }
+}
+
+#[test]
 fn a_bump_can_be_repeated_until_the_next_transaction_starts() {
     let old = Producer::new(7, 3);
     let mut harness = Harness::with(old);
-    assert_eq!(harness.call(init(Some(old))), granted(7, 4));
-    assert_eq!(harness.successor().call(init(Some(old))), granted(7, 4));
-    harness.call(add(Producer::new(7, 4), &[0])).unwrap();
+    assert_eq!(harness.call(init(Some(old))), granted(100, 4));
+    assert_eq!(harness.successor().call(init(Some(old))), granted(100, 4));
+    harness.call(add(Producer::new(100, 4), &[0])).unwrap();
     assert_eq!(harness.call(init(Some(old))), Err(Fenced));
     assert_eq!(harness.describe().state, Ongoing);
 }
@@ -42,7 +60,7 @@ fn a_new_instance_aborts_the_open_transaction_and_waits_for_its_markers() {
     );
     let (marker, _) = harness.commit_markers()[0];
     assert_eq!((marker.result, marker.epoch.0), (Abort, 1));
-    assert_eq!(harness.outcome(initialized), Some(granted(7, 2)));
+    assert_eq!(harness.outcome(initialized), Some(granted(100, 2)));
     assert_eq!(harness.written(), [Ongoing, PrepareAbort, Empty]);
     assert_eq!(harness.call(end(zombie, V1, Commit)), Err(Fenced));
 }

@@ -53,6 +53,7 @@ pub(crate) fn empty(id: &TransactionalId, producer: Producer) -> Record {
         state: Some(Transaction {
             producer,
             replaced: None,
+            is_renewed: false,
             timeout: TIMEOUT,
             phase: Phase::Empty,
             protocol: Protocol::V1,
@@ -158,6 +159,14 @@ impl Harness {
 
     pub(crate) fn new() -> Self {
         Self::load(Vec::new(), Duration::ZERO)
+    }
+
+    /// Like [`Self::new`], but allocates producer IDs from `first`.
+    pub(crate) fn issuing(first: ProducerId) -> Self {
+        Self {
+            next_producer: first.0,
+            ..Self::new()
+        }
     }
 
     pub(crate) fn with(producer: Producer) -> Self {

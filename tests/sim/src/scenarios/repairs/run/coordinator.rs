@@ -57,9 +57,9 @@ impl Run {
             )?;
         }
         let mut after = self.restart_producer()?;
-        if log.listed.borrow().is_empty()
-            && (after.id != before.id || after.epoch.0 <= before.epoch.0)
-        {
+        // A coordinator that has read its log again replaces the producer ID, but counts on. One that
+        // has forgotten the transactional ID begins at epoch 0.
+        if log.listed.borrow().is_empty() && after.epoch.0 <= before.epoch.0 {
             return fail(
                 REPAIR,
                 format!("the coordinator has given {after:?} after {before:?}"),
