@@ -32,6 +32,7 @@ mod listeners;
 mod logging;
 mod logins;
 mod lone_node;
+mod lone_restores;
 mod memory;
 mod metadata_damage;
 mod mirror_topics;

@@ -25,6 +25,10 @@ types::mutants! {
         OneAddressDialed,
         /// A member of a multi-node quorum that is started standalone waits forever.
         LoneMemberWaits,
+        /// A controller allocates producer IDs from where its metadata ends.
+        ProducerIdsNotSkipped,
+        /// A standalone node continues with the leader epochs and incarnations of its metadata.
+        StandaloneTrustsCounters,
 
         /// A recovery of the quorum keeps the epochs, IDs, incarnations and ISRs of the surviving
         /// log.

@@ -42,11 +42,7 @@ impl Image {
                 self.next_producer_id += i64::from(record.count);
             }
             Record::QuotasChanged(record) => self.change_quotas(record),
-            Record::IncarnationsSkipped { next } => {
-                let skipped = self.next_incarnation..next.0;
-                self.skipped_incarnations.push(skipped);
-                self.next_incarnation = next.0;
-            }
+            Record::IncarnationsSkipped { next } => self.skip_incarnations(*next),
             Record::PartitionsChanged(partitions) => self.change_partitions(partitions),
             Record::BrokerChanged(record) => self.change_broker(record),
             Record::BrokerUnregistered { node, .. } => self.unregister(*node),
@@ -226,6 +222,15 @@ impl Image {
             .iter()
             .all(|(kind, value)| value.is_some() || is_set(kind));
         follows.then_some(()).ok_or(ApplyError::QuotaMissing)
+    }
+
+    /// Joins adjacent ranges, so that the image does not grow with the number of restarts.
+    fn skip_incarnations(&mut self, next: Incarnation) {
+        let first = std::mem::replace(&mut self.next_incarnation, next.0);
+        match self.skipped_incarnations.last_mut() {
+            Some(last) if last.end == first => last.end = next.0,
+            _ => self.skipped_incarnations.push(first..next.0),
+        }
     }
 
     fn create_topic(&mut self, record: &TopicCreated) {

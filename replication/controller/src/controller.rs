@@ -64,6 +64,9 @@ impl Controller {
             Request::AllocateProducerIds(node) => {
                 decide::brokers::allocate_producer_ids(&context, *node)
             }
+            Request::SkipProducerIds { node, random } => Ok(decide::rollback::skip_producer_ids(
+                &context, *node, *random,
+            )),
             Request::RegisterBroker(registration) => {
                 decide::brokers::register(&context, registration)
             }
@@ -173,6 +176,7 @@ fn level_of(request: &Request) -> u16 {
         | Request::ElectLeaders { .. }
         | Request::BalanceLeaders { .. }
         | Request::SkipCounters
+        | Request::SkipProducerIds { .. }
         // Below the level that stores ACLs, there are none to delete.
         | Request::DeleteAcls(_)
         | Request::RecoverPartitions(_)

@@ -21,6 +21,7 @@
 //! |---|---|
 //! | the controller becomes active | apply every committed record, then create new [`BrokerLeases`] and [`LogEnds`] |
 //! | a request arrives | `decide`, commit, `apply` and respond, one request at a time |
+//! | the first producer IDs are requested | execute [`Request::SkipProducerIds`] first |
 //! | a heartbeat arrives | [`BrokerLeases::on_heartbeat`], execute the returned request, [`BrokerLeases::respond`] |
 //! | [`BrokerLeases::deadline`] passes | process queued heartbeats, then execute [`BrokerLeases::fence_expired`] |
 //! | a broker reports the log end of a leaderless partition | [`LogEnds::report`], then [`Request::RecoverPartitions`] |

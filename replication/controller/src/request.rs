@@ -21,7 +21,7 @@ use crate::record::Record;
 
 pub use cluster::{
     BrokerStep, Election, IsrProposal, LogCondition, PartitionName, Registration,
-    ReplicaAssignment, ReportedLogs, Resignation,
+    ReplicaAssignment, ReportedLogs, Resignation, Standalone,
 };
 
 /// Whether to execute a request or only validate it.
@@ -60,6 +60,12 @@ pub enum Request {
     },
     /// Allocates a block of producer IDs to a broker.
     AllocateProducerIds(NodeId),
+    /// Skips a random number of producer IDs, so that a history that was rolled back and its
+    /// successor continue far apart. This must precede each leader's first allocation.
+    SkipProducerIds {
+        node: NodeId,
+        random: u64,
+    },
     /// Registers a broker that has started. A retry gets the same reply.
     RegisterBroker(Registration),
     /// Fences or unfences a broker, or starts its controlled shutdown. [`crate::BrokerLeases`]

@@ -441,6 +441,10 @@ impl Member {
         !self.membership.is_sole_voter(self.id) || !self.membership.learners.is_empty()
     }
 
+    pub fn term(&self) -> u64 {
+        self.raw.raft.term
+    }
+
     /// Returns the index of the last entry, which may be neither committed nor synced.
     pub fn last_index(&self) -> u64 {
         self.raw.raft.raft_log.last_index()

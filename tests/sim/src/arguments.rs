@@ -125,6 +125,9 @@ struct Arguments {
     /// Simulate damage on all replicas of a partition, and its recovery
     #[arg(long)]
     repairs: bool,
+    /// Simulate restores from backups, and damage to a standalone node's metadata
+    #[arg(long)]
+    rollbacks: bool,
     /// The number of worker processes (default: one per core)
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
@@ -172,6 +175,7 @@ impl Arguments {
             (self.tiered, Kind::Tiered),
             (self.combined, Kind::Combined),
             (self.repairs, Kind::Repairs),
+            (self.rollbacks, Kind::Rollbacks),
         ];
         let selected = flags.into_iter().filter(|(is_set, _)| *is_set);
         let kinds: Vec<Kind> = selected.map(|(_, kind)| kind).collect();

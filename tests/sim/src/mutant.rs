@@ -257,6 +257,14 @@ const REPAIRS_MUTANTS: &[Mutant] = &[
     Mutant::Storage(Storage::PassedErrorBelieved),
 ];
 
+/// The mutants that only rollback runs catch.
+const ROLLBACKS_MUTANTS: &[Mutant] = &[
+    Mutant::Broker(Broker::ProducerIdsNotSkipped),
+    Mutant::Broker(Broker::StandaloneTrustsCounters),
+    Mutant::Transaction(Transaction::InheritedProducerIdKept),
+    Mutant::Storage(Storage::MetadataCopyOverwritten),
+];
+
 fn all() -> impl Iterator<Item = Mutant> {
     NODE_MUTANTS
         .iter()
@@ -268,6 +276,7 @@ fn all() -> impl Iterator<Item = Mutant> {
         .chain(TIERED_MUTANTS)
         .chain(COMBINED_MUTANTS)
         .chain(REPAIRS_MUTANTS)
+        .chain(ROLLBACKS_MUTANTS)
         .copied()
 }
 
@@ -313,6 +322,7 @@ pub(crate) fn kinds(mutant: Mutant) -> Option<Vec<Kind>> {
         (TIERED_MUTANTS, Kind::Tiered),
         (COMBINED_MUTANTS, Kind::Combined),
         (REPAIRS_MUTANTS, Kind::Repairs),
+        (ROLLBACKS_MUTANTS, Kind::Rollbacks),
     ];
     let has_it = |(table, _): &(&[Mutant], Kind)| table.contains(&mutant);
     tables.into_iter().find(has_it).map(|(_, kind)| vec![kind])

@@ -8,7 +8,8 @@ use std::str::FromStr;
 use crate::checkers::Violation;
 use crate::outcome::{Outcome, Tally, Verbosity};
 use crate::scenarios::{
-    cluster, lasting, mirror, node, operations, queues, repairs, restores, tiered, transactions,
+    cluster, lasting, mirror, node, operations, queues, repairs, restores, rollbacks, tiered,
+    transactions,
 };
 use crate::store;
 
@@ -39,10 +40,12 @@ pub(crate) enum Kind {
     Combined,
     /// One partition whose damage may leave no intact copy, and an operator who recovers it.
     Repairs,
+    /// A standalone node or a whole cluster that is restored while its clients keep running.
+    Rollbacks,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Node,
         Self::Storage,
         Self::Cluster,
@@ -53,6 +56,7 @@ impl Kind {
         Self::Tiered,
         Self::Combined,
         Self::Repairs,
+        Self::Rollbacks,
     ];
 
     /// The default kinds. Clusters are left out because their runs take much longer.
@@ -72,6 +76,7 @@ impl fmt::Display for Kind {
             Self::Tiered => "tiered",
             Self::Combined => "combined",
             Self::Repairs => "repairs",
+            Self::Rollbacks => "rollbacks",
         })
     }
 }
@@ -128,6 +133,7 @@ impl SimRun {
             Kind::Tiered if self.seed % 3 == 2 => queues::run_with_tiers(self.seed, verbosity),
             Kind::Tiered => tiered::run(self.seed, verbosity),
             Kind::Repairs => repairs::run(self.seed, verbosity),
+            Kind::Rollbacks => rollbacks::run(self.seed, verbosity),
             Kind::Combined => mirror::combined::run(self.seed, verbosity),
         }));
         result.unwrap_or_else(|_| Outcome {

@@ -111,6 +111,16 @@ impl NodeHandle {
         (self.host.disk).with_content(path, |it| it.read(0, usize::MAX))
     }
 
+    /// Returns the positions of the blocks of a file that a power failure could garble, because they
+    /// are being written or are not synced yet. A missing file has none.
+    pub fn unsettled_blocks(&self, path: &Path) -> Vec<u64> {
+        let disk = &self.host.disk;
+        if disk.names.borrow().find(path).is_err() {
+            return Vec::new();
+        }
+        disk.with_content(path, |it| it.unsettled_pages())
+    }
+
     /// Like [`NodeHandle::flip_bits`], for all bits of the byte.
     pub fn corrupt(&self, path: &Path, position: u64) {
         self.flip_bits(path, position, u8::MAX);

@@ -10,7 +10,7 @@
 //!    them.
 //! 2. Every shard applies the same records in the same order.
 
-use std::cell::Ref;
+use std::cell::{Cell, Ref};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +24,7 @@ use types::{NodeId, ShardId, TopicId};
 use super::error::ControlError;
 use super::quorum::{ExitReason, QuorumDriver};
 use super::state::Metadata;
+use crate::mutants::{Mutant, is_on};
 use crate::shard::{MetadataChange, Placement, ShardMesh, ShardRequest};
 
 /// The controller timeout for requests that have no deadline of their own.
@@ -40,6 +41,8 @@ pub struct ControllerDriver {
     applied: Watch<Option<u64>>,
     /// The number of records that every shard has applied.
     applied_revision: Watch<u64>,
+    /// The latest term in which this node has committed a skip of producer IDs.
+    ids_skipped_in: Cell<Option<u64>>,
 }
 
 impl ControllerDriver {
@@ -50,6 +53,7 @@ impl ControllerDriver {
             decision_lock: Semaphore::new(1),
             applied: Watch::new(Some(0)),
             applied_revision: Watch::new(0),
+            ids_skipped_in: Cell::new(None),
         }
     }
 
@@ -161,34 +165,52 @@ impl ControllerDriver {
         let (data, reply) = loop {
             self.quorum.await_last_proposal().await?;
             let revision = self.quorum.state().revision();
-            let skips = self.must_skip_counters();
-            let next = if skips {
-                &Request::SkipCounters
-            } else {
-                request
-            };
-            let decision = self.quorum.state().decide(next)?;
-            if decision.records.is_empty() && !skips {
+            let (term, skips_counters) = (self.quorum.term(), self.must_skip_counters());
+            let skip = self.skip_before(request);
+            let decision = (self.quorum.state()).decide(skip.as_ref().unwrap_or(request))?;
+            if decision.records.is_empty() && skip.is_none() {
                 return Ok(decision.reply);
             }
             let data = join_records(decision.records.iter().map(Record::encode));
             self.quorum.preallocate(&data).await?;
             // Another leader may have committed changes in the meantime.
-            if self.quorum.state().revision() != revision || self.must_skip_counters() != skips {
+            if self.quorum.state().revision() != revision
+                || (self.quorum.term(), self.must_skip_counters()) != (term, skips_counters)
+            {
                 continue;
             }
-            if !skips {
+            if skip.is_none() {
                 break (data, decision.reply);
             }
             self.quorum.propose(data).await?;
-            tracing::info!(
-                "this controller cannot tell whether other nodes have later metadata: skipped epochs and IDs that they may have seen"
-            );
+            if skips_counters {
+                tracing::info!(
+                    "this controller cannot rule out a restore of the metadata, so it has skipped the epochs and IDs that may have been issued since"
+                );
+            } else {
+                self.ids_skipped_in.set(Some(term));
+            }
         };
         let index = self.quorum.propose(data).await?;
         let is_applied = |applied: &Option<u64>| applied.is_none_or(|applied| applied >= index);
         let applied = self.applied.wait_until(is_applied).await;
         applied.map(|_| reply).ok_or(ControlError::Stopping) // invariant 1
+    }
+
+    /// Returns the skip that must be committed before a request, in case the metadata has been
+    /// rolled back.
+    fn skip_before(&self, request: &Request) -> Option<Request> {
+        if self.must_skip_counters() {
+            return Some(Request::SkipCounters);
+        }
+        let &Request::AllocateProducerIds(node) = request else {
+            return None;
+        };
+        let is_due = self.ids_skipped_in.get() != Some(self.quorum.term());
+        (is_due && !is_on(Mutant::ProducerIdsNotSkipped)).then(|| Request::SkipProducerIds {
+            node,
+            random: u64::from_le_bytes(runtime::random_bytes()),
+        })
     }
 
     fn must_skip_counters(&self) -> bool {

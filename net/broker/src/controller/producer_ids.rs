@@ -1,5 +1,5 @@
 //! Allocates producer IDs in blocks. The controller makes a block durable before its first ID is
-//! used, so no ID is ever issued twice.
+//! used, and skips IDs in case its metadata was rolled back, so no ID is issued twice.
 
 use std::cell::Cell;
 use std::rc::Rc;

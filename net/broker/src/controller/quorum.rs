@@ -323,6 +323,10 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
         self.member.borrow().is_unverified()
     }
 
+    pub(super) fn term(&self) -> u64 {
+        self.member.borrow().term()
+    }
+
     pub(super) fn id(&self) -> VoterId {
         self.id
     }

@@ -122,6 +122,7 @@ fn registration(message: calls::RegisterBroker, node: NodeId) -> Registration {
         recent_logs: (message.recent_logs.into_iter().filter_map(incarnation)).collect(),
         newest_log: incarnation(message.newest_log),
         undone_epoch: LeaderEpoch::new(message.undone_epoch),
+        standalone: None,
         level_max: u16::try_from(message.level_max).unwrap_or(0),
         ..Registration::new(node, run)
     }

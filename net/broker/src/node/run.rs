@@ -47,6 +47,7 @@ use crate::controller::{
 };
 use crate::http::{Admin, Console, Pages, Sources};
 use crate::mutants::{Mutant, is_on};
+use crate::replication::restored::standalone_start;
 use crate::replication::{Conditions, start_replication, watch_old_logs, watch_refetch_notes};
 use crate::shard::{OpenParams, Placement, Shard, ShardMesh, ShardRequest, ShardResponse};
 
@@ -537,6 +538,7 @@ async fn register(
                 endpoints: plan.config.advertised.iter().map(endpoint).collect(),
                 internal_endpoints: admin.into_iter().collect(),
                 newest_log,
+                standalone: standalone_start(shard, data, &conditions).await,
                 ..Registration::new(shard.node(), run)
             });
             controller.execute(&registration).await?;

@@ -2,7 +2,7 @@
 //!
 //! The controller decides how far to trust such a node (`Registration::may_be_restored`). This
 //! module collects the evidence, and lets the node register even though a later run has already
-//! registered.
+//! registered. A standalone node has no such evidence, so it skips its counters at every start.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -10,10 +10,12 @@ use std::time::Duration;
 
 use controller::Image;
 use controller::image::{Broker, Partition, ReplicaState};
+use controller::request::Standalone;
 use quorum::Generations;
 use storage::{DataDirs, Layout};
-use types::{Incarnation, NodeId, PartitionEpoch, VoterId};
+use types::{ByteCount, Incarnation, LeaderEpoch, NodeId, PartitionEpoch, VoterId};
 
+use super::conditions::Conditions;
 use crate::causes::with_causes;
 use crate::controller::{ControllerDriver, later_run};
 use crate::mutants::{self, Mutant};
@@ -23,6 +25,33 @@ use crate::shard::Shard;
 const RECORD_INTERVAL: Duration = Duration::from_millis(50);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// An upper bound on the size of a partition's new epoch in the metadata log.
+const RENEWAL_SIZE_MAX: u64 = 256;
+
+/// The free space below which the metadata log may have to use its reserve.
+const FREE_SPACE_MIN: ByteCount = ByteCount::mib(1);
+
+/// Returns what a standalone node needs to skip its counters.
+///
+/// On a full disk its partitions keep their epochs, unless a log is ahead of its partition.
+/// Otherwise each start would take from the reserve that deleting a topic needs.
+pub(crate) async fn standalone_start(
+    shard: &Shard,
+    data: &DataDirs,
+    conditions: &Conditions,
+) -> Option<Standalone> {
+    let partitions = ByteCount::from(shard.image().partition_count()).0;
+    let needed = ByteCount(FREE_SPACE_MIN.0 + partitions * RENEWAL_SIZE_MAX);
+    let space = runtime::disk_space(data.first().layout().path()).await;
+    // A file system without a limit reports no space at all.
+    let is_full = space.is_ok_and(|it| it.total.0 > 0 && it.free < needed);
+    let renews = !is_full || conditions.undone_epoch.is_some();
+    (!mutants::is_on(Mutant::StandaloneTrustsCounters)).then(|| Standalone {
+        random: u32::from_le_bytes(runtime::random_bytes()),
+        epochs_above: renews.then(|| conditions.highest_epoch.unwrap_or(LeaderEpoch::ZERO)),
+    })
+}
 
 /// Returns, for each online data directory, the ID of the run that shut it down cleanly, or zeros
 /// after an unclean shutdown.

@@ -13,7 +13,7 @@ use types::{Incarnation, NodeId};
 use crate::decide::changes::Changes;
 use crate::decide::configs::check_broker;
 use crate::decide::draft::{Context, Draft, check_epoch};
-use crate::decide::rollback::skip_epoch;
+use crate::decide::rollback::{skip_epoch, skip_incarnations, skip_standalone_epochs};
 use crate::error::DecideError;
 use crate::image::{
     Broker, BrokerEpoch, COUNTER_MAX, Image, LEVEL_CLUSTER, LEVEL_DEDICATED_CONTROLLERS,
@@ -76,6 +76,10 @@ pub(crate) fn register(
         }
         draft.push(Record::LevelRaised { level });
     }
+    let standalone = registration.standalone.filter(|_| current.is_some());
+    if let Some((in_logs, previous)) = standalone.and_then(|it| it.epochs_above).zip(current) {
+        skip_standalone_epochs(&mut draft, in_logs, previous.registered_at, context.now);
+    }
     if draft.image().level() < LEVEL_CLUSTER && !mutants::is_on(Mutant::LevelIgnored) {
         if image.brokers().any(|(other, _)| other != node) {
             let (have, want) = (level, LEVEL_CLUSTER);
@@ -96,6 +100,10 @@ pub(crate) fn register(
     if let Some(next) = next {
         let next = Incarnation(next);
         draft.push(Record::IncarnationsSkipped { next });
+    }
+    // This jump comes last, because the incarnations after the newest log may be in use too.
+    if let Some(standalone) = standalone {
+        skip_incarnations(&mut draft, standalone.random);
     }
     Ok(draft.finish(Mode::Commit, Reply::RegisterBroker(epoch)))
 }

@@ -39,6 +39,8 @@ pub struct Registration {
     /// The highest leader epoch in the broker's logs that undone changes may have handed out. That
     /// is any epoch if the broker has lost its metadata, and otherwise one ahead of its partition's.
     pub undone_epoch: Option<LeaderEpoch>,
+    /// Set by a node that is not in a cluster, and so has nobody to reveal a restore to it.
+    pub standalone: Option<Standalone>,
     /// The highest metadata level that the broker supports.
     pub level_max: u16,
     /// Whether the broker starts fenced, until a heartbeat unfences it. A broker with a current
@@ -63,6 +65,7 @@ impl Registration {
             restarting: BTreeSet::new(),
             newest_log: None,
             undone_epoch: None,
+            standalone: None,
             level_max: LEVEL_NEWEST,
             is_fenced: false,
         }
@@ -74,6 +77,14 @@ impl Registration {
     pub fn may_be_restored(&self, current: Option<&Broker>) -> bool {
         current.is_some_and(|current| self.stopped_runs.iter().any(|run| *run != current.run.id))
     }
+}
+
+/// What a standalone node needs to skip the counters that undone changes may have handed out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Standalone {
+    pub random: u32,
+    /// The highest leader epoch in the node's logs. `None` leaves every partition in its epoch.
+    pub epochs_above: Option<LeaderEpoch>,
 }
 
 /// The condition of a broker's logs at startup, relative to its previous registration.

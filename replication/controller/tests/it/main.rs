@@ -22,6 +22,7 @@ mod reassignments;
 mod recovery;
 mod registration;
 mod replay;
+mod rollbacks;
 mod security;
 mod simulation;
 mod support;

@@ -77,8 +77,9 @@ impl Member {
         let pending = log.entries_after(self.applied().index);
         let may_have_grown = pending.iter().any(|it| it.kind == EntryKind::Membership);
         let awaits_learners = is_sole && !self.votes.has_caught_up();
-        // The learners cannot verify a sole voter, because an older copy may not know all of them.
-        let may_be_restored = awaits_learners && self.run.generations.current > 1;
+        // The other members cannot verify a leader that has just started. They may all be restored
+        // too, and an older copy of a sole voter may not know all learners.
+        let may_be_restored = !self.votes.has_caught_up() && self.run.generations.current > 1;
         self.leadership = Leadership {
             term,
             has_id: false,

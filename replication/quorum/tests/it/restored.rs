@@ -213,7 +213,7 @@ fn a_recognized_copy_forms_no_majority_with_a_lagging_voter() {
 }
 
 #[test]
-fn only_an_election_without_all_voters_is_unverified_until_the_first_proposal() {
+fn an_election_without_all_voters_is_unverified_until_the_first_proposal() {
     let (mut cluster, [first, second, third]) = started();
     cluster.enable_term_ids();
     let is_unverified = |cluster: &Cluster| cluster.members[&cluster.leader()].is_unverified();
@@ -230,6 +230,25 @@ fn only_an_election_without_all_voters_is_unverified_until_the_first_proposal() 
     cluster.tick(SETTLE);
     assert!(is_unverified(&cluster), "the next leader inherits it");
     commit(&mut cluster, b"skip");
+    assert!(!is_unverified(&cluster));
+}
+
+#[test]
+fn an_election_is_unverified_if_all_voters_have_restarted_but_not_if_one_has() {
+    let (mut cluster, ids) = started();
+    let is_unverified = |cluster: &Cluster| cluster.members[&cluster.leader()].is_unverified();
+    cluster.members.clear();
+    for id in ids {
+        restart(&mut cluster, id);
+    }
+    cluster.tick(SETTLE);
+    assert!(is_unverified(&cluster));
+    commit(&mut cluster, b"skip");
+    let leader = cluster.leader();
+    cluster.members.remove(&leader);
+    cluster.tick(SETTLE);
+    restart(&mut cluster, leader);
+    cluster.tick(SETTLE);
     assert!(!is_unverified(&cluster));
 }
 

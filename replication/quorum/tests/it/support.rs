@@ -47,6 +47,7 @@ pub(crate) struct Cluster {
     pub(crate) older_copies: BTreeSet<VoterId>,
     has_term_ids: bool,
     starts: u32,
+    generations: BTreeMap<VoterId, u32>,
 }
 
 impl Cluster {
@@ -62,6 +63,7 @@ impl Cluster {
             older_copies: BTreeSet::new(),
             has_term_ids: false,
             starts: 0,
+            generations: BTreeMap::new(),
         };
         for &id in ids {
             cluster.start(id, founded_by(membership.clone()));
@@ -72,10 +74,12 @@ impl Cluster {
     /// Starts a member on the given disk, replacing the running one.
     pub(crate) fn start(&mut self, id: VoterId, disk: LogContent) {
         self.starts += 1;
+        let generation = self.generations.entry(id).or_default();
+        *generation += 1;
         let run = Run {
             seed: self.starts.into(),
             generations: Generations {
-                current: self.starts,
+                current: *generation,
                 registered: 0,
             },
         };

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
+use std::path::Path;
 use std::rc::Rc;
 
 use broker::shard::Shard;
@@ -14,7 +15,8 @@ use types::NodeId;
 use super::broker::{Broker, PORT};
 use super::bucket::{Access, Bucket};
 use super::context::ClientContext;
-use super::damage::StoredBatch;
+use super::damage::{StoredBatch, garble};
+use super::settings::{METADATA_LOG, METADATA_TAIL};
 use crate::checkers::Checked;
 use crate::history::{Event, History, Shutdown};
 use crate::outcome::{Outcome, Verbosity};
@@ -187,7 +189,17 @@ impl Cluster {
             Crash::Power => Shutdown::PowerFailure,
         }));
         (self.power_failures).update(|count| count + u64::from(crash == Crash::Power));
+        // Every other power failure garbles the blocks of the metadata that are being written.
+        let garbles = crash == Crash::Power && self.power_failures.get() % 2 == 1;
+        let host = self.host(node);
+        let files = [METADATA_LOG, METADATA_TAIL].map(Path::new);
+        let unsettled = files.map(|path| (path, host.unsettled_blocks(path)));
         self.node(node).crash(crash);
+        for (path, blocks) in unsettled.into_iter().filter(|_| garbles) {
+            for block in blocks {
+                garble(host, path, block);
+            }
+        }
     }
 
     pub(crate) fn crash_all(&self, crash: Crash) {

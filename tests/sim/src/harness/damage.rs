@@ -96,3 +96,15 @@ pub(super) struct StoredBatch {
     pub(super) bytes: Range<u64>,
     pub(super) end: Offset,
 }
+
+/// Changes bytes all over one block of a file, as far as the file exists and has them.
+pub(crate) fn garble(host: &NodeHandle, path: &Path, block: u64) {
+    let file = host.files().into_iter().find(|it| it.0 == path);
+    let end = file.map_or(0, |(_, size)| size).min(block + BLOCK_SIZE);
+    for position in (block..end).step_by(29) {
+        // A second flip would undo the first.
+        if !host.is_damaged(path, position..position + 1) {
+            host.corrupt(path, position);
+        }
+    }
+}

@@ -20,6 +20,11 @@ pub(crate) const FIRST_DIRECTORY: &str = "/data";
 
 pub(crate) const SECOND_DIRECTORY: &str = "/more";
 
+pub(crate) const METADATA_LOG: &str = "/data/metadata/log-00000000000000000000";
+
+/// The copies of the last two writes to that log.
+pub(crate) const METADATA_TAIL: &str = "/data/metadata/tail";
+
 /// The period of the scrubber on most nodes.
 pub(crate) const SCRUBBER_PERIOD: Duration = Duration::from_secs(3);
 

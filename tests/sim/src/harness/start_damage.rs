@@ -8,13 +8,11 @@ use types::{BLOCK_SIZE, ByteCount, NodeId};
 
 use super::cluster::Cluster;
 use super::damage;
-use super::settings::FIRST_DIRECTORY;
+use super::settings::{FIRST_DIRECTORY, METADATA_LOG};
 use crate::rng::Rng;
 
 /// A part of the error of a node that lacks the evidence for a rebuild.
 pub(crate) const REFUSAL: &str = "may have the only copy";
-
-pub(crate) const METADATA_LOG: &str = "/data/metadata/log-00000000000000000000";
 
 /// A node that has a quorum is ready or has exited after this time.
 const VERDICT_TIME_MAX: Duration = Duration::from_secs(25);

@@ -11,6 +11,7 @@ pub(crate) mod operations;
 pub(crate) mod queues;
 pub(crate) mod repairs;
 pub(crate) mod restores;
+pub(crate) mod rollbacks;
 #[cfg(test)]
 mod table;
 pub(crate) mod tiered;

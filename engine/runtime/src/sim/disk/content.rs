@@ -261,6 +261,16 @@ impl Content {
         }
     }
 
+    /// Returns the positions of the pages that are being written, or are not synced yet.
+    pub(crate) fn unsettled_pages(&self) -> Vec<u64> {
+        let pages = self.in_flight.values().flat_map(|write| {
+            let len = u64::try_from(write.bytes.len()).expect("a write's size fits in u64");
+            write.position / PAGE_SIZE..(write.position + len).div_ceil(PAGE_SIZE)
+        });
+        let pages: BTreeSet<u64> = pages.chain(self.dirty.iter().copied()).collect();
+        pages.into_iter().map(|page| page * PAGE_SIZE).collect()
+    }
+
     /// Simulates a power failure by choosing the surviving version of every sector.
     pub(crate) fn fail_power(&mut self, rng: &mut Rng, survival: Survival) {
         self.resolve_in_flight(rng, survival);

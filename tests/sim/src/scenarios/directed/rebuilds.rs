@@ -10,8 +10,8 @@ use super::{Run, TOPIC};
 use crate::checkers::Checked;
 use crate::harness::damage;
 use crate::harness::driver::Driver;
-use crate::harness::settings::{Directories, draw_config};
-use crate::harness::start_damage::{METADATA_LOG, REFUSAL};
+use crate::harness::settings::{Directories, METADATA_LOG, draw_config};
+use crate::harness::start_damage::REFUSAL;
 
 impl Run {
     /// Returns three voters with two records on these replicas.

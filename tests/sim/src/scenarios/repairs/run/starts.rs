@@ -12,7 +12,8 @@ use super::old_logs::Loss;
 use crate::checkers::{Checked, fail};
 use crate::harness::damage;
 use crate::harness::driver::Driver;
-use crate::harness::start_damage::{METADATA_LOG, REFUSAL};
+use crate::harness::settings::METADATA_LOG;
+use crate::harness::start_damage::REFUSAL;
 use crate::scenarios::repairs::client;
 use crate::scenarios::repairs::disks::Harm;
 
