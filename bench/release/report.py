@@ -205,9 +205,9 @@ def parts(raw: Raw) -> dict[str, str]:
         f"![The latency of single records against their rate]({CURVES})",
     ]
     method = paragraph(
-        f"These are medians of {setup['pairs']} runs of {setup['version']} and {setup['kafka'].split(' on ')[0]}, both",
-        f"untuned, on a {setup['cores']}-core {'VM' if setup['virtual'] else 'machine'}, with latency measured from",
-        "producer to consumer.",
+        f"These are medians of {setup['pairs']} runs of {setup['version']} and {setup['kafka'].split(' on ')[0]} on a",
+        f"{setup['cores']}-core {'VM' if setup['virtual'] else 'machine'}, with latency measured from producer to",
+        "consumer. Both have their default settings, apart from the one that makes Kafka sync.",
     )
     checks = ["load", "Kafka's CPU time in each warm-up run", "in each measured run"]
     checks += ["generator's cores", "repeated runs", "doubts"]
