@@ -95,10 +95,7 @@ pub(crate) fn register(
         records.push(registered(node, broker));
         draft.push_independent(records);
     }
-    let next = registration.newest_log.and_then(|it| it.0.checked_add(1));
-    let next = next.filter(|next| (image.next_incarnation + 1..COUNTER_MAX).contains(next));
-    if let Some(next) = next {
-        let next = Incarnation(next);
+    if let Some(next) = incarnation_after(image, registration.newest_log) {
         draft.push(Record::IncarnationsSkipped { next });
     }
     // This jump comes last, because the incarnations after the newest log may be in use too.
@@ -106,6 +103,13 @@ pub(crate) fn register(
         skip_incarnations(&mut draft, standalone.random);
     }
     Ok(draft.finish(Mode::Commit, Reply::RegisterBroker(epoch)))
+}
+
+/// Returns the incarnation after a broker's newest log, if the counter has not reached it.
+fn incarnation_after(image: &Image, newest_log: Option<Incarnation>) -> Option<Incarnation> {
+    let next = newest_log?.0.checked_add(1)?;
+    let is_ahead = (image.next_incarnation + 1..COUNTER_MAX).contains(&next);
+    is_ahead.then_some(Incarnation(next))
 }
 
 fn registered(node: NodeId, broker: Broker) -> Record {
