@@ -8,7 +8,7 @@ use types::{BLOCK_SIZE, ByteCount, NodeId};
 
 use super::cluster::Cluster;
 use super::damage;
-use super::settings::{FIRST_DIRECTORY, METADATA_LOG};
+use super::settings::{FIRST_DIRECTORY, METADATA_LOG, METADATA_TAIL};
 use crate::rng::Rng;
 
 /// A part of the error of a node that lacks the evidence for a rebuild.
@@ -80,6 +80,12 @@ impl Cluster {
                 damage::delete(self.host(node), &path);
             }
         }
+    }
+
+    /// Makes the head of a crashed node's metadata log unreadable, and removes any copy of it.
+    pub(crate) fn spoil_metadata_head(&self, node: NodeId) {
+        damage::delete(self.host(node), Path::new(METADATA_TAIL));
+        self.spoil(node, Path::new(METADATA_LOG), 0);
     }
 
     /// Makes a chunk unreadable that the next start of a crashed node needs.

@@ -10,7 +10,7 @@ use super::{Run, TOPIC};
 use crate::checkers::Checked;
 use crate::harness::damage;
 use crate::harness::driver::Driver;
-use crate::harness::settings::{Directories, METADATA_LOG, draw_config};
+use crate::harness::settings::{Directories, draw_config};
 use crate::harness::start_damage::REFUSAL;
 
 impl Run {
@@ -30,7 +30,7 @@ impl Run {
 
     fn spoil_metadata(&self, node: i32) {
         self.cluster.crash(NodeId(node), Crash::Process);
-        self.cluster.spoil(NodeId(node), Path::new(METADATA_LOG), 0);
+        self.cluster.spoil_metadata_head(NodeId(node));
     }
 
     /// Returns the only damaged file of a node.

@@ -173,13 +173,26 @@ fn lose_marker(copied: u8, is_committed: bool) -> Fixture {
 fn tiered_records_keep_their_result_on_every_replica_if_their_marker_is_lost() {
     for (copied, is_committed) in [(1, false), (1, true), (4, false), (4, true)] {
         let mut run = lose_marker(copied, is_committed);
-        run.begin_transaction();
+        run.transaction = run.next_transaction;
         let later = run.write(1);
         run.end_transaction(!is_committed);
         for node in run.pair() {
             assert_eq!(run.shows(node, later), !is_committed, "{copied}");
             assert_eq!(run.shows(node, 2), is_committed, "{copied}");
         }
+    }
+}
+
+#[test]
+fn tiered_records_keep_their_result_if_a_new_instance_follows_their_lost_marker() {
+    let mut run = lose_marker(4, true);
+    run.begin_transaction();
+    let later = run.write(1);
+    run.end_transaction(true);
+    // The instance has a new producer ID, so only the leader's check ends the old transaction.
+    run.pass(125);
+    for node in run.pair() {
+        assert!(run.shows(node, later) && run.shows(node, 2));
     }
 }
 

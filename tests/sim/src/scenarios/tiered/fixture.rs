@@ -48,6 +48,8 @@ pub(super) struct Fixture {
     pub(super) bucket: Rc<Bucket>,
     /// The producer of the open transaction.
     pub(super) transaction: Option<Producer>,
+    /// The same producer, with the epoch that the end of its last transaction has given it.
+    pub(super) next_transaction: Option<Producer>,
     rng: Rng,
 }
 
@@ -85,6 +87,7 @@ impl Fixture {
             cluster,
             bucket: Rc::new(Bucket::new(Conditions::default(), rng.fork())),
             transaction: None,
+            next_transaction: None,
             rng,
         };
         for node in fixture.cluster.ids() {
@@ -375,9 +378,14 @@ impl Fixture {
             producer_epoch: producer.epoch.0,
             committed,
         };
-        self.retry(|it| {
+        let response = self.retry(|it| {
             it.call(Some(coordinator()), &request)
                 .filter(|it| it.error_code == 0)
+        });
+        self.next_transaction = Some(Producer {
+            id: ProducerId(response.producer_id),
+            epoch: ProducerEpoch(response.producer_epoch),
+            base_sequence: Sequence::ZERO,
         });
     }
 

@@ -100,7 +100,7 @@ impl Run {
     /// The only voter is down, so the operator has to replace the metadata log.
     fn spoil_metadata(&self, node: NodeId) -> Checked {
         self.cluster.crash_all(Crash::Process);
-        self.cluster.spoil(node, Path::new(METADATA_LOG), 0);
+        self.cluster.spoil_metadata_head(node);
         self.cluster.start(node);
         self.expect_refusal(node, METADATA_LOG)?;
         self.cluster.empty_metadata(node);
