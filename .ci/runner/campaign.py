@@ -17,6 +17,10 @@ from .schedule import Runner, with_needs
 from .step import Outcome, Result, Step
 from .workspace import TOOLS, lock, open_runner
 
+# A round counts as hung if the campaign ends after this many times its usual duration.
+OVERDUE_FACTOR = 5
+OVERDUE_MINUTES_MIN = 10
+
 
 class Campaign:
     def __init__(self, runner: Runner, home: Path) -> None:
@@ -37,7 +41,10 @@ class Campaign:
                 continue
             result = self.run_round(job)
             spent[job.step.name] += result.seconds
-            if result.outcome is not Outcome.INTERRUPTED:
+            if result.outcome is Outcome.INTERRUPTED:
+                reason = f"a round was cut off after {result.seconds:.0f} s, and the next campaign repeats it"
+                self.note(job, replace(result, outcome=Outcome.PARTLY_SKIPPED, reasons=(reason,)))
+            else:
                 self.note(job, result)
             # Further rounds would most likely end in the same way.
             if result.outcome.is_failure or result.outcome is Outcome.SKIPPED:
@@ -50,6 +57,10 @@ class Campaign:
         self.runner.announce(f"{name}, round {number}: {command}")
         self.runner.run([replace(job.step, command=command)])
         result = self.runner.results[name]
+        # A round that hangs would otherwise be cut off by every short campaign, and never fail one.
+        is_overdue = result.seconds > 60 * max(OVERDUE_FACTOR * job.minutes, OVERDUE_MINUTES_MIN)
+        if result.outcome is Outcome.INTERRUPTED and self.runner.deadline and is_overdue:
+            result = replace(result, outcome=Outcome.TIMED_OUT)
         if result.outcome in (Outcome.INTERRUPTED, Outcome.NOT_RUN) or not result.seconds:
             return result
         attempts_left = job.attempts - 1 - number % job.attempts

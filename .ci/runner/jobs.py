@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from .step import Lane, Step
-from .tiers import IS_ROOT, Tier, as_root
+from .tiers import IS_ROOT, Tier
 from .workspace import RELEASES, ROOT
 
 # The seeds in one round of each kind of simulation, which take a few minutes.
@@ -38,7 +38,8 @@ LONG_SUITES = (
     "tests/cluster/many_topics.py",
     "tests/failover/run STOP",
     "tests/security/flood",
-    as_root("tests/memory/run"),
+    # Exit code 77 would end the other suites' rounds too.
+    "tests/memory/run" if IS_ROOT else "echo 'SKIPPED: tests/memory/run needs root'",
     ".ci/packages --from-git",
 )
 

@@ -14,6 +14,11 @@ from .step import Inputs, Outcome, Result, Step
 VARIABLES = tuple(
     "RIVERRUN CARGO RUST PROPTEST LOOM PERF_ CORPUS_ BENCHER_ KAFKA_ JAVA PYTHON NODES_ LD_ CC CFLAGS TMPDIR".split()
 )
+# A pass says nothing about a machine that refuses `io_uring_setup`, which is system call 425.
+MACHINE = (
+    "id -u; uname -rm; ulimit -l; "
+    "python3 -c 'import ctypes as c; print(c.CDLL(None).syscall(425, 1, c.create_string_buffer(120)) >= 0)'"
+)
 # A string literal that is the path of a page.
 PAGE = re.compile(rb"""["']([^"'\s]*\.md)["']""")
 # A search for all files with that extension, as in `cargo tidy`.
@@ -26,7 +31,7 @@ def key(step: Step, root: Path, environment: Mapping[str, str]) -> str | None:
         return None
     variables = {name: value for name, value in environment.items() if name.startswith(VARIABLES)}
     probe = subprocess.run(
-        ["bash", "-c", f"id -u; uname -rm; {step.inputs.probe}"],
+        ["bash", "-c", f"{MACHINE}; {step.inputs.probe}"],
         cwd=root,
         env=environment,
         stdin=subprocess.DEVNULL,

@@ -5,11 +5,13 @@ import os
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import unittest
 from collections.abc import Callable
 from contextlib import redirect_stdout
 from pathlib import Path
+from unittest import mock
 from unittest.mock import patch
 
 from . import process
@@ -209,8 +211,26 @@ class Campaigns(Scratch):
     def test_a_round_that_the_time_limit_ends_does_not_count(self) -> None:
         job = Job(Step("job", ""), lambda _: "sleep 600", 0)
         campaign = self.campaign(job, 0.2)
-        self.assertRegex(campaign.report([job]), r"job +skipped +0 .* no time")
+        self.assertRegex(campaign.report([job]), r"job +(partly skipped +0 .* cut off|skipped +0 .* no time)")
         self.assertFalse(campaign.has_failed())
+
+    def test_a_round_that_is_long_overdue_at_the_time_limit_is_a_violation(self) -> None:
+        job = Job(Step("job", ""), lambda _: "touch started; sleep 600", 0)
+        runner = self.runner()
+        runner.deadline = time.monotonic() + SECONDS_MAX
+        campaign = Campaign(runner, self.root / "campaign")
+
+        def end_soon() -> None:
+            wait_for((self.root / "started").exists)
+            runner.deadline = time.monotonic()
+
+        ending = threading.Thread(target=end_soon)
+        ending.start()
+        with mock.patch("runner.campaign.OVERDUE_MINUTES_MIN", 0):
+            campaign.run([job], [])
+        ending.join()
+        self.assertRegex(campaign.report([job]), r"job +timed out +1 ")
+        self.assertTrue(campaign.has_failed())
 
     def test_a_search_ends_at_its_first_success_and_fails_only_after_its_last_attempt(self) -> None:
         job = Job(Step("job", ""), lambda number: f"echo {number} >>numbers; [ {number} = 1 ]", 0, attempts=3)

@@ -89,7 +89,7 @@ class Tier:
             # This is the README's command.
             rust("test", ".ci/test", environment=self.seeds),
             rust("test_tools", f".ci/test --profile dev {tools}", needs=("build_programs",), environment=self.seeds),
-            rust("threads", threads, ".ci/threads"),
+            rust("threads", threads, ".ci/threads", environment=self.seeds),
             rust("features", ".ci/features", ".ci/features", needs=BUILDS),
         ]
         if named_targets():
@@ -137,7 +137,8 @@ class Tier:
         kubernetes = "tests/kubernetes tests/cluster packaging/helm packaging/container bench/job.yaml"
         rolled = f".ci/roll .ci/earlier tests/cluster tests/exactly_once tests/tools {CLIENTS}"
         tools = "tests/tools/run --quick && tests/tools/run --nodes 3 --only moved"
-        neighbours = "bench/neighbours --scale 0.1 --seconds 12 --pairs 1 || [ $? = 3 ]"
+        invalid = "{ [ $? = 3 ] && echo 'SKIPPED: the measurement was not valid'; }"
+        neighbours = f"bench/neighbours --scale 0.1 --seconds 12 --pairs 1 || {invalid}"
         # In a cluster, deleting a topic raises the leader epoch of new partitions, which Kafka does not do. Deletions
         # are therefore compared apart from the responses that contain epochs.
         deletions = (
@@ -200,8 +201,9 @@ class Tier:
         sources: tuple[str, ...] = (),
     ) -> Step:
         """Returns a black-box step, which reads the programs and its scripts but not the source code."""
-        folder = GIVEN_PROGRAMS or (TARGET / "dist" if self.is_full else DEV_PROGRAMS)
-        build = () if GIVEN_PROGRAMS else ("build_dist" if self.is_full else "build_programs",)
+        given = GIVEN_PROGRAMS if self.is_full else None
+        folder = given or (TARGET / "dist" if self.is_full else DEV_PROGRAMS)
+        build = () if given else ("build_dist" if self.is_full else "build_programs",)
         node, bench, perf = (str(folder / it) for it in ("riverrun", "riverrun-bench", "riverrun-perf"))
         inputs = Inputs((SUITE_SOURCES, scripts, *sources), (node, bench, perf, *paths), SUITE_VERSIONS)
         environment = {"RIVERRUN": node, "RIVERRUN_BENCH": bench}
