@@ -133,7 +133,7 @@ runtime::both_backends!(shutdown_does_not_wait_for_the_mute, |_dir| async move {
     let grace_period = runtime::testing::time_limit(Duration::from_secs(10));
     let begun = runtime::now();
     within(host.server.shutdown(grace_period)).await;
-    assert!(runtime::now().since(begun) < grace_period);
+    assert!(runtime::now().since(begun) < grace_period.min(forever / 2));
     assert_eq!(client.response().await.0, 1);
     client.assert_closed().await;
     assert_eq!(host.ends(1).await, [Ok(())]);

@@ -185,7 +185,8 @@ fn a_long_computation_that_yields_does_not_block_io() {
         let read = spawn(Queue::Latency, {
             let done = Rc::clone(&done);
             async move {
-                for _ in 0..10 {
+                // So many reads miss the deadline if the busy shard looks for them only once a second.
+                for _ in 0..500 {
                     file.read_at(0, 4096).await.unwrap();
                 }
                 done.set(true);
