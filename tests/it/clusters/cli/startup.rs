@@ -14,7 +14,7 @@ fn dev_reports_when_its_topics_exist_and_ends_with_its_parent() {
         let mut parent = Node::ephemeral(scratch.path())
             .cores(1)
             .args(&["--apply", "tests/fixtures/kafka.toml"])
-            .args(&Vec::from_iter(options.split_whitespace()))
+            .args(&options.split_whitespace().collect::<Vec<_>>())
             .under(&["sh", "-c", "\"$0\" \"$@\" & wait"])
             .spawn();
         let ready: Value = serde_json::from_str(&parent.output().await_next()).unwrap();
