@@ -79,7 +79,7 @@ impl Registration {
     }
 }
 
-/// What a standalone node needs to skip the counters that undone changes may have handed out.
+/// The inputs with which a standalone node skips counters that undone changes may have issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standalone {
     pub random: u32,
