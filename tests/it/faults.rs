@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use crate::support::admin::get;
 use crate::support::process::{output_with_input, under};
-use crate::support::{Node, Scratch, riverrun, such_that, wait_for, wait_for_quick};
+use crate::support::wait::wait_for_quick;
+use crate::support::{Node, Scratch, riverrun, such_that, wait_for};
 
 const INPUT: &[u8] = b"record\n";
 

@@ -9,7 +9,8 @@ use std::time::Duration;
 use crate::support::cli::{Fixture, error_line, stderr};
 use crate::support::messages::message_lines;
 use crate::support::process::{signal, wait_for_exit};
-use crate::support::{Node, Port, Scratch, riverrun, wait_for, wait_for_quick};
+use crate::support::wait::wait_for_quick;
+use crate::support::{Node, Port, Scratch, riverrun, wait_for};
 
 /// Returns an address on which nothing listens while its port is reserved. The port of a client's
 /// socket would not do, because a command could get the same one and connect to itself.

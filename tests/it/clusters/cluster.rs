@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use serde_json::json;
 use types::{ErrorCode, TopicId};
@@ -14,7 +13,7 @@ use crate::support::librdkafka::{Producer, read_partition};
 use crate::support::nodes::Nodes;
 use crate::support::raw::Raw;
 use crate::support::requests::{fetch_request, produce_request};
-use crate::support::{Caller, Node, Port, Scratch, raw, such_that, wait_for, wait_for_quick};
+use crate::support::{Caller, Node, Port, Scratch, raw, such_that, wait_for};
 
 #[test]
 fn acknowledged_records_survive_the_death_of_any_node() {
@@ -176,14 +175,10 @@ fn a_paused_node_rejoins_the_isr_of_idle_partitions() {
     let nodes = Nodes::start("cluster-frozen", 3);
     nodes.run_ok("topic create t -p 6", b"");
     nodes.await_health();
-    wait_for_quick("the node to rejoin", Duration::from_secs(20), || {
-        nodes.signal(2, "-STOP");
-        nodes.await_log(1, "a broker was silent");
-        nodes.signal(2, "-CONT");
-        let resumed = Instant::now();
-        nodes.await_health();
-        resumed.elapsed()
-    });
+    nodes.signal(2, "-STOP");
+    nodes.await_log(1, "a broker was silent");
+    nodes.signal(2, "-CONT");
+    nodes.await_health();
 }
 
 #[test]

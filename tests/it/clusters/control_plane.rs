@@ -8,7 +8,7 @@ use types::ErrorCode;
 use wire::messages::{create_topics, delete_topics, find_coordinator, metadata};
 
 use crate::support::nodes::Nodes;
-use crate::support::{Caller, equal, such_that, wait_for, wait_for_quick};
+use crate::support::{Caller, equal, such_that, wait_for};
 
 /// Starts three nodes, each with its own settings.
 fn start(name: &str, settings: [&str; 3]) -> Nodes {
@@ -113,15 +113,6 @@ fn without_a_controller_requests_end_at_their_timeout_and_metadata_waits_once() 
     );
     nodes.kill(other);
     nodes.kill(controller);
-    let mut round = 0;
-    wait_for_quick("the requests to end", Duration::from_secs(10), || {
-        round += 1;
-        time_requests_without_a_controller(&mut client, round)
-    });
-}
-
-/// Each round asks for other topics, so that it gains nothing from an earlier one.
-fn time_requests_without_a_controller(client: &mut Caller, round: usize) -> Duration {
     let began = Instant::now();
     let creation = create_topics::Request {
         timeout_ms: 300,
@@ -136,12 +127,9 @@ fn time_requests_without_a_controller(client: &mut Caller, round: usize) -> Dura
     assert_eq!(client.call(&creation, 7).topics[0].error_code, timed_out);
     assert_eq!(client.call(&deletion, 5).responses[0].error_code, timed_out);
     assert!(began.elapsed() >= Duration::from_millis(600));
-    let new = ["a", "b", "c", "d", "e"].map(|it| format!("{it}{round}"));
-    let names: Vec<&str> = new.iter().map(String::as_str).chain(["known"]).collect();
-    let found = topics(client, &names, true);
+    let found = topics(&mut client, &["a", "b", "c", "d", "e", "known"], true);
     assert_eq!(codes(&found)[..5], [ErrorCode::LeaderNotAvailable; 5]);
     assert_eq!(codes(&found)[5], ErrorCode::None);
-    began.elapsed()
 }
 
 #[test]

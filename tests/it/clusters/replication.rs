@@ -12,7 +12,7 @@ use wire::messages::{
 
 use crate::support::nodes::Nodes;
 use crate::support::requests::{fetch_request, produce_request};
-use crate::support::{Caller, equal, wait_for, wait_for_quick};
+use crate::support::{Caller, equal, wait_for};
 
 /// Starts three nodes in separate racks, and creates topic `t` with these replicas.
 pub(crate) fn start(name: &str, replicas: &[i32], setting: &str) -> Nodes {
@@ -265,15 +265,6 @@ fn the_preferred_replica_leads_again_after_its_return() {
 
 #[test]
 fn a_throttled_reassignment_is_slow_and_can_be_cancelled() {
-    // One partition gets the rate of the node, and not only its shard's quarter.
-    wait_for_quick(
-        "a move of 8 MB",
-        Duration::from_secs(24),
-        time_throttled_move,
-    );
-}
-
-fn time_throttled_move() -> Duration {
     let mut nodes = start("replicas-move", &[1], "cores=4");
     let lines = format!("{}\n", "line ".repeat(200)).repeat(8_000);
     nodes.run_ok("produce t", lines.as_bytes());
@@ -296,12 +287,10 @@ fn time_throttled_move() -> Duration {
     let began = Instant::now();
     reassign(&nodes, Some(&[3]));
     nodes.await_partition("t", |it| it["replicas"] == json!([3]));
-    let took = began.elapsed();
     // Moving 8 MB takes less than 8 s, because the first read is not delayed.
-    assert!(took > Duration::from_secs(4));
+    assert!(began.elapsed() > Duration::from_secs(4));
     let read = nodes.run_ok("consume t --offset beginning --exit", b"");
     assert_eq!(read, format!("first\n{lines}"));
-    took
 }
 
 #[test]

@@ -28,4 +28,4 @@ pub(crate) use node::{Node, NodeBuilder};
 pub(crate) use port::Port;
 pub(crate) use process::riverrun;
 pub(crate) use scratch::Scratch;
-pub(crate) use wait::{DEADLINE, equal, such_that, wait_for, wait_for_quick};
+pub(crate) use wait::{DEADLINE, equal, such_that, wait_for};
