@@ -33,7 +33,7 @@ PACKAGED = "packaging docs *.md bench/workloads *Cargo.toml Cargo.lock .ci/debia
 # These steps call Cargo in one lane, so that none replaces the node under another. The steps that call it in another
 # lane follow them, also because Clippy and rustdoc lock the build directory for minutes.
 BUILDS = ("build", "build_programs")
-CARGO_STEPS = (*BUILDS, "features", "test", "test_clusters", "test_tools", "threads", "filesystem_tests")
+CARGO_STEPS = (*BUILDS, "features", "test", "test_named", "test_ignored", "test_tools", "threads", "filesystem_tests")
 THREADS = {"RIVERRUN_IO_BACKEND": "threads"}
 IS_ROOT = os.geteuid() == 0
 
@@ -85,16 +85,16 @@ class Tier:
     def tests(self) -> list[Step]:
         tools = selection([name for name in other_packages() if name != "sim"])
         threads = f".ci/threads --full {named_targets()}" if self.is_full else ".ci/threads"
+        named = f".ci/test --profile dev {named_targets()}"
         steps = [
             # This is the README's command.
             rust("test", ".ci/test", environment=self.seeds),
+            rust("test_ignored", ".ci/test --tests -- --ignored", environment=self.seeds),
+            rust("test_named", named, needs=("build_programs",), environment=self.seeds),
             rust("test_tools", f".ci/test --profile dev {tools}", needs=("build_programs",), environment=self.seeds),
             rust("threads", threads, ".ci/threads", environment=self.seeds),
             rust("features", ".ci/features", ".ci/features", needs=BUILDS),
         ]
-        if named_targets():
-            clusters = f".ci/test --profile dev {named_targets()}"
-            steps.insert(1, rust("test_clusters", clusters, needs=("build_programs",), environment=self.seeds))
         if self.is_full:
             scripts = ".ci/filesystems tests/launcher"
             steps.append(rust("filesystem_tests", ".ci/filesystems storage", scripts, environment=self.seeds))

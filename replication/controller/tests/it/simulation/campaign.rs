@@ -15,6 +15,7 @@ fn run(seed: u64) -> World {
 }
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn no_run_violates_an_invariant() {
     let mut committed = 0;
     for seed in SEEDS {
@@ -60,6 +61,7 @@ mod mutants {
     }
 
     #[test]
+    #[ignore = "it runs many seeds, so it belongs to the gate"]
     fn every_mutant_is_detected() {
         let mutants = Mutant::ALL.iter().copied();
         mutants

@@ -124,6 +124,7 @@ fn run(seed: u64) -> Counts {
 }
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn no_run_violates_an_invariant() {
     let all: Vec<Counts> = SEEDS.map(run).collect();
     let sum = |count: fn(&Counts) -> u64| all.iter().map(count).sum::<u64>();
@@ -161,6 +162,7 @@ mod mutants {
     ];
 
     #[test]
+    #[ignore = "it runs many seeds, so it belongs to the gate"]
     fn every_mutant_is_detected() {
         for &mutant in Mutant::ALL.iter().filter(|it| !DIRECTED_ONLY.contains(it)) {
             // The chosen mutant is thread-local, so other tests are not affected.

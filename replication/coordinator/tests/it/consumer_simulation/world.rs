@@ -519,6 +519,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn no_run_violates_an_invariant() {
     let count = if std::env::var_os("RIVERRUN_FULL").is_some() {
         2_000

@@ -3,6 +3,7 @@
 use super::world::run;
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn no_run_violates_a_guarantee() {
     let is_full = std::env::var_os("RIVERRUN_FULL").is_some();
     let seeds = 0..if is_full { 2_000 } else { 100 };
@@ -44,11 +45,13 @@ pub(super) mod mutants {
     }
 
     #[test]
+    #[ignore = "it runs many seeds, so it belongs to the gate"]
     fn every_mutant_of_the_leader_is_caught() {
         assert_caught(share::mutants::Mutant::ALL, share::mutants::choose);
     }
 
     #[test]
+    #[ignore = "it runs many seeds, so it belongs to the gate"]
     fn every_mutant_of_the_coordinator_is_caught() {
         assert_caught(&SHARE_MUTANTS, coordinator::mutants::choose);
     }

@@ -5,6 +5,7 @@ use crate::simulation::run::SimRun;
 const SEEDS: std::ops::Range<u64> = 0..100;
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn no_run_violates_an_invariant() {
     let mut synced = 0;
     for seed in SEEDS {
@@ -53,6 +54,7 @@ mod mutants {
     }
 
     #[test]
+    #[ignore = "it runs many seeds, so it belongs to the gate"]
     fn every_mutant_is_caught() {
         let others = Mutant::ALL.iter().filter(|it| !SHARE_MUTANTS.contains(it));
         others.copied().for_each(assert_caught);

@@ -30,16 +30,19 @@ fn assert_busy(total: &Invariants, seeds: u64) {
 }
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn three_voters_uphold_all_invariants() {
     assert_busy(&simulate(0..150, 3), 150);
 }
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn five_voters_uphold_all_invariants() {
     assert_busy(&simulate(0..80, 5), 80);
 }
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn a_quorum_growing_from_one_voter_upholds_all_invariants() {
     assert_busy(&simulate(0..100, 1), 100);
 }
@@ -88,6 +91,7 @@ mod mutants {
     }
 
     #[test]
+    #[ignore = "it runs many seeds, so it belongs to the gate"]
     fn every_mutant_is_detected() {
         let all = Mutant::ALL.iter().copied();
         all.filter(|it| !CLUSTER_ONLY.contains(it))

@@ -62,16 +62,19 @@ fn run_all(seeds: Range<u64>, kind: Kind) {
 }
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn no_run_violates_an_invariant() {
     run_all(0..400, SYNCED);
 }
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn no_run_violates_an_invariant_with_durability_os() {
     run_all(0..400, WRITTEN);
 }
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn no_run_violates_an_invariant_with_five_replicas() {
     for kind in [SYNCED, WRITTEN] {
         let replicas = 5;
@@ -80,6 +83,7 @@ fn no_run_violates_an_invariant_with_five_replicas() {
 }
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn no_run_violates_an_invariant_when_high_watermarks_are_sent_alone() {
     for mut kind in [SYNCED, WRITTEN] {
         kind.keeps_fetches = true;
@@ -88,11 +92,13 @@ fn no_run_violates_an_invariant_when_high_watermarks_are_sent_alone() {
 }
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn no_run_violates_an_invariant_with_false_gaps_and_reused_epochs() {
     run_all(0..100, ALTERED);
 }
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn no_run_violates_an_invariant_with_streams() {
     run_all(0..200, STREAMED);
     for mut kind in [WRITTEN, ALTERED] {

@@ -120,6 +120,7 @@ fn cluster_detector(mutant: ClusterMutant) -> Detector {
 }
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn every_mutant_of_leaders_and_followers_is_caught() {
     for &mutant in Mutant::ALL {
         // The mutant is thread-local, so other tests are unaffected.
@@ -131,6 +132,7 @@ fn every_mutant_of_leaders_and_followers_is_caught() {
 }
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn every_mutant_of_the_cluster_is_caught() {
     for &mutant in ClusterMutant::ALL {
         cluster_mutants::choose(Some(mutant));
