@@ -41,6 +41,7 @@ impl Run {
             .nodes()
             .map(|(_, it)| it.host.copy_disk())
             .collect();
+        let backed_up_at = self.simulation().now();
         let lost_tier = self.run_lost_history(revision)?;
         self.begin_loss()?;
         self.cluster.crash_all(Crash::Process);
@@ -52,7 +53,13 @@ impl Run {
         let earlier: Vec<_> =
             (self.cluster.ids().into_iter().map(|it| self.copies_of(it))).collect();
         if self.rng.percent(70) {
+            // Only a clock that is restored too lets both histories use the same epochs.
+            let age = self.simulation().now().since(backed_up_at);
+            let age_ms = i64::try_from(age.as_millis()).expect("a run is short");
+            let back_ms = self.rng.clone().fork().pick(&[0, age_ms, age_ms]);
+            self.step_clocks(-back_ms);
             self.serve_without_recovery()?;
+            self.step_clocks(back_ms);
         }
         self.recover()?;
         let mut adopted = Vec::new();
@@ -78,10 +85,16 @@ impl Run {
         Ok(())
     }
 
+    fn step_clocks(&self, by_ms: i64) {
+        for (_, broker) in self.cluster.nodes() {
+            broker.host.step_wall_clock(by_ms);
+        }
+    }
+
     /// Goes on until the claim exposes a backup at `revision`. Returns a tier that it lacks.
     fn run_lost_history(&mut self, revision: u64) -> Checked<TierName> {
         if self.rng.percent(70) {
-            // The backups begin with a restart too, so both histories use the same epochs.
+            // The backups begin with a restart too, so both histories can use the same epochs.
             self.cluster.crash_all(Crash::Process);
             self.heal()?;
         }

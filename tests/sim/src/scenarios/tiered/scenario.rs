@@ -32,10 +32,8 @@ impl Run {
         let plan = self.state.plan;
         self.cluster.trace(&format!("{plan:?}"));
         self.begin()?;
-        self.plant_object(TierName {
-            id: TierId(1 << 62),
-            topic: TopicId([7; 16]),
-        });
+        let (id, topic) = (self.unknown_tier_id(), TopicId([7; 16]));
+        self.plant_object(TierName { id, topic });
         for _ in 0..self.rng.between(2, 5) {
             self.wait(0, 1_500)?;
             match self.rng.index(13) {
@@ -86,6 +84,14 @@ impl Run {
             let has_head = |index| run.state.tier(index).is_some_and(|it| it.head.is_some());
             PARTITIONS.into_iter().all(has_head)
         })
+    }
+
+    /// After a restore by a release up to 0.7.0, the metadata may have used a lost tier's ID again.
+    fn unknown_tier_id(&self) -> TierId {
+        let image = self.state.image.borrow();
+        let topic = image.topics().next().expect("the topic was created");
+        let used = topic.partitions[0].replicas[0].incarnation;
+        TierId(self.rng.clone().fork().pick(&[used.0, 1 << 62]))
     }
 
     /// Adds an object of a tier that the metadata does not know.

@@ -163,7 +163,8 @@ impl Combined {
         let mut nodes = self.state.source.replicas(&key);
         nodes.sort_by_key(|&it| Some(it) != leader);
         let commits = self.rng.percent(50);
-        let Some(first) = self.transact(commits, Some(nodes[1]))? else {
+        let mut writer = self.new_instance()?;
+        let Some(first) = self.transact(&mut writer, commits, Some(nodes[1]))? else {
             return Ok(());
         };
         let is_tiered = self.until(Duration::from_secs(5), |_| {
@@ -178,7 +179,11 @@ impl Combined {
             self.start_copier(0);
         }
         if self.rng.percent(80) {
-            self.transact(!commits, None)?;
+            // A new instance gets another producer ID, because its coordinator has restarted.
+            if self.rng.clone().fork().percent(30) {
+                writer = self.new_instance()?;
+            }
+            self.transact(&mut writer, !commits, None)?;
         }
         self.wait(0, 1_000)?;
         let contents = self.compare_replicas(Side::Source, &key)?;
@@ -198,23 +203,29 @@ impl Combined {
         Ok(())
     }
 
-    /// Writes a transaction, during which `victim` is killed, and usually the copier. Returns its
-    /// first offset if its result is certain.
-    fn transact(&mut self, commits: bool, victim: Option<NodeId>) -> Checked<Option<i64>> {
-        let key = watched();
-        let mut writer = Writer::new(
-            self.caller(Side::Source),
-            Kind::Transactional("large"),
-            None,
-        );
-        writer.is_large = victim.is_some();
-        let copied = self.rng.index(TRANSACTION_LENGTH);
-        let mirrored = self.rng.index(TRANSACTION_LENGTH + 1);
-        self.finish("a transaction", async {
+    fn new_instance(&mut self) -> Checked<Writer> {
+        let kind = Kind::Transactional("large");
+        let mut writer = Writer::new(self.caller(Side::Source), kind, None);
+        self.finish("an initialization", async {
             while writer.initialize().await.is_none() {
                 runtime::sleep(RETRY_PAUSE).await;
             }
         })?;
+        Ok(writer)
+    }
+
+    /// Writes a transaction, during which `victim` is killed, and usually the copier. Returns its
+    /// first offset if its result is certain.
+    fn transact(
+        &mut self,
+        writer: &mut Writer,
+        commits: bool,
+        victim: Option<NodeId>,
+    ) -> Checked<Option<i64>> {
+        let key = watched();
+        writer.is_large = victim.is_some();
+        let copied = self.rng.index(TRANSACTION_LENGTH);
+        let mirrored = self.rng.index(TRANSACTION_LENGTH + 1);
         let transaction = writer.next_transaction();
         let mut first = None;
         for index in 0..TRANSACTION_LENGTH {
