@@ -34,6 +34,7 @@ PACKAGED = "packaging docs *.md bench/workloads *Cargo.toml Cargo.lock .ci/debia
 # lane follow them, also because Clippy and rustdoc lock the build directory for minutes.
 BUILDS = ("build", "build_programs")
 CARGO_STEPS = (*BUILDS, "features", "test", "test_named", "test_ignored", "test_tools", "threads", "filesystem_tests")
+EVERY_TEST = "-- --include-ignored"
 THREADS = {"RIVERRUN_IO_BACKEND": "threads"}
 IS_ROOT = os.geteuid() == 0
 
@@ -85,13 +86,14 @@ class Tier:
     def tests(self) -> list[Step]:
         tools = selection([name for name in other_packages() if name != "sim"])
         threads = f".ci/threads --full {named_targets()}" if self.is_full else ".ci/threads"
-        named = f".ci/test --profile dev {named_targets()}"
+        named = f".ci/test --profile dev {named_targets()} {EVERY_TEST}"
+        others = f".ci/test --profile dev {tools} {EVERY_TEST}"
         steps = [
             # This is the README's command.
             rust("test", ".ci/test", environment=self.seeds),
             rust("test_ignored", ".ci/test --tests -- --ignored", environment=self.seeds),
             rust("test_named", named, needs=("build_programs",), environment=self.seeds),
-            rust("test_tools", f".ci/test --profile dev {tools}", needs=("build_programs",), environment=self.seeds),
+            rust("test_tools", others, needs=("build_programs",), environment=self.seeds),
             rust("threads", threads, ".ci/threads", environment=self.seeds),
             rust("features", ".ci/features", ".ci/features", needs=BUILDS),
         ]
@@ -101,7 +103,7 @@ class Tier:
         return steps
 
     def simulations(self) -> list[Step]:
-        tests = f".ci/test --profile {'sim' if self.is_full else 'dev'} --package sim"
+        tests = f".ci/test --profile {'sim' if self.is_full else 'dev'} --package sim {EVERY_TEST}"
         clippy = "cargo clippy --quiet --locked"
         # Beside `--all-targets`, Cargo ignores the named targets.
         lints = " && ".join(
@@ -284,8 +286,8 @@ def also(inputs: Inputs, scripts: str) -> Inputs:
 
 
 def sleeping(step: Step) -> Step:
-    """Moves a step to the second waiting lane. It follows `test`, which keeps every core busy."""
-    return replace(step, lane=Lane.SLEEP, after=("test",))
+    """Moves a step to the second waiting lane. It follows the tests that keep every core busy."""
+    return replace(step, lane=Lane.SLEEP, after=("test", "test_ignored"))
 
 
 def as_root(command: str) -> str:

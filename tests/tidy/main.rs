@@ -297,7 +297,11 @@ fn test_names(text: &str) -> impl Iterator<Item = &str> {
     let markers = ["#[test]", "both_backends!("].into_iter();
     let tests = markers.flat_map(move |it| text.split(it).skip(1));
     tests.filter_map(|it| {
-        it.trim_start()
+        let it = it.trim_start();
+        let ignored = it
+            .strip_prefix("#[ignore")
+            .and_then(|it| it.split_once(']'));
+        (ignored.map_or(it, |it| it.1).trim_start())
             .trim_start_matches("fn ")
             .split(['(', ','])
             .next()

@@ -4,7 +4,7 @@
 //!
 //! `invariants` has the checks that run after every request. The main guarantee is that every
 //! committed record is in the log of every later leader. Mutants verify that the checks can fail:
-//! `cargo test -p riverrun-controller mutants`.
+//! `cargo test -p riverrun-controller mutants -- --include-ignored`.
 
 mod admin;
 mod campaign;

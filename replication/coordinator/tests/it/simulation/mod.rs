@@ -3,7 +3,8 @@
 //! replays its log.
 //!
 //! The seed is enough to reproduce a failure. `invariants` lists the properties that are checked.
-//! Mutants show that the checks can fail: `cargo test -p riverrun-coordinator mutants`.
+//! Mutants show that the checks can fail:
+//! `cargo test -p riverrun-coordinator mutants -- --include-ignored`.
 
 mod campaign;
 mod invariants;

@@ -4,7 +4,8 @@
 //! The simulated brokers drive this crate's state machines as the real broker does. The simulated
 //! controller follows the rules of the real one. It never fails, but its messages can be lost. The
 //! seed is enough to reproduce a failure. Mutants of this crate and of the simulated cluster show
-//! that the checks can fail: `cargo test -p riverrun-replica mutants`.
+//! that the checks can fail:
+//! `cargo test -p riverrun-replica mutants -- --include-ignored`.
 
 mod broker;
 mod campaign;

@@ -20,20 +20,24 @@ use crate::harness::settings::FIRST_DIRECTORY;
 use crate::rng::Rng;
 
 impl Run {
-    /// Starts three nodes, of which the third is the only voter.
+    /// Starts three voters.
     fn with_defaults(shards: u16) -> Checked<Self> {
         let rng = Rng::new(1);
         let mut cluster = Cluster::with_seed(1, 3, &rng);
         cluster.has_many_shards = false;
         cluster.use_latest_version();
         for (id, node) in cluster.nodes() {
-            let mut settings = cluster.membership(id, &[NodeId(3)]);
+            let mut settings = cluster.membership(id, &cluster.ids());
             settings.push(format!("data.dir={FIRST_DIRECTORY}"));
             node.configure(NodeConfig::parse("", &settings).unwrap());
             node.start(shards);
         }
         let cluster = Rc::new(cluster);
         let run = Self { cluster, rng };
+        run.expect("not all nodes become voters", |run| {
+            let mut controllers = run.cluster.nodes().map(|(_, it)| it.controller());
+            controllers.all(|it| it.is_some_and(|it| it.status().voters.len() == 3))
+        })?;
         run.heal()?;
         Ok(run)
     }
@@ -75,6 +79,7 @@ fn a_paused_node_rejoins_the_isr_of_idle_partitions_within_seconds() -> Checked 
 fn without_a_controller_requests_end_at_their_timeout_and_metadata_waits_once() -> Checked {
     let run = Run::with_defaults(1)?;
     run.create(TOPIC, &[1])?;
+    run.cluster.crash(NodeId(2), Crash::Process);
     run.cluster.crash(NodeId(3), Crash::Process);
     let timeout = Duration::from_millis(300);
     let assert_timed_out = |code: i16, took: Duration| {
@@ -142,6 +147,11 @@ fn a_throttled_move_gets_the_rate_of_the_node_and_not_only_that_of_its_shard() -
     let (topic, brokers) = (ConfigResource::Topic(TOPIC.into()), ConfigResource::Brokers);
     run.set_config(&topic, "leader.replication.throttled.replicas", "*");
     run.set_config(&brokers, "leader.replication.throttled.rate", "1000000");
+    let mut cancellation = move_to(&[3]);
+    run.call(1, &cancellation);
+    cancellation.topics[0].partitions[0].replicas = None;
+    run.call(1, &cancellation);
+    run.expect("the move goes on", |it| it.replica(3).is_none())?;
     let began = run.simulation().now();
     run.call(1, &move_to(&[2]));
     run.expect("the move does not end", |it| it.replica(1).is_none())?;

@@ -179,11 +179,12 @@ impl Combined {
             self.start_copier(0);
         }
         if self.rng.percent(80) {
-            // A new instance gets another producer ID, because its coordinator has restarted.
-            if self.rng.clone().fork().percent(30) {
+            // Only the running instance keeps its producer ID, but it may have been fenced.
+            let is_running = !self.rng.clone().fork().percent(30);
+            if !is_running || self.transact(&mut writer, !commits, None)?.is_none() {
                 writer = self.new_instance()?;
+                self.transact(&mut writer, !commits, None)?;
             }
-            self.transact(&mut writer, !commits, None)?;
         }
         self.wait(0, 1_000)?;
         let contents = self.compare_replicas(Side::Source, &key)?;
