@@ -23,9 +23,12 @@ HERE = Path(__file__).resolve().parent
 FRANZ_GO_MESSAGE = re.compile(r"(?:_test\.go:\d+|testConsumer sendErr group=\w+): (.*)|^(panic: .*)", re.MULTILINE)
 # What franz-go's tests log without failing.
 FRANZ_GO_NOTE = re.compile(r"deleting |unable to delete |FAILED TESTING -- |pre-KIP-1251 |\S+ completed in ")
-# franz-go reports this if it joins a group just as the broker dies. It would join again, but its test gives up.
+# franz-go reports this if it joins a group just as the broker dies, or if 20 heartbeats fail before the broker is back.
+# It would go on, but its test gives up.
 FRANZ_GO_LOST_BROKER = re.compile(
-    r"poll got unexpected errs: \[\{ 0 unable to join group session: (unable to dial|broker closed the connection)"
+    r"poll got unexpected errs: \[\{ 0 unable to join group session: "
+    r"(consumer group \w+ heartbeat has been failing for \d+ consecutive attempts, still retrying: )?"
+    r"(unable to dial|broker closed the connection)"
 )
 FRANZ_GO_ATTEMPTS = 3
 
@@ -222,22 +225,22 @@ def group_protocols(kafka, nodes, tools):
         group = Group(bench, "range", session_ms=20_000)
         for client in clients:
             group.join(client.name)
-        await_balance(group)
+        await_balance(nodes, group)
         group.wave()
         for assignor, kind in (("broker", "consumer"), ("range", "classic")):
             for member in list(group.members):
                 group.leave(member)
                 group.join(member.driver.client.name, assignor=assignor)
-                await_balance(group)
+                await_balance(nodes, group)
                 group.wave()
             (listed,) = json.loads(nodes.run_ok("group", "list", "-o", "json"))
             expect(listed["type"].lower() == kind, f"the group is not of the type {kind}: {listed}")
             if kind == "consumer":
-                print(f"  a moving partition was idle for at most {handover_seconds(group):.3f} s", flush=True)
+                print(f"  a moving partition was idle for at most {handover_seconds(nodes, group):.3f} s", flush=True)
                 # librdkafka reports a new partition before its OffsetFetch, which fails if the coordinator changes.
                 group.wave()
             nodes.crash()
-            await_balance(group)
+            await_balance(nodes, group)
             group.wave()
         group.close()
         group.check()
@@ -245,25 +248,31 @@ def group_protocols(kafka, nodes, tools):
         bench.stop()
 
 
-def await_balance(group):
+def await_balance(nodes, group):
     """Waits until no partition has to move, because one that moved before a commit would be read again."""
 
     def is_balanced():
         counts = [len(member.owned) for member in group.members]
         return group.is_stable() and max(counts) - min(counts) <= 1
 
+    def is_settled():
+        return [it["state"] for it in json.loads(nodes.run("group", "list", "-o", "json").stdout or "[]")] == ["Stable"]
+
     group.until(is_balanced, "the members have equal shares")
+    # A classic member learns of a new member only with its next heartbeat, and then gives up all its partitions.
+    until(is_settled, "the coordinator calls the group stable")
+    group.until(is_balanced, "the members still have equal shares")
 
 
-def handover_seconds(group):
+def handover_seconds(nodes, group):
     """Adds a member and removes it again. Returns the longest time for which a partition that it got had no owner."""
     others, joined = list(group.members), group.join("franz-go", assignor="broker")
-    await_balance(group)
+    await_balance(nodes, group)
     gained = {partition: start for partition, start, _ in ownership_intervals(joined)}
     losses = [(partition, end) for other in others for partition, _, end in ownership_intervals(other)]
     idle = [at - max(end for lost, end in losses if lost == moved and end <= at) for moved, at in gained.items()]
     group.leave(joined)
-    await_balance(group)
+    await_balance(nodes, group)
     return max(idle) / 1e6
 
 

@@ -21,7 +21,9 @@ def check_records(sent, members, once):
     expect(not foreign, f"consumed but never written like this: {foreign[:3]}")
     expect(not lost, f"written but never consumed: {lost[:3]}")
     twice = sorted(one for one, count in consumed.items() if count > 1)
-    expect(not (once and twice), f"{len(twice)} records consumed more than once: {twice[:3]}")
+    if once and twice:
+        readers = [f"{it}: {it.records.count(twice[0])} times" for it in members if twice[0] in it.records]
+        expect(False, f"{len(twice)} records consumed more than once: {twice[:3]}; the first by {readers}")
 
 
 def check_owners(members):
