@@ -22,6 +22,12 @@ pub fn busy_time() -> Duration {
     dispatch!(busy_time())
 }
 
+/// Returns the total time for which the shard's thread was ready to run, but had to wait for a CPU. It is zero
+/// if the kernel does not tell. This reads a file, so call it only after something was slow.
+pub fn cpu_wait_time() -> Duration {
+    dispatch!(cpu_wait_time())
+}
+
 /// Reads the wall clock, which may jump forward or backward.
 pub fn wall_clock() -> TimestampMs {
     dispatch!(wall_clock())

@@ -14,7 +14,7 @@
 //! | `offload`, `in_background` | `async fn<T: Send + 'static>(impl FnOnce() -> T + Send + 'static) -> T` |
 //! | `BackgroundThreads`, `Wakeup` | Like the public types. |
 //! | `now`, `coarse_now` | `fn() -> Monotonic` |
-//! | `busy_time` | `fn() -> Duration` |
+//! | `busy_time`, `cpu_wait_time` | `fn() -> Duration` |
 //! | `wall_clock` | `fn() -> TimestampMs` |
 //! | `fill_random` | `fn(&mut [u8])` |
 //! | `take_buffer` | `fn(len: usize) -> AlignedBuffer`. The content is stale. The caller has checked the length. |

@@ -93,7 +93,7 @@ pub use buffer::{AlignedBuffer, ReadBuffer};
 pub use checked::{Caching, Digest, Unchecked};
 pub use chunk::Chunk;
 pub use cipher::{Cipher, Records};
-pub use clock::{busy_time, coarse_now, now, random_bytes, random_u64, wall_clock};
+pub use clock::{busy_time, coarse_now, cpu_wait_time, now, random_bytes, random_u64, wall_clock};
 pub use combinators::{Either, Elapsed, join_all, race, timeout};
 pub use contract::{
     Check, Denied, DirEntry, DiskSpace, EntryKind, IoBackend, LaunchError, LaunchOptions,

@@ -17,7 +17,8 @@ pub enum Durability {
     /// The bytes are synced. Appends to all logs of a shard share one sync per round.
     #[default]
     Group,
-    /// The bytes are in the page cache, and a sync follows within 50 ms or 1 MiB.
+    /// The bytes are in the page cache, and a sync starts within 50 ms or 1 MiB, or within the
+    /// log's own [`Window`].
     Os,
     /// Like `Os` for an uncompressed batch whose records all have a value and a key with this
     /// prefix, and like `Group` for any other. The batch itself decides, so that leaders and
@@ -49,6 +50,24 @@ pub(crate) fn sets_only_keys_with(prefix: [u8; 2], batch: &[u8]) -> bool {
     matches!(header.attributes().compression(), Ok(Compression::None))
         && Records::new(header, batch.body())
             .all(|it| it.is_ok_and(|it| it.value.is_some() && it.key.is_some_and(has_prefix)))
+}
+
+/// What a log that does not promise a sync may leave unsynced, besides its share of the store's window.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Window {
+    /// The time after which a batch's sync starts.
+    pub age: Duration,
+    /// The window has fewer records than this.
+    pub records: u64,
+}
+
+impl Window {
+    /// The age of the store's window.
+    pub const USUAL_AGE: Duration = Duration::from_millis(50);
+
+    pub(crate) fn covers(self, records: u64) -> bool {
+        self.age > Self::USUAL_AGE && records < self.records
+    }
 }
 
 /// The compaction settings of a log.
@@ -84,6 +103,9 @@ pub struct LogConfig {
     /// Whether timestamps come from the producer or the broker.
     pub timestamp_type: TimestampType,
     pub durability: Durability,
+    pub window: Option<Window>,
+    /// Whether a coordinator writes the log. Its batches get memory before those of producers.
+    pub is_internal: bool,
 }
 
 impl Default for LogConfig {
@@ -98,6 +120,8 @@ impl Default for LogConfig {
             index_interval: ByteCount::kib(4),
             timestamp_type: TimestampType::CreateTime,
             durability: Durability::Group,
+            window: None,
+            is_internal: false,
         }
     }
 }
@@ -174,7 +198,8 @@ impl StoreOptions {
         /// file besides the segment.
         const SHORT_LIVED: u64 = 24;
         let segments = ByteCount::from(self.open_files_max).0 + SPARE_FILES;
-        let journal = file_count_max(self) * (FILE_DESCRIPTORS + 2);
+        // The spool counts as one more file.
+        let journal = (file_count_max(self) + 1) * (FILE_DESCRIPTORS + 1);
         segments * FILE_DESCRIPTORS + journal + SHORT_LIVED
     }
 }

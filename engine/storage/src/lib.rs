@@ -12,6 +12,8 @@
 //!                                 file free again ◄───┴──────┘
 //! ```
 //!
+//! A log that does not promise a sync is acknowledged earlier, from the `spool`.
+//!
 //! Start reading at [`ShardStore`] and [`Log`]. The write path is `log::append`, `journal::round`,
 //! `segment::write` and `journal::checkpoint`. `state::offsets` shows what advances each offset of a
 //! log, and `log::delete` when a segment is deleted.
@@ -67,13 +69,14 @@ mod scrubber;
 mod segment;
 mod shared;
 mod sizing;
+mod spool;
 mod state;
 mod store;
 mod transactions;
 
 pub use catalog::{DataDir, DataDirs, UNKNOWN_LOGS_HINT, find_old_logs, has_old_log};
 pub use compaction::{CompactionLimits, Compactor};
-pub use config::{Compaction, Durability, LogConfig, StoreOptions};
+pub use config::{Compaction, Durability, LogConfig, StoreOptions, Window};
 pub use damage::{EpochBounds, FoundBatches, Lost, RepairError};
 pub use disk::{Layout, SpaceLevel, UNKNOWN_LOGS, active_segment_share};
 pub use error::{AppendError, CopyError, Error, Offline, ReadError};

@@ -23,6 +23,8 @@ pub struct StoreMetrics {
     pub other_written_bytes: u64,
     /// Payload bytes written to the journal.
     pub journal_payload_bytes: u64,
+    /// Bytes written to the spool, which rarely reach the disk.
+    pub spooled_bytes: u64,
     /// The duration of each round's write and sync.
     pub sync_latencies: Latencies,
     /// The size of all journal files, in bytes.

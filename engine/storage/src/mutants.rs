@@ -25,8 +25,22 @@ types::mutants! {
         MissingJournalIgnored,
         /// A full journal file does not record that another one follows it.
         FullFileNotSealed,
-        /// A chunk is offered although an earlier one is only in the page cache.
-        OfferAfterDeferredChunk,
+        /// Unsynced batches are acknowledged before they are in the spool.
+        AcknowledgeBeforeSpool,
+        /// The spool overwrites batches that are not durable yet.
+        SpoolReusedEarly,
+        /// A replay takes spooled batches that have been truncated since.
+        SpoolIgnoresTruncation,
+        /// A batch is spooled while the journal lacks an entry that must precede it.
+        SpoolOvertakesEntry,
+        /// A batch is spooled before the journal records that its replica may lose records.
+        SpoolOvertakesFlag,
+        /// Batches are acknowledged without a sync although the window is full.
+        SpoolExceedsWindow,
+        /// Spooled batches do not set out for the disk when their time is up.
+        SpoolHoldsTooLong,
+        /// A quiet journal is never checkpointed.
+        QuietJournalKept,
         /// A chunk is offered although earlier releases would still replay its journal.
         OfferWithoutGuard,
         /// Shards wait for the write of another without a deadline.

@@ -23,11 +23,12 @@ use crate::log_id::LogId;
 use crate::metrics::{CompactionMetrics, StoreMetrics};
 use crate::recovery;
 use crate::recovery::{Replayed, with_reserves};
-use crate::segment;
+use crate::segment::{self, Haste};
 use crate::shared::{Shared, health};
+use crate::spool::{remove_spool, run_spool};
 use crate::state::{LoadState, LogCore, SegmentPosition};
 
-/// The number of logs that are written out concurrently, in addition to those of a checkpoint.
+/// The number of logs that are written out concurrently for each [`Haste`], in addition to those of a checkpoint.
 const WRITE_OUT_TASKS: usize = 4;
 
 #[derive(Clone, Copy, Debug)]
@@ -51,6 +52,7 @@ struct Inner {
     journal: Option<Rc<Journal>>,
     logs: RefCell<BTreeMap<Incarnation, Rc<Log>>>,
     rounds: RefCell<Option<Task<Result<(), Offline>>>>,
+    spool: RefCell<Option<Task<()>>>,
     tasks: RefCell<Vec<Task<()>>>,
 }
 
@@ -121,6 +123,7 @@ impl ShardStore {
     ) -> Self {
         Self(Rc::new(Inner {
             rounds: RefCell::new(None),
+            spool: RefCell::new(None),
             tasks: RefCell::new(Vec::new()),
             logs: RefCell::new(logs),
             shared,
@@ -186,6 +189,7 @@ impl ShardStore {
             return Ok(());
         };
         core.take_offline(Offline::Removed);
+        shared.queues.spool.settle(&core);
         shared.space.set_table_size(head_size(shared.logs.count()));
         // Wait for operations in progress, so that none of them recreates a file.
         let segments_lock = core.locks.replace_segments().await;
@@ -224,6 +228,7 @@ impl ShardStore {
             shared,
             journal,
             rounds,
+            spool,
             tasks,
             logs,
         } = &*self.0;
@@ -235,12 +240,19 @@ impl ShardStore {
         if let Some(running) = running {
             running.await?;
         }
+        let writer = spool.borrow_mut().take();
+        if let Some(writer) = writer {
+            journal.notify_changed();
+            writer.await;
+        }
         let cores = shared.logs.all();
         checkpoint_logs(shared, cores.clone()).await?;
         if cores.iter().any(has_failed_before_checkpoint) {
             // The next start needs the journal.
             return Err(fail_journal(shared).into());
         }
+        let removed = Box::pin(remove_spool(shared)).await;
+        removed.map_err(|error| shared.fail("removing the spool", &error))?;
         for core in &cores {
             // The log's last write-out may still be writing index entries.
             let permit = core.locks.io().await;
@@ -343,17 +355,31 @@ impl ShardStore {
             let Err(why) = checkpoints.await;
             tracing::debug!(%why, "checkpoints stopped");
         }));
-        for _ in 0..WRITE_OUT_TASKS {
-            let shared = Rc::clone(shared);
-            tasks.push(runtime::spawn(Queue::Throughput, run_write_outs(shared)));
+        let (spooling, ring) = (Rc::clone(shared), Rc::clone(journal));
+        *self.0.spool.borrow_mut() = Some(runtime::spawn(Queue::Latency, async move {
+            if let Err(error) = run_spool(&spooling, &ring).await {
+                spooling.fail("spool write", &error);
+            }
+        }));
+        for haste in [Haste::Now, Haste::Lazy].repeat(WRITE_OUT_TASKS) {
+            let write_outs = run_write_outs(Rc::clone(shared), haste);
+            tasks.push(runtime::spawn(Queue::Throughput, write_outs));
         }
-        let direct = segment::run_direct_writes(Rc::clone(shared));
-        tasks.push(runtime::spawn(Queue::Throughput, direct));
+        let writing = Rc::clone(shared);
+        tasks.push(runtime::spawn(Queue::Throughput, async move {
+            let run = |queue| segment::run_direct_writes(&writing, queue);
+            let queues = &writing.queues;
+            runtime::race(
+                run(&queues.direct_writes),
+                run(&queues.unsynced_direct_writes),
+            )
+            .await;
+        }));
         let (growing, ring) = (Rc::clone(shared), Rc::clone(journal));
         tasks.push(runtime::spawn(Queue::Background, async move {
+            // The rest of the start and the reserve need the space more.
+            growing.space.until_claimed().await;
             if is_space_short {
-                // The rest of the start and the reserve need the space more.
-                growing.space.until_claimed().await;
                 growing.space.until_not_full().await;
             }
             let Err(error) = run_growth(&growing, &ring).await;
@@ -393,21 +419,28 @@ fn add_log(shared: &Rc<Shared>, id: LogId, config: LogConfig, end: LogEnd) -> Rc
 }
 
 /// Writes out the queued logs, one at a time.
-async fn run_write_outs(shared: Rc<Shared>) {
-    loop {
-        shared.queues.write_outs.wait().await;
-        if shared.check_online().is_err() {
-            return;
-        }
-        let Some(core) = shared.queues.write_outs.take() else {
+async fn run_write_outs(shared: Rc<Shared>, haste: Haste) {
+    let queue = match haste {
+        Haste::Now => &shared.queues.write_outs,
+        Haste::Lazy => &shared.queues.lazy_write_outs,
+    };
+    while shared.check_online().is_ok() {
+        queue.wait().await;
+        let Some(core) = queue.take() else {
             continue;
         };
-        let until = {
-            let mut state = core.state.borrow_mut();
-            state.queued.write_out = false;
-            state.offsets.durable()
-        };
-        if let Err(why) = segment::write_out(&shared, &core, until).await {
+        if haste == Haste::Now {
+            core.state.borrow_mut().queued.write_out = false;
+        }
+        let until = core.state.borrow().offsets.durable();
+        let written = segment::write_out(&shared, &core, until, haste).await;
+        if haste == Haste::Lazy {
+            core.state.borrow_mut().queued.lazy_write_out = false;
+            if written.is_ok() {
+                shared.tails.enqueue_by_size(&shared.queues, &core);
+            }
+        }
+        if let Err(why) = written {
             // The log was removed, or the store is offline and the next iteration returns.
             tracing::debug!(log = %core.id, %why, "not written out");
         } else if segment::needs_load_to_flush(&core)
@@ -429,6 +462,7 @@ async fn run_reserve(shared: Rc<Shared>) {
             shared.fail("reserve", &error);
         }
         if shared.space.is_full() {
+            shared.patience();
             shared.tails.write_out_oldest(&shared.queues, u64::MAX);
         }
         shared.notify_unblocked();

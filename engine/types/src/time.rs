@@ -12,6 +12,9 @@ impl Monotonic {
     /// The clock's origin.
     pub const ZERO: Self = Self(Duration::ZERO);
 
+    /// A time that never comes.
+    pub const MAX: Self = Self(Duration::MAX);
+
     /// Returns the time that is `since_start` after the origin.
     pub const fn from_start(since_start: Duration) -> Self {
         Self(since_start)

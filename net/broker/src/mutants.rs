@@ -102,6 +102,8 @@ types::mutants! {
         FetchChecksChangesLate,
         /// The appends from other shards have one queue for all data directories.
         DirectoriesShareAppendQueue,
+        /// A small append from another shard overtakes a waiting one of the same partition.
+        SmallAppendOvertakesItsPartition,
         /// An append waits for a hung directory without a limit.
         AppendWaitsWithoutLimit,
 

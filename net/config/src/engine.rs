@@ -22,6 +22,8 @@ impl TopicConfig {
             index_interval: self.index_interval(),
             timestamp_type: self.timestamp_type(),
             durability: self.durability(),
+            window: self.window(),
+            is_internal: self.is_internal(),
         }
     }
 }

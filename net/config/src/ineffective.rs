@@ -1,7 +1,10 @@
 //! Warnings about settings that are accepted and shown, but do not do what they say. A setting with
 //! its default value asks for nothing, so it gets no warning.
 
+use std::time::Duration;
+
 use controller::image::REMOTE_STORAGE_ENABLE;
+use storage::Window;
 use types::mirror::SOURCE_KEY;
 
 use super::key::Key;
@@ -10,6 +13,8 @@ use super::topic::{OFFSETS_TOPIC, is_internal};
 use super::{broker_keys, topic_keys};
 
 const ALWAYS_COMPACTED: &str = "an internal topic is always compacted, and has no retention";
+const ONLY_LONGER: &str =
+    "it can only lengthen the 50 ms of durability=os; use durability=group to wait for a sync";
 
 /// Returns a warning about one config that is set on a topic. `effective` looks up the value that
 /// DescribeConfigs reports for any config of that topic.
@@ -50,6 +55,17 @@ pub fn topic_config_warning(
             if has("message.timestamp.type", "LogAppendTime") =>
         {
             "message.timestamp.type is LogAppendTime"
+        }
+        "flush.messages" | "flush.ms" if !has("durability", "os") => {
+            "with durability=group, every record is synced before it is acknowledged"
+        }
+        "flush.messages" if value == "1" => ONLY_LONGER,
+        "flush.ms"
+            if value
+                .parse()
+                .is_ok_and(|it| Duration::from_millis(it) <= Window::USUAL_AGE) =>
+        {
+            ONLY_LONGER
         }
         "durability" if is_internal && topic != OFFSETS_TOPIC => "transactions are always synced",
         "durability"
@@ -139,7 +155,9 @@ mod tests {
     #[test]
     fn a_topic_config_without_an_effect_gets_its_reason() {
         for (topic, configs, want) in [
-            ("t", "flush.messages=1", "`durability` determines"),
+            ("t", "flush.messages=1", "with durability=group"),
+            ("t", "flush.messages=1 durability=os", "only lengthen"),
+            ("t", "flush.ms=50 durability=os", "only lengthen"),
             ("t", "unclean.leader.election.enable=true", "never elected"),
             ("t", "max.message.bytes=2147483647", "maximum of 104857600"),
             (

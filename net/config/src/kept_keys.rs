@@ -16,8 +16,11 @@ const NO_UNCLEAN_ELECTION: &str =
 const LEADERS_THROTTLED: &str = "The replicas that are throttled as leaders: they read from disk for out-of-sync followers \
                                  no faster than the broker's `leader.replication.throttled.rate`.";
 const NO_THROTTLE: &str = "No effect: replication is throttled only by the leader.";
-const SYNCS: &str = "No effect: `durability` determines when records are synced, by default before \
-                     they are acknowledged.";
+const FLUSH_MESSAGES: &str = "With `durability=os`, a partition may leave fewer than this many records unsynced, \
+                              besides the usual 50 ms or 1 MiB. It applies only if the topic sets this config or \
+                              `flush.ms`.";
+const FLUSH_MS: &str = "With `durability=os`, a record may stay unsynced for this long instead of 50 ms, whatever \
+                        its partition holds. It applies only if the topic sets this config or `flush.messages`.";
 const LEVELS: &str = "No effect: the broker recompresses at the default level of the codec.";
 
 /// In each row, `key.name` is the name of Kafka's broker-level default, which cannot be set here.
@@ -30,14 +33,14 @@ pub(super) const KEPT_KEYS: &[TopicKey] = &[
         },
         Unit::None,
         "9223372036854775807",
-        SYNCS,
+        FLUSH_MESSAGES,
     ),
     kept(
         ["flush.ms", "log.flush.interval.ms"],
         ANY_TIME,
         Unit::Milliseconds,
         "9223372036854775807",
-        SYNCS,
+        FLUSH_MS,
     ),
     kept(
         ["file.delete.delay.ms", "log.segment.delete.delay.ms"],

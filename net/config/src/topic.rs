@@ -7,7 +7,7 @@ use std::time::Duration;
 use controller::Image;
 use controller::image::{REMOTE_STORAGE_ENABLE, Topic};
 use record::{Compression, Keys, TimestampType};
-use storage::{Compaction, Durability};
+use storage::{Compaction, Durability, Window};
 use types::ByteCount;
 use types::limits::BATCH_SIZE_MAX;
 
@@ -44,6 +44,8 @@ pub struct TopicConfig {
     is_mirror: bool,
     compaction: Option<Compaction>,
     durability: Durability,
+    window: Option<Window>,
+    is_internal: bool,
 }
 
 impl TopicConfig {
@@ -102,15 +104,9 @@ impl TopicConfig {
             },
             allows_delete_records: policies != ["compact"] && !is_mirror,
             is_mirror,
-            durability: match sources.word("durability") {
-                "os" if !is_internal => Durability::Os,
-                "os" if topic.name.as_str() == OFFSETS_TOPIC
-                    && topic.configs.contains_key("durability") =>
-                {
-                    Durability::OsForKeys(OFFSET_KEY_PREFIX)
-                }
-                _ => Durability::Group,
-            },
+            durability: sources.durability(),
+            window: sources.window(),
+            is_internal,
         }
     }
 
@@ -210,6 +206,14 @@ impl TopicConfig {
     pub fn durability(&self) -> Durability {
         self.durability
     }
+
+    pub(super) fn window(&self) -> Option<Window> {
+        self.window
+    }
+
+    pub(super) fn is_internal(&self) -> bool {
+        self.is_internal
+    }
 }
 
 /// Looks up the effective values of one topic's configs.
@@ -254,6 +258,26 @@ impl Sources<'_> {
 
     fn duration(&self, name: &str) -> Duration {
         Duration::from_millis(self.milliseconds(name))
+    }
+
+    fn durability(&self) -> Durability {
+        let name = self.topic.name.as_str();
+        match self.word("durability") {
+            "os" if !is_internal(name) => Durability::Os,
+            "os" if name == OFFSETS_TOPIC && self.topic.configs.contains_key("durability") => {
+                Durability::OsForKeys(OFFSET_KEY_PREFIX)
+            }
+            _ => Durability::Group,
+        }
+    }
+
+    /// Kafka's defaults mean "never", so they count only once a topic sets one of the two configs.
+    fn window(&self) -> Option<Window> {
+        let is_set = |name| self.topic.configs.contains_key(name);
+        (is_set("flush.ms") || is_set("flush.messages")).then(|| Window {
+            age: self.duration("flush.ms"),
+            records: self.milliseconds("flush.messages"),
+        })
     }
 
     fn compaction(&self) -> Compaction {

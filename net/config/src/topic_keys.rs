@@ -306,7 +306,8 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
             default: Some("group"),
             doc: "With `group`, a write is acknowledged after it is synced to disk, and all \
                   partitions of a shard share one sync. With `os`, it is acknowledged once the \
-                  operating system has it, and synced within 50 ms or 1 MiB. Internal topics do \
+                  operating system has it, and its sync starts within 50 ms or 1 MiB, unless the \
+                  topic sets `flush.ms` or `flush.messages`. Internal topics do \
                   not inherit `os`. If it is set on `__consumer_offsets` itself, it applies to \
                   offset commits outside transactions.",
         },

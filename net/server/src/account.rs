@@ -7,6 +7,7 @@
 //! | control frames | requests other than Produce, Fetch and ListOffsets | 1/4 | 1/32 |
 //! | produce frames | Produce requests, until their batches are appended | 1/2 | |
 //! | stalled frames | Produce requests of connections whose appends have had to wait | 1/4 | |
+//! | small produce frames | small Produce requests of other connections, while larger ones wait | 1/32 | |
 //! | fetch and lookup frames | Fetch and ListOffsets requests | 1/16 each | |
 //! | large frames | requests above [`SMALL_FRAME_MAX`] that have arrived or arrive fast | 1/4 | |
 //! | arriving large frames | the other requests of that size | 1/4 | |
@@ -35,6 +36,7 @@ pub(crate) enum Account {
     ControlFrames,
     ProduceFrames,
     StalledFrames,
+    SmallProduceFrames,
     FetchFrames,
     LookupFrames,
     LargeFrames,
@@ -52,11 +54,12 @@ pub(crate) enum Account {
 
 impl Account {
     /// All accounts in declaration order, so that an account is its own index.
-    pub(crate) const ALL: [Self; 17] = [
+    pub(crate) const ALL: [Self; 18] = [
         Self::TinyFrames,
         Self::ControlFrames,
         Self::ProduceFrames,
         Self::StalledFrames,
+        Self::SmallProduceFrames,
         Self::FetchFrames,
         Self::LookupFrames,
         Self::LargeFrames,
@@ -112,7 +115,7 @@ impl Account {
             // frames, slow readers and the reserved shares.
             Self::ArrivingFrames => total / 16 * 3,
             Self::FetchFrames | Self::LookupFrames | Self::ProduceWork => total / 16,
-            Self::LightWork | Self::LightFetchWork => total / 32,
+            Self::LightWork | Self::LightFetchWork | Self::SmallProduceFrames => total / 32,
         }
     }
 
@@ -132,6 +135,7 @@ impl Account {
                 | Self::ControlFrames
                 | Self::ProduceFrames
                 | Self::StalledFrames
+                | Self::SmallProduceFrames
                 | Self::FetchFrames
                 | Self::LookupFrames
                 | Self::LargeFrames

@@ -27,6 +27,9 @@ use crate::memory::Charge;
 const TINY_FRAME_MAX: ByteCount = ByteCount::kib(2);
 const TINY_FRAMES_MAX: usize = 4;
 
+/// A Produce frame up to this size does not wait behind larger ones.
+const SMALL_PRODUCE_MAX: ByteCount = ByteCount::kib(32);
+
 /// The most of a frame that waits in its socket. Linux holds up to half of the largest `tcp_rmem`,
 /// which is at least 6 MiB by default.
 const IN_SOCKET_MAX: ByteCount = ByteCount::kib(2560);
@@ -69,6 +72,11 @@ pub(crate) async fn receive<S>(
         let key = key.and_then(ApiKey::from_wire);
         let account = match Account::of_frame(length, key) {
             Account::ProduceFrames if is_stalled => Account::StalledFrames,
+            Account::ProduceFrames
+                if length <= SMALL_PRODUCE_MAX && budget.has_waiters(Account::ProduceFrames) =>
+            {
+                Account::SmallProduceFrames
+            }
             account => account,
         };
         if reader.has_frame() {

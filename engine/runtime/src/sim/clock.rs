@@ -24,6 +24,11 @@ pub(crate) fn coarse_now() -> Monotonic {
     now()
 }
 
+/// Every simulated shard has a core of its own.
+pub(crate) fn cpu_wait_time() -> Duration {
+    Duration::ZERO
+}
+
 /// Computations take almost no virtual time. So that both cases occur, a shard counts as busy in
 /// the first half of each second and as idle in the second. On modelled hardware, it is idle.
 pub(crate) fn busy_time() -> Duration {

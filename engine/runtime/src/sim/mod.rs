@@ -45,7 +45,9 @@ pub use simulation::{NotReached, Simulation};
 pub use throttle::{PausingHost, Throttle};
 
 pub(crate) use buffer::{AlignedBuffer, ReadBuffer, take_buffer};
-pub(crate) use clock::{allow_naps_until, busy_time, coarse_now, now, sleep_until, wall_clock};
+pub(crate) use clock::{
+    allow_naps_until, busy_time, coarse_now, cpu_wait_time, now, sleep_until, wall_clock,
+};
 pub(crate) use context::count;
 pub(crate) use disk::directory::{
     DirLock, create_dir_all, denied, device_id, disk_space, exists, find_denied, isolate_directory,

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU64;
 use std::sync::LazyLock;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use types::{Monotonic, TimestampMs};
 
@@ -21,6 +21,17 @@ pub(crate) fn wall_clock() -> TimestampMs {
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
     TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+}
+
+pub(crate) fn cpu_wait_time() -> Duration {
+    let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    parse_cpu_wait_time(&text).unwrap_or_default()
+}
+
+/// The second field has the nanoseconds on a run queue. See the kernel's `sched-stats.rst`.
+fn parse_cpu_wait_time(schedstat: &str) -> Option<Duration> {
+    let field = schedstat.split_whitespace().nth(1)?;
+    field.parse().ok().map(Duration::from_nanos)
 }
 
 /// Fills a buffer using getrandom(2).
@@ -55,6 +66,13 @@ fn parse_boot_id(uuid: &str) -> Option<NonZeroU64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_wait_for_a_cpu_is_the_second_field() {
+        let found = parse_cpu_wait_time("900 82224 1\n");
+        assert_eq!(found, Some(Duration::from_nanos(82_224)));
+        assert_eq!(parse_cpu_wait_time(""), None);
+    }
 
     #[test]
     fn the_boot_id_is_a_prefix_of_the_uuid() {

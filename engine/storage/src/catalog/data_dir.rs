@@ -258,7 +258,8 @@ impl DataDir {
     ///
     /// Fails if a journal is damaged or has a newer format, or on an I/O error.
     pub async fn read_journals(&self) -> Result<Vec<FoundJournal>, Error> {
-        Box::pin(recovery::read_journals(&self.layout, self.clean_generation)).await
+        let (clean, has_lost_power) = (self.clean_generation, self.has_lost_power());
+        Box::pin(recovery::read_journals(&self.layout, clean, has_lost_power)).await
     }
 
     /// Lists the shards that have a journal.

@@ -88,6 +88,10 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
+    pub(crate) fn size_of(size: usize) -> u32 {
+        u32::try_from(size).expect("neither a chunk nor a batch is that large")
+    }
+
     /// Returns the position after the last byte.
     pub(crate) fn end(&self) -> u64 {
         self.position + u64::from(self.size)
@@ -170,6 +174,11 @@ pub(crate) enum Entry {
 }
 
 impl Entry {
+    /// Returns whether the entry says how to understand the batches after it.
+    pub(crate) fn is_barrier(&self) -> bool {
+        matches!(self, Self::Epoch { .. } | Self::Tombstones { .. })
+    }
+
     /// Returns the offset up to which the log must be in the journal before this entry can be
     /// staged.
     pub(crate) fn needs(&self) -> Offset {

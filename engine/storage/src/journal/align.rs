@@ -19,7 +19,7 @@ use runtime::Piece;
 use types::size::block_ceil;
 use types::{BLOCK_SIZE, ByteCount, Incarnation};
 
-use super::draft::{Draft, size_of_extent};
+use super::draft::Draft;
 use crate::format::{Entry, Extent, Frame, frame_size};
 use crate::state::take_front;
 
@@ -91,7 +91,7 @@ fn split(mut draft: Draft, extent: Extent, position: usize) -> [Option<Draft>; 3
         draft.crc = record::crc_combine(first.crc, draft.crc, rest);
         draft.frame.entry = Entry::Data(Extent {
             position: boundary,
-            size: size_of_extent(rest),
+            size: Extent::size_of(rest),
             ..extent
         });
     }
@@ -115,7 +115,7 @@ fn padding(extent: Extent, position: usize) -> Option<Draft> {
 /// Returns a data frame with a short payload, and the other fields of `extent`.
 pub(super) fn data(incarnation: Incarnation, extent: Extent, payload: VecDeque<Piece>) -> Draft {
     let pieces = || payload.iter().map(|piece| &piece[..]);
-    let size = size_of_extent(pieces().map(<[u8]>::len).sum());
+    let size = Extent::size_of(pieces().map(<[u8]>::len).sum());
     let entry = Entry::Data(Extent { size, ..extent });
     Draft {
         frame: Frame { incarnation, entry },

@@ -3,21 +3,26 @@
 
 use std::convert::Infallible;
 use std::rc::Rc;
+use std::time::Duration;
 
 use runtime::{Queue, TaskGroup};
+use types::Monotonic;
 
 use super::kept::{keep_oldest, release_unneeded};
-use super::ring::Journal;
+use super::ring::{Journal, Upkeep};
 use crate::error::Offline;
 use crate::mutants::{self, Mutant};
-use crate::segment;
+use crate::segment::{self, Haste};
 use crate::shared::Shared;
 use crate::state::LogCore;
 
 /// The number of logs that are written out and synced concurrently.
 const CONCURRENCY: u64 = 8;
 
-/// Checkpoints the oldest file whenever much of the ring is in use. Returns only when the store
+/// The interval at which the rounds are asked to leave an old file. They need a free one for that.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Checkpoints the oldest file whenever it is old or much of the ring is in use. Returns only when the store
 /// goes offline.
 ///
 /// A file that has records of a log that cannot be written out leaves the ring instead, and is kept
@@ -27,6 +32,11 @@ pub(crate) async fn run_checkpoints(
     journal: Rc<Journal>,
 ) -> Result<Infallible, Offline> {
     let mut kept = Vec::new();
+    let request = |upkeep| {
+        journal.request(upkeep);
+        shared.queues.pending.wake();
+    };
+    let mut requested_at = None;
     loop {
         let changed = journal.changed.changed();
         shared.check_online()?;
@@ -34,13 +44,22 @@ pub(crate) async fn run_checkpoints(
             let released = Box::pin(release_unneeded(&shared, &journal, &mut kept)).await;
             released.map_err(|error| shared.fail("releasing a journal file", &error))?;
         }
-        let Some((ordinal, logs)) = journal.due_for_checkpoint() else {
-            // Keep running while the store is closing, because the last rounds may need a free
-            // file.
-            changed.await;
+        let began = runtime::now();
+        let old_at = journal.old_at();
+        let is_old = old_at.is_some_and(|it| it <= began);
+        let Some((ordinal, logs)) = journal.due_for_checkpoint(is_old) else {
+            let retry_at = requested_at.map(|it: Monotonic| it.after(UPKEEP_INTERVAL));
+            // Keep running while the store is closing, because the last rounds may need a free file.
+            match old_at.map(|it| it.max(retry_at.unwrap_or(it))) {
+                Some(due) if due <= began => {
+                    requested_at = Some(began);
+                    request(Upkeep::NextFile);
+                }
+                Some(due) => drop(runtime::race(changed, runtime::sleep_until(due)).await),
+                None => drop(changed.await),
+            }
             continue;
         };
-        let began = runtime::now();
         let needs = |core: &Rc<LogCore>| needs_checkpoint(core, ordinal);
         let logs: Vec<_> = logs.into_iter().filter(needs).collect();
         checkpoint_logs(&shared, logs.clone()).await?;
@@ -54,6 +73,10 @@ pub(crate) async fn run_checkpoints(
             continue;
         }
         journal.retire_oldest(ordinal);
+        shared.set_ring_patience(journal.patience());
+        if is_old {
+            request(Upkeep::FreeRetired);
+        }
         let us = runtime::now().since(began).as_micros();
         shared.count(|counters| {
             counters.checkpoints += 1;
@@ -76,10 +99,12 @@ pub(crate) async fn checkpoint_logs(
             let permit = slots.acquire(1).await;
             let shared = Rc::clone(shared);
             tasks.spawn(Queue::Background, async move {
-                let done = if is_written {
-                    sync_written(&shared, &core).await
+                let done = if !is_written {
+                    write_durable(&shared, &core, Haste::Lazy).await
+                } else if core.state.borrow().segments.has_unsynced() {
+                    shared.lazily(0, sync_written(&shared, &core)).await
                 } else {
-                    write_durable(&shared, &core).await
+                    sync_written(&shared, &core).await
                 };
                 if let Err(why) = done {
                     // A log that was removed needs no checkpoint, and a failure of the store is
@@ -97,11 +122,15 @@ pub(crate) async fn checkpoint_logs(
 /// Writes out one log and syncs its segments, so that its durable records no longer depend on the
 /// journal.
 pub(crate) async fn checkpoint_log(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
-    write_durable(shared, core).await?;
+    write_durable(shared, core, Haste::Now).await?;
     sync_written(shared, core).await
 }
 
-async fn write_durable(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
+async fn write_durable(
+    shared: &Rc<Shared>,
+    core: &Rc<LogCore>,
+    haste: Haste,
+) -> Result<(), Offline> {
     // A truncation or compaction must be applied to the files before its journal frame is dropped.
     loop {
         let changed = shared.unblocked();
@@ -113,7 +142,7 @@ async fn write_durable(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Of
     }
     // Records that become durable later are left to the next checkpoint.
     let until = core.state.borrow().offsets.durable();
-    segment::write_out(shared, core, until).await
+    segment::write_out(shared, core, until, haste).await
 }
 
 async fn sync_written(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
@@ -123,13 +152,13 @@ async fn sync_written(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Off
     Ok(())
 }
 
-/// Returns whether a log has failed while some of its records exist only in the journal.
+/// Returns whether a log has failed while some of its records exist only in the journal or the spool.
 pub(crate) fn has_failed_before_checkpoint(core: &Rc<LogCore>) -> bool {
     let state = core.state.borrow();
     core.check_online() == Err(Offline::Failed)
         && (core.has_kept_frames.get()
             || state.has_unapplied_change
-            || state.offsets.synced() < state.offsets.durable())
+            || state.offsets.synced() < state.offsets.acknowledged())
 }
 
 /// Takes a closing store offline, because its last head would make the records of a failed log

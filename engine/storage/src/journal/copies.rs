@@ -15,7 +15,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::align::{NO_LOG, data};
 use super::chunk::CHUNK_HEADER_SIZE;
-use super::draft::{Draft, size_of_extent};
+use super::draft::Draft;
 use crate::disk::Offer;
 use crate::format::{Extent, Frame, Run, Sequence, frame_size};
 
@@ -49,7 +49,7 @@ impl CopyHeader {
     pub(super) fn encode(self, frames: &[u8]) -> Arc<[u8]> {
         let raw = RawCopy {
             magic: MAGIC,
-            length: size_of_extent(frames.len()).into(),
+            length: Extent::size_of(frames.len()).into(),
             owner: self.owner.0.into(),
             reserved: [0; 6],
             counter: self.counter.into(),

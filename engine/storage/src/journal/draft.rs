@@ -6,9 +6,9 @@ use std::rc::Rc;
 use runtime::{Piece, Sender};
 use types::Offset;
 
-use crate::config::Durability;
-use crate::format::{Entry, Extent, Frame, frame_size};
-use crate::state::{LogCore, LogState, TailBatch};
+use crate::format::{Entry, Frame, frame_size};
+use crate::mutants::{self, Mutant};
+use crate::state::{LogCore, LogState};
 
 /// A frame to be written, with its payload.
 #[derive(Debug)]
@@ -40,6 +40,8 @@ pub(crate) struct Staged {
     pub(crate) truncations: u32,
     /// The waiters for control entries in this round.
     pub(crate) done: Vec<Sender<()>>,
+    /// The number of those entries that later batches must not overtake.
+    pub(crate) barriers: usize,
 }
 
 /// The space that remains in a chunk.
@@ -81,7 +83,7 @@ pub(crate) fn take(
     }
     let state = &mut *core.state.borrow_mut();
     let incarnation = core.id.incarnation;
-    let mut done = Vec::new();
+    let (mut done, mut barriers) = (Vec::new(), 0);
     let before = drafts.len();
     let left = loop {
         let (entry, payload) = if let Some(index) = next_control(state) {
@@ -90,6 +92,7 @@ pub(crate) fn take(
             }
             let control = state.controls.remove(index).expect("it was just found");
             done.push(control.done);
+            barriers += usize::from(control.entry.is_barrier());
             (control.entry, VecDeque::new())
         } else if state.offsets.staged() == state.offsets.end() {
             assert!(
@@ -102,6 +105,8 @@ pub(crate) fn take(
                 break Left::More;
             }
             (entry, VecDeque::new())
+        } else if state.offsets.staged() >= state.due_to {
+            break Left::Nothing;
         } else if goes_direct(state, direct_size_min) {
             break Left::Direct;
         } else {
@@ -129,6 +134,7 @@ pub(crate) fn take(
         end: state.offsets.staged(),
         truncations: state.truncations,
         done,
+        barriers,
     };
     (Some(staged), left)
 }
@@ -174,11 +180,6 @@ fn goes_direct(state: &LogState, size_min: Option<u64>) -> bool {
     if state.tail.size() < size_min {
         return false;
     }
-    if state.config.durability != Durability::Group {
-        // A direct write waits for a sync, so use one only if the batch is too large for the
-        // journal.
-        return is_too_large();
-    }
     let mut size = 0;
     state.unstaged_run().any(|batch| {
         size += batch.size();
@@ -190,7 +191,7 @@ fn goes_direct(state: &LogState, size_min: Option<u64>) -> bool {
 fn direct_entry(state: &LogState) -> Option<Entry> {
     let run = state.direct.written.as_ref();
     let run = run.filter(|run| run.first >= state.offsets.staged())?;
-    let extent = extent_of(state, run.batches.iter())?;
+    let extent = state.extent_of(state.offsets.staged(), run.batches.iter())?;
     Some(Entry::Direct {
         extent,
         crc: run.crc,
@@ -212,46 +213,8 @@ fn take_run(state: &LogState, budget: &mut Budget) -> Option<(Entry, VecDeque<Pi
         }
         fits
     });
-    let extent = extent_of(state, fitting)?;
+    let extent = state.extent_of(state.offsets.staged(), fitting)?;
     Some((Entry::Data(extent), payload))
-}
-
-/// Builds the extent for batches that start at `staged`. Returns `None` if there are none.
-fn extent_of<'a>(
-    state: &LogState,
-    mut batches: impl Iterator<Item = &'a TailBatch>,
-) -> Option<Extent> {
-    let first = batches.next()?;
-    let was_unsynced = state.config.durability != Durability::Group
-        || (state.staged_end.was_unsynced && state.is_catching_up);
-    let mut extent = Extent {
-        segment: first.segment,
-        position: first.position,
-        size: size_of_extent(first.bytes.len()),
-        first: first.first,
-        next: first.next,
-        epoch: first.epoch,
-        has_producers: first.has_producer,
-        has_transactions: false,
-        has_gaps: first.first > state.offsets.staged(),
-        was_unsynced: was_unsynced && state.offsets.replicated_watermark().is_some(),
-        replicated_watermark: None,
-    };
-    for batch in batches {
-        extent.size += size_of_extent(batch.bytes.len());
-        extent.has_gaps |= batch.first > extent.next;
-        extent.has_producers |= batch.has_producer;
-        extent.next = batch.next;
-    }
-    let transactional_from = state.transactions.first();
-    extent.has_transactions = transactional_from.is_some_and(|first| first < extent.next);
-    extent.has_producers |= extent.has_transactions;
-    extent.replicated_watermark = state.watermark_below(extent.next);
-    Some(extent)
-}
-
-pub(super) fn size_of_extent(size: usize) -> u32 {
-    u32::try_from(size).expect("neither a chunk nor a batch is that large")
 }
 
 /// Applies an entry to the log's `staged` offset and to its row in the end table.
@@ -259,8 +222,12 @@ fn stage(state: &mut LogState, entry: &Entry) {
     match entry {
         Entry::Data(extent) | Entry::Direct { extent, .. } => {
             state.offsets.stage(extent.first..extent.next);
-            if extent.was_unsynced && !state.staged_end.was_unsynced {
-                // A power failure must not take the flag together with the records.
+            let sets_flag = extent.was_unsynced
+                && !state.staged_end.was_unsynced
+                && !mutants::is_on(Mutant::SpoolOvertakesFlag);
+            if sets_flag || state.staged_end.is_untouched() {
+                // A power failure must not take the flag together with the records, and a replay of the spool
+                // skips a log that is in no journal.
                 state.must_sync_to = state.must_sync_to.max(extent.next);
             }
         }

@@ -5,7 +5,7 @@ use types::size::block_ceil;
 use types::{BLOCK_SIZE, ByteCount};
 
 use super::align::{Room, align};
-use super::chunk::{CHUNK_ALIGNMENT, CHUNK_HEADER_SIZE};
+use super::chunk::CHUNK_HEADER_SIZE;
 use super::draft::{self, Budget, Draft, Left, Staged};
 use super::ring::{ChunkPosition, Journal, Slot};
 use crate::config::{aligned_size_min, journalled_size_max};
@@ -14,6 +14,9 @@ use crate::shared::Shared;
 
 /// The maximum size of a chunk, unless a single batch is larger.
 const CHUNK_SIZE_MAX: usize = 1024 * 1024;
+
+/// The room that the first log of a chunk leaves for small appends, even if that exceeds the maximum.
+const SMALL_ROOM: usize = 32 * 1024;
 
 /// Returns the space that a chunk with the largest batch takes in its file.
 pub(crate) fn chunk_size_max(file_size: ByteCount) -> u64 {
@@ -38,8 +41,10 @@ impl Chunk {
     }
 
     /// Returns whether an append or control entry waits for the chunk's sync.
-    pub(super) fn needs_sync(&self) -> bool {
-        let waits = |it: &Staged| it.core.state.borrow().needs_sync() || !it.done.is_empty();
+    pub(super) fn is_awaited(&self) -> bool {
+        let waits = |it: &Staged| {
+            it.end > it.core.state.borrow().offsets.acknowledged() || !it.done.is_empty()
+        };
         self.staged.iter().any(waits)
     }
 }
@@ -48,8 +53,6 @@ impl Chunk {
 pub(super) struct Built {
     pub(super) position: u64,
     pub(super) buffer: WriteBuffer,
-    /// The end of the chunk in the buffer, rounded up to the chunk alignment.
-    pub(super) end: usize,
 }
 
 /// Takes as many frames from the pending logs as fit into a chunk of at most `room` bytes.
@@ -64,7 +67,9 @@ pub(super) fn collect(shared: &Shared, journal: &Journal, room: u64) -> Chunk {
         drafts: Vec::new(),
         staged: Vec::new(),
     };
-    while let Some(core) = shared.queues.pending.take() {
+    let pending = &shared.queues.pending;
+    let (waiting, mut unfinished) = (pending.len(), Vec::new());
+    while let Some(core) = pending.take() {
         let is_new = core.state.borrow().journal_files.back().map(|file| file.0) != Some(ordinal);
         // On a full disk, a direct write could wait for space, and markers would wait for it.
         let direct_size_min =
@@ -79,6 +84,12 @@ pub(super) fn collect(shared: &Shared, journal: &Journal, room: u64) -> Chunk {
         if staged.is_some() && is_new {
             journal.record_log(&core);
         }
+        let has_had_turn = staged.is_some();
+        let is_first = has_had_turn && chunk.staged.is_empty();
+        if is_first && budget.size < SMALL_ROOM {
+            let used: usize = chunk.drafts.iter().map(Draft::size).sum();
+            budget.size = budget.size.max(SMALL_ROOM.min(room - used));
+        }
         chunk.staged.extend(staged);
         match left {
             Left::Nothing => core.state.borrow_mut().queued.pending = false,
@@ -86,12 +97,19 @@ pub(super) fn collect(shared: &Shared, journal: &Journal, room: u64) -> Chunk {
                 core.state.borrow_mut().queued.pending = false;
                 shared.enqueue_direct(&core);
             }
+            Left::More if has_had_turn => unfinished.push(core),
             Left::More => {
-                shared.queues.pending.push_front(core);
+                // Only the first log of a chunk has room for any batch.
+                pending.push_front(core);
                 break;
             }
         }
     }
+    for core in unfinished {
+        let size = core.state.borrow().unstaged_size();
+        pending.push_sized(core, size.min(ByteCount::from(CHUNK_SIZE_MAX).0));
+    }
+    pending.record_served(chunk.payload_size(), waiting);
     chunk
 }
 
@@ -126,14 +144,9 @@ pub(super) fn build(
         }
         gather.copy(frame_padding(draft.payload_size()));
     }
-    let (buffer, used) = (gather.finish(), before.len() + length);
-    let alignment = ByteCount(CHUNK_ALIGNMENT).as_usize();
-    let end = used.next_multiple_of(alignment);
-    let position = slot.position - ByteCount::of(before).0;
     Built {
-        position,
-        buffer,
-        end,
+        position: slot.position - ByteCount::of(before).0,
+        buffer: gather.finish(),
     }
 }
 
@@ -144,6 +157,5 @@ pub(super) fn empty_chunk(slot: &Slot) -> Built {
     Built {
         position: slot.position,
         buffer: buffer.into(),
-        end: CHUNK_HEADER_SIZE,
     }
 }

@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use super::ring::{Journal, JournalFile};
 use crate::config::{StoreOptions, largest_next};
 use crate::disk::{fs, journal_name};
 use crate::format::Sequence;
-use crate::scheduling::Pass;
+use crate::scheduling::{Pass, Patience};
 use crate::shared::Shared;
 use crate::sizing::{
     RingLoad, first_file_size, has_space_for_extra, idle_ring_size, ring_size, used_ring_size,
@@ -27,7 +28,7 @@ use crate::sizing::{
 const PIECE_SIZE: u64 = 1024 * 1024;
 
 /// A ring with very large heads may have this many files even if that exceeds its size limit.
-const FILES_MIN: u64 = 4;
+pub(crate) const FILES_MIN: u64 = 4;
 
 /// A ring grows only this far ahead of its rounds, because filling a file takes bandwidth.
 const SPARE_FILES_MAX: usize = 2;
@@ -64,7 +65,7 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
             .layout
             .journal(shared.shard)
             .join(journal_name(index));
-        let is_urgent = || !journal.has_free();
+        let is_urgent = || !journal.has_free() && (stuck || journal.patience() < Patience::FULL);
         let mut made = make_file(shared, &path, index, next, is_urgent).await;
         // Retention needs the journal to free any space, so a smaller file is better than none.
         let least = block_ceil(needed + small_file_room(shared.options.journal_file_size) / 2);
@@ -147,7 +148,7 @@ fn next_file_size(options: &StoreOptions, ring_size: u64, needed: u64) -> u64 {
 /// overwriting it changes no file system metadata.
 ///
 /// The file starts with a head that marks it as unused, so that recovery need not search it for
-/// chunks. While a round may be waiting for it, it does not wait for the disk's budget.
+/// chunks. While a round may soon be waiting for it, it does not wait for the disk's budget.
 pub(crate) async fn make_file(
     shared: &Shared,
     path: &Path,
@@ -170,22 +171,20 @@ pub(crate) async fn make_file(
     };
     let mut position = 0;
     while position < size {
-        let piece_size = (shared.layout.budget()).piece_size(runtime::now(), PIECE_SIZE);
-        let length = piece_size.min(size - position);
-        let write = shared.layout.budget().begin_write(runtime::now());
+        let length = shared.lazy_piece_size(PIECE_SIZE).min(size - position);
+        // A stop can interrupt the filling, and later runs keep the file as it is.
+        let head = (position == 0).then_some(&unused);
+        let range = position..position + length;
         if is_urgent() {
             shared.add_journal_write(runtime::now(), length);
+            fill(shared, &file, range, head).await?;
         } else {
-            shared.admit(length).await;
+            let piece = async {
+                shared.admit(length).await;
+                fill(shared, &file, range, head).await
+            };
+            shared.lazily(length, piece).await?;
         }
-        let mut piece = AlignedBuffer::zeroed(ByteCount(length).as_usize());
-        if position == 0 {
-            // A stop can interrupt the filling, and later runs keep the file as it is.
-            unused.write(&mut piece);
-        }
-        writes.in_background(file.write_at(piece, position)).await?;
-        (shared.layout.budget()).end_write(write, runtime::now(), Pass::Fill, length);
-        shared.count(|counters| counters.other_written_bytes += length);
         position += length;
         runtime::yield_if_due().await;
     }
@@ -204,4 +203,26 @@ pub(crate) async fn make_file(
         path: path.to_owned(),
         size,
     })
+}
+
+/// Writes zeros, which may begin with a head.
+async fn fill(
+    shared: &Shared,
+    file: &File,
+    range: Range<u64>,
+    head: Option<&Head>,
+) -> io::Result<()> {
+    let length = range.end - range.start;
+    let write = shared.layout.budget().begin_write(runtime::now());
+    let mut piece = AlignedBuffer::zeroed(ByteCount(length).as_usize());
+    if let Some(head) = head {
+        head.write(&mut piece);
+    }
+    (shared
+        .writes
+        .in_background(file.write_at(piece, range.start)))
+    .await?;
+    (shared.layout.budget()).end_write(write, runtime::now(), Pass::Fill, length);
+    shared.count(|counters| counters.other_written_bytes += length);
+    Ok(())
 }

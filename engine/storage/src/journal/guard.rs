@@ -82,15 +82,20 @@ impl Guard {
             return Ok(());
         };
         creation.await;
-        let directory = shared.layout.journal(shared.shard);
-        let remove = async || fs::remove_if_there(&directory.join(OFFER_GUARD_NAME)).await;
-        match shared.space.try_with_reserve(remove).await {
-            Ok(()) => runtime::sync_dir(&directory).await,
-            Err(error) if health::is_dispensable(&error) => {
-                tracing::warn!(directory = %directory.display(), %error, "releases up to 0.6.0 will refuse this journal until the node is started and stopped again");
-                Ok(())
-            }
-            Err(error) => Err(error),
+        remove_guard(shared, OFFER_GUARD_NAME).await
+    }
+}
+
+/// Durably removes a file that makes earlier releases refuse a journal.
+pub(crate) async fn remove_guard(shared: &Shared, name: &str) -> io::Result<()> {
+    let directory = shared.layout.journal(shared.shard);
+    let remove = async || fs::remove_if_there(&directory.join(name)).await;
+    match shared.space.try_with_reserve(remove).await {
+        Ok(()) => runtime::sync_dir(&directory).await,
+        Err(error) if health::is_dispensable(&error) => {
+            tracing::warn!(directory = %directory.display(), %error, "earlier releases will refuse this journal until the node is started and stopped again");
+            Ok(())
         }
+        Err(error) => Err(error),
     }
 }

@@ -228,7 +228,7 @@ pub(super) fn sealed_header(block: &[u8], shard: ShardId, next: u64) -> Vec<u8> 
 }
 
 /// Returns the content of a file that every reader of journal files refuses as too new.
-pub(super) fn refused_head() -> Vec<u8> {
+pub(crate) fn refused_head() -> Vec<u8> {
     let mut raw = RawHead::new_zeroed();
     raw.magic = MAGIC;
     raw.version = (JOURNAL_VERSION + 1).into();

@@ -31,7 +31,6 @@ mod checkpoint;
 mod chunk;
 mod close;
 mod copies;
-mod deferred;
 mod draft;
 mod encode;
 mod grow;
@@ -53,9 +52,9 @@ pub(crate) use chunk::{CHUNK_HEADER_SIZE, ChunkHeader};
 pub(crate) use close::close_journal;
 pub(crate) use copies::{ChunkCopy, read_copies};
 pub(crate) use encode::{chunk_size_max, small_file_room};
-pub(crate) use grow::{make_file, run_growth};
-pub(crate) use guard::OFFER_GUARD_NAME;
-pub(crate) use head::{HEADERS_SIZE, Head, head_size};
+pub(crate) use grow::{FILES_MIN, make_file, run_growth};
+pub(crate) use guard::{OFFER_GUARD_NAME, remove_guard};
+pub(crate) use head::{HEADERS_SIZE, Head, head_size, refused_head};
 pub(crate) use kept::{GUARD_NAME, kept_index};
 pub(crate) use read::{
     announced_head_size, chunk_alignment, first_chunk, next_positions, read_chunk_header,

@@ -6,19 +6,34 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::time::Duration;
 
 use runtime::{AlignedBuffer, File, Synced, Watch};
 use types::size::block_ceil;
-use types::{BLOCK_SIZE, ByteCount};
+use types::{BLOCK_SIZE, ByteCount, Monotonic};
 
 use super::chunk::{CHUNK_ALIGNMENT, ChunkHeader};
 use super::head::{Head, head_size};
 use crate::format::{LogEnd, Run, Sequence};
+use crate::mutants::{self, Mutant};
+use crate::scheduling::Patience;
 use crate::shared::Shared;
 use crate::state::LogCore;
 
 /// The number of logs that are listed for a head between two chances to yield.
 const ROWS_PER_STEP: usize = 512;
+
+/// A file is checkpointed once its first frame is this old, because the scrubber does not read the journal.
+const AGE_MAX: Duration = Duration::from_mins(1);
+
+/// A write that a checkpoint needs, and that a quiet journal would not make by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Upkeep {
+    /// A head in another file, because the current one cannot be checkpointed.
+    NextFile,
+    /// A chunk that tells a replay to skip the checkpointed files.
+    FreeRetired,
+}
 
 #[derive(Debug)]
 pub(crate) struct JournalFile {
@@ -40,6 +55,8 @@ pub(crate) struct LiveFile {
     pub(crate) first_counter: u64,
     /// The logs that have frames in the file, without duplicates.
     pub(crate) logs: Vec<Rc<LogCore>>,
+    /// The time from which the file is due for a checkpoint, if it has frames.
+    old_at: Option<Monotonic>,
 }
 
 /// The position in the current file and the sequence number that are allocated to a chunk.
@@ -100,6 +117,7 @@ struct State {
     wanted_size: u64,
     /// The minimum size of a file that can hold a head and the largest chunk.
     needed_file_size: u64,
+    upkeep: Option<Upkeep>,
 }
 
 impl State {
@@ -209,6 +227,7 @@ impl Journal {
             size,
             wanted_size: size,
             needed_file_size: 0,
+            upkeep: None,
         };
         Self {
             state: RefCell::new(state),
@@ -234,7 +253,7 @@ impl Journal {
         size.saturating_sub(block_ceil(state.position) + BLOCK_SIZE)
     }
 
-    /// Allocates the last block of a full file, if a chunk there would free another file.
+    /// Allocates the next block, even if it is the last, if a chunk there would free another file.
     ///
     /// Without this, a file that was checkpointed while no file was free could never be marked as
     /// obsolete, because the next head would itself need a free file.
@@ -285,9 +304,43 @@ impl Journal {
 
     /// Records that a log has frames in the current file.
     pub(crate) fn record_log(&self, core: &Rc<LogCore>) {
-        let mut state = self.state.borrow_mut();
-        let live = state.live.back_mut().expect("a ring has a current file");
-        live.logs.push(Rc::clone(core));
+        let is_first = {
+            let mut state = self.state.borrow_mut();
+            let live = state.live.back_mut().expect("a ring has a current file");
+            live.logs.push(Rc::clone(core));
+            let is_first = live.old_at.is_none() && !mutants::is_on(Mutant::QuietJournalKept);
+            if is_first {
+                live.old_at = Some(runtime::coarse_now().after(AGE_MAX));
+            }
+            is_first
+        };
+        if is_first {
+            self.notify_changed();
+        }
+    }
+
+    /// Returns the time from which a file is due for a checkpoint because of its age.
+    pub(super) fn old_at(&self) -> Option<Monotonic> {
+        self.state.borrow().live.iter().find_map(|it| it.old_at)
+    }
+
+    /// Asks the rounds for a write. The caller must wake them.
+    pub(super) fn request(&self, upkeep: Upkeep) {
+        self.state.borrow_mut().upkeep = Some(upkeep);
+    }
+
+    pub(super) fn has_upkeep(&self) -> bool {
+        self.state.borrow().upkeep.is_some()
+    }
+
+    pub(super) fn take_upkeep(&self) -> Option<Upkeep> {
+        self.state.borrow_mut().upkeep.take()
+    }
+
+    /// Returns how long checkpoints and growth may pause. A third of the ring is free when a checkpoint begins.
+    pub(super) fn patience(&self) -> Patience {
+        let state = self.state.borrow();
+        Patience::with_room(state.size.saturating_sub(state.live_size()), state.size / 3)
     }
 
     /// Records that everything up to `counter` is synced.
@@ -353,6 +406,7 @@ impl Journal {
         {
             let state = &mut *self.state.borrow_mut();
             state.header = header;
+            state.upkeep = None;
             state.position = head_size;
             state.durable_through = head.sequence.counter;
             state.free_retired(head.sequence.counter);
@@ -361,6 +415,7 @@ impl Journal {
                 ordinal,
                 first_counter: head.sequence.counter,
                 logs: Vec::new(),
+                old_at: None,
             });
         }
         self.notify_changed();
@@ -483,10 +538,11 @@ impl Journal {
         self.state.borrow().live_size()
     }
 
-    /// Returns the ordinal and the logs of the oldest live file, if a checkpoint is due.
-    pub(crate) fn due_for_checkpoint(&self) -> Option<(u64, Vec<Rc<LogCore>>)> {
+    /// Returns the ordinal and the logs of the oldest live file, if a checkpoint is due and possible.
+    pub(crate) fn due_for_checkpoint(&self, is_old: bool) -> Option<(u64, Vec<Rc<LogCore>>)> {
         let state = self.state.borrow();
-        let oldest = state.live.front().filter(|_| state.is_checkpoint_due())?;
+        let is_due = state.is_checkpoint_due() || (is_old && state.live.len() >= 2);
+        let oldest = state.live.front().filter(|_| is_due)?;
         Some((oldest.ordinal, oldest.logs.clone()))
     }
 
@@ -585,14 +641,15 @@ mod tests {
                 file,
                 first_counter: 0,
                 logs: Vec::new(),
+                old_at: None,
             });
             journal.state.borrow_mut().live.extend(live);
 
             journal.allocate(7 * BLOCK_SIZE, ChunkPosition::NextBlock);
-            assert!(journal.due_for_checkpoint().is_none());
+            assert!(journal.due_for_checkpoint(false).is_none());
             let changes = journal.changed.get();
             journal.allocate(BLOCK_SIZE, ChunkPosition::NextBlock);
-            assert!(journal.due_for_checkpoint().is_some());
+            assert!(journal.due_for_checkpoint(false).is_some());
             assert!(journal.changed.get() > changes);
         });
     }

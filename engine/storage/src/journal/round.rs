@@ -9,37 +9,29 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::{Either, Queue, Synced, Task, Wakeup};
+use runtime::{Synced, Wakeup};
 use types::size::block_floor;
-use types::{BLOCK_SIZE, ByteCount, Monotonic};
+use types::{ByteCount, Monotonic};
 
 use super::copies;
-use super::deferred::{self, Deferred};
 use super::draft::{Draft, Staged};
 use super::encode::{self, Built, Chunk, chunk_size_max, empty_chunk, small_file_room};
 use super::grow::want_size;
 use super::guard::Guard;
 use super::head::head_size;
 use super::offered::{self, Offered};
-use super::ring::{ChunkPosition, Journal};
+use super::ring::{ChunkPosition, Journal, Upkeep};
 use super::seal::Seal;
 use crate::disk::{Demand, Load, OFFER_SIZE_MAX, Offer, Step, Turn, Urgency, fs};
 use crate::error::Offline;
 use crate::mutants::{self, Mutant};
-use crate::scheduling::{GATHERING_MAX, LINGER_BYTES_MAX, Linger, Pacer, Round};
+use crate::scheduling::{
+    GATHERING_MAX, LINGER_BYTES_MAX, Linger, Pacer, Patience, Round, STALL_MIN,
+};
 use crate::shared::Shared;
 
 /// The interval at which a shard that waits for the owners of its copies looks again.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(10);
-
-/// An in-flight sync of deferred chunks.
-struct DeferredSync {
-    task: Task<io::Result<()>>,
-    began: Monotonic,
-    /// The counter of the last chunk that the sync covers.
-    counter: u64,
-    staged: Vec<Staged>,
-}
 
 /// Runs the rounds of a shard until its store is closed. Fails if the store goes offline.
 pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Result<(), Offline> {
@@ -47,14 +39,12 @@ pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Resu
         held_size_max: (journal.live_size() > 0).then(|| held_size_max(&shared, &journal)),
         shared: Rc::clone(&shared),
         journal,
-        deferred: Deferred::default(),
-        deferred_sync: None,
         offered: Offered::default(),
         guard: Guard::new(),
         seal: Seal::new(),
         wakeup: Wakeup::default(),
         has_remainder: false,
-        paced_until: Monotonic::ZERO,
+        cpu_wait_time: Duration::ZERO,
         has_repeated: false,
         is_limited: false,
         is_napping: false,
@@ -63,11 +53,16 @@ pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Resu
     };
     (shared.layout).exchange(|it| it.join(shared.shard, rounds.wakeup.waker()));
     loop {
-        rounds.wait().await?;
+        rounds.wait().await;
         shared.check_online()?;
+        if rounds.offered.is_empty()
+            && let Some(upkeep) = rounds.journal.take_upkeep()
+        {
+            Box::pin(rounds.keep_up(upkeep)).await?;
+        }
         if shared.queues.pending.is_empty() && !rounds.has_offers_to_finish() {
-            rounds.sync_deferred().await?;
-            if shared.is_drained() && rounds.is_all_synced() {
+            if shared.is_drained() && rounds.offered.is_empty() {
+                rounds.finish_seal().await;
                 let removed = Box::pin(rounds.guard.remove(&shared)).await;
                 return removed.map_err(|error| shared.fail("journal guard", &error));
             }
@@ -76,7 +71,6 @@ pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Resu
         if let Some(turn) = rounds.next_turn().await? {
             rounds.round(turn).await?;
         }
-        rounds.sync_deferred().await?;
         runtime::yield_briefly_if_due().await;
     }
 }
@@ -104,7 +98,6 @@ fn held_size_max(shared: &Shared, journal: &Journal) -> u64 {
     room.min(shared.options.journal_file_size.0) / 4
 }
 
-/// At most one of `deferred` and `offered` has chunks.
 #[expect(
     clippy::struct_excessive_bools,
     reason = "independent facts about the last write"
@@ -112,8 +105,6 @@ fn held_size_max(shared: &Shared, journal: &Journal) -> u64 {
 struct Rounds {
     shared: Rc<Shared>,
     journal: Rc<Journal>,
-    deferred: Deferred,
-    deferred_sync: Option<DeferredSync>,
     offered: Offered,
     guard: Guard,
     seal: Seal,
@@ -123,9 +114,6 @@ struct Rounds {
     held_size_max: Option<u64>,
     /// Whether the last chunk had no room for some appends, which the backlog no longer counts.
     has_remainder: bool,
-    /// Shortly after a synced chunk, even appends that need no sync wait for their turn. Others are
-    /// likely to join them, and a sync costs two operations after a deferred chunk.
-    paced_until: Monotonic,
     /// Whether the current file begins with repeated copies.
     has_repeated: bool,
     /// Whether the disk had a limit on operations or syncs at the last write.
@@ -135,29 +123,25 @@ struct Rounds {
     pacer: Pacer,
     /// The end of the last round, and the shard's total busy time at that point.
     last_round: (Monotonic, Duration),
+    /// The shard's total wait for a CPU at the end of its last slow round.
+    cpu_wait_time: Duration,
 }
 
 impl Rounds {
-    /// Waits until there is work, a deferred sync completes, or earlier chunks are due.
-    async fn wait(&mut self) -> Result<(), Offline> {
-        if self.has_offers_to_finish() {
-            return Ok(());
+    /// Waits until there is work, or the offered chunks are due.
+    async fn wait(&self) {
+        let is_ending = self.shared.is_drained() || self.shared.check_online().is_err();
+        let has_upkeep = self.offered.is_empty() && self.journal.has_upkeep();
+        if is_ending || has_upkeep || self.has_offers_to_finish() {
+            return;
         }
         let work = self.shared.queues.pending.wait();
-        if let Some(sync) = &mut self.deferred_sync {
-            if let Either::Left(synced) = runtime::race(&mut sync.task, work).await {
-                self.end_deferred_sync(synced)?;
-            }
-            return Ok(());
-        }
-        match self.deferred.due().or_else(|| self.offered.due()) {
-            _ if self.shared.is_drained() || self.shared.check_online().is_err() => {}
+        match self.offered.due() {
             None => work.await,
             Some(due) => {
                 runtime::race(work, runtime::sleep_until(due)).await;
             }
         }
-        Ok(())
     }
 
     fn has_offers_to_finish(&self) -> bool {
@@ -170,22 +154,11 @@ impl Rounds {
         self.offered.due().is_some_and(is_due)
     }
 
-    fn has_deferred(&self) -> bool {
-        !self.deferred.is_empty() || self.deferred_sync.is_some()
-    }
-
-    fn is_all_synced(&self) -> bool {
-        self.offered.is_empty() && !self.has_deferred()
-    }
-
     /// Waits until the shard may write. Returns `None` if other shards have synced all its work.
     async fn next_turn(&mut self) -> Result<Option<Turn>, Offline> {
         let shared = Rc::clone(&self.shared);
         let mut due = None;
         if !self.has_offers_to_finish() {
-            if !shared.queues.pending.needs_sync() && runtime::coarse_now() >= self.paced_until {
-                return Ok(Some(Turn::default()));
-            }
             let backlog = &shared.queues.backlog;
             if backlog.is_unfinished() && !self.has_remainder {
                 runtime::race(backlog.until_finished(), runtime::sleep(GATHERING_MAX)).await;
@@ -227,8 +200,6 @@ impl Rounds {
     fn demand(&self, now: Monotonic) -> Demand {
         let backlog = &self.shared.queues.backlog;
         let must_write = self.must_write_offered();
-        // Recovery stops at the first missing chunk, so a copy is of no use after an unsynced one.
-        let is_in_order = !self.has_deferred() || mutants::is_on(Mutant::OfferAfterDeferredChunk);
         let load = Load {
             appends: backlog.count(),
             size: backlog.size(),
@@ -236,8 +207,7 @@ impl Rounds {
         Demand {
             pending: (must_write || !self.shared.queues.pending.is_empty()).then_some(load),
             urgency: self.urgency(),
-            may_offer: is_in_order
-                && !must_write
+            may_offer: !must_write
                 && self.seal.is_done()
                 && !self.offered.is_full()
                 && self.guard.is_available(&self.shared, now),
@@ -327,11 +297,6 @@ impl Rounds {
     fn collect(&mut self, room: u64) -> Chunk {
         let chunk = encode::collect(&self.shared, &self.journal, room);
         self.has_remainder = !self.shared.queues.pending.is_empty();
-        self.paced_until = if chunk.needs_sync() {
-            runtime::coarse_now().after(deferred::AGE_MAX)
-        } else {
-            Monotonic::ZERO
-        };
         (self.shared).count(|counters| counters.journal_payload_bytes += chunk.payload_size());
         chunk
     }
@@ -343,19 +308,14 @@ impl Rounds {
         let mut chunk = self.collect(self.room() - reserved);
         turn.load.size += chunk.payload_size();
         chunk.drafts.extend(copies);
-        // A deferred chunk must not be acknowledged before the offered ones that precede it.
-        let follows_unsynced = !chunk.drafts.is_empty() && self.offered.has_unsynced();
-        let has_waiters = chunk.needs_sync() || reserved > 0 || turn.has_withdrawn;
-        if has_waiters || follows_unsynced || self.must_write_offered() {
+        if !chunk.drafts.is_empty() || turn.has_withdrawn || self.must_write_offered() {
             return self.commit(chunk, &turn).await;
         }
         if turn.shared_since.is_some() {
             let now = runtime::now();
             (self.shared.layout).exchange(|it| it.cancel_turn(self.shared.shard, now));
         }
-        if !chunk.drafts.is_empty() {
-            self.defer(chunk).await?;
-        } else if self.has_remainder {
+        if self.has_remainder {
             Box::pin(self.next_file()).await?;
         }
         Ok(())
@@ -366,7 +326,8 @@ impl Rounds {
     async fn commit(&mut self, chunk: Chunk, turn: &Turn) -> Result<(), Offline> {
         let shared = Rc::clone(&self.shared);
         let began = runtime::now();
-        let built = self.build(chunk.drafts, Synced::Yes);
+        let is_awaited = chunk.is_awaited() || turn.has_withdrawn || !turn.copies.is_empty();
+        let built = self.build(chunk.drafts);
         let offered = self.offered.take();
         let in_flight = (shared.layout.budget()).begin_round(began, built.buffer.size().0);
         if mutants::is_on(Mutant::AcknowledgeBeforeSync) {
@@ -377,20 +338,9 @@ impl Rounds {
         if mutants::is_on(Mutant::CopyAcknowledgedBeforeSync) {
             (shared.layout).exchange(|it| it.end_turn(shared.shard, began, turn));
         }
-        // Recovery stops at the first missing chunk, so all earlier chunks must be synced along
-        // with this one.
-        self.finish_deferred_sync().await?;
-        let (current, counter) = self.journal.current();
-        if self.deferred.is_empty() {
-            self.write(built, Synced::Yes).await?;
-            self.wait_for_seal().await?;
-        } else {
-            self.write(built, Synced::No).await?;
-            self.check(shared.writes.awaited(current.file.sync_data()).await)?;
-            self.wait_for_seal().await?;
-            let deferred = self.deferred.take();
-            self.complete(deferred);
-        }
+        let (_, counter) = self.journal.current();
+        self.write(built).await?;
+        self.wait_for_seal().await?;
         let ended = runtime::now();
         let (awake, asleep) = self.take_activity(ended);
         let round = Round {
@@ -402,6 +352,8 @@ impl Rounds {
             arrived: shared.queues.backlog.count(),
             awake,
             asleep,
+            is_awaited,
+            cpu_wait: self.take_cpu_wait(ended.since(turn.due.map_or(began, |it| it.min(began)))),
         };
         shared.layout.exchange(|exchange| {
             exchange.record_written(shared.shard, counter);
@@ -430,21 +382,26 @@ impl Rounds {
         (awake, now.since(then).saturating_sub(awake))
     }
 
-    /// Encodes one write. It begins with the offered chunks, or for a deferred chunk with the existing
-    /// content of its first block.
-    fn build(&self, drafts: Vec<Draft>, synced: Synced) -> Built {
-        let (start, before) = if !self.offered.is_empty() {
-            (ChunkPosition::Adjacent, &self.offered.bytes[..])
-        } else if synced == Synced::Cached {
-            (self.deferred.next_position(), &self.deferred.block[..])
-        } else {
+    /// Returns the shard's wait for a CPU since its last slow round, if this round was slow too.
+    fn take_cpu_wait(&mut self, took: Duration) -> Duration {
+        if took < STALL_MIN {
+            return Duration::ZERO;
+        }
+        let total = runtime::cpu_wait_time();
+        total.saturating_sub(std::mem::replace(&mut self.cpu_wait_time, total))
+    }
+
+    /// Encodes one write, which begins with the offered chunks.
+    fn build(&self, drafts: Vec<Draft>) -> Built {
+        let (start, before) = if self.offered.is_empty() {
             (ChunkPosition::NextBlock, &[][..])
+        } else {
+            (ChunkPosition::Adjacent, &self.offered.bytes[..])
         };
         let built = if drafts.is_empty() {
             Built {
                 position: self.offered.position,
                 buffer: fs::padded(before).into(),
-                end: before.len(),
             }
         } else {
             encode::build(&self.shared, &self.journal, drafts, start, before)
@@ -457,7 +414,7 @@ impl Rounds {
         built
     }
 
-    async fn write(&self, built: Built, synced: Synced) -> Result<(), Offline> {
+    async fn write(&self, built: Built) -> Result<(), Offline> {
         let should_abort = || self.shared.is_closing();
         let (current, _) = self.journal.current();
         let space = &self.shared.space;
@@ -466,7 +423,7 @@ impl Rounds {
             &current.file,
             built.buffer,
             built.position,
-            synced,
+            Synced::Yes,
         );
         self.check(self.shared.writes.awaited(written).await)
     }
@@ -482,72 +439,6 @@ impl Rounds {
         result.map_err(|error| self.shared.fail("journal write or sync", &error))
     }
 
-    /// Writes a chunk to the page cache and acknowledges it.
-    async fn defer(&mut self, chunk: Chunk) -> Result<(), Offline> {
-        // Deferred chunks share their blocks.
-        (self.shared).add_journal_write(runtime::now(), chunk.payload_size());
-        let built = self.build(chunk.drafts, Synced::Cached);
-        let unsynced = self.offered.take();
-        assert!(unsynced.is_empty());
-        let block = (built.buffer).copy_last_block(built.end % ByteCount(BLOCK_SIZE).as_usize());
-        let size = built.buffer.size().0;
-        self.write(built, Synced::Cached).await?;
-        for staged in &chunk.staged {
-            (staged.core).journaled(staged.end, staged.truncations, Synced::Cached);
-        }
-        self.deferred
-            .add(runtime::now(), size, chunk.staged, &block);
-        Ok(())
-    }
-
-    /// Starts the sync of the deferred chunks, if it is due.
-    async fn sync_deferred(&mut self) -> Result<(), Offline> {
-        if self.shared.is_closing() {
-            return self.sync_all().await;
-        }
-        let is_full = self.deferred.is_full();
-        let is_old = self.deferred.due().is_some_and(|due| runtime::now() >= due);
-        if is_full {
-            self.finish_deferred_sync().await?;
-        }
-        if (is_full || is_old) && self.deferred_sync.is_none() {
-            self.begin_deferred_sync();
-        }
-        Ok(())
-    }
-
-    fn begin_deferred_sync(&mut self) {
-        let (written, counter) = self.journal.current();
-        let sealed = self.seal.wait();
-        let sync = async move {
-            written.file.sync_data().await?;
-            sealed.await
-        };
-        self.deferred_sync = Some(DeferredSync {
-            task: runtime::spawn(Queue::Latency, sync),
-            began: runtime::now(),
-            counter,
-            staged: self.deferred.take(),
-        });
-    }
-
-    /// Waits for the in-flight deferred sync, if there is one.
-    async fn finish_deferred_sync(&mut self) -> Result<(), Offline> {
-        let Some(sync) = &mut self.deferred_sync else {
-            return Ok(());
-        };
-        let synced = self.shared.writes.awaited(&mut sync.task).await;
-        self.end_deferred_sync(synced)
-    }
-
-    fn end_deferred_sync(&mut self, synced: io::Result<()>) -> Result<(), Offline> {
-        let sync = self.deferred_sync.take().expect("a sync is in flight");
-        self.check(synced)?;
-        (self.shared.layout).exchange(|it| it.record_written(self.shared.shard, sync.counter));
-        self.end_sync(sync.counter, runtime::now().since(sync.began), sync.staged);
-        Ok(())
-    }
-
     /// Completes the chunks up to `counter` after a sync.
     fn end_sync(&self, counter: u64, took: Duration, staged: Vec<Staged>) {
         self.journal.mark_synced(counter);
@@ -558,37 +449,78 @@ impl Rounds {
         self.complete(staged);
     }
 
-    /// Syncs every chunk written so far, and the seal of the previous file.
-    async fn sync_all(&mut self) -> Result<(), Offline> {
+    /// Waits until the previous file is sealed.
+    async fn finish_seal(&mut self) {
         self.shared.writes.awaited(self.seal.finish()).await;
-        self.finish_deferred_sync().await?;
-        if !self.deferred.is_empty() {
-            self.begin_deferred_sync();
-            self.finish_deferred_sync().await?;
-        }
-        Ok(())
     }
 
     /// Completes a synced round: advances each log's durable end and wakes the waiters for control
     /// entries.
     fn complete(&self, staged: Vec<Staged>) {
+        let queues = &self.shared.queues;
         for staged in staged {
             staged
                 .core
                 .journaled(staged.end, staged.truncations, Synced::Yes);
-            self.shared.queues.enqueue_by_size(&staged.core);
+            staged.core.state.borrow_mut().spooled.barriers -= staged.barriers;
+            queues.spool.settle(&staged.core);
+            self.shared.tails.enqueue_by_size(queues, &staged.core);
             for done in staged.done {
                 if done.send(()).is_err() {
                     tracing::trace!("a control entry has no waiter");
                 }
             }
         }
-        self.shared.tails.relieve_pressure(&self.shared.queues);
+        self.shared.tails.relieve_pressure(queues);
+        self.shared.set_ring_patience(self.journal.patience());
+    }
+
+    /// Does what a checkpoint needs from a quiet journal, if that is possible without a wait.
+    async fn keep_up(&mut self, upkeep: Upkeep) -> Result<(), Offline> {
+        if self.shared.space.is_full() || self.shared.is_closing() {
+            return Ok(());
+        }
+        self.finish_seal().await;
+        self.shared.check_online()?;
+        match upkeep {
+            Upkeep::NextFile if self.journal.has_free() => {
+                let held = held_copies(&self.shared);
+                let chunk_size = self.room_needed(copies::room_for(&held), false);
+                self.begin_file(chunk_size, &held).await.map(drop)
+            }
+            Upkeep::NextFile => Ok(()),
+            Upkeep::FreeRetired => self.free_retired().await.map(drop),
+        }
+    }
+
+    /// Writes an empty chunk, and returns `true`, if that frees a checkpointed file.
+    async fn free_retired(&self) -> Result<bool, Offline> {
+        let Some(slot) = self.journal.allocate_last_block() else {
+            return Ok(false);
+        };
+        self.write(empty_chunk(&slot)).await?;
+        self.journal.mark_synced(slot.sequence.counter);
+        Ok(true)
+    }
+
+    /// Switches to a file with room for `chunk_size` bytes. Returns `false` if none is free.
+    async fn begin_file(&mut self, chunk_size: u64, held: &[Offer]) -> Result<bool, Offline> {
+        let previous = self.journal.current_header();
+        let begun = self.journal.begin_file(&self.shared, chunk_size);
+        let begun = self.shared.writes.awaited(begun).await;
+        if !begun.map_err(|error| self.shared.fail("journal head", &error))? {
+            return Ok(false);
+        }
+        if let Some((file, header)) = previous {
+            let (_, next) = self.journal.current();
+            (self.seal).begin(Rc::clone(&self.shared), file, &header, next);
+        }
+        self.repeat_copies(held).await.map(|()| true)
     }
 
     /// Switches to the next file, waiting for one if none is free.
     async fn next_file(&mut self) -> Result<(), Offline> {
-        self.sync_all().await?;
+        self.finish_seal().await;
         want_size(&self.shared, &self.journal, 0);
         let mut is_too_small = self.journal.active_logs() == 0;
         if is_too_small && self.has_repeated && self.shared.space.is_full() {
@@ -598,32 +530,19 @@ impl Rounds {
         let mut chunk_size = u64::MAX;
         let mut has_stalled = false;
         let journal = Rc::clone(&self.journal);
-        let previous = journal.current_header();
         loop {
             self.shared.check_online()?;
             let changed = journal.changed.changed();
             let held = held_copies(&self.shared);
             // The ring shrinks during the wait if it keeps files for an offline log.
             chunk_size = chunk_size.min(self.room_needed(copies::room_for(&held), is_too_small));
-            let begun = journal.begin_file(&self.shared, chunk_size);
-            let begun = self.shared.writes.awaited(begun).await;
-            match begun {
-                Ok(true) => {
-                    if let Some((file, header)) = previous {
-                        let (_, next) = journal.current();
-                        self.seal
-                            .begin(Rc::clone(&self.shared), file, &header, next);
-                    }
-                    return self.repeat_copies(&held).await;
-                }
-                Ok(false) => {}
-                Err(error) => return Err(self.shared.fail("journal head", &error)),
+            if self.begin_file(chunk_size, &held).await? {
+                return Ok(());
             }
-            if let Some(slot) = self.journal.allocate_last_block() {
-                self.write(empty_chunk(&slot), Synced::Yes).await?;
-                self.journal.mark_synced(slot.sequence.counter);
+            if self.free_retired().await? {
                 continue;
             }
+            self.shared.set_ring_patience(Patience::NONE);
             if !has_stalled {
                 has_stalled = true;
                 self.shared.count(|counters| counters.journal_stalls += 1);

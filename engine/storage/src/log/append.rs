@@ -39,7 +39,7 @@ impl Log {
         }
         self.shared
             .queues
-            .enqueue_pending(&self.core, batch.size().0);
+            .enqueue_appended(&self.core, batch.size().0);
         Ok(Appended {
             first,
             end: next,
@@ -100,7 +100,7 @@ impl Log {
                 current,
             });
         }
-        if !self.may_extend(state, [size]) {
+        if !self.may_extend(state, [size], priority) {
             return Err(AppendError::Busy);
         }
         Ok(())

@@ -62,7 +62,7 @@ impl Log {
         }
         self.shared
             .queues
-            .enqueue_pending(&self.core, ByteCount::of(bytes).0);
+            .enqueue_appended(&self.core, ByteCount::of(bytes).0);
         Ok(self.core.state.borrow().offsets.end())
     }
 
@@ -70,14 +70,7 @@ impl Log {
     /// it, so a full disk also accepts what lies between an open transaction and its marker.
     fn check_space_for_copy(&self, batches: &[Batch<'_>]) -> Result<(), CopyError> {
         let state = self.core.state.borrow();
-        let is_marker = |batch: &Batch<'_>| batch.header().attributes().is_control();
-        let priority = if batches.iter().all(is_marker) {
-            Priority::EndsTransaction
-        } else if state.transactions.open_count() > 0 || batches.iter().any(is_marker) {
-            Priority::BeforeMarker
-        } else {
-            Priority::Ordinary
-        };
+        let priority = priority_of(&state, batches);
         let sizes = batches.iter().map(|batch| ByteCount::of(batch.bytes()).0);
         match self.check_space(sizes, segments_max(&state, batches), priority) {
             Ok(()) => Ok(()),
@@ -103,7 +96,8 @@ impl Log {
         let needs_load_first =
             state.load_state == LoadState::Requested || (has_producers && state.needs_load());
         let sizes = batches.iter().map(|batch| ByteCount::of(batch.bytes()).0);
-        if needs_load_first || !self.may_extend(state, sizes) {
+        let priority = priority_of(state, batches);
+        if !self.may_extend(state, sizes, priority) || needs_load_first {
             return Err(CopyError::Busy);
         }
         Ok(())
@@ -185,6 +179,17 @@ impl Log {
         let mut bytes = BytesMut::from(&new.bytes[..]);
         stamp(&mut bytes, new.first, new.epoch);
         new.bytes = bytes.freeze().into();
+    }
+}
+
+fn priority_of(state: &LogState, batches: &[Batch<'_>]) -> Priority {
+    let is_marker = |batch: &Batch<'_>| batch.header().attributes().is_control();
+    if batches.iter().all(is_marker) {
+        Priority::EndsTransaction
+    } else if state.transactions.open_count() > 0 || batches.iter().any(is_marker) {
+        Priority::BeforeMarker
+    } else {
+        Priority::Ordinary
     }
 }
 

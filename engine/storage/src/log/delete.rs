@@ -164,13 +164,27 @@ impl Log {
         kept
     }
 
-    /// Advances the log start offset to `to`, but not beyond the durable end, and deletes every
+    /// Advances the log start offset to `to`, but not beyond the acknowledged end, and deletes every
     /// segment that is entirely below it, including the active one. Returns the new log start
     /// offset.
     ///
     /// The new offset is durable when this returns. It is made durable before any file is deleted,
     /// unless the journal is stuck on a full disk.
     pub async fn delete_prefix(&self, to: Offset) -> Result<Offset, Error> {
+        let positions = self.positions();
+        let acknowledged = to.min(positions.acknowledged);
+        if acknowledged > positions.durable {
+            let durable = || self.durable_to(acknowledged);
+            if let Either::Right(()) = race(durable(), self.shared.space.until_full()).await {
+                // The journal may need the space of the earlier records before it can take the spooled ones.
+                Box::pin(self.delete_durable(to)).await?;
+            }
+            durable().await?;
+        }
+        self.delete_durable(to).await
+    }
+
+    async fn delete_durable(&self, to: Offset) -> Result<Offset, Error> {
         load(&self.shared, &self.core).await?;
         let segments_lock = self.core.locks.keep_segments().await;
         if is_emptied(&self.core.state.borrow(), to) {

@@ -15,7 +15,7 @@ use crate::config::{
 use crate::disk::{Priority, Uncovered, debt_max, debt_of};
 use crate::mutants::{self, Mutant};
 use crate::producers::ProducerBatch;
-use crate::state::{Appends, LogState, TailBatch, copy_to_heap};
+use crate::state::{Appends, LogState, Memory, TailBatch, copy_to_heap};
 use crate::transactions::Event;
 
 /// A batch that is ready to be stored.
@@ -40,21 +40,25 @@ impl Log {
         &self,
         state: &mut LogState,
         sizes: impl IntoIterator<Item = u64>,
+        priority: Priority,
     ) -> bool {
-        let (mut has_direct, mut has_journalled) = (false, false);
+        let (mut has_direct, mut journalled) = (false, 0);
         for size in sizes {
             if self.is_direct(size) {
                 has_direct = true;
             } else {
-                has_journalled = true;
+                journalled += size;
             }
         }
         if has_direct {
             state.direct.needs_memory = !self.shared.tails.has_direct_memory();
         }
+        let tails = &self.shared.tails;
+        let is_vital = priority == Priority::EndsTransaction || state.config.is_internal;
+        state.wanted_memory = tails.memory_for(journalled, is_vital);
         // On a full disk, no write-out may free memory, and the reserve limits what is accepted.
         let lacks_memory = (has_direct && state.direct.needs_memory)
-            || (has_journalled && !self.shared.tails.has_memory() && !self.shared.space.is_full());
+            || (journalled > 0 && !tails.has_wanted_memory(state) && !self.shared.space.is_full());
         let may_write = state.is_accessible && state.appends == Appends::Open;
         may_write && !state.needs_roll_base() && !lacks_memory
     }
@@ -127,6 +131,11 @@ impl Log {
         {
             state.must_sync_to = new.next;
         }
+        let is_direct = self.is_direct(size);
+        if is_direct || new.first > state.offsets.end() {
+            // The spool has no room for such a batch, and a replay would take a gap for a lost record.
+            state.must_sync_to = new.next;
+        }
         let at = state.active.at;
         let stored = TailBatch {
             bytes: new.bytes,
@@ -141,7 +150,10 @@ impl Log {
                 new.max_timestamp
             },
             has_producer: new.producer.is_some(),
-            is_direct: self.is_direct(size),
+            is_direct,
+            is_reserved: !is_direct
+                && state.wanted_memory != Memory::Common
+                && !self.shared.tails.has_memory(),
             debt: self.debt_of_next(state, size),
         };
         let interval = state.config.index_interval.0.max(1);

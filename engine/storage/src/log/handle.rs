@@ -161,12 +161,13 @@ impl Log {
 
     /// Changes the settings, with effect from the next operation.
     pub fn set_config(&self, config: LogConfig) {
-        let state = &mut *self.core.state.borrow_mut();
-        if config.durability != state.config.durability {
+        let old = std::mem::replace(&mut self.core.state.borrow_mut().config, config);
+        if (config.durability, config.window) != (old.durability, old.window) {
             // The batches in flight keep the guarantee under which they were appended.
-            state.must_sync_to = state.offsets.end();
+            let end = self.positions().end;
+            self.core.state.borrow_mut().must_sync_to = end;
+            self.shared.queues.hurry(&self.core);
         }
-        state.config = config;
     }
 
     /// Records whether the replica may lack committed records, which is assumed until this call.
@@ -194,10 +195,13 @@ impl Log {
         self.core.observer.replace(Some(observer));
     }
 
-    /// Waits until all records below `offset` are durable.
+    /// Waits until all records below `offset` are durable. Those that the spool holds back set out at once.
     ///
     /// Fails if the log goes offline first, in which case the records may or may not be on disk.
     pub async fn durable_to(&self, offset: Offset) -> Result<(), Offline> {
+        if self.core.state.borrow().due_to < offset {
+            self.shared.queues.hurry(&self.core);
+        }
         let reached = |progress: &Progress| progress.durable >= offset;
         self.core.wait(reached).await
     }
@@ -264,7 +268,7 @@ impl Log {
             return state.appends == Appends::Open;
         }
         let can_append = self.shared.space.growing_since().is_none()
-            && self.shared.tails.has_memory()
+            && self.shared.tails.has_wanted_memory(state)
             && (!state.direct.needs_memory || self.shared.tails.has_direct_memory())
             && state.appends == Appends::Open;
         if can_append {

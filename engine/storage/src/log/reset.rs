@@ -190,6 +190,7 @@ fn reset_state(state: &mut LogState) {
         journal_files,
         segments: state.segments.after_reset(end.segment),
         queued: state.queued,
+        spooled: std::mem::take(&mut state.spooled),
         is_catching_up: state.is_catching_up,
         offsets: Offsets::new(&LogEnd {
             replicated_watermark: state.offsets.replicated_watermark().map(|_| end.next),

@@ -19,7 +19,7 @@ use crate::error::{Error, Offline, ReadError};
 use crate::format::Entry;
 use crate::index::{Boundary, IndexTail};
 use crate::producers::ProducerState;
-use crate::segment::{self, ScanError, open_at, truncation_point};
+use crate::segment::{self, Haste, ScanError, open_at, truncation_point};
 use crate::shared::health;
 use crate::state::{Epochs, LogState, SegmentPosition, TailBatch, TailSize};
 use crate::transactions::Transactions;
@@ -241,7 +241,7 @@ impl Log {
         if at.position == 0 {
             // The previous segment ends here, and no further batch may come to close it. It must
             // get its exact length before the frames that record that length are dropped.
-            segment::write_out(&self.shared, &self.core, end).await?;
+            segment::write_out(&self.shared, &self.core, end, Haste::Now).await?;
         } else {
             // All earlier snapshots are now invalid. Without a new one, the next start would scan
             // the whole log.
@@ -312,6 +312,7 @@ fn truncate_state(state: &mut LogState, truncation: Truncation) {
     }
     state.offsets.truncate(end);
     state.must_sync_to = state.must_sync_to.min(end);
+    state.due_to = end;
     state.segments.truncate(at, truncation.index);
     state.durable_epoch = truncation.epochs.latest().0;
     state.epochs = truncation.epochs;

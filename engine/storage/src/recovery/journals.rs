@@ -27,6 +27,8 @@ pub struct FoundJournal {
     pub(super) shard: ShardId,
     /// `None` if the last run has not started this journal.
     pub(super) chain: Option<Chain>,
+    /// Whether the spool must have all that was written to it, because the page cache has outlasted the run.
+    pub(super) is_spool_whole: bool,
 }
 
 impl FoundJournal {
@@ -43,6 +45,7 @@ type Copies = BTreeMap<u64, ChunkCopy>;
 pub(crate) async fn read_journals(
     layout: &Layout,
     clean_generation: Option<u32>,
+    has_lost_power: bool,
 ) -> Result<Vec<FoundJournal>, Error> {
     let shards = list_journals(layout).await?;
     let read = async || {
@@ -51,7 +54,11 @@ pub(crate) async fn read_journals(
         }))
         .await
     };
-    with_all_reserves(layout.path(), &shards, read).await
+    let mut journals = with_all_reserves(layout.path(), &shards, read).await?;
+    for journal in &mut journals {
+        journal.is_spool_whole &= !has_lost_power;
+    }
+    Ok(journals)
 }
 
 async fn read_all(
@@ -177,7 +184,12 @@ async fn read_one(
             runtime::yield_if_due().await;
         }
     }
-    Ok((FoundJournal { shard, chain }, held))
+    let journal = FoundJournal {
+        shard,
+        chain,
+        is_spool_whole: last == Shutdown::Unclean,
+    };
+    Ok((journal, held))
 }
 
 /// Reads the rest of a chain, unless it is complete.

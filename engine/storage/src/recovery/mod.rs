@@ -8,6 +8,7 @@
 //!    shards may continue the journal, and their heads and `ends` say how far it must reach.
 //! 2. Every frame from the oldest needed file on. Its payload overwrites exactly its range of the
 //!    segment, unless it was written there directly.
+//!    The batches in the spool follow, as far as they continue their logs.
 //! 3. The log end according to the journal. Anything after it in a segment is truncated, and the
 //!    segment is synced.
 //!

@@ -17,7 +17,9 @@ use super::kept;
 use super::reclaim::{release_reserves, with_reserves};
 use crate::disk::{fs, journal_name};
 use crate::error::Error;
-use crate::journal::{Journal, JournalFile, chunk_size_max, head_size, make_file, small_file_room};
+use crate::journal::{
+    FILES_MIN, Journal, JournalFile, chunk_size_max, head_size, make_file, small_file_room,
+};
 use crate::shared::Shared;
 use crate::sizing::{first_file_size, idle_ring_size};
 
@@ -46,6 +48,9 @@ pub(crate) async fn open_ring(shared: &Shared, is_space_short: bool) -> Result<J
     let overhead = head_size(shared.logs.count()) + BLOCK_SIZE;
     let fits = |file: &JournalFile, room: u64| file.size >= overhead + room;
     let mut room = chunk_size_max(shared.options.journal_file_size);
+    let next_unused = next_index(&found);
+    Box::pin(shrink(shared, &mut found, overhead + room, is_space_short)).await?;
+    let next_index = |found: &[JournalFile]| next_index(found).max(next_unused);
     if !is_space_short && !found.iter().any(|it| fits(it, room)) {
         let size = first_file_size(&shared.options).max(overhead + room);
         found.extend(create(shared, next_index(&found), size, 0).await?);
@@ -79,6 +84,35 @@ pub(crate) async fn open_ring(shared: &Shared, is_space_short: bool) -> Result<J
     }
     journal.want(idle_ring_size(&shared.options));
     Ok(journal)
+}
+
+/// Deletes the largest files of a ring that has grown under a higher limit. A usable file has `needed` bytes.
+async fn shrink(
+    shared: &Shared,
+    files: &mut Vec<JournalFile>,
+    needed: u64,
+    is_space_short: bool,
+) -> Result<(), Error> {
+    let options = &shared.options;
+    // Growth makes files of this size for a large head, even beyond the limit.
+    let file_size_max = block_ceil((options.journal_file_size_max.0).max(needed + needed / 4));
+    let size_max = options.ring_size_max().max(FILES_MIN * file_size_max);
+    // Without space for new files, the ring must keep two of the old ones.
+    while files.len() > if is_space_short { 2 } else { 0 } {
+        let size: u64 = files.iter().map(|it| it.size).sum();
+        let largest = files.iter().enumerate().max_by_key(|(_, it)| it.size);
+        let (position, largest) = largest.expect("there is a file");
+        // The last file that a ring adds may take it beyond its limit.
+        let is_excess = size - largest.size >= size_max || largest.size > file_size_max;
+        if size <= size_max || !is_excess {
+            break;
+        }
+        let file = files.remove(position);
+        // The directory is not synced, because a file that reappears is deleted again.
+        let remove = async || fs::remove_file(&file.path).await;
+        with_reserves(shared.layout.path(), remove).await?;
+    }
+    Ok(())
 }
 
 fn next_index(files: &[JournalFile]) -> u64 {

@@ -11,7 +11,7 @@ use record::{BATCH_HEADER_SIZE, Batch, BatchHeader, Batches, check_stored};
 use types::limits::BATCH_SIZE_MAX;
 use types::{ByteCount, Incarnation, Offset};
 
-use super::files::list_journals;
+use super::files::{is_guard, list_journals, read_spool};
 use crate::disk::{Layout, LossyReader, fs, journal_index, root_of, segment_name, segment_of};
 use crate::error::Error;
 use crate::format::{Entry, Frame, LogEnd, Run};
@@ -21,6 +21,7 @@ use crate::journal::{
 };
 use crate::log_id::LogId;
 use crate::mutants::{self, Mutant};
+use crate::spool::Record;
 
 /// No segment spans this many offsets. The limit spares a search for the next batch most checksums.
 const SEGMENT_OFFSETS_MAX: i64 = 1 << 40;
@@ -44,6 +45,8 @@ pub struct OldFiles {
     /// The files that may have chunks of that run, oldest first, with the counters of their heads.
     journals: Vec<(u64, PathBuf)>,
     logs: BTreeMap<Incarnation, OldLog>,
+    /// The records in the spools that reach beyond the journals.
+    spooled: Vec<Record>,
 }
 
 impl OldFiles {
@@ -54,6 +57,7 @@ impl OldFiles {
             run: None,
             journals: Vec::new(),
             logs: BTreeMap::new(),
+            spooled: Vec::new(),
         };
         let mut ends = Box::pin(files.read_heads()).await?;
         let mut apply = |counter: u64, frame: Frame, _: &[u8]| {
@@ -65,6 +69,16 @@ impl OldFiles {
             }
         };
         Box::pin(files.visit_frames(&mut apply)).await?;
+        for record in Box::pin(files.read_spools()).await? {
+            let empty = (0, LogEnd::empty(record.incarnation));
+            let (_, end) = ends.entry(record.incarnation).or_insert(empty);
+            // Damage may hide the batches before it, and also the last truncation.
+            if record.truncations >= end.truncations && record.extent.next > end.next {
+                end.truncations = record.truncations;
+                end.apply(&Entry::Data(record.extent));
+                files.spooled.push(record);
+            }
+        }
         for name in names_in(&files.layout.logs()).await? {
             if let Some(id) = LogId::from_directory_name(&name) {
                 let log = id.incarnation;
@@ -78,6 +92,16 @@ impl OldFiles {
             files.logs.insert(end.incarnation, OldLog { id: None, end });
         }
         Ok(files)
+    }
+
+    async fn read_spools(&self) -> Result<Vec<Record>, Error> {
+        let mut records = Vec::new();
+        if let Some(run) = self.run {
+            for shard in list_journals(&self.layout).await? {
+                records.extend(read_spool(&self.layout, shard, run).await?.0);
+            }
+        }
+        Ok(records)
     }
 
     pub fn logs(&self) -> impl Iterator<Item = OldLog> {
@@ -99,7 +123,7 @@ impl OldFiles {
         for shard in list_journals(&self.layout).await? {
             let directory = self.layout.journal(shard);
             let mut names = names_in(&directory).await?;
-            names.retain(|it| journal_index(it).is_some());
+            names.retain(|it| journal_index(it).is_some() && !is_guard(it));
             paths.extend(names.iter().map(|it| directory.join(it)));
         }
         let mut heads: Vec<(Head, PathBuf)> = Vec::new();
@@ -318,8 +342,10 @@ impl OldFiles {
             }
         };
         self.visit_frames(&mut collect).await?;
+        let spooled = self.spooled.iter().filter(|it| it.incarnation == log);
+        let spooled = spooled.map(|it| (it.extent.first, it.batches.to_vec()));
         let mut batches = BTreeMap::new();
-        for (first, bytes) in chunks.into_values().flatten() {
+        for (first, bytes) in chunks.into_values().flatten().chain(spooled) {
             let _replaced = batches.split_off(&first);
             for batch in Batches::new(&bytes).flatten() {
                 batches.insert(batch.header().base_offset(), batch.bytes().to_vec());

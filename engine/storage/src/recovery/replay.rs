@@ -9,7 +9,7 @@ use types::{CollectMap, Incarnation, ShardId};
 
 use super::chain::{Chain, ReadFrame};
 use super::ends;
-use super::files::list_journals;
+use super::files::{self, list_journals, read_spool};
 use super::journals::{FoundJournal, read_older};
 use super::kept;
 use super::known_logs::KnownLogs;
@@ -17,8 +17,9 @@ use super::reclaim::with_all_reserves;
 use super::redo::{Check, Redo};
 use crate::disk::{Layout, confirm_damage};
 use crate::error::Error;
-use crate::format::{Entry, LogEnd};
+use crate::format::{Entry, LogEnd, Run};
 use crate::journal::Head;
+use crate::spool::{Record, SPOOL_NAME};
 use crate::state::SegmentPosition;
 
 /// The number of logs that are redone concurrently.
@@ -159,7 +160,9 @@ async fn replay(
             // segments.
             continue;
         };
-        let Some((mut ends, redos)) = collect(&chain, known, checked_size) else {
+        let read = async || spooled(layout, journal, chain.last.run).await;
+        let spooled = Box::pin(confirm_damage(read)).await?;
+        let Some((mut ends, redos)) = collect(&chain, &spooled, known, checked_size) else {
             // The frames contradict the end table.
             return Err(Error::JournalDamaged {
                 shard,
@@ -175,13 +178,39 @@ async fn replay(
     Ok(replayed)
 }
 
+/// Returns the records in a journal's spool, and makes them durable. If a later replay did not find one that this
+/// replay has applied, the segments would be ahead of the journal.
+async fn spooled(layout: &Layout, journal: &FoundJournal, run: Run) -> Result<Vec<Record>, Error> {
+    let shard = journal.shard;
+    let path = layout.journal(shard).join(SPOOL_NAME);
+    let (records, unreadable) = read_spool(layout, shard, run).await?;
+    if let Some(position) = unreadable.filter(|_| journal.is_spool_whole) {
+        return Err(Error::JournalDamaged {
+            shard,
+            path,
+            position,
+        });
+    }
+    if !records.is_empty() {
+        let spool = files::open(0, path).await?;
+        let synced = spool.file.sync_data().await;
+        synced.map_err(Error::io("sync", &spool.path))?;
+    }
+    Ok(records)
+}
+
 type Ends = BTreeMap<Incarnation, LogEnd>;
 type Redos = BTreeMap<Incarnation, Redo>;
 
 /// Groups the frames by log, and applies them to each log's end.
 ///
 /// A log that is not in the newest head was removed before it, unless it has a later frame.
-fn collect(chain: &Chain, known: &KnownLogs, checked_size: u64) -> Option<(Ends, Redos)> {
+fn collect(
+    chain: &Chain,
+    spooled: &[Record],
+    known: &KnownLogs,
+    checked_size: u64,
+) -> Option<(Ends, Redos)> {
     let is_wanted = |incarnation: &Incarnation| known.find(*incarnation).is_some();
     let table: Ends = by_incarnation(&chain.head.ends, is_wanted);
     let in_table = |incarnation: &Incarnation| table.contains_key(incarnation);
@@ -221,6 +250,12 @@ fn collect(chain: &Chain, known: &KnownLogs, checked_size: u64) -> Option<(Ends,
     for read in &chain.newest {
         if is_wanted(&read.frame.incarnation) {
             add_frame(&mut ends, read);
+        }
+    }
+    for record in spooled {
+        let end = ends.get(&record.incarnation);
+        if let Some((frame, payload)) = end.and_then(|it| record.continuing(it)) {
+            add_frame(&mut ends, &ReadFrame { frame, payload });
         }
     }
     redos.retain(|_, redo| !redo.is_empty());

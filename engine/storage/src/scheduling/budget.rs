@@ -8,6 +8,7 @@ use types::{BLOCK_SIZE, ByteCount, Monotonic};
 
 use super::bucket::{Bucket, Class};
 use super::estimator::{Context, Estimator, LIGHT_SIZE_MAX, SMALL_SIZE_MAX};
+use super::lazy::{LazyWork, Patience};
 use super::limits::{Resource, Settings, TRIAL_WINDOWS, WINDOW, rate, time_for};
 use super::naps::Naps;
 use super::pace::{LINGER_BYTES_MAX, Linger, Pacer, Round};
@@ -29,6 +30,7 @@ pub(crate) struct DiskBudget {
     estimator: Estimator,
     operations: Bucket,
     bytes: Bucket,
+    lazy: LazyWork,
     pacer: Pacer,
     naps: Naps,
     path: WritePath,
@@ -74,6 +76,7 @@ impl DiskBudget {
     pub(crate) fn begin_round(&mut self, now: Monotonic, size: u64) -> InFlight {
         self.add_journal_cost(now, operations_for(size), size);
         self.estimator.add_use(Resource::Syncs, 1);
+        self.lazy.add_journal_write(now, size);
         self.pacer.begin(now, size, self.sync_interval());
         InFlight {
             _count: Arc::clone(&self.rounds),
@@ -90,7 +93,6 @@ impl DiskBudget {
         let context = Context {
             has_small_appends: now < self.small_until,
             is_beside_work: self.work_at > std::mem::replace(&mut self.round_at, round.began),
-            may_nap: self.settings.allows_naps && self.naps.has_paused(now),
         };
         self.estimator.observe(round, context);
         if self.pacer.is_limited(now) {
@@ -103,9 +105,9 @@ impl DiskBudget {
         self.add_journal_cost(now, operations_for(size), size);
     }
 
-    /// Charges a journal write that starts at once and is not synced. The kernel merges small ones.
+    /// Charges a write to a new journal file that starts at once.
     pub(crate) fn add_journal_write(&mut self, now: Monotonic, size: u64) {
-        self.add_journal_cost(now, size / OPERATION_SIZE, size);
+        self.add_journal_cost(now, operations_for(size), size);
     }
 
     /// Returns the time at which a read or write of `size` bytes may start. A sync has size zero.
@@ -123,6 +125,29 @@ impl DiskBudget {
         }
         self.work_at = self.work_at.max(start);
         start
+    }
+
+    /// Returns the time at which a piece for which nobody waits may ask for [`Self::admit`].
+    pub(crate) fn admit_lazy(
+        &mut self,
+        now: Monotonic,
+        size: u64,
+        patience: Patience,
+    ) -> Monotonic {
+        self.lazy.admit(now, size, patience)
+    }
+
+    pub(crate) fn record_lazy_piece(&mut self, took: Duration) {
+        self.lazy.record_piece(took);
+    }
+
+    /// Like [`Self::piece_size`], for such a piece.
+    pub(crate) fn lazy_piece_size(&self, now: Monotonic, size_max: u64, patience: Patience) -> u64 {
+        let size_max = self.piece_size(now, size_max);
+        if patience == Patience::NONE {
+            return size_max;
+        }
+        ((self.lazy.piece_size(now) / OPERATION_SIZE).max(1) * OPERATION_SIZE).min(size_max)
     }
 
     /// Withdraws a piece that has been admitted and has not reached its start time.
@@ -173,8 +198,12 @@ impl DiskBudget {
         ((size / OPERATION_SIZE).max(1) * OPERATION_SIZE).min(size_max)
     }
 
-    /// Returns the least size of a direct write that the stated limits allow, if the disk is
-    /// saturated and gains from direct writes.
+    /// Returns the least size of a direct write that the stated limits allow.
+    pub(crate) fn direct_size_min(&self) -> u64 {
+        self.path.direct_size_min()
+    }
+
+    /// Returns that size if the disk is saturated and gains from direct writes.
     pub(crate) fn lowered_size_min(&self) -> Option<u64> {
         self.path.lowered_size_min()
     }
@@ -200,10 +229,6 @@ impl DiskBudget {
 
     /// Records that a linger has shown a pause of the machine.
     pub(crate) fn record_pause(&mut self, now: Monotonic) {
-        if self.settings.allows_naps && !self.naps.has_paused(now) {
-            // A limit that has failed alone may succeed together with naps.
-            self.estimator.forget_noise();
-        }
         self.naps.record_pause(now);
     }
 
@@ -284,7 +309,7 @@ impl DiskBudget {
 /// Many shards or a slow disk gather small appends into a larger round.
 fn has_small_appends(round: Round) -> bool {
     let size_max = (round.carried * BLOCK_SIZE).clamp(SMALL_SIZE_MAX, LINGER_BYTES_MAX);
-    (1..size_max).contains(&round.size)
+    round.is_awaited && (1..size_max).contains(&round.size)
 }
 
 fn amounts_for(size: u64) -> [(Resource, u64); 2] {

@@ -83,9 +83,7 @@ fn run_with(
             }
             (_, None) => {
                 let piece = budget.piece_size(at(now), piece_size_max);
-                let start = budget
-                    .admit(at(now), Class::Foreground, piece)
-                    .since_start();
+                let start = budget.admit(at(now), Class::Write, piece).since_start();
                 (u64::try_from(start.as_micros()).unwrap(), Some(piece))
             }
             (_, Some(piece)) => {
@@ -242,7 +240,7 @@ fn a_journal_that_takes_all_bandwidth_starves_nothing() {
     for ms in 0..1_000 {
         budget.add_journal_write(at(ms * 1_000), MIB);
         if start <= at(ms * 1_000) {
-            start = budget.admit(at(ms * 1_000), Class::Foreground, MIB);
+            start = budget.admit(at(ms * 1_000), Class::Write, MIB);
             pieces += 1;
         }
     }
@@ -252,12 +250,12 @@ fn a_journal_that_takes_all_bandwidth_starves_nothing() {
 #[test]
 fn cancelled_pieces_leave_no_queue_and_no_piece_costs_over_a_second() {
     let mut budget = with_bandwidth(Some(1));
-    assert_eq!(budget.admit(at(0), Class::Foreground, MIB), at(0));
+    assert_eq!(budget.admit(at(0), Class::Write, MIB), at(0));
     for _ in 0..1_000 {
-        assert_eq!(budget.admit(at(0), Class::Foreground, MIB), at(SECOND));
-        budget.cancel(Class::Foreground, MIB);
+        assert_eq!(budget.admit(at(0), Class::Write, MIB), at(SECOND));
+        budget.cancel(Class::Write, MIB);
     }
-    assert_eq!(budget.admit(at(SECOND), Class::Foreground, MIB), at(SECOND));
+    assert_eq!(budget.admit(at(SECOND), Class::Write, MIB), at(SECOND));
 }
 
 #[test]
@@ -266,7 +264,7 @@ fn a_stated_limit_holds_for_any_number_of_tasks_and_they_take_turns() {
         bytes: Some(100 * MIB),
         ..Settings::default()
     };
-    let pieces = pieces_of(settings, [(Class::Foreground, 100); 800]);
+    let pieces = pieces_of(settings, [(Class::Write, 100); 800]);
     // Each task has started 5 of the 4,000 pieces, and is waiting with another.
     assert_eq!(pieces, [6; 800]);
 }
@@ -290,6 +288,8 @@ fn round(began: u64, ended: u64, size: u64) -> Round {
         arrived: 0,
         awake: Duration::ZERO,
         asleep: Duration::ZERO,
+        is_awaited: true,
+        cpu_wait: Duration::ZERO,
     }
 }
 
@@ -319,10 +319,7 @@ fn the_scarcer_of_two_stated_limits_decides() {
             bytes: Some(100 * MIB),
             ..Settings::default()
         };
-        assert_eq!(
-            pieces_of(settings, [(Class::Foreground, 100)])[0] / 10,
-            expected
-        );
+        assert_eq!(pieces_of(settings, [(Class::Write, 100)])[0] / 10, expected);
     }
 }
 
@@ -334,7 +331,7 @@ fn background_work_gets_what_clients_leave_and_at_least_a_quarter() {
     };
     for (pause_us, expected) in [(100, 100..110), (100_000, 385..395)] {
         let mut tasks = [(Class::Background, 100); 9];
-        tasks[0] = (Class::Foreground, pause_us);
+        tasks[0] = (Class::Write, pause_us);
         let background: u64 = pieces_of(settings, tasks)[1..].iter().sum();
         assert!(expected.contains(&(background / 10)), "{background}");
     }

@@ -1,29 +1,30 @@
 //! Finds the limits of a disk from the stalls of its journal.
 //!
 //! A capped volume is fast until it stalls, and a host may pause a virtual machine that syncs too
-//! often. Neither announces its limit. So a series of stalls is blamed on the resource that was used
-//! most, which is then limited to less than the rate that it reached. If the stalls continue, they
-//! have another cause, and the limit is lifted. After a wait, a probe raises a limit step by step,
-//! until the stalls return or the limit is lifted.
+//! often. Neither announces its limit. So a series of stalls that costs more than a limit would is blamed on the
+//! resource that was used most, which is then limited to less than the rate that it reached. If the stalls
+//! continue, they have another cause, and the limit is lifted. Every few seconds, a probe raises a limit step by
+//! step, until the stalls return or the limit is lifted.
 
 use std::time::Duration;
 
 use types::Monotonic;
 
-use super::limits::{Backoff, PerResource, Resource, TRIAL_WINDOWS, WINDOW, rate};
+use super::limits::{Backoff, PerResource, Resource, TRIAL_WINDOWS, WINDOW, rate, time_for};
 use super::pace::{INTERVAL_MAX, LINGER_BYTES_MAX, Round, smooth};
 
 /// A round is a stall if it takes this long, and this many times as long as usual.
-const STALL_MIN: Duration = Duration::from_millis(3);
+pub(crate) const STALL_MIN: Duration = Duration::from_millis(3);
 const STALL_FACTOR: u32 = 3;
 
-/// The estimator acts once the stalls that have not been forgiven add up to this.
-const STALLED_MAX: Duration = Duration::from_millis(35);
+/// A stall of this length shows that the disk allows long bursts.
+const LONG_STALL: Duration = Duration::from_millis(35);
 
-/// Stalls are forgiven at this share of the time, per mille, and at half of it under a limit.
-const FORGIVEN_PERMILLE: u32 = 20;
+/// A series of stalls ends at a gap of this length, and begins anew after the maximum length.
+const GAP_MAX: Duration = Duration::from_millis(250);
+const SERIES_MAX: Duration = Duration::from_secs(2);
 
-/// A limit on operations or bytes costs throughput, so it needs stalls for this share of the time.
+/// A limit on operations or bytes costs throughput, so it needs stalls for this share of the time, per mille.
 const SATURATED_PERMILLE: u32 = 250;
 
 /// The interval between syncs is at most one part in this many of the stalls that it prevents.
@@ -34,6 +35,12 @@ const STEP_PERCENT: u64 = 90;
 
 /// A limit is lifted once a probe has multiplied it by this, or unless it divides the stalls by this.
 const LIFT_FACTOR: u32 = 3;
+
+/// The longest wait for a probe. A limit on syncs costs
+/// no throughput, so it may wait longer, and longer still if its probes end in long stalls.
+const WAIT_MAX: Duration = Duration::from_secs(8);
+const SYNCS_WAIT_MAX: Duration = Duration::from_secs(16);
+const LONG_STALL_WAIT_MAX: Duration = Duration::from_secs(64);
 
 /// A smaller write uses up a disk's operations before its bandwidth. A smaller round has appends
 /// that care about latency.
@@ -48,8 +55,6 @@ pub(super) struct Context {
     pub(super) has_small_appends: bool,
     /// Whether other work may have been ahead of the round in the disk's queue.
     pub(super) is_beside_work: bool,
-    /// Whether the machine has been paused lately, and naps are allowed.
-    pub(super) may_nap: bool,
 }
 
 #[derive(Debug, Default)]
@@ -63,12 +68,8 @@ pub(super) struct Estimator {
     usual_time: Duration,
     /// The time of the fastest round, which is known even if other work never pauses.
     least_time: Option<Duration>,
-    last_ended: Monotonic,
     last_stall_ended: Monotonic,
     stalls: Option<Stalls>,
-    /// The share of the time in stalls that a limit has not prevented, per mille.
-    noise: u32,
-    noise_at: Monotonic,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -80,17 +81,20 @@ struct Found {
     unlimited: u32,
     /// The time for which the limit has been reached since the last step of a probe.
     reached: Duration,
+    /// The number of times that stalls would have ended a probe while there was none. Such stalls prove nothing.
+    false_alarms: u32,
 }
 
 /// A series of stalls. It is measured from the end of the first, which leaves out a disk's burst.
 #[derive(Clone, Copy, Debug, Default)]
 struct Stalls {
-    unforgiven: Duration,
     since: Monotonic,
     length: Duration,
     used: PerResource<u64>,
     count: u32,
     time: Duration,
+    /// The sum of the squares of the stalls that our own other work does not explain, in microseconds.
+    squares: u128,
 }
 
 impl Stalls {
@@ -105,6 +109,22 @@ impl Stalls {
         rate(1, worth.clamp(INTERVAL_MAX, STALL_MIN))
     }
 
+    /// Returns the limit on syncs that should end these stalls.
+    fn syncs_wanted(&self, current: u64) -> u64 {
+        let reached = rate(self.used.syncs, self.length);
+        steps_below(reached.min(current), 4).max(self.syncs_min())
+    }
+
+    /// Returns whether the stalls delay the average append by more than a limit on syncs would. Each costs the
+    /// appends that meet it half of its length, and so does each interval between two syncs.
+    fn outweigh(&self, syncs_per_second: u64) -> bool {
+        let length = self.length.max(GAP_MAX);
+        let is_saturated = self.time * 1000 >= length * SATURATED_PERMILLE;
+        let interval = time_for(1, syncs_per_second);
+        self.count >= 2
+            && (is_saturated || self.squares >= length.as_micros() * interval.as_micros())
+    }
+
     fn cause(&self) -> Resource {
         if self.permille() < SATURATED_PERMILLE {
             Resource::Syncs
@@ -114,6 +134,17 @@ impl Stalls {
             Resource::Operations
         } else {
             Resource::Syncs
+        }
+    }
+
+    /// Returns whether the stalls are those of a rate that is slightly too high.
+    fn are_alarming(&self, resource: Resource, last: Duration) -> bool {
+        match resource {
+            Resource::Syncs => {
+                last >= LONG_STALL || self.time + last > LONG_STALL * 2 / 5 && self.count >= 1
+            }
+            // A wrong limit costs throughput, so this takes the stalls of half a step above a cap.
+            _ => self.count >= 2 && u64::from(self.permille()) >= (100 - STEP_PERCENT) * 5,
         }
     }
 }
@@ -159,11 +190,6 @@ impl Estimator {
         self.lift(Resource::Bytes);
     }
 
-    /// Gives a limit another chance against the stalls that have been tolerated.
-    pub(super) fn forget_noise(&mut self) {
-        self.noise = 0;
-    }
-
     /// Records that a limit has delayed work of some cost. Only a rate that is reached says anything
     /// about the disk, so only this advances a probe.
     pub(super) fn add_delay(&mut self, now: Monotonic, resource: Resource, cost: Duration) {
@@ -174,7 +200,7 @@ impl Estimator {
         };
         found.reached += cost;
         if found.reached >= WINDOW {
-            if found.rate == found.held && resource != Resource::Syncs {
+            if found.rate == found.held {
                 // Earlier stalls say nothing about this probe.
                 self.stalls = None;
             }
@@ -188,7 +214,6 @@ impl Estimator {
     }
 
     pub(super) fn observe(&mut self, round: Round, context: Context) {
-        self.forgive(round.ended);
         let began = round.due.map_or(round.began, |due| due.min(round.began));
         // Parallel rounds report the same stall.
         let took = round.ended.since(began.max(self.last_stall_ended));
@@ -206,64 +231,56 @@ impl Estimator {
             self.usual_time = smooth(self.usual_time, took.min(stall_min));
             stall_min
         };
+        let stall = took.saturating_sub(round.cpu_wait);
         // A large round does not linger, so no limit would prevent its stall.
-        if took >= stall_min && round.size < LINGER_BYTES_MAX {
-            self.last_stall_ended = round.ended;
-            self.add_stall(round.ended, took, context);
+        if stall >= stall_min && round.size < LINGER_BYTES_MAX && round.is_awaited {
+            let gap = began.since(std::mem::replace(&mut self.last_stall_ended, round.ended));
+            self.stalls
+                .take_if(|it| gap > GAP_MAX || it.length > SERIES_MAX);
+            self.add_stall(round.ended, stall, context);
         }
-    }
-
-    fn forgive(&mut self, now: Monotonic) {
-        let passed = now.since(self.last_ended);
-        self.last_ended = self.last_ended.max(now);
-        // Noise is forgotten, so that it cannot hide a limit for long.
-        while self.noise > 0 && now.since(self.noise_at) >= WINDOW {
-            self.noise -= 1;
-            self.noise_at = self.noise_at.after(WINDOW);
-        }
-        let share = FORGIVEN_PERMILLE / if self.has_found() { 2 } else { 1 };
-        if let Some(stalls) = &mut self.stalls {
-            let share = (share + self.noise * 3 / 2).min(SATURATED_PERMILLE);
-            stalls.unforgiven = stalls.unforgiven.saturating_sub(passed * share / 1000);
-        }
-        self.stalls.take_if(|it| it.unforgiven.is_zero());
-    }
-
-    fn has_found(&self) -> bool {
-        Resource::all().iter().any(|&it| self.found[it].is_some())
     }
 
     fn add_stall(&mut self, now: Monotonic, stall: Duration, context: Context) {
-        // Noise comes in clusters, so more of it calls for more evidence.
-        let enough = STALLED_MAX + Duration::from_millis(self.noise.into());
-        let mut stalls = self.stalls.take().unwrap_or_else(|| Stalls {
+        let stalls = self.stalls.get_or_insert_with(|| Stalls {
             since: now,
             ..Stalls::default()
         });
-        // One stall counts for less than half, so that a series has at least three.
-        stalls.unforgiven = enough.min(stalls.unforgiven + stall.min(enough * 2 / 5));
         stalls.length = now.since(stalls.since);
         if !stalls.length.is_zero() {
-            stalls.count = stalls.count.saturating_add(1);
+            stalls.count += 1;
             stalls.time += stall;
+            stalls.squares += u128::from(!context.is_beside_work) * stall.as_micros().pow(2);
         }
+        let stalls = *stalls;
         let cause = stalls.cause();
-        let is_long = stall >= enough;
-        let ends_probe = |&resource: &Resource| match resource {
-            Resource::Syncs => is_long || stalls.unforgiven > enough * 2 / 5,
-            // A wrong limit costs throughput, so this takes the stalls of half a step above a cap.
-            _ => stalls.count >= 2 && u64::from(stalls.permille()) >= (100 - STEP_PERCENT) * 5,
+        let is_proof = if cause == Resource::Syncs {
+            let current = self.found.syncs.map_or(u64::MAX, |it| it.rate);
+            stalls.outweigh(stalls.syncs_wanted(current))
+        } else {
+            stalls.count >= 2 && stalls.length >= WINDOW * TRIAL_WINDOWS
         };
-        if let Some(resource) = self.probed(now).filter(ends_probe) {
-            self.end_probe(now, resource, is_long);
-        } else if stalls.unforgiven < enough {
-            self.stalls = Some(stalls);
-        } else if cause == Resource::Syncs {
-            if !self.limit_syncs(now, &stalls) && self.has_found() {
-                self.accept_noise(now, &stalls, context);
+        if let Some(resource) = self.probed(now) {
+            let is_trusted = self.found[resource].is_some_and(|it| it.false_alarms < 2);
+            let is_clear = is_proof && (cause == resource || resource == Resource::Syncs);
+            if is_clear || (is_trusted && stalls.are_alarming(resource, stall)) {
+                return self.end_probe(now, resource, stall >= LONG_STALL);
             }
-        } else if stalls.length < WINDOW * TRIAL_WINDOWS {
-            self.stalls = Some(stalls);
+        } else {
+            for resource in Resource::all() {
+                if let Some(found) = &mut self.found[resource] {
+                    found.false_alarms += u32::from(stalls.are_alarming(resource, stall));
+                }
+            }
+        }
+        if !is_proof {
+            return;
+        }
+        self.stalls = None;
+        if cause == Resource::Syncs {
+            if !self.limit_syncs(now, &stalls) {
+                self.judge_syncs(now, &stalls);
+            }
         } else if context.has_small_appends {
             // A disk may lack operations as well as bandwidth.
             if self.limit(cause).is_none() || !self.limit_syncs(now, &stalls) {
@@ -273,52 +290,49 @@ impl Estimator {
     }
 
     fn end_probe(&mut self, now: Monotonic, resource: Resource, is_long: bool) {
-        self.probe = None;
-        self.backoffs[resource].fail(now, WINDOW);
+        (self.probe, self.stalls) = (None, None);
+        self.back_off(now, resource, is_long);
         if let Some(found) = &mut self.found[resource] {
             // A disk that allows long bursts stalls only when the probe is far above its limit.
             if !is_long {
                 found.held = found.held.max(steps_below(found.rate, 3));
             }
-            found.rate = found.held;
+            (found.rate, found.false_alarms) = (found.held, 0);
         }
     }
 
-    /// Returns `false` if fewer syncs cannot help. Such a limit costs little, so it gets a wide margin
-    /// and is seldom probed.
+    fn back_off(&mut self, now: Monotonic, resource: Resource, is_long: bool) {
+        let wait_max = match resource {
+            Resource::Syncs if is_long => LONG_STALL_WAIT_MAX,
+            Resource::Syncs => SYNCS_WAIT_MAX,
+            Resource::Operations | Resource::Bytes => WAIT_MAX,
+        };
+        self.backoffs[resource].fail(now, WINDOW);
+        self.backoffs[resource].cap(now, wait_max);
+    }
+
+    /// Returns `false` if fewer syncs cannot help. Such a limit costs little, so it gets a wide margin.
     fn limit_syncs(&mut self, now: Monotonic, stalls: &Stalls) -> bool {
-        let lowest = stalls.syncs_min();
         let current = self.found.syncs.map_or(u64::MAX, |it| it.rate);
         // The stalls themselves lower the rate that is reached.
         let unstalled = rate(stalls.used.syncs, stalls.length.saturating_sub(stalls.time));
-        let reached = rate(stalls.used.syncs, stalls.length);
-        let can_help = unstalled.min(current) > lowest
-            && reached > rate(1, STALL_MIN)
-            && !self.is_stated(Resource::Syncs);
+        let can_help = unstalled.min(current) > stalls.syncs_min()
+            && rate(stalls.used.syncs, stalls.length) > rate(1, STALL_MIN)
+            && !self.is_stated(Resource::Syncs)
+            && (self.found.syncs.is_some() || self.backoffs.syncs.is_over(now));
         if can_help {
-            let lower = steps_below(reached.min(current), 4).max(lowest);
-            self.set(Resource::Syncs, lower, stalls);
+            self.set(Resource::Syncs, stalls.syncs_wanted(current), stalls);
             self.backoffs.syncs.start(now, WINDOW, 2);
+            self.backoffs.syncs.cap(now, SYNCS_WAIT_MAX);
         }
         can_help
     }
 
-    /// Tolerates stalls that no limit prevents, and lifts a limit on syncs that has gained little.
-    fn accept_noise(&mut self, now: Monotonic, stalls: &Stalls, context: Context) {
-        // A short cluster of stalls says little about their share of the time.
-        let spread = Stalls {
-            length: WINDOW,
-            ..*stalls
-        };
-        let noise = stalls.permille().min(self.noise + spread.permille());
-        self.noise = noise.min(SATURATED_PERMILLE);
-        self.noise_at = now;
-        let is_useless = |it: Found| {
-            it.rate <= stalls.syncs_min() && stalls.permille() > it.unlimited / LIFT_FACTOR
-        };
-        // Shards can notice pauses and nap only while rounds linger.
-        if self.found.syncs.is_some_and(is_useless) && !context.may_nap {
-            self.lift(Resource::Syncs);
+    /// Lifts a limit on syncs that cannot fall any further, unless it has removed most of the stalls.
+    fn judge_syncs(&mut self, now: Monotonic, stalls: &Stalls) {
+        let is_useless = |it: &mut Found| stalls.permille() > it.unlimited / LIFT_FACTOR;
+        if self.found.syncs.take_if(is_useless).is_some() {
+            self.back_off(now, Resource::Syncs, false);
         }
     }
 
@@ -334,6 +348,7 @@ impl Estimator {
         } else if is_busy && !self.is_stated(resource) && self.backoffs[resource].is_over(now) {
             self.set(resource, steps_below(reached, 1), stalls);
             self.backoffs[resource].start(now, WINDOW, 0);
+            self.backoffs[resource].cap(now, WAIT_MAX);
         }
     }
 
@@ -344,6 +359,7 @@ impl Estimator {
             held: rate,
             unlimited: known.map_or_else(|| stalls.permille(), |it| it.unlimited),
             reached: Duration::ZERO,
+            false_alarms: 0,
         });
     }
 

@@ -125,6 +125,11 @@ impl Backoff {
         self.until = now.after(window * TRIAL_WINDOWS * BACKOFF_GROWTH.pow(self.failures));
     }
 
+    /// Shortens the current wait to at most `wait_max`.
+    pub(super) fn cap(&mut self, now: Monotonic, wait_max: Duration) {
+        self.until = self.until.min(now.after(wait_max));
+    }
+
     /// Starts a longer wait than the last one.
     pub(super) fn fail(&mut self, now: Monotonic, window: Duration) {
         self.start(now, window, self.failures + 1);

@@ -3,17 +3,20 @@
 //!
 //! ```text
 //!   budget ─┬─ estimator    finds the limits that are not stated
-//!           ├─ bucket       divides one limit among the journal, clients and background work
+//!           ├─ bucket       divides one limit among the journal, writes, reads and background work
+//!           ├─ lazy         spreads the writes for which nobody waits
 //!           ├─ pace         spaces out the journal's rounds
 //!           └─ write_path   chooses between the journal and direct writes
 //! ```
 
+mod areas;
 mod bucket;
 mod budget;
 #[cfg(test)]
 mod budget_tests;
 mod estimator;
 mod forecast;
+mod lazy;
 mod limits;
 mod naps;
 mod pace;
@@ -21,9 +24,12 @@ mod pace;
 mod pace_tests;
 mod write_path;
 
+pub(crate) use areas::Areas;
 pub(crate) use bucket::Class;
 pub(crate) use budget::{DiskBudget, OPERATION_SIZE};
+pub(crate) use estimator::STALL_MIN;
 pub(crate) use forecast::Forecast;
+pub(crate) use lazy::Patience;
 pub(crate) use limits::{Resource, Settings, WINDOW};
 pub(crate) use pace::{GATHERING_MAX, LINGER_BYTES_MAX, Linger, Pacer, Round};
 pub(crate) use write_path::Pass;

@@ -29,12 +29,6 @@ impl Naps {
         now < self.until
     }
 
-    /// Returns whether naps may be needed. Naps prevent pauses, so this outlasts them.
-    pub(super) fn has_paused(&self, now: Monotonic) -> bool {
-        self.paused_at
-            .is_some_and(|it| now.since(it) < NAPPING_TIME * 2)
-    }
-
     /// Records a pause that has just ended. Several shards may report the same one.
     pub(super) fn record_pause(&mut self, now: Monotonic) {
         let last = self.paused_at.replace(now);

@@ -59,6 +59,10 @@ pub(crate) struct Round {
     /// The times for which its writer has been awake and asleep since its own previous round.
     pub(crate) awake: Duration,
     pub(crate) asleep: Duration,
+    /// Whether any client waits for it.
+    pub(crate) is_awaited: bool,
+    /// How much of its time its writer may have spent waiting for a CPU.
+    pub(crate) cpu_wait: Duration,
 }
 
 /// The conditions for starting a delayed round. The first one to be met ends the wait.

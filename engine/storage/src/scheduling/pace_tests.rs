@@ -77,6 +77,8 @@ fn round(began: Monotonic, ended: Monotonic, carried: u64) -> Round {
         arrived: 0,
         awake: Duration::ZERO,
         asleep: MS,
+        is_awaited: true,
+        cpu_wait: Duration::ZERO,
     }
 }
 

@@ -128,9 +128,12 @@ impl WritePath {
 
     /// A direct write takes two operations and saves half of the bytes, so on a known disk it pays
     /// from the bytes of one operation.
+    pub(super) fn direct_size_min(&self) -> u64 {
+        self.known.map_or(0, |it| it.bytes_per_operation)
+    }
+
     pub(super) fn lowered_size_min(&self) -> Option<u64> {
-        let size = self.known.map_or(0, |it| it.bytes_per_operation);
-        self.direct.map(|_| size)
+        self.direct.map(|_| self.direct_size_min())
     }
 
     pub(super) fn is_on_trial(&self) -> bool {

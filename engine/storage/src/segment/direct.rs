@@ -18,12 +18,14 @@ use runtime::{Either, Piece, Queue, Semaphore, TaskGroup};
 use types::size::block_floor;
 use types::{ByteCount, Offset};
 
-use super::write::{Stop, close_written, piece_size, prepare, while_full, write_blocks, write_out};
+use super::write::{
+    Haste, Stop, close_written, piece_size, prepare, while_full, write_blocks, write_out,
+};
 use crate::config::{direct_sizes, journalled_size_max};
 use crate::format::Entry;
 use crate::mutants::{self, Mutant};
 use crate::scheduling::{Forecast, Pass};
-use crate::shared::Shared;
+use crate::shared::{Shared, WorkQueue};
 use crate::state::{DirectRun, LogCore, TailBatch, take_front};
 
 /// The number of logs that are written to concurrently.
@@ -35,7 +37,7 @@ const LIGHT_DISK_SIZE_MIN: u64 = 1280 * 1024;
 /// Returns the size from which a log's pending batches are written directly.
 ///
 /// A direct write waits for three disk operations and the journal for one, so the threshold is
-/// higher while the disk has bandwidth to spare.
+/// higher while the disk has bandwidth to spare. Unsynced batches do not wait for either.
 pub(crate) fn direct_size_min(shared: &Shared, core: &LogCore) -> u64 {
     let options = &shared.options;
     let sizes = direct_sizes(options.journal_file_size);
@@ -47,6 +49,9 @@ pub(crate) fn direct_size_min(shared: &Shared, core: &LogCore) -> u64 {
     // This keeps small appends away from the lock that all shards share.
     if is_small {
         return sizes.end;
+    }
+    if !core.state.borrow().needs_sync() {
+        return (shared.layout.budget().direct_size_min()).clamp(sizes.start, sizes.end);
     }
     let usual = shared.writes.direct_size_min(options);
     let is_raised = usual == sizes.end
@@ -62,16 +67,16 @@ pub(crate) fn direct_size_min(shared: &Shared, core: &LogCore) -> u64 {
 }
 
 /// Performs the direct writes that rounds request, until the store goes offline.
-pub(crate) async fn run_direct_writes(shared: Rc<Shared>) {
+pub(crate) async fn run_direct_writes(shared: &Rc<Shared>, queue: &WorkQueue) {
     let slots = Semaphore::new(ByteCount::from(CONCURRENCY).0);
     let writes = TaskGroup::new();
     while shared.check_online().is_ok() {
-        shared.queues.direct_writes.wait().await;
-        let Some(core) = shared.queues.direct_writes.take() else {
+        queue.wait().await;
+        let Some(core) = queue.take() else {
             continue;
         };
         let permit = slots.acquire(1).await;
-        let shared = Rc::clone(&shared);
+        let shared = Rc::clone(shared);
         writes.spawn(Queue::Throughput, async move {
             let write = async || write_next(&shared, &core).await;
             if let Err(why) = while_full(&shared, &core, write).await {
@@ -96,7 +101,7 @@ async fn write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Stop>
         let waiting = shared.writes.wait_for_round();
         core.wait(|progress| progress.durable >= before).await?;
         drop(waiting);
-        write_out(shared, core, batch.first).await?;
+        write_out(shared, core, batch.first, Haste::Now).await?;
         linger(shared, core).await;
         begin_segment(shared, core, batch.segment).await?;
         // Only one write per log may be in flight, on any path.

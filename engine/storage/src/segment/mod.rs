@@ -51,4 +51,4 @@ pub(crate) use replace::{remove_segments, swap_in};
 pub(crate) use scan::{Found, ScanError, Scanner};
 pub use verify::{BatchSummary, VerifiedPiece};
 pub(crate) use verify::{PIECE_BATCHES_MAX, verify_piece};
-pub(crate) use write::{complete_direct_write, sync, write_out};
+pub(crate) use write::{Haste, complete_direct_write, sync, write_out};

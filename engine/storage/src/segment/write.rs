@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::pin::pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -38,6 +39,14 @@ struct Run {
     next: Offset,
 }
 
+/// Whether anything waits for a write-out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Haste {
+    Now,
+    /// Each piece waits for its turn, without keeping others from writing the log.
+    Lazy,
+}
+
 /// Writes a log's durable batches below `until` to its segments. Fails if the log is offline.
 ///
 /// If the disk is full, this waits for space. The batches are safe in the journal meanwhile.
@@ -45,9 +54,23 @@ pub(crate) async fn write_out(
     shared: &Rc<Shared>,
     core: &Rc<LogCore>,
     until: Offset,
+    haste: Haste,
 ) -> Result<(), Offline> {
-    let write = async || write_below(shared, core, until).await;
-    while_full(shared, core, write).await?;
+    loop {
+        let next_piece = || take_run(core, until, shared.lazy_piece_size(PIECE_SIZE_MAX));
+        let piece = (haste == Haste::Lazy).then(next_piece).flatten();
+        let piece = piece.map(|it| (it.size, it.next));
+        let end = piece.map_or(until, |it| it.1);
+        let attempt = async || write_below(shared, core, end, end == until).await;
+        let write = pin!(while_full(shared, core, attempt));
+        match piece {
+            Some((size, _)) => shared.lazily(size, write).await?,
+            None => write.await?,
+        }
+        if end == until {
+            break;
+        }
+    }
     shared.tails.track(core, &mut core.state.borrow_mut());
     Ok(())
 }
@@ -82,7 +105,13 @@ pub(super) async fn while_full(
         .await?
 }
 
-async fn write_below(shared: &Rc<Shared>, core: &Rc<LogCore>, until: Offset) -> Result<(), Stop> {
+/// The index and the snapshot follow only the last piece of a write-out.
+async fn write_below(
+    shared: &Rc<Shared>,
+    core: &Rc<LogCore>,
+    until: Offset,
+    is_last: bool,
+) -> Result<(), Stop> {
     // Only one write per log may be in flight, on any path.
     let permit = core.locks.io().await;
     loop {
@@ -101,7 +130,9 @@ async fn write_below(shared: &Rc<Shared>, core: &Rc<LogCore>, until: Offset) -> 
     if let Some(next_segment) = following_segment(core) {
         close_written(shared, core, next_segment).await?;
     }
-    flush::flush_due(shared, core).await?;
+    if is_last {
+        flush::flush_due(shared, core).await?;
+    }
     drop(permit);
     Ok(())
 }

@@ -47,6 +47,11 @@ impl Backlog {
     /// Adds one append with a payload of `bytes`.
     pub(crate) fn record(&self, bytes: u64) {
         self.count.update(|count| count + 1);
+        self.add_size(bytes);
+    }
+
+    /// Adds a payload for which no client waits.
+    pub(crate) fn add_size(&self, bytes: u64) {
         self.bytes.update(|sum| sum + bytes);
         if self.wanted.get().is_some_and(|it| self.is_enough(it)) {
             self.wake();

@@ -7,7 +7,10 @@ mod log_counts;
 mod logs;
 mod parts;
 mod queues;
+mod spool;
 mod tails;
 mod writes;
 
 pub(crate) use parts::Shared;
+pub(crate) use queues::WorkQueue;
+pub(crate) use spool::Taken;

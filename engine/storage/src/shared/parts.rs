@@ -18,7 +18,7 @@ use crate::disk::{Layout, OpenFiles, ReadBuffers, SegmentFile, Space};
 use crate::error::Offline;
 use crate::index::IndexCache;
 use crate::metrics::StoreMetrics;
-use crate::scheduling::Class;
+use crate::scheduling::{Class, Patience};
 use crate::sizing::first_reserve_size;
 use crate::state::{LogCore, TailSize};
 
@@ -106,7 +106,7 @@ impl Shared {
             reads: ReadBuffers::new(options.read_buffers_max),
             logs: Logs::new(&options),
             tails: Tails::new(&options),
-            queues: Queues::new(),
+            queues: Queues::new(&options),
             writes: Writes::new(layout.clone()),
             status: Status {
                 offline: Watch::new(None),
@@ -163,12 +163,12 @@ impl Shared {
             self.writes.record_direct_progress();
             true
         };
-        self.admit_as(Class::Foreground, size, keeps_waiting).await;
+        self.admit_as(Class::Write, size, keeps_waiting).await;
     }
 
     /// Like [`Self::admit`], for a read that a request waits for.
     pub(crate) async fn admit_read(&self, size: u64) {
-        self.admit_as(Class::Foreground, size, |waited| waited < READ_WAIT_MAX)
+        self.admit_as(Class::Read, size, |waited| waited < READ_WAIT_MAX)
             .await;
     }
 
@@ -202,9 +202,48 @@ impl Shared {
         self.count(|counters| counters.bandwidth_wait_time += rest);
     }
 
+    /// Runs a write of `size` bytes for which nobody waits, when it is its turn. A sync has size zero.
+    pub(crate) async fn lazily<T>(&self, size: u64, work: impl Future<Output = T>) -> T {
+        let turn = self.writes.lazy_turn.acquire(1).await;
+        let (now, patience) = (runtime::now(), self.patience());
+        let start = self.layout.budget().admit_lazy(now, size, patience);
+        if start > now {
+            let pressed = self.writes.is_pressed.wait_until(|it| *it);
+            runtime::race(pressed, runtime::sleep_until(start)).await;
+        }
+        drop(turn);
+        let began = runtime::now();
+        let result = work.await;
+        (self.layout.budget()).record_lazy_piece(runtime::now().since(began));
+        result
+    }
+
+    /// Returns the size of a piece for [`Self::lazily`].
+    pub(crate) fn lazy_piece_size(&self, size_max: u64) -> u64 {
+        let patience = self.patience();
+        (self.layout.budget()).lazy_piece_size(runtime::now(), size_max, patience)
+    }
+
+    /// Records how long the ring lets lazy work pause.
+    pub(crate) fn set_ring_patience(&self, patience: Patience) {
+        self.writes.ring_patience.set(patience);
+        self.patience();
+    }
+
+    /// Returns how long lazy work may pause, and ends the current pause if it may not.
+    pub(crate) fn patience(&self) -> Patience {
+        let is_pressed = self.is_closing() || self.space.is_full();
+        let patience = (self.writes.ring_patience.get()).min(self.tails.patience());
+        let patience = if is_pressed { Patience::NONE } else { patience };
+        if self.writes.is_pressed.get() != (patience == Patience::NONE) {
+            self.writes.is_pressed.set(patience == Patience::NONE);
+        }
+        patience
+    }
+
     /// Charges the disk's budget for an index or a snapshot. The next piece waits in its place.
     pub(crate) fn add_small_write(&self) {
-        (self.layout.budget()).admit(runtime::now(), Class::Foreground, 0);
+        (self.layout.budget()).admit(runtime::now(), Class::Write, 0);
     }
 
     /// Charges the disk's budget for an unsynced write that starts at once.
@@ -232,10 +271,7 @@ impl Shared {
             log.take_offline(why);
         }
         self.notify_fault();
-        self.queues.pending.wake();
-        self.queues.backlog.wake();
-        self.queues.write_outs.wake();
-        self.queues.direct_writes.wake();
+        self.queues.wake_all();
         self.notify_unblocked();
         why
     }
@@ -243,9 +279,11 @@ impl Shared {
     /// Rejects further appends and lets the tasks drain.
     pub(crate) fn begin_close(&self) {
         self.status.is_closing.set(true);
-        self.queues.pending.wake();
-        self.queues.backlog.wake();
-        self.queues.write_outs.wake();
+        for core in self.logs.all() {
+            self.queues.hurry(&core);
+        }
+        self.patience();
+        self.queues.wake_all();
         self.notify_unblocked();
     }
 
@@ -258,7 +296,12 @@ impl Shared {
         let queued = std::mem::replace(&mut core.state.borrow_mut().direct.is_writing, true);
         if !queued {
             self.writes.begin_direct();
-            self.queues.direct_writes.push(Rc::clone(core));
+            let queue = if core.state.borrow().needs_sync() {
+                &self.queues.direct_writes
+            } else {
+                &self.queues.unsynced_direct_writes
+            };
+            queue.push(Rc::clone(core));
         }
     }
 
@@ -266,7 +309,8 @@ impl Shared {
     pub(crate) fn end_direct(&self, core: &Rc<LogCore>) {
         core.state.borrow_mut().direct.is_writing = false;
         self.writes.end_direct();
-        self.queues.enqueue_pending(core, 0);
+        self.queues.backlog.record(0);
+        self.queues.join_pending(core, 0);
         if !self.writes.expects_direct_frames() {
             self.queues.backlog.hurry();
         }

@@ -1,12 +1,16 @@
 //! The queues through which logs reach the tasks of their store.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
 use runtime::{Watch, oneshot};
+use types::ByteCount;
+use types::size::block_floor;
 
 use super::backlog::Backlog;
+use super::spool::Spool;
+use crate::config::StoreOptions;
 use crate::error::Offline;
 use crate::format::Entry;
 use crate::state::{Control, LogCore};
@@ -21,32 +25,64 @@ pub(crate) struct Queues {
     pub(crate) pending: WorkQueue,
     /// The amount of data waiting for the next round.
     pub(crate) backlog: Backlog,
-    /// Logs to write out to their segments (`store.rs`).
+    /// Logs whose batches are acknowledged before their sync (`spool/writer.rs`).
+    pub(crate) spool: Spool,
+    /// Logs to write out to their segments at once, and as the disk has time (`store.rs`).
     pub(crate) write_outs: WorkQueue,
-    /// Logs whose next batch needs a direct write (`segment/direct.rs`).
+    pub(crate) lazy_write_outs: WorkQueue,
+    /// Logs whose next batch needs a direct write (`segment/direct.rs`). Unsynced logs have a queue of their
+    /// own, because their producers are not held back by it.
     pub(crate) direct_writes: WorkQueue,
+    pub(crate) unsynced_direct_writes: WorkQueue,
 }
 
 impl Queues {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(options: &StoreOptions) -> Self {
         Self {
             pending: WorkQueue::new(),
             backlog: Backlog::new(),
+            spool: Spool::new(options),
             write_outs: WorkQueue::new(),
+            lazy_write_outs: WorkQueue::new(),
             direct_writes: WorkQueue::new(),
+            unsynced_direct_writes: WorkQueue::new(),
         }
     }
 
-    /// Queues a log for the next round, with `size` more bytes.
+    /// Wakes all tasks, so that they notice a change of the store's status.
+    pub(super) fn wake_all(&self) {
+        self.pending.wake();
+        self.backlog.wake();
+        self.spool.wake();
+        self.write_outs.wake();
+        self.lazy_write_outs.wake();
+        self.direct_writes.wake();
+        self.unsynced_direct_writes.wake();
+    }
+
+    /// Queues all batches of a log for the next rounds, for an append with `size` bytes.
     pub(crate) fn enqueue_pending(&self, core: &Rc<LogCore>, size: u64) {
         self.backlog.record(size);
+        self.make_due(core, size);
+    }
+
+    pub(super) fn make_due(&self, core: &Rc<LogCore>, size: u64) {
+        {
+            let state = &mut *core.state.borrow_mut();
+            state.due_to = state.offsets.end();
+            self.spool.stop_holding(state);
+        }
+        self.join_pending(core, size);
+    }
+
+    pub(super) fn join_pending(&self, core: &Rc<LogCore>, size: u64) {
         let queued = std::mem::replace(&mut core.state.borrow_mut().queued.pending, true);
         if !queued {
-            self.pending.push(Rc::clone(core));
+            self.pending.push_sized(Rc::clone(core), size);
         }
     }
 
-    /// Queues a log to be written out to its segments.
+    /// Queues a log to be written out to its segments at once.
     pub(crate) fn enqueue_write_out(&self, core: &Rc<LogCore>) {
         let queued = std::mem::replace(&mut core.state.borrow_mut().queued.write_out, true);
         if !queued {
@@ -54,14 +90,29 @@ impl Queues {
         }
     }
 
-    /// Queues a log for write-out if its tail is large enough or has a completed direct write.
-    pub(crate) fn enqueue_by_size(&self, core: &Rc<LogCore>) {
-        let is_due = {
+    pub(super) fn enqueue_lazy_write_out(&self, core: &Rc<LogCore>) {
+        let queued = std::mem::replace(&mut core.state.borrow_mut().queued.lazy_write_out, true);
+        if !queued {
+            self.lazy_write_outs.push(Rc::clone(core));
+        }
+    }
+
+    /// Queues a log for write-out if its tail is large enough, has a completed direct write, or has
+    /// `reserved_max` bytes from the reserve.
+    pub(super) fn enqueue_by_size(&self, core: &Rc<LogCore>, reserved_max: u64) {
+        let (is_urgent, is_large) = {
             let state = core.state.borrow();
-            state.tail.size() >= WRITE_OUT_SIZE || state.direct.written.is_some()
+            let is_writable = state.offsets.durable() > state.offsets.written();
+            (
+                state.direct.written.is_some()
+                    || (is_writable && state.tail.reserved() >= reserved_max),
+                is_writable && state.tail.size() >= WRITE_OUT_SIZE,
+            )
         };
-        if is_due {
+        if is_urgent {
             self.enqueue_write_out(core);
+        } else if is_large {
+            self.enqueue_lazy_write_out(core);
         }
     }
 
@@ -73,18 +124,25 @@ impl Queues {
         entry: Entry,
     ) -> impl Future<Output = Result<(), Offline>> {
         let (done, synced) = oneshot();
-        let control = Control { entry, done };
-        core.state.borrow_mut().controls.push_back(control);
+        {
+            let state = &mut *core.state.borrow_mut();
+            state.spooled.barriers += usize::from(entry.is_barrier());
+            state.controls.push_back(Control { entry, done });
+        }
         self.enqueue_pending(core, 0);
         let why = |_| core.check_online().err().unwrap_or(Offline::Closed);
         async move { synced.await.map_err(why) }
     }
 }
 
-/// A FIFO queue of logs that a task can wait on.
+/// A queue of logs that a task can wait on. Logs with a size are served as if all of them shared the task byte by
+/// byte, so a small one goes ahead of large ones and none starves. The others are served in order.
 #[derive(Debug)]
 pub(crate) struct WorkQueue {
-    items: RefCell<VecDeque<Rc<LogCore>>>,
+    /// The logs, in the order of the values of `served` at which they would be done.
+    items: RefCell<VecDeque<(u64, Rc<LogCore>)>>,
+    /// The bytes that a log would have received if it had always been waiting.
+    served: Cell<u64>,
     has_work: Watch<bool>,
 }
 
@@ -92,18 +150,37 @@ impl WorkQueue {
     fn new() -> Self {
         Self {
             items: RefCell::default(),
+            served: Cell::new(0),
             has_work: Watch::new(false),
         }
     }
 
     pub(super) fn push(&self, item: Rc<LogCore>) {
-        self.items.borrow_mut().push_back(item);
+        self.push_sized(item, 0);
+    }
+
+    pub(crate) fn push_sized(&self, item: Rc<LogCore>, size: u64) {
+        let done_at = self.served.get() + block_floor(size);
+        {
+            let items = &mut *self.items.borrow_mut();
+            if items.back().is_none_or(|last| last.0 <= done_at) {
+                items.push_back((done_at, item));
+            } else {
+                items.insert(items.partition_point(|it| it.0 <= done_at), (done_at, item));
+            }
+        }
         self.wake();
     }
 
     pub(crate) fn push_front(&self, item: Rc<LogCore>) {
-        self.items.borrow_mut().push_front(item);
+        self.items.borrow_mut().push_front((0, item));
         self.wake();
+    }
+
+    /// Records that the task has served `size` bytes while `waiting` logs were in the queue.
+    pub(crate) fn record_served(&self, size: u64, waiting: usize) {
+        let share = size.div_ceil(ByteCount::from(waiting.max(1)).0);
+        self.served.update(|served| served + share);
     }
 
     pub(crate) fn take(&self) -> Option<Rc<LogCore>> {
@@ -111,19 +188,15 @@ impl WorkQueue {
         if item.is_none() && self.has_work.get() {
             self.has_work.set(false);
         }
-        item
+        item.map(|it| it.1)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.items.borrow().len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.items.borrow().is_empty()
-    }
-
-    /// Returns whether any of the logs has work that waits for a sync.
-    pub(crate) fn needs_sync(&self) -> bool {
-        self.items.borrow().iter().any(|core| {
-            let state = core.state.borrow();
-            state.needs_sync() || !state.controls.is_empty()
-        })
     }
 
     /// Waits until the queue has an item or [`WorkQueue::wake`] is called.

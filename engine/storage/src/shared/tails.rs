@@ -10,14 +10,24 @@ use types::{ByteCount, Offset};
 
 use super::queues::Queues;
 use crate::config::StoreOptions;
+use crate::scheduling::Patience;
 use crate::sizing::tails_size;
-use crate::state::{Content, LogCore, LogState, Recent, TailBatch, TailSize};
+use crate::state::{Content, LogCore, LogState, Memory, Recent, TailBatch, TailSize};
 
 /// The largest pool, which bounds the search for free blocks.
 const POOL_SIZE_MAX: u64 = 128 * 1024 * 1024;
 
 /// An empty huge page goes back to the kernel once it was not used for one whole interval.
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
+
+/// One part in this many of the memory is a reserve that large batches cannot take.
+const RESERVE_PARTS: u64 = 16;
+
+/// One log may use one part in this many of the reserve, and so may one of its batches.
+const SHARES: u64 = 32;
+
+/// A smaller batch may go deeper into the reserve.
+const TINY_SIZE_MAX: u64 = 2 * 1024;
 
 /// The accounting of all tails. Appends charge it, and write-outs release it.
 ///
@@ -99,9 +109,58 @@ impl Tails {
         Ref::filter_map(self.recent.borrow(), |it| it.from(content, from)).ok()
     }
 
-    /// Returns whether the tails have memory for another batch that goes through the journal.
+    /// Returns whether the tails have memory for another batch of any size that goes through the journal.
     pub(crate) fn has_memory(&self) -> bool {
-        self.size.get().journalled_memory() < self.journalled_max()
+        self.common_room() > 0
+    }
+
+    fn common_room(&self) -> u64 {
+        let size = self.size.get();
+        let common_max = self.journalled_max() - self.reserve_size();
+        common_max.saturating_sub(size.journalled_memory() - size.reserved)
+    }
+
+    fn reserve_size(&self) -> u64 {
+        self.size_max / RESERVE_PARTS
+    }
+
+    /// Returns the memory that batches of `size` bytes may use.
+    pub(crate) fn memory_for(&self, size: u64, is_vital: bool) -> Memory {
+        let share = self.reserve_size() / SHARES;
+        if is_vital && size <= 4 * share {
+            Memory::Vital
+        } else if size <= TINY_SIZE_MAX.min(share) {
+            Memory::Tiny
+        } else if size <= share / 2 {
+            Memory::Small
+        } else {
+            Memory::Common
+        }
+    }
+
+    /// Returns whether the tails have the memory that a log's last append has asked for.
+    pub(crate) fn has_wanted_memory(&self, state: &LogState) -> bool {
+        let (reserve, used) = (self.reserve_size(), self.size.get().reserved);
+        let is_within_share = || state.tail.reserved() < reserve / SHARES;
+        self.has_memory()
+            || match state.wanted_memory {
+                Memory::Common => false,
+                Memory::Small => used < reserve / 2 && is_within_share(),
+                Memory::Tiny => used < reserve / 4 * 3 && is_within_share(),
+                Memory::Vital => used < reserve,
+            }
+    }
+
+    /// Queues a log for write-out if its size calls for it. One that lives on the reserve is written before it has
+    /// used up its share.
+    pub(crate) fn enqueue_by_size(&self, queues: &Queues, core: &Rc<LogCore>) {
+        queues.enqueue_by_size(core, (self.reserve_size() / SHARES / 2).max(1));
+    }
+
+    /// Returns how long write-outs may pause. They begin when three quarters of the memory are in use.
+    pub(super) fn patience(&self) -> Patience {
+        let usual = (self.journalled_max() / 4).saturating_sub(self.reserve_size());
+        Patience::with_room(self.common_room(), usual)
     }
 
     /// Only many logs get the extra memory. A few would fill it with large batches, for which the
@@ -139,7 +198,8 @@ impl Tails {
     /// write-out, because all appends may be blocked by then.
     pub(crate) fn relieve_pressure(&self, queues: &Queues) {
         let size_max = self.journalled_max();
-        if self.size.get().journalled_memory() <= size_max / 4 * 3 || !queues.write_outs.is_empty()
+        if self.size.get().journalled_memory() <= size_max / 4 * 3
+            || !queues.lazy_write_outs.is_empty()
         {
             return;
         }
@@ -167,7 +227,7 @@ impl Tails {
             if is_durable {
                 oldest.state.borrow_mut().queued.oldest = false;
                 queued_bytes += size;
-                queues.enqueue_write_out(&oldest);
+                queues.enqueue_lazy_write_out(&oldest);
             } else if size > 0 {
                 // The tail is not durable yet, but may be after the next round.
                 self.oldest.borrow_mut().push_back(oldest);

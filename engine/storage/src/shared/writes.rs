@@ -2,20 +2,22 @@
 
 use std::cell::Cell;
 
-use runtime::Watch;
+use runtime::{Semaphore, Watch};
 use types::Monotonic;
 
 use super::tails::Tails;
 use crate::config::{StoreOptions, direct_sizes};
 use crate::disk::Layout;
 use crate::metrics::StoreMetrics;
-use crate::scheduling::{Linger, Resource};
+use crate::scheduling::{Linger, Patience, Resource};
 
 /// The progress of a store's writes, as reported by its rounds, write-outs and direct writes.
 pub(crate) struct Writes {
     layout: Layout,
     /// The start time of the journal write in flight.
     journal_since: Cell<Option<Monotonic>>,
+    /// The same for the spool.
+    spool_since: Cell<Option<Monotonic>>,
     /// The number of direct writes that are queued or in progress.
     direct_count: Cell<usize>,
     /// The number of those that are waiting for more batches.
@@ -31,6 +33,12 @@ pub(crate) struct Writes {
     background_moved_at: Cell<Monotonic>,
     /// The number of rounds that are waiting for a free journal file.
     stalled: Cell<usize>,
+    /// How long the ring lets lazy work pause.
+    pub(super) ring_patience: Cell<Patience>,
+    /// Whether lazy work must not pause at all.
+    pub(super) is_pressed: Watch<bool>,
+    /// Only one piece of a store waits for its start time, so that the stores take turns.
+    pub(super) lazy_turn: Semaphore,
 }
 
 impl Writes {
@@ -46,6 +54,10 @@ impl Writes {
             background_count: Cell::new(0),
             background_moved_at: Cell::new(Monotonic::ZERO),
             stalled: Cell::new(0),
+            spool_since: Cell::new(None),
+            ring_patience: Cell::new(Patience::FULL),
+            is_pressed: Watch::new(false),
+            lazy_turn: Semaphore::new(1),
         }
     }
 
@@ -54,6 +66,14 @@ impl Writes {
         self.journal_since.set(Some(runtime::now()));
         let result = operation.await;
         self.journal_since.set(None);
+        result
+    }
+
+    /// Like [`Self::awaited`], for an operation on the spool.
+    pub(crate) async fn spooling<T>(&self, operation: impl Future<Output = T>) -> T {
+        self.spool_since.set(Some(runtime::coarse_now()));
+        let result = operation.await;
+        self.spool_since.set(None);
         result
     }
 
@@ -173,8 +193,11 @@ impl Writes {
         let is_full = self.stalled.get() > 0 || !tails.has_memory() || awaits_release;
         let is_held_up = is_full && self.background_count.get() > 0;
         let background = is_held_up.then(|| self.background_moved_at.get());
-        let journal = self.journal_since.get();
-        [journal, direct, background].into_iter().flatten().min()
+        let (journal, spool) = (self.journal_since.get(), self.spool_since.get());
+        [journal, spool, direct, background]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 

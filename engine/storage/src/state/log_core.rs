@@ -14,11 +14,12 @@ use super::locks::Locks;
 use super::offsets::{Observer, Offsets, Positions, Progress};
 use super::segments::Segments;
 use super::snapshot::Snapshot;
-use super::tail::{Content, SegmentPosition, Tail, TailBatch, TailSize};
+use super::spooled::Spooled;
+use super::tail::{Content, Memory, SegmentPosition, Tail, TailBatch, TailSize};
 use crate::config::{Durability, LogConfig};
 use crate::error::{AppendError, Offline};
 use crate::faults::{Damage, Fault, Hole, Holes};
-use crate::format::{Entry, LogEnd};
+use crate::format::{Entry, Extent, LogEnd};
 use crate::log_id::LogId;
 use crate::mutants::{self, Mutant};
 use crate::producers::{Displaced, Producers};
@@ -143,9 +144,12 @@ pub(crate) enum Appends {
 
 /// The shard's queues that the log is in. It is in each at most once.
 #[derive(Clone, Copy, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Queued {
     pub(crate) pending: bool,
     pub(crate) write_out: bool,
+    /// This stays set during the write-out.
+    pub(crate) lazy_write_out: bool,
     pub(crate) oldest: bool,
 }
 
@@ -249,6 +253,11 @@ pub(crate) struct LogState {
     /// The end of the last batch of this run that needs a sync whatever the durability is, such as
     /// a transactional batch or a marker.
     pub(crate) must_sync_to: Offset,
+    /// The next rounds take the batches below this offset. Later ones belong to the spool.
+    pub(crate) due_to: Offset,
+    pub(crate) spooled: Spooled,
+    /// The memory that the last append has asked for.
+    pub(crate) wanted_memory: Memory,
     /// See [`crate::Log::set_catching_up`].
     pub(crate) is_catching_up: bool,
     pub(crate) snapshots: Snapshots,
@@ -325,7 +334,7 @@ impl LogCore {
         }
     }
 
-    /// Records how far the journal had the log when it was written or synced.
+    /// Records how far the log is in the spool, or synced in the journal.
     ///
     /// A chunk from before a truncation is ignored, because its offsets now hold different records.
     pub(crate) fn journaled(&self, end: Offset, truncations: u32, synced: Synced) {
@@ -402,6 +411,9 @@ impl LogState {
             transactions: Transactions::default(),
             summaries: Summaries::default(),
             must_sync_to: Offset::ZERO,
+            due_to: end.next,
+            spooled: Spooled::default(),
+            wanted_memory: Memory::Common,
             is_catching_up: true,
             snapshots: Snapshots::none(end.segment),
             appends: Appends::Open,
@@ -462,6 +474,54 @@ impl LogState {
         self.config.durability == Durability::Group
             || (self.must_sync_to > self.offsets.durable()
                 && !mutants::is_on(Mutant::TransactionNotSynced))
+    }
+
+    /// Returns whether the next batches may be acknowledged from the spool. The journal must have all that a
+    /// replay needs before them: the log itself, its epochs and marks, and [`LogEnd::was_unsynced`].
+    pub(crate) fn may_spool(&self) -> bool {
+        if self.needs_sync() {
+            return false;
+        }
+        let is_flagged = self.staged_end.was_unsynced
+            || self.offsets.replicated_watermark().is_none()
+            || mutants::is_on(Mutant::SpoolOvertakesFlag);
+        let is_in_order = self.spooled.barriers == 0 || mutants::is_on(Mutant::SpoolOvertakesEntry);
+        is_flagged && is_in_order && !self.staged_end.is_untouched()
+    }
+
+    /// Builds the extent for consecutive batches that follow the offset `from`. Returns `None` if there are none.
+    pub(crate) fn extent_of<'a>(
+        &self,
+        from: Offset,
+        mut batches: impl Iterator<Item = &'a TailBatch>,
+    ) -> Option<Extent> {
+        let first = batches.next()?;
+        let was_unsynced = self.config.durability != Durability::Group
+            || (self.staged_end.was_unsynced && self.is_catching_up);
+        let mut extent = Extent {
+            segment: first.segment,
+            position: first.position,
+            size: Extent::size_of(first.bytes.len()),
+            first: first.first,
+            next: first.next,
+            epoch: first.epoch,
+            has_producers: first.has_producer,
+            has_transactions: false,
+            has_gaps: first.first > from,
+            was_unsynced: was_unsynced && self.offsets.replicated_watermark().is_some(),
+            replicated_watermark: None,
+        };
+        for batch in batches {
+            extent.size += Extent::size_of(batch.bytes.len());
+            extent.has_gaps |= batch.first > extent.next;
+            extent.has_producers |= batch.has_producer;
+            extent.next = batch.next;
+        }
+        let transactional_from = self.transactions.first();
+        extent.has_transactions = transactional_from.is_some_and(|first| first < extent.next);
+        extent.has_producers |= extent.has_transactions;
+        extent.replicated_watermark = self.watermark_below(extent.next);
+        Some(extent)
     }
 
     /// Returns the number of producers that count against the store's limit.
@@ -582,6 +642,11 @@ impl LogState {
                     .replace(key)
                     .is_none_or(|first| first == key && batch.next <= until)
             })
+    }
+
+    /// Returns the size of the batches from `staged` on.
+    pub(crate) fn unstaged_size(&self) -> u64 {
+        (self.tail.from(self.offsets.staged()).map(TailBatch::size)).sum()
     }
 
     pub(crate) fn content(&self) -> Content {

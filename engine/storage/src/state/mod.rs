@@ -6,6 +6,7 @@ mod log_core;
 mod offsets;
 mod segments;
 mod snapshot;
+mod spooled;
 mod tail;
 
 pub use epochs::EpochEnd;
@@ -16,6 +17,7 @@ pub(crate) use log_core::{
 pub(crate) use offsets::Offsets;
 pub use offsets::{Observer, Positions, Progress, Watermark};
 pub(crate) use snapshot::Snapshot;
+pub(crate) use spooled::{HeldSize, SpooledRun, Waiting};
 pub(crate) use tail::{
-    Content, Recent, SegmentPosition, TailBatch, TailSize, copy_to_heap, take_front,
+    Content, Memory, Recent, SegmentPosition, TailBatch, TailSize, copy_to_heap, take_front,
 };

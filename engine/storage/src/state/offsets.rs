@@ -1,7 +1,7 @@
 //! The offsets of a log. Only the methods of [`Offsets`] move them, and each asserts their order.
 //!
 //! ```text
-//!   synced  <=  written  <=  durable  <=  acknowledged  <=  staged  <=  end
+//!   synced  <=  written  <=  durable  <=  staged  <=  end       durable  <=  acknowledged  <=  end
 //!   durable_start  <=  start  <=  durable       start  <=  high watermark  <=  end
 //! ```
 //!
@@ -9,8 +9,8 @@
 //! |---|---|---|
 //! | `end` | a batch is appended or copied to the tail | `log/extend.rs` |
 //! | `staged` | a round puts the batch's frame into its chunk | `journal/draft.rs` |
-//! | `acknowledged` | that chunk is synced, or only written if the log has `durability=os` | `journal/round.rs` |
-//! | `durable` | that chunk is synced, which is also required after a direct write | `journal/round.rs` |
+//! | `acknowledged` | the batch is durable, or in the spool if the log has `durability=os` | `spool/writer.rs` |
+//! | `durable` | its chunk is synced, which is also required after a direct write | `journal/round.rs` |
 //! | `written` | durable batches leave the tail, for their segment or because it is deleted | `segment/`, `log/delete.rs` |
 //! | `synced` | a checkpoint syncs the segments, or they are deleted | `segment/write.rs`, `log/delete.rs` |
 //! | `start`, `durable_start` | a deletion begins, and when it is journaled | `log/delete.rs` |
@@ -98,7 +98,7 @@ impl Offsets {
         self.check();
     }
 
-    /// Records that the journal is written up to `to`, but not synced.
+    /// Records that the log survives the end of the process up to `to`.
     pub(crate) fn advance_acknowledged(&mut self, to: Offset) {
         self.acknowledged = self.acknowledged.max(to);
         self.check();
@@ -162,7 +162,8 @@ impl Offsets {
         assert!(self.synced <= self.written);
         assert!(self.written <= self.durable);
         assert!(self.durable <= self.acknowledged);
-        assert!(self.acknowledged <= self.staged);
+        assert!(self.acknowledged <= self.end);
+        assert!(self.durable <= self.staged);
         assert!(self.staged <= self.end);
         assert!(self.durable_start <= self.start);
         assert!(self.start <= self.durable);

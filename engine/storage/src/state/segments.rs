@@ -171,6 +171,10 @@ impl Segments {
         std::mem::take(&mut self.unsynced)
     }
 
+    pub(crate) fn has_unsynced(&self) -> bool {
+        !self.unsynced.is_empty()
+    }
+
     /// Closes the first open segment, which is synced. Returns what is left of its index.
     pub(crate) fn close(&mut self, base: Offset, length: u64) -> Option<IndexTail> {
         let index = self.open.remove(&base);

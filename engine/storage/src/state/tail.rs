@@ -63,8 +63,23 @@ pub(crate) struct TailBatch {
     pub(crate) has_producer: bool,
     /// Whether the batch is too large for the journal, and must be written directly to its segment.
     pub(crate) is_direct: bool,
+    /// Whether the batch has its memory from the part that is kept for small ones.
+    pub(crate) is_reserved: bool,
     /// The disk space that a replay of the batch needs, in bytes.
     pub(crate) debt: u32,
+}
+
+/// The memory that a batch may use once the common part of the tails is full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Memory {
+    /// No other.
+    Common,
+    /// Half of the reserve, within its log's share.
+    Small,
+    /// Three quarters of the reserve, within its log's share.
+    Tiny,
+    /// The whole reserve. This is for markers and the logs of coordinators.
+    Vital,
 }
 
 /// The size of batches in memory. Journalled and direct batches are counted separately, so that
@@ -74,6 +89,8 @@ pub(crate) struct TailSize {
     pub(crate) journalled: u64,
     pub(crate) direct: u64,
     pub(crate) batches: u64,
+    /// The memory of the batches in the reserve, which the other sizes include.
+    pub(crate) reserved: u64,
     /// The disk space that a replay of the batches needs.
     pub(crate) debt: u64,
 }
@@ -99,6 +116,7 @@ impl TailSize {
             journalled: self.journalled + other.journalled,
             direct: self.direct + other.direct,
             batches: self.batches + other.batches,
+            reserved: self.reserved + other.reserved,
             debt: self.debt + other.debt,
         }
     }
@@ -109,6 +127,7 @@ impl TailSize {
             journalled: self.journalled.checked_sub(other.journalled)?,
             direct: self.direct.checked_sub(other.direct)?,
             batches: self.batches.checked_sub(other.batches)?,
+            reserved: self.reserved.checked_sub(other.reserved)?,
             debt: self.debt.checked_sub(other.debt)?,
         })
     }
@@ -139,6 +158,7 @@ impl TailBatch {
             journalled,
             direct,
             batches: 1,
+            reserved: u64::from(self.is_reserved) * (journalled + BATCH_OVERHEAD),
             debt: self.debt.into(),
         }
     }
@@ -172,6 +192,11 @@ impl Tail {
     /// Returns the memory of all batches.
     pub(crate) fn memory(&self) -> u64 {
         self.size.memory()
+    }
+
+    /// Returns the memory that the batches have from the reserve.
+    pub(crate) fn reserved(&self) -> u64 {
+        self.size.reserved
     }
 
     /// Returns the disk space that a replay of the batches needs.
@@ -338,6 +363,7 @@ mod tests {
             max_timestamp: TimestampMs(0),
             has_producer: false,
             is_direct: first == 3,
+            is_reserved: false,
             debt: 7,
         }
     }
@@ -354,6 +380,7 @@ mod tests {
             journalled: 10,
             direct: 0,
             batches: 1,
+            reserved: 0,
             debt: 7,
         };
         assert_eq!(tail.truncate(Offset::new(5).unwrap()), journalled);
@@ -363,6 +390,7 @@ mod tests {
             journalled: 0,
             direct: 10,
             batches: 1,
+            reserved: 0,
             debt: 7,
         };
         assert_eq!(tail.truncate(Offset::ZERO), direct);

@@ -22,6 +22,8 @@ mod directories;
 #[cfg(test)]
 mod directory;
 #[cfg(test)]
+mod even_flow;
+#[cfg(test)]
 mod false_gaps;
 #[cfg(test)]
 mod faults;
@@ -87,6 +89,8 @@ mod tombstones;
 mod transactions;
 #[cfg(test)]
 mod unknown_logs;
+#[cfg(test)]
+mod unsynced;
 #[cfg(test)]
 mod write_behind;
 #[cfg(test)]

@@ -244,6 +244,19 @@ pub(crate) async fn append_durably(log: &Log, bytes: &[u8]) -> Appended {
     appended
 }
 
+/// Appends until a log acknowledges batches before their sync, which needs its first frame and the spool's file.
+/// Those batches are durable on return.
+pub(crate) async fn start_spooling(log: &Log) {
+    for _ in 0..1_000 {
+        let end = append(log, &batch(1, 10, 0)).await.unwrap().end;
+        log.acknowledged_to(end).await.unwrap();
+        if log.positions().durable < end {
+            return log.durable_to(end).await.unwrap();
+        }
+    }
+    panic!("{log:?} acknowledges nothing before its sync");
+}
+
 /// Flips one bit of the byte at `position`.
 pub(crate) async fn flip(path: &Path, position: u64) {
     let file = File::open(path, OpenMode::Existing).await.unwrap();

@@ -462,6 +462,7 @@ async fn check_sync(dir: PathBuf) {
     };
     let node = open(&dir, config).await;
     let log = node.log(0);
+    start_spooling(&log).await;
     let next = offset(write(&log, 1, "k").await + 1);
     log.acknowledged_to(next).await.unwrap();
     assert_eq!(log.positions().durable, next);
@@ -477,6 +478,12 @@ fn only_plain_batches_with_the_prefix_skip_the_sync() {
             log.acknowledged_to(end).await.unwrap();
             log.positions().durable >= end
         };
+        log.set_config(LogConfig {
+            durability: Durability::Os,
+            ..config()
+        });
+        start_spooling(&log).await;
+        log.set_config(config());
         let in_flight = append(&log, &data(1, 0, 0, "other", false)).await.unwrap();
         log.set_config(LogConfig {
             durability: Durability::OsForKeys(*b"ab"),

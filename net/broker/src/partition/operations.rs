@@ -206,10 +206,11 @@ impl Partition {
             });
         }
         // The high watermark can be ahead of the durable end.
-        self.log.durable_to(offset).await?;
         let Some(tiered) = self.tiered() else {
+            self.log.acknowledged_to(offset).await?;
             return Ok(self.delete_local(offset).await?);
         };
+        self.log.durable_to(offset).await?;
         Box::pin(self.delete_tiered(&tiered, offset, epoch)).await
     }
 

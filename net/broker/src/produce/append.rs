@@ -1,11 +1,13 @@
 //! Executes the appends of one request on the shard that owns the partitions.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::{BTreeSet, VecDeque};
+use std::future::ready;
 use std::pin::pin;
 use std::rc::Rc;
 
-use runtime::{LocalQueue, Queue, Receiver, Responder, Sender, oneshot};
-use types::{ByteCount, Monotonic};
+use runtime::{Either, Queue, Receiver, Responder, Sender, Watch, oneshot, race};
+use types::{ByteCount, Monotonic, TopicPartition};
 
 use super::acknowledge::{Acknowledgers, Results, Targets, missing};
 use super::order;
@@ -15,6 +17,9 @@ use crate::shard::{AppendAck, AppendPart, Shard, ShardResponse};
 
 /// The memory of a queued batch besides its records.
 const PART_SIZE: u64 = 256;
+
+/// A request up to this size may overtake one that waits, for example for memory.
+const SMALL_SIZE_MAX: u64 = 32 * 1024;
 
 struct QueuedAppend {
     parts: Vec<AppendPart>,
@@ -41,8 +46,56 @@ pub(crate) struct AppendQueue {
 
 /// The queue of one data directory.
 struct DirectoryQueue {
-    appends: LocalQueue<QueuedAppend>,
+    appends: RefCell<VecDeque<QueuedAppend>>,
     size: Cell<u64>,
+    /// Whether the queue is closed. It is also set again after each push.
+    is_closed: Watch<bool>,
+}
+
+impl DirectoryQueue {
+    /// Waits for the next append. Returns `None` once the queue is closed and empty.
+    async fn pop(&self) -> Option<QueuedAppend> {
+        loop {
+            let next = self.appends.borrow_mut().pop_front();
+            if next.is_some() || self.is_closed.get() {
+                return next;
+            }
+            self.is_closed.changed().await;
+        }
+    }
+
+    /// Waits for a small append that shares no partition with those before it.
+    async fn pop_small(&self, passed: &mut Passed) -> QueuedAppend {
+        loop {
+            if let Some(next) = passed.take_small(&mut self.appends.borrow_mut()) {
+                return next;
+            }
+            self.is_closed.changed().await;
+        }
+    }
+}
+
+/// The appends at the front of a queue that a small one may overtake.
+struct Passed {
+    count: usize,
+    /// Their partitions, and those of the append that waits.
+    partitions: BTreeSet<TopicPartition>,
+}
+
+impl Passed {
+    fn take_small(&mut self, appends: &mut VecDeque<QueuedAppend>) -> Option<QueuedAppend> {
+        while let Some(next) = appends.get(self.count) {
+            let partitions = || next.parts.iter().map(|it| it.partition);
+            let is_free = partitions().all(|it| !self.partitions.contains(&it))
+                || mutants::is_on(Mutant::SmallAppendOvertakesItsPartition);
+            if is_free && size_of_parts(&next.parts) <= SMALL_SIZE_MAX {
+                return appends.remove(self.count);
+            }
+            self.partitions.extend(partitions());
+            self.count += 1;
+        }
+        None
+    }
 }
 
 impl AppendQueue {
@@ -132,8 +185,9 @@ impl AppendQueue {
     fn start_queue(&self) -> Rc<DirectoryQueue> {
         let queue = Rc::new(DirectoryQueue {
             // `enqueue` limits the size.
-            appends: LocalQueue::new(usize::MAX),
+            appends: RefCell::default(),
             size: Cell::new(0),
+            is_closed: Watch::new(false),
         });
         let appending = append_in_order(
             Rc::clone(&self.shard),
@@ -163,30 +217,58 @@ impl AppendQueue {
             .size
             .update(|size| size + size_of_parts(&queued.parts));
         // A closed queue drops the responder, which fails the request.
-        let _closed = queue.appends.try_push(queued);
+        if !queue.is_closed.get() {
+            queue.appends.borrow_mut().push_back(queued);
+            queue.is_closed.set(false);
+        }
     }
 
     pub(crate) fn close(&self) {
         for queue in self.queues.get().into_iter().flatten() {
-            queue.appends.close();
+            queue.is_closed.set(true);
         }
         self.acknowledgers.close();
     }
 }
 
-/// Executes queued appends one at a time, so that offsets are assigned in the order of sending.
+/// Executes queued appends one at a time, so that each partition's offsets are assigned in the order of sending.
+/// While one waits, small appends to other partitions go ahead.
 async fn append_in_order(
     shard: Rc<Shard>,
     queue: Rc<DirectoryQueue>,
     acknowledgers: Rc<Acknowledgers>,
 ) {
-    while let Some(QueuedAppend { parts, done }) = queue.appends.pop().await {
-        let appended = append_each(&shard, &parts).await;
-        queue.size.update(|size| size - size_of_parts(&parts));
-        done.finish(&acknowledgers, Targets::of(&parts), appended);
+    let execute = async |parts: &[AppendPart], done: Done| {
+        let appended = append_each(&shard, parts).await;
+        queue.size.update(|size| size - size_of_parts(parts));
+        done.finish(&acknowledgers, Targets::of(parts), appended);
+    };
+    while let Some(QueuedAppend { parts, done }) = queue.pop().await {
+        {
+            let mut first = pin!(execute(&parts, done));
+            if let Either::Right(()) = race(&mut first, ready(())).await {
+                let mut passed = Passed {
+                    count: 0,
+                    partitions: parts.iter().map(|it| it.partition).collect(),
+                };
+                while let Either::Right(small) =
+                    race(&mut first, queue.pop_small(&mut passed)).await
+                {
+                    // Either append may hold something that the other waits for, so both keep running.
+                    let mut second = Box::pin(async {
+                        execute(&small.parts, small.done).await;
+                        runtime::yield_briefly_if_due().await;
+                    });
+                    if let Either::Left(()) = race(&mut first, &mut second).await {
+                        second.await;
+                        break;
+                    }
+                }
+            }
+        }
         // The records pin their frame, which must not outlast its request.
         drop(parts);
-        if !queue.appends.is_empty() {
+        if !queue.appends.borrow().is_empty() {
             runtime::yield_briefly_if_due().await;
         }
     }

@@ -502,7 +502,7 @@ impl Banner {
     /// it may then stop reading.
     pub(super) fn print(&self, address: SocketAddr, admin: Option<SocketAddr>) -> io::Result<()> {
         let guarantee = match self.durability.as_str() {
-            "os" => "written, and on disk within 50 ms",
+            "os" => "written, and by default synced after 50 ms",
             _ => "on disk",
         };
         let shards = counted(self.shards, "shard");

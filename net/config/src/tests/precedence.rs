@@ -9,7 +9,7 @@ use controller::request::{
 };
 use controller::{Controller, Image, Request, Settings};
 use record::{Compression, TimestampType};
-use storage::{Compaction, Durability, LogConfig};
+use storage::{Compaction, Durability, LogConfig, Window};
 use types::{ByteCount, NodeId, TimestampMs, TopicId, TopicName};
 
 use crate::describe::{ConfigEntry, describe_all_brokers, describe_broker, describe_topic};
@@ -466,4 +466,27 @@ fn stored_values_of_another_version_count_as_not_set() {
         Duration::from_millis(2)
     );
     assert_eq!(fixture.entry("segment.ms").source, ConfigSource::File);
+}
+
+#[test]
+fn a_topic_has_kafkas_window_only_if_it_sets_one_of_its_configs() {
+    let never = i64::MAX.unsigned_abs();
+    let window = |configs: &[(&str, &str)]| {
+        let mut fixture = Fixture::with_topic("t", &["durability=os"]);
+        for (name, value) in configs {
+            fixture.set_topic(name, value);
+        }
+        fixture.effective().log().window
+    };
+    let of = |ms, records| {
+        let age = Duration::from_millis(ms);
+        Some(Window { age, records })
+    };
+    assert_eq!(window(&[]), None);
+    assert_eq!(window(&[("flush.ms", "900")]), of(900, never));
+    assert_eq!(window(&[("flush.messages", "70")]), of(never, 70));
+    assert_eq!(
+        window(&[("flush.ms", &never.to_string())]),
+        of(never, never)
+    );
 }

@@ -12,7 +12,7 @@ use super::model::Usage;
 use super::script::{self, Ending, Epoch, Moment, Setting};
 use super::stores::{self, Stores};
 use super::worker::Ledger;
-use super::{backlog, compacted, full_disk, sharing, upkeep, workload};
+use super::{backlog, compacted, full_disk, sharing, unsynced, upkeep, workload};
 use crate::checkers::Violation;
 use crate::outcome::Verbosity;
 use crate::outcome::{Outcome, Tally};
@@ -44,7 +44,8 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let full = (seed % 4 == 1).then(|| full_disk::run(seed, verbosity));
     let shared = (seed % 4 == 2).then(|| sharing::run(seed, verbosity));
     let hung = (seed % 4 == 3).then(|| backlog::run(seed, verbosity));
-    for more in [compacted, full, shared, hung].into_iter().flatten() {
+    let mixed = (seed.is_multiple_of(4)).then(|| unsynced::run(seed, verbosity));
+    for more in [compacted, full, shared, hung, mixed].into_iter().flatten() {
         outcome.violations.extend(more.violations);
         outcome.hash ^= more.hash;
         outcome.tally.virtual_ms += more.tally.virtual_ms;

@@ -11,7 +11,8 @@
 //! ([`upkeep`]). Every third seed also runs three [`compacted`] replicas with transactions.
 //! Every fourth restarts many young logs on a [`full_disk`], and another fourth hangs shards that
 //! are [`sharing`] their syncs, and adds [`journal_damage`] to their crashes. A third fourth hangs
-//! the disk under a [`backlog`], and then damages a journal at rest.
+//! the disk under a [`backlog`], and then damages a journal at rest. The last fourth mixes synced
+//! and [`unsynced`] logs.
 //!
 //! ```text
 //!   driver ── starts, crashes, closes ──► stores (DataDir, replay, ShardStore, Log)
@@ -33,6 +34,7 @@ mod replicate;
 mod script;
 mod sharing;
 mod stores;
+mod unsynced;
 mod upkeep;
 mod worker;
 mod workload;

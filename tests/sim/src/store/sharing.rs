@@ -397,7 +397,7 @@ impl Process {
                 operations_per_second_max: operations.or(Some(0)),
                 ..script::options(rng)
             },
-            synced_logs: rng.pick(&[LOGS, LOGS, LOGS - 1, LOGS - 2]),
+            synced_logs: rng.pick(&[LOGS, LOGS, LOGS - 1, LOGS / 2]),
             pause_us_max: rng.pick(&[2_000, 8_000]),
             large_percent: rng.pick(&[0, 0, 3]),
             trouble: rng.percent(60).then(|| {

@@ -231,16 +231,22 @@ pub(super) async fn append_random(
     size_max: u64,
     rng: &mut Rng,
 ) -> Result<u32, AppendError> {
+    append_value(log, &random_value(size_max, rng)).await
+}
+
+pub(super) fn random_value(size_max: u64, rng: &mut Rng) -> Vec<u8> {
+    let word = rng.next_u64().to_le_bytes();
+    word.repeat(ByteCount(rng.between(1, size_max / 8)).as_usize())
+}
+
+/// Appends a batch with one value, and returns its checksum.
+pub(super) async fn append_value(log: &Log, value: &[u8]) -> Result<u32, AppendError> {
     let now = runtime::wall_clock();
-    let value = rng
-        .next_u64()
-        .to_le_bytes()
-        .repeat(ByteCount(rng.between(1, size_max / 8)).as_usize());
     let mut builder = BatchBuilder::new(Compression::None);
     let record = NewRecord {
         timestamp: now,
         key: None,
-        value: Some(&value),
+        value: Some(value),
         headers: &[],
     };
     builder.push(&record).expect("the record is small");

@@ -1,0 +1,123 @@
+//! Segment writes flow evenly, and every log gets its turn in the journal and in the tails.
+
+use std::cell::Cell;
+use std::path::Path;
+use std::time::Duration;
+
+use runtime::sim::DiskPlan;
+use storage::{LogConfig, StoreOptions};
+use types::ByteCount;
+
+use crate::full_disk::on_node;
+use crate::support::*;
+
+const MS: Duration = Duration::from_millis(1);
+
+#[test]
+fn an_even_stream_causes_no_burst_of_writes() {
+    on_node(|_| async move {
+        let node = Node::open_with(Path::new("/disk"), StoreOptions::default(), 16, config());
+        let node = node.await.unwrap();
+        let bytes = batch(1, 32 * 1024, 0);
+        let mut written = Vec::new();
+        for number in 0..800 {
+            let next = runtime::now().after(MS * 6);
+            append_durably(&node.log(number % 16), &bytes).await;
+            runtime::sleep_until(next).await;
+            let metrics = node.store.metrics();
+            written.push(metrics.segment_written_bytes + metrics.other_written_bytes);
+        }
+        let most = written[100..].windows(9).map(|it| it[8] - it[0]).max();
+        assert!(
+            most < Some(1_200_000),
+            "{most:?} bytes while 256 KiB arrived"
+        );
+        let metrics = node.store.metrics();
+        assert!(metrics.checkpoints >= 3 && metrics.journal_stalls == 0);
+    });
+}
+
+#[test]
+fn a_quiet_journal_is_checkpointed_and_then_not_needed_for_a_start() {
+    on_node(|handle| async move {
+        let dir = Path::new("/disk");
+        let node = Node::open(dir, 1).await;
+        append_durably(&node.log(0), &batch(1, 100, 0)).await;
+        runtime::sleep(MS * 59_000).await;
+        assert_eq!(node.log(0).positions().synced, offset(0));
+        runtime::sleep(MS * 2_000).await;
+        assert_eq!(node.log(0).positions().synced, offset(1));
+        let operations = handle.disk_operations();
+        runtime::sleep(MS * 600_000).await;
+        assert_eq!(handle.disk_operations(), operations);
+        node.kill();
+        handle.make_unreadable(&dir.join("data/shard-0/journal-0"), 12_288..200_000);
+        let node = Node::open(dir, 1).await;
+        assert_eq!(read_all(&node.log(0)).await.len(), 1);
+    });
+}
+
+/// Returns the longest wait of the appends to a log, while some others append batches of `bulk_size` bytes as fast as a
+/// slow disk allows. Every one of those must get its share.
+fn check_beside_bulk(
+    bulk_logs: u64,
+    bulk_size: usize,
+    small: (usize, LogConfig),
+    wait_max: Duration,
+) {
+    on_node(move |handle| async move {
+        let options = StoreOptions {
+            tail_size_max: ByteCount::mib(8),
+            bytes_per_second_max: Some(36 << 20),
+            write_path_window: None,
+            ..StoreOptions::default()
+        };
+        let node = Node::open_with(Path::new("/disk"), options, bulk_logs + 1, config());
+        let node = node.await.unwrap();
+        runtime::sleep(MS * 1_000).await;
+        handle.set_disk(DiskPlan {
+            bandwidth: Some(ByteCount::mib(40)),
+            ..DiskPlan::default()
+        });
+        let bytes = batch(1, bulk_size, 0);
+        let flood = async |number| {
+            loop {
+                append(&node.log(number), &bytes).await.unwrap();
+                runtime::sleep(MS / 10).await;
+            }
+        };
+        let longest = Cell::new(Duration::ZERO);
+        let probe = async {
+            node.log(0).set_config(small.1);
+            runtime::sleep(MS * 300).await;
+            for _ in 0..15 {
+                let began = runtime::now();
+                append_durably(&node.log(0), &batch(1, small.0, 0)).await;
+                longest.update(|it| it.max(runtime::now().since(began)));
+            }
+        };
+        runtime::race(
+            probe,
+            runtime::join_all((1..=bulk_logs).map(flood).collect()),
+        )
+        .await;
+        assert!(node.store.metrics().tail_bytes > 5 << 20);
+        assert!(longest.get() < wait_max, "{longest:?}");
+        assert!((1..=bulk_logs).all(|it| node.log(it).positions().durable > offset(0)));
+    });
+}
+
+#[test]
+fn a_small_append_waits_for_two_rounds_beside_bulk_that_fills_the_tails() {
+    check_beside_bulk(16, 900_000, (100, config()), MS * 60);
+    check_beside_bulk(40, 100_000, (2_000, config()), MS * 120);
+}
+
+#[test]
+fn a_coordinator_gets_memory_before_producers_of_small_batches() {
+    let internal = LogConfig {
+        is_internal: true,
+        ..config()
+    };
+    check_beside_bulk(100, 6_000, (3_000, internal), MS * 120);
+}
