@@ -97,14 +97,16 @@ async fn shrink(
     // Growth makes files of this size for a large head, even beyond the limit.
     let file_size_max = block_ceil((options.journal_file_size_max.0).max(needed + needed / 4));
     let size_max = options.ring_size_max().max(FILES_MIN * file_size_max);
+    let size_of = |files: &[JournalFile]| files.iter().map(|it| it.size).sum::<u64>();
+    if size_of(files) <= size_max {
+        return Ok(());
+    }
     // Without space for new files, the ring must keep two of the old ones.
     while files.len() > if is_space_short { 2 } else { 0 } {
-        let size: u64 = files.iter().map(|it| it.size).sum();
         let largest = files.iter().enumerate().max_by_key(|(_, it)| it.size);
         let (position, largest) = largest.expect("there is a file");
         // The last file that a ring adds may take it beyond its limit.
-        let is_excess = size - largest.size >= size_max || largest.size > file_size_max;
-        if size <= size_max || !is_excess {
+        if size_of(files) - largest.size < size_max && largest.size <= file_size_max {
             break;
         }
         let file = files.remove(position);

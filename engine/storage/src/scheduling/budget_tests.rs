@@ -173,6 +173,21 @@ fn a_limit_ends_soon_after_its_cause() {
 }
 
 #[test]
+fn a_limit_ends_within_twenty_seconds_of_a_long_slow_time() {
+    let (mut slow, mut fast) = (slices(), queue(1_000));
+    let mut budget = with_bandwidth(None);
+    let disk = |now, size| {
+        if now < 15 * SECOND {
+            slow(now, size)
+        } else {
+            fast(now, size)
+        }
+    };
+    run_with(&mut budget, disk, 100, MIB);
+    assert_eq!(budget.limit(Resource::Bytes), None);
+}
+
+#[test]
 fn writers_divide_a_mebibyte_only_beside_small_appends() {
     let mut budget = with_bandwidth(None);
     let mut writers: Vec<_> = (0..8).map(|_| budget.begin_write(at(0))).collect();
@@ -335,6 +350,24 @@ fn background_work_gets_what_clients_leave_and_at_least_a_quarter() {
         let background: u64 = pieces_of(settings, tasks)[1..].iter().sum();
         assert!(expected.contains(&(background / 10)), "{background}");
     }
+}
+
+#[test]
+fn writes_come_before_reads_and_leave_them_a_quarter() {
+    let settings = Settings {
+        bytes: Some(100 * MIB),
+        ..Settings::default()
+    };
+    let mut tasks = [(Class::Read, 100); 9];
+    tasks[0] = (Class::Write, 100);
+    let pieces = pieces_of(settings, tasks);
+    assert!((295..305).contains(&(pieces[0] / 10)), "{pieces:?}");
+    assert!((95..105).contains(&(pieces[1..].iter().sum::<u64>() / 10)));
+    let all = pieces_of(
+        settings,
+        [Class::Write, Class::Read, Class::Background].map(|it| (it, 100)),
+    );
+    assert_eq!(all.map(|it| (it + 50) / 100), [23, 8, 10]);
 }
 
 #[test]

@@ -1,10 +1,12 @@
 //! Finds the limits of a disk from the stalls of its journal.
 //!
 //! A capped volume is fast until it stalls, and a host may pause a virtual machine that syncs too
-//! often. Neither announces its limit. So a series of stalls that costs more than a limit would is blamed on the
-//! resource that was used most, which is then limited to less than the rate that it reached. If the stalls
-//! continue, they have another cause, and the limit is lifted. Every few seconds, a probe raises a limit step by
-//! step, until the stalls return or the limit is lifted.
+//! often. Neither announces its limit. So a series of stalls is blamed on the resource that was used most, which is
+//! then limited to less than the rate that it reached. If the stalls continue, they have another cause, and the limit
+//! is lifted. Every few seconds, a probe raises a limit step by step, until the stalls return or the limit is lifted.
+//!
+//! A busy host causes a few stalls at any rate. A limit on syncs therefore stays only if the stalls end with it, and
+//! return once it is lifted, unless they cost the average append more than the limit does.
 
 use std::time::Duration;
 
@@ -21,11 +23,17 @@ const STALL_FACTOR: u32 = 3;
 const LONG_STALL: Duration = Duration::from_millis(35);
 
 /// A series of stalls ends at a gap of this length, and begins anew after the maximum length.
-const GAP_MAX: Duration = Duration::from_millis(250);
+const GAP_MAX: Duration = Duration::from_millis(400);
 const SERIES_MAX: Duration = Duration::from_secs(2);
 
 /// A limit on operations or bytes costs throughput, so it needs stalls for this share of the time, per mille.
 const SATURATED_PERMILLE: u32 = 250;
+
+/// Stalls for this share of the time are worth the trial of a limit on syncs.
+const NOTABLE_PERMILLE: u32 = 20;
+
+/// A trial lasts this long, and the stalls must return within the same time.
+const TRIAL_TIME: Duration = Duration::from_secs(1);
 
 /// The interval between syncs is at most one part in this many of the stalls that it prevents.
 const STALL_PARTS: u32 = 16;
@@ -70,6 +78,14 @@ pub(super) struct Estimator {
     least_time: Option<Duration>,
     last_stall_ended: Monotonic,
     stalls: Option<Stalls>,
+    trial: Option<Trial>,
+}
+
+/// The test of a limit on syncs.
+#[derive(Clone, Copy, Debug)]
+enum Trial {
+    Limited { until: Monotonic, stalls: u32 },
+    Lifted { until: Monotonic, limit: Found },
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -93,7 +109,8 @@ struct Stalls {
     used: PerResource<u64>,
     count: u32,
     time: Duration,
-    /// The sum of the squares of the stalls that our own other work does not explain, in microseconds.
+    /// The sum of the stalls that our own other work does not explain, and of their squares in microseconds.
+    unexplained: Duration,
     squares: u128,
 }
 
@@ -115,14 +132,20 @@ impl Stalls {
         steps_below(reached.min(current), 4).max(self.syncs_min())
     }
 
+    fn is_saturated(&self) -> bool {
+        self.time * 1000 >= self.length.max(WINDOW / 2) * SATURATED_PERMILLE
+    }
+
+    fn is_notable(&self) -> bool {
+        self.is_saturated() || self.unexplained * 1000 >= self.length.max(WINDOW) * NOTABLE_PERMILLE
+    }
+
     /// Returns whether the stalls delay the average append by more than a limit on syncs would. Each costs the
     /// appends that meet it half of its length, and so does each interval between two syncs.
     fn outweigh(&self, syncs_per_second: u64) -> bool {
-        let length = self.length.max(GAP_MAX);
-        let is_saturated = self.time * 1000 >= length * SATURATED_PERMILLE;
-        let interval = time_for(1, syncs_per_second);
-        self.count >= 2
-            && (is_saturated || self.squares >= length.as_micros() * interval.as_micros())
+        let interval = time_for(1, syncs_per_second).max(INTERVAL_MAX);
+        let length = self.length.max(WINDOW / 2);
+        self.is_saturated() || self.squares >= length.as_micros() * interval.as_micros()
     }
 
     fn cause(&self) -> Resource {
@@ -214,6 +237,7 @@ impl Estimator {
     }
 
     pub(super) fn observe(&mut self, round: Round, context: Context) {
+        self.advance_trial(round.ended);
         let began = round.due.map_or(round.began, |due| due.min(round.began));
         // Parallel rounds report the same stall.
         let took = round.ended.since(began.max(self.last_stall_ended));
@@ -241,7 +265,24 @@ impl Estimator {
         }
     }
 
+    fn advance_trial(&mut self, now: Monotonic) {
+        match self.trial {
+            Some(Trial::Limited { until, stalls }) if now >= until => {
+                let until = now.after(TRIAL_TIME);
+                let limit = self.found.syncs.take().filter(|_| stalls <= 1);
+                self.trial = limit.map(|limit| Trial::Lifted { until, limit });
+                self.stalls = None;
+                self.back_off(now, Resource::Syncs, false);
+            }
+            Some(Trial::Lifted { until, .. }) if now >= until => self.trial = None,
+            _ => {}
+        }
+    }
+
     fn add_stall(&mut self, now: Monotonic, stall: Duration, context: Context) {
+        if let Some(Trial::Limited { stalls, .. }) = &mut self.trial {
+            *stalls += 1;
+        }
         let stalls = self.stalls.get_or_insert_with(|| Stalls {
             since: now,
             ..Stalls::default()
@@ -250,19 +291,25 @@ impl Estimator {
         if !stalls.length.is_zero() {
             stalls.count += 1;
             stalls.time += stall;
-            stalls.squares += u128::from(!context.is_beside_work) * stall.as_micros().pow(2);
+            if !context.is_beside_work {
+                stalls.unexplained += stall;
+                stalls.squares += stall.as_micros().pow(2);
+            }
         }
         let stalls = *stalls;
         let cause = stalls.cause();
-        let is_proof = if cause == Resource::Syncs {
-            let current = self.found.syncs.map_or(u64::MAX, |it| it.rate);
-            stalls.outweigh(stalls.syncs_wanted(current))
-        } else {
-            stalls.count >= 2 && stalls.length >= WINDOW * TRIAL_WINDOWS
-        };
+        let is_proof = stalls.count >= 2
+            && match cause {
+                Resource::Syncs => stalls.is_notable(),
+                _ => stalls.length >= WINDOW * TRIAL_WINDOWS,
+            };
         if let Some(resource) = self.probed(now) {
             let is_trusted = self.found[resource].is_some_and(|it| it.false_alarms < 2);
-            let is_clear = is_proof && (cause == resource || resource == Resource::Syncs);
+            let is_clear = is_proof
+                && match resource {
+                    Resource::Syncs => stalls.outweigh(stalls.syncs_min()),
+                    _ => cause == resource,
+                };
             if is_clear || (is_trusted && stalls.are_alarming(resource, stall)) {
                 return self.end_probe(now, resource, stall >= LONG_STALL);
             }
@@ -273,7 +320,7 @@ impl Estimator {
                 }
             }
         }
-        if !is_proof {
+        if !is_proof || (cause == Resource::Syncs && self.probed(now) == Some(cause)) {
             return;
         }
         self.stalls = None;
@@ -318,20 +365,29 @@ impl Estimator {
         let unstalled = rate(stalls.used.syncs, stalls.length.saturating_sub(stalls.time));
         let can_help = unstalled.min(current) > stalls.syncs_min()
             && rate(stalls.used.syncs, stalls.length) > rate(1, STALL_MIN)
-            && !self.is_stated(Resource::Syncs)
-            && (self.found.syncs.is_some() || self.backoffs.syncs.is_over(now));
-        if can_help {
-            self.set(Resource::Syncs, stalls.syncs_wanted(current), stalls);
-            self.backoffs.syncs.start(now, WINDOW, 2);
-            self.backoffs.syncs.cap(now, SYNCS_WAIT_MAX);
+            && !self.is_stated(Resource::Syncs);
+        let is_new = self.found.syncs.is_none();
+        if let Some(Trial::Lifted { limit, .. }) = self.trial {
+            (self.found.syncs, self.trial) = (Some(limit), None);
+        } else if can_help && (!is_new || self.backoffs.syncs.is_over(now)) {
+            let wanted = stalls.syncs_wanted(current);
+            self.set(Resource::Syncs, wanted, stalls);
+            let until = now.after(TRIAL_TIME);
+            let is_on_trial = (is_new || self.trial.is_some()) && !stalls.outweigh(wanted);
+            self.trial = is_on_trial.then_some(Trial::Limited { until, stalls: 0 });
+        } else {
+            return false;
         }
-        can_help
+        self.backoffs.syncs.start(now, WINDOW, 2);
+        self.backoffs.syncs.cap(now, SYNCS_WAIT_MAX);
+        true
     }
 
     /// Lifts a limit on syncs that cannot fall any further, unless it has removed most of the stalls.
     fn judge_syncs(&mut self, now: Monotonic, stalls: &Stalls) {
         let is_useless = |it: &mut Found| stalls.permille() > it.unlimited / LIFT_FACTOR;
         if self.found.syncs.take_if(is_useless).is_some() {
+            self.trial = None;
             self.back_off(now, Resource::Syncs, false);
         }
     }

@@ -435,37 +435,44 @@ fn only_pauses_of_the_machine_lead_to_naps_and_only_for_a_time() {
     assert!(!naps_after(2, Duration::ZERO, MS * 50));
 }
 
-/// Returns the limit on syncs after 6 s in which the disk stalls every 100 ms at any rate. A linger
-/// shows a pause only at the given time.
-fn limit_amid_stalls(mut pause: Option<Monotonic>) -> Option<u64> {
+/// Returns the percentage of ten minutes with a limit on syncs, if the machine pauses for 10 ms at random times,
+/// whatever the rate. `change` is applied to each round that such a pause has hit.
+fn limited_percent(mean_gap_us: u64, change: fn(&mut Round)) -> u64 {
     let mut budget = with_syncs(None);
-    let mut now = Monotonic::ZERO;
-    let mut stall_at = at(100_000);
-    while now < at(6_000_000) {
-        if pause.take_if(|it| *it <= now).is_some() {
-            budget.record_pause(now);
-        }
+    let mut disk = noisy(mean_gap_us, steady(MS / 3));
+    let (mut now, mut limited) = (Monotonic::ZERO, Duration::ZERO);
+    while now < at(600_000_000) {
         let due = budget.linger(now, 1).map(|it| it.until);
         let began = due.unwrap_or(now);
-        now = began.after(MS / 2);
-        if began >= stall_at {
-            stall_at = stall_at.after(MS * 100);
-            now = now.after(MS * 10);
-        }
-        let round = Round {
+        let mut round = Round {
             due,
-            ..round(began, now, 2)
+            ..round(began, disk(began), 2)
         };
+        if round.ended.since(began) > MS {
+            budget.record_pause(round.ended);
+            change(&mut round);
+        }
         record(&mut budget, round);
+        if budget.limit(Resource::Syncs).is_some() {
+            limited += round.ended.since(now);
+        }
+        now = round.ended;
     }
-    budget.limit(Resource::Syncs)
+    limited.as_secs() / 6
 }
 
 #[test]
-fn one_pause_keeps_or_restores_the_limit_that_naps_need() {
-    assert_eq!(limit_amid_stalls(None), None);
-    assert_eq!(limit_amid_stalls(Some(at(0))), Some(1_052));
-    assert_eq!(limit_amid_stalls(Some(at(4_000_000))), Some(1_052));
+fn a_busy_host_is_seldom_taken_for_a_limit() {
+    for gap_us in [30_000, 100_000, 300_000, 1_000_000] {
+        let percent = limited_percent(gap_us, |_| {});
+        assert!(percent <= 25, "{gap_us}: {percent}");
+    }
+}
+
+#[test]
+fn a_lack_of_cpu_time_and_rounds_without_waiters_never_cause_a_limit() {
+    assert_eq!(limited_percent(30_000, |it| it.cpu_wait = MS * 9), 0);
+    assert_eq!(limited_percent(30_000, |it| it.is_awaited = false), 0);
 }
 
 #[test]

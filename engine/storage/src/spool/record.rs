@@ -98,17 +98,22 @@ impl NewRecord {
         }
     }
 
-    pub(super) fn gather<'a>(&'a self, gather: &mut Gather<'a>) {
+    /// Returns the bytes before and after the batches.
+    fn framing(&self) -> ([&[u8]; 3], &[u8]) {
         let gap = ByteCount(self.header.gap.get().into()).as_usize();
-        gather.copy(self.header.as_bytes());
-        gather.copy(ZEROS.split_at(gap).0);
-        gather.copy(&self.frame);
-        let mut used = ALIGNMENT + gap + FRAME_HEADER_SIZE;
-        for batch in &self.batches {
-            gather.push(batch);
-            used += batch.len();
+        let payload = ByteCount(self.extent.size.into()).as_usize();
+        let used = ALIGNMENT + gap + FRAME_HEADER_SIZE + payload;
+        let before = [self.header.as_bytes(), ZEROS.split_at(gap).0, &self.frame];
+        (before, ZEROS.split_at(self.size_with(gap) - used).0)
+    }
+
+    pub(super) fn gather<'a>(&'a self, gather: &mut Gather<'a>) {
+        let (before, after) = self.framing();
+        for bytes in before {
+            gather.copy(bytes);
         }
-        gather.copy(ZEROS.split_at(self.size_with(gap) - used).0);
+        self.batches.iter().for_each(|batch| gather.push(batch));
+        gather.copy(after);
     }
 }
 
@@ -256,10 +261,10 @@ mod tests {
             replicated_watermark: None,
         };
         let record = NewRecord::new(RUN, &end(0, 10), extent, batches);
-        let mut gather = Gather::with_capacity(8);
-        record.gather(&mut gather);
-        let size = ByteCount(record.size()).as_usize();
-        gather.finish().slices(0).next().unwrap()[..size].to_vec()
+        let (before, after) = record.framing();
+        let bytes = [&before.concat()[..], &batch(10), &batch(12), after].concat();
+        assert_eq!(ByteCount::of(&bytes).0, record.size());
+        bytes
     }
 
     #[test]

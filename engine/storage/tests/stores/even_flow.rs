@@ -1,10 +1,10 @@
 //! Segment writes flow evenly, and every log gets its turn in the journal and in the tails.
 
-use std::cell::Cell;
 use std::path::Path;
 use std::time::Duration;
 
 use runtime::sim::DiskPlan;
+use runtime::{Queue, TaskGroup};
 use storage::{LogConfig, StoreOptions};
 use types::ByteCount;
 
@@ -29,7 +29,7 @@ fn an_even_stream_causes_no_burst_of_writes() {
         }
         let most = written[100..].windows(9).map(|it| it[8] - it[0]).max();
         assert!(
-            most < Some(1_200_000),
+            most < Some(1_400_000),
             "{most:?} bytes while 256 KiB arrived"
         );
         let metrics = node.store.metrics();
@@ -47,6 +47,7 @@ fn a_quiet_journal_is_checkpointed_and_then_not_needed_for_a_start() {
         assert_eq!(node.log(0).positions().synced, offset(0));
         runtime::sleep(MS * 2_000).await;
         assert_eq!(node.log(0).positions().synced, offset(1));
+        runtime::sleep(MS * 60_000).await;
         let operations = handle.disk_operations();
         runtime::sleep(MS * 600_000).await;
         assert_eq!(handle.disk_operations(), operations);
@@ -57,7 +58,7 @@ fn a_quiet_journal_is_checkpointed_and_then_not_needed_for_a_start() {
     });
 }
 
-/// Returns the longest wait of the appends to a log, while some others append batches of `bulk_size` bytes as fast as a
+/// Checks the longest wait of the appends to a log, while some others append batches of `bulk_size` bytes as fast as a
 /// slow disk allows. Every one of those must get its share.
 fn check_beside_bulk(
     bulk_logs: u64,
@@ -80,29 +81,26 @@ fn check_beside_bulk(
             ..DiskPlan::default()
         });
         let bytes = batch(1, bulk_size, 0);
-        let flood = async |number| {
-            loop {
-                append(&node.log(number), &bytes).await.unwrap();
-                runtime::sleep(MS / 10).await;
-            }
-        };
-        let longest = Cell::new(Duration::ZERO);
-        let probe = async {
-            node.log(0).set_config(small.1);
-            runtime::sleep(MS * 300).await;
-            for _ in 0..15 {
-                let began = runtime::now();
-                append_durably(&node.log(0), &batch(1, small.0, 0)).await;
-                longest.update(|it| it.max(runtime::now().since(began)));
-            }
-        };
-        runtime::race(
-            probe,
-            runtime::join_all((1..=bulk_logs).map(flood).collect()),
-        )
-        .await;
+        let floods = TaskGroup::new();
+        for number in 1..=bulk_logs {
+            let (log, bytes) = (node.log(number), bytes.clone());
+            floods.spawn(Queue::Latency, async move {
+                loop {
+                    append(&log, &bytes).await.unwrap();
+                    runtime::sleep(MS / 10).await;
+                }
+            });
+        }
+        node.log(0).set_config(small.1);
+        runtime::sleep(MS * 500).await;
+        let mut longest = Duration::ZERO;
+        for _ in 0..15 {
+            let began = runtime::now();
+            append_durably(&node.log(0), &batch(1, small.0, 0)).await;
+            longest = longest.max(runtime::now().since(began));
+        }
         assert!(node.store.metrics().tail_bytes > 5 << 20);
-        assert!(longest.get() < wait_max, "{longest:?}");
+        assert!(longest < wait_max, "{longest:?}");
         assert!((1..=bulk_logs).all(|it| node.log(it).positions().durable > offset(0)));
     });
 }

@@ -87,7 +87,8 @@ fn one_of_many_shards_starts_with_small_files_that_hold_the_largest_batch() {
             shards: 32,
             ..roomy_reserve()
         };
-        let open = || Node::open_with(Path::new("/disk"), options, 1, config());
+        let config = small_segments(ByteCount::kib(200));
+        let open = || Node::open_with(Path::new("/disk"), options, 1, config);
         let size_of = async |node: &Node| {
             // This time is simulated.
             runtime::sleep(Duration::from_secs(1)).await;

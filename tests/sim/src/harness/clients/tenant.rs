@@ -55,7 +55,17 @@ async fn create(admin: &mut Admin, plan: &TenantPlan) -> Option<Rc<Topic>> {
         Durability::Group => "group",
         Durability::Os => "os",
     };
-    let configs = [("durability", durability), ("segment.bytes", "1048576")];
+    // With `durability=os`, each of the first two makes the spool hold records for longer.
+    let window = match plan.partitions {
+        2 => ("flush.ms", "400"),
+        3 => ("flush.messages", "20"),
+        _ => ("flush.ms", "0"),
+    };
+    let configs = [
+        ("durability", durability),
+        ("segment.bytes", "1048576"),
+        window,
+    ];
     let id = admin
         .create_topic(&plan.name, plan.partitions, &configs)
         .await?;
