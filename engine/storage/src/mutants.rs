@@ -39,6 +39,8 @@ types::mutants! {
         SpoolExceedsWindow,
         /// Spooled batches do not set out for the disk when their time is up.
         SpoolHoldsTooLong,
+        /// Write-outs and checkpoints start all their writes at once.
+        LazyWorkNotPaced,
         /// A quiet journal is never checkpointed.
         QuietJournalKept,
         /// A chunk is offered although earlier releases would still replay its journal.

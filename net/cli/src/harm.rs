@@ -113,6 +113,17 @@ pub(crate) fn of_change<'a>(
     direction.includes(before, after(key)).then_some(harm)
 }
 
+/// Returns whether setting a config gives a topic with `durability=os` Kafka's window, which is longer than the usual
+/// one although the topic reports Kafka's defaults until then.
+pub(crate) fn opens_window<'a>(
+    key: &str,
+    is_set_before: &dyn Fn(&str) -> bool,
+    after: &dyn Fn(&str) -> Option<&'a str>,
+) -> bool {
+    let keys = ["flush.messages", "flush.ms"];
+    keys.contains(&key) && !keys.into_iter().any(is_set_before) && after("durability") == Some("os")
+}
+
 fn rule(key: &str) -> Option<Rule> {
     RULES.iter().find(|it| it.0 == key).map(|it| it.1)
 }
@@ -231,6 +242,18 @@ mod tests {
         ] {
             assert_harms(Harm::Durability, key, strong, weak);
         }
+    }
+
+    #[test]
+    fn the_first_config_for_flushing_lengthens_the_window_of_an_unsynced_topic() {
+        assert!(opens_window("flush.ms", &|_| false, &|_| Some("os")));
+        assert!(!opens_window("flush.ms", &|_| false, &|_| Some("group")));
+        assert!(!opens_window(
+            "flush.ms",
+            &|it| it == "flush.messages",
+            &|_| Some("os")
+        ));
+        assert!(!opens_window("segment.ms", &|_| false, &|_| Some("os")));
     }
 
     #[test]

@@ -71,6 +71,24 @@ pub(super) fn frame_of(copies: &[Offer]) -> Option<Draft> {
     if copies.is_empty() {
         return None;
     }
+    let mut payload: Vec<u8> = Vec::with_capacity(copies.iter().map(|it| it.bytes.len()).sum());
+    for copy in copies {
+        let (mut raw, frames) =
+            RawCopy::read_from_prefix(&copy.bytes).expect("a copy has a header");
+        // More may have been synced while the copy waited for this write.
+        raw.acknowledged = copy.acknowledged.into();
+        payload.extend_from_slice(raw.as_bytes());
+        payload.extend_from_slice(frames);
+    }
+    Some(frame_without_log(payload.into()))
+}
+
+/// Returns a frame that a replay skips.
+pub(super) fn blank_frame() -> Draft {
+    frame_without_log(Bytes::from_static(&[0]))
+}
+
+fn frame_without_log(payload: Bytes) -> Draft {
     let extent = Extent {
         segment: Offset::ZERO,
         position: 0,
@@ -84,17 +102,7 @@ pub(super) fn frame_of(copies: &[Offer]) -> Option<Draft> {
         was_unsynced: false,
         replicated_watermark: None,
     };
-    let mut payload: Vec<u8> = Vec::with_capacity(copies.iter().map(|it| it.bytes.len()).sum());
-    for copy in copies {
-        let (mut raw, frames) =
-            RawCopy::read_from_prefix(&copy.bytes).expect("a copy has a header");
-        // More may have been synced while the copy waited for this write.
-        raw.acknowledged = copy.acknowledged.into();
-        payload.extend_from_slice(raw.as_bytes());
-        payload.extend_from_slice(frames);
-    }
-    let payload = Bytes::from(payload);
-    Some(data(NO_LOG, extent, VecDeque::from([payload.into()])))
+    data(NO_LOG, extent, VecDeque::from([payload.into()]))
 }
 
 /// Returns the space that a chunk with only these copies takes in its file.

@@ -36,6 +36,14 @@ pub(super) struct Chunk {
 }
 
 impl Chunk {
+    /// Returns a chunk with one frame that belongs to no log.
+    pub(super) fn of(frame: Draft) -> Self {
+        Self {
+            drafts: vec![frame],
+            staged: Vec::new(),
+        }
+    }
+
     pub(super) fn payload_size(&self) -> u64 {
         ByteCount::from(self.drafts.iter().map(Draft::payload_size).sum::<usize>()).0
     }

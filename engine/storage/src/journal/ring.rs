@@ -253,7 +253,7 @@ impl Journal {
         size.saturating_sub(block_ceil(state.position) + BLOCK_SIZE)
     }
 
-    /// Allocates the next block, even if it is the last, if a chunk there would free another file.
+    /// Allocates the last block of a full file, if a chunk there would free another file.
     ///
     /// Without this, a file that was checkpointed while no file was free could never be marked as
     /// obsolete, because the next head would itself need a free file.
@@ -327,6 +327,10 @@ impl Journal {
     /// Asks the rounds for a write. The caller must wake them.
     pub(super) fn request(&self, upkeep: Upkeep) {
         self.state.borrow_mut().upkeep = Some(upkeep);
+    }
+
+    pub(super) fn has_retired(&self) -> bool {
+        !self.state.borrow().retired.is_empty()
     }
 
     pub(super) fn has_upkeep(&self) -> bool {

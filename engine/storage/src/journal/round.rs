@@ -489,11 +489,17 @@ impl Rounds {
                 self.begin_file(chunk_size, &held).await.map(drop)
             }
             Upkeep::NextFile => Ok(()),
-            Upkeep::FreeRetired => self.free_retired().await.map(drop),
+            Upkeep::FreeRetired if self.room() == 0 => self.free_retired().await.map(drop),
+            Upkeep::FreeRetired if self.journal.has_retired() => {
+                // A replay would take a cut after a chunk without frames for the end of a full file.
+                self.commit(Chunk::of(copies::blank_frame()), &Turn::default())
+                    .await
+            }
+            Upkeep::FreeRetired => Ok(()),
         }
     }
 
-    /// Writes an empty chunk, and returns `true`, if that frees a checkpointed file.
+    /// Ends the current file with an empty chunk, and returns `true`, if that frees a checkpointed file.
     async fn free_retired(&self) -> Result<bool, Offline> {
         let Some(slot) = self.journal.allocate_last_block() else {
             return Ok(false);
@@ -569,11 +575,7 @@ impl Rounds {
         self.has_repeated = !held.is_empty();
         match copies::frame_of(held) {
             Some(frame) if !mutants::is_on(Mutant::CopiesNotRepeated) => {
-                let chunk = Chunk {
-                    drafts: vec![frame],
-                    staged: Vec::new(),
-                };
-                self.commit(chunk, &Turn::default()).await
+                self.commit(Chunk::of(frame), &Turn::default()).await
             }
             _ => Ok(()),
         }

@@ -59,6 +59,7 @@ impl Log {
         // On a full disk, no write-out may free memory, and the reserve limits what is accepted.
         let lacks_memory = (has_direct && state.direct.needs_memory)
             || (journalled > 0 && !tails.has_wanted_memory(state) && !self.shared.space.is_full());
+        state.has_memory_turn = false;
         let may_write = state.is_accessible && state.appends == Appends::Open;
         may_write && !state.needs_roll_base() && !lacks_memory
     }

@@ -21,7 +21,8 @@ use crate::producers::ActiveProducer;
 use crate::segment::load_roll_base;
 use crate::shared::{Shared, health};
 use crate::state::{
-    Appends, EpochEnd, LoadState, LogCore, LogState, Observer, Positions, Progress, Watermark,
+    Appends, EpochEnd, LoadState, LogCore, LogState, Memory, Observer, Positions, Progress,
+    Watermark,
 };
 
 /// One incarnation of a partition's log, owned by its shard.
@@ -251,8 +252,30 @@ impl Log {
             if self.is_writable() {
                 return Ok(());
             }
-            changed.await;
+            if self.lacks_common_memory() {
+                runtime::race(self.until_memory_turn(), self.core.wait(|_| false)).await;
+            } else {
+                changed.await;
+            }
         }
+    }
+
+    fn lacks_common_memory(&self) -> bool {
+        let state = self.core.state.borrow();
+        state.wanted_memory == Memory::Common
+            && !self.shared.tails.has_wanted_memory(&state)
+            && !self.shared.space.is_full()
+    }
+
+    async fn until_memory_turn(&self) {
+        let shared = &self.shared;
+        let freed = async {
+            while !shared.tails.has_memory() && !shared.space.is_full() {
+                shared.unblocked().await;
+            }
+        };
+        shared.tails.in_turn(freed).await;
+        self.core.state.borrow_mut().has_memory_turn = true;
     }
 
     /// Loads the log, unless it is already loaded.

@@ -127,13 +127,14 @@ impl DiskBudget {
         start
     }
 
-    /// Returns the time at which a piece for which nobody waits may ask for [`Self::admit`].
+    /// Returns the time at which a piece for which nobody waits may ask for [`Self::admit`], or else the
+    /// time to call this again.
     pub(crate) fn admit_lazy(
         &mut self,
         now: Monotonic,
         size: u64,
         patience: Patience,
-    ) -> Monotonic {
+    ) -> Result<Monotonic, Monotonic> {
         self.lazy.admit(now, size, patience)
     }
 

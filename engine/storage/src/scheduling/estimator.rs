@@ -97,8 +97,18 @@ struct Found {
     unlimited: u32,
     /// The time for which the limit has been reached since the last step of a probe.
     reached: Duration,
-    /// The number of times that stalls would have ended a probe while there was none. Such stalls prove nothing.
-    false_alarms: u32,
+    /// The start of the time at the held rate, and the sum of the stalls that have had another cause since then.
+    held_since: Monotonic,
+    noise: Duration,
+}
+
+impl Found {
+    /// Returns whether a series has several times the stalls that there are without a probe.
+    fn is_above_noise(&self, now: Monotonic, stalls: &Stalls) -> bool {
+        let (held, length) = (now.since(self.held_since), stalls.length.max(WINDOW));
+        stalls.time.as_micros() * held.as_micros()
+            >= (self.noise * LIFT_FACTOR).as_micros() * length.as_micros()
+    }
 }
 
 /// A series of stalls. It is measured from the end of the first, which leaves out a disk's burst.
@@ -304,7 +314,7 @@ impl Estimator {
                 _ => stalls.length >= WINDOW * TRIAL_WINDOWS,
             };
         if let Some(resource) = self.probed(now) {
-            let is_trusted = self.found[resource].is_some_and(|it| it.false_alarms < 2);
+            let is_trusted = self.found[resource].is_some_and(|it| it.is_above_noise(now, &stalls));
             let is_clear = is_proof
                 && match resource {
                     Resource::Syncs => stalls.outweigh(stalls.syncs_min()),
@@ -315,8 +325,11 @@ impl Estimator {
             }
         } else {
             for resource in Resource::all() {
-                if let Some(found) = &mut self.found[resource] {
-                    found.false_alarms += u32::from(stalls.are_alarming(resource, stall));
+                if let Some(found) = self.found[resource]
+                    .as_mut()
+                    .filter(|it| now >= it.held_since)
+                {
+                    found.noise += stall;
                 }
             }
         }
@@ -344,7 +357,9 @@ impl Estimator {
             if !is_long {
                 found.held = found.held.max(steps_below(found.rate, 3));
             }
-            (found.rate, found.false_alarms) = (found.held, 0);
+            found.rate = found.held;
+            // The disk needs a moment to recover.
+            (found.held_since, found.noise) = (now.after(WINDOW), Duration::ZERO);
         }
     }
 
@@ -415,7 +430,8 @@ impl Estimator {
             held: rate,
             unlimited: known.map_or_else(|| stalls.permille(), |it| it.unlimited),
             reached: Duration::ZERO,
-            false_alarms: 0,
+            held_since: stalls.since.after(stalls.length + WINDOW),
+            noise: Duration::ZERO,
         });
     }
 

@@ -30,6 +30,9 @@ const PIECE_TIME: Duration = Duration::from_millis(2);
 /// A slower piece counts as this, so that one that hangs does not hold up the others.
 const DURATION_MAX: Duration = Duration::from_millis(20);
 
+/// No start time is given further ahead, because the rate may rise meanwhile.
+const HORIZON: Duration = Duration::from_millis(100);
+
 /// A shorter wait is not worth a timer.
 const WAIT_MIN: Duration = Duration::from_micros(200);
 
@@ -84,23 +87,29 @@ impl LazyWork {
         self.bytes_per_second() / rate(1, PIECE_TIME)
     }
 
-    /// Returns the time at which a piece may start. A sync has size zero.
-    pub(super) fn admit(&mut self, now: Monotonic, size: u64, patience: Patience) -> Monotonic {
+    /// Returns the time at which a piece may start, or else the time to ask again. A sync has size zero.
+    pub(super) fn admit(
+        &mut self,
+        now: Monotonic,
+        size: u64,
+        patience: Patience,
+    ) -> Result<Monotonic, Monotonic> {
         if now >= self.busy_until {
-            return now;
+            return Ok(now);
+        }
+        let queue = self.free_at.since(now);
+        let wait = queue * patience.0 / 1000;
+        if wait > HORIZON {
+            return Err(now.after(HORIZON / 2));
         }
         let pause = time_for(size.max(SIZE_MIN), self.bytes_per_second()).max(self.duration);
-        let wait = self.free_at.since(now) * patience.0 / 1000;
-        self.free_at = self.free_at.max(now).after(pause * patience.0 / 1000);
-        // Stores that do not wait must not build up a debt for the others.
-        self.free_at = self
-            .free_at
-            .min(now.after(wait + pause).max(now.after(IDLE_TIME / 4)));
-        if wait < WAIT_MIN {
+        // Stores that hardly wait must not build up a debt for the others.
+        self.free_at = now.after(queue.min(HORIZON) + pause * patience.0 / 1000);
+        Ok(if wait < WAIT_MIN {
             now
         } else {
             now.after(wait)
-        }
+        })
     }
 
     pub(super) fn record_piece(&mut self, took: Duration) {
@@ -124,8 +133,9 @@ mod tests {
             work.add_journal_write(now, journal_mib * MIB / 10_000);
             for start in starts.iter_mut().filter(|it| it.after(took) <= now) {
                 work.record_piece(took);
-                pieces += u64::from(step >= 10_000);
-                *start = work.admit(now, MIB / 4, patience);
+                let admitted = work.admit(now, MIB / 4, patience);
+                pieces += u64::from(step >= 10_000 && admitted.is_ok());
+                *start = admitted.unwrap_or_else(|retry_at| retry_at);
             }
         }
         pieces / 4
@@ -151,6 +161,6 @@ mod tests {
     fn nothing_waits_on_a_disk_without_journal_writes() {
         let (mut work, now) = (LazyWork::default(), Monotonic::from_start(IDLE_TIME));
         work.add_journal_write(Monotonic::ZERO, 4096);
-        assert!((0..9).all(|_| work.admit(now, MIB, Patience::FULL) == now));
+        assert!((0..9).all(|_| work.admit(now, MIB, Patience::FULL) == Ok(now)));
     }
 }

@@ -18,6 +18,7 @@ use crate::disk::{Layout, OpenFiles, ReadBuffers, SegmentFile, Space};
 use crate::error::Offline;
 use crate::index::IndexCache;
 use crate::metrics::StoreMetrics;
+use crate::mutants::{self, Mutant};
 use crate::scheduling::{Class, Patience};
 use crate::sizing::first_reserve_size;
 use crate::state::{LogCore, TailSize};
@@ -205,11 +206,17 @@ impl Shared {
     /// Runs a write of `size` bytes for which nobody waits, when it is its turn. A sync has size zero.
     pub(crate) async fn lazily<T>(&self, size: u64, work: impl Future<Output = T>) -> T {
         let turn = self.writes.lazy_turn.acquire(1).await;
-        let (now, patience) = (runtime::now(), self.patience());
-        let start = self.layout.budget().admit_lazy(now, size, patience);
-        if start > now {
-            let pressed = self.writes.is_pressed.wait_until(|it| *it);
-            runtime::race(pressed, runtime::sleep_until(start)).await;
+        loop {
+            let (now, patience) = (runtime::now(), self.patience());
+            let admitted = self.layout.budget().admit_lazy(now, size, patience);
+            let (Ok(until) | Err(until)) = admitted;
+            if until > now {
+                let pressed = self.writes.is_pressed.wait_until(|it| *it);
+                runtime::race(pressed, runtime::sleep_until(until)).await;
+            }
+            if admitted.is_ok() {
+                break;
+            }
         }
         drop(turn);
         let began = runtime::now();
@@ -232,7 +239,8 @@ impl Shared {
 
     /// Returns how long lazy work may pause, and ends the current pause if it may not.
     pub(crate) fn patience(&self) -> Patience {
-        let is_pressed = self.is_closing() || self.space.is_full();
+        let is_pressed =
+            self.is_closing() || self.space.is_full() || mutants::is_on(Mutant::LazyWorkNotPaced);
         let patience = (self.writes.ring_patience.get()).min(self.tails.patience());
         let patience = if is_pressed { Patience::NONE } else { patience };
         if self.writes.is_pressed.get() != (patience == Patience::NONE) {

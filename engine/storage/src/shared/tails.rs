@@ -5,10 +5,11 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::{PagePool, Piece, Watch};
+use runtime::{PagePool, Piece, Semaphore, Watch};
 use types::{ByteCount, Offset};
 
 use super::queues::Queues;
+use super::writes::Counted;
 use crate::config::StoreOptions;
 use crate::scheduling::Patience;
 use crate::sizing::tails_size;
@@ -45,6 +46,9 @@ pub(crate) struct Tails {
     recent: RefCell<Recent>,
     pool: PagePool,
     has_pages: Watch<bool>,
+    /// Large appends that lack memory get it in order. This counts them, and the first holds the permit.
+    waiting: Cell<usize>,
+    first_waiter: Semaphore,
 }
 
 impl Tails {
@@ -59,6 +63,8 @@ impl Tails {
             recent: RefCell::default(),
             pool: PagePool::new(ByteCount(POOL_SIZE_MAX.min(size_max / 4 * 3))),
             has_pages: Watch::new(false),
+            waiting: Cell::new(0),
+            first_waiter: Semaphore::new(1),
         }
     }
 
@@ -142,13 +148,22 @@ impl Tails {
     pub(crate) fn has_wanted_memory(&self, state: &LogState) -> bool {
         let (reserve, used) = (self.reserve_size(), self.size.get().reserved);
         let is_within_share = || state.tail.reserved() < reserve / SHARES;
-        self.has_memory()
-            || match state.wanted_memory {
-                Memory::Common => false,
-                Memory::Small => used < reserve / 2 && is_within_share(),
-                Memory::Tiny => used < reserve / 4 * 3 && is_within_share(),
-                Memory::Vital => used < reserve,
+        match state.wanted_memory {
+            Memory::Common => {
+                self.has_memory() && (state.has_memory_turn || self.waiting.get() == 0)
             }
+            _ if self.has_memory() => true,
+            Memory::Small => used < reserve / 2 && is_within_share(),
+            Memory::Tiny => used < reserve / 4 * 3 && is_within_share(),
+            Memory::Vital => used < reserve,
+        }
+    }
+
+    /// Runs a wait for memory after those that began earlier.
+    pub(crate) async fn in_turn(&self, wait: impl Future<Output = ()>) {
+        let _waiting = Counted::new(&self.waiting);
+        let _first = self.first_waiter.acquire(1).await;
+        wait.await;
     }
 
     /// Queues a log for write-out if its size calls for it. One that lives on the reserve is written before it has

@@ -258,6 +258,8 @@ pub(crate) struct LogState {
     pub(crate) spooled: Spooled,
     /// The memory that the last append has asked for.
     pub(crate) wanted_memory: Memory,
+    /// Whether the next append has already waited for its turn at the common memory.
+    pub(crate) has_memory_turn: bool,
     /// See [`crate::Log::set_catching_up`].
     pub(crate) is_catching_up: bool,
     pub(crate) snapshots: Snapshots,
@@ -413,7 +415,8 @@ impl LogState {
             must_sync_to: Offset::ZERO,
             due_to: end.next,
             spooled: Spooled::default(),
-            wanted_memory: Memory::Common,
+            wanted_memory: Memory::Vital,
+            has_memory_turn: false,
             is_catching_up: true,
             snapshots: Snapshots::none(end.segment),
             appends: Appends::Open,
@@ -496,8 +499,6 @@ impl LogState {
         mut batches: impl Iterator<Item = &'a TailBatch>,
     ) -> Option<Extent> {
         let first = batches.next()?;
-        let was_unsynced = self.config.durability != Durability::Group
-            || (self.staged_end.was_unsynced && self.is_catching_up);
         let mut extent = Extent {
             segment: first.segment,
             position: first.position,
@@ -508,7 +509,7 @@ impl LogState {
             has_producers: first.has_producer,
             has_transactions: false,
             has_gaps: first.first > from,
-            was_unsynced: was_unsynced && self.offsets.replicated_watermark().is_some(),
+            was_unsynced: false,
             replicated_watermark: None,
         };
         for batch in batches {
@@ -517,6 +518,11 @@ impl LogState {
             extent.has_producers |= batch.has_producer;
             extent.next = batch.next;
         }
+        // After a change of the durability, the spool may have later batches from before it.
+        let keeps_flag = self.is_catching_up || extent.next < self.must_sync_to;
+        extent.was_unsynced = self.offsets.replicated_watermark().is_some()
+            && (self.config.durability != Durability::Group
+                || (self.staged_end.was_unsynced && keeps_flag));
         let transactional_from = self.transactions.first();
         extent.has_transactions = transactional_from.is_some_and(|first| first < extent.next);
         extent.has_producers |= extent.has_transactions;

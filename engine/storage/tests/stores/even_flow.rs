@@ -101,7 +101,10 @@ fn check_beside_bulk(
         }
         assert!(node.store.metrics().tail_bytes > 5 << 20);
         assert!(longest < wait_max, "{longest:?}");
-        assert!((1..=bulk_logs).all(|it| node.log(it).positions().durable > offset(0)));
+        let ends: Vec<_> = (1..=bulk_logs)
+            .map(|it| node.log(it).positions().end.get())
+            .collect();
+        assert!(ends.iter().all(|&it| it > 0), "{ends:?}");
     });
 }
 

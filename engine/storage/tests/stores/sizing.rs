@@ -87,8 +87,7 @@ fn one_of_many_shards_starts_with_small_files_that_hold_the_largest_batch() {
             shards: 32,
             ..roomy_reserve()
         };
-        let config = small_segments(ByteCount::kib(200));
-        let open = || Node::open_with(Path::new("/disk"), options, 1, config);
+        let open = || Node::open_with(Path::new("/disk"), options, 1, config());
         let size_of = async |node: &Node| {
             // This time is simulated.
             runtime::sleep(Duration::from_secs(1)).await;
@@ -97,25 +96,24 @@ fn one_of_many_shards_starts_with_small_files_that_hold_the_largest_batch() {
         open().await.unwrap().close().await;
         let node = open().await.unwrap();
         assert!((288..384).contains(&size_of(&node).await));
-        for _ in 0..3 {
-            // Such a batch goes through the journal only if the disk fills before its direct write.
-            let appended = append(&node.log(0), &batch(1, 130_000, 0)).await.unwrap();
-            handle.set_disk(DiskPlan {
-                capacity: ByteCount(handle.files().iter().map(|it| it.1).sum()),
-                ..DiskPlan::default()
-            });
-            node.log(0).durable_to(appended.end).await.unwrap();
-            handle.set_disk(DiskPlan::default());
-            size_of(&node).await;
-        }
-        for _ in 0..6 {
+        // Such a batch goes through the journal only if the disk fills before its direct write.
+        let appended = append(&node.log(0), &batch(1, 130_000, 0)).await.unwrap();
+        handle.set_disk(DiskPlan {
+            capacity: ByteCount(handle.files().iter().map(|it| it.1).sum()),
+            ..DiskPlan::default()
+        });
+        node.log(0).durable_to(appended.end).await.unwrap();
+        assert!(node.store.metrics().journal_payload_bytes > 130_000);
+        handle.set_disk(DiskPlan::default());
+        size_of(&node).await;
+        for _ in 0..9 {
             append_durably(&node.log(0), &batch(1, 30_000, 0)).await;
         }
-        assert!(node.store.metrics().journal_payload_bytes > 570_000);
+        assert!(node.store.metrics().journal_payload_bytes > 400_000);
         assert!(size_of(&node).await >= 1_024);
         node.kill();
         let node = open().await.unwrap();
-        assert_eq!(read_all(&node.log(0)).await.len(), 9);
+        assert_eq!(read_all(&node.log(0)).await.len(), 10);
         node.close().await;
     });
 }

@@ -1,12 +1,11 @@
 //! The modelled disks. docs/capacity-model.md gives the source of each figure.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum, value_parser};
 use runtime::Synced;
 use runtime::sim::{Caller, DiskIo, PausingHost, Throttle};
-use types::{Monotonic, ShardId};
+use types::Monotonic;
 
 use crate::rng::Rng;
 
@@ -129,6 +128,8 @@ pub(super) struct DiskCounts {
     pub(super) syncs: u64,
     pub(super) written: u64,
     pub(super) read: u64,
+    /// The most bytes that were in flight on the whole disk when a write began.
+    pub(super) burst: u64,
 }
 
 /// The disk of one node. Reads and writes share its limits.
@@ -137,8 +138,8 @@ pub(super) struct Disk {
     operations: Throttle,
     bytes: Throttle,
     host: PausingHost,
-    /// The bytes that each shard has written to the page cache, which its next sync writes out.
-    dirty: BTreeMap<ShardId, u64>,
+    /// The ends and sizes of the writes in flight.
+    writes: Vec<(Monotonic, u64)>,
     rng: Rng,
 }
 
@@ -156,7 +157,7 @@ impl Disk {
             operations: throttle(specification.iops),
             bytes: throttle(specification.bytes_per_second),
             host: PausingHost::default(),
-            dirty: BTreeMap::new(),
+            writes: Vec::new(),
             rng,
         }
     }
@@ -169,13 +170,10 @@ impl Disk {
         counts: &mut DiskCounts,
     ) -> Duration {
         let size = match io {
-            DiskIo::Metadata => return MEMORY_TIME,
-            DiskIo::Write(size, Synced::Cached) => {
-                *self.dirty.entry(caller.shard).or_default() += size;
-                return MEMORY_TIME;
-            }
+            // Only spools are written to the page cache, and they are not synced.
+            DiskIo::Metadata | DiskIo::Write(_, Synced::Cached) => return MEMORY_TIME,
             DiskIo::Read(size) | DiskIo::Write(size, _) => size,
-            DiskIo::Sync => self.dirty.remove(&caller.shard).unwrap_or(0),
+            DiskIo::Sync => 0,
         };
         let is_sync = matches!(io, DiskIo::Sync | DiskIo::Write(_, Synced::Yes));
         let flushes = u64::from(is_sync && self.specification.has_write_cache);
@@ -196,7 +194,13 @@ impl Disk {
         let wait = self.operations.admit(caller.now, operations);
         let wait = wait.max(self.bytes.admit(caller.now, size));
         let percent = self.rng.between(100 - JITTER_PERCENT, 100 + JITTER_PERCENT);
-        wait + Duration::from_micros(mean_us * percent) / 100
+        let time = wait + Duration::from_micros(mean_us * percent) / 100;
+        if matches!(io, DiskIo::Write(..)) {
+            self.writes.retain(|it| it.0 > caller.now);
+            self.writes.push((caller.now.after(time), size));
+            counts.burst = (counts.burst).max(self.writes.iter().map(|it| it.1).sum());
+        }
+        time
     }
 
     pub(super) fn pause_time(&self, now: Monotonic) -> Duration {

@@ -187,6 +187,7 @@ impl MeasuredNode {
         let mib = |bytes: f64| bytes / real(MIB) / seconds;
         let shards = &self.counts.shards;
         let busiest = real(shards.iter().map(|it| it.polls).max().unwrap_or(0));
+        let burst = shards.iter().map(|it| it.disk.burst).max().unwrap_or(0);
         let mean = self.sum(|it| it.polls).max(1.0) / real(shards.len() as u64);
         vec![
             (
@@ -198,6 +199,7 @@ impl MeasuredNode {
                 "MiB written per second",
                 mib(self.sum(|it| it.disk.written)),
             ),
+            ("MiB in the largest burst", real(burst) / real(MIB)),
             ("MiB read per second", mib(self.sum(|it| it.disk.read))),
             ("MiB received per second", mib(real(self.counts.received))),
             ("MiB sent per second", mib(real(self.counts.sent))),

@@ -173,3 +173,25 @@ fn a_run_without_valid_figures_fails_with_the_reason() {
         assert!(error.to_string().contains(reason), "{line}: {error}");
     }
 }
+
+/// Returns the largest burst of an even load on an NVMe disk or a cloud volume.
+fn burst_mib(disk: &str, shards: u16) -> f64 {
+    let line = format!(
+        "--disk {disk} --shards {shards} --load openmessaging --rate 25000 --partitions 16 --clients 1 --warm-up 0.5 --seconds 0.6"
+    );
+    let burst = &model(&line)["nodes"][0]["mib_in_the_largest_burst"];
+    burst.as_f64().unwrap()
+}
+
+#[test]
+fn an_even_load_causes_no_burst_of_writes() {
+    let mutant = crate::mutant::Mutant::Storage(storage::mutants::Mutant::LazyWorkNotPaced);
+    for (disk, shards) in [("nvme", 2), ("gp3", 8)] {
+        let paced = burst_mib(disk, shards);
+        let unpaced = crate::mutant::with(&[mutant], || burst_mib(disk, shards));
+        assert!(
+            paced < 1.5 && unpaced > 2.0 * paced,
+            "{disk}: {paced} against {unpaced}"
+        );
+    }
+}
