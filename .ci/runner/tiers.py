@@ -165,7 +165,7 @@ class Tier:
             self.arm(),
             self.cluster("cluster_tiered", "--tiered --faults 15 --operations 10 --seed 2"),
             sleeping(self.suite("cluster_damage", as_root("tests/cluster/run --damage --seed 3"), "tests/cluster")),
-            self.filesystems("full restart power shared filter"),
+            self.filesystems("full restart power shared mixed filter"),
             sleeping(self.suite("monitoring", ".ci/monitoring", monitoring)),
             sleeping(self.suite("kubernetes", as_root("tests/kubernetes/run"), kubernetes)),
             sleeping(self.suite("roll", roll, rolled, needs=("build_release",), paths=(earlier(RELEASES[0]),))),

@@ -35,6 +35,8 @@ types::mutants! {
         SpoolOvertakesEntry,
         /// A batch is spooled before the journal records that its replica may lose records.
         SpoolOvertakesFlag,
+        /// A replica counts as synced again while its spool still has acknowledged batches.
+        FlagClearedEarly,
         /// Batches are acknowledged without a sync although the window is full.
         SpoolExceedsWindow,
         /// Spooled batches do not set out for the disk when their time is up.

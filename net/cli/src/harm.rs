@@ -113,15 +113,20 @@ pub(crate) fn of_change<'a>(
     direction.includes(before, after(key)).then_some(harm)
 }
 
-/// Returns whether setting a config gives a topic with `durability=os` Kafka's window, which is longer than the usual
-/// one although the topic reports Kafka's defaults until then.
-pub(crate) fn opens_window<'a>(
+/// Judges a change that gives a topic with `durability=os` Kafka's window, or takes it away. The usual window is
+/// shorter, although the topic then reports Kafka's defaults. `is_set` tells whether the topic has a config of its own
+/// before and after. Any other change is left to [`of_change`].
+#[expect(clippy::option_option, reason = "a change may be judged harmless")]
+pub(crate) fn of_window(
     key: &str,
-    is_set_before: &dyn Fn(&str) -> bool,
-    after: &dyn Fn(&str) -> Option<&'a str>,
-) -> bool {
+    is_set: &dyn Fn(&str) -> (bool, bool),
+    durability: Option<&str>,
+) -> Option<Option<Harm>> {
     let keys = ["flush.messages", "flush.ms"];
-    keys.contains(&key) && !keys.into_iter().any(is_set_before) && after("durability") == Some("os")
+    let [first, second] = keys.map(is_set);
+    let (before, after) = (first.0 || second.0, first.1 || second.1);
+    (keys.contains(&key) && durability == Some("os") && before != after)
+        .then_some(after.then_some(Harm::Durability))
 }
 
 fn rule(key: &str) -> Option<Rule> {
@@ -246,14 +251,15 @@ mod tests {
 
     #[test]
     fn the_first_config_for_flushing_lengthens_the_window_of_an_unsynced_topic() {
-        assert!(opens_window("flush.ms", &|_| false, &|_| Some("os")));
-        assert!(!opens_window("flush.ms", &|_| false, &|_| Some("group")));
-        assert!(!opens_window(
-            "flush.ms",
-            &|it| it == "flush.messages",
-            &|_| Some("os")
-        ));
-        assert!(!opens_window("segment.ms", &|_| false, &|_| Some("os")));
+        let judge = |key, is_set, durability| of_window(key, &|_| is_set, Some(durability));
+        assert_eq!(
+            judge("flush.ms", (false, true), "os"),
+            Some(Some(Harm::Durability))
+        );
+        assert_eq!(judge("flush.ms", (true, false), "os"), Some(None));
+        assert_eq!(judge("flush.ms", (true, true), "os"), None);
+        assert_eq!(judge("flush.ms", (false, true), "group"), None);
+        assert_eq!(judge("segment.ms", (false, true), "os"), None);
     }
 
     #[test]

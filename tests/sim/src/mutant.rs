@@ -70,6 +70,7 @@ const NODE_MUTANTS: &[Mutant] = &[
     Mutant::Storage(Storage::SpoolIgnoresTruncation),
     Mutant::Storage(Storage::SpoolOvertakesEntry),
     Mutant::Storage(Storage::SpoolOvertakesFlag),
+    Mutant::Storage(Storage::FlagClearedEarly),
     Mutant::Storage(Storage::SpoolExceedsWindow),
     Mutant::Storage(Storage::SpoolHoldsTooLong),
     Mutant::Storage(Storage::QuietJournalKept),

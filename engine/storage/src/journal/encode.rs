@@ -1,5 +1,7 @@
 //! Collects the pending frames of a shard's logs into a chunk, and encodes it for a write.
 
+use std::rc::Rc;
+
 use runtime::{AlignedBuffer, Gather, WriteBuffer};
 use types::size::block_ceil;
 use types::{BLOCK_SIZE, ByteCount};
@@ -11,12 +13,16 @@ use super::ring::{ChunkPosition, Journal, Slot};
 use crate::config::{aligned_size_min, journalled_size_max};
 use crate::format::{frame_padding, frame_size};
 use crate::shared::Shared;
+use crate::state::LogCore;
 
 /// The maximum size of a chunk, unless a single batch is larger.
 const CHUNK_SIZE_MAX: usize = 1024 * 1024;
 
 /// The room that the first log of a chunk leaves for small appends, even if that exceeds the maximum.
 const SMALL_ROOM: usize = 32 * 1024;
+
+/// The most that a log of [`Logs::Tiny`] has waiting.
+const TINY_SIZE_MAX: usize = 2 * 1024;
 
 /// Returns the space that a chunk with the largest batch takes in its file.
 pub(crate) fn chunk_size_max(file_size: ByteCount) -> u64 {
@@ -63,42 +69,51 @@ pub(super) struct Built {
     pub(super) buffer: WriteBuffer,
 }
 
+/// The logs that a chunk is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Logs {
+    All,
+    /// Those that may use the end of a full ring: coordinators, and logs with little or very little waiting.
+    Small,
+    Tiny,
+}
+
+fn is_among(core: &LogCore, logs: Logs) -> bool {
+    let state = core.state.borrow();
+    let is_small = logs == Logs::Small || state.config.is_internal;
+    let size_max = if is_small { SMALL_ROOM } else { TINY_SIZE_MAX };
+    let mut size = 0;
+    state.tail.from(state.offsets.staged()).all(|batch| {
+        size += batch.bytes.len();
+        size <= size_max
+    })
+}
+
 /// Takes as many frames from the pending logs as fit into a chunk of at most `room` bytes.
-pub(super) fn collect(shared: &Shared, journal: &Journal, room: u64) -> Chunk {
+pub(super) fn collect(shared: &Shared, journal: &Journal, room: u64, logs: Logs) -> Chunk {
     let room = ByteCount(room).as_usize().saturating_sub(CHUNK_HEADER_SIZE);
     let mut budget = Budget {
         size: room.min(CHUNK_SIZE_MAX - CHUNK_HEADER_SIZE),
         first_size: room,
     };
-    let ordinal = journal.ordinal();
     let mut chunk = Chunk {
         drafts: Vec::new(),
         staged: Vec::new(),
     };
     let pending = &shared.queues.pending;
     let (waiting, mut unfinished) = (pending.len(), Vec::new());
-    while let Some(core) = pending.take() {
-        let is_new = core.state.borrow().journal_files.back().map(|file| file.0) != Some(ordinal);
-        // On a full disk, a direct write could wait for space, and markers would wait for it.
-        let direct_size_min =
-            (!shared.space.is_full()).then(|| crate::segment::direct_size_min(shared, &core));
-        let (staged, left) = draft::take(
-            &core,
-            ordinal,
-            direct_size_min,
-            &mut budget,
-            &mut chunk.drafts,
-        );
-        if staged.is_some() && is_new {
-            journal.record_log(&core);
-        }
-        let has_had_turn = staged.is_some();
-        let is_first = has_had_turn && chunk.staged.is_empty();
-        if is_first && budget.size < SMALL_ROOM {
+    let next = || match logs {
+        Logs::All => pending.take(),
+        Logs::Small | Logs::Tiny => pending.take_if(|it| is_among(it, logs)),
+    };
+    while let Some(core) = next() {
+        let turns = chunk.staged.len();
+        let left = take_turn(shared, journal, &core, &mut budget, &mut chunk);
+        let has_had_turn = chunk.staged.len() > turns;
+        if has_had_turn && turns == 0 && budget.size < SMALL_ROOM {
             let used: usize = chunk.drafts.iter().map(Draft::size).sum();
             budget.size = budget.size.max(SMALL_ROOM.min(room - used));
         }
-        chunk.staged.extend(staged);
         match left {
             Left::Nothing => core.state.borrow_mut().queued.pending = false,
             Left::Direct => {
@@ -114,11 +129,44 @@ pub(super) fn collect(shared: &Shared, journal: &Journal, room: u64) -> Chunk {
         }
     }
     for core in unfinished {
-        let size = core.state.borrow().unstaged_size();
-        pending.push_sized(core, size.min(ByteCount::from(CHUNK_SIZE_MAX).0));
+        let debt = pending.debt_of(core.state.borrow().queued.served_to);
+        pending.push_sized(core, debt);
     }
     pending.record_served(chunk.payload_size(), waiting);
     chunk
+}
+
+/// Adds a log's frames to a chunk.
+fn take_turn(
+    shared: &Shared,
+    journal: &Journal,
+    core: &Rc<LogCore>,
+    budget: &mut Budget,
+    chunk: &mut Chunk,
+) -> Left {
+    let ordinal = journal.ordinal();
+    let is_new = core.state.borrow().journal_files.back().map(|file| file.0) != Some(ordinal);
+    // On a full disk, a direct write could wait for space, and markers would wait for it.
+    let direct_size_min =
+        (!shared.space.is_full()).then(|| crate::segment::direct_size_min(shared, core));
+    let before = chunk.drafts.len();
+    let (staged, left) = draft::take(core, ordinal, direct_size_min, budget, &mut chunk.drafts);
+    if let Some(staged) = staged {
+        if is_new {
+            journal.record_log(core);
+        }
+        let size: usize = chunk
+            .drafts
+            .iter()
+            .skip(before)
+            .map(Draft::payload_size)
+            .sum();
+        let queued = &mut core.state.borrow_mut().queued;
+        queued.served_to =
+            (shared.queues.pending).charge(queued.served_to, ByteCount::from(size).0);
+        chunk.staged.push(staged);
+    }
+    left
 }
 
 /// Allocates and encodes a chunk. The write begins with `before`, which are the bytes from the start of

@@ -261,8 +261,7 @@ impl Journal {
         let is_useful = {
             let state = self.state.borrow();
             let size = state.live.back().map_or(0, |live| live.file.size);
-            let fits = |(file, _): &(Rc<JournalFile>, u64)| file.size >= state.needed_file_size;
-            block_ceil(state.position) + BLOCK_SIZE <= size && state.retired.iter().any(fits)
+            block_ceil(state.position) + BLOCK_SIZE <= size && self.has_usable_retired()
         };
         is_useful.then(|| self.next_slot(BLOCK_SIZE, ChunkPosition::NextBlock))
     }
@@ -329,8 +328,10 @@ impl Journal {
         self.state.borrow_mut().upkeep = Some(upkeep);
     }
 
-    pub(super) fn has_retired(&self) -> bool {
-        !self.state.borrow().retired.is_empty()
+    /// Returns whether the next synced chunk frees a file of the needed size.
+    pub(super) fn has_usable_retired(&self) -> bool {
+        let state = self.state.borrow();
+        (state.retired.iter()).any(|(file, _)| file.size >= state.needed_file_size)
     }
 
     pub(super) fn has_upkeep(&self) -> bool {

@@ -15,7 +15,7 @@ use types::{ByteCount, Monotonic};
 
 use super::copies;
 use super::draft::{Draft, Staged};
-use super::encode::{self, Built, Chunk, chunk_size_max, empty_chunk, small_file_room};
+use super::encode::{self, Built, Chunk, Logs, chunk_size_max, empty_chunk, small_file_room};
 use super::grow::want_size;
 use super::guard::Guard;
 use super::head::head_size;
@@ -32,6 +32,9 @@ use crate::shared::Shared;
 
 /// The interval at which a shard that waits for the owners of its copies looks again.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Small appends go on in one part in this many of a file while the others wait for a checkpoint.
+const KEPT_PARTS: u64 = 8;
 
 /// Runs the rounds of a shard until its store is closed. Fails if the store goes offline.
 pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Result<(), Offline> {
@@ -234,6 +237,16 @@ impl Rounds {
         block_floor(self.journal.remaining())
     }
 
+    /// Returns the end of the current file that is kept for small appends, because no other file is free.
+    fn kept_room(&self) -> u64 {
+        // The first chunk of a file may need all of it, and a full disk may never get another.
+        let is_needed = self.journal.active_logs() == 0 || self.shared.space.is_full();
+        if is_needed || self.journal.has_free() {
+            return 0;
+        }
+        block_floor(self.journal.current().0.size / KEPT_PARTS)
+    }
+
     /// On a saturated disk, lets the frames of several direct writes share a chunk.
     async fn linger_for_direct_writes(&self) {
         let backlog = &self.shared.queues.backlog;
@@ -278,7 +291,7 @@ impl Rounds {
         }
         let appends = self.shared.queues.backlog.take();
         // The backlog counts neither headers nor the batches that have waited for a direct write.
-        let chunk = self.collect(self.room().min(2 * OFFER_SIZE_MAX));
+        let chunk = self.collect(self.room().min(2 * OFFER_SIZE_MAX), Logs::All);
         let shard = self.shared.shard;
         (!chunk.drafts.is_empty()).then(|| self.offered.add(&self.journal, shard, chunk, appends))
     }
@@ -294,8 +307,8 @@ impl Rounds {
         }
     }
 
-    fn collect(&mut self, room: u64) -> Chunk {
-        let chunk = encode::collect(&self.shared, &self.journal, room);
+    fn collect(&mut self, room: u64, logs: Logs) -> Chunk {
+        let chunk = encode::collect(&self.shared, &self.journal, room, logs);
         self.has_remainder = !self.shared.queues.pending.is_empty();
         (self.shared).count(|counters| counters.journal_payload_bytes += chunk.payload_size());
         chunk
@@ -305,7 +318,10 @@ impl Rounds {
         turn.load.appends += self.shared.queues.backlog.take();
         let copies = copies::frame_of(&turn.copies);
         let reserved = ByteCount::from(copies.as_ref().map_or(0, Draft::size)).0;
-        let mut chunk = self.collect(self.room() - reserved);
+        let mut chunk = self.collect(
+            (self.room() - reserved).saturating_sub(self.kept_room()),
+            Logs::All,
+        );
         turn.load.size += chunk.payload_size();
         chunk.drafts.extend(copies);
         if !chunk.drafts.is_empty() || turn.has_withdrawn || self.must_write_offered() {
@@ -489,18 +505,17 @@ impl Rounds {
                 self.begin_file(chunk_size, &held).await.map(drop)
             }
             Upkeep::NextFile => Ok(()),
-            Upkeep::FreeRetired if self.room() == 0 => self.free_retired().await.map(drop),
-            Upkeep::FreeRetired if self.journal.has_retired() => {
-                // A replay would take a cut after a chunk without frames for the end of a full file.
-                self.commit(Chunk::of(copies::blank_frame()), &Turn::default())
-                    .await
-            }
-            Upkeep::FreeRetired => Ok(()),
+            Upkeep::FreeRetired => self.free_retired().await.map(drop),
         }
     }
 
-    /// Ends the current file with an empty chunk, and returns `true`, if that frees a checkpointed file.
-    async fn free_retired(&self) -> Result<bool, Offline> {
+    /// Writes a chunk without records, and returns `true`, if that frees a checkpointed file.
+    async fn free_retired(&mut self) -> Result<bool, Offline> {
+        if self.room() > 0 && self.journal.has_usable_retired() {
+            // A replay would take a cut after a chunk without frames for the end of a full file.
+            let chunk = Chunk::of(copies::blank_frame());
+            return self.commit(chunk, &Turn::default()).await.map(|()| true);
+        }
         let Some(slot) = self.journal.allocate_last_block() else {
             return Ok(false);
         };
@@ -535,6 +550,7 @@ impl Rounds {
         }
         let mut chunk_size = u64::MAX;
         let mut has_stalled = false;
+        let has_kept_room = self.kept_room() > 0;
         let journal = Rc::clone(&self.journal);
         loop {
             self.shared.check_online()?;
@@ -555,9 +571,16 @@ impl Rounds {
                 let (size, _, _) = self.journal.sizes();
                 want_size(&self.shared, &self.journal, size);
             }
+            if has_kept_room && self.shared.space.is_full() {
+                return Ok(());
+            }
+            if self.serve_small().await? {
+                continue;
+            }
             let _stalled = self.shared.writes.stall();
             let stopped = runtime::race(self.shared.until_offline(), self.until_stuck_in_close());
-            let news = runtime::race(changed, stopped);
+            let appended = self.until_room_is_wanted(has_kept_room);
+            let news = runtime::race(changed, runtime::race(stopped, appended));
             if held.is_empty() {
                 news.await;
             } else {
@@ -565,6 +588,37 @@ impl Rounds {
                 runtime::race(news, runtime::sleep(offered::AGE_MAX)).await;
             }
         }
+    }
+
+    /// Writes the small appends to the rest of the current file. Returns whether there were any.
+    async fn serve_small(&mut self) -> Result<bool, Offline> {
+        let mut turn = Turn::default();
+        self.shared.queues.backlog.take();
+        let for_tiny = block_floor(self.kept_room() / 2);
+        let mut chunk = self.collect(self.room().saturating_sub(for_tiny), Logs::Small);
+        if chunk.drafts.is_empty() {
+            chunk = self.collect(self.room(), Logs::Tiny);
+        }
+        if chunk.drafts.is_empty() {
+            return Ok(false);
+        }
+        turn.load.appends = ByteCount::from(chunk.staged.len()).0;
+        turn.load.size = chunk.payload_size();
+        self.commit(chunk, &turn).await.map(|()| true)
+    }
+
+    /// Waits for an append that may fit the current file, or until a full disk needs its kept room.
+    async fn until_room_is_wanted(&self, has_kept_room: bool) {
+        if self.room() == 0 {
+            return std::future::pending().await;
+        }
+        let full = async {
+            self.shared.space.until_full().await;
+            if !has_kept_room {
+                std::future::pending::<()>().await;
+            }
+        };
+        runtime::race(self.shared.queues.backlog.until_enough(1), full).await;
     }
 
     /// Writes the first chunk of a file, if other shards still need copies from the last one (rule 6).

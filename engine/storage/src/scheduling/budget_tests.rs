@@ -188,6 +188,20 @@ fn a_limit_ends_within_twenty_seconds_of_a_long_slow_time() {
 }
 
 #[test]
+fn a_limit_ends_soon_after_the_load_that_has_reached_it() {
+    let mut budget = with_bandwidth(None);
+    run_with(&mut budget, slices(), 100, MIB);
+    for second in 34..44 {
+        assert!(second > 40 || budget.limit(Resource::Bytes).is_some());
+        for began in [second * SECOND - SECOND / 2, second * SECOND] {
+            let write = budget.begin_round(at(began), 4096);
+            budget.end_round(write, round(began, began + 100, 100));
+        }
+    }
+    assert_eq!(budget.limit(Resource::Bytes), None);
+}
+
+#[test]
 fn writers_divide_a_mebibyte_only_beside_small_appends() {
     let mut budget = with_bandwidth(None);
     let mut writers: Vec<_> = (0..8).map(|_| budget.begin_write(at(0))).collect();

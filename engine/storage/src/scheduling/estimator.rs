@@ -100,6 +100,8 @@ struct Found {
     /// The start of the time at the held rate, and the sum of the stalls that have had another cause since then.
     held_since: Monotonic,
     noise: Duration,
+    /// The last time that the limit has delayed anything.
+    delayed_at: Monotonic,
 }
 
 impl Found {
@@ -226,6 +228,9 @@ impl Estimator {
     /// Records that a limit has delayed work of some cost. Only a rate that is reached says anything
     /// about the disk, so only this advances a probe.
     pub(super) fn add_delay(&mut self, now: Monotonic, resource: Resource, cost: Duration) {
+        if let Some(found) = &mut self.found[resource] {
+            found.delayed_at = now;
+        }
         let is_free = self.probed(now).is_none_or(|it| it == resource);
         let may_probe = is_free && self.backoffs[resource].is_over(now);
         let Some(found) = self.found[resource].as_mut().filter(|_| may_probe) else {
@@ -248,6 +253,12 @@ impl Estimator {
 
     pub(super) fn observe(&mut self, round: Round, context: Context) {
         self.advance_trial(round.ended);
+        for resource in [Resource::Operations, Resource::Bytes] {
+            // No probe can test a limit that is not reached, and it would hold back the next burst.
+            if self.found[resource].is_some_and(|it| round.ended.since(it.delayed_at) > WAIT_MAX) {
+                self.lift(resource);
+            }
+        }
         let began = round.due.map_or(round.began, |due| due.min(round.began));
         // Parallel rounds report the same stall.
         let took = round.ended.since(began.max(self.last_stall_ended));
@@ -432,6 +443,7 @@ impl Estimator {
             reached: Duration::ZERO,
             held_since: stalls.since.after(stalls.length + WINDOW),
             noise: Duration::ZERO,
+            delayed_at: stalls.since.after(stalls.length),
         });
     }
 

@@ -462,6 +462,34 @@ fn limited_percent(mean_gap_us: u64, change: fn(&mut Round)) -> u64 {
 }
 
 #[test]
+fn a_limit_that_prevents_no_stall_is_lifted_even_after_a_pause() {
+    for has_paused in [false, true] {
+        let mut budget = with_syncs(None);
+        let (mut now, mut stall_at) = (Monotonic::ZERO, at(100_000));
+        if has_paused {
+            budget.record_pause(now);
+        }
+        while now < at(6_000_000) {
+            let due = budget.linger(now, 1).map(|it| it.until);
+            let began = due.unwrap_or(now);
+            now = began.after(MS / 2);
+            if began >= stall_at {
+                stall_at = stall_at.after(MS * 100);
+                now = now.after(MS * 10);
+            }
+            record(
+                &mut budget,
+                Round {
+                    due,
+                    ..round(began, now, 2)
+                },
+            );
+        }
+        assert_eq!(budget.limit(Resource::Syncs), None);
+    }
+}
+
+#[test]
 fn a_busy_host_is_seldom_taken_for_a_limit() {
     for gap_us in [30_000, 100_000, 300_000, 1_000_000] {
         let percent = limited_percent(gap_us, |_| {});

@@ -72,10 +72,11 @@ pub(crate) async fn run_direct_writes(shared: &Rc<Shared>, queue: &WorkQueue) {
     let writes = TaskGroup::new();
     while shared.check_online().is_ok() {
         queue.wait().await;
+        let permit = slots.acquire(1).await;
         let Some(core) = queue.take() else {
             continue;
         };
-        let permit = slots.acquire(1).await;
+        queue.record_served(core.state.borrow().unstaged_size(), queue.len() + 1);
         let shared = Rc::clone(shared);
         writes.spawn(Queue::Throughput, async move {
             let write = async || write_next(&shared, &core).await;

@@ -309,7 +309,7 @@ impl Shared {
             } else {
                 &self.queues.unsynced_direct_writes
             };
-            queue.push(Rc::clone(core));
+            queue.push_sized(Rc::clone(core), core.state.borrow().unstaged_size());
         }
     }
 

@@ -6,7 +6,6 @@ use std::rc::Rc;
 
 use runtime::{Watch, oneshot};
 use types::ByteCount;
-use types::size::block_floor;
 
 use super::backlog::Backlog;
 use super::spool::Spool;
@@ -18,6 +17,9 @@ use crate::state::{Control, LogCore};
 /// A log is written out once its tail reaches this size, because a large write costs little more
 /// than a small one.
 const WRITE_OUT_SIZE: u64 = 1024 * 1024;
+
+/// Sizes count in steps of this, so that similar appends stay in order.
+const SIZE_STEP: u64 = 512;
 
 /// The logs that are waiting for a task. A log is in each queue at most once.
 pub(crate) struct Queues {
@@ -78,7 +80,8 @@ impl Queues {
     pub(super) fn join_pending(&self, core: &Rc<LogCore>, size: u64) {
         let queued = std::mem::replace(&mut core.state.borrow_mut().queued.pending, true);
         if !queued {
-            self.pending.push_sized(Rc::clone(core), size);
+            let debt = self.pending.debt_of(core.state.borrow().queued.served_to);
+            self.pending.push_sized(Rc::clone(core), debt + size);
         }
     }
 
@@ -160,7 +163,7 @@ impl WorkQueue {
     }
 
     pub(crate) fn push_sized(&self, item: Rc<LogCore>, size: u64) {
-        let done_at = self.served.get() + block_floor(size);
+        let done_at = self.served.get() + size / SIZE_STEP * SIZE_STEP;
         {
             let items = &mut *self.items.borrow_mut();
             if items.back().is_none_or(|last| last.0 <= done_at) {
@@ -177,10 +180,39 @@ impl WorkQueue {
         self.wake();
     }
 
+    /// Returns the value of `served` from which a log owes nothing, after a turn of `size` bytes. A turn may be much
+    /// larger than the append with which the log joined the queue.
+    pub(crate) fn charge(&self, served_to: u64, size: u64) -> u64 {
+        served_to.max(self.served.get()) + size
+    }
+
+    pub(crate) fn debt_of(&self, served_to: u64) -> u64 {
+        served_to.saturating_sub(self.served.get())
+    }
+
     /// Records that the task has served `size` bytes while `waiting` logs were in the queue.
     pub(crate) fn record_served(&self, size: u64, waiting: usize) {
-        let share = size.div_ceil(ByteCount::from(waiting.max(1)).0);
-        self.served.update(|served| served + share);
+        let served = self.served.get();
+        let next = self.items.borrow().iter().map(|it| it.0).find(|&it| it > 0);
+        self.served.set(next.map_or(served + size, |next| {
+            // A small append must still go ahead of the logs that are due, but not for ever.
+            let share = size / ByteCount::from(waiting.max(1)).0;
+            (served + share)
+                .min(next.saturating_sub(SIZE_STEP))
+                .max(served + 1)
+        }));
+    }
+
+    /// Takes one of the first logs, if it is wanted.
+    pub(crate) fn take_if(&self, is_wanted: impl Fn(&LogCore) -> bool) -> Option<Rc<LogCore>> {
+        /// Small appends are near the front.
+        const SEARCHED_MAX: usize = 64;
+        let items = &mut *self.items.borrow_mut();
+        let index = items
+            .iter()
+            .take(SEARCHED_MAX)
+            .position(|it| is_wanted(&it.1))?;
+        items.remove(index).map(|it| it.1)
     }
 
     pub(crate) fn take(&self) -> Option<Rc<LogCore>> {

@@ -30,10 +30,12 @@ const HOLD_MAX: Duration = Duration::from_secs(3);
 /// The size at which the batches of the store's window, or those of one log, set out.
 const HELD_SIZE_MAX: u64 = 1024 * 1024;
 
-/// The store's window is full at this size. It then still has some room for logs with little in it.
+/// The store's window is full at this size. It then still has some room for logs with little in it, half
+/// of which is only for tiny batches.
 const WINDOW_SIZE: u64 = 2 * HELD_SIZE_MAX;
 const SMALL_ROOM: u64 = 256 * 1024;
 const SMALL_SIZE_MAX: u64 = 32 * 1024;
+const TINY_SIZE_MAX: u64 = 2 * 1024;
 
 /// The bounds on the size of the file, which otherwise has that of the tails.
 const FILE_SIZES: Range<u64> = 8 * 1024 * 1024..64 * 1024 * 1024;
@@ -54,6 +56,8 @@ pub(crate) struct Spool {
     paused_until: Cell<Monotonic>,
     /// Whether this run has tried to create the file.
     pub(crate) has_file: Cell<bool>,
+    /// Whether a log has failed while the file has the only copy of its last batches.
+    pub(crate) needs_sync: Cell<bool>,
     woken: Watch<()>,
 }
 
@@ -92,6 +96,7 @@ impl Spool {
             areas: RefCell::new(Areas::new(size)),
             paused_until: Cell::new(Monotonic::MAX),
             has_file: Cell::new(false),
+            needs_sync: Cell::new(false),
             woken: Watch::new(()),
         }
     }
@@ -176,13 +181,14 @@ impl Spool {
             if is_unneeded && !mutants::is_on(Mutant::SpoolReusedEarly) {
                 self.areas.borrow_mut().release(&run.space);
             }
+            self.needs_sync.update(|it| it || !is_unneeded);
         }
         if state.spooled.runs.is_empty() {
             state.spooled.runs.shrink_to(4);
             self.stop_holding(state);
             self.set_due(core, state, None);
         }
-        if self.has_work() {
+        if self.has_work() || self.needs_sync.get() {
             self.wake();
         }
     }
@@ -261,7 +267,8 @@ impl Queues {
             let own = state.config.window.filter(|it| it.covers(records));
             let runs = state.spooled.runs.iter().map(|it| it.windowed);
             let is_small = !spool.has_room()
-                && spool.windowed.get() < WINDOW_SIZE + SMALL_ROOM
+                && spool.windowed.get()
+                    < WINDOW_SIZE + SMALL_ROOM / if size <= TINY_SIZE_MAX { 1 } else { 2 }
                 && size + runs.sum::<u64>() <= SMALL_SIZE_MAX;
             let hold = own.map(|it| it.age.min(HOLD_MAX).saturating_sub(MARGIN));
             (hold, state.truncations, is_small)
@@ -289,8 +296,11 @@ impl Queues {
             self.spool.windowed.update(|it| it - taken.windowed());
             self.hurry(&taken.core);
         }
-        let logs: Vec<_> = self.spool.logs.borrow().values().cloned().collect();
-        logs.iter().for_each(|core| self.release(core));
+        if self.spool.held.get().total > 0 {
+            for core in self.spool.logs.borrow().values() {
+                self.release(core);
+            }
+        }
     }
 
     /// Acknowledges and holds the batches that have been written to this part of the spool.
@@ -328,9 +338,8 @@ impl Queues {
         }
     }
 
-    /// Sends the held batches that are due on their way. Returns whether a log has failed while the spool has
-    /// the only copy of its last batches.
-    pub(crate) fn release_due(&self, now: Monotonic) -> bool {
+    /// Sends the held batches that are due on their way.
+    pub(crate) fn release_due(&self, now: Monotonic) {
         let spool = &self.spool;
         let mut until = now;
         if let Some(due) = spool.window_due.get()
@@ -341,7 +350,6 @@ impl Queues {
         }
         // A log that goes offline tells nobody, so it stays in the list until its records are durable.
         let check_at = until.max(now.after(Window::USUAL_AGE)).after(MARGIN);
-        let mut has_failed_log = false;
         loop {
             let first = spool
                 .logs
@@ -351,21 +359,22 @@ impl Queues {
             let Some((_, core)) = first.filter(|it| it.0 <= until) else {
                 break;
             };
-            if let Err(why) = core.check_online() {
-                has_failed_log |= why == Offline::Failed;
+            if core.check_online().is_err() {
                 spool.settle(&core);
-                spool.forget_position();
             } else {
                 self.release(&core);
                 spool.set_due(&core, &mut core.state.borrow_mut(), Some(check_at));
             }
         }
-        while spool.held.get().total > spool.held_max {
-            let is_held = |core: &&Rc<LogCore>| core.state.borrow().spooled.held.total > 0;
-            let first = spool.logs.borrow().values().find(is_held).cloned();
-            self.release(&first.expect("the held bytes belong to a log"));
+        if spool.held.get().total > spool.held_max {
+            // A quarter sets out at once, so that this search is rare.
+            for core in spool.logs.borrow().values() {
+                if spool.held.get().total <= spool.held_max / 4 * 3 {
+                    break;
+                }
+                self.release(core);
+            }
         }
-        has_failed_log
     }
 
     /// Sends a log's held batches on their way. Nobody waits for them, so they do not count as appends.

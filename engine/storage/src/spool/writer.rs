@@ -58,10 +58,12 @@ pub(crate) async fn run_spool(shared: &Shared, journal: &Journal) -> io::Result<
     };
     while shared.check_online().is_ok() {
         let now = runtime::now();
-        let has_failed_log = shared.queues.release_due(now);
-        if let Some(file) = writer.file.as_ref().filter(|_| has_failed_log) {
-            // The spool has the only copy of that log's last records until the next start.
+        shared.queues.release_due(now);
+        if let Some(file) = writer.file.as_ref().filter(|_| spool.needs_sync.take()) {
+            // No later write may tear the last block of what is synced now.
+            spool.forget_position();
             shared.writes.spooling(file.sync_data()).await?;
+            continue;
         }
         if shared.is_closing() {
             // The rounds have all batches. A log that fails meanwhile is still in the list.
@@ -217,6 +219,7 @@ impl Writer<'_> {
     async fn empty(&mut self) -> io::Result<()> {
         let spool = &self.shared.queues.spool;
         let Some(file) = self.file.as_ref().filter(|_| spool.is_unused()) else {
+            self.idle_at = Some(runtime::coarse_now().after(IDLE_TIME));
             return Ok(());
         };
         spool.forget_position();

@@ -151,6 +151,8 @@ pub(crate) struct Queued {
     /// This stays set during the write-out.
     pub(crate) lazy_write_out: bool,
     pub(crate) oldest: bool,
+    /// How much of the journal the log has had, on the scale of the queue of pending logs.
+    pub(crate) served_to: u64,
 }
 
 /// A snapshot that must not be written until the records that it covers are durable.
@@ -519,7 +521,8 @@ impl LogState {
             extent.next = batch.next;
         }
         // After a change of the durability, the spool may have later batches from before it.
-        let keeps_flag = self.is_catching_up || extent.next < self.must_sync_to;
+        let keeps_flag = self.is_catching_up
+            || (extent.next < self.must_sync_to && !mutants::is_on(Mutant::FlagClearedEarly));
         extent.was_unsynced = self.offsets.replicated_watermark().is_some()
             && (self.config.durability != Durability::Group
                 || (self.staged_end.was_unsynced && keeps_flag));

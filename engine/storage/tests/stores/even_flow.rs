@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use runtime::sim::DiskPlan;
 use runtime::{Queue, TaskGroup};
-use storage::{LogConfig, StoreOptions};
+use storage::{Durability, LogConfig, StoreOptions};
 use types::ByteCount;
 
 use crate::full_disk::on_node;
@@ -69,6 +69,9 @@ fn check_beside_bulk(
     on_node(move |handle| async move {
         let options = StoreOptions {
             tail_size_max: ByteCount::mib(8),
+            journal_file_size: ByteCount::mib(2),
+            journal_file_size_max: ByteCount::mib(2),
+            journal_size_max: ByteCount::mib(8),
             bytes_per_second_max: Some(36 << 20),
             write_path_window: None,
             ..StoreOptions::default()
@@ -121,4 +124,14 @@ fn a_coordinator_gets_memory_before_producers_of_small_batches() {
         ..config()
     };
     check_beside_bulk(100, 6_000, (3_000, internal), MS * 120);
+}
+
+#[test]
+fn a_small_append_goes_on_while_many_small_batches_fill_the_ring() {
+    check_beside_bulk(600, 3_000, (100, config()), MS * 120);
+    let unsynced = LogConfig {
+        durability: Durability::Os,
+        ..config()
+    };
+    check_beside_bulk(600, 3_000, (100, unsynced), MS * 170);
 }

@@ -18,8 +18,9 @@ use crate::shard::{AppendAck, AppendPart, Shard, ShardResponse};
 /// The memory of a queued batch besides its records.
 const PART_SIZE: u64 = 256;
 
-/// A request up to this size may overtake one that waits, for example for memory.
+/// A request up to this size may overtake one that waits, for example for memory, and that is this many times as large.
 const SMALL_SIZE_MAX: u64 = 32 * 1024;
+const SIZE_FACTOR: u64 = 4;
 
 struct QueuedAppend {
     parts: Vec<AppendPart>,
@@ -78,8 +79,9 @@ impl DirectoryQueue {
 /// The appends at the front of a queue that a small one may overtake.
 struct Passed {
     count: usize,
-    /// Their partitions, and those of the append that waits.
+    /// Their partitions, and those of the appends that wait.
     partitions: BTreeSet<TopicPartition>,
+    size_max: u64,
 }
 
 impl Passed {
@@ -88,7 +90,7 @@ impl Passed {
             let partitions = || next.parts.iter().map(|it| it.partition);
             let is_free = partitions().all(|it| !self.partitions.contains(&it))
                 || mutants::is_on(Mutant::SmallAppendOvertakesItsPartition);
-            if is_free && size_of_parts(&next.parts) <= SMALL_SIZE_MAX {
+            if is_free && size_of_parts(&next.parts) <= self.size_max {
                 return appends.remove(self.count);
             }
             self.partitions.extend(partitions());
@@ -238,39 +240,65 @@ async fn append_in_order(
     queue: Rc<DirectoryQueue>,
     acknowledgers: Rc<Acknowledgers>,
 ) {
-    let execute = async |parts: &[AppendPart], done: Done| {
-        let appended = append_each(&shard, parts).await;
-        queue.size.update(|size| size - size_of_parts(parts));
-        done.finish(&acknowledgers, Targets::of(parts), appended);
+    let appender = Appender {
+        shard,
+        queue,
+        acknowledgers,
     };
-    while let Some(QueuedAppend { parts, done }) = queue.pop().await {
-        {
-            let mut first = pin!(execute(&parts, done));
-            if let Either::Right(()) = race(&mut first, ready(())).await {
-                let mut passed = Passed {
-                    count: 0,
-                    partitions: parts.iter().map(|it| it.partition).collect(),
-                };
-                while let Either::Right(small) =
-                    race(&mut first, queue.pop_small(&mut passed)).await
-                {
-                    // Either append may hold something that the other waits for, so both keep running.
-                    let mut second = Box::pin(async {
-                        execute(&small.parts, small.done).await;
-                        runtime::yield_briefly_if_due().await;
-                    });
-                    if let Either::Left(()) = race(&mut first, &mut second).await {
-                        second.await;
-                        break;
-                    }
-                }
-            }
-        }
-        // The records pin their frame, which must not outlast its request.
-        drop(parts);
-        if !queue.appends.borrow().is_empty() {
+    while let Some(next) = appender.queue.pop().await {
+        appender.execute(next, &BTreeSet::new()).await;
+        if !appender.queue.appends.borrow().is_empty() {
             runtime::yield_briefly_if_due().await;
         }
+    }
+}
+
+struct Appender {
+    shard: Rc<Shard>,
+    queue: Rc<DirectoryQueue>,
+    acknowledgers: Rc<Acknowledgers>,
+}
+
+impl Appender {
+    /// Executes an append that has overtaken others to the `waiting` partitions. Returns whether it had to wait too.
+    async fn execute(&self, queued: QueuedAppend, waiting: &BTreeSet<TopicPartition>) -> bool {
+        // The records pin their frame, which must not outlast its request.
+        let QueuedAppend { parts, done } = queued;
+        let size = size_of_parts(&parts);
+        let mut first = pin!(async {
+            let appended = append_each(&self.shard, &parts).await;
+            self.queue.size.update(|queued| queued - size);
+            done.finish(&self.acknowledgers, Targets::of(&parts), appended);
+        });
+        if let Either::Left(()) = race(&mut first, ready(())).await {
+            return false;
+        }
+        let mut waiting = waiting.clone();
+        waiting.extend(parts.iter().map(|it| it.partition));
+        let none_passed = || Passed {
+            count: 0,
+            partitions: waiting.clone(),
+            size_max: SMALL_SIZE_MAX.min(size / SIZE_FACTOR),
+        };
+        let mut passed = none_passed();
+        while let Either::Right(small) = race(&mut first, self.queue.pop_small(&mut passed)).await {
+            // Either append may hold something that the other waits for, so both keep running.
+            let mut second = Box::pin(async {
+                let has_waited = self.execute(small, &waiting).await;
+                runtime::yield_briefly_if_due().await;
+                has_waited
+            });
+            match race(&mut first, &mut second).await {
+                Either::Left(()) => {
+                    second.await;
+                    break;
+                }
+                // Still smaller appends may have left the queue meanwhile.
+                Either::Right(true) => passed = none_passed(),
+                Either::Right(false) => {}
+            }
+        }
+        true
     }
 }
 

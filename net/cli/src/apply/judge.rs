@@ -37,9 +37,11 @@ pub(super) fn config(
         };
         let text = format!("{key} = {} (was {}{doubt})", show(own(key)), show(old));
         let harm = harm::of_change(key, old.or(default).map(String::as_str), &after);
-        let is_set_before = |key: &str| before.contains_key(key);
-        let opens_window = own(key).is_some() && harm::opens_window(key, &is_set_before, &after);
-        (text, harm.or(opens_window.then_some(Harm::Durability)))
+        let is_set = |key: &str| (before.contains_key(key), own(key).is_some());
+        (
+            text,
+            harm::of_window(key, &is_set, after("durability")).unwrap_or(harm),
+        )
     };
     let mut views = Vec::new();
     for before in iter::once(&actual.own).chain(&actual.disputed) {

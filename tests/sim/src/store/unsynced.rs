@@ -335,7 +335,7 @@ impl Process {
             // On a full disk, these would keep the store from closing.
             let may_wait = is_active && !is_flood && self.epoch.trouble != Some(Trouble::FullDisk);
             match rng.between(0, 49) {
-                0 if !is_flood => log.set_config(draw_config(&mut rng)),
+                0 => log.set_config(draw_config(&mut rng)),
                 1 if may_wait => {
                     let to = index_of(positions.end).saturating_sub(rng.pick(&[1, 3]));
                     let to = to.max(index_of(positions.start));

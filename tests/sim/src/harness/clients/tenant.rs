@@ -55,17 +55,12 @@ async fn create(admin: &mut Admin, plan: &TenantPlan) -> Option<Rc<Topic>> {
         Durability::Group => "group",
         Durability::Os => "os",
     };
-    // With `durability=os`, each of the first two makes the spool hold records for longer.
-    let window = match plan.partitions {
-        2 => ("flush.ms", "400"),
-        3 => ("flush.messages", "20"),
-        _ => ("flush.ms", "0"),
-    };
-    let configs = [
-        ("durability", durability),
-        ("segment.bytes", "1048576"),
-        window,
-    ];
+    let mut configs = vec![("durability", durability), ("segment.bytes", "1048576")];
+    configs.extend(match (plan.durability, plan.partitions) {
+        (Durability::Os, 2) => Some(("flush.ms", "400")),
+        (Durability::Os, 3) => Some(("flush.messages", "20")),
+        _ => None,
+    });
     let id = admin
         .create_topic(&plan.name, plan.partitions, &configs)
         .await?;
