@@ -119,18 +119,12 @@ impl MetadataLog {
         fs::create_dir_all(&directory).await?;
         // Earlier releases look for this name, and reject the file by its version.
         let path = log_path(&directory, 0);
-        let (bytes, repaired) =
-            Box::pin(confirm_damage(async || read_stored(layout, &path).await)).await?;
-        let found = read_file(&bytes).map_err(|error| error.in_file(&path))?;
+        let stored = Box::pin(confirm_damage(async || read_stored(layout, &path).await)).await?;
+        let found = read_file(&stored.bytes).map_err(|error| error.in_file(&path))?;
         let (content, file, end, crc) = if let Some((content, end)) = found {
-            let file = open_repaired(&path, &bytes, &repaired).await;
-            let crc = crc_up_to(&bytes, &end);
-            (
-                content,
-                file.map_err(Error::io("opening", &path))?,
-                end,
-                crc,
-            )
+            let opened = Box::pin(reopen(&path, &stored, &content, end)).await;
+            let (file, end, crc) = opened.map_err(Error::io("opening", &path))?;
+            (content, file, end, crc)
         } else {
             let left = earlier::read(&directory, member, FILE_SIZE_MAX).await?;
             let content = left.unwrap_or(new);
@@ -390,17 +384,26 @@ impl State {
     }
 }
 
-/// Returns the bytes of the log, or none if it does not exist, and the blocks among them that come
-/// from the tail file.
-async fn read_stored(layout: &Layout, path: &Path) -> Result<(Vec<u8>, Vec<Range<u64>>), Error> {
+/// The files as a start finds them.
+#[derive(Default)]
+struct Stored {
+    /// The log, which is empty if it does not exist.
+    bytes: Vec<u8>,
+    /// The blocks of `bytes` that come from the tail file.
+    repaired: Vec<Range<u64>>,
+    copies: Vec<u8>,
+}
+
+async fn read_stored(layout: &Layout, path: &Path) -> Result<Stored, Error> {
     let read = Salvaged::read_file(layout.path(), path, FILE_SIZE_MAX).await;
     let read = fs::unless_missing(read.map(Some)).map_err(Error::io("read", path))?;
     let Some(mut read) = read else {
-        return Ok(Default::default());
+        return Ok(Stored::default());
     };
     let directory = layout.metadata();
     let copies = tail::read(layout.path(), &directory).await;
-    let repaired = tail::repair(&mut read, &copies.map_err(Error::io("read", &directory))?);
+    let copies = copies.map_err(Error::io("read", &directory))?;
+    let repaired = tail::repair(&mut read, &copies);
     // Zeros are a valid log only in the releases without clusters. A member of a cluster would
     // become the only voter of a new quorum.
     let is_erased = read.bytes.iter().all(|&byte| byte == 0)
@@ -414,7 +417,11 @@ async fn read_stored(layout: &Layout, path: &Path) -> Result<(Vec<u8>, Vec<Range
             path: path.into(),
             position,
         }),
-        None => Ok((read.bytes, repaired)),
+        None => Ok(Stored {
+            bytes: read.bytes,
+            repaired,
+            copies,
+        }),
     }
 }
 
@@ -461,19 +468,38 @@ fn crc_up_to(bytes: &[u8], end: &End) -> u32 {
     crc32c::crc32c(used.unwrap_or(bytes))
 }
 
-/// Opens a log, writes the `repaired` ranges of its `bytes`, and syncs it.
-async fn open_repaired(path: &Path, bytes: &[u8], repaired: &[Range<u64>]) -> io::Result<File> {
+/// Opens a log, and makes all of its content durable. The caller must sync the directory.
+async fn reopen(
+    path: &Path,
+    stored: &Stored,
+    content: &LogContent,
+    end: End,
+) -> io::Result<(File, End, u32)> {
+    let bytes = &stored.bytes;
+    let used = bytes.get(..ByteCount(end.position).as_usize());
+    let unsettled = tail::last_full_blocks(used.unwrap_or(bytes), &stored.copies);
+    if unsettled.is_none() {
+        match swap_in(path, content).await {
+            // The node must start, so that topics can be deleted.
+            Err(error) if is_disk_full(&error) => {}
+            swapped => return swapped,
+        }
+    }
     let file = File::open(path, OpenMode::Existing).await?;
-    for range in repaired {
+    for range in &stored.repaired {
         tracing::info!(
             position = range.start,
             "the end of the metadata log is incomplete or damaged, and is restored from its copy"
         );
+    }
+    let ranges = stored.repaired.iter().chain(&unsettled);
+    for range in ranges.filter(|it| !it.is_empty()) {
         let (_, rest) = bytes.split_at(ByteCount(range.start).as_usize());
         let blocks = rest.get(..ByteCount(range.end - range.start).as_usize());
         let blocks = fs::padded(blocks.unwrap_or(rest));
         file.write_at(blocks, range.start).await?;
     }
     file.sync_data().await?;
-    Ok(file)
+    let crc = crc_up_to(bytes, &end);
+    Ok((file, end, crc))
 }

@@ -170,6 +170,20 @@ pub(super) fn repair(log: &mut Salvaged, tail: &[u8]) -> Vec<Range<u64>> {
     repaired
 }
 
+/// Returns the full blocks of the log's last write, which may have failed. No sync would then make them durable,
+/// so they must be written again. Returns `None` if no copy would protect them meanwhile.
+pub(super) fn last_full_blocks(log: &[u8], tail: &[u8]) -> Option<Range<u64>> {
+    let size = ByteCount::of(log);
+    let slots = tail.chunks(ByteCount(SLOT_SIZE).as_usize());
+    let copies = slots.filter_map(|slot| Ending::decode(slot, size));
+    let Some(last) = (copies.filter(|it| it.is_in(log))).max_by_key(Ending::end) else {
+        // This release has not appended to the file.
+        return Some(0..0);
+    };
+    let blocks = last.position..block_floor(size.0);
+    (last.end() == size.0 && blocks.end - blocks.start < LEAD_MAX).then_some(blocks)
+}
+
 /// The copies may be outdated after a crash or a downgrade: a snapshot may have replaced their file,
 /// or other units may have taken the place of an interrupted write.
 fn is_better(patched: &[u8], log: &[u8]) -> bool {

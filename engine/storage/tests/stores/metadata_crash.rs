@@ -6,7 +6,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::sim::{Crash, Simulation};
+use runtime::sim::{Crash, DiskError, DiskFault, DiskPlan, Operation, Simulation, this_node};
 use storage::{DataDir, MetadataLog};
 use types::NodeId;
 use types::quorum::LogContent;
@@ -215,5 +215,43 @@ fn unsynced_writes_may_be_torn_anywhere() {
         simulation.crash(&node, Crash::Power);
         simulation.restart(&node, main);
         simulation.join(&node);
+    }
+}
+
+#[test]
+fn a_failed_write_that_a_restart_can_read_survives_a_power_failure() {
+    for (seed, size) in (0..60).zip([4_200, 4_200, 13_000].into_iter().cycle()) {
+        let simulation = Simulation::new(seed);
+        let written = Rc::new(Written::default());
+        let main = |size: usize, fails: bool| {
+            let written = Rc::clone(&written);
+            move |_mesh: runtime::Mesh<(), ()>| {
+                let written = Rc::clone(&written);
+                async move {
+                    let (_dir, log, mut content) = written.open().await;
+                    append(&log, &mut content, &vec![0; size]);
+                    written.note(&content);
+                    let fault = DiskFault {
+                        path_contains: "/log-".to_owned(),
+                        ..DiskFault::once(Operation::Write, 0, DiskError::Io)
+                    };
+                    this_node().set_disk(DiskPlan {
+                        faults: fails.then_some(fault).into_iter().collect(),
+                        ..DiskPlan::default()
+                    });
+                    assert_eq!(log.sync().await.is_err(), fails);
+                    if !fails {
+                        written.note_synced();
+                    }
+                }
+            }
+        };
+        let node = simulation.spawn_node("node", 1, main(size, true));
+        simulation.join(&node);
+        for crash in [Crash::Process, Crash::Power] {
+            simulation.crash(&node, crash);
+            simulation.restart(&node, main(10, false));
+            simulation.join(&node);
+        }
     }
 }
