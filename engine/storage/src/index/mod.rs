@@ -14,12 +14,14 @@
 //! start where the previous one ended, or else the second entry has a checksum of the offsets.
 
 mod cache;
+mod end;
 mod entry;
 mod file;
 mod span;
 mod tail;
 
 pub(crate) use cache::{Entries, IndexCache};
+pub(crate) use end::{last_entry, remove_undone_end};
 pub(crate) use entry::{Boundary, ENTRY_SIZE, Entry, IndexKey};
 pub(crate) use file::{Around, IndexFile, Miss};
 pub(crate) use span::Span;

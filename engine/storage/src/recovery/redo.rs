@@ -18,7 +18,7 @@ use crate::disk::{
 };
 use crate::error::Error;
 use crate::format::{Entry, Extent, LogEnd};
-use crate::index::{ENTRY_SIZE, IndexKey};
+use crate::index::{Boundary, ENTRY_SIZE, IndexKey, remove_undone_end};
 use crate::mutants::{self, Mutant};
 use crate::segment::{Marker, remove_segments, swap_in};
 use crate::state::SegmentPosition;
@@ -96,6 +96,8 @@ pub(crate) struct Redo {
     lengths: BTreeMap<Offset, (u64, Offset)>,
     /// Whether the log was truncated, so that there may be files after its last segment.
     is_truncated: bool,
+    /// The first batch, if it begins an epoch or may follow a gap.
+    jump: Option<Extent>,
     /// The last compaction. A later truncation or deletion clears it, because the compaction had
     /// been applied by then.
     compacted: Option<Compacted>,
@@ -147,6 +149,7 @@ impl Redo {
         self.is_reset &= is_metadata_only;
         match read.frame.entry {
             Entry::Data(extent) => {
+                self.record_jump(&extent, before);
                 self.record_extent(&extent, before);
                 self.record_data(&extent, &read.payload);
             }
@@ -209,6 +212,13 @@ impl Redo {
                 }
             }
             Entry::Epoch { .. } | Entry::Tombstones { .. } => {}
+        }
+    }
+
+    fn record_jump(&mut self, extent: &Extent, before: &LogEnd) {
+        let is_new_epoch = extent.epoch > before.epoch || before.epoch_start >= before.next;
+        if self.lengths.is_empty() && (is_new_epoch || extent.has_gaps) {
+            self.jump = Some(*extent).filter(|it| it.position > 0);
         }
     }
 
@@ -288,6 +298,11 @@ impl Redo {
             if end.has_transactions {
                 remove(directory.join(aborted_name(end.segment))).await?;
             }
+        }
+        if let Some(first) = self.jump.filter(|_| !self.is_truncated) {
+            let batch = Boundary::new(first.first, first.position);
+            let removed = remove_undone_end(directory, first.segment, batch, first.epoch);
+            (Box::pin(removed).await).map_err(Error::io("index write", directory))?;
         }
         // An interrupted replay may have moved batches, although the block is readable now.
         for (block, first) in self.movable_runs() {

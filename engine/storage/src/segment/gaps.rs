@@ -5,11 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
 
-use runtime::{File, OpenMode};
-use types::size::{block_ceil, block_floor};
-use types::{BLOCK_SIZE, ByteCount, LeaderEpoch, Offset};
+use runtime::File;
+use types::size::block_ceil;
+use types::{LeaderEpoch, Offset};
 
 use super::continuity::Continuity;
 use super::missing::put_placeholder;
@@ -18,7 +17,7 @@ use super::placeholder::Marker;
 use super::scan::{ScanError, Scanner};
 use crate::disk::{any_segment_of, fs, index_name, is_compacted_name, segment_of};
 use crate::format::LogEnd;
-use crate::index::{Boundary, ENTRY_SIZE, Entry, IndexKey};
+use crate::index::{Boundary, Entry, last_entry};
 use crate::mutants::{self, Mutant};
 use crate::shared::{Shared, health};
 use crate::state::LogCore;
@@ -101,19 +100,6 @@ pub(crate) async fn list_closed(
 /// padding of its last block if that block was unreadable when the segment was closed.
 fn ends_file(at: Boundary, next_segment: Offset, length: u64) -> bool {
     at.position == length || (at.offset == next_segment && block_ceil(at.position) == length)
-}
-
-/// Reads the last entry of a segment's index. Returns `None` if there is no valid one.
-async fn last_entry(directory: &Path, segment: Offset) -> Option<Entry> {
-    let path = directory.join(index_name(segment));
-    let file = File::open(&path, OpenMode::ReadOnly).await.ok()?;
-    let header = file.read_at(0, ENTRY_SIZE).await.ok()?;
-    let last_block = block_floor(file.size().await.ok()?.checked_sub(1)?);
-    let position = last_block.max(ByteCount::from(ENTRY_SIZE).0);
-    let entries = file.read_at(position, ByteCount(BLOCK_SIZE).as_usize());
-    let bytes = [&header[..], &entries.await.ok()?[..]].concat();
-    file.close().await.ok()?;
-    IndexKey::of_file(segment, &header)?.read(&bytes)?.pop()
 }
 
 /// Returns the end of a segment's last batch, or `None` if the scan hits damage.

@@ -15,6 +15,7 @@ use super::flush;
 use super::missing::open_written;
 use crate::disk::{SegmentFile, read_block, unreadable_records};
 use crate::error::{Offline, ReadError};
+use crate::index::{Boundary, remove_undone_end};
 use crate::mutants::{self, Mutant};
 use crate::scheduling::Pass;
 use crate::shared::{Shared, health};
@@ -233,6 +234,9 @@ pub(super) async fn prepare(
     assert_eq!(core.state.borrow().written_at, at);
     let position = at.position;
     let file = open_segment(shared, core).await?;
+    if position > 0 && at == opened_at(core) {
+        Box::pin(reopen_index(shared, core, at)).await?;
+    }
     let allocated = allocate(shared, core, &file, position + size).await;
     allocated.map_err(|error| stop(shared, core, "segment allocation", error))?;
     let partial = take_partial(shared, core, &file, at)
@@ -240,6 +244,29 @@ pub(super) async fn prepare(
         .and_then(|partial| partial.ok_or_else(|| unreadable_records(position)))
         .map_err(|error| shared.fail("reading a segment's last block", &error))?;
     Ok((file, partial))
+}
+
+fn opened_at(core: &LogCore) -> SegmentPosition {
+    let opened = &core.state.borrow().opened;
+    SegmentPosition::new(opened.segment, opened.position)
+}
+
+/// Prepares the index of an earlier run's last segment for the first batch of this run.
+async fn reopen_index(shared: &Shared, core: &LogCore, at: SegmentPosition) -> Result<(), Offline> {
+    let first = {
+        let state = core.state.borrow();
+        let first = state.tail.from(state.offsets.written()).next();
+        first.map(|it| (Boundary::new(it.first, at.position), it.epoch))
+    };
+    let Some((batch, epoch)) = first else {
+        return Ok(());
+    };
+    let directory = shared.layout.log(&core.id);
+    let remove = async || remove_undone_end(&directory, at.segment, batch, epoch).await;
+    let removed = shared.write_optional(remove).await;
+    removed
+        .map(drop)
+        .map_err(|error| shared.fail("index write", &error))
 }
 
 async fn write_run(shared: &Rc<Shared>, core: &Rc<LogCore>, run: Run) -> Result<(), Stop> {

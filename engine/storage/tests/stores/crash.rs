@@ -445,3 +445,36 @@ mod mutants {
         assert!(is_caught(Mutant::DirectoryNotSynced));
     }
 }
+
+#[test]
+fn a_roll_that_a_crash_has_undone_leaves_no_index_entry_for_a_later_batch() {
+    for is_written in [false, true] {
+        on_sim("undone_roll", move |dir| async move {
+            let bytes = batch(1, 3_000, 0);
+            let (rolled, unrolled) = (dir.join("rolled"), dir.join("unrolled"));
+            for (dir, batches) in [(&rolled, 2), (&unrolled, 1)] {
+                let config = small_segments(ByteCount::kib(4));
+                let node = Node::open_with(dir, tiny_options(), 1, config)
+                    .await
+                    .unwrap();
+                for _ in 0..batches {
+                    append_durably(&node.log(0), &bytes).await;
+                }
+                node.close().await;
+            }
+            let index = |dir| crate::damage::only_segment(dir, 0).with_extension("index");
+            (runtime::rename(&index(&rolled), &index(&unrolled)).await).unwrap();
+            let node = Node::open(&unrolled, 1).await;
+            node.log(0).start_epoch(epoch(1)).await.unwrap();
+            append_durably(&node.log(0), &bytes).await;
+            if is_written {
+                // A quiet journal is checkpointed after a minute.
+                runtime::sleep(Duration::from_secs(130)).await;
+                assert_eq!(node.log(0).positions().synced, offset(2));
+            }
+            node.kill();
+            let node = Node::open(&unrolled, 1).await;
+            assert_eq!(read_all(&node.log(0)).await.len(), 2);
+        });
+    }
+}
