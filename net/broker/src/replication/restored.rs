@@ -26,6 +26,10 @@ const RECORD_INTERVAL: Duration = Duration::from_millis(50);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// A node waits at least this long for its later run to be fenced, because the controller may have a longer
+/// session timeout than the node.
+const FENCING_WAIT_MIN: Duration = Duration::from_secs(10);
+
 /// An upper bound on the size of a partition's new epoch in the metadata log.
 const RENEWAL_SIZE_MAX: u64 = 256;
 
@@ -169,7 +173,7 @@ pub(crate) async fn supersede_later_run(
     generations: Generations,
     session_timeout: Duration,
 ) -> Result<bool, storage::Error> {
-    let deadline = runtime::now().after(session_timeout.saturating_mul(3));
+    let deadline = runtime::now().after(session_timeout.saturating_mul(3).max(FENCING_WAIT_MIN));
     let own = VoterId::new(data.first().node(), data.first().directory_id().0);
     while runtime::now() < deadline {
         let later = {
