@@ -148,6 +148,12 @@ impl Budget {
         !self.ledger(account).queue.borrow().is_empty()
     }
 
+    /// Returns whether a charge of at least `size` is the next that waits for `account`.
+    pub(crate) fn has_waiter_of(&self, account: Account, size: ByteCount) -> bool {
+        let queue = self.ledger(account).queue.borrow();
+        queue.front().is_some_and(|it| it.bytes >= size.0)
+    }
+
     /// Creates an empty charge for [`Charge::add`].
     pub(crate) fn open(self: &Rc<Self>, account: Account) -> Charge {
         Charge {

@@ -27,7 +27,7 @@ use crate::memory::Charge;
 const TINY_FRAME_MAX: ByteCount = ByteCount::kib(2);
 const TINY_FRAMES_MAX: usize = 4;
 
-/// A Produce frame up to this size does not wait behind larger ones.
+/// A Produce frame up to this size does not wait behind one of twice its size.
 const SMALL_PRODUCE_MAX: ByteCount = ByteCount::kib(32);
 
 /// The most of a frame that waits in its socket. Linux holds up to half of the largest `tcp_rmem`,
@@ -73,7 +73,8 @@ pub(crate) async fn receive<S>(
         let account = match Account::of_frame(length, key) {
             Account::ProduceFrames if is_stalled => Account::StalledFrames,
             Account::ProduceFrames
-                if length <= SMALL_PRODUCE_MAX && budget.has_waiters(Account::ProduceFrames) =>
+                if length <= SMALL_PRODUCE_MAX
+                    && budget.has_waiter_of(Account::ProduceFrames, ByteCount(2 * length.0)) =>
             {
                 Account::SmallProduceFrames
             }

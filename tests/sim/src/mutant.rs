@@ -424,7 +424,11 @@ mod tests {
             Storage::StateKeepsOpenTransactions,
         ];
         // The tests of the capacity model catch these.
-        let of_budget = [Storage::LongQueueExceedsLimit, Storage::JournalNotCharged];
+        let of_budget = [
+            Storage::LongQueueExceedsLimit,
+            Storage::JournalNotCharged,
+            Storage::LazyWorkNotPaced,
+        ];
         let elsewhere = of_transactions.len() + of_tiering.len() + of_budget.len();
         assert_eq!(storage.count() + elsewhere, Storage::ALL.len());
         let broker = all().filter(|it| matches!(it, Mutant::Broker(_)));

@@ -318,10 +318,9 @@ impl Rounds {
         turn.load.appends += self.shared.queues.backlog.take();
         let copies = copies::frame_of(&turn.copies);
         let reserved = ByteCount::from(copies.as_ref().map_or(0, Draft::size)).0;
-        let mut chunk = self.collect(
-            (self.room() - reserved).saturating_sub(self.kept_room()),
-            Logs::All,
-        );
+        let kept_room = self.kept_room();
+        let room = (self.room() - reserved).saturating_sub(kept_room);
+        let mut chunk = self.collect(room, Logs::All);
         turn.load.size += chunk.payload_size();
         chunk.drafts.extend(copies);
         if !chunk.drafts.is_empty() || turn.has_withdrawn || self.must_write_offered() {
@@ -332,7 +331,7 @@ impl Rounds {
             (self.shared.layout).exchange(|it| it.cancel_turn(self.shared.shard, now));
         }
         if self.has_remainder {
-            Box::pin(self.next_file()).await?;
+            Box::pin(self.next_file(kept_room > 0)).await?;
         }
         Ok(())
     }
@@ -539,8 +538,9 @@ impl Rounds {
         self.repeat_copies(held).await.map(|()| true)
     }
 
-    /// Switches to the next file, waiting for one if none is free.
-    async fn next_file(&mut self) -> Result<(), Offline> {
+    /// Switches to the next file, waiting for one if none is free. With `has_kept_room`, the batches may
+    /// still fit the current file once the disk is full.
+    async fn next_file(&mut self, has_kept_room: bool) -> Result<(), Offline> {
         self.finish_seal().await;
         want_size(&self.shared, &self.journal, 0);
         let mut is_too_small = self.journal.active_logs() == 0;
@@ -550,7 +550,6 @@ impl Rounds {
         }
         let mut chunk_size = u64::MAX;
         let mut has_stalled = false;
-        let has_kept_room = self.kept_room() > 0;
         let journal = Rc::clone(&self.journal);
         loop {
             self.shared.check_online()?;
@@ -618,7 +617,7 @@ impl Rounds {
                 std::future::pending::<()>().await;
             }
         };
-        runtime::race(self.shared.queues.backlog.until_enough(1), full).await;
+        runtime::race(self.shared.queues.backlog.until_any(), full).await;
     }
 
     /// Writes the first chunk of a file, if other shards still need copies from the last one (rule 6).

@@ -126,15 +126,9 @@ impl Log {
         roll_if_due(state, size, new.max_timestamp, now);
         let header = record::BatchHeader::read(&new.bytes).ok();
         state.last_checksum = header.and_then(record::BatchHeader::original_crc);
-        if let Durability::OsForKeys(prefix) = state.config.durability
-            && !sets_only_keys_with(prefix, &new.bytes)
-            && !mutants::is_on(Mutant::OtherKeysNotSynced)
-        {
-            state.must_sync_to = new.next;
-        }
         let is_direct = self.is_direct(size);
-        if is_direct || new.first > state.offsets.end() {
-            // The spool has no room for such a batch, and a replay would take a gap for a lost record.
+        // The spool has no room for a direct batch, and a replay would take a gap for a lost record.
+        if is_direct || new.first > state.offsets.end() || has_synced_keys(state, &new.bytes) {
             state.must_sync_to = new.next;
         }
         let at = state.active.at;
@@ -221,4 +215,10 @@ impl Log {
             state.transactions.expire(oldest);
         }
     }
+}
+
+/// Returns whether a batch has keys to which the log's `os` durability does not apply.
+fn has_synced_keys(state: &LogState, batch: &[u8]) -> bool {
+    matches!(state.config.durability, Durability::OsForKeys(prefix) if !sets_only_keys_with(prefix, batch))
+        && !mutants::is_on(Mutant::OtherKeysNotSynced)
 }

@@ -436,8 +436,13 @@ impl Log {
     /// Switching to [`Watermark::Replicated`] keeps the current value. Switching to
     /// [`Watermark::Local`] moves it to [`crate::Positions::acknowledged`].
     pub fn set_watermark(&self, watermark: Watermark) {
+        let was_local = (self.core.state.borrow().offsets.replicated_watermark()).is_none();
         self.core
             .update(|state| state.offsets.set_watermark(watermark));
+        if was_local && watermark == Watermark::Replicated {
+            // Held batches would not be covered by `was_unsynced`.
+            self.shared.queues.release(&self.core);
+        }
     }
 
     /// Advances the high watermark to `to`, but not beyond the log end offset. It is persisted with

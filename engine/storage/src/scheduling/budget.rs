@@ -278,6 +278,7 @@ impl DiskBudget {
 
     /// A probe and a trial of direct writes would spoil each other's measurement.
     fn add_delay(&mut self, now: Monotonic, resource: Resource, cost: Duration) {
+        self.estimator.mark_used(now, resource);
         if !self.path.is_on_trial() {
             self.estimator.add_delay(now, resource, cost);
         }
@@ -288,7 +289,11 @@ impl DiskBudget {
         let length = now.since(self.window_began);
         if length >= WINDOW {
             let reached = rate(std::mem::take(&mut self.window_written), length);
-            self.window_size = 0;
+            // A limit that is a little too high delays nothing, but still keeps the pieces small.
+            let used = rate(std::mem::take(&mut self.window_size), length);
+            if self.limit(Resource::Bytes).is_some_and(|it| used >= it / 2) {
+                self.estimator.mark_used(now, Resource::Bytes);
+            }
             self.peak_bytes_per_second = self.peak_bytes_per_second.max(reached);
             self.window_began = now;
             if now >= self.small_until {

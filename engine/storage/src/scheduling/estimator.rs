@@ -100,8 +100,8 @@ struct Found {
     /// The start of the time at the held rate, and the sum of the stalls that have had another cause since then.
     held_since: Monotonic,
     noise: Duration,
-    /// The last time that the limit has delayed anything.
-    delayed_at: Monotonic,
+    /// The last time that the limit was in use.
+    used_at: Monotonic,
 }
 
 impl Found {
@@ -225,12 +225,16 @@ impl Estimator {
         self.lift(Resource::Bytes);
     }
 
+    /// Records that a limit is in use.
+    pub(super) fn mark_used(&mut self, now: Monotonic, resource: Resource) {
+        if let Some(found) = &mut self.found[resource] {
+            found.used_at = now;
+        }
+    }
+
     /// Records that a limit has delayed work of some cost. Only a rate that is reached says anything
     /// about the disk, so only this advances a probe.
     pub(super) fn add_delay(&mut self, now: Monotonic, resource: Resource, cost: Duration) {
-        if let Some(found) = &mut self.found[resource] {
-            found.delayed_at = now;
-        }
         let is_free = self.probed(now).is_none_or(|it| it == resource);
         let may_probe = is_free && self.backoffs[resource].is_over(now);
         let Some(found) = self.found[resource].as_mut().filter(|_| may_probe) else {
@@ -255,7 +259,7 @@ impl Estimator {
         self.advance_trial(round.ended);
         for resource in [Resource::Operations, Resource::Bytes] {
             // No probe can test a limit that is not reached, and it would hold back the next burst.
-            if self.found[resource].is_some_and(|it| round.ended.since(it.delayed_at) > WAIT_MAX) {
+            if self.found[resource].is_some_and(|it| round.ended.since(it.used_at) > WAIT_MAX) {
                 self.lift(resource);
             }
         }
@@ -443,7 +447,7 @@ impl Estimator {
             reached: Duration::ZERO,
             held_since: stalls.since.after(stalls.length + WINDOW),
             noise: Duration::ZERO,
-            delayed_at: stalls.since.after(stalls.length),
+            used_at: stalls.since.after(stalls.length),
         });
     }
 

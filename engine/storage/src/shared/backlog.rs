@@ -99,6 +99,14 @@ impl Backlog {
         }
     }
 
+    /// Waits for any append or payload.
+    pub(crate) async fn until_any(&self) {
+        if self.count() == 0 && self.size() == 0 {
+            self.wanted.set(Some(0));
+            self.enough.changed().await;
+        }
+    }
+
     pub(crate) fn mark_unfinished(&self, appends: u64) -> Unfinished<'_> {
         let total = &self.unfinished;
         total.set(total.get() + appends);
@@ -123,7 +131,20 @@ impl Backlog {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
     use super::*;
+
+    #[test]
+    fn a_payload_without_an_append_ends_a_wait_for_any() {
+        let backlog = Backlog::new();
+        let mut any = pin!(backlog.until_any());
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(any.as_mut().poll(&mut context).is_pending());
+        backlog.add_size(100);
+        assert!(any.poll(&mut context).is_ready());
+    }
 
     #[test]
     fn a_round_waits_only_for_small_requests_that_are_all_unfinished() {

@@ -3,6 +3,7 @@
 mod aborted;
 mod backlog;
 pub(crate) mod health;
+mod holding;
 mod log_counts;
 mod logs;
 mod parts;

@@ -9,7 +9,6 @@ use runtime::{PagePool, Piece, Semaphore, Watch};
 use types::{ByteCount, Offset};
 
 use super::queues::Queues;
-use super::writes::Counted;
 use crate::config::StoreOptions;
 use crate::scheduling::Patience;
 use crate::sizing::tails_size;
@@ -253,5 +252,21 @@ impl Tails {
                 return;
             }
         }
+    }
+}
+
+/// Adds one to a count until it is dropped.
+pub(crate) struct Counted<'a>(&'a Cell<usize>);
+
+impl<'a> Counted<'a> {
+    pub(super) fn new(count: &'a Cell<usize>) -> Self {
+        count.update(|count| count + 1);
+        Self(count)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.update(|count| count - 1);
     }
 }

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use runtime::{Semaphore, Watch};
 use types::Monotonic;
 
-use super::tails::Tails;
+use super::tails::{Counted, Tails};
 use crate::config::{StoreOptions, direct_sizes};
 use crate::disk::Layout;
 use crate::metrics::StoreMetrics;
@@ -198,21 +198,5 @@ impl Writes {
             .into_iter()
             .flatten()
             .min()
-    }
-}
-
-/// Adds one to a count until it is dropped.
-pub(crate) struct Counted<'a>(&'a Cell<usize>);
-
-impl<'a> Counted<'a> {
-    pub(super) fn new(count: &'a Cell<usize>) -> Self {
-        count.update(|count| count + 1);
-        Self(count)
-    }
-}
-
-impl Drop for Counted<'_> {
-    fn drop(&mut self) {
-        self.0.update(|count| count - 1);
     }
 }

@@ -172,7 +172,9 @@ impl Writer<'_> {
         }
         let mut gather = Gather::with_capacity(1 + 5 * records.len());
         gather.copy(&self.block);
-        records.iter().for_each(|it| it.gather(&mut gather));
+        for record in records {
+            record.gather(&mut gather);
+        }
         let buffer = gather.finish();
         let block = buffer.copy_last_block(ByteCount(end % BLOCK_SIZE).as_usize());
         if mutants::is_on(Mutant::AcknowledgeBeforeSpool) {

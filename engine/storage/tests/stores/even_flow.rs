@@ -102,6 +102,10 @@ fn check_beside_bulk(
             append_durably(&node.log(0), &batch(1, small.0, 0)).await;
             longest = longest.max(runtime::now().since(began));
         }
+        // A batch that was acknowledged before its sync must not wait for the ring either.
+        runtime::sleep(wait_max + MS * 50).await;
+        let positions = node.log(0).positions();
+        assert_eq!(positions.durable, positions.end);
         assert!(node.store.metrics().tail_bytes > 5 << 20);
         assert!(longest < wait_max, "{longest:?}");
         let ends: Vec<_> = (1..=bulk_logs)

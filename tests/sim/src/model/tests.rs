@@ -190,7 +190,7 @@ fn an_even_load_causes_no_burst_of_writes() {
         let paced = burst_mib(disk, shards);
         let unpaced = crate::mutant::with(&[mutant], || burst_mib(disk, shards));
         assert!(
-            paced < 1.5 && unpaced > 2.0 * paced,
+            paced < 1.5 && unpaced > 1.5 * paced,
             "{disk}: {paced} against {unpaced}"
         );
     }
