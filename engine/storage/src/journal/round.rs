@@ -497,15 +497,15 @@ impl Rounds {
         }
         self.finish_seal().await;
         self.shared.check_online()?;
-        match upkeep {
-            Upkeep::NextFile if self.journal.has_free() => {
-                let held = held_copies(&self.shared);
-                let chunk_size = self.room_needed(copies::room_for(&held), false);
-                self.begin_file(chunk_size, &held).await.map(drop)
-            }
-            Upkeep::NextFile => Ok(()),
-            Upkeep::FreeRetired => self.free_retired().await.map(drop),
+        if upkeep == Upkeep::FreeRetired || !self.journal.has_free() {
+            self.free_retired().await?;
         }
+        if upkeep == Upkeep::NextFile && self.journal.has_free() {
+            let held = held_copies(&self.shared);
+            let chunk_size = self.room_needed(copies::room_for(&held), false);
+            self.begin_file(chunk_size, &held).await?;
+        }
+        Ok(())
     }
 
     /// Writes a chunk without records, and returns `true`, if that frees a checkpointed file.

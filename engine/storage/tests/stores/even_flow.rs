@@ -58,6 +58,28 @@ fn a_quiet_journal_is_checkpointed_and_then_not_needed_for_a_start() {
     });
 }
 
+#[test]
+fn a_quiet_ring_without_a_free_file_is_checkpointed() {
+    for batches in (8..48).step_by(3) {
+        on_node(move |_| async move {
+            let options = StoreOptions {
+                journal_file_size: ByteCount::kib(64),
+                journal_file_size_max: ByteCount::kib(64),
+                journal_size_max: ByteCount::kib(192),
+                journal_size_extra: Some(ByteCount(0)),
+                ..tiny_options()
+            };
+            let node = Node::open_with(Path::new("/disk"), options, 1, config());
+            let node = node.await.unwrap();
+            for _ in 0..batches {
+                append_durably(&node.log(0), &batch(1, 3_000, 0)).await;
+            }
+            runtime::sleep(MS * 75_000).await;
+            assert_eq!(node.log(0).positions().synced, offset(batches));
+        });
+    }
+}
+
 /// Checks the longest wait of the appends to a log, while some others append batches of `bulk_size` bytes as fast as a
 /// slow disk allows. Every one of those must get its share.
 fn check_beside_bulk(
