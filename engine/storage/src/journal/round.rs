@@ -47,7 +47,7 @@ pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Resu
         seal: Seal::new(),
         wakeup: Wakeup::default(),
         has_remainder: false,
-        cpu_wait_time: Duration::ZERO,
+        cpu_wait: (Duration::ZERO, 0),
         has_repeated: false,
         is_limited: false,
         is_napping: false,
@@ -126,8 +126,8 @@ struct Rounds {
     pacer: Pacer,
     /// The end of the last round, and the shard's total busy time at that point.
     last_round: (Monotonic, Duration),
-    /// The shard's total wait for a CPU at the end of its last slow round.
-    cpu_wait_time: Duration,
+    /// The last reading of the shard's total wait for a CPU, and the number of rounds since.
+    cpu_wait: (Duration, u32),
 }
 
 impl Rounds {
@@ -397,13 +397,18 @@ impl Rounds {
         (awake, now.since(then).saturating_sub(awake))
     }
 
-    /// Returns the shard's wait for a CPU since its last slow round, if this round was slow too.
+    /// Returns the shard's wait for a CPU during its last few rounds, if this round was slow.
     fn take_cpu_wait(&mut self, took: Duration) -> Duration {
-        if took < STALL_MIN {
+        /// A reading costs several system calls. With rare ones, many short waits would add up to excuse a stall.
+        const ROUNDS_PER_READING: u32 = 32;
+        let (before, rounds) = &mut self.cpu_wait;
+        *rounds += 1;
+        if took < STALL_MIN && *rounds < ROUNDS_PER_READING {
             return Duration::ZERO;
         }
+        *rounds = 0;
         let total = runtime::cpu_wait_time();
-        total.saturating_sub(std::mem::replace(&mut self.cpu_wait_time, total))
+        total.saturating_sub(std::mem::replace(before, total))
     }
 
     /// Encodes one write, which begins with the offered chunks.
