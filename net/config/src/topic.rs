@@ -23,6 +23,10 @@ use super::topic_keys;
 /// synced before writes are acknowledged, because its records are the broker's own state. The only
 /// exception is for plain offset commits, if `__consumer_offsets` itself has `durability=os`.
 #[derive(Clone, Copy, Debug, PartialEq)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "the settings are independent"
+)]
 pub struct TopicConfig {
     retention_age: Option<Duration>,
     retention_size: Option<ByteCount>,

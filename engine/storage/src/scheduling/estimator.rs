@@ -294,6 +294,15 @@ impl Estimator {
         match self.trial {
             Some(Trial::Limited { until, stalls }) if now >= until => {
                 let until = now.after(TRIAL_TIME);
+                let floor = rate(1, INTERVAL_MAX);
+                // A limit that is only a little too high leaves stalls, but no series.
+                let is_too_high = |it: &&mut Found| stalls > 1 && it.rate > floor;
+                if let Some(found) = self.found.syncs.as_mut().filter(is_too_high) {
+                    found.held = steps_below(found.rate, 4).max(floor);
+                    found.rate = found.held;
+                    self.trial = Some(Trial::Limited { until, stalls: 0 });
+                    return;
+                }
                 let limit = self.found.syncs.take().filter(|_| stalls <= 1);
                 self.trial = limit.map(|limit| Trial::Lifted { until, limit });
                 self.stalls = None;

@@ -490,6 +490,31 @@ fn a_limit_that_prevents_no_stall_is_lifted_even_after_a_pause() {
 }
 
 #[test]
+fn a_limit_that_leaves_a_few_stalls_falls_until_they_end() {
+    let mut budget = with_syncs(None);
+    // The host allows a sync every 0.9 ms, and pauses once it is owed 300 ms.
+    let (mut now, mut paid_until) = (Monotonic::ZERO, Monotonic::ZERO);
+    while now < at(8_000_000) {
+        let due = budget.linger(now, 1).map(|it| it.until);
+        let began = due.unwrap_or(now);
+        now = began.after(MS / 3);
+        paid_until = paid_until.max(began).after(MS * 9 / 10);
+        if paid_until > now.after(MS * 300) {
+            now = now.after(MS * 9);
+            paid_until = now;
+        }
+        record(
+            &mut budget,
+            Round {
+                due,
+                ..round(began, now, 2)
+            },
+        );
+    }
+    assert!(budget.limit(Resource::Syncs).is_some_and(|it| it < 1_500));
+}
+
+#[test]
 fn a_busy_host_is_seldom_taken_for_a_limit() {
     for gap_us in [30_000, 100_000, 300_000, 1_000_000] {
         let percent = limited_percent(gap_us, |_| {});
