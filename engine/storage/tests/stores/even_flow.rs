@@ -60,22 +60,28 @@ fn a_quiet_journal_is_checkpointed_and_then_not_needed_for_a_start() {
 
 #[test]
 fn a_quiet_ring_without_a_free_file_is_checkpointed() {
-    for batches in (8..48).step_by(3) {
+    for batches in (60..300).step_by(23) {
         on_node(move |_| async move {
             let options = StoreOptions {
                 journal_file_size: ByteCount::kib(64),
                 journal_file_size_max: ByteCount::kib(64),
-                journal_size_max: ByteCount::kib(192),
+                journal_size_max: ByteCount::kib(256),
                 journal_size_extra: Some(ByteCount(0)),
                 ..tiny_options()
             };
-            let node = Node::open_with(Path::new("/disk"), options, 1, config());
+            let node = Node::open_with(Path::new("/disk"), options, 100, config());
             let node = node.await.unwrap();
-            for _ in 0..batches {
-                append_durably(&node.log(0), &batch(1, 3_000, 0)).await;
+            // The ring grows to its limit, and then fills faster than it is checkpointed.
+            let bytes = batch(1, 3_000, 0);
+            for pause in [MS * 3_000, MS * 3_000, MS * 3_000, MS * 75_000] {
+                for number in 0..batches {
+                    append(&node.log(number % 100), &bytes).await.unwrap();
+                }
+                runtime::sleep(pause).await;
             }
-            runtime::sleep(MS * 75_000).await;
-            assert_eq!(node.log(0).positions().synced, offset(batches));
+            for positions in (0..100).map(|it| node.log(it).positions()) {
+                assert_eq!(positions.synced, positions.end);
+            }
         });
     }
 }
