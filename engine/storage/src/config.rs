@@ -52,7 +52,7 @@ pub(crate) fn sets_only_keys_with(prefix: [u8; 2], batch: &[u8]) -> bool {
             .all(|it| it.is_ok_and(|it| it.value.is_some() && it.key.is_some_and(has_prefix)))
 }
 
-/// What a log that does not promise a sync may leave unsynced, besides its share of the store's window.
+/// The limits on the unsynced batches of an `os` log, besides its share of the store's window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
     /// The time after which a batch's sync starts.

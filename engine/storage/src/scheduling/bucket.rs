@@ -104,7 +104,7 @@ impl Bucket {
 struct Queue {
     /// The time up to which the limit has been given away.
     free_at: Monotonic,
-    /// What the journal has used, and no piece has paid for yet.
+    /// The journal's use of the disk that has not been charged to a piece yet.
     journal_debt: Duration,
     /// The same between clients and background work, and between reads and writes.
     class_debt: Duration,

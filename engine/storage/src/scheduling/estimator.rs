@@ -22,7 +22,7 @@ const STALL_FACTOR: u32 = 3;
 /// A stall of this length shows that the disk allows long bursts.
 const LONG_STALL: Duration = Duration::from_millis(35);
 
-/// A series of stalls ends at a gap of this length, and begins anew after the maximum length.
+/// A series of stalls ends at a gap of this length, and starts again after the maximum length.
 const GAP_MAX: Duration = Duration::from_millis(400);
 const SERIES_MAX: Duration = Duration::from_secs(2);
 

@@ -18,7 +18,7 @@ pub(crate) struct Spooled {
     pub(crate) barriers: usize,
 }
 
-/// What a log's unacknowledged batches are waiting for.
+/// The reason why a log's batches are not acknowledged yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Waiting {
     #[default]
@@ -34,7 +34,7 @@ pub(crate) struct SpooledRun {
     pub(crate) next: Offset,
     /// The part of the spool that must not be overwritten.
     pub(crate) space: Range<u64>,
-    /// What the run takes from the store's window.
+    /// The bytes of the run that count against the store's window.
     pub(crate) windowed: u64,
 }
 

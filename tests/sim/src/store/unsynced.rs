@@ -67,7 +67,7 @@ struct Appended {
     is_marked: bool,
 }
 
-/// What a restart must find of one log.
+/// The expected content of one log after a restart.
 #[derive(Debug, Default)]
 struct Model {
     batches: Vec<Appended>,
