@@ -3,7 +3,7 @@
 //! A check holds for one copy of the bytes. [`Trusted`] names the pages of the page cache that are
 //! that copy, and [`Checksums`] recognize the bytes if they must be read from the disk again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,14 +16,17 @@ use crate::ranges::Ranges;
 /// No checksum covers bytes on both sides of a multiple of this position.
 pub(crate) const PIECE_SIZE: u64 = 64 * 1024;
 
+/// A read that more withdrawals than this have overtaken is not trusted.
+const WITHDRAWALS_MAX: usize = 64;
+
 type Checksum = fn(&[u8]) -> u32;
 
 /// Whether a read may use the page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caching {
     Never,
-    /// The cache is used if it has the range, and is filled if the range is read often.
-    IfHot,
+    /// The range is read into the cache unless it is there, so that later readers find it.
+    Always,
 }
 
 /// Bytes of a file that have yet to be checked.
@@ -187,8 +190,19 @@ pub(crate) struct Trusted(Mutex<TrustState>);
 #[derive(Debug, Default)]
 struct TrustState {
     ranges: Ranges,
-    /// Changes with each withdrawal, so that no earlier read can undo it.
+    /// The number of withdrawals, none of which an earlier read may undo.
     generation: u64,
+    /// The latest withdrawals, newest first. Read-ahead causes them while a read is being checked.
+    withdrawn: VecDeque<Range<u64>>,
+}
+
+impl TrustState {
+    /// Returns whether no part of a range has been withdrawn since a generation.
+    fn is_untouched(&self, range: &Range<u64>, since: u64) -> bool {
+        let count = ByteCount(self.generation - since).as_usize();
+        let is_apart = |other: &Range<u64>| other.end <= range.start || range.end <= other.start;
+        count <= self.withdrawn.len() && self.withdrawn.iter().take(count).all(is_apart)
+    }
 }
 
 impl Trusted {
@@ -199,7 +213,7 @@ impl Trusted {
     /// Trusts a read if it was from the page cache and is still current. Returns whether it was.
     pub(crate) fn add(&self, digest: &Digest) -> bool {
         let mut state = lock(&self.0);
-        let is_current = digest.cached_in == Some(state.generation);
+        let is_current = (digest.cached_in).is_some_and(|it| state.is_untouched(&digest.range, it));
         if is_current {
             state.ranges.add(digest.range.start, digest.range.end);
         }
@@ -210,6 +224,8 @@ impl Trusted {
         let mut state = lock(&self.0);
         state.generation += 1;
         state.ranges.remove(range.start, range.end);
+        state.withdrawn.truncate(WITHDRAWALS_MAX - 1);
+        state.withdrawn.push_front(range);
     }
 
     /// Returns the end of the range that contains `position`, or `position` if there is none.
@@ -220,4 +236,28 @@ impl Trusted {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_is_trusted_unless_its_range_may_have_been_withdrawn_meanwhile() {
+        let is_trusted = |withdrawn: Range<u64>, count: usize| {
+            let trusted = Trusted::default();
+            trusted.withdraw(0..u64::MAX);
+            let read = Unchecked {
+                bytes: Bytes::from_static(&[0; 10]),
+                position: 10,
+                cached_in: Some(trusted.generation()),
+            };
+            trusted.withdraw(withdrawn);
+            (1..count).for_each(|_| trusted.withdraw(90..99));
+            trusted.add(&read.digest(|_| 0))
+        };
+        assert!(is_trusted(0..10, 1) && is_trusted(20..30, WITHDRAWALS_MAX));
+        assert!(!is_trusted(0..11, 1) && !is_trusted(19..30, WITHDRAWALS_MAX));
+        assert!(!is_trusted(0..11, WITHDRAWALS_MAX + 1));
+    }
 }

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -145,21 +146,25 @@ impl File {
         len: usize,
         caching: Caching,
     ) -> io::Result<Unchecked> {
-        if caching == Caching::IfHot {
-            let reader = self.reader();
-            let length = ByteCount::from(len).0;
-            if on_backend!(&reader.0, FileReaderBackend, it => it.cache_if_hot(position, length).await)?
-            {
-                let generation = self.trusted().generation();
-                return Ok(Unchecked {
-                    bytes: reader.read_buffered(position, len).await?,
-                    position,
-                    cached_in: Some(generation),
-                });
-            }
+        let range = position..position + ByteCount::from(len).0;
+        if caching == Caching::Always
+            && on_backend!(&self.0, FileBackend, file => file.cache(range).await)?
+        {
+            let generation = self.trusted().generation();
+            return Ok(Unchecked {
+                bytes: self.reader().read_buffered(position, len).await?,
+                position,
+                cached_in: Some(generation),
+            });
         }
         let bytes = on_backend!(&self.0, FileBackend, file => file.read_cold(position, len).await)?;
         Ok(Unchecked::direct(bytes, position))
+    }
+
+    /// Starts to read a range into the page cache, as far as [`FileReader::allow_read_ahead`] permits.
+    /// This is a hint, and its errors are left to the read that follows.
+    pub fn read_ahead(&self, range: Range<u64>) {
+        on_backend!(&self.0, FileBackend, file => file.read_ahead(range));
     }
 
     /// Records that the caller has checked some bytes, and returns a reader that gives exactly

@@ -115,12 +115,13 @@ pub use job_hook::before_helper_jobs;
 pub use log_rate_limiter::LogRateLimiter;
 pub use mesh::{Mesh, Reply, Responder};
 pub use oneshot::{Dropped, Receiver, Sender, oneshot};
+pub use pages::Discard;
 pub use phase::Phase;
 pub use pool::{PagePool, Piece};
 pub use ports::{NewCipher, Ports};
 pub use process::{
-    ProcessUsage, block_signals, boot_id, memory_limit, next_signal, process_usage, raise_limits,
-    resident_memory,
+    ProcessUsage, available_memory, block_signals, boot_id, is_overcommit_strict, memory_limit,
+    next_signal, process_usage, raise_limits, resident_memory,
 };
 pub use queue::{Closed, LocalQueue, TryPushError};
 pub use resolver::Resolver;

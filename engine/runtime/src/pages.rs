@@ -45,10 +45,10 @@ impl FreeRanges {
 
     /// Removes a range if all of it is free, and returns whether it was.
     fn remove(&mut self, range: &Range<usize>) -> bool {
-        let contains = |free: &Range<usize>| free.start <= range.start && range.end <= free.end;
-        let Some(index) = self.0.iter().position(contains) else {
+        let index = self.0.partition_point(|free| free.end < range.end);
+        if (self.0.get(index)).is_none_or(|free| free.start > range.start) {
             return false;
-        };
+        }
         let free = self.0.remove(index);
         for rest in [free.start..range.start, range.end..free.end] {
             if !rest.is_empty() {
@@ -57,13 +57,27 @@ impl FreeRanges {
         }
         true
     }
+
+    /// Iterates over the starts of the aligned ranges of `len` bytes that are free, highest first.
+    fn aligned(&self, len: usize) -> impl Iterator<Item = usize> {
+        let indexes = move |free: &Range<usize>| (free.start.div_ceil(len)..free.end / len).rev();
+        (self.0.iter().rev().flat_map(indexes)).map(move |index| index * len)
+    }
+}
+
+/// The free pages that may go back to the kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Discard {
+    AnyFree,
+    /// Those that have not been used since [`crate::PagePool::mark_quiet`].
+    Quiet,
 }
 
 /// The state of one huge page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Page {
     Absent,
-    /// Resident, and nothing was claimed from it since the last trim.
+    /// Resident, and nothing was claimed from it in this interval.
     Quiet,
     Busy,
 }
@@ -76,7 +90,10 @@ enum Page {
 #[derive(Debug)]
 pub(crate) struct Pages {
     page_size: usize,
+    /// The pages up to the highest one that has been resident.
     states: Vec<Page>,
+    count_max: usize,
+    resident: usize,
     free: FreeRanges,
     claimed: usize,
     skipped_growths: u32,
@@ -110,7 +127,9 @@ impl Pages {
         let (returns, returned) = mpsc::channel();
         Self {
             page_size,
-            states: vec![Page::Absent; size / page_size],
+            states: Vec::new(),
+            count_max: size / page_size,
+            resident: 0,
             free: FreeRanges::default(),
             claimed: 0,
             skipped_growths: 0,
@@ -151,41 +170,73 @@ impl Pages {
             self.skipped_growths -= 1;
             return None;
         }
-        if self.resident() + self.page_size > resident_max {
-            return None;
-        }
-        let mut pages = self.states.iter_mut().enumerate();
-        let (index, page) = pages.find(|(_, page)| **page == Page::Absent)?;
-        let range = index * self.page_size..(index + 1) * self.page_size;
+        let range = self.first_absent(resident_max)?;
         if !populate(range.clone()) {
             self.skipped_growths = SKIPPED_GROWTHS;
             return None;
         }
-        *page = Page::Busy;
+        self.set_resident(&range, true);
         self.free.add(range);
         Some(())
     }
 
-    /// Discards the free pages from which nothing was claimed since the last call.
-    pub(crate) fn trim(&mut self, mut discard: impl FnMut(Range<usize>)) {
-        self.collect();
-        for (index, page) in self.states.iter_mut().enumerate() {
-            let range = index * self.page_size..(index + 1) * self.page_size;
-            match page {
-                Page::Busy => *page = Page::Quiet,
-                Page::Quiet if self.free.remove(&range) => {
-                    discard(range);
-                    *page = Page::Absent;
-                }
-                Page::Quiet | Page::Absent => {}
-            }
+    /// Claims an absent page, if that stays within `resident_max`. It counts as resident, so the
+    /// caller must touch it.
+    pub(crate) fn claim_absent(&mut self, resident_max: usize) -> Option<Claim> {
+        let range = self.first_absent(resident_max)?;
+        self.set_resident(&range, true);
+        self.claimed += range.len();
+        let returns = self.returns.clone();
+        Some(Claim { range, returns })
+    }
+
+    pub(crate) fn first_absent(&self, resident_max: usize) -> Option<Range<usize>> {
+        if self.resident + self.page_size > resident_max {
+            return None;
         }
+        let has_hole = self.resident < self.states.len() * self.page_size;
+        let absent = has_hole.then(|| self.states.iter().position(|page| *page == Page::Absent));
+        let absent = absent.flatten();
+        let index = absent.unwrap_or(self.states.len());
+        (index < self.count_max).then(|| index * self.page_size..(index + 1) * self.page_size)
+    }
+
+    fn set_resident(&mut self, page: &Range<usize>, is_resident: bool) {
+        let index = page.start / self.page_size;
+        if index == self.states.len() {
+            self.states.push(Page::Absent);
+        }
+        (self.states[index], self.resident) = if is_resident {
+            (Page::Busy, self.resident + self.page_size)
+        } else {
+            (Page::Absent, self.resident - self.page_size)
+        };
+    }
+
+    /// Begins a new interval for [`Self::discard`].
+    pub(crate) fn mark_quiet(&mut self) {
+        for page in self.states.iter_mut().filter(|page| **page == Page::Busy) {
+            *page = Page::Quiet;
+        }
+    }
+
+    /// Makes one free page absent, and returns it for the caller to discard.
+    pub(crate) fn discard(&mut self, which: Discard) -> Option<Range<usize>> {
+        self.collect();
+        let size = self.page_size;
+        let is_wanted = |start: &usize| {
+            which == Discard::AnyFree || self.states.get(start / size) == Some(&Page::Quiet)
+        };
+        let start = self.free.aligned(size).find(is_wanted)?;
+        let page = start..start + size;
+        self.free.remove(&page);
+        self.set_resident(&page, false);
+        Some(page)
     }
 
     /// Returns the size of the resident pages, in bytes.
     pub(crate) fn resident(&self) -> usize {
-        let resident = self.states.iter().filter(|page| **page != Page::Absent);
-        resident.count() * self.page_size
+        self.resident
     }
 
     /// Returns the number of resident bytes that are not claimed.
@@ -211,8 +262,9 @@ mod tests {
     const PAGE: usize = 32;
 
     fn trimmed(pages: &mut Pages) -> Vec<usize> {
-        let mut discarded = Vec::new();
-        pages.trim(|range| discarded.push(range.start / PAGE));
+        let discarded = std::iter::from_fn(|| pages.discard(Discard::Quiet));
+        let discarded = discarded.map(|range| range.start / PAGE).collect();
+        pages.mark_quiet();
         discarded
     }
 
@@ -225,10 +277,23 @@ mod tests {
         drop((first, third));
         assert_eq!((pages.resident(), pages.unclaimed()), (3 * PAGE, 88));
         assert_eq!(trimmed(&mut pages), [0_usize; 0]);
-        assert_eq!(trimmed(&mut pages), [0, 2]);
+        assert_eq!(trimmed(&mut pages), [2, 0]);
         drop(second);
         assert_eq!(trimmed(&mut pages), [1]);
         assert_eq!(pages.free, FreeRanges::default());
+    }
+
+    #[test]
+    fn a_page_that_is_touched_elsewhere_is_free_only_afterwards() {
+        let mut pages = Pages::new(PAGE, 8 * PAGE);
+        let new = pages.claim_absent(PAGE);
+        assert!(new.is_some() && pages.claim_absent(PAGE).is_none());
+        assert!(pages.claim(1, 0, |_| true).is_none());
+        assert_eq!(pages.discard(Discard::AnyFree), None);
+        drop(new);
+        assert!(pages.claim(PAGE, 0, |_| true).is_some());
+        assert_eq!(pages.discard(Discard::Quiet), None);
+        assert_eq!(pages.discard(Discard::AnyFree), Some(0..PAGE));
     }
 
     #[test]
@@ -254,8 +319,10 @@ mod tests {
             for (slot, len) in steps {
                 match claims.get_mut(slot) {
                     Some(claim @ Some(_)) => *claim = None,
+                    Some(claim) if len % 7 == 0 => *claim = pages.claim_absent(6 * PAGE),
                     Some(claim) => *claim = pages.claim(len, 6 * PAGE, |_| true),
-                    None => pages.trim(drop),
+                    None if len % 2 == 0 => drop(pages.discard(Discard::AnyFree)),
+                    None => drop(trimmed(&mut pages)),
                 }
                 pages.collect();
                 let mut owners = [0; 8 * PAGE];
@@ -264,7 +331,8 @@ mod tests {
                     owners[byte] += 1;
                 }
                 for (byte, count) in owners.into_iter().enumerate() {
-                    prop_assert_eq!(count, u8::from(pages.states[byte / PAGE] != Page::Absent));
+                    let page = pages.states.get(byte / PAGE);
+                    prop_assert_eq!(count, u8::from(page.is_some_and(|it| *it != Page::Absent)));
                 }
                 prop_assert!(pages.free.0.is_sorted_by(|a, b| a.end < b.start));
                 prop_assert!(pages.resident() <= 6 * PAGE);

@@ -9,15 +9,15 @@ use bytes::Bytes;
 use types::ByteCount;
 use types::size::BLOCK_SIZE;
 
-use crate::pages::Pages;
+use crate::pages::{Discard, Pages};
 
 backend_enum! { PoolBackend of Pool }
 backend_enum! { pub(crate) LeaseBackend of Lease }
 
 /// Memory in huge pages, which a disk reads much faster than scattered small pages.
 ///
-/// It takes pages as it needs them, and none if the kernel has no huge pages. A [`Piece`] keeps only
-/// its own blocks from being reused.
+/// A copy takes pages as it needs them, and none if the kernel has no huge pages. [`PagePool::grow`]
+/// takes small ones too. A [`Piece`] keeps only its own blocks from being reused.
 #[derive(Default)]
 pub struct PagePool {
     size_max: ByteCount,
@@ -38,24 +38,29 @@ impl PagePool {
     /// written without a copy too. Other content only costs that copy.
     pub fn copy(
         &self,
-        parts: [&[u8]; 2],
+        parts: &[&[u8]],
         position: u64,
         before: &[u8],
         resident_max: ByteCount,
     ) -> Option<Piece> {
-        let [head, body] = parts;
         let start = ByteCount(position % BLOCK_SIZE).as_usize();
-        let end = start + head.len() + body.len();
+        let end = start + parts.iter().map(|part| part.len()).sum::<usize>();
         let len = end.next_multiple_of(ByteCount(BLOCK_SIZE).as_usize());
-        let mut lease = self.lease(len, resident_max.as_usize())?;
+        let mut lease = self.with_backend(|pool| {
+            Some(on_backend!(
+                pool, PoolBackend as LeaseBackend, pool => pool.lease(len, resident_max.as_usize())?
+            ))
+        })?;
         let memory = on_backend!(&mut lease, LeaseBackend, lease => lease.as_mut_slice());
-        let (prefix, rest) = memory.split_at_mut(start);
+        let (prefix, mut rest) = memory.split_at_mut(start);
         if let Some(unused) = before.len().checked_sub(start) {
             prefix.copy_from_slice(before.split_at(unused).1);
         }
-        let (target, rest) = rest.split_at_mut(head.len());
-        target.copy_from_slice(head);
-        rest.split_at_mut(body.len()).0.copy_from_slice(body);
+        for part in parts {
+            let (target, after) = rest.split_at_mut(part.len());
+            target.copy_from_slice(part);
+            rest = after;
+        }
         let blocks = Blocks(Arc::new(lease));
         Some(Piece {
             bytes: Bytes::from_owner(blocks.clone()).slice(start..end),
@@ -63,21 +68,57 @@ impl PagePool {
         })
     }
 
-    fn lease(&self, len: usize, resident_max: usize) -> Option<LeaseBackend> {
+    /// Adds a page if that stays within `resident_max`, and returns whether it did.
+    ///
+    /// The first touch of a page can take a virtual machine milliseconds, so a low-priority thread
+    /// does it.
+    pub async fn grow(&self, resident_max: ByteCount) -> bool {
+        let lease = self.with_backend(|pool| {
+            Some(on_backend!(
+                pool, PoolBackend as LeaseBackend, pool => pool.lease_absent(resident_max.as_usize())?
+            ))
+        });
+        let Some(mut lease) = lease else {
+            return false;
+        };
+        let touch = move || {
+            let memory = on_backend!(&mut lease, LeaseBackend, lease => lease.as_mut_slice());
+            for byte in memory.iter_mut().step_by(ByteCount(BLOCK_SIZE).as_usize()) {
+                *byte = 0;
+            }
+            std::hint::black_box(memory);
+        };
+        crate::task::in_background(touch).await;
+        true
+    }
+
+    /// Returns whether [`Self::grow`] would add a page.
+    pub fn can_grow(&self, resident_max: ByteCount) -> bool {
+        let page = self.with_backend(|pool| {
+            on_backend!(pool, PoolBackend, it => it.pages().first_absent(resident_max.as_usize()))
+        });
+        page.is_some()
+    }
+
+    fn with_backend<T>(&self, work: impl FnOnce(&mut PoolBackend) -> Option<T>) -> Option<T> {
         let pool = &mut *self.pool.borrow_mut();
         if pool.is_none() {
             let size = self.size_max.as_usize();
             *pool = Some(dispatch!(PoolBackend => Pool::new(size)?));
         }
-        Some(on_backend!(
-            pool.as_mut()?, PoolBackend as LeaseBackend, pool => pool.lease(len, resident_max)?
-        ))
+        work(pool.as_mut()?)
     }
 
-    /// Returns those pages to the kernel that are empty and were not used since the last call.
-    pub fn trim(&self) {
+    /// Gives one empty page back to the kernel. Returns `false` if there is none.
+    pub fn discard(&self, which: Discard) -> bool {
+        let pool = &mut *self.pool.borrow_mut();
+        (pool.as_mut()).is_some_and(|pool| on_backend!(pool, PoolBackend, it => it.discard(which)))
+    }
+
+    /// Counts all pages as quiet until their next use.
+    pub fn mark_quiet(&self) {
         if let Some(pool) = &mut *self.pool.borrow_mut() {
-            on_backend!(pool, PoolBackend, pool => pool.trim());
+            on_backend!(pool, PoolBackend, pool => pool.pages().mark_quiet());
         }
     }
 

@@ -20,10 +20,24 @@ pub fn boot_id() -> Option<NonZeroU64> {
 ///
 /// This reads `/proc/self/status` (see proc(5)). It does no disk I/O.
 pub fn resident_memory() -> Option<ByteCount> {
-    let text = std::fs::read_to_string("/proc/self/status").ok()?;
-    let field = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    size_in("/proc/self/status", "VmRSS:")
+}
+
+/// Returns the memory that the machine can still hand out without swapping.
+pub fn available_memory() -> Option<ByteCount> {
+    size_in("/proc/meminfo", "MemAvailable:")
+}
+
+fn size_in(path: &str, name: &str) -> Option<ByteCount> {
+    let text = std::fs::read_to_string(path).ok()?;
+    let field = text.lines().find_map(|line| line.strip_prefix(name))?;
     let kib = field.split_whitespace().next()?.parse().ok()?;
     Some(ByteCount::kib(kib))
+}
+
+/// Returns whether the kernel counts addresses that are reserved and never touched as used memory.
+pub fn is_overcommit_strict() -> bool {
+    std::fs::read_to_string("/proc/sys/vm/overcommit_memory").is_ok_and(|it| it.trim() == "2")
 }
 
 /// Returns the lowest cgroup memory limit of the process, capped at the machine's memory, or `None`

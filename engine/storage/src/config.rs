@@ -144,6 +144,10 @@ pub struct StoreOptions {
     pub journal_size_extra: Option<ByteCount>,
     /// What the tails may take beyond their limit while many logs are active.
     pub tail_size_extra: ByteCount,
+    /// The memory for written batches, until [`crate::share_cache`] changes it.
+    pub cache_size: ByteCount,
+    /// The most that it may be raised to. The store reserves that many addresses.
+    pub cache_size_max: ByteCount,
     /// The maximum number of open segment files.
     pub open_files_max: usize,
     /// The memory for cached segment indexes.
@@ -214,6 +218,8 @@ impl Default for StoreOptions {
             tail_size_max: ByteCount::mib(32),
             journal_size_extra: Some(ByteCount::ZERO),
             tail_size_extra: ByteCount::ZERO,
+            cache_size: ByteCount::mib(8),
+            cache_size_max: ByteCount::mib(8),
             open_files_max: 1_024,
             index_cache_size_max: ByteCount::mib(8),
             read_buffers_max: ByteCount::mib(24),

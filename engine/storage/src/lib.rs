@@ -7,7 +7,7 @@
 //! ```text
 //!   append ──copy──► tail ──one chunk, one sync──► journal        (acknowledged)
 //!                     │ ▲                             │
-//!             fetches ┘ └ lazily, about 1 MiB ────────┼──► segment (tail freed)
+//!             fetches ┘ └ lazily, about 1 MiB ────────┼──► segment (tail to cache)
 //!                                                     │      │ synced by the checkpoint
 //!                                 file free again ◄───┴──────┘
 //! ```
@@ -44,6 +44,7 @@
 
 #![deny(clippy::indexing_slicing)]
 
+mod cache_shares;
 mod catalog;
 mod compaction;
 mod config;
@@ -74,6 +75,7 @@ mod state;
 mod store;
 mod transactions;
 
+pub use cache_shares::{CacheBudget, CacheShares, share_cache};
 pub use catalog::{DataDir, DataDirs, UNKNOWN_LOGS_HINT, find_old_logs, has_old_log};
 pub use compaction::{CompactionLimits, Compactor};
 pub use config::{Compaction, Durability, LogConfig, StoreOptions, Window};
@@ -88,7 +90,7 @@ pub use log::{
 };
 pub use log_id::{Identity, LogId};
 pub use metadata_log::{MetadataLog, join_records, split_records};
-pub use metrics::{CompactionMetrics, ScrubberMetrics, StoreMetrics};
+pub use metrics::{CacheMetrics, CompactionMetrics, ScrubberMetrics, StoreMetrics};
 pub use object::{Block, FOOTER_READ_SIZE, Footer, FooterError, LastBatch, NewObject, Section};
 pub use producers::{ActiveProducer, FirstSequence};
 pub use recovery::{
@@ -98,6 +100,6 @@ pub use scrubber::{
     SavedScrubs, ScrubberOptions, keep_findings, logs_with_findings, run_scrubber, tidy_findings,
 };
 pub use segment::{BatchSummary, FirstBatch, VerifiedPiece};
-pub use state::{EpochEnd, Observer, Positions, Progress, Watermark};
+pub use state::{EpochEnd, Observer, Positions, Progress, Sizes, Watermark};
 pub use store::{OpenLog, ShardStore};
 pub use transactions::{AbortedTransaction, OpenTransaction};

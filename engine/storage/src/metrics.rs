@@ -65,7 +65,8 @@ pub struct StoreMetrics {
     pub scrubber: ScrubberMetrics,
     /// Bytes of batches in memory.
     pub tail_bytes: u64,
-    /// The memory of the tails, of the recent batches kept for readers, and of unused huge pages.
+    pub cache: CacheMetrics,
+    /// The memory of the tails, and of their unused huge pages.
     pub tail_memory_bytes: u64,
     /// The memory of cached indexes.
     pub index_cache_bytes: u64,
@@ -81,6 +82,29 @@ pub struct StoreMetrics {
     pub is_full: bool,
     /// The reason why the store is offline, if it is.
     pub offline: Option<String>,
+}
+
+/// The state of one store's cache, and the paths that its reads have taken since it was opened.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CacheMetrics {
+    /// The memory of the cached batches.
+    pub size: u64,
+    /// The memory that counts against the limit, which includes free pages.
+    pub memory: u64,
+    pub limit: u64,
+    /// The time since the oldest cached batch was written.
+    pub age: Duration,
+    /// Reads of written batches that needed no segment.
+    pub hits: u64,
+    /// Reads that needed one.
+    pub misses: u64,
+    /// The bytes that reads have taken from the tails.
+    pub from_tail: u64,
+    pub from_cache: u64,
+    /// The bytes that an earlier read had checked in the page cache.
+    pub from_page_cache: u64,
+    /// The bytes that were read from segments and checked.
+    pub from_disk: u64,
 }
 
 /// The compaction metrics of one shard's store since it was opened.

@@ -71,6 +71,14 @@ types::mutants! {
         DirectFrameBeforeSync,
         /// The pool may reuse the memory of batches as soon as their segment write is submitted.
         FreedBeforeWritten,
+        /// The cache keeps batches that a truncation has removed.
+        CacheKeepsTruncated,
+        /// The cache keeps the batches from before a reset.
+        CacheKeepsReset,
+        /// The cache keeps the batches of segments that a compaction or a repair has replaced.
+        CacheKeepsReplaced,
+        /// The cache keeps the batches of deleted segments.
+        CacheKeepsDeleted,
         /// A deletion returns while a concurrent deletion to the same offset is not durable yet.
         DeletionToldEarly,
         /// A log that is missing from the metadata is treated as deleted.

@@ -24,7 +24,7 @@ use crate::metrics::{CompactionMetrics, StoreMetrics};
 use crate::recovery;
 use crate::recovery::{Replayed, with_reserves};
 use crate::segment::{self, Haste};
-use crate::shared::{Shared, health};
+use crate::shared::{Shared, WHOLE_LOG, health};
 use crate::spool::{remove_spool, run_spool};
 use crate::state::{LoadState, LogCore, SegmentPosition};
 
@@ -198,6 +198,7 @@ impl ShardStore {
         let syncing = core.locks.syncing().await;
         let released = core.state.borrow_mut().tail.truncate(types::Offset::ZERO);
         shared.release_tail(released);
+        shared.cache.forget(&core, WHOLE_LOG);
         shared.space.settle(core.offline_debt.take());
         shared.files.evict(incarnation, None);
         shared.indexes.remove_all(incarnation);
@@ -333,7 +334,8 @@ impl ShardStore {
         metrics.direct_size_min = shared.writes.direct_size_min(&shared.options);
         shared.writes.report_budget(&mut metrics);
         metrics.tail_bytes = shared.tails.size();
-        metrics.tail_memory_bytes = shared.tails.memory();
+        metrics.tail_memory_bytes = shared.tails.memory(&shared.cache);
+        shared.cache.report(&mut metrics.cache);
         metrics.index_cache_bytes = shared.indexes.size();
         metrics.read_buffer_bytes = shared.reads.reserved();
         metrics.aborted_bytes = shared.logs.aborted.size().0;
@@ -389,7 +391,7 @@ impl ShardStore {
         tasks.push(runtime::spawn(Queue::Background, async move {
             // These are idle until their limit is reached, or until the pool is used.
             let files = limited.files.close_idle_on_exhaustion();
-            let files = runtime::race(files, limited.tails.trim_pool());
+            let files = runtime::race(files, limited.cache.run());
             let _never = runtime::race(files, limit_aborted(Rc::clone(&limited))).await;
         }));
         tasks.push(runtime::spawn(

@@ -98,6 +98,8 @@ types::mutants! {
         FetchWaitsForMemory,
         /// A fetch parks although a partition has changed since the fetch has checked it.
         FetchParksAfterChange,
+        /// A fetch waits for its whole minimum on top of the bytes that it has found.
+        MinimumIgnoresFound,
         /// A new fetch checks its watchlist for changes only if it is about to park.
         FetchChecksChangesLate,
         /// The appends from other shards have one queue for all data directories.

@@ -1,6 +1,6 @@
 //! Derives the storage engine's options from the configuration.
 
-use storage::{CompactionLimits, LogConfig, ScrubberOptions, StoreOptions};
+use storage::{CacheBudget, CompactionLimits, LogConfig, ScrubberOptions, StoreOptions};
 use types::ByteCount;
 
 use super::node::NodeConfig;
@@ -46,6 +46,8 @@ impl NodeConfig {
                 None => Some(share(self.tail_memory_extra)),
             },
             tail_size_extra: share(self.tail_memory_extra),
+            cache_size: share(self.cache_share.0),
+            cache_size_max: self.cache_share.1,
             open_files_max: self.segment_files_max / stores,
             index_cache_size_max: share(self.index_cache_max),
             read_buffers_max: share(self.read_buffers_max()),
@@ -73,6 +75,15 @@ impl NodeConfig {
             period: self.scrubber_period,
             bytes_per_second_max: self.scrubber_bytes_per_second.0,
             shards,
+        })
+    }
+
+    /// Returns the limits that the caches of all stores share, or `None` if each has a fixed size.
+    pub fn cache_budget(&self, shards: u16) -> Option<CacheBudget> {
+        Some(CacheBudget {
+            size_max: self.cache_max.filter(|size| size.0 > 0)?,
+            stores: u64::from(shards) * ByteCount::from(self.data_dirs.len()).0,
+            process_max: self.memory_max,
         })
     }
 

@@ -81,7 +81,7 @@ impl NodeConfig {
         match pool {
             Pool::Requests => self.request_memory_max,
             // One share for journaled batches, one for batches too large for the journal, and a
-            // quarter for the latest large writes.
+            // quarter that the cache keeps however scarce memory is.
             Pool::Tail => ByteCount(self.tail_memory_max.0 / 4 * 9 + self.tail_memory_extra.0),
             Pool::Indexes => self.index_cache_max,
             Pool::Reads => self.read_buffers_max(),
@@ -118,11 +118,12 @@ impl NodeConfig {
 
     /// Sets the memory budget for a process that may use `limit`, and shrinks the pools that are
     /// not explicitly configured until all pools fit in half of the budget. The other half is for
-    /// partitions, connections and the process itself. The tails get what the pools leave over.
+    /// the cache, partitions, connections and the process itself. The tails get what the pools leave over.
     pub fn fit_memory(&mut self, shards: u16, limit: Option<ByteCount>) {
         // The kernel charges socket buffers and its own structures to the same limit.
         let of_limit = limit.map(|limit| ByteCount(limit.0 / 8 * 7));
         self.memory_max = self.memory_max.or(of_limit);
+        self.fit_cache(shards);
         let Some(budget) = self.memory_max else {
             return;
         };
@@ -140,6 +141,21 @@ impl NodeConfig {
         }
     }
 
+    /// Sets the size of the cache, unless neither it nor the budget is known.
+    pub fn fit_cache(&mut self, shards: u16) {
+        let quarter = self.memory_max.map(|budget| ByteCount(budget.0 / 4));
+        self.cache_max = self.cache_max.or(quarter);
+        if let Some(size) = self.cache_max {
+            self.cache_share = (ByteCount(size.0 / u64::from(shards)), size);
+        }
+    }
+
+    /// Keeps each store's cache within its even share, so that it reserves no more addresses than that.
+    pub fn forgo_cache_sharing(&mut self) {
+        self.cache_share.1 =
+            ByteCount(self.cache_share.0.0 / ByteCount::from(self.data_dirs.len()).0);
+    }
+
     /// Keeps the tails, and so the journals, at their usual limits.
     pub fn forgo_spare_memory(&mut self) {
         self.tail_memory_extra = ByteCount::ZERO;
@@ -153,7 +169,8 @@ impl NodeConfig {
         };
         let pools = self.pools_size(shards);
         let (budget_mib, pools_mib) = (budget.0 >> 20, pools.0 >> 20);
-        tracing::info!(budget_mib, pools_mib, shards, "memory budget");
+        let cache_mib = self.cache_max.map_or(0, |size| size.0 >> 20);
+        tracing::info!(budget_mib, pools_mib, cache_mib, shards, "memory budget");
         if pools.0 > budget.0 / 2 {
             tracing::warn!(
                 budget_mib,
@@ -215,7 +232,23 @@ mod tests {
     fn a_large_budget_leaves_the_pools_at_their_defaults() {
         let (config, default) = (fitted(&[], 12, 32 << 10), NodeConfig::default());
         assert_eq!(config.pools_size(12), default.pools_size(12));
-        assert_eq!(config.store_options(), default.store_options());
+        let options = storage::StoreOptions {
+            cache_size: ByteCount((7 << 30) / 12),
+            cache_size_max: ByteCount(7 << 30),
+            ..default.store_options()
+        };
+        assert_eq!(config.store_options(), options);
+    }
+
+    #[test]
+    fn the_cache_has_a_quarter_of_the_budget_unless_its_key_is_set() {
+        let sizes = |settings: &[&str]| {
+            let options = fitted(settings, 2, 512).store_options();
+            [options.cache_size, options.cache_size_max].map(|it| it.0 >> 20)
+        };
+        assert_eq!(sizes(&[]), [56, 112]);
+        assert_eq!(sizes(&["data.dir=a,b"]), [28, 112]);
+        assert_eq!(sizes(&["cache.max.bytes=0"]), [0, 0]);
     }
 
     #[test]

@@ -96,6 +96,8 @@ macro_rules! node_keys {
             pub(super) pool_scale: u64,
             /// The spare memory that each shard's tails may use while many partitions are active.
             pub(super) tail_memory_extra: ByteCount,
+            /// Each shard's even share of the cache, and the most that it may have while others need less.
+            pub cache_share: (ByteCount, ByteCount),
             /// A warning for each key whose value was out of reach.
             pub(super) adjusted: BTreeMap<&'static str, String>,
             /// The text of every explicitly set key, including topic defaults.
@@ -113,6 +115,7 @@ macro_rules! node_keys {
                     replication_window: None,
                     pool_scale: FULL_SCALE,
                     tail_memory_extra: ByteCount::ZERO,
+                    cache_share: (ByteCount::mib(8), ByteCount::mib(8)),
                     adjusted: BTreeMap::new(),
                     given,
                 }
@@ -269,12 +272,16 @@ node_keys! {
     /// 512 KiB. A trial that gains nothing can lower throughput for a second. With `false`, the
     /// threshold is always 512 KiB, even on a nearly idle disk, where it is otherwise 1.25 MiB.
     has_direct_write_trials: bool = "direct.write.trials.enable", Kind::Boolean, None, Some("true");
-    /// The memory per shard for record batches that have not yet been written to their segments. An
-    /// additional quarter of this size caches the latest large writes for consumers. If not set,
-    /// a node with spare memory and many active partitions raises it, until all shards together
+    /// The memory per shard for record batches that have not yet been written to their segments. If not
+    /// set, a node with spare memory and many active partitions raises it, until all shards together
     /// have 384 MiB for each data directory.
     tail_memory_max: ByteCount = "tail.memory.max.bytes",
         Kind::Integer { min: 8 * MIB, max: BYTES_MAX }, Bytes, Some("33554432");
+    /// The memory of the node for record batches that have been written, from which consumers and
+    /// followers read them. If not set, it is a quarter of `memory.max.bytes`. The cache shrinks when the
+    /// node or the machine needs the memory. With 0, every written batch is read from its segment.
+    cache_max: Option<ByteCount> = "cache.max.bytes",
+        Kind::Integer { min: 0, max: BYTES_MAX }, Bytes, None;
     /// The maximum number of segment files that each shard keeps open. The broker lowers this value
     /// if the limit on open files is too low for it.
     segment_files_max: usize = "segment.files.max",

@@ -2,12 +2,11 @@
 //! lease wrote each block last, so that the disk can tell whether a real block would have changed.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::buffer::{ALIGNMENT, AlignedBuffer, take_buffer};
 use super::context::Context;
-use crate::pages::{Claim, Pages};
+use crate::pages::{Claim, Discard, Pages};
 use crate::pool::{Blocks, LeaseBackend};
 
 /// Huge pages are small here, so that the small limits of tests leave room for several.
@@ -18,7 +17,7 @@ pub(crate) struct Pool {
     has_huge_pages: bool,
     leases: u64,
     /// The number of the last lease of each block.
-    writers: Arc<[AtomicU64]>,
+    writers: Arc<Mutex<Vec<u64>>>,
 }
 
 impl Pool {
@@ -31,33 +30,47 @@ impl Pool {
             pages: Pages::new(PAGE_SIZE, size),
             has_huge_pages: Context::current().world.has_huge_pages,
             leases: 0,
-            writers: (0..size / ALIGNMENT).map(|_| AtomicU64::new(0)).collect(),
+            writers: Arc::default(),
         })
     }
 
     pub(crate) fn lease(&mut self, len: usize, resident_max: usize) -> Option<Lease> {
         let populate = |_| self.has_huge_pages;
         let claim = self.pages.claim(len, resident_max, populate)?;
+        Some(self.lease_of(claim))
+    }
+
+    pub(crate) fn lease_absent(&mut self, resident_max: usize) -> Option<Lease> {
+        let claim = self.pages.claim_absent(resident_max)?;
+        Some(self.lease_of(claim))
+    }
+
+    fn lease_of(&mut self, claim: Claim) -> Lease {
         let blocks = claim.range().start / ALIGNMENT..claim.range().end / ALIGNMENT;
         self.leases += 1;
-        for writer in &self.writers[blocks.clone()] {
-            writer.store(self.leases, Ordering::Relaxed);
-        }
-        Some(Lease {
-            memory: take_buffer(len),
+        self.set_writer(blocks.clone(), self.leases);
+        Lease {
+            memory: take_buffer(claim.range().len()),
             claim: Mutex::new(Some(claim)),
             number: self.leases,
             blocks,
             writers: Arc::clone(&self.writers),
-        })
+        }
     }
 
-    pub(crate) fn trim(&mut self) {
-        self.pages.trim(|page| {
-            for writer in &self.writers[page.start / ALIGNMENT..page.end / ALIGNMENT] {
-                writer.store(0, Ordering::Relaxed);
-            }
-        });
+    pub(crate) fn discard(&mut self, which: Discard) -> bool {
+        let Some(page) = self.pages.discard(which) else {
+            return false;
+        };
+        self.set_writer(page.start / ALIGNMENT..page.end / ALIGNMENT, 0);
+        true
+    }
+
+    fn set_writer(&self, blocks: Range<usize>, number: u64) {
+        let mut writers = lock(&self.writers);
+        let len = writers.len().max(blocks.end);
+        writers.resize(len, 0);
+        writers[blocks].fill(number);
     }
 
     pub(crate) fn pages(&mut self) -> &mut Pages {
@@ -70,7 +83,7 @@ pub(crate) struct Lease {
     claim: Mutex<Option<Claim>>,
     number: u64,
     blocks: Range<usize>,
-    writers: Arc<[AtomicU64]>,
+    writers: Arc<Mutex<Vec<u64>>>,
 }
 
 impl Lease {
@@ -84,12 +97,11 @@ impl Lease {
 
     /// Returns whether the pool has reused or discarded any of the blocks.
     pub(crate) fn is_overwritten(&self) -> bool {
-        let mut writers = self.writers[self.blocks.clone()].iter();
-        writers.any(|writer| writer.load(Ordering::Relaxed) != self.number)
+        (lock(&self.writers)[self.blocks.clone()].iter()).any(|&writer| writer != self.number)
     }
 
     pub(crate) fn free_too_early(&self) {
-        *self.claim.lock().expect("no thread panics with the lock") = None;
+        *lock(&self.claim) = None;
     }
 }
 
@@ -101,4 +113,8 @@ impl Blocks {
             LeaseBackend::Sim(lease) => Some(lease),
         }
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no thread panics with the lock")
 }

@@ -32,6 +32,10 @@ const MEMORY_MAX: ByteCount = ByteCount::mib(16);
 /// data directory.
 const BUFFERED_READS_MAX: u64 = 16;
 
+/// The maximum number of files that are read ahead at a time, per data directory. A read for which a
+/// client waits queues behind one step of each.
+const READ_AHEADS_MAX: u64 = 4;
+
 /// Reads may be large once the process has not written for this long.
 const QUIET_TIME: Duration = Duration::from_millis(100);
 
@@ -40,6 +44,8 @@ pub(super) struct ColdLimits {
     pub(super) memory: Semaphore,
     pub(super) files: Semaphore,
     pub(super) runs: RefCell<Runs>,
+    /// Nothing is read ahead before this time.
+    pub(super) read_ahead_from: Cell<Monotonic>,
     writes: Cell<Writes>,
     /// Overrides [`ColdLimits::is_quiet`], because other tests write from the same process.
     #[cfg(test)]
@@ -53,6 +59,7 @@ pub(super) struct ColdLimits {
 pub(super) struct DirectoryLimits {
     pub(super) in_flight: Semaphore,
     pub(super) buffered_reads: Semaphore,
+    pub(super) read_aheads: Semaphore,
 }
 
 /// The process's write counter, and the time at which this shard first saw that value.
@@ -78,6 +85,7 @@ impl ColdLimits {
             memory: Semaphore::new(MEMORY_MAX.0),
             files: Semaphore::new(FILES_MAX),
             runs: RefCell::default(),
+            read_ahead_from: Cell::new(Monotonic::ZERO),
             writes: Cell::new(Writes {
                 count: 0,
                 since: Monotonic::ZERO,
@@ -110,6 +118,7 @@ impl ColdLimits {
         let limits = DirectoryLimits {
             in_flight: Semaphore::new(IN_FLIGHT_MAX),
             buffered_reads: Semaphore::new(BUFFERED_READS_MAX),
+            read_aheads: Semaphore::new(READ_AHEADS_MAX),
         };
         directories.push((directory.map(Path::to_owned), limits.clone()));
         limits

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use types::ByteCount;
 
-use super::file::CREATE_PERMISSIONS;
+use super::file_reader::CREATE_PERMISSIONS;
 use super::reclaim::Reclaimer;
 use super::{context, sys};
 use crate::contract::{

@@ -52,7 +52,9 @@ mod disk_ring;
 mod disk_threads;
 mod executor;
 mod file;
+mod file_reader;
 mod file_threads;
+mod filler;
 mod filling;
 mod io_polls;
 mod load;
@@ -104,7 +106,8 @@ pub(crate) use dir::{
     remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
 };
 pub(crate) use executor::Task;
-pub(crate) use file::{File, FileReader};
+pub(crate) use file::File;
+pub(crate) use file_reader::FileReader;
 pub(crate) use mesh::{Mesh, Reply, Responder};
 pub(crate) use pool::{Lease, Pool};
 pub(crate) use preflight::{direct_io, preflight, raise_limits};

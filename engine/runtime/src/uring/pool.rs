@@ -8,7 +8,7 @@ use std::ptr::NonNull;
 use std::sync::Arc;
 
 use super::sys::{self, HUGE_PAGE_SIZE, Mapping};
-use crate::pages::{Claim, Pages};
+use crate::pages::{Claim, Discard, Pages};
 
 pub(crate) struct Pool {
     memory: Arc<Memory>,
@@ -35,9 +35,19 @@ impl Pool {
         Some(Lease { claim, memory })
     }
 
-    pub(crate) fn trim(&mut self) {
-        // SAFETY: `trim` passes a free page of the mapping, which no lease covers.
-        self.pages.trim(|page| unsafe { self.memory.discard(page) });
+    pub(crate) fn lease_absent(&mut self, resident_max: usize) -> Option<Lease> {
+        let claim = self.pages.claim_absent(resident_max)?;
+        let memory = Arc::clone(&self.memory);
+        Some(Lease { claim, memory })
+    }
+
+    pub(crate) fn discard(&mut self, which: Discard) -> bool {
+        let Some(page) = self.pages.discard(which) else {
+            return false;
+        };
+        // SAFETY: this is a free page of the mapping, which no lease covers.
+        unsafe { self.memory.discard(page) };
+        true
     }
 
     pub(crate) fn pages(&mut self) -> &mut Pages {

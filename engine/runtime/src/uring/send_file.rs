@@ -22,7 +22,7 @@ use super::buffer::ReadBuffer;
 use super::cold_limits::{COLD_READ_SIZE, LARGE_READ_SIZE};
 use super::direct::DirectFile;
 use super::executor::Task;
-use super::file::FileReader;
+use super::file_reader::FileReader;
 use super::stream::{SEND_SIZE_MAX, Stream};
 use super::task::{spawn, yield_if_due};
 use super::{context, sys};

@@ -8,6 +8,7 @@
 use std::ffi::CString;
 use std::io;
 use std::mem::MaybeUninit;
+use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -364,8 +365,19 @@ pub(super) fn skip_access_times(file: BorrowedFd<'_>) -> io::Result<()> {
 
 /// Disables readahead on a descriptor, so that reads cache only the requested pages.
 pub(super) fn disable_readahead(file: BorrowedFd<'_>) -> io::Result<()> {
+    advise(file, 0..0, libc::POSIX_FADV_RANDOM)
+}
+
+/// Starts to read a range into the page cache, without waiting for it.
+pub(super) fn start_reading(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<()> {
+    advise(file, range, libc::POSIX_FADV_WILLNEED)
+}
+
+fn advise(file: BorrowedFd<'_>, range: Range<u64>, advice: libc::c_int) -> io::Result<()> {
+    let offset = |it| libc::off_t::try_from(it).map_err(io::Error::other);
+    let (start, len) = (offset(range.start)?, offset(range.end - range.start)?);
     // SAFETY: no pointers are passed.
-    let result = unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_RANDOM) };
+    let result = unsafe { libc::posix_fadvise(file.as_raw_fd(), start, len, advice) };
     match result {
         0 => Ok(()),
         error => Err(io::Error::from_raw_os_error(error)),

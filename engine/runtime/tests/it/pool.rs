@@ -1,7 +1,9 @@
 //! Tests of writes from the page pool. Without huge pages, they test the copies that replace them.
 
 use bytes::Bytes;
-use runtime::{File, Gather, OpenMode, PagePool, Piece, Synced, WriteBuffer, both_backends};
+use runtime::{
+    Discard, File, Gather, OpenMode, PagePool, Piece, Synced, WriteBuffer, both_backends,
+};
 use types::ByteCount;
 
 const POOL_SIZE: ByteCount = ByteCount::mib(16);
@@ -13,8 +15,18 @@ fn pattern(len: usize, salt: usize) -> Vec<u8> {
 
 fn piece(pool: &PagePool, bytes: &[u8], position: usize, before: &[u8]) -> Piece {
     let (head, body) = bytes.split_at(bytes.len().min(61));
-    let pooled = pool.copy([head, body], ByteCount::from(position).0, before, POOL_SIZE);
+    let pooled = pool.copy(
+        &[head, body],
+        ByteCount::from(position).0,
+        before,
+        POOL_SIZE,
+    );
     pooled.unwrap_or_else(|| Bytes::copy_from_slice(bytes).into())
+}
+
+fn trim(pool: &PagePool) {
+    while pool.discard(Discard::Quiet) {}
+    pool.mark_quiet();
 }
 
 fn gathered(pieces: &[Piece]) -> WriteBuffer {
@@ -83,18 +95,35 @@ both_backends!(
     |_dir| async move {
         let (pool, limit) = (PagePool::new(POOL_SIZE), ByteCount::mib(4));
         let bytes = pattern(60_000, 0);
-        let copy = || pool.copy([&bytes, &[]], 0, &[], limit);
+        let copy = || pool.copy(&[&bytes, &[]], 0, &[], limit);
         let kept: Vec<Bytes> = std::iter::from_fn(copy).map(|it| it.to_bytes()).collect();
         assert!([(0, ByteCount::ZERO), (68, limit)].contains(&(kept.len(), pool.resident())));
-        pool.trim();
-        pool.trim();
+        trim(&pool);
+        trim(&pool);
         assert!(kept.iter().all(|it| *it == bytes));
         let had_pages = !kept.is_empty();
         drop(kept);
         assert_eq!(pool.unused(), pool.resident());
-        pool.trim();
+        trim(&pool);
         assert_eq!(pool.resident(), ByteCount::ZERO);
         // A returned page can become a huge page again.
         assert_eq!(copy().is_some_and(|it| *it == *bytes), had_pages);
+    }
+);
+
+both_backends!(
+    a_pool_that_has_grown_takes_copies_without_touching_new_memory,
+    |_dir| async move {
+        let (pool, limit) = (PagePool::new(POOL_SIZE), ByteCount::mib(4));
+        let bytes = pattern(60_000, 0);
+        let copy = || pool.copy(&[&bytes], 0, &[], ByteCount::ZERO);
+        assert!(copy().is_none());
+        while pool.grow(limit).await {}
+        let kept: Vec<Piece> = std::iter::from_fn(copy).collect();
+        assert_eq!((kept.len(), pool.resident()), (68, limit));
+        assert!(!pool.discard(Discard::AnyFree));
+        drop(kept);
+        while pool.discard(Discard::AnyFree) {}
+        assert_eq!(pool.resident(), ByteCount::ZERO);
     }
 );

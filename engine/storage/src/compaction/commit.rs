@@ -224,6 +224,9 @@ impl Compacted {
             shared.evict_segment(core, segment.base);
         }
         state.segments.replace(first..next, self.length);
+        if !mutants::is_on(Mutant::CacheKeepsReplaced) {
+            shared.cache.forget(core, first..next);
+        }
         state.summaries.retain(|base| base < first || next <= base);
         if matches!(self.cause, Cause::Repair { .. }) {
             self.record_repair(state);

@@ -16,6 +16,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use runtime::Caching;
 use thiserror::Error;
 use types::{ByteCount, Offset};
 
@@ -31,14 +32,20 @@ use crate::disk::{SegmentFile, compacted_name, fs, read_prefix};
 use crate::error::{Offline, ReadError};
 use crate::log::Log;
 use crate::mutants::{self, Mutant};
-use crate::segment::{OpenSegment, open_at, open_or_report, segments_version, summary_at};
+use crate::segment::{
+    OpenSegment, allow_read_ahead, open_at, open_or_report, read_ahead, read_to_send,
+    segments_version, summary_at,
+};
 use crate::shared::{Shared, health};
-use crate::state::LogCore;
+use crate::state::{LogCore, SegmentPosition};
 use crate::transactions::Summary;
 
 /// The size of one read, unless a batch is larger. This bounds how long other I/O waits for
 /// compaction.
 const PIECE_SIZE: u64 = 128 * 1024;
+
+/// The size that is read ahead while no client needs the disk.
+const READ_AHEAD_SIZE: u64 = 2 * 1024 * 1024;
 
 /// The reason why a pass ended early. No data is lost in any of these cases.
 #[derive(Debug, Error)]
@@ -83,6 +90,12 @@ struct Pieces<'a> {
     /// Reads end here, so that the walk finds damage that the batches alone do not show.
     intact_length: u64,
     file: Rc<SegmentFile>,
+    segment: Offset,
+    /// With `Always`, the pieces come from the batch cache or through the page cache, so that cleaning
+    /// does not read again what mapping has read. Only the disk can show damage.
+    caching: Caching,
+    /// An offset in the batch cache that is not after `position`.
+    hint: Offset,
     position: u64,
     length: u64,
     size: u64,
@@ -219,9 +232,19 @@ impl Pass<'_> {
         if !Rc::ptr_eq(&open.file, &file) {
             return Err(Stopped::Changed);
         }
+        allow_read_ahead(self.core, &open);
+        let is_damaged =
+            damage.is_some() || !health::damaged_positions(self.core, segment.base).is_empty();
         Ok(Pieces {
             open: Some(open),
             file,
+            segment: segment.base,
+            caching: if is_damaged {
+                Caching::Never
+            } else {
+                Caching::Always
+            },
+            hint: segment.base,
             intact_length: damage.unwrap_or(segment.length),
             position: 0,
             length: segment.length,
@@ -230,7 +253,7 @@ impl Pass<'_> {
     }
 
     /// Reads the next piece, or returns `None` at the end of the segment.
-    async fn read(&self, pieces: &Pieces<'_>) -> Result<Option<Bytes>, Stopped> {
+    async fn read(&self, pieces: &mut Pieces<'_>) -> Result<Option<Bytes>, Stopped> {
         self.check()?;
         let size = pieces.size.min(pieces.length - pieces.position);
         if size == 0 {
@@ -238,10 +261,16 @@ impl Pass<'_> {
         }
         let intact = pieces.intact_length.saturating_sub(pieces.position);
         let len = ByteCount(size.min(intact)).as_usize();
-        self.shared.admit_background(size).await;
-        let read = read_prefix(&pieces.file.file, pieces.position, len).await;
-        let mut piece = read.map_err(ReadError::Io)?.into_bytes();
-        if let Some(open) = &pieces.open {
+        let at = SegmentPosition::new(pieces.segment, pieces.position);
+        let cached = (pieces.caching == Caching::Always)
+            .then(|| self.core.cached.borrow().copy(at, len, &mut pieces.hint))
+            .flatten();
+        let is_cached = cached.is_some();
+        let mut piece = match cached {
+            Some(piece) => piece,
+            None => self.read_file(pieces, len).await.map_err(ReadError::Io)?,
+        };
+        if let Some(open) = pieces.open.as_ref().filter(|_| !is_cached) {
             // The walk finds damage where a piece ends early.
             let unrefuted = open.unrefuted_len(pieces.position, &piece).await;
             let is_deleted = open.index.segment < self.core.state.borrow().offsets.first_segment();
@@ -253,10 +282,23 @@ impl Pass<'_> {
         }
         self.shared
             .count(|counters| counters.compaction.read_bytes += size);
-        self.throttle.spend(size).await;
+        self.throttle.spend(size, self.shared.is_needed()).await;
         // A concurrent truncation must not be mistaken for damage.
         self.check()?;
         Ok(Some(piece))
+    }
+
+    async fn read_file(&self, pieces: &Pieces<'_>, len: usize) -> io::Result<Bytes> {
+        let (file, size) = (&pieces.file.file, ByteCount::from(len).0);
+        self.shared.admit_background(size).await;
+        if pieces.caching == Caching::Never {
+            return Ok(read_prefix(file, pieces.position, len).await?.into_bytes());
+        }
+        let read = read_to_send(file, pieces.position, len, Caching::Always).await?;
+        if let Some(open) = pieces.open.as_ref().filter(|_| !self.shared.is_needed()) {
+            read_ahead(open, pieces.position + size, READ_AHEAD_SIZE);
+        }
+        Ok(read.bytes)
     }
 
     /// Advances past the processed part of a piece. Returns whether the segment is damaged there.
@@ -269,6 +311,13 @@ impl Pass<'_> {
             }
             Step::Needs(size) if size > pieces.size => {
                 pieces.size = size;
+                false
+            }
+            Step::Needs(_) | Step::Damaged(_) if pieces.caching == Caching::Always => {
+                pieces.caching = Caching::Never;
+                if let Step::Damaged(at) = step {
+                    pieces.position += at;
+                }
                 false
             }
             Step::Needs(_) => self.report_damage(segment, pieces.position),
@@ -306,7 +355,7 @@ impl Pass<'_> {
         };
         let mut is_damaged = false;
         while !is_damaged && mapper.full_at.is_none() {
-            let Some(piece) = self.read(&pieces).await? else {
+            let Some(piece) = self.read(&mut pieces).await? else {
                 break;
             };
             let work = move || {
@@ -424,7 +473,7 @@ impl Pass<'_> {
             cleaner.walk = walk(segment);
             cleaner.rules.aborted = self.aborted_in(segment, cleaner.rules.start).await?;
             cleaner.is_last = number == group.len();
-            while let Some(piece) = self.read(&pieces).await? {
+            while let Some(piece) = self.read(&mut pieces).await? {
                 let unchanged = cleaner.length;
                 let work = move || {
                     cleaner.output.clear();
@@ -469,12 +518,15 @@ impl Pass<'_> {
         let mut prefix = Pieces {
             open: None,
             file: Rc::clone(&from.file),
+            segment: from.segment,
+            caching: from.caching,
+            hint: from.segment,
             position: 0,
             length: end,
             intact_length: end,
             size: PIECE_SIZE,
         };
-        while let Some(piece) = self.read(&prefix).await? {
+        while let Some(piece) = self.read(&mut prefix).await? {
             if piece.is_empty() {
                 // The block has become unreadable since it was cleaned.
                 self.report_damage(segment, prefix.position);
@@ -493,7 +545,7 @@ impl Pass<'_> {
         let size = ByteCount::of(bytes).0;
         self.shared
             .count(|counters| counters.compaction.written_bytes += size);
-        self.throttle.spend(size).await;
+        self.throttle.spend(size, self.shared.is_needed()).await;
         Ok(())
     }
 

@@ -1,13 +1,12 @@
-//! Throttles compaction, so that it leaves most of the time to other work and stays within its byte
-//! rate.
+//! Throttles compaction, so that it leaves most of the time to clients and stays within its byte rate.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use types::Monotonic;
 
-/// After each piece of work, a pass sleeps this many times as long, so that reads, syncs and other
-/// shards find the disk and the core idle.
+/// While clients need the shard or the disk, a pass sleeps this many times as long as each piece of work
+/// took, so that their reads and syncs find both idle.
 const REST_FACTOR: u32 = 4;
 
 /// The longest time that one piece of work is charged for. A longer piece has mostly waited for the
@@ -40,8 +39,15 @@ impl Throttle {
     }
 
     /// Sleeps after reading or writing `bytes` bytes.
-    pub(crate) async fn spend(&self, bytes: u64) {
-        runtime::sleep_until(self.charge(runtime::now(), bytes)).await;
+    pub(crate) async fn spend(&self, bytes: u64, gives_way: bool) {
+        let now = runtime::now();
+        if !gives_way {
+            self.rested_at.set(now);
+        }
+        let until = self.charge(now, bytes);
+        if until > now {
+            runtime::sleep_until(until).await;
+        }
         self.rested_at.set(runtime::now());
     }
 

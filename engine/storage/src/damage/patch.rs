@@ -19,7 +19,7 @@ use crate::disk::{fs, segment_name};
 use crate::error::ReadError;
 use crate::log::Log;
 use crate::segment::OpenSegment;
-use crate::shared::health;
+use crate::shared::{WHOLE_LOG, health};
 
 /// The largest spot that is patched, in bytes. Its replacement is held in memory.
 const PATCH_SIZE_MAX: u64 = 16 * 1024 * 1024;
@@ -182,6 +182,7 @@ impl Log {
     async fn forget_old_bytes(&self, base: Offset) {
         let _segments_lock = self.core.locks.replace_segments().await;
         self.core.state.borrow_mut().segments.invalidate_files();
+        self.shared.cache.forget(&self.core, WHOLE_LOG);
         self.shared
             .files
             .evict(self.core.id.incarnation, Some(base));

@@ -34,6 +34,8 @@ pub(crate) struct SegmentFile {
     pub(crate) file: File,
     /// The file's size in bytes, including preallocated space.
     pub(crate) allocated: Cell<u64>,
+    /// Held by the consumer that validates a range in the page cache.
+    pub(crate) checking: Semaphore,
     /// Released when the file is closed.
     permit: RefCell<FilePermit>,
 }
@@ -198,6 +200,7 @@ impl OpenFiles {
         Ok(Rc::new(SegmentFile {
             file,
             allocated,
+            checking: Semaphore::new(1),
             permit: RefCell::new(permit),
         }))
     }
@@ -268,6 +271,7 @@ impl OpenFiles {
                 let file = Rc::new(SegmentFile {
                     file,
                     allocated,
+                    checking: Semaphore::new(1),
                     permit: RefCell::new(permit),
                 });
                 self.insert(key, Rc::clone(&file));

@@ -358,6 +358,9 @@ impl Log {
             state.segments.delete_below(segment)
         };
         let (shared, core) = (&self.shared, &self.core);
+        if !mutants::is_on(Mutant::CacheKeepsDeleted) {
+            shared.cache.forget(core, Offset::ZERO..segment);
+        }
         let directory = shared.layout.log(&self.core.id);
         for &segment in gone.keys() {
             let aborted = has_transactions.then(|| aborted_name(segment));

@@ -15,6 +15,7 @@ use crate::config::{
 use crate::disk::{Priority, Uncovered, debt_max, debt_of};
 use crate::mutants::{self, Mutant};
 use crate::producers::ProducerBatch;
+use crate::shared::Shared;
 use crate::state::{Appends, LogState, Memory, TailBatch, copy_to_heap};
 use crate::transactions::Event;
 
@@ -51,7 +52,7 @@ impl Log {
             }
         }
         if has_direct {
-            state.direct.needs_memory = !self.shared.tails.has_direct_memory();
+            state.direct.needs_memory = !self.shared.has_direct_memory();
         }
         let tails = &self.shared.tails;
         let is_vital = priority == Priority::EndsTransaction || state.config.is_internal;
@@ -112,7 +113,8 @@ impl Log {
             let position = state.active.at.position;
             let last = state.tail.last().map(|last| &last.bytes[..]);
             let before = last.or(state.partial.as_deref()).unwrap_or_default();
-            if let Some(piece) = self.shared.tails.copy([head, body], position, before) {
+            let Shared { tails, cache, .. } = &*self.shared;
+            if let Some(piece) = tails.copy(cache, &[head, body], (position, before)) {
                 return piece;
             }
         }

@@ -173,7 +173,8 @@ impl Log {
 
     /// Records whether the replica may lack committed records, which is assumed until this call.
     pub fn set_catching_up(&self, is_catching_up: bool) {
-        self.core.state.borrow_mut().is_catching_up = is_catching_up;
+        let state = &mut *self.core.state.borrow_mut();
+        (state.is_catching_up, state.skips_cache) = (is_catching_up, is_catching_up);
     }
 
     /// See [`crate::LogEnd::was_unsynced`].
@@ -292,7 +293,7 @@ impl Log {
         }
         let can_append = self.shared.space.growing_since().is_none()
             && self.shared.tails.has_wanted_memory(state)
-            && (!state.direct.needs_memory || self.shared.tails.has_direct_memory())
+            && (!state.direct.needs_memory || self.shared.has_direct_memory())
             && state.appends == Appends::Open;
         if can_append {
             state.direct.needs_memory = false;

@@ -1,6 +1,6 @@
-//! Reads a log: the tail from memory, and the rest from the segments.
+//! Reads a log: the tail and the cache from memory, and the rest from the segments.
 
-use std::cell::Ref;
+use std::ops::Range;
 use std::time::Duration;
 
 use runtime::{Caching, Chunk};
@@ -8,9 +8,10 @@ use types::{ByteCount, Offset};
 
 use super::handle::Log;
 use crate::error::ReadError;
+use crate::metrics::CacheMetrics;
 use crate::segment::{FirstBatch, RangeLimits, RangeRead, read_range};
 use crate::shared::health;
-use crate::state::TailBatch;
+use crate::state::{Span, TailBatch};
 
 /// The longest that a read waits for the tail to reach its segment.
 const WRITE_OUT_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -58,6 +59,14 @@ pub struct ReadResult {
     pub needs_memory: ByteCount,
 }
 
+/// The bytes that one read has taken from the tail, from the cache, and from trusted ranges.
+#[derive(Default)]
+struct Paths {
+    tail: u64,
+    cache: u64,
+    page_cache: u64,
+}
+
 impl ReadResult {
     fn push(&mut self, chunk: Chunk, end: Offset, is_checked: bool) {
         if is_checked {
@@ -83,27 +92,56 @@ impl ReadResult {
             may_use_files: matches!(mode, ReadMode::Fetch | ReadMode::Repair),
             is_for_repair: matches!(mode, ReadMode::Repair | ReadMode::WholeBlocks),
             whole_blocks: mode == ReadMode::WholeBlocks,
-            // Only consumers read a range often enough for the page cache.
-            caching: memory_max.map_or(Caching::Never, |_| Caching::IfHot),
+            // Only consumers read a range that others will want too.
+            caching: memory_max.map_or(Caching::Never, |_| Caching::Always),
         }
     }
 
-    /// Adds in-memory batches up to the limits. Returns their end offset if all of them were added.
-    fn share<'a>(
-        &mut self,
-        batches: impl Iterator<Item = &'a TailBatch>,
-        limits: ReadLimits,
-    ) -> Option<Offset> {
+    /// Returns whether `size` more bytes are within the limits. `is_alone` says that they are one batch.
+    fn has_room(&self, size: u64, is_alone: bool, limits: ReadLimits) -> bool {
+        let is_first = is_alone && self.chunks.is_empty();
+        self.size.0 + size <= limits.size_max.0
+            || (is_first && limits.first_batch == FirstBatch::Whole)
+    }
+
+    /// Adds batches of the tail up to the limits.
+    fn share_tail<'a>(&mut self, batches: impl Iterator<Item = &'a TailBatch>, limits: ReadLimits) {
         for batch in batches {
-            let size = self.size.0 + batch.size();
-            let is_first = self.chunks.is_empty() && limits.first_batch == FirstBatch::Whole;
-            let fits = size <= limits.size_max.0 || is_first;
-            if batch.first >= limits.until || !fits {
-                return None;
+            if batch.first >= limits.until || !self.has_room(batch.size(), true, limits) {
+                return;
             }
             self.push(Chunk::Memory(batch.bytes.to_bytes()), batch.next, false);
         }
+    }
+
+    /// Adds cached batches up to the limits. Returns their end offset if all of them were added.
+    fn share_cached<'a>(
+        &mut self,
+        spans: impl Iterator<Item = &'a Span>,
+        from: Offset,
+        limits: ReadLimits,
+    ) -> Option<Offset> {
+        for span in spans {
+            let fits = |size, is_alone| self.has_room(size, is_alone, limits);
+            let (place, end) = span.select(from..limits.until, fits)?;
+            self.push(Chunk::Memory(span.bytes.slice(place)), end, false);
+            if end < span.offsets.end {
+                return None;
+            }
+        }
         self.end
+    }
+}
+
+impl Paths {
+    fn count(self, result: &ReadResult, metrics: &mut CacheMetrics) {
+        let is_miss = self.page_cache + result.checked.0 > 0;
+        metrics.hits += u64::from(self.cache > 0 && !is_miss);
+        metrics.misses += u64::from(is_miss);
+        metrics.from_tail += self.tail;
+        metrics.from_cache += self.cache;
+        metrics.from_page_cache += self.page_cache;
+        metrics.from_disk += result.checked.0;
     }
 }
 
@@ -111,10 +149,11 @@ impl Log {
     /// Returns whether a read at `from` starts in memory. This is also true if there is nothing to
     /// read.
     pub fn is_in_memory(&self, from: Offset) -> bool {
-        self.is_in_tail(from) || self.recent(from).is_some()
+        self.is_in_tail(from) || self.is_cached(from)
     }
 
-    fn is_in_tail(&self, from: Offset) -> bool {
+    /// Like [`Self::is_in_memory`], but without the cache.
+    pub fn is_in_tail(&self, from: Offset) -> bool {
         let state = self.core.state.borrow();
         let has_tail = state.tail.start().is_some_and(|start| start <= from);
         has_tail || from >= state.offsets.written()
@@ -123,7 +162,7 @@ impl Log {
     /// Reads whole batches, starting with the one that contains `from` or the next one after it.
     ///
     /// The last batch extends beyond `until` only if `until` is inside it. Data is not copied if it
-    /// is in the tail, and anything else is read from the disk and validated.
+    /// is in the tail or the cache, and anything else is read from the disk and validated.
     ///
     /// Fails with [`ReadError::OutOfRange`] if `from` is below the log start offset or above the
     /// log end offset, and with [`ReadError::Corrupt`] if the batch at `from` is damaged. A read
@@ -134,7 +173,8 @@ impl Log {
 
     /// Reads like [`Log::read`], for a replica that decides by the result which records to keep.
     ///
-    /// An empty result proves a gap, because a first batch that contains `until` is returned too.
+    /// It does not use the cache, which says nothing about the disk. An empty result proves a gap,
+    /// because a first batch that contains `until` is returned too.
     pub async fn read_for_repair(
         &self,
         from: Offset,
@@ -184,12 +224,30 @@ impl Log {
         memory_max: Option<u64>,
         mode: ReadMode,
     ) -> Result<ReadResult, ReadError> {
-        let mut result = ReadResult::default();
         // Check this first: an offline log may not know its end, so it must not report an offset as
         // out of range.
         self.core.check_online()?;
         self.check_range(from)?;
-        let may_use_recent = memory_max != Some(0) && mode != ReadMode::WholeBlocks;
+        let mut paths = Paths::default();
+        let result = (self.collect(from, limits, memory_max, mode, &mut paths)).await?;
+        if result.size > ByteCount::ZERO {
+            self.shared.read_at.set(Some(runtime::coarse_now()));
+            self.shared.count(|it| paths.count(&result, &mut it.cache));
+        }
+        Ok(result)
+    }
+
+    async fn collect(
+        &self,
+        from: Offset,
+        limits: ReadLimits,
+        memory_max: Option<u64>,
+        mode: ReadMode,
+        paths: &mut Paths,
+    ) -> Result<ReadResult, ReadError> {
+        let mut result = ReadResult::default();
+        let may_use_cache =
+            memory_max != Some(0) && matches!(mode, ReadMode::Fetch | ReadMode::InMemory);
         let (mut next, mut truncations) = (from, self.truncations());
         loop {
             self.core.check_online()?;
@@ -198,12 +256,16 @@ impl Log {
             if next >= limits.until || is_truncated {
                 return Ok(result);
             }
+            let before = result.size.0;
             if self.is_in_tail(next) {
-                result.share(self.core.state.borrow().tail.from(next), limits);
+                result.share_tail(self.core.state.borrow().tail.from(next), limits);
+                paths.tail = result.size.0 - before;
                 return Ok(result);
             }
-            if let Some(run) = self.recent(next).filter(|_| may_use_recent) {
-                let Some(end) = result.share(run.iter(), limits) else {
+            if may_use_cache && self.is_cached(next) {
+                let end = result.share_cached(self.core.cached.borrow().from(next), next, limits);
+                paths.cache += result.size.0 - before;
+                let Some(end) = end else {
                     return Ok(result);
                 };
                 next = end;
@@ -228,6 +290,7 @@ impl Log {
                 Ok(RangeRead::Batches(chunk, end) | RangeRead::Checked(chunk, end)) => {
                     assert!(end > next);
                     health::clear_read_fault(&self.core);
+                    paths.page_cache += u64::from(!is_checked) * chunk.size().0;
                     result.push(chunk, end, is_checked);
                     next = end;
                 }
@@ -267,10 +330,18 @@ impl Log {
         }
     }
 
-    /// Returns the cached run of directly written batches that starts at `from`.
-    fn recent(&self, from: Offset) -> Option<Ref<'_, [TailBatch]>> {
-        let content = self.core.state.borrow().content();
-        self.shared.tails.recent(content, from)
+    pub(super) fn is_cached(&self, from: Offset) -> bool {
+        self.core.cached.borrow().from(from).next().is_some()
+    }
+
+    /// Returns the offsets from the first cached batch to the last. Some between them may be missing.
+    pub fn cached_offsets(&self) -> Option<Range<Offset>> {
+        self.core.cached.borrow().offsets()
+    }
+
+    /// See [`crate::Sizes`].
+    pub fn size_in_memory(&self, offsets: Range<Offset>) -> Option<u64> {
+        self.core.size_of(offsets)
     }
 
     fn truncations(&self) -> u32 {

@@ -18,7 +18,7 @@ use crate::format::{Entry, Inherited, LogEnd};
 use crate::mutants::{self, Mutant};
 use crate::producers::Producers;
 use crate::segment::remove_segments;
-use crate::shared::health;
+use crate::shared::{WHOLE_LOG, health};
 use crate::state::{Appends, LoadState, LogState, Offsets, Snapshot};
 
 impl Log {
@@ -157,6 +157,9 @@ impl Log {
             }
             released
         };
+        if !mutants::is_on(Mutant::CacheKeepsReset) {
+            shared.cache.forget(core, WHOLE_LOG);
+        }
         shared.release_tail(released);
         shared.logs.recount_producers(core);
         // Wait for any write of an old index to finish. No new one can start.
@@ -192,6 +195,7 @@ fn reset_state(state: &mut LogState) {
         queued: state.queued,
         spooled: std::mem::take(&mut state.spooled),
         is_catching_up: state.is_catching_up,
+        skips_cache: state.skips_cache,
         offsets: Offsets::new(&LogEnd {
             replicated_watermark: state.offsets.replicated_watermark().map(|_| end.next),
             ..end

@@ -17,10 +17,13 @@ use crate::error::ReadError;
 use crate::segment::{
     FirstBatch, OpenSegment, WALK_PIECE_SIZE, index_at, is_on_disk, length_at, open_at, version,
 };
-use crate::state::TailBatch;
+use crate::state::end_offset;
 
 /// The size of each read in a scan for the largest timestamp.
 const SCAN_SIZE: ByteCount = ByteCount::mib(1);
+
+/// The number of cached spans that a lookup looks at before it asks the index.
+const SCANNED_SPANS_MAX: usize = 1024;
 
 const UNBOUNDED: Offset = Offset::new(i64::MAX).expect("it is not negative");
 
@@ -49,6 +52,13 @@ struct Query {
     /// Ascending, and never empty.
     offsets: Vec<Offset>,
     timestamp: TimestampMs,
+}
+
+/// A batch in memory that may have a match.
+struct Candidate {
+    bytes: Bytes,
+    epoch: LeaderEpoch,
+    next: Offset,
 }
 
 impl Log {
@@ -213,7 +223,12 @@ impl Log {
                 let position = 0;
                 return Err(ReadError::Corrupt { segment, position });
             }
-            if is_on_disk(&self.core.state.borrow(), from) {
+            let before = from;
+            let cached = self.next_in_cache(&mut from, query.timestamp);
+            if cached.is_none() && from > before && !self.is_cached(from) {
+                continue;
+            }
+            if cached.is_none() && is_on_disk(&self.core.state.borrow(), from) {
                 let before = version(&self.core);
                 let searched = Box::pin(self.find_on_disk(from, query)).await;
                 let first_segment = self.core.state.borrow().offsets.first_segment();
@@ -224,12 +239,12 @@ impl Log {
                     Err(_) if version(&self.core) != before => {}
                     Err(error) => return Err(error),
                 }
-            } else if let Some(batch) = self.next_in_tail(from, query.timestamp) {
+            } else if let Some(batch) = cached.or_else(|| self.next_in_tail(from, query.timestamp))
+            {
                 from = batch.next;
                 let searched = match query.search_inline(&batch.bytes, batch.epoch) {
                     Err(SearchError::TooLarge) => {
-                        self.search_offloaded(batch.bytes.to_bytes(), batch.epoch, query)
-                            .await
+                        self.search_offloaded(batch.bytes, batch.epoch, query).await
                     }
                     searched => searched,
                 };
@@ -237,6 +252,7 @@ impl Log {
             } else {
                 break;
             }
+            runtime::yield_if_due().await;
         }
         found.retain(|found| found.offset < until);
         Ok(found)
@@ -262,6 +278,10 @@ impl Log {
         {
             return Ok((Vec::new(), index.end.offset));
         }
+        let near = index.floor_by_time(query.timestamp).await?.offset.max(from);
+        if self.is_cached(near) {
+            return Ok((Vec::new(), near));
+        }
         let open = open_at(&self.shared, &self.core, from).await?;
         let found = self.find_in_segment(&open, from, query).await?;
         Ok((found, open.index.end.offset))
@@ -269,12 +289,33 @@ impl Log {
 
     /// Returns the first batch in the tail at or after `from` that has a record no older than
     /// `timestamp`.
-    fn next_in_tail(&self, from: Offset, timestamp: TimestampMs) -> Option<TailBatch> {
+    fn next_in_tail(&self, from: Offset, timestamp: TimestampMs) -> Option<Candidate> {
         let state = self.core.state.borrow();
-        let mut batches = state.tail.from(from);
-        batches
-            .find(|batch| batch.max_timestamp >= timestamp)
-            .cloned()
+        let batch = (state.tail.from(from)).find(|batch| batch.max_timestamp >= timestamp)?;
+        Some(Candidate {
+            bytes: batch.bytes.to_bytes(),
+            epoch: batch.epoch,
+            next: batch.next,
+        })
+    }
+
+    /// Like [`Self::next_in_tail`], for a limited part of the cache. Advances `from` past the batches
+    /// that are too old.
+    fn next_in_cache(&self, from: &mut Offset, timestamp: TimestampMs) -> Option<Candidate> {
+        let cached = self.core.cached.borrow();
+        for span in cached.from(*from).take(SCANNED_SPANS_MAX) {
+            let batches = (span.max_timestamp >= timestamp).then(|| span.batches(*from));
+            let found = batches.and_then(|mut it| it.find(|it| it.1.max_timestamp() >= timestamp));
+            if let Some((place, header)) = found {
+                return Some(Candidate {
+                    bytes: span.bytes.slice(place),
+                    epoch: header.leader_epoch().unwrap_or(LeaderEpoch::ZERO),
+                    next: end_offset(header),
+                });
+            }
+            *from = span.offsets.end;
+        }
+        None
     }
 
     /// Searches a batch on a helper thread.

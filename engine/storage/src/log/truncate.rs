@@ -18,9 +18,10 @@ use crate::disk::{aborted_name, any_segment_of, fs, index_name, segment_name};
 use crate::error::{Error, Offline, ReadError};
 use crate::format::Entry;
 use crate::index::{Boundary, IndexTail};
+use crate::mutants::{self, Mutant};
 use crate::producers::ProducerState;
 use crate::segment::{self, Haste, ScanError, open_at, truncation_point};
-use crate::shared::health;
+use crate::shared::{WHOLE_LOG, health};
 use crate::state::{Epochs, LogState, SegmentPosition, TailBatch, TailSize};
 use crate::transactions::Transactions;
 
@@ -223,6 +224,9 @@ impl Log {
             truncate_state(state, truncation);
             released
         };
+        if !mutants::is_on(Mutant::CacheKeepsTruncated) {
+            self.shared.cache.forget(&self.core, end..WHOLE_LOG.end);
+        }
         self.shared.release_tail(released);
         self.shared.logs.recount_producers(&self.core);
         health::clear_rewritten(&self.shared, &self.core, segment..);

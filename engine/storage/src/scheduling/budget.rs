@@ -48,6 +48,7 @@ pub(crate) struct DiskBudget {
     /// The latest start that other work has been given, and the start of the last round.
     work_at: Monotonic,
     round_at: Monotonic,
+    used_at: Option<Monotonic>,
 }
 
 impl DiskBudget {
@@ -76,6 +77,7 @@ impl DiskBudget {
     pub(crate) fn begin_round(&mut self, now: Monotonic, size: u64) -> InFlight {
         self.add_journal_cost(now, operations_for(size), size);
         self.estimator.add_use(Resource::Syncs, 1);
+        self.used_at = Some(now);
         self.lazy.add_journal_write(now, size);
         self.pacer.begin(now, size, self.sync_interval());
         InFlight {
@@ -124,7 +126,15 @@ impl DiskBudget {
             }
         }
         self.work_at = self.work_at.max(start);
+        if class != Class::Background {
+            self.used_at = Some(start);
+        }
         start
+    }
+
+    /// Returns the start of the last operation that was not background work.
+    pub(crate) fn used_at(&self) -> Option<Monotonic> {
+        self.used_at
     }
 
     /// Returns the time at which a piece for which nobody waits may ask for [`Self::admit`], or else the

@@ -10,22 +10,21 @@
 //! Until that frame is synced, a crash may leave any part of the run after the log's end, where it
 //! is never read. Other logs and their rounds proceed meanwhile.
 
-use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use runtime::{Either, Piece, Queue, Semaphore, TaskGroup};
+use runtime::{Either, Queue, Semaphore, TaskGroup};
 use types::size::block_floor;
 use types::{ByteCount, Offset};
 
 use super::write::{
-    Haste, Stop, close_written, piece_size, prepare, while_full, write_blocks, write_out,
+    Haste, Stop, close_written, pack, piece_size, prepare, while_full, write_blocks, write_out,
 };
 use crate::config::{direct_sizes, journalled_size_max};
 use crate::format::Entry;
 use crate::mutants::{self, Mutant};
 use crate::scheduling::{Forecast, Pass};
-use crate::shared::{Shared, WorkQueue};
+use crate::shared::{Packed, Shared, WorkQueue};
 use crate::state::{DirectRun, LogCore, TailBatch, take_front};
 
 /// The number of logs that are written to concurrently.
@@ -191,7 +190,7 @@ fn next_run(shared: &Shared, core: &LogCore) -> Vec<TailBatch> {
     state.unstaged_run().take_while(fits).cloned().collect()
 }
 
-/// Writes a run in pieces, so that at most one piece is copied at a time.
+/// Writes a run in pieces, so that a batch too large for the pool is copied one piece at a time.
 async fn write_run(
     shared: &Rc<Shared>,
     core: &Rc<LogCore>,
@@ -204,18 +203,16 @@ async fn write_run(
     // Until the run is journaled, the log's last block is still the old one.
     core.state.borrow_mut().partial = Some(before.clone());
     let bodies = || batches.iter().map(|batch| &batch.bytes[..]);
-    let shared_bodies = batches.iter().map(|batch| batch.bytes.clone());
-    let mut rest: VecDeque<Piece> = std::iter::once(Bytes::from(before).into())
-        .chain(shared_bodies)
-        .collect();
+    let Packed { mut pieces, spans } = pack(shared, core, &batches, &before);
+    pieces.push_front(Bytes::from(before).into());
     let (mut position, end) = (block_floor(at.position), at.position + size);
     let mut partial = Vec::new();
     let write = shared.layout.budget().begin_write(runtime::now());
     while position < end {
         core.check_online()?;
         let size = piece_size(shared).min(end - position);
-        let pieces = take_front(&mut rest, ByteCount(size).as_usize());
-        partial = write_blocks(shared, core, &file, &pieces, position).await?;
+        let piece = take_front(&mut pieces, ByteCount(size).as_usize());
+        partial = write_blocks(shared, core, &file, &piece, position).await?;
         shared.writes.record_direct_progress();
         position += size;
     }
@@ -230,5 +227,6 @@ async fn write_run(
         crc: bodies().fold(0, record::crc_append_batch),
         partial,
         batches,
+        spans,
     })
 }

@@ -13,6 +13,7 @@ use runtime::{File, OpenMode};
 use types::size::block_floor;
 use types::{ByteCount, Monotonic, Offset};
 
+use super::open::version;
 use crate::disk::{
     CUT_SNAPSHOT_PREFIX, aborted_name, cut_snapshot_name, fs, index_name, read_block, snapshot_name,
 };
@@ -288,7 +289,7 @@ pub(crate) async fn flush_summaries(shared: &Shared, core: &LogCore) -> Result<(
             let Some(summary) = ready.cloned() else {
                 return Ok(());
             };
-            (summary, state.has_doubts(), state.content())
+            (summary, state.has_doubts(), version(core))
         };
         if !has_doubts && summary.doubts.is_empty() {
             let name = aborted_name(summary.segment);
@@ -300,7 +301,7 @@ pub(crate) async fn flush_summaries(shared: &Shared, core: &LogCore) -> Result<(
             }
         }
         let state = &mut *core.state.borrow_mut();
-        if state.content() != content {
+        if (state.segments.revision(), state.truncations) != content {
             // The truncation or compaction is waiting for the permit, to remove stale files.
             return Ok(());
         }

@@ -18,7 +18,7 @@ use super::placeholder::Marker;
 use crate::disk::{SegmentFile, fs, index_name, segment_name};
 use crate::error::ReadError;
 use crate::index::IndexTail;
-use crate::shared::{Shared, health};
+use crate::shared::{Shared, WHOLE_LOG, health};
 use crate::state::{LogCore, LogState, SegmentPosition};
 
 /// Opens a segment. Returns `None` if its file is missing or shorter than `length`.
@@ -228,5 +228,6 @@ pub(crate) async fn put_placeholder(
 fn invalidate(shared: &Shared, core: &LogCore, segment: Offset) {
     let state = &mut *core.state.borrow_mut();
     state.segments.invalidate_files();
+    shared.cache.forget(core, WHOLE_LOG);
     shared.evict_segment(core, segment);
 }

@@ -44,11 +44,11 @@ pub(crate) use open::{
 pub(crate) use placeholder::Marker;
 pub use read::FirstBatch;
 pub(crate) use read::{
-    RangeLimits, RangeRead, WALK_PIECE_SIZE, first_timestamp, load_roll_base, read_range,
-    truncation_point,
+    RangeLimits, RangeRead, WALK_PIECE_SIZE, allow_read_ahead, first_timestamp, load_roll_base,
+    read_ahead, read_range, truncation_point,
 };
 pub(crate) use replace::{remove_segments, swap_in};
-pub(crate) use scan::{Found, ScanError, Scanner};
+pub(crate) use scan::{Found, ScanError, Scanner, read_to_send};
 pub use verify::{BatchSummary, VerifiedPiece};
 pub(crate) use verify::{PIECE_BATCHES_MAX, verify_piece};
 pub(crate) use write::{Haste, complete_direct_write, sync, write_out};

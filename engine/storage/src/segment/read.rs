@@ -1,9 +1,8 @@
 //! Reads ranges of batches from a log's segments, using the index to find them.
 //!
-//! Whatever comes from the disk is validated batch by batch, and returned from memory. It is read
-//! with direct I/O, so a cold reader does not evict other data from the page cache. A range that
-//! consumers read often is validated in the page cache instead, and returned as a file range for as
-//! long as it stays there. See docs/decisions/0052-checked-reads.md.
+//! Whatever comes from the disk is validated batch by batch. The broker's own reads use direct I/O,
+//! and are returned from memory. A consumer's range is validated in the page cache, and returned as a
+//! file range for as long as it stays there. See docs/decisions/0052-checked-reads.md.
 //!
 //! A batch that is too large to hold in memory, or that exceeds the reader's memory limit, is
 //! validated and then returned as a file range.
@@ -30,6 +29,12 @@ const CHECKED_READ_SIZE_MAX: u64 = 1024 * 1024;
 /// The broker's own reads return a batch of up to this size in memory. A file range is read again
 /// when it is sent, and an error then closes the connection that a follower's partitions share.
 const OWN_BATCH_SIZE_MAX: u64 = 16 * 1024 * 1024;
+
+/// A smaller range that has just been validated is sent from memory, which saves system calls.
+const FILE_RANGE_SIZE_MIN: u64 = 64 * 1024;
+
+/// The most that is read ahead of a consumer.
+const READ_AHEAD_MAX: u64 = 8 * 1024 * 1024;
 
 /// The read size for short scans.
 pub(crate) const WALK_PIECE_SIZE: u64 = 16 * 1024;
@@ -133,7 +138,7 @@ pub(crate) async fn read_range(
             None => {}
         }
         let read = read_segment(shared, core, from, limits).await;
-        if limits.caching == Caching::IfHot && matches!(read, Err(ReadError::Corrupt { .. })) {
+        if limits.caching == Caching::Always && matches!(read, Err(ReadError::Corrupt { .. })) {
             // Only the disk can show that the segment is damaged.
             limits.caching = Caching::Never;
             continue;
@@ -162,7 +167,8 @@ async fn read_segment(
 ) -> Result<RangeRead, ReadError> {
     let open = open_at(shared, core, from).await?;
     let (segment, file_end) = (open.index.segment, open.index.end);
-    let start = match cursor(core, &open, from) {
+    let cursor = cursor(core, &open, from);
+    let start = match cursor {
         Some(position) => Boundary::new(from, position),
         None => find(&open, from).await?.valid(segment)?,
     };
@@ -182,7 +188,7 @@ async fn read_segment(
     }
     let is_damaged = core.damage.borrow().iter().any(|it| it.segment == segment);
     let limits = RangeLimits {
-        // Retries would make the damage hot.
+        // Only the disk can show where the damage is.
         caching: if is_damaged {
             Caching::Never
         } else {
@@ -194,7 +200,10 @@ async fn read_segment(
     shared.files.expire_trust();
     let read = match read_cached(&open, start, stop, limits).await? {
         Some(read) => read,
-        None => Box::pin(read_uncached(shared, core, &open, start, stop, limits)).await?,
+        None => {
+            let range = (start, stop);
+            Box::pin(read_untrusted(core, &open, range, limits, cursor.is_some())).await?
+        }
     };
     if let RangeRead::Batches(chunk, end) | RangeRead::Checked(chunk, end) = &read {
         if *end <= from {
@@ -227,15 +236,14 @@ async fn read_cached(
     if trusted == start.position || !limits.may_use_files || limits.caching == Caching::Never {
         return Ok(None);
     }
-    if trusted
-        < stop
-            .position
-            .min(start.position.saturating_add(limits.size_max))
-    {
-        limits = limits.for_check(true);
+    let is_partial = trusted < (stop.position).min(start.position.saturating_add(limits.size_max));
+    if is_partial {
+        limits.size_max = trusted - start.position;
+        // A batch that is trusted only in part is not worth a scan.
+        limits.first_batch = None;
     }
     let Some((end, _)) = choose_end(open, start, stop, limits).await? else {
-        return Ok(Some(RangeRead::Nothing));
+        return Ok((!is_partial).then_some(RangeRead::Nothing));
     };
     let reader = file.cached_reader(start.position, end.position - start.position);
     Ok(
@@ -244,16 +252,50 @@ async fn read_cached(
     )
 }
 
+/// Reads batches that were not trusted when the read began, and starts to read those that come next.
+async fn read_untrusted(
+    core: &LogCore,
+    open: &OpenSegment<'_>,
+    (start, stop): (Boundary, Boundary),
+    limits: RangeLimits,
+    is_sequential: bool,
+) -> Result<RangeRead, ReadError> {
+    if limits.caching == Caching::Never {
+        return read_uncached(core, open, start, stop, limits).await;
+    }
+    // Consumers that replay together would otherwise all validate the same range, and be charged for it.
+    let _turn = open.file.checking.acquire(1).await;
+    if let Some(read) = read_cached(open, start, stop, limits).await? {
+        return Ok(read);
+    }
+    allow_read_ahead(core, open);
+    let read = read_uncached(core, open, start, stop, limits).await?;
+    if let RangeRead::Checked(chunk, _) = &read {
+        let (size, asked) = (chunk.size().0, limits.size_max);
+        let next_fetch = u64::from(is_sequential) * asked.max(CHECKED_READ_SIZE_MAX);
+        let ahead = asked.saturating_sub(size).saturating_add(next_fetch);
+        read_ahead(open, start.position + size, ahead);
+    }
+    Ok(read)
+}
+
+/// Starts to read up to `size` bytes into the page cache. Under a limit, the disk's latency is not what
+/// slows a reader down, and every read must wait for its turn.
+pub(crate) fn read_ahead(open: &OpenSegment<'_>, position: u64, size: u64) {
+    if size > 0 && !open.index.shared.layout.budget().limits_work() {
+        (open.file.file).read_ahead(position..position + size.min(READ_AHEAD_MAX));
+    }
+}
+
 /// Reads and validates batches.
 async fn read_uncached(
-    shared: &Shared,
     core: &LogCore,
     open: &OpenSegment<'_>,
     start: Boundary,
     stop: Boundary,
     limits: RangeLimits,
 ) -> Result<RangeRead, ReadError> {
-    allow_read_ahead(core, open);
+    let shared = open.index.shared;
     let bounded = limits.for_check(limits.may_use_files);
     let Some((end, digests)) = choose_end(open, start, stop, bounded).await? else {
         return Ok(RangeRead::Nothing);
@@ -293,7 +335,9 @@ async fn read_uncached(
     if read.is_cached() || !fits {
         let digests = [read.digest(crc32c::crc32c)];
         let reader = shared.files.trust(&open.file, &digests);
-        if !fits {
+        let size = end.position - start.position;
+        let is_trusted = open.file.file.trusted_end(start.position) >= end.position;
+        if !fits || (is_trusted && limits.may_use_files && size >= FILE_RANGE_SIZE_MIN) {
             return Ok(RangeRead::Checked(
                 file_chunk(reader, start.position, end),
                 end.offset,
@@ -324,15 +368,21 @@ fn skips_check(core: &LogCore, from: Offset) -> bool {
         || (mutants::is_on(Mutant::WrittenDataTrusted) && from >= core.state.borrow().opened.next)
 }
 
-fn allow_read_ahead(core: &LogCore, open: &OpenSegment<'_>) {
-    let reader = open.file.file.reader();
+pub(crate) fn allow_read_ahead(core: &LogCore, open: &OpenSegment<'_>) {
     // Only a truncation lets whole blocks be written again, and it sets the file's length first.
-    let state = core.state.borrow();
-    if state.segments.is_closed(open.index.segment) {
-        reader.allow_read_ahead(u64::MAX);
-    } else if state.written_at.segment == open.index.segment {
-        reader.allow_read_ahead(block_floor(state.written_at.position));
+    if !open.index.is_current() || core.state.borrow().has_unapplied_change {
+        return;
     }
+    let end = open.index.end.position;
+    let is_whole = core
+        .state
+        .borrow()
+        .segments
+        .closed()
+        .get(&open.index.segment)
+        == Some(&end);
+    let reader = open.file.file.reader();
+    reader.allow_read_ahead(if is_whole { end } else { block_floor(end) });
 }
 
 fn file_chunk(reader: FileReader, position: u64, end: Boundary) -> Chunk {

@@ -127,7 +127,7 @@ pub(super) async fn is_epoch_refuted(
 }
 
 /// Reads bytes that will be checked and then sent. They end before the first unreadable block.
-pub(super) async fn read_to_send(
+pub(crate) async fn read_to_send(
     file: &File,
     position: u64,
     len: usize,

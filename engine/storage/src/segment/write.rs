@@ -18,7 +18,7 @@ use crate::error::{Offline, ReadError};
 use crate::index::{Boundary, remove_undone_end};
 use crate::mutants::{self, Mutant};
 use crate::scheduling::Pass;
-use crate::shared::{Shared, health};
+use crate::shared::{Packed, Shared, health};
 use crate::state::{LogCore, SegmentPosition, TailBatch};
 
 /// The maximum size of one write, in bytes.
@@ -35,7 +35,7 @@ const REOPENINGS_MAX: usize = 8;
 /// Consecutive batches in one segment.
 struct Run {
     at: SegmentPosition,
-    batches: VecDeque<Piece>,
+    batches: Vec<TailBatch>,
     size: u64,
     next: Offset,
 }
@@ -197,7 +197,7 @@ fn take_run(core: &LogCore, until: Offset, size_max: u64) -> Option<Run> {
     let first = batches.next().filter(|batch| batch.next <= until)?;
     let mut run = Run {
         at: first.at(),
-        batches: VecDeque::from([first.bytes.clone()]),
+        batches: vec![first.clone()],
         size: first.size(),
         next: first.next,
     };
@@ -207,7 +207,7 @@ fn take_run(core: &LogCore, until: Offset, size_max: u64) -> Option<Run> {
         if !continues || batch.next > until || size > size_max {
             break;
         }
-        run.batches.push_back(batch.bytes.clone());
+        run.batches.push(batch.clone());
         run.size = size;
         run.next = batch.next;
     }
@@ -273,7 +273,8 @@ async fn write_run(shared: &Rc<Shared>, core: &Rc<LogCore>, run: Run) -> Result<
     let SegmentPosition { segment, position } = run.at;
     let (file, partial) = prepare(shared, core, run.at, run.size).await?;
     let end = position + run.size;
-    let mut pieces = run.batches;
+    let Packed { mut pieces, spans } = pack(shared, core, &run.batches, &partial);
+    drop(run.batches);
     pieces.push_front(Bytes::from(partial).into());
     let write = shared.layout.budget().begin_write(runtime::now());
     let rest = write_blocks(shared, core, &file, &pieces, block_floor(position)).await?;
@@ -287,10 +288,26 @@ async fn write_run(shared: &Rc<Shared>, core: &Rc<LogCore>, run: Run) -> Result<
         state.written_at.position = end;
         state.partial = Some(rest);
         state.segments.mark_written(segment);
+        shared.cache.add(core, state.offsets.written(), spans);
         state.release_written(run.next)
     };
     shared.release_tail(released);
     Ok(())
+}
+
+/// Prepares batches for their write and for the cache, and counts what that copies.
+pub(super) fn pack(
+    shared: &Shared,
+    core: &LogCore,
+    batches: &[TailBatch],
+    before: &[u8],
+) -> Packed {
+    let packed = shared.cache.pack(core, batches, before);
+    let pooled_size = |it: &Piece| u64::from(it.is_pooled()) * ByteCount::of(it).0;
+    let before: u64 = batches.iter().map(|it| pooled_size(&it.bytes)).sum();
+    let after: u64 = packed.pieces.iter().map(pooled_size).sum();
+    shared.count(|counters| counters.copied_bytes += after - before);
+    packed
 }
 
 /// Writes `pieces` at the start of a block, and waits while the disk is full. Returns the bytes in
@@ -415,7 +432,7 @@ async fn allocate(shared: &Shared, core: &LogCore, file: &SegmentFile, end: u64)
 /// Advances `written` past directly written batches once their frame is durable.
 ///
 /// The caller must hold the log's `io` permit.
-pub(crate) fn complete_direct_write(shared: &Shared, core: &LogCore) {
+pub(crate) fn complete_direct_write(shared: &Shared, core: &Rc<LogCore>) {
     let released = {
         let state = &mut *core.state.borrow_mut();
         let durable = state.offsets.durable();
@@ -433,7 +450,9 @@ pub(crate) fn complete_direct_write(shared: &Shared, core: &LogCore) {
         assert_eq!(at, batch.at());
         state.written_at.position += size;
         state.partial = Some(direct.partial);
-        shared.tails.keep_recent(state.content(), direct.batches);
+        shared
+            .cache
+            .add(core, state.offsets.written(), direct.spans);
         state.release_written(next)
     };
     shared.release_tail(released);

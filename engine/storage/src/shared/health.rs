@@ -154,6 +154,7 @@ pub(crate) fn record_missing(shared: &Shared, core: &LogCore, segment: Offset, n
             .mark_missing(segment, Missing { next, report });
         state.active.is_damaged |= state.active.at.segment == segment;
     }
+    shared.cache.forget(core, segment..next);
     clear_read_fault(core);
     shared.notify_fault();
 }

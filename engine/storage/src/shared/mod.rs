@@ -2,6 +2,7 @@
 
 mod aborted;
 mod backlog;
+mod cache;
 pub(crate) mod health;
 mod holding;
 mod log_counts;
@@ -12,6 +13,7 @@ mod spool;
 mod tails;
 mod writes;
 
+pub(crate) use cache::{Packed, WHOLE_LOG};
 pub(crate) use parts::Shared;
 pub(crate) use queues::WorkQueue;
 pub(crate) use spool::Taken;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use runtime::{BlockingWork, Watch};
 use types::{Monotonic, Offset, ShardId};
 
+use super::cache::BatchCache;
 use super::logs::Logs;
 use super::queues::Queues;
 use super::tails::Tails;
@@ -29,6 +30,9 @@ const QUEUE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A read starts after this time even if that exceeds a limit, because its fetch would soon fail.
 const READ_WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// The shard and the disk count as needed for this long after a client has used them.
+const NEEDED_FOR: Duration = Duration::from_millis(200);
+
 /// The state of a shard's store, except for its tasks and its journal.
 pub(crate) struct Shared {
     pub(crate) layout: Layout,
@@ -42,6 +46,9 @@ pub(crate) struct Shared {
     pub(crate) space: Space,
     pub(crate) logs: Logs,
     pub(crate) tails: Tails,
+    pub(crate) cache: BatchCache,
+    /// The time of the last read that has returned batches.
+    pub(crate) read_at: Cell<Option<Monotonic>>,
     pub(crate) queues: Queues,
     pub(crate) writes: Writes,
     status: Status,
@@ -107,6 +114,8 @@ impl Shared {
             reads: ReadBuffers::new(options.read_buffers_max),
             logs: Logs::new(&options),
             tails: Tails::new(&options),
+            cache: BatchCache::new(&options),
+            read_at: Cell::new(None),
             queues: Queues::new(&options),
             writes: Writes::new(layout.clone()),
             status: Status {
@@ -329,6 +338,17 @@ impl Shared {
         self.is_closing() && self.queues.pending.is_empty() && !self.writes.has_direct()
     }
 
+    /// Returns whether the tails have memory for another batch that is too large for the journal.
+    pub(crate) fn has_direct_memory(&self) -> bool {
+        self.tails.has_direct_memory(&self.cache)
+    }
+
+    /// Returns whether clients have lately read from this store, or used its disk from any shard.
+    pub(crate) fn is_needed(&self) -> bool {
+        let last = self.read_at.get().max(self.layout.budget().used_at());
+        last.is_some_and(|at| runtime::now().since(at) < NEEDED_FOR)
+    }
+
     /// Accounts for batches removed from a log's tail.
     pub(crate) fn release_tail(&self, size: TailSize) {
         self.tails.release(size);
@@ -338,7 +358,10 @@ impl Shared {
 
     /// Returns the time since which appends or their acknowledgements have been waiting for the disk.
     pub(crate) fn waiting_since(&self) -> Option<Monotonic> {
-        let since = self.writes.waiting_since(&self.tails).into_iter();
+        let since = self
+            .writes
+            .waiting_since(&self.tails, &self.cache)
+            .into_iter();
         since.chain(self.space.growing_since()).min()
     }
 

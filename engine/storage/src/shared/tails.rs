@@ -1,24 +1,17 @@
 //! The memory that the tails of a store's logs share.
 
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
-use std::time::Duration;
 
-use runtime::{PagePool, Piece, Semaphore, Watch};
-use types::{ByteCount, Offset};
+use runtime::{Piece, Semaphore};
 
+use super::cache::BatchCache;
 use super::queues::Queues;
 use crate::config::StoreOptions;
 use crate::scheduling::Patience;
 use crate::sizing::tails_size;
-use crate::state::{Content, LogCore, LogState, Memory, Recent, TailBatch, TailSize};
-
-/// The largest pool, which bounds the search for free blocks.
-const POOL_SIZE_MAX: u64 = 128 * 1024 * 1024;
-
-/// An empty huge page goes back to the kernel once it was not used for one whole interval.
-const TRIM_INTERVAL: Duration = Duration::from_secs(5);
+use crate::state::{LogCore, LogState, Memory, TailSize};
 
 /// One part in this many of the memory is a reserve that large batches cannot take.
 const RESERVE_PARTS: u64 = 16;
@@ -31,9 +24,9 @@ const TINY_SIZE_MAX: u64 = 2 * 1024;
 
 /// The accounting of all tails. Appends charge it, and write-outs release it.
 ///
-/// The pool's pages count as a whole against the memory of batches that are too large for the
-/// journal, of which they may take three quarters. Pages that idle logs or slow consumers keep
-/// nearly empty therefore stay within the budget.
+/// The pages that the pool has beyond the cache's limit count as a whole against the memory of batches
+/// that are too large for the journal, of which they may take three quarters. Pages that idle logs or
+/// slow consumers keep nearly empty therefore stay within the budget.
 pub(crate) struct Tails {
     size_max: u64,
     size_extra: u64,
@@ -42,9 +35,6 @@ pub(crate) struct Tails {
     size: Cell<TailSize>,
     /// Logs with a non-empty tail, ordered by the age of its first batch.
     oldest: RefCell<VecDeque<Rc<LogCore>>>,
-    recent: RefCell<Recent>,
-    pool: PagePool,
-    has_pages: Watch<bool>,
     /// Large appends that lack memory get it in order. This counts them, and the first holds the permit.
     waiting: Cell<usize>,
     first_waiter: Semaphore,
@@ -59,32 +49,23 @@ impl Tails {
             active_logs: Cell::new(0),
             size: Cell::default(),
             oldest: RefCell::default(),
-            recent: RefCell::default(),
-            pool: PagePool::new(ByteCount(POOL_SIZE_MAX.min(size_max / 4 * 3))),
-            has_pages: Watch::new(false),
             waiting: Cell::new(0),
             first_waiter: Semaphore::new(1),
         }
     }
 
-    /// Copies a batch into the pool, like [`PagePool::copy`].
-    pub(crate) fn copy(&self, parts: [&[u8]; 2], position: u64, before: &[u8]) -> Option<Piece> {
-        let resident_max = ByteCount(self.size_max.saturating_sub(self.size.get().direct));
-        let copied = self.pool.copy(parts, position, before, resident_max);
-        if !self.has_pages.get() && self.pool.resident() > ByteCount::ZERO {
-            self.has_pages.set(true);
-        }
-        copied
-    }
-
-    /// Keeps returning unused pages to the kernel.
-    pub(crate) async fn trim_pool(&self) {
-        loop {
-            self.has_pages.wait_until(|has_pages| *has_pages).await;
-            runtime::sleep(TRIM_INTERVAL).await;
-            self.pool.trim();
-            self.has_pages.set(self.pool.resident() > ByteCount::ZERO);
-        }
+    /// Copies a batch into the pool, like [`BatchCache::copy_for_tail`].
+    pub(crate) fn copy(
+        &self,
+        cache: &BatchCache,
+        parts: &[&[u8]],
+        at: (u64, &[u8]),
+    ) -> Option<Piece> {
+        cache.copy_for_tail(
+            parts,
+            at,
+            self.size_max.saturating_sub(self.size.get().direct),
+        )
     }
 
     /// Accounts for a batch added to a log's tail.
@@ -107,11 +88,6 @@ impl Tails {
         let left = self.size.get().minus(size);
         self.size
             .set(left.expect("no more is released than was charged"));
-    }
-
-    /// Returns the cached run of directly written batches that starts at `from`.
-    pub(crate) fn recent(&self, content: Content, from: Offset) -> Option<Ref<'_, [TailBatch]>> {
-        Ref::filter_map(self.recent.borrow(), |it| it.from(content, from)).ok()
     }
 
     /// Returns whether the tails have memory for another batch of any size that goes through the journal.
@@ -184,8 +160,8 @@ impl Tails {
     }
 
     /// Returns whether the tails have memory for another directly written batch.
-    pub(crate) fn has_direct_memory(&self) -> bool {
-        self.size.get().direct + self.pool.resident().0 < self.size_max
+    pub(crate) fn has_direct_memory(&self, cache: &BatchCache) -> bool {
+        self.size.get().direct + cache.tail_pages() < self.size_max
     }
 
     /// Returns the total size of all tails, in bytes.
@@ -193,16 +169,9 @@ impl Tails {
         self.size.get().total()
     }
 
-    /// Returns the memory of all tails, of the recent batches kept for readers, and of the unused
-    /// part of the pool.
-    pub(crate) fn memory(&self) -> u64 {
-        self.size.get().memory() + self.recent.borrow().memory() + self.pool.unused().0
-    }
-
-    /// Caches batches for readers after they leave the tail.
-    pub(crate) fn keep_recent(&self, content: Content, run: Vec<TailBatch>) {
-        let size_max = self.size_max / 4;
-        self.recent.borrow_mut().push(content, run, size_max);
+    /// Returns the memory of all tails, and of the unused part of their pages.
+    pub(crate) fn memory(&self, cache: &BatchCache) -> u64 {
+        self.size.get().memory() + cache.unused_tail_pages()
     }
 
     /// Once three quarters of the tail memory are in use, queues the logs with the oldest tails for

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use runtime::{Semaphore, Watch};
 use types::Monotonic;
 
+use super::cache::BatchCache;
 use super::tails::{Counted, Tails};
 use crate::config::{StoreOptions, direct_sizes};
 use crate::disk::Layout;
@@ -186,10 +187,10 @@ impl Writes {
 
     /// Returns the time since which acknowledgements have been waiting for the disk without
     /// progress. With full tails or a full journal, they wait for the background operations.
-    pub(super) fn waiting_since(&self, tails: &Tails) -> Option<Monotonic> {
+    pub(super) fn waiting_since(&self, tails: &Tails, cache: &BatchCache) -> Option<Monotonic> {
         let direct = self.has_direct().then(|| self.direct_moved_at.get());
         // A finished direct write holds its memory until a write-out releases it.
-        let awaits_release = !self.has_direct() && !tails.has_direct_memory();
+        let awaits_release = !self.has_direct() && !tails.has_direct_memory(cache);
         let is_full = self.stalled.get() > 0 || !tails.has_memory() || awaits_release;
         let is_held_up = is_full && self.background_count.get() > 0;
         let background = is_held_up.then(|| self.background_moved_at.get());

@@ -4,18 +4,20 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::rc::Rc;
 
 use runtime::{Permit, Sender, Synced, Watch};
-use types::{LeaderEpoch, Monotonic, Offset, TimestampMs};
+use types::{ByteCount, LeaderEpoch, Monotonic, Offset, TimestampMs};
 
 use super::epochs::Epochs;
 use super::locks::Locks;
 use super::offsets::{Observer, Offsets, Positions, Progress};
 use super::segments::Segments;
 use super::snapshot::Snapshot;
+use super::spans::{Span, Spans};
 use super::spooled::Spooled;
-use super::tail::{Content, Memory, SegmentPosition, Tail, TailBatch, TailSize};
+use super::tail::{Memory, SegmentPosition, Tail, TailBatch, TailSize};
 use crate::config::{Durability, LogConfig};
 use crate::error::{AppendError, Offline};
 use crate::faults::{Damage, Fault, Hole, Holes};
@@ -26,6 +28,9 @@ use crate::producers::{Displaced, Producers};
 use crate::scheduling::Forecast;
 use crate::transactions::{Summaries, Transactions};
 
+/// No fetch waits for more bytes than this.
+const MEASURED_SIZE_MAX: u64 = 64 * 1024 * 1024;
+
 /// One log, shared by all tasks of its shard.
 #[derive(Debug)]
 pub(crate) struct LogCore {
@@ -34,6 +39,8 @@ pub(crate) struct LogCore {
     pub(crate) observer: RefCell<Option<Rc<dyn Observer>>>,
     pub(crate) locks: Locks,
     pub(crate) state: RefCell<LogState>,
+    /// The log's part of the store's cache, which alone changes it.
+    pub(crate) cached: RefCell<Spans>,
     /// Whether a journal file has left the ring for this log's sake (`journal::kept`). The next replay
     /// then needs all its later frames too.
     pub(crate) has_kept_frames: Cell<bool>,
@@ -86,6 +93,8 @@ impl RollBase {
 pub(crate) struct DirectRun {
     pub(crate) first: Offset,
     pub(crate) batches: Vec<TailBatch>,
+    /// The same batches, for the cache.
+    pub(crate) spans: Vec<Span>,
     /// The checksum of the batches.
     pub(crate) crc: u32,
     /// The used part of the block in which the batches end.
@@ -264,6 +273,8 @@ pub(crate) struct LogState {
     pub(crate) has_memory_turn: bool,
     /// See [`crate::Log::set_catching_up`].
     pub(crate) is_catching_up: bool,
+    /// Whether the log is known to copy old records, which must not displace new ones from the cache.
+    pub(crate) skips_cache: bool,
     pub(crate) snapshots: Snapshots,
 
     pub(crate) appends: Appends,
@@ -287,6 +298,7 @@ impl LogCore {
             observer: RefCell::new(None),
             locks: Locks::new(),
             state: RefCell::new(state),
+            cached: RefCell::default(),
             has_kept_frames: Cell::new(false),
             offline_debt: Cell::new(0),
             fault: RefCell::new(None),
@@ -372,8 +384,24 @@ impl LogCore {
 
     fn notify_observer(&self, is_online: bool) {
         if let Some(observer) = &*self.observer.borrow() {
-            observer.observe(self.state.borrow().positions(), is_online);
+            let positions = self.state.borrow().positions();
+            observer.observe(positions, is_online, &|offsets| self.size_of(offsets));
         }
+    }
+
+    /// See [`super::Sizes`].
+    pub(crate) fn size_of(&self, Range { mut start, end }: Range<Offset>) -> Option<u64> {
+        let (state, cached, mut size) = (self.state.borrow(), self.cached.borrow(), 0);
+        let written = state.offsets.written().min(end);
+        let mut spans = cached.from(start);
+        while start < written {
+            let span = spans.next().filter(|_| size < MEASURED_SIZE_MAX)?;
+            let selected = span.select(start..end, |_, _| true);
+            size += selected.map_or(0, |(place, _)| ByteCount::from(place.len()).0);
+            start = span.offsets.end;
+        }
+        let unwritten = state.tail.from(start).take_while(|it| it.first < end);
+        Some(size + unwritten.map(TailBatch::size).sum::<u64>())
     }
 }
 
@@ -420,6 +448,7 @@ impl LogState {
             wanted_memory: Memory::Vital,
             has_memory_turn: false,
             is_catching_up: true,
+            skips_cache: false,
             snapshots: Snapshots::none(end.segment),
             appends: Appends::Open,
             is_accessible: load_state == LoadState::Loaded,
@@ -656,14 +685,6 @@ impl LogState {
     /// Returns the size of the batches from `staged` on.
     pub(crate) fn unstaged_size(&self) -> u64 {
         (self.tail.from(self.offsets.staged()).map(TailBatch::size)).sum()
-    }
-
-    pub(crate) fn content(&self) -> Content {
-        Content {
-            incarnation: self.staged_end.incarnation,
-            truncations: self.truncations,
-            revision: self.segments.revision(),
-        }
     }
 
     /// Returns the log's row in a head's table.

@@ -6,6 +6,7 @@ mod log_core;
 mod offsets;
 mod segments;
 mod snapshot;
+mod spans;
 mod spooled;
 mod tail;
 
@@ -15,9 +16,8 @@ pub(crate) use log_core::{
     Appends, Control, DirectRun, LoadState, LogCore, LogState, RollBase, WaitingSnapshot,
 };
 pub(crate) use offsets::Offsets;
-pub use offsets::{Observer, Positions, Progress, Watermark};
+pub use offsets::{Observer, Positions, Progress, Sizes, Watermark};
 pub(crate) use snapshot::Snapshot;
+pub(crate) use spans::{Added, Span, Spans, end_offset};
 pub(crate) use spooled::{HeldSize, SpooledRun, Waiting};
-pub(crate) use tail::{
-    Content, Memory, Recent, SegmentPosition, TailBatch, TailSize, copy_to_heap, take_front,
-};
+pub(crate) use tail::{Memory, SegmentPosition, TailBatch, TailSize, copy_to_heap, take_front};

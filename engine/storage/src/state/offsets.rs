@@ -222,8 +222,12 @@ pub struct Progress {
 /// into the log.
 pub trait Observer: fmt::Debug {
     /// Called whenever the offsets may have changed, and when the log goes offline.
-    fn observe(&self, positions: Positions, is_online: bool);
+    fn observe(&self, positions: Positions, is_online: bool, sizes: Sizes<'_>);
 }
+
+/// Returns the size of the batches that overlap a range of offsets, or `None` if it exceeds any
+/// fetch or only the disk knows it.
+pub type Sizes<'a> = &'a dyn Fn(Range<Offset>) -> Option<u64>;
 
 #[cfg(test)]
 mod tests {

@@ -101,10 +101,10 @@ both_backends!(
             stored(&bytes_of(read.chunks).await).len(),
             usize::try_from(next.get()).unwrap()
         );
-        let read = log.read_within(next, up_to(&log, 1 << 20), ByteCount::kib(100));
+        let read = log.read_within(next, up_to(&log, 40 << 10), ByteCount::kib(50));
         let read = read.await.unwrap();
         assert!(matches!(read.chunks[0], Chunk::Memory(_)));
-        assert!(read.checked <= ByteCount::kib(100));
+        assert!(read.checked <= ByteCount::kib(50));
         node.close().await;
     }
 );

@@ -347,7 +347,7 @@ both_backends!(
         let before = count(&file_names(&dir).await);
         // The first pass shrinks the segments, and the second merges them.
         compact(&node, NOW.0).await;
-        fill(&node.log(0), 200, 30, 3).await;
+        fill(&node.log(0), 200, 15, 3).await;
         compact(&node, NOW.0).await;
         let names = file_names(&dir).await;
         assert!(count(&names) <= 3 && before > 5, "{before}: {names:?}");

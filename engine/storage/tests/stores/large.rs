@@ -165,7 +165,11 @@ both_backends!(
     batches_appended_together_bypass_the_journal_and_can_be_truncated_individually,
     |dir| async move {
         let segments = ByteCount::mib(1024);
-        let node = Node::open_with(&dir, roomy_reserve(), 2, small_segments(segments));
+        let options = storage::StoreOptions {
+            cache_size: ByteCount::kib(256),
+            ..roomy_reserve()
+        };
+        let node = Node::open_with(&dir, options, 2, small_segments(segments));
         let node = node.await.unwrap();
         let log = node.log(0);
         let mut sent: Vec<Bytes> = (0..6).map(|seed| large(10_000, seed)).collect();

@@ -11,6 +11,8 @@ mod bad_sectors;
 #[cfg(test)]
 mod budget;
 #[cfg(test)]
+mod cache;
+#[cfg(test)]
 mod compaction;
 #[cfg(test)]
 mod crash;

@@ -133,11 +133,9 @@ mod with_huge_pages {
                 let removed = node.store.remove_log(log_id(number).incarnation);
                 removed.await.unwrap();
             }
-            // Only the batches that are kept for readers remain, once the pages are returned.
-            let recent_max = tiny_options().tail_size_max.0 / 4;
-            assert!(node.store.metrics().tail_memory_bytes > recent_max);
+            assert!(node.store.metrics().tail_memory_bytes > 0);
             let trimmed = async {
-                while node.store.metrics().tail_memory_bytes > recent_max {
+                while node.store.metrics().tail_memory_bytes > 0 {
                     runtime::sleep(Duration::from_secs(1)).await;
                 }
             };

@@ -30,6 +30,8 @@ pub(crate) fn tiny_options() -> StoreOptions {
         journal_file_size_max: ByteCount::kib(256),
         journal_size_max: ByteCount::mib(1),
         tail_size_max: ByteCount::mib(1),
+        // Most tests are about what the disk has. Those of the cache set a size.
+        cache_size: ByteCount::ZERO,
         open_files_max: 16,
         index_cache_size_max: ByteCount::kib(64),
         read_buffers_max: ByteCount::mib(6),

@@ -28,6 +28,7 @@ use wire::messages::fetch::{
 use wire::messages::leader::NodeEndpoint;
 use wire::messages::topic::TopicRef as WireTopicRef;
 
+use super::minimum::Minimum;
 use super::read::{ReadPlan, ReadResults, ReadSource, Reader, is_unknown};
 use super::session::{
     FetchParams, PartitionRef, Plan, SentMarks, SessionRequest, Sessions, TopicRef,
@@ -38,7 +39,7 @@ use crate::api::{
     HandlerResult, LeaderHints, RequestContext, affinity, is_stale_leader_error, throttle_ms,
 };
 use crate::partition::{Isolation, PartitionData, Wants};
-use crate::shard::{Shard, Sharded};
+use crate::shard::{Awaited, Shard, Sharded};
 
 /// The first version whose response includes the current leader (KIP-951).
 const CURRENT_LEADER_VERSION: i16 = 16;
@@ -51,10 +52,6 @@ const FOLLOWER_FETCH_VERSION: i16 = 11;
 
 /// The size limit of a response, regardless of the client's `max_bytes`.
 pub(crate) const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(64);
-
-/// The minimum time between two reads for a fetch with `min_bytes` above 1. Each attempt reads all
-/// available data again, and records may arrive one at a time.
-const REREAD_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The memory reserved per partition for planning, reading, waiting and encoding.
 const PARTITION_WORK_SIZE: usize = 400;
@@ -254,28 +251,35 @@ async fn gather(
     let (mut read_plan, mut revision) = (plan(watchlist), shard.image().revision());
     let owners = read_plan.two_owners(watchlist).into_iter().flatten();
     affinity::record_request(shard, context.session, owners);
-    let wants = if size_min > 1 {
-        Wants::Wakeup
-    } else {
-        Wants::Batches
-    };
+    let mut minimum = (size_min > 1).then(|| Minimum::new(size_min));
     let mut delivery = None;
     loop {
+        if let Some(minimum) = &minimum {
+            minimum.begin(&read_plan, watchlist);
+        }
         let (gathered, memory) = read_plan
             .gather_within(shard, watchlist, delivery, budget)
             .await;
-        let enough = gathered.size.0 >= size_min || gathered.is_urgent || read_plan.is_empty();
+        let enough = gathered.size.0 >= size_min
+            || gathered.is_urgent
+            || read_plan.is_empty()
+            || (minimum.as_ref()).is_some_and(|it| it.is_met(&read_plan, &gathered));
         if enough || deadline.has_passed(budget) || shard.is_stopping() {
+            if let Some(minimum) = minimum {
+                minimum.end(watchlist);
+            }
             return (gathered, memory);
         }
-        let positions = read_plan.positions(&gathered);
+        let wants = match &mut minimum {
+            Some(minimum) => minimum.wait_for_rest(&read_plan, watchlist, &gathered),
+            None => Wants::Batches,
+        };
+        let awaited = Awaited {
+            parts: read_plan.positions(&gathered),
+            size_min,
+        };
         drop((gathered, memory));
-        let last_read = runtime::now();
-        delivery = wait::for_data(shard, watchlist, (wants, positions), budget, deadline).await;
-        if size_min > 1 {
-            let next = last_read.after(REREAD_INTERVAL);
-            wait::delay_until(next.min(deadline.requested)).await;
-        }
+        delivery = wait::for_data(shard, watchlist, (wants, awaited), budget, deadline).await;
         let planned_at = std::mem::replace(&mut revision, shard.image().revision());
         if revision != planned_at || !context.is_unrestricted() {
             // The client chooses how long it waits. Meanwhile, the leader may have changed, or the

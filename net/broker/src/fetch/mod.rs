@@ -3,6 +3,7 @@
 mod handler;
 mod memory;
 mod metrics;
+mod minimum;
 mod offsets;
 mod read;
 mod session;

@@ -83,7 +83,7 @@ pub(super) struct ReadResults {
     /// The preferred read replica of each partition, if any.
     pub(super) preferred_replicas: Vec<Option<NodeId>>,
     pub(super) size: ByteCount,
-    /// Whether an error, a redirect or a backlog of tiered records requires an immediate response.
+    /// Whether an error, a redirect or records that do not fit require an immediate response.
     pub(super) is_urgent: bool,
 }
 
@@ -144,6 +144,29 @@ impl ReadPlan {
         [first, owners.find(|&owner| Some(owner) != first)]
     }
 
+    /// Returns the slot and the size limit of each valid partition.
+    pub(super) fn limits(&self) -> impl Iterator<Item = (usize, ByteCount)> {
+        (self.parts.iter().flatten()).map(|part| (part.watched, part.size_max))
+    }
+
+    /// Returns the slot of each partition that was read, and the bytes that it adds to a minimum.
+    ///
+    /// As in Kafka, a partition with more records than it has returned counts with its whole limit,
+    /// because whole batches seldom fill that exactly.
+    pub(super) fn available<'a>(
+        &'a self,
+        gathered: &'a ReadResults,
+    ) -> impl Iterator<Item = (usize, &'a PartitionData, u64)> {
+        let outcomes = self.parts.iter().zip(&gathered.outcomes);
+        outcomes.filter_map(|(part, data)| {
+            let (part, data) = (part.as_ref().ok()?, data.as_ref().ok()?);
+            let until = self.isolation.end(data.high_watermark, data.last_stable);
+            let has_more = data.end.unwrap_or(part.from) < until && gathered.size.0 > 0;
+            let size = data.size.0.max(u64::from(has_more) * part.size_max.0);
+            Some((part.watched, data, size))
+        })
+    }
+
     /// Returns the valid partitions, with the offset at which new data would start.
     pub(super) fn positions(&self, gathered: &ReadResults) -> Vec<WaitPart> {
         let mut positions = Vec::with_capacity(self.parts.len());
@@ -156,7 +179,12 @@ impl ReadPlan {
                 } else {
                     until.max(part.from)
                 };
-                positions.push((part.partition, from, self.isolation));
+                positions.push(WaitPart {
+                    partition: part.partition,
+                    from,
+                    isolation: self.isolation,
+                    fetched: (part.from, part.size_max),
+                });
             }
         }
         positions
@@ -267,6 +295,7 @@ impl ReadPlan {
                     if size > ByteCount::ZERO && total > self.size_max.0 {
                         data.chunks.clear();
                         data.size = ByteCount::ZERO;
+                        is_urgent = true;
                     } else {
                         size = ByteCount(total);
                     }
@@ -293,6 +322,7 @@ impl ReadResults {
         self.size = ByteCount::ZERO;
         for data in self.outcomes.iter_mut().flatten() {
             data.fit_memory(&mut memory_max);
+            self.is_urgent |= data.needs_memory > ByteCount::ZERO;
             self.size.0 += data.size.0;
             if self.size == ByteCount::ZERO && data.needs_memory > ByteCount::ZERO {
                 return Err(FirstBatch {
@@ -485,12 +515,18 @@ async fn read_each(
         reads.changes[slot] = subscribe(shard, &partition, part);
         let size_max = part.size_max.min(reads.left);
         let from = (part.from, part.isolation());
+        let counted = part.subscription.slot.dropped();
         let lacks_file = uses_files && partition.is_tiered_at(part.from);
         if reads.left == ByteCount::ZERO || reads.is_exhausted || lacks_file {
             reads.put(slot, read_offsets(shard, &partition, deadline).await);
         } else if !uses_files && partition.is_in_memory(part.from) {
             let size_max = size_max.min(reads.shared_left);
-            let read = pin!(partition.read(from, size_max, reads.checked_left.max(ByteCount(1))));
+            let read = pin!(partition.read(
+                from,
+                size_max,
+                reads.checked_left.max(ByteCount(1)),
+                counted
+            ));
             // Even this read may have to load the log's transactions.
             let data = partition.within(shard.wait_limit(deadline), read).await;
             reads.put(
@@ -505,7 +541,8 @@ async fn read_each(
             reads.checked_left.0 -= memory_max.0;
             let read = Box::pin(async move {
                 let owned = Rc::clone(&partition);
-                let read = Box::pin(async move { owned.read(from, size_max, memory_max).await });
+                let read =
+                    Box::pin(async move { owned.read(from, size_max, memory_max, counted).await });
                 shard.read_from_disk(&partition, deadline, read).await
             });
             let reserved = Reserved {

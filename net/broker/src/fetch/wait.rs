@@ -9,7 +9,7 @@ use types::Monotonic;
 
 use super::watchlist::Watchlist;
 use crate::partition::Wants;
-use crate::shard::{Delivery, Shard, WaitPart};
+use crate::shard::{Awaited, Delivery, Shard};
 
 /// The longest wait while other requests need the memory that a waiting fetch holds. This is the
 /// clients' default `fetch.max.wait.ms`.
@@ -22,7 +22,7 @@ const MOVING_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The time until which a fetch waits for data.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Deadline {
-    pub(super) requested: Monotonic,
+    requested: Monotonic,
     contended: Monotonic,
 }
 
@@ -57,7 +57,7 @@ impl Deadline {
 }
 
 /// Sleeps as part of the wait that the client has asked for.
-pub(super) async fn delay_until(deadline: Monotonic) {
+async fn delay_until(deadline: Monotonic) {
     let sleep = pin!(runtime::sleep_until(deadline));
     Phase::Delay.during(sleep).await;
 }
@@ -67,7 +67,7 @@ pub(super) async fn delay_until(deadline: Monotonic) {
 pub(super) async fn for_data(
     shard: &Shard,
     watchlist: &mut Watchlist,
-    (wants, parts): (Wants, Vec<WaitPart>),
+    (wants, awaited): (Wants, Awaited),
     budget: &ResponseBudget,
     deadline: Deadline,
 ) -> Option<Box<Delivery>> {
@@ -75,7 +75,7 @@ pub(super) async fn for_data(
     if !watchlist.park(wants) {
         return None;
     }
-    let woken = shard.parked.park(watchlist.id().number, parts);
+    let woken = shard.parked.park(watchlist.id().number, awaited);
     match race(woken, race(deadline.passed(budget), shard.stopping())).await {
         Either::Left(delivery) => delivery,
         Either::Right(_) => None,

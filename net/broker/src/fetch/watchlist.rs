@@ -228,6 +228,14 @@ impl Watchlist {
         Arc::clone(&self.slots[index].subscription)
     }
 
+    pub(super) fn shared(&self, index: usize) -> &Subscription {
+        &self.slots[index].subscription
+    }
+
+    pub(super) fn set_lacking(&self, size: u64) {
+        self.subscriber.bell.set_lacking(size);
+    }
+
     /// Begins a check of all wanted slots. Any later change prevents [`Self::park`].
     pub(super) fn begin_check(&self) {
         self.subscriber.bell.clear();
@@ -351,6 +359,7 @@ mod tests {
             directories: Directories {
                 list: vec![directory],
                 is_complete: true,
+                cache_shares: Arc::default(),
             },
             image: Image::empty(),
             placed: Vec::new(),

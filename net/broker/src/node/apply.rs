@@ -475,6 +475,7 @@ mod tests {
                 directories: Directories {
                     list: vec![directory],
                     is_complete: true,
+                    cache_shares: Arc::default(),
                 },
                 image: Image::empty(),
                 placed: Vec::new(),

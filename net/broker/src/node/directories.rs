@@ -82,6 +82,7 @@ pub(super) async fn replay(
     Ok(Directories {
         list: list.collect(),
         is_complete: data.is_complete(),
+        cache_shares: Arc::default(),
     })
 }
 

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use config::{NodeConfig, Pool};
@@ -152,6 +153,11 @@ impl Worker {
             if let Some(options) = self.shard.config.scrubber_options(self.shard.mesh.shards()) {
                 let scrubbing = run_scrubber(store.clone(), options, stores.saved_scrubs(index));
                 tasks.spawn(Queue::Background, scrubbing);
+            }
+            if let Some(budget) = self.shard.config.cache_budget(self.shard.mesh.shards()) {
+                let shares = Arc::clone(&stores.cache_shares);
+                let sharing = storage::share_cache(store.clone(), index, shares, budget);
+                tasks.spawn(Queue::Background, sharing);
             }
             tasks.spawn(Queue::Background, storage::keep_findings(store.clone()));
             let checking = check_access(Rc::clone(&self.shard), store.clone());

@@ -120,14 +120,20 @@ impl Partition {
     /// Reads whole batches from `from` up to the end for `isolation`, limited to `size_max` except
     /// for the first batch. An offset between that end and the log end offset gives an empty
     /// result. At most `memory_max` bytes from disk are kept in memory.
+    ///
+    /// The first `counted` bytes have been counted as fetched by an earlier attempt.
     pub(crate) async fn read(
         &self,
         from: (Offset, Isolation),
         size_max: ByteCount,
         memory_max: ByteCount,
+        counted: u64,
     ) -> Result<PartitionData, PartitionError> {
         let data = self.peek(from, size_max, memory_max).await?;
-        self.count(ByteCount::ZERO, data.size);
+        self.count(
+            ByteCount::ZERO,
+            ByteCount(data.size.0.saturating_sub(counted)),
+        );
         Ok(data)
     }
 
@@ -230,7 +236,7 @@ impl Partition {
             watchers
         });
         // A truncation or a reset changes the offsets some time before it publishes them.
-        watchers.observe(positions, is_online);
+        watchers.observe(positions, is_online, &|_| None);
         watchers.subscribe(subscription, size_max)
     }
 

@@ -12,6 +12,11 @@
 //! fetch sees the new count. If it lies between `clear` and `park`, `park` fails. If it follows
 //! `park`, either this owner or an earlier one wakes the fetch.
 //!
+//! A fetch with a minimum size sets the bytes that it lacks before `clear`, and subtracts what it has
+//! found before `park`. An owner subtracts what becomes visible after it has counted the change, and
+//! rings only once nothing is lacking. Bytes that were subtracted before the reset belong to a change
+//! that the fetch sees, so none is missed. Those that both subtract only wake the fetch early.
+//!
 //! Nothing else is published through these atomics, because records and offsets travel in messages.
 
 use std::sync::Arc;
@@ -33,12 +38,30 @@ pub(crate) enum Wants {
 
 /// Lets any number of owners wake one fetch, with one message for each time that it parks.
 #[derive(Debug, Default)]
-pub(crate) struct Bell(AtomicU8);
+pub(crate) struct Bell {
+    state: AtomicU8,
+    /// The bytes that the fetch still waits for. With zero, any change wakes it.
+    lacking: AtomicU64,
+}
 
 impl Bell {
+    pub(crate) fn set_lacking(&self, size: u64) {
+        self.lacking.swap(size, AcqRel);
+    }
+
+    /// An owner may see an old value, with which it at worst rings early.
+    pub(crate) fn has_minimum(&self) -> bool {
+        self.lacking.load(Relaxed) > 0
+    }
+
+    /// Subtracts bytes from those that the fetch lacks, and returns whether it has enough.
+    pub(crate) fn supply(&self, size: u64) -> bool {
+        subtract(&self.lacking, size) <= size
+    }
+
     /// Forgets earlier rings. The fetch must then check all of its slots.
     pub(crate) fn clear(&self) {
-        self.0.swap(CLEAR, AcqRel);
+        self.state.swap(CLEAR, AcqRel);
     }
 
     /// Asks for a wake-up. Returns `false` if the bell has rung since [`Self::clear`].
@@ -47,13 +70,13 @@ impl Bell {
             Wants::Wakeup => WANTS_WAKEUP,
             Wants::Batches => WANTS_BATCHES,
         };
-        let exchanged = self.0.compare_exchange(CLEAR, parked, AcqRel, Acquire);
+        let exchanged = self.state.compare_exchange(CLEAR, parked, AcqRel, Acquire);
         exchanged.is_ok()
     }
 
     /// Announces a counted change. If this returns a value, the caller must wake the fetch.
     pub(crate) fn ring(&self) -> Option<Wants> {
-        match self.0.swap(RUNG, AcqRel) {
+        match self.state.swap(RUNG, AcqRel) {
             WANTS_WAKEUP => Some(Wants::Wakeup),
             WANTS_BATCHES => Some(Wants::Batches),
             _ => None,
@@ -61,16 +84,44 @@ impl Bell {
     }
 }
 
-/// The shared state of one partition in a watchlist. Each field has one writer.
+/// Subtracts down to zero, and returns the value before.
+fn subtract(value: &AtomicU64, amount: u64) -> u64 {
+    let updated = value.fetch_update(AcqRel, Acquire, |it| Some(it.saturating_sub(amount)));
+    let (Ok(before) | Err(before)) = updated;
+    before
+}
+
+/// The shared state of one partition in a watchlist.
 #[derive(Debug, Default)]
 pub(crate) struct SharedSlot {
     /// Written by the owner.
     changes: AtomicU64,
     /// Written by the fetch.
     is_wanted: AtomicBool,
+    /// The bytes that the partition can still add to a minimum. It is set after the bell's.
+    room: AtomicU64,
+    /// The bytes that the fetch has read and dropped, which its next read must not count as sent again.
+    dropped: AtomicU64,
 }
 
 impl SharedSlot {
+    pub(crate) fn set_room(&self, size: u64) {
+        self.room.swap(size, AcqRel);
+    }
+
+    /// Returns the part of `size` more bytes that a response would have room for.
+    pub(crate) fn take_room(&self, size: u64) -> u64 {
+        subtract(&self.room, size).min(size)
+    }
+
+    pub(crate) fn set_dropped(&self, size: u64) {
+        self.dropped.store(size, Relaxed);
+    }
+
+    pub(crate) fn dropped(&self) -> u64 {
+        self.dropped.load(Relaxed)
+    }
+
     pub(crate) fn count_change(&self) {
         self.changes.fetch_add(1, Release);
     }

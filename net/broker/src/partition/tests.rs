@@ -270,7 +270,7 @@ fn a_fetch_of_a_segment_that_is_being_deleted_gets_records_or_an_error() {
         partition.log().durable_to(end).await.unwrap();
         // A read without memory moves the batch to its segment.
         let from = (Offset::ZERO, super::Isolation::ReadUncommitted);
-        let read = partition.read(from, ByteCount(1), ByteCount::ZERO).await;
+        let read = partition.read(from, ByteCount(1), ByteCount::ZERO, 0).await;
         assert_eq!(read.unwrap().end, Some(end));
         let log = Rc::clone(partition.log());
         let deletion = runtime::spawn(runtime::Queue::Latency, async move {
@@ -279,7 +279,10 @@ fn a_fetch_of_a_segment_that_is_being_deleted_gets_records_or_an_error() {
         while !partition.log().is_deleted(Offset::ZERO) {
             runtime::sleep(std::time::Duration::from_micros(10)).await;
         }
-        match partition.read(from, ByteCount(1), ByteCount::mib(1)).await {
+        match partition
+            .read(from, ByteCount(1), ByteCount::mib(1), 0)
+            .await
+        {
             Ok(read) => assert_eq!(read.end, Some(end)),
             Err(PartitionError::Read(storage::ReadError::OutOfRange { .. })) => {}
             Err(error) => panic!("{error:?}"),

@@ -5,14 +5,14 @@
 //!    acknowledgement of that change is sent.
 //! 2. A subscription that is still in use ends only together with a counted change, so its
 //!    watchlist reads the partition again, which renews it. A consumer that has stopped or fallen
-//!    behind therefore costs nothing per append.
+//!    behind therefore costs nothing per append. One whose fetch still lacks bytes stays.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use storage::{Observer, Positions};
+use storage::{Observer, Positions, Sizes};
 use types::{ByteCount, Offset, ShardId};
 
 use super::role::Isolation;
@@ -39,6 +39,13 @@ pub(crate) struct Subscriber {
 pub(crate) struct Subscription {
     pub(crate) subscriber: Arc<Subscriber>,
     pub(crate) slot: SharedSlot,
+}
+
+impl Subscription {
+    /// Counts visible bytes of the partition toward the fetch's minimum. Returns whether that is reached.
+    pub(crate) fn supply(&self, size: u64) -> bool {
+        self.subscriber.bell.supply(self.slot.take_room(size))
+    }
 }
 
 /// A parked fetch that this shard must wake.
@@ -116,8 +123,8 @@ impl Watchers {
         self.announce(|_| true, false);
     }
 
-    /// Counts a change, and wakes the fetches for whose isolation level `ends_wait` is true.
-    fn announce(&self, ends_wait: impl Fn(Isolation) -> bool, has_batches: bool) {
+    /// Counts a change, and wakes the fetches for which `ends_wait` is true.
+    fn announce(&self, ends_wait: impl Fn(&Subscription) -> bool, has_batches: bool) {
         let before = self.marks.get();
         let mut subscriptions = self.subscriptions.borrow_mut();
         subscriptions.retain(|_, (subscription, size_max)| {
@@ -126,7 +133,7 @@ impl Watchers {
             if !slot.is_wanted() {
                 return false;
             }
-            if !ends_wait(subscriber.isolation) {
+            if !ends_wait(subscription) {
                 return true;
             }
             if let Some(wants) = subscriber.bell.ring() {
@@ -142,10 +149,21 @@ impl Watchers {
 }
 
 impl Observer for Watchers {
-    fn observe(&self, positions: Positions, is_online: bool) {
+    fn observe(&self, positions: Positions, is_online: bool, sizes: Sizes<'_>) {
         let (before, now) = (self.marks.get(), Marks::of(positions, is_online));
         if now != before {
-            let ends_wait = |isolation| !is_online || now.end(isolation) != before.end(isolation);
+            let added: [OnceCell<Option<u64>>; 2] = Default::default();
+            let ends_wait = |subscription: &Subscription| {
+                let Subscriber {
+                    isolation, bell, ..
+                } = &*subscription.subscriber;
+                let new = before.end(*isolation)..now.end(*isolation);
+                if !is_online || new.is_empty() || !bell.has_minimum() {
+                    return !is_online || new.start != new.end;
+                }
+                let added = &added[usize::from(*isolation == Isolation::ReadCommitted)];
+                (added.get_or_init(|| sizes(new))).is_none_or(|size| subscription.supply(size))
+            };
             self.announce(ends_wait, is_online);
             self.marks.set(now);
         }
@@ -165,6 +183,8 @@ mod tests {
     use super::*;
 
     const LIMIT: ByteCount = ByteCount(100);
+
+    const TEN_EACH: Sizes<'static> = &|offsets| offsets.end.since(offsets.start).map(|it| 10 * it);
 
     type Woken = Rc<RefCell<Vec<Option<(Offset, ByteCount)>>>>;
 
@@ -210,10 +230,10 @@ mod tests {
     #[test]
     fn new_batches_wake_the_fetch_and_end_its_subscription() {
         let (watchers, subscription, woken) = parked(Isolation::ReadUncommitted);
-        watchers.observe(positions(0, 5, 5), true);
+        watchers.observe(positions(0, 5, 5), true, TEN_EACH);
         assert_eq!(subscription.slot.changes(), 0);
-        watchers.observe(positions(0, 7, 7), true);
-        watchers.observe(positions(0, 9, 9), true);
+        watchers.observe(positions(0, 7, 7), true, TEN_EACH);
+        watchers.observe(positions(0, 9, 9), true, TEN_EACH);
         assert_eq!(*woken.borrow(), [Some((at(5), LIMIT))]);
         assert_eq!(watchers.subscribe(&subscription, LIMIT), Some(1));
     }
@@ -221,17 +241,37 @@ mod tests {
     #[test]
     fn a_change_without_readable_batches_is_counted_but_wakes_nobody() {
         let (watchers, subscription, woken) = parked(Isolation::ReadCommitted);
-        watchers.observe(positions(0, 5, 7), true);
-        watchers.observe(positions(2, 5, 7), true);
+        watchers.observe(positions(0, 5, 7), true, TEN_EACH);
+        watchers.observe(positions(2, 5, 7), true, TEN_EACH);
         assert_eq!((subscription.slot.changes(), woken.borrow().len()), (2, 0));
-        watchers.observe(positions(2, 8, 8), true);
+        watchers.observe(positions(2, 8, 8), true, TEN_EACH);
         assert_eq!(*woken.borrow(), [Some((at(5), LIMIT))]);
+    }
+
+    #[test]
+    fn a_fetch_with_a_minimum_is_woken_once_it_is_reached_or_unknown() {
+        let waiting_for = |size, room| {
+            let (watchers, subscription, woken) = parked(Isolation::ReadUncommitted);
+            subscription.slot.set_room(room);
+            subscription.subscriber.bell.set_lacking(size);
+            (watchers, woken)
+        };
+        let (watchers, woken) = waiting_for(50, 100);
+        for (end, count) in [(7, 0), (9, 0), (10, 1), (20, 1)] {
+            watchers.observe(positions(0, end, end), true, TEN_EACH);
+            assert_eq!(woken.borrow().len(), count, "at {end}");
+        }
+        let (watchers, woken) = waiting_for(50, 40);
+        watchers.observe(positions(0, 99, 99), true, TEN_EACH);
+        assert_eq!(woken.borrow().len(), 0, "the response has no room for them");
+        watchers.observe(positions(0, 100, 100), true, &|_| None);
+        assert_eq!(woken.borrow().len(), 1);
     }
 
     #[test]
     fn a_fault_or_a_new_role_wakes_the_fetch_without_batches() {
         let (watchers, _subscription, woken) = parked(Isolation::ReadCommitted);
-        watchers.observe(positions(0, 5, 5), false);
+        watchers.observe(positions(0, 5, 5), false, TEN_EACH);
         assert_eq!(*woken.borrow(), [None]);
         let (watchers, _subscription, woken) = parked(Isolation::ReadCommitted);
         watchers.interrupt();
@@ -242,7 +282,7 @@ mod tests {
     fn a_partition_that_is_no_longer_wanted_wakes_nobody() {
         let (watchers, subscription, woken) = parked(Isolation::ReadUncommitted);
         subscription.slot.set_wanted(false);
-        watchers.observe(positions(0, 7, 7), true);
+        watchers.observe(positions(0, 7, 7), true, TEN_EACH);
         assert_eq!((subscription.slot.changes(), woken.borrow().len()), (1, 0));
         assert_eq!(watchers.subscribe(&subscription, LIMIT), None);
         assert_eq!(Arc::strong_count(&subscription), 1);

@@ -157,6 +157,7 @@ mod tests {
                 scrubs: Arc::default(),
             }],
             is_complete: true,
+            cache_shares: Arc::default(),
         };
         Conditions::of(controller.image(), (NodeId(1), &config), &directories)
     }

@@ -159,6 +159,8 @@ impl Responder {
         let node = self.follower.node;
         let driver = self.replicas.driver(id)?;
         let mut next = driver.next_read(node, &self.mailbox, RESPONSE_SIZE_MAX)?;
+        // The cache can hold gigabytes, which a throttled follower must not get at full speed.
+        next.is_in_memory &= next.is_in_tail || self.replicas.rate(node, id).is_none();
         if !next.is_in_memory || next.is_catching_up {
             self.respond_later(driver, next);
             return None;

@@ -106,6 +106,22 @@ families! {
     SCRUBBER_OVERDUE = "riverrun_scrubber_overdue", Gauge, ["shard", "directory"], "is 1";
     /// Bytes of record batches held in memory that have not been written to a segment yet.
     TAIL_BYTES = "riverrun_tail_bytes", Gauge, ["shard", "directory"], "";
+    /// Memory of the written record batches that readers get from the cache.
+    CACHE_SIZE = "riverrun_cache_bytes", Gauge, ["shard", "directory"], "";
+    /// Memory that the cache occupies, including free pages.
+    CACHE_MEMORY = "riverrun_cache_memory_bytes", Gauge, ["shard", "directory"], "";
+    /// Memory that the cache may occupy now. The limits add up to `cache.max.bytes`, or to less while
+    /// memory is scarce.
+    CACHE_LIMIT = "riverrun_cache_limit_bytes", Gauge, ["shard", "directory"], "";
+    /// Age of the oldest batch in the cache. A consumer with less lag reads from memory.
+    CACHE_AGE = "riverrun_cache_age_seconds", Gauge, ["shard", "directory"], "";
+    /// Reads of written batches that the cache served whole.
+    CACHE_HITS = "riverrun_cache_hits_total", Counter, ["shard", "directory"], "";
+    /// Reads of written batches that needed a segment file.
+    CACHE_MISSES = "riverrun_cache_misses_total", Counter, ["shard", "directory"], "";
+    /// Bytes of record batches that consumers, followers and the broker read, by path: `tail` (not
+    /// written yet), `cache`, `page_cache` (checked by an earlier reader) or `disk` (read and checked).
+    READ_BYTES = "riverrun_read_bytes_total", Counter, ["shard", "directory", "path"], "";
     /// Open segment files.
     SEGMENT_FILES_OPEN = "riverrun_segment_files_open", Gauge, ["shard", "directory"], "";
     /// Idempotent producers whose state is tracked, summed over partitions.
@@ -221,6 +237,11 @@ const STORE_FAMILIES: &[StoreFamily<u64>] = &[
         u64::from(due.is_some_and(|at| at < runtime::wall_clock()))
     }),
     (&TAIL_BYTES, |it| it.tail_bytes),
+    (&CACHE_SIZE, |it| it.cache.size),
+    (&CACHE_MEMORY, |it| it.cache.memory),
+    (&CACHE_LIMIT, |it| it.cache.limit),
+    (&CACHE_HITS, |it| it.cache.hits),
+    (&CACHE_MISSES, |it| it.cache.misses),
     (&SEGMENT_FILES_OPEN, |it| it.open_files),
     (&PRODUCERS, |it| it.producers),
     (&LOGS, |it| it.logs),
@@ -233,6 +254,7 @@ const FRACTION_FAMILIES: &[StoreFamily<f64>] = &[
     (&CHECKPOINT_TIME_MAX, |it| {
         Duration::from_micros(it.checkpoint_us_max).as_secs_f64()
     }),
+    (&CACHE_AGE, |it| it.cache.age.as_secs_f64()),
     (&JOURNAL_LINGER, |it| it.linger_time.as_secs_f64()),
     (&DISK_WAIT, |it| it.bandwidth_wait_time.as_secs_f64()),
     (&COMPACTION_DIRTY_RATIO, |it| it.compaction.dirty_ratio_max),
@@ -264,6 +286,13 @@ pub(crate) async fn write_store_metrics(page: &mut Exposition, reports: &[ShardR
         for ([shard, directory], store) in &stores {
             samples.add(&[shard, directory], value(store));
         }
+    }
+    let mut samples = page.family(&READ_BYTES);
+    for ([shard, directory], StoreMetrics { cache, .. }) in &stores {
+        samples.add(&[shard, directory, "tail"], cache.from_tail);
+        samples.add(&[shard, directory, "cache"], cache.from_cache);
+        samples.add(&[shard, directory, "page_cache"], cache.from_page_cache);
+        samples.add(&[shard, directory, "disk"], cache.from_disk);
     }
     let mut samples = page.family(&JOURNAL_SYNC_TIME);
     for ([shard, directory], store) in &stores {

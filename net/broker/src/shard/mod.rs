@@ -29,7 +29,7 @@ pub(crate) use metrics::{
     write_store_metrics, write_topic_metrics,
 };
 pub(crate) use operations::{execute_each, execute_on, timestamps_of_all};
-pub use parked::{ParkedFetches, WaitPart};
+pub use parked::{Awaited, ParkedFetches, WaitPart};
 pub(crate) use placement::Placement;
 pub use router::Router;
 pub(crate) use router::legacy_owner;

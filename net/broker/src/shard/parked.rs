@@ -4,13 +4,29 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use runtime::{Sender, oneshot};
-use types::{Offset, TopicPartition};
+use types::{ByteCount, Offset, TopicPartition};
 
 use super::messages::Delivery;
 use crate::partition::Isolation;
 
-/// A partition, and the offset at which a consumer waits for data.
-pub type WaitPart = (TopicPartition, Offset, Isolation);
+/// A partition at which a consumer waits for data.
+#[derive(Clone, Copy, Debug)]
+pub struct WaitPart {
+    pub partition: TopicPartition,
+    /// The offset at which new data would start.
+    pub from: Offset,
+    pub isolation: Isolation,
+    /// The offset and the size limit in the request.
+    pub fetched: (Offset, ByteCount),
+}
+
+/// What one fetch waits for.
+#[derive(Debug, Default)]
+pub struct Awaited {
+    pub parts: Vec<WaitPart>,
+    /// Above one, new data wakes the fetch only once it has this many bytes.
+    pub size_min: u64,
+}
 
 /// The parked fetches by the number of their watchlist. A connection has at most one.
 #[derive(Default)]
@@ -20,7 +36,7 @@ pub struct ParkedFetches {
 }
 
 struct Parked {
-    parts: Vec<WaitPart>,
+    awaited: Awaited,
     wake: Sender<Option<Box<Delivery>>>,
 }
 
@@ -31,9 +47,9 @@ impl ParkedFetches {
     }
 
     /// Waits for [`Self::wake`], and returns what was delivered.
-    pub(crate) async fn park(&self, watchlist: u64, parts: Vec<WaitPart>) -> Option<Box<Delivery>> {
+    pub(crate) async fn park(&self, watchlist: u64, awaited: Awaited) -> Option<Box<Delivery>> {
         let (wake, woken) = oneshot();
-        let parked = Parked { parts, wake };
+        let parked = Parked { awaited, wake };
         self.all.borrow_mut().insert(watchlist, parked);
         let _unpark = UnparkOnDrop(self, watchlist);
         woken.await.ok().flatten()
@@ -48,9 +64,9 @@ impl ParkedFetches {
 
     /// Calls `visit` for everything that a fetch waits for, so that the simulator can find lost
     /// wake-ups.
-    pub fn for_each(&self, visit: impl FnMut(&WaitPart)) {
+    pub fn for_each(&self, visit: impl FnMut(&Awaited)) {
         let parked = self.all.borrow();
-        parked.values().flat_map(|it| &it.parts).for_each(visit);
+        parked.values().map(|it| &it.awaited).for_each(visit);
     }
 }
 

@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use runtime::{BlockingWork, Semaphore};
 use storage::{
-    Error, Layout, Log, LogConfig, LogEnd, LogId, Offline, OpenLog, Replayed, SavedScrubs,
-    ShardStore, StoreMetrics, StoreOptions,
+    CacheShares, Error, Layout, Log, LogConfig, LogEnd, LogId, Offline, OpenLog, Replayed,
+    SavedScrubs, ShardStore, StoreMetrics, StoreOptions,
 };
 use types::{Incarnation, ShardId};
 
@@ -38,6 +38,7 @@ pub(crate) struct Directories {
     pub(crate) list: Vec<Directory>,
     /// Whether `list` has all of the node's directories, and all are online.
     pub(crate) is_complete: bool,
+    pub(crate) cache_shares: Arc<CacheShares>,
 }
 
 impl Directories {
@@ -116,6 +117,7 @@ pub(crate) struct Stores {
     /// For each store, limits how many logs are deleted at a time.
     removals: Vec<Semaphore>,
     scrubs: Vec<Arc<SavedScrubs>>,
+    pub(crate) cache_shares: Arc<CacheShares>,
 }
 
 impl Stores {
@@ -169,6 +171,7 @@ impl Stores {
             stores,
             removals,
             scrubs: scrubs.collect(),
+            cache_shares: Arc::clone(&directories.cache_shares),
         })
     }
 

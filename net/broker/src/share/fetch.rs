@@ -37,6 +37,7 @@ use crate::api::{
 };
 use crate::fetch::{Deadline, RESPONSE_SIZE_MAX, is_unknown};
 use crate::partition::Wants;
+use crate::shard::Awaited;
 
 /// The pause between two rounds while a partition has records that the fetch has not taken, as when
 /// they are fewer than `min_bytes`.
@@ -272,7 +273,7 @@ impl Fetch {
         }
         let shard = &self.shares.shard;
         let ended = race(self.deadline.passed(&self.budget), shard.stopping());
-        let waiting = race(shard.parked.park(waiter.number, Vec::new()), ended);
+        let waiting = race(shard.parked.park(waiter.number, Awaited::default()), ended);
         if is_brief {
             let _elapsed = runtime::timeout(RETRY_INTERVAL, waiting).await;
         } else {

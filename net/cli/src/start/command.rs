@@ -93,12 +93,7 @@ fn dev_settings(args: &Dev) -> Result<(Vec<String>, Option<DevSecurity>), Failur
 
 fn dev_node(args: &Dev, parent: Option<u32>) -> Result<(), Failure> {
     let (settings, security) = dev_settings(args)?;
-    let defaults = if args.ephemeral {
-        scratch::DEFAULTS
-    } else {
-        ""
-    };
-    let loaded = load_for_dev(defaults, &settings)?;
+    let loaded = load_for_dev(scratch::defaults(args.ephemeral), &settings)?;
     let config = &loaded.config;
     let mut setup = dev_setup::read(args, config, security.as_ref())?;
     setup.parent = parent;
@@ -240,6 +235,9 @@ fn run_node(
     let limit = runtime::raise_limits();
     let shards = u16::try_from(launch.cpus.len())?;
     config.fit_memory(shards, runtime::memory_limit());
+    if runtime::is_overcommit_strict() {
+        config.forgo_cache_sharing();
+    }
     // Larger journals have more files, which must not take descriptors that are scarce.
     if DescriptorBudget::new(&config, launch.cpus.len(), limit / 2).is_err() {
         config.forgo_spare_memory();

@@ -12,7 +12,7 @@
 //! secret keeps the two apart.
 
 use std::fs;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -57,11 +57,7 @@ pub(super) fn run(args: &Dev, count: u16) -> Result<(), Failure> {
     }
     // Validate the settings here, or every node would print the same error.
     let given = NodeConfig::parse("", &args.set)?;
-    let config = common_config(base, first.ip(), count)?;
-    if args.ephemeral {
-        let mut file = fs::File::options().append(true).open(&config)?;
-        file.write_all(scratch::DEFAULTS.as_bytes())?;
-    }
+    let config = common_config(base, first.ip(), count, scratch::defaults(args.ephemeral))?;
     let security = args.secure.then(|| DevSecurity::prepare(base, listen));
     let security = security.transpose()?;
     let setup = dev_setup::read(args, &given, security.as_ref())?;
@@ -140,7 +136,12 @@ fn first_address(listen: &str, option: &str, count: u16) -> Result<SocketAddr, F
 }
 
 /// Returns the path of the shared configuration file, which is renewed unless a node is running.
-fn common_config(base: &Path, host: IpAddr, count: u16) -> Result<PathBuf, Failure> {
+fn common_config(
+    base: &Path,
+    host: IpAddr,
+    count: u16,
+    defaults: &str,
+) -> Result<PathBuf, Failure> {
     let path = base.join(CONFIG_FILE);
     let secret = base.join(SECRET_FILE);
     let known = match fs::read_to_string(&path) {
@@ -174,7 +175,7 @@ fn common_config(base: &Path, host: IpAddr, count: u16) -> Result<PathBuf, Failu
     let secret = fs::canonicalize(&secret)?;
     let replicas = count.min(REPLICAS_MAX);
     let others = known.unwrap_or_else(|| {
-        format!("default.replication.factor = {replicas}\noffsets.topic.replication.factor = {replicas}\n")
+        format!("default.replication.factor = {replicas}\noffsets.topic.replication.factor = {replicas}\n{defaults}")
     });
     let is_renewed = |line: &str| {
         ["quorum.voters", "cluster.secret.file"]
@@ -357,12 +358,12 @@ mod tests {
         let base = std::env::temp_dir().join(format!("riverrun-nodes-{}", std::process::id()));
         fs::create_dir_all(&base).unwrap();
         let host = IpAddr::from([127, 0, 0, 1]);
-        let path = common_config(&base, host, 3).unwrap();
+        let path = common_config(&base, host, 3, "").unwrap();
         let first = voters(&path);
         assert_eq!(first.len(), 3);
         let secret = fs::read(base.join(SECRET_FILE)).unwrap();
         fs::write(&path, fs::read_to_string(&path).unwrap() + "rack = 'a'\n").unwrap();
-        assert_eq!(voters(&common_config(&base, host, 3).unwrap()).len(), 3);
+        assert_eq!(voters(&common_config(&base, host, 3, "").unwrap()).len(), 3);
         assert_ne!(fs::read(base.join(SECRET_FILE)).unwrap(), secret);
         let metadata = base.join(SECRET_FILE).metadata().unwrap();
         assert_eq!(std::os::unix::fs::MetadataExt::mode(&metadata) & 0o077, 0);
@@ -371,7 +372,7 @@ mod tests {
                 .unwrap()
                 .ends_with("factor = 3\nrack = 'a'\n")
         );
-        let message = common_config(&base, host, 5).unwrap_err().to_string();
+        let message = common_config(&base, host, 5, "").unwrap_err().to_string();
         assert!(message.contains("--nodes 3"), "{message}");
         assert_eq!(data_dir(&base, 1), base.join("1"));
         fs::write(base.join("meta"), "").unwrap();

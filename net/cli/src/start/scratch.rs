@@ -15,8 +15,19 @@ use super::dev_security::random_secret;
 use crate::failure::{Failure, print_stderr};
 
 /// The settings that keep an ephemeral node small, as lines of TOML.
-pub(super) const DEFAULTS: &str =
-    "cores = 1\njournal.max.bytes = '4MiB'\ndisk.reserve.bytes = '1MiB'\n";
+const DEFAULTS: &str = "cores = 1\njournal.max.bytes = '4MiB'\ndisk.reserve.bytes = '1MiB'\ncache.max.bytes = '8MiB'\n";
+
+/// The settings that keep any other node of `dev` small.
+const LASTING_DEFAULTS: &str = "cache.max.bytes = '32MiB'\n";
+
+/// Returns the defaults of a node of `dev`.
+pub(super) fn defaults(is_ephemeral: bool) -> &'static str {
+    if is_ephemeral {
+        DEFAULTS
+    } else {
+        LASTING_DEFAULTS
+    }
+}
 
 /// The space that a shard needs with these settings, for its files and the first records.
 const SHARD_SIZE: ByteCount = ByteCount::mib(7);

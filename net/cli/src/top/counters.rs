@@ -14,6 +14,11 @@ pub(crate) const SAMPLES: &[&str] = &[
     "process_cpu_seconds_total",
     "process_resident_memory_bytes",
     "process_start_time_seconds",
+    "riverrun_cache_age_seconds",
+    "riverrun_cache_bytes",
+    "riverrun_cache_hits_total",
+    "riverrun_cache_limit_bytes",
+    "riverrun_cache_misses_total",
     "riverrun_connections",
     "riverrun_disk_free_bytes",
     "riverrun_disk_full",
@@ -24,6 +29,7 @@ pub(crate) const SAMPLES: &[&str] = &[
     "riverrun_partitions_led",
     "riverrun_partitions_under_replicated",
     "riverrun_partitions_without_leader",
+    "riverrun_read_bytes_total",
     "riverrun_request_phase_seconds_bucket",
     "riverrun_request_seconds_bucket",
     "riverrun_requests_total",
@@ -61,6 +67,18 @@ pub(crate) struct Replica {
     pub(super) sent: f64,
 }
 
+/// The caches of a node, and the paths of its reads.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Cache {
+    pub(super) size: f64,
+    pub(super) limit: f64,
+    /// The lowest age of the oldest batch in any store that has one.
+    pub(super) age_seconds: Option<f64>,
+    pub(super) hits: f64,
+    pub(super) misses: f64,
+    pub(super) bytes_by_path: BTreeMap<String, f64>,
+}
+
 /// The metrics of one node that `top` shows.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counters {
@@ -86,8 +104,29 @@ pub(crate) struct Counters {
     /// The bytes received and sent for each topic.
     pub(crate) topics: BTreeMap<String, (f64, f64)>,
     pub(crate) shards: BTreeMap<u16, Shard>,
+    pub(super) cache: Cache,
     /// By topic and partition. It is empty if the node's release does not report them.
     pub(super) replicas: BTreeMap<(String, i32), Replica>,
+}
+
+impl Cache {
+    fn read(&mut self, sample: &Sample<'_>) {
+        let value = sample.value;
+        match sample.name {
+            "riverrun_cache_bytes" => self.size += value,
+            "riverrun_cache_limit_bytes" => self.limit += value,
+            "riverrun_cache_hits_total" => self.hits += value,
+            "riverrun_cache_misses_total" => self.misses += value,
+            "riverrun_cache_age_seconds" if value > 0.0 => {
+                self.age_seconds = Some(self.age_seconds.map_or(value, |age| age.min(value)));
+            }
+            "riverrun_read_bytes_total" => {
+                let path = sample.label("path").unwrap_or_default().to_owned();
+                *self.bytes_by_path.entry(path).or_default() += value;
+            }
+            _ => {}
+        }
+    }
 }
 
 impl Counters {
@@ -100,6 +139,7 @@ impl Counters {
         let mut buckets = BucketReader::default();
         for sample in samples(page) {
             counters.read_shard(&sample);
+            counters.cache.read(&sample);
             let value = sample.value;
             let label = |name| sample.label(name).unwrap_or_default().to_owned();
             match sample.name {

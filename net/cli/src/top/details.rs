@@ -1,4 +1,4 @@
-//! The tables below the nodes: topics, APIs, shards and partitions, each with the busiest first.
+//! The tables below the nodes: topics, APIs, shards, partitions and reads, each with the busiest first.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -22,6 +22,7 @@ pub(super) enum Detail {
     Apis,
     Shards,
     Partitions,
+    Reads,
 }
 
 /// Two samples of one node.
@@ -81,7 +82,13 @@ impl<const N: usize> Rows<N> {
 }
 
 impl Detail {
-    pub(super) const ALL: [Self; 4] = [Self::Topics, Self::Apis, Self::Shards, Self::Partitions];
+    pub(super) const ALL: [Self; 5] = [
+        Self::Topics,
+        Self::Apis,
+        Self::Reads,
+        Self::Shards,
+        Self::Partitions,
+    ];
 
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -89,6 +96,7 @@ impl Detail {
             Self::Apis => "apis",
             Self::Shards => "shards",
             Self::Partitions => "partitions",
+            Self::Reads => "reads",
         }
     }
 
@@ -104,8 +112,49 @@ impl Detail {
             Self::Apis => apis(nodes).table(is_shown).fitted(width, &[2, 3]),
             Self::Shards => shards(nodes).table(|_| true).fitted(width, &[3, 4, 7, 6]),
             Self::Partitions => partitions(nodes, width).table(is_shown).to_string(),
+            Self::Reads => reads(nodes).table(is_shown).fitted(width, &[2, 5, 7]),
         }
     }
+}
+
+/// Lists each node's cache, and the rates at which its readers get bytes by each path.
+fn reads(nodes: &[Interval<'_>]) -> Rows<9> {
+    let mut rows = Vec::new();
+    // An older release reports no paths.
+    for node in (nodes.iter()).filter(|it| !it.now.cache.bytes_by_path.is_empty()) {
+        let rates = ["tail", "cache", "page_cache", "disk"]
+            .map(|path| node.rate(|it| it.cache.bytes_by_path.get(path).copied()));
+        let [tail, cached, page_cache, disk] = rates.map(|rate| or_dash(rate.map(bytes)));
+        let hits = node.rate(|it| Some(it.cache.hits));
+        let all = node.rate(|it| Some(it.cache.hits + it.cache.misses));
+        let share = hits.zip(all.filter(|all| *all > 0.0));
+        let cache = &node.now.cache;
+        let cells = [
+            node.node.to_string(),
+            bytes(cache.size),
+            bytes(cache.limit),
+            or_dash(cache.age_seconds.map(|age| format!("{age:.0} s"))),
+            or_dash(share.map(|(hits, all)| percent(hits / all))),
+            tail,
+            cached,
+            page_cache,
+            disk,
+        ];
+        rows.push((rates.into_iter().flatten().sum(), cells));
+    }
+    let names = [
+        "node",
+        "cache",
+        "limit",
+        "holds",
+        "hits",
+        "tail/s",
+        "cache/s",
+        "page cache/s",
+        "disk/s",
+    ];
+    let columns = names.map(|name| (name, Right));
+    Rows { columns, rows }
 }
 
 /// Sums each topic's rates over all nodes.

@@ -206,6 +206,30 @@ mod tests {
     }
 
     #[test]
+    fn the_reads_of_a_node_are_summed_over_its_stores() {
+        let snapshot = |seconds: u32| {
+            let store = |age: u32| {
+                format!(
+                    "riverrun_cache_bytes 1024\nriverrun_cache_limit_bytes 2048\n\
+                     riverrun_cache_age_seconds {age}\n\
+                     riverrun_cache_hits_total {}\nriverrun_cache_misses_total {seconds}\n\
+                     riverrun_read_bytes_total{{path=\"cache\"}} {seconds}00\n\
+                     riverrun_read_bytes_total{{path=\"disk\"}} {seconds}0\n",
+                    3 * seconds
+                )
+            };
+            let at = Monotonic::ZERO.after(Duration::from_secs(seconds.into()));
+            let counters = Counters::read(&(store(40) + &store(9)), at);
+            Snapshot::from([(NodeId(1), Ok(counters))])
+        };
+        let text = text(&snapshot(1), &snapshot(2), screen(100));
+        let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        let (size, limit) = (bytes(2048.0), bytes(4096.0));
+        let row = format!("1 {size} {limit} 9 s 75 % 0 B 200 B 0 B 20 B");
+        assert!(words.contains(&row), "{text}");
+    }
+
+    #[test]
     fn a_table_alone_also_has_its_idle_rows() {
         let only = Some(Detail::Partitions);
         let text = text(&busy_node(1), &busy_node(3), Screen { only, ..screen(80) });

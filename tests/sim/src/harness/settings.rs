@@ -81,5 +81,14 @@ pub(crate) fn draw_config(directories: Directories, own: &[String], rng: &mut Rn
     if rng.clone().fork().percent(60) {
         config.scrubber_period = SCRUBBER_PERIOD;
     }
+    // A small cache evicts all the time, and without one every read meets the disk's faults.
+    let cache = rng
+        .clone()
+        .fork()
+        .fork()
+        .fork()
+        .pick(&[0, 0, 96, 1_024, 65_536]);
+    config.cache_max = Some(ByteCount::kib(cache));
+    config.fit_cache(2);
     config
 }

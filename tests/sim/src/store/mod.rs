@@ -8,7 +8,8 @@
 //!
 //! In some runs each log is one of several [`replicas`]: it alternates between leader and follower,
 //! and is truncated partly or fully. In others, files are deleted and the disk fills up
-//! ([`upkeep`]). Every third seed also runs three [`compacted`] replicas with transactions.
+//! ([`upkeep`]). A store with a [`cache`] has it compared with the disk all the time.
+//! Every third seed also runs three [`compacted`] replicas with transactions.
 //! Every fourth restarts many young logs on a [`full_disk`], and another fourth hangs shards that
 //! are [`sharing`] their syncs, and adds [`journal_damage`] to their crashes. A third fourth hangs
 //! the disk under a [`backlog`], and then damages a journal at rest. The last fourth mixes synced
@@ -21,6 +22,7 @@
 //! ```
 
 mod backlog;
+mod cache;
 mod compacted;
 mod driver;
 mod forgery;

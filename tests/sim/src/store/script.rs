@@ -150,6 +150,7 @@ pub(super) fn options(rng: &mut Rng) -> StoreOptions {
         // This only sizes the first files.
         shards: rng.clone().fork().pick(&[1, 1, 8, 32]),
         tail_size_extra: ByteCount::kib(rng.clone().pick(&[0, 0, 512])),
+        cache_size: ByteCount::kib(rng.clone().fork().fork().pick(&[0, 0, 48, 256, 8_192])),
         ..StoreOptions::default()
     }
 }

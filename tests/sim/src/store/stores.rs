@@ -152,6 +152,10 @@ impl Stores {
         self.stores.iter().any(|store| store.offline().is_some())
     }
 
+    pub(super) fn has_cache(&self) -> bool {
+        self.stores.iter().any(|it| it.metrics().cache.limit > 0)
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.stores.iter().any(ShardStore::is_full)
     }

@@ -12,6 +12,7 @@ use storage::{AppendContext, AppendError, Duplicate, Error, FirstSequence, Log, 
 use types::limits::PRODUCER_BATCHES_MAX;
 use types::{Offset, ProducerEpoch, ProducerId, Sequence};
 
+use super::cache;
 use super::model::{Found, Model, Stored};
 use super::replicate::replicate;
 use super::script::Setting;
@@ -127,6 +128,9 @@ pub(super) async fn work(
             tasks.spawn(Queue::Background, upkeep::fill_disk(worker, disk));
         }
     }
+    if stores.has_cache() {
+        tasks.spawn(Queue::Background, cache::audit(worker()));
+    }
     tasks.join_all().await;
 }
 
@@ -221,6 +225,9 @@ async fn delete(mut worker: Worker) {
             return;
         }
         let is_emptied = below == positions.end && log.positions().end == below;
+        if is_emptied {
+            (worker.ledger).report_verdict(number, cache::check_emptied(&log, below));
+        }
         if is_emptied
             && log.size().await.is_ok_and(|size| size.0 > 0)
             && log.positions().end == below

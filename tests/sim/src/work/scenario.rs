@@ -48,6 +48,8 @@ enum Load {
     Produce,
     /// One connection reads the only partition, one batch per request.
     Fetch,
+    /// Three connections each read all partitions, many batches per request.
+    Lag,
     /// Each partition has a connection that commits its offsets.
     Commit,
     /// A consumer waits on all partitions, and a producer writes to one after the other.
@@ -96,7 +98,7 @@ const LZ4: Scenario = Scenario {
 };
 
 impl Scenario {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
         BATCHES,
         SINGLES,
         LZ4,
@@ -116,6 +118,15 @@ impl Scenario {
             name: "fetch-batches",
             load: Load::Fetch,
             in_flight: 1,
+            ..BATCHES
+        },
+        Self {
+            name: "fetch-lagging",
+            load: Load::Lag,
+            partitions: 4,
+            in_flight: 1,
+            requests: 12,
+            records: 15,
             ..BATCHES
         },
         Self {
@@ -166,6 +177,7 @@ impl Scenario {
         match self.load {
             Load::Produce => vec![Api::Produce; self.partitions],
             Load::Fetch => vec![Api::Fetch],
+            Load::Lag => vec![Api::Fetch; 3],
             Load::Commit => vec![Api::Commit; self.partitions],
             Load::Wait => vec![Api::Produce, Api::Fetch],
         }
@@ -190,6 +202,7 @@ impl Scenario {
                     pipelines[0].prepare(&requests::fetch(id, &[offset], batch.len()))?;
                 }
             }
+            Load::Lag => self.prepare_lag(&mut pipelines, id, &batch).await?,
             Load::Commit => {
                 for (partition, pipeline) in (0..).zip(&mut pipelines) {
                     for offset in (0..).take(self.requests) {
@@ -209,6 +222,32 @@ impl Scenario {
             }
         }
         Ok(pipelines)
+    }
+
+    /// Writes the partitions in turn, and prepares fetches that each take their limit from all of them.
+    async fn prepare_lag(
+        self,
+        pipelines: &mut [Pipeline],
+        id: TopicId,
+        batch: &Bytes,
+    ) -> Result<(), Failed> {
+        const BATCHES_PER_FETCH: u8 = 16;
+        let count = self.requests * usize::from(BATCHES_PER_FETCH) * self.partitions;
+        for partition in (0..).take(self.partitions).cycle().take(count) {
+            pipelines[0].prepare(&PartitionKey { id, partition }.produce(batch))?;
+        }
+        send_all(&mut pipelines[..1], BATCHES.in_flight).await?;
+        Api::Produce.check(&mut pipelines[0], count)?;
+        for pipeline in pipelines {
+            for number in (0..).take(self.requests) {
+                let offset = number * i64::from(BATCHES_PER_FETCH) * i64::from(self.records);
+                let size = usize::from(BATCHES_PER_FETCH) * batch.len();
+                let mut fetch = requests::fetch(id, &vec![offset; self.partitions], size);
+                fetch.max_bytes = i32::MAX;
+                pipeline.prepare(&fetch)?;
+            }
+        }
+        Ok(())
     }
 
     fn prepare_batches(

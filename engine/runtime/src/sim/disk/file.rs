@@ -1,6 +1,7 @@
 //! Simulated file operations. Each takes effect atomically after a random delay.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -356,6 +357,20 @@ impl File {
         Ok(state.linked.then(|| state.content.size()))
     }
 
+    #[expect(
+        clippy::unused_async,
+        reason = "matches the signature of the uring backend"
+    )]
+    pub(crate) async fn cache(&self, _range: Range<u64>) -> io::Result<bool> {
+        Ok(self.reader().cache())
+    }
+
+    pub(crate) fn read_ahead(&self, range: Range<u64>) {
+        if range.start < self.handle.read_ahead_end.load(Ordering::Relaxed) {
+            self.reader().cache();
+        }
+    }
+
     pub(crate) fn has_readers(&self) -> bool {
         Arc::strong_count(&self.handle) > 1
     }
@@ -406,18 +421,15 @@ impl FileReader {
             && state.content.defects.first().is_none()
     }
 
-    #[expect(
-        clippy::unused_async,
-        reason = "matches the signature of the uring backend"
-    )]
-    pub(crate) async fn cache_if_hot(&self, position: u64, length: u64) -> io::Result<bool> {
+    /// Every third fill fails, as if its pages were evicted at once.
+    fn cache(&self) -> bool {
         let handle = &self.handle;
-        if !self.is_cached(position, length) && handle.misses.fetch_add(1, Ordering::Relaxed) > 1 {
+        if !self.is_cached(0, 0) && handle.misses.fetch_add(1, Ordering::Relaxed) % 3 != 2 {
             handle.trusted.withdraw(0..u64::MAX);
             let stamp = handle.inode.lock().content.stamp();
             handle.cached_at.store(stamp, Ordering::Relaxed);
         }
-        Ok(self.is_cached(position, length))
+        self.is_cached(0, 0)
     }
 
     pub(crate) fn trusted(&self) -> &Trusted {

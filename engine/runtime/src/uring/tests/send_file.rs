@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::super::cold_limits::{COLD_READ_SIZE, LARGE_READ_SIZE};
 use super::super::file_threads::LongJob;
+use super::super::filler::Filler;
 use super::super::{context, deny_syscall, read_ahead, residency, send_file, sys, tcp};
 use super::support::{Pair, any_port, on_page_cache, on_shard, pair, pattern};
 use crate::chunk::SendQueue;
@@ -76,7 +77,7 @@ async fn warm(reader: &FileReader, position: u64, len: usize) {
 /// Reads a range and trusts it, as a log does for a consumer.
 async fn check(file: &File, position: u64, length: u64) -> FileReader {
     let len = usize::try_from(length).unwrap();
-    let read = file.read_unchecked(position, len, Caching::IfHot).await;
+    let read = file.read_unchecked(position, len, Caching::Always).await;
     let checksum = |bytes: &[u8]| bytes.iter().map(|&it| u32::from(it)).sum::<u32>();
     file.trust(&[read.unwrap().digest(checksum)])
 }
@@ -144,23 +145,58 @@ fn a_cold_range_arrives_whole_and_leaves_the_page_cache_alone() {
 }
 
 #[test]
-fn a_hot_range_is_read_into_the_page_cache() {
-    on_page_cache("read_often", |dir| async move {
+fn a_range_is_read_into_the_page_cache_by_its_first_reader() {
+    on_page_cache("first_read", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
         let reader = file.reader();
         let length = u64::try_from(FILE_SIZE).unwrap();
         let half = length / 2;
-        sends_the_range(&check(&file, 0, half).await, 0, half).await;
-        check(&file, 0, length).await;
-        assert!(
-            !is_resident(&reader, 0, 4096),
-            "two reads do not make a range hot"
-        );
         sends_the_range(&check(&file, 5, half).await, 5, half).await;
-        assert_cached(uring(&reader).file(), 1024 * 1024, half - 1024 * 1024);
-        assert!(!is_resident(&reader, half + 1024 * 1024, 4096));
+        assert_cached(uring(&reader).file(), 0, half);
+        assert_eq!(pages_from(&reader, half), 1);
         sends_the_range(&reader, 0, length).await;
         file.close().await.unwrap();
+    });
+}
+
+#[test]
+fn concurrent_readers_and_read_ahead_all_use_the_same_pages() {
+    on_page_cache("concurrent_reads", |dir| async move {
+        let file = cold_file(&dir.join("file")).await;
+        let (reader, step, end) = (file.reader(), 300_001, 8 * 1024 * 1024);
+        reader.allow_read_ahead(end);
+        assume_quiet(false);
+        let replay = async || {
+            for position in (0..20).map(|index| index * step) {
+                file.read_ahead(position..u64::MAX);
+                let checked = check(&file, position, step).await;
+                assert!(checked.may_use_cache(position, step), "at {position}");
+            }
+        };
+        crate::join_all(vec![Box::pin(replay()), Box::pin(replay())]).await;
+        drop(reader);
+        while file.has_readers() {
+            crate::sleep(Duration::from_millis(1)).await;
+        }
+        assert_eq!(pages_from(&file.reader(), 0), end / 4096);
+    });
+}
+
+#[test]
+fn read_ahead_pauses_once_its_pages_are_evicted_unread() {
+    on_page_cache("thrashing", |dir| async move {
+        let (file, step) = (cold_file(&dir.join("file")).await, 1024 * 1024);
+        file.reader().allow_read_ahead(u64::MAX);
+        file.read_ahead(0..step);
+        while file.has_readers() {
+            crate::sleep(Duration::from_millis(1)).await;
+        }
+        assert_cached(uring(&file.reader()).file(), 0, step);
+        // A direct write evicts the pages that it covers.
+        file.write_at(AlignedBuffer::zeroed(4096), 0).await.unwrap();
+        check(&file, 0, step).await;
+        file.read_ahead(step..2 * step);
+        assert!(!file.has_readers());
     });
 }
 
@@ -169,15 +205,14 @@ fn a_piece_that_is_evicted_during_its_fill_is_not_read_by_the_shard() {
     on_page_cache("evicted_fill", |dir| async move {
         let (file, length) = (cold_file(&dir.join("file")).await, 1024 * 1024);
         let reader = file.reader();
-        for _ in 0..3 {
-            uring(&reader).record_read(0, length);
-        }
+        assume_quiet(false);
         let permits = context::with(|context| context.cold.of(None).in_flight);
         let all = permits.try_acquire(permits.capacity()).unwrap();
         let sending = crate::spawn(crate::Queue::Latency, {
             let reader = reader.clone();
             async move {
-                assert!(!uring(&reader).cache_if_hot(0, length).await.unwrap());
+                let filler = Filler::default();
+                assert!(!filler.cache(uring(&reader), 0..length).await.unwrap());
                 sends_the_range(&reader, 0, length).await;
             }
         });
@@ -210,7 +245,9 @@ fn only_the_range_being_filled_counts_as_not_resident() {
         let filling = reader.begin_filling(at).unwrap();
         assert!(reader.begin_filling(0).is_none(), "one at a time");
         assert!(reader.is_filling(at - 1, 2) && !reader.is_filling(0, at));
-        filling.fill(at, at).await.unwrap();
+        for range in [at..at + 4096, at + 4096..2 * at] {
+            filling.fill(range, 2 * at).await.unwrap();
+        }
         assert!(reader.is_filling(2 * at - 1, 1) && !reader.is_filling(at, 1));
         drop(filling);
         assert!(!reader.is_filling(0, 4 * at));
@@ -229,7 +266,7 @@ fn read_ahead_stays_within_its_extent_and_does_not_continue_on_the_shard() {
         let filling = uring(&reader).begin_filling(start).unwrap();
         let window = read_ahead::window_size(uring(&reader).file());
         assert_eq!(filling.try_read_ahead(start).await, window.is_some());
-        filling.fill(start, length).await.unwrap();
+        filling.fill(start..start + length, u64::MAX).await.unwrap();
         drop(filling);
         let cached = window.map_or(length, |_| read_ahead::EXTENT_SIZE);
         assert_cached(uring(&reader).file(), start, cached);
@@ -281,7 +318,10 @@ fn nothing_is_read_ahead_while_the_file_or_the_disk_may_be_written() {
         let fills_exactly = async |position| {
             let filling = uring(&reader).begin_filling(position).unwrap();
             assert!(!filling.try_read_ahead(position).await);
-            filling.fill(position, step).await.unwrap();
+            filling
+                .fill(position..position + step, u64::MAX)
+                .await
+                .unwrap();
             assert_eq!(pages_from(&reader, position), step / 4096);
         };
         assume_quiet(true);
@@ -303,15 +343,12 @@ fn nothing_is_read_ahead_while_the_file_or_the_disk_may_be_written() {
 }
 
 #[test]
-fn a_hot_range_is_only_read_ahead_after_a_run() {
+fn an_extent_is_only_read_after_a_run() {
     on_page_cache("read_ahead_run", |dir| async move {
         let file = sparse_file(&dir.join("file"), 2 * read_ahead::EXTENT_SIZE).await;
         let reader = file.reader();
         reader.allow_read_ahead(u64::MAX);
         assume_quiet(true);
-        for _ in 0..3 {
-            uring(&reader).record_read(0, 2 * read_ahead::EXTENT_SIZE);
-        }
         let (run, step) = (read_ahead::RUN_SIZE_MIN, 1024 * 1024);
         let window = read_ahead::window_size(uring(&reader).file());
         let extent = window.map_or(step, |_| read_ahead::EXTENT_SIZE);
@@ -358,7 +395,7 @@ fn bytes_that_replace_a_truncated_range_are_sent_instead_of_the_cached_ones() {
         new.copy_from_slice(&pattern(end, size - kept));
         let fill = crate::spawn(crate::Queue::Latency, async move {
             filling.try_read_ahead(0).await;
-            filling.fill(0, 4096).await
+            filling.fill(0..4096, 4096).await
         });
         while pages_from(&reader, 0) == 0 {
             crate::sleep(Duration::from_micros(100)).await;

@@ -264,6 +264,7 @@ impl ReplicaDriver {
         Some(NextRead {
             size_max,
             is_in_memory: self.log().is_in_memory(parked.fetch.offset),
+            is_in_tail: self.log().is_in_tail(parked.fetch.offset),
             is_awaited: matches!(&*self.machine.borrow(), Machine::Leader(it) if it.waits_for(node)),
             is_catching_up: match &*self.machine.borrow() {
                 Machine::Leader(leader) => parked.is_catching_up(leader, node, end),
