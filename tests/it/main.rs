@@ -15,6 +15,7 @@ mod admin;
 mod amplifying;
 mod authorization;
 mod authorization_rules;
+mod cache;
 mod cli;
 mod compaction;
 mod consumer_groups;

@@ -226,3 +226,69 @@ fn a_watchlist_is_charged_until_its_connection_closes() {
         such_that(used(), |it| *it <= 0.0)
     });
 }
+
+#[test]
+fn a_fetch_with_a_minimum_reads_again_only_once_it_is_reached() {
+    let (_scratch, broker, mut producer) = start("watch-minimum");
+    let total = |name: &str| {
+        let (_, page) = get(broker.admin(), "/metrics");
+        let lines = page.lines().filter(|it| it.starts_with(name));
+        lines.map(|it| sample(it, "")).sum::<f64>()
+    };
+    let read = || total("riverrun_read_bytes_total{");
+    produce(&mut producer, 0);
+    let size = total("riverrun_topic_received_bytes_total{");
+    let mut consumer = Caller::new(broker.address(), "consumer");
+    let mut request = fetch_all(FOREVER_MS);
+    request.min_bytes = format!("{}", 40.0 * size).parse().unwrap();
+    consumer.send(&request, VERSION);
+    wait_for("the first read", || read() >= size);
+    for number in 1..39 {
+        produce(&mut producer, number % PARTITIONS);
+    }
+    assert!(!consumer.has_response());
+    produce(&mut producer, 1);
+    let response = consumer.receive::<fetch::Request>(VERSION);
+    assert_eq!(consume(&mut request, &response).len(), 16);
+    // Records that arrive during the first read count twice, which can cause one early wake-up.
+    assert!(
+        read() <= 82.0 * size,
+        "{} bytes in batches of {size}",
+        read()
+    );
+    let sent = total("riverrun_topic_sent_bytes_total{");
+    assert_eq!(sent.to_bits(), (40.0 * size).to_bits());
+}
+
+#[test]
+fn a_partition_with_more_records_than_fit_counts_with_its_whole_limit() {
+    let (_scratch, broker, mut producer) = start("watch-limit");
+    let mut request = fetch_all(FOREVER_MS);
+    request.min_bytes = 200;
+    request.topics[0].partitions[0].partition_max_bytes = 200;
+    let mut consumer = Caller::new(broker.address(), "consumer");
+    consumer.send(&request, VERSION);
+    (0..3).for_each(|_| produce(&mut producer, 0));
+    let response = consumer.receive::<fetch::Request>(VERSION);
+    let size = results(&response)
+        .next()
+        .unwrap()
+        .records
+        .as_ref()
+        .unwrap()
+        .len();
+    assert!((100..200).contains(&size), "{size}");
+}
+
+#[test]
+fn a_first_batch_above_its_partitions_limit_counts_in_full() {
+    let (_scratch, broker, mut producer) = start("watch-first-batch");
+    let mut request = fetch_all(FOREVER_MS);
+    request.min_bytes = 50;
+    request.topics[0].partitions[0].partition_max_bytes = 0;
+    let mut consumer = Caller::new(broker.address(), "consumer");
+    consumer.send(&request, VERSION);
+    produce(&mut producer, 0);
+    let response = consumer.receive::<fetch::Request>(VERSION);
+    assert_eq!(consume(&mut request, &response), [0]);
+}

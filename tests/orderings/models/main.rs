@@ -42,6 +42,7 @@ const MODELS: &[(&str, fn())] = &[
     ("senders", uring::two_senders_wake_one_shard),
     ("stop", uring::a_stop_fails_only_unanswered_calls),
     ("fetch", watchlist::a_fetch_sees_every_change),
+    ("minimum", watchlist::a_fetch_gets_its_minimum),
     ("fill", page_cache::no_page_is_sent_while_it_is_read),
     (
         "offers",

@@ -33,3 +33,38 @@ pub fn a_fetch_sees_every_change() {
         }
     }
 }
+
+/// Each owner makes one byte visible, and the fetch needs both.
+pub fn a_fetch_gets_its_minimum() {
+    let shared = Arc::new((Bell::default(), <[SharedSlot; 2]>::default()));
+    let message = OwnedFd::default();
+    for owner in 0..2 {
+        let (shared, message) = (Arc::clone(&shared), message.clone());
+        loom::thread::spawn(move || {
+            let (bell, slots) = &*shared;
+            slots[owner].count_change();
+            let ends_wait = !bell.has_minimum() || bell.supply(slots[owner].take_room(1));
+            if ends_wait && bell.ring().is_some() {
+                message.signal();
+            }
+        });
+    }
+    let (bell, slots) = &*shared;
+    loop {
+        bell.set_lacking(2);
+        slots.iter().for_each(|slot| slot.set_room(1));
+        bell.clear();
+        let found = [0, 1].map(|owner| slots[owner].changes());
+        if found == [1, 1] {
+            return;
+        }
+        for (slot, size) in slots.iter().zip(found).filter(|it| it.1 > 0) {
+            if bell.supply(slot.take_room(size)) {
+                bell.ring();
+            }
+        }
+        if bell.park(Wants::Wakeup) {
+            message.wait();
+        }
+    }
+}

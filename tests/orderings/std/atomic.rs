@@ -76,6 +76,16 @@ macro_rules! atomic {
                 self.0.compare_exchange(old, new, effective("compare_exchange", success), failure)
             }
 
+            #[track_caller]
+            pub fn fetch_update(
+                &self,
+                success: Ordering,
+                failure: Ordering,
+                update: impl FnMut($value) -> Option<$value>,
+            ) -> Result<$value, $value> {
+                self.0.fetch_update(effective("fetch_update", success), failure, update)
+            }
+
             $(
                 #[track_caller]
                 pub fn $update(&self, value: $value, ordering: Ordering) -> $value {

@@ -36,12 +36,23 @@ pub(crate) async fn remove_undone_end(
     if !last_entry(directory, segment).await.is_some_and(is_undone) {
         return Ok(());
     }
-    let file = File::open(&directory.join(index_name(segment)), OpenMode::Existing).await?;
+    let path = directory.join(index_name(segment));
+    if let Err(error) = truncate_at(&path, segment, batch.position).await {
+        // The entry would make an intact batch look damaged, whereas a missing index is rebuilt.
+        tracing::warn!(path = %path.display(), %error, "removing an index that cannot be shortened");
+        fs::remove_if_there(&path).await?;
+        fs::sync_if_there(directory).await?;
+    }
+    Ok(())
+}
+
+async fn truncate_at(path: &Path, segment: Offset, position: u64) -> io::Result<()> {
+    let file = File::open(path, OpenMode::Existing).await?;
     let bytes = file
         .read_at(0, ByteCount(file.size().await?).as_usize())
         .await?;
     let entries = IndexKey::of_file(segment, &bytes).and_then(|key| key.read(&bytes));
-    let kept = (entries.unwrap_or_default()).partition_point(|it| it.position < batch.position);
+    let kept = (entries.unwrap_or_default()).partition_point(|it| it.position < position);
     fs::truncate_file(&file, ByteCount::from((kept + 1) * ENTRY_SIZE).0).await?;
     file.close().await
 }

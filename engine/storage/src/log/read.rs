@@ -265,7 +265,8 @@ impl Log {
             if may_use_cache && self.is_cached(next) {
                 let end = result.share_cached(self.core.cached.borrow().from(next), next, limits);
                 paths.cache += result.size.0 - before;
-                let Some(end) = end else {
+                // A caller that expects memory must not wait for the disk at a hole in the cache.
+                let Some(end) = end.filter(|&end| self.is_in_tail(end)) else {
                     return Ok(result);
                 };
                 next = end;

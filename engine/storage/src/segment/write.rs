@@ -252,7 +252,7 @@ fn opened_at(core: &LogCore) -> SegmentPosition {
 }
 
 /// Prepares the index of an earlier run's last segment for the first batch of this run.
-async fn reopen_index(shared: &Shared, core: &LogCore, at: SegmentPosition) -> Result<(), Offline> {
+async fn reopen_index(shared: &Shared, core: &LogCore, at: SegmentPosition) -> Result<(), Stop> {
     let first = {
         let state = core.state.borrow();
         let first = state.tail.from(state.offsets.written()).next();
@@ -262,11 +262,9 @@ async fn reopen_index(shared: &Shared, core: &LogCore, at: SegmentPosition) -> R
         return Ok(());
     };
     let directory = shared.layout.log(&core.id);
-    let remove = async || remove_undone_end(&directory, at.segment, batch, epoch).await;
-    let removed = shared.write_optional(remove).await;
-    removed
-        .map(drop)
-        .map_err(|error| shared.fail("index write", &error))
+    let remove = Box::pin(remove_undone_end(&directory, at.segment, batch, epoch));
+    let removed = shared.writes.in_background(remove).await;
+    removed.map_err(|error| stop(shared, core, "index write", error))
 }
 
 async fn write_run(shared: &Rc<Shared>, core: &Rc<LogCore>, run: Run) -> Result<(), Stop> {

@@ -64,7 +64,7 @@ pub(crate) struct BatchCache {
     demand: Cell<(u64, u64)>,
     wants_pages: Watch<bool>,
     wants_upkeep: Watch<bool>,
-    /// Whether the cache has grown beyond the size that it may always have.
+    /// Whether the cache is near or beyond the size that it may always have.
     pub(crate) is_large: Watch<bool>,
     size_min: u64,
 }
@@ -206,7 +206,7 @@ impl BatchCache {
         if self.has_excess_pages() {
             self.wants_upkeep.set(true);
         }
-        if self.memory() > self.size_min && !self.is_large.get() {
+        if self.needs_limit() && !self.is_large.get() {
             self.is_large.set(true);
         }
     }
@@ -265,7 +265,12 @@ impl BatchCache {
         if self.limit.replace(limit) > limit {
             self.wants_upkeep.set(true);
         }
-        self.is_large.set(self.memory() > self.size_min);
+        self.is_large.set(self.needs_limit());
+    }
+
+    /// A cache that is held at its least size must learn when it may grow again.
+    fn needs_limit(&self) -> bool {
+        self.memory() > self.size_min / 2
     }
 
     /// Grows and shrinks the pool. Never returns.
@@ -307,7 +312,8 @@ impl BatchCache {
     /// Frees some of the memory above the limit. Returns `false` if there is none that can be freed.
     fn give_way(&self) -> bool {
         if self.has_excess_pages() {
-            self.pool.discard(Discard::AnyFree) || (self.pooled.get() > 0 && self.evict())
+            // If responses hold the pages, the spans on the heap have to make up for them.
+            self.pool.discard(Discard::AnyFree) || self.evict()
         } else {
             self.size() > self.limit.get() && self.evict()
         }

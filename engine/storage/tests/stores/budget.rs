@@ -104,7 +104,10 @@ both_backends!(
         let read = log.read_within(next, up_to(&log, 40 << 10), ByteCount::kib(50));
         let read = read.await.unwrap();
         assert!(matches!(read.chunks[0], Chunk::Memory(_)));
-        assert!(read.checked <= ByteCount::kib(50));
+        let read = log.read_within(offset(0), up_to(&log, 1 << 20), ByteCount::kib(50));
+        let chunks = read.await.unwrap().chunks;
+        let in_memory = chunks.iter().filter(|it| matches!(it, Chunk::Memory(_)));
+        assert!(in_memory.map(|it| it.size().0).sum::<u64>() <= 50 << 10);
         node.close().await;
     }
 );

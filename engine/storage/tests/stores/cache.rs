@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use runtime::sim::this_node;
-use runtime::{Chunk, Queue, both_backends};
+use runtime::{Chunk, Queue, Task, both_backends};
 use storage::{CacheBudget, CacheShares, FirstBatch, Log, LogConfig, ReadLimits, StoreOptions};
 use types::{ByteCount, Offset, TimestampMs};
 
@@ -20,6 +20,18 @@ async fn open(dir: &Path, size: ByteCount, config: LogConfig) -> Node {
         ..tiny_options()
     };
     Node::open_with(dir, options, 2, config).await.unwrap()
+}
+
+/// Sets the limit of the node's cache until the task is dropped.
+fn share(node: &Node, size_max: ByteCount) -> Task<()> {
+    let budget = CacheBudget {
+        size_max,
+        stores: 1,
+        process_max: None,
+    };
+    let shares = Arc::new(CacheShares::default());
+    let sharing = storage::share_cache(node.store.clone(), 0, shares, budget);
+    runtime::spawn(Queue::Background, sharing)
 }
 
 /// Writes the whole tail to its segment.
@@ -211,18 +223,54 @@ fn a_lower_limit_frees_memory_although_a_reader_holds_some() {
         let (all, size_max) = (on_disk(&log).await, ByteCount::mib(1));
         let held: Vec<Chunk> =
             (log.read(offset(300), limits(1, offset(301))).await.unwrap()).chunks;
-        let budget = CacheBudget {
-            size_max,
-            stores: 1,
-            process_max: None,
-        };
-        let shares = Arc::new(CacheShares::default());
-        let sharing = storage::share_cache(node.store.clone(), 0, shares, budget);
-        let _sharing = runtime::spawn(Queue::Background, sharing);
+        let _sharing = share(&node, size_max);
         runtime::sleep(Duration::from_millis(100)).await;
         let metrics = node.store.metrics();
         assert!(metrics.cache.memory <= size_max.0, "{metrics:?}");
         assert!(log.is_in_memory(offset(1_150)));
         assert_eq!(stored(&bytes_of(held).await), all[300..301]);
+    });
+}
+
+#[test]
+fn a_cache_that_had_to_shrink_to_its_least_size_grows_again() {
+    on_node(|_| async {
+        let node = open(Path::new("/disk"), ByteCount::mib(16), config()).await;
+        for (size_max, limit) in [(0, 256), (4_096, 4_096)] {
+            let _sharing = share(&node, ByteCount::kib(size_max));
+            produce(&node.log(0), &[500, 9_000].repeat(100)).await;
+            runtime::sleep(Duration::from_secs(1)).await;
+            assert_eq!(node.store.metrics().cache.limit, limit * 1024);
+        }
+    });
+}
+
+#[test]
+fn pages_that_a_reader_holds_leave_less_room_for_batches_on_the_heap() {
+    on_node(|_| async {
+        let limit = ByteCount::mib(4);
+        let node = open(Path::new("/disk"), limit, config()).await;
+        let log = node.log(0);
+        produce(&log, &[9_000; 300]).await;
+        let _held = log.read(offset(0), limits(u64::MAX, offset(300))).await;
+        produce(&log, &[140_000; 40]).await;
+        runtime::sleep(Duration::from_millis(100)).await;
+        let cache = node.store.metrics().cache;
+        assert!(cache.memory <= limit.0 && cache.size > 1 << 19, "{cache:?}");
+    });
+}
+
+#[test]
+fn a_read_that_begins_in_the_cache_ends_at_a_hole() {
+    on_node(|_| async {
+        let node = open(Path::new("/disk"), ByteCount::mib(4), config()).await;
+        let log = node.log(0);
+        for is_catching_up in [false, true, false] {
+            log.set_catching_up(is_catching_up);
+            produce(&log, &[900; 10]).await;
+        }
+        let read = log.read(offset(0), limits(u64::MAX, offset(30))).await;
+        assert_eq!(read.unwrap().end, Some(offset(10)));
+        assert_eq!(cached(&log).await, on_disk(&log).await);
     });
 }

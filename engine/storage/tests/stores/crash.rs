@@ -10,7 +10,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::sim::{Crash, Simulation, this_node};
+use runtime::sim::{Crash, DiskError, DiskFault, DiskPlan, Operation, Simulation, this_node};
 use runtime::testing::on_sim;
 use runtime::{Queue, TaskGroup};
 use types::{ByteCount, Offset};
@@ -211,7 +211,7 @@ async fn deleter(node: Rc<Node>, models: Models) {
 
 async fn run_node(path: &Path, models: Models, is_checked: &Cell<bool>) {
     let config = small_segments(ByteCount::kib(64));
-    let opened = Node::open_with(path, tiny_options(), LOGS, config).await;
+    let opened = Node::open_with(path, with_cache(tiny_options()), LOGS, config).await;
     let node = Rc::new(opened.expect("a crash never prevents a start"));
     for number in 0..LOGS {
         let log = node.log(number);
@@ -361,7 +361,7 @@ fn appends_waiting_for_memory_make_progress_with_any_disk_timing() {
             async move {
                 let options = storage::StoreOptions {
                     tail_size_max: ByteCount::kib(64),
-                    ..tiny_options()
+                    ..with_cache(tiny_options())
                 };
                 let node = Node::open_with(Path::new("/disk"), options, LOGS, config()).await;
                 let node = node.unwrap();
@@ -448,13 +448,13 @@ mod mutants {
 
 #[test]
 fn a_roll_that_a_crash_has_undone_leaves_no_index_entry_for_a_later_batch() {
-    for is_written in [false, true] {
+    for (is_written, is_faulty) in [(false, false), (true, false), (false, true), (true, true)] {
         on_sim("undone_roll", move |dir| async move {
             let bytes = batch(1, 3_000, 0);
             let (rolled, unrolled) = (dir.join("rolled"), dir.join("unrolled"));
             for (dir, batches) in [(&rolled, 2), (&unrolled, 1)] {
                 let config = small_segments(ByteCount::kib(4));
-                let node = Node::open_with(dir, tiny_options(), 1, config)
+                let node = Node::open_with(dir, with_cache(tiny_options()), 1, config)
                     .await
                     .unwrap();
                 for _ in 0..batches {
@@ -466,6 +466,14 @@ fn a_roll_that_a_crash_has_undone_leaves_no_index_entry_for_a_later_batch() {
             (runtime::rename(&index(&rolled), &index(&unrolled)).await).unwrap();
             let node = Node::open(&unrolled, 1).await;
             node.log(0).start_epoch(epoch(1)).await.unwrap();
+            let fault = DiskFault {
+                path_contains: ".index".to_owned(),
+                ..DiskFault::once(Operation::Resize, 0, DiskError::Io)
+            };
+            this_node().set_disk(DiskPlan {
+                faults: Vec::from_iter(is_faulty.then_some(fault)),
+                ..DiskPlan::default()
+            });
             append_durably(&node.log(0), &bytes).await;
             if is_written {
                 // A quiet journal is checkpointed after a minute.

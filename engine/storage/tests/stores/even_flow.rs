@@ -167,3 +167,39 @@ fn a_small_append_goes_on_while_many_small_batches_fill_the_ring() {
     };
     check_beside_bulk(600, 3_000, (100, unsynced), MS * 170);
 }
+
+#[test]
+fn a_small_append_wakes_a_ring_that_waits_for_its_checkpoint() {
+    for durability in [Durability::Group, Durability::Os] {
+        on_node(move |handle| async move {
+            let options = StoreOptions {
+                journal_file_size: ByteCount::mib(1),
+                journal_file_size_max: ByteCount::mib(1),
+                journal_size_max: ByteCount::mib(4),
+                write_path_window: None,
+                ..StoreOptions::default()
+            };
+            let node = Node::open_with(Path::new("/disk"), options, 101, config());
+            let node = node.await.unwrap();
+            let (small, bytes) = (node.log(0), batch(1, 100, 0));
+            small.set_config(LogConfig {
+                durability,
+                ..config()
+            });
+            append_durably(&small, &bytes).await;
+            runtime::sleep(MS * 1_000).await;
+            handle.hang_directory(Path::new("/disk/data/logs"));
+            let bulk = batch(1, 60_000, 0);
+            for number in (1..=100).cycle().take(100) {
+                append(&node.log(number), &bulk).await.unwrap();
+                runtime::sleep(MS).await;
+            }
+            // Nothing else happens from here on, so only the append itself can start a round.
+            runtime::sleep(MS * 1_000).await;
+            assert!(node.store.metrics().journal_stalls > 0);
+            let end = append(&small, &bytes).await.unwrap().end;
+            runtime::sleep(MS * 100).await;
+            assert_eq!(small.positions().durable, end, "{durability:?}");
+        });
+    }
+}

@@ -71,13 +71,13 @@ async fn all_of(log: &Log) -> Vec<Stored> {
 async fn reopen(node: Node, dir: &Path, logs: u64) -> Node {
     node.kill();
     let config = small_segments(ByteCount::kib(16));
-    let opened = Node::open_with(dir, tiny_options(), logs, config).await;
+    let opened = Node::open_with(dir, with_cache(tiny_options()), logs, config).await;
     opened.unwrap()
 }
 
 async fn open(dir: &Path, logs: u64) -> Node {
     let config = small_segments(ByteCount::kib(16));
-    let opened = Node::open_with(dir, tiny_options(), logs, config).await;
+    let opened = Node::open_with(dir, with_cache(tiny_options()), logs, config).await;
     opened.unwrap()
 }
 

@@ -34,7 +34,7 @@ fn large(size: usize, seed: u8) -> Bytes {
 
 async fn check(dir: &Path, sent: &[Bytes], segments: ByteCount) -> Node {
     let config = small_segments(segments);
-    let node = Node::open_with(dir, tiny_options(), 2, config).await;
+    let node = Node::open_with(dir, with_cache(tiny_options()), 2, config).await;
     let node = node.unwrap();
     let found = read_all(&node.log(0)).await;
     assert_eq!(found.len(), sent.len());
@@ -165,11 +165,12 @@ both_backends!(
     batches_appended_together_bypass_the_journal_and_can_be_truncated_individually,
     |dir| async move {
         let segments = ByteCount::mib(1024);
-        let options = storage::StoreOptions {
-            cache_size: ByteCount::kib(256),
-            ..roomy_reserve()
-        };
-        let node = Node::open_with(&dir, options, 2, small_segments(segments));
+        let node = Node::open_with(
+            &dir,
+            with_cache(roomy_reserve()),
+            2,
+            small_segments(segments),
+        );
         let node = node.await.unwrap();
         let log = node.log(0);
         let mut sent: Vec<Bytes> = (0..6).map(|seed| large(10_000, seed)).collect();

@@ -89,7 +89,13 @@ fn a_reset_does_not_separate_batches_from_their_aborted_transactions() {
 #[test]
 fn a_log_that_is_truncated_after_its_selection_is_not_compacted() {
     on_sim("selected", |dir| async move {
-        let node = Node::open_with(&dir, tiny_options(), 2, compacted(ByteCount::kib(16))).await;
+        let node = Node::open_with(
+            &dir,
+            with_cache(tiny_options()),
+            2,
+            compacted(ByteCount::kib(16)),
+        )
+        .await;
         let node = node.unwrap();
         let log = node.log(0);
         fill(&log, 0, 60, 5).await;

@@ -30,7 +30,7 @@ pub(crate) fn tiny_options() -> StoreOptions {
         journal_file_size_max: ByteCount::kib(256),
         journal_size_max: ByteCount::mib(1),
         tail_size_max: ByteCount::mib(1),
-        // Most tests are about what the disk has. Those of the cache set a size.
+        // Most tests are about what the disk has. The others use `with_cache`.
         cache_size: ByteCount::ZERO,
         open_files_max: 16,
         index_cache_size_max: ByteCount::kib(64),
@@ -50,6 +50,13 @@ pub(crate) fn roomy_reserve() -> StoreOptions {
     StoreOptions {
         reserve_size: ByteCount::mib(1),
         ..tiny_options()
+    }
+}
+
+pub(crate) fn with_cache(options: StoreOptions) -> StoreOptions {
+    StoreOptions {
+        cache_size: ByteCount::kib(256),
+        ..options
     }
 }
 

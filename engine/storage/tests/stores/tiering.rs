@@ -51,7 +51,7 @@ async fn upload(log: &Log, from: Offset, until: Offset) -> Result<Object, ReadEr
 
 async fn open(dir: &Path) -> Node {
     let config = small_segments(ByteCount::kib(16));
-    let node = Node::open_with(dir, tiny_options(), 2, config).await;
+    let node = Node::open_with(dir, with_cache(tiny_options()), 2, config).await;
     node.unwrap()
 }
 

@@ -22,7 +22,7 @@ impl Minimum {
     pub(super) fn begin(&self, plan: &ReadPlan, watchlist: &Watchlist) {
         watchlist.set_lacking(self.size);
         for (slot, size_max) in plan.limits() {
-            watchlist.shared(slot).slot.set_room(size_max.0);
+            watchlist.shared(slot).slot.set_room(size_max.0.max(1));
         }
     }
 

@@ -109,9 +109,14 @@ impl SharedSlot {
         self.room.swap(size, AcqRel);
     }
 
-    /// Returns the part of `size` more bytes that a response would have room for.
+    /// Returns `size`, or zero if the partition had already filled its part of a response. A first batch
+    /// is returned whole, so the bytes that fill it count in full.
     pub(crate) fn take_room(&self, size: u64) -> u64 {
-        subtract(&self.room, size).min(size)
+        if subtract(&self.room, size) > 0 {
+            size
+        } else {
+            0
+        }
     }
 
     pub(crate) fn set_dropped(&self, size: u64) {

@@ -262,6 +262,7 @@ mod tests {
             assert_eq!(woken.borrow().len(), count, "at {end}");
         }
         let (watchers, woken) = waiting_for(50, 40);
+        watchers.observe(positions(0, 9, 9), true, TEN_EACH);
         watchers.observe(positions(0, 99, 99), true, TEN_EACH);
         assert_eq!(woken.borrow().len(), 0, "the response has no room for them");
         watchers.observe(positions(0, 100, 100), true, &|_| None);
