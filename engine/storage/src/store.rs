@@ -391,7 +391,7 @@ impl ShardStore {
         tasks.push(runtime::spawn(Queue::Background, async move {
             // These are idle until their limit is reached, or until the pool is used.
             let files = limited.files.close_idle_on_exhaustion();
-            let files = runtime::race(files, limited.cache.run());
+            let files = runtime::race(files, Box::pin(limited.cache.run()));
             let _never = runtime::race(files, limit_aborted(Rc::clone(&limited))).await;
         }));
         tasks.push(runtime::spawn(

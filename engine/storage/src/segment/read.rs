@@ -198,12 +198,10 @@ async fn read_segment(
         ..limits
     };
     shared.files.expire_trust();
+    let (range, is_sequential) = ((start, stop), cursor.is_some());
     let read = match read_cached(&open, start, stop, limits).await? {
         Some(read) => read,
-        None => {
-            let range = (start, stop);
-            Box::pin(read_untrusted(core, &open, range, limits, cursor.is_some())).await?
-        }
+        None => Box::pin(read_untrusted(core, &open, range, limits, is_sequential)).await?,
     };
     if let RangeRead::Batches(chunk, end) | RangeRead::Checked(chunk, end) = &read {
         if *end <= from {

@@ -32,6 +32,10 @@ const HEADROOM_MAX: u64 = 32 * 1024 * 1024;
 /// An empty page goes back to the kernel once it was not used for one whole interval.
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 
+/// A larger pool than the tails' uses this many intervals as one. When a topic or a segment is deleted,
+/// the next one then needs no new memory.
+const SLOW_TRIM_INTERVALS: u32 = 12;
+
 /// The memory of a span besides its batches: its node in the tree, and its reference counts.
 const SPAN_OVERHEAD: u64 = 320;
 
@@ -286,7 +290,7 @@ impl BatchCache {
     }
 
     async fn run_upkeep(&self) {
-        let mut trim_at = runtime::now().after(TRIM_INTERVAL);
+        let (mut trim_at, mut intervals) = (runtime::now().after(TRIM_INTERVAL), 0);
         loop {
             let wanted = self.wants_upkeep.wait_until(|it| *it);
             if self.pool.resident() == ByteCount::ZERO && self.demand.get() == (0, 0) {
@@ -299,10 +303,14 @@ impl BatchCache {
                 runtime::yield_briefly_if_due().await;
             }
             if runtime::now() >= trim_at {
-                while self.pool.discard(Discard::Quiet) {
-                    runtime::yield_briefly_if_due().await;
+                intervals += 1;
+                if intervals == SLOW_TRIM_INTERVALS || self.pool.resident().0 <= self.tail_share {
+                    while self.pool.discard(Discard::Quiet) {
+                        runtime::yield_briefly_if_due().await;
+                    }
+                    self.pool.mark_quiet();
+                    intervals = 0;
                 }
-                self.pool.mark_quiet();
                 self.demand.set((0, self.demand.get().0));
                 trim_at = runtime::now().after(TRIM_INTERVAL);
             }

@@ -209,7 +209,7 @@ fn the_memory_of_a_removed_log_goes_back_to_the_kernel() {
         produce(&node.log(0), &[500, 9_000].repeat(300)).await;
         assert!(node.store.metrics().cache.memory > 2_800_000);
         node.store.remove_log(log_id(0).incarnation).await.unwrap();
-        runtime::sleep(Duration::from_secs(20)).await;
+        runtime::sleep(Duration::from_secs(130)).await;
         assert_eq!(node.store.metrics().cache.memory, 0);
     });
 }

@@ -487,17 +487,8 @@ async fn read_each(
 ) -> Vec<Result<PartitionData, PartitionError>> {
     shard.ready().await;
     let deadline = runtime::coarse_now().after(READ_TIME_MAX);
-    let uses_files = budget.checked_max == ByteCount::ZERO;
-    let mut reads = Reads {
-        outcomes: parts.iter().map(|_| None).collect(),
-        changes: vec![None; parts.len()],
-        left: budget.size_max,
-        shared_left: budget.shared_max,
-        checked_left: budget.checked_max,
-        is_exhausted: false,
-        uses_files,
-        in_flight: Vec::new(),
-    };
+    let mut reads = Reads::new(parts.len(), budget);
+    let uses_files = reads.uses_files;
     for (slot, part) in parts.iter().enumerate() {
         let is_short = part.size_max > reads.left
             || part.size_max.max(BATCH_SIZE_MAX_DEFAULT) > reads.checked_left;
@@ -578,6 +569,19 @@ async fn read_offsets(
 }
 
 impl Reads<'_> {
+    fn new(count: usize, budget: ReadBudget) -> Self {
+        Self {
+            outcomes: (0..count).map(|_| None).collect(),
+            changes: vec![None; count],
+            left: budget.size_max,
+            shared_left: budget.shared_max,
+            checked_left: budget.checked_max,
+            is_exhausted: false,
+            uses_files: budget.checked_max == ByteCount::ZERO,
+            in_flight: Vec::new(),
+        }
+    }
+
     fn put(&mut self, slot: usize, mut data: Result<PartitionData, PartitionError>) {
         if let Ok(data) = &mut data {
             data.changes = self.changes[slot];

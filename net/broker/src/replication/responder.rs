@@ -160,7 +160,7 @@ impl Responder {
         let driver = self.replicas.driver(id)?;
         let mut next = driver.next_read(node, &self.mailbox, RESPONSE_SIZE_MAX)?;
         // The cache can hold gigabytes, which a throttled follower must not get at full speed.
-        next.is_in_memory &= next.is_in_tail || self.replicas.rate(node, id).is_none();
+        next.is_in_memory &= driver.has_in_tail(node) || self.replicas.rate(node, id).is_none();
         if !next.is_in_memory || next.is_catching_up {
             self.respond_later(driver, next);
             return None;

@@ -26,8 +26,8 @@ pub(super) enum Api {
 }
 
 impl Api {
-    /// Checks that a connection has `want` successful responses. Each response to a fetch must have
-    /// records of one partition.
+    /// Checks that a connection has `want` successful results. For fetches, these are the partitions
+    /// with records.
     pub(super) fn check(self, pipeline: &mut Pipeline, want: usize) -> Result<(), Failed> {
         let codes: Vec<i16> = match self {
             Self::Produce => {

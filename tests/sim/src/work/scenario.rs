@@ -164,7 +164,12 @@ impl Scenario {
         }
         let virtual_time = simulation.now().since(start);
         for (api, pipeline) in self.connections().into_iter().zip(&mut pipelines) {
-            api.check(pipeline, self.requests)?;
+            let partitions = if self.load == Load::Lag {
+                self.partitions
+            } else {
+                1
+            };
+            api.check(pipeline, self.requests * partitions)?;
         }
         Ok(Done {
             requests: self.requests * pipelines.len(),

@@ -34,8 +34,6 @@ pub(super) enum Stage {
 pub(in super::super) struct NextRead {
     pub(in super::super) size_max: ByteCount,
     pub(in super::super) is_in_memory: bool,
-    /// Whether they have not even been written to their segment.
-    pub(in super::super) is_in_tail: bool,
     /// Whether the records count against the connection's window for catching up.
     pub(in super::super) is_catching_up: bool,
     /// Whether the high watermark may depend on the follower.
