@@ -253,7 +253,9 @@ impl Log {
             self.core.check_online()?;
             // After a truncation, the log no longer continues the batches that were already read.
             let is_truncated = self.truncations() != truncations && !result.chunks.is_empty();
-            if next >= limits.until || is_truncated {
+            // A segment that is being deleted has lost its list of aborted transactions already.
+            let is_deleted = next < self.core.state.borrow().offsets.first_segment();
+            if next >= limits.until || is_truncated || is_deleted {
                 return Ok(result);
             }
             let before = result.size.0;

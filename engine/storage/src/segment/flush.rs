@@ -13,7 +13,6 @@ use runtime::{File, OpenMode};
 use types::size::block_floor;
 use types::{ByteCount, Monotonic, Offset};
 
-use super::open::version;
 use crate::disk::{
     CUT_SNAPSHOT_PREFIX, aborted_name, cut_snapshot_name, fs, index_name, read_block, snapshot_name,
 };
@@ -289,7 +288,8 @@ pub(crate) async fn flush_summaries(shared: &Shared, core: &LogCore) -> Result<(
             let Some(summary) = ready.cloned() else {
                 return Ok(());
             };
-            (summary, state.has_doubts(), version(core))
+            let content = (state.segments.revision(), state.truncations);
+            (summary, state.has_doubts(), content)
         };
         if !has_doubts && summary.doubts.is_empty() {
             let name = aborted_name(summary.segment);

@@ -7,11 +7,12 @@ use std::time::Duration;
 use runtime::sim::this_node;
 use runtime::{Chunk, Queue, Task, both_backends};
 use storage::{CacheBudget, CacheShares, FirstBatch, Log, LogConfig, ReadLimits, StoreOptions};
-use types::{ByteCount, Offset, TimestampMs};
+use types::{ByteCount, Offset, TimestampMs, TransactionResult};
 
 use crate::compaction::{compact, compacted, fill};
 use crate::faults::on_node;
 use crate::support::*;
+use crate::transactions::{end, keys, write};
 
 async fn open(dir: &Path, size: ByteCount, config: LogConfig) -> Node {
     let options = StoreOptions {
@@ -128,7 +129,7 @@ fn reads_and_lookups_of_cached_batches_do_not_touch_the_disk() {
         let node = open(Path::new("/disk"), ByteCount::mib(16), config()).await;
         let log = node.log(0);
         produce(&log, &[3_000; 300]).await;
-        runtime::sleep(Duration::from_secs(300)).await;
+        runtime::sleep(Duration::from_mins(5)).await;
         let before = this_node().disk_operations();
         assert_eq!(cached(&log).await.len(), 300);
         let found = log.offset_for_timestamp(TimestampMs(NOW.0 + 200), offset(300));
@@ -272,5 +273,26 @@ fn a_read_that_begins_in_the_cache_ends_at_a_hole() {
         let read = log.read(offset(0), limits(u64::MAX, offset(30))).await;
         assert_eq!(read.unwrap().end, Some(offset(10)));
         assert_eq!(cached(&log).await, on_disk(&log).await);
+    });
+}
+
+#[test]
+fn a_segment_that_is_being_deleted_shows_no_aborted_record() {
+    on_node(|_| async {
+        let config = small_segments(ByteCount(1_000));
+        let node = open(Path::new("/disk"), ByteCount::mib(4), config).await;
+        let log = node.log(0);
+        for producer in 1..10 {
+            write(&log, producer, "aborted").await;
+            end(&log, producer, 0, TransactionResult::Abort).await;
+        }
+        write_out(&log).await;
+        this_node().hang_directory(Path::new("/disk/data/shard-0"));
+        let deleting = node.log(0);
+        let delete = async move { deleting.delete_prefix(offset(16)).await };
+        let _deletion = runtime::spawn(Queue::Latency, delete);
+        runtime::sleep(Duration::from_millis(500)).await;
+        assert!(log.is_deleted(offset(0)) && log.is_in_memory(offset(0)));
+        assert_eq!(keys(&log, 0).await, [""; 0]);
     });
 }

@@ -138,10 +138,11 @@ impl Stores {
     }
 
     /// Creates a compactor for each store.
-    pub(super) fn compactors(&self, keys_size_max: ByteCount) -> Vec<Compactor> {
+    pub(super) fn compactors(&self, keys_size_max: ByteCount, rng: &mut Rng) -> Vec<Compactor> {
         let limits = CompactionLimits {
             keys_size_max,
-            bytes_per_second: None,
+            // A slow pass overlaps more deletions, truncations and repairs.
+            bytes_per_second: rng.pick(&[None, Some(100_000), Some(1_000_000)]),
         };
         let stores = self.stores.iter().cloned();
         stores.map(|store| Compactor::new(store, limits)).collect()

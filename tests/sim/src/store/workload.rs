@@ -242,7 +242,7 @@ async fn delete(mut worker: Worker) {
 
 /// Keeps compacting the logs that have new records.
 async fn compact(mut worker: Worker) {
-    let compactors = worker.stores.compactors(stores::FEW_KEYS);
+    let compactors = worker.stores.compactors(stores::FEW_KEYS, &mut worker.rng);
     while !worker.is_over() {
         worker.pause(Duration::from_millis(10)).await;
         for compactor in &compactors {

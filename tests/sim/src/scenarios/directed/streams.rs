@@ -443,6 +443,7 @@ fn a_replica_catches_up_from_memory_while_the_reads_for_others_hang() -> Checked
 fn held_for_stalled_follower(partitions: i32) -> Checked<i64> {
     let streams = Streams::start(PATIENT, ByteCount::kib(256), |config| {
         config.tail_memory_max = ByteCount::mib(2);
+        config.cache_share = (ByteCount::ZERO, ByteCount::ZERO);
     })?;
     let simulation = streams.run.simulation();
     let Meter { read, sent, .. } = &*streams.meter;

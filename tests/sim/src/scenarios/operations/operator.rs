@@ -477,7 +477,12 @@ impl Operator {
                 pause(&mut self.caller.rng, 20, 50).await;
                 self.delete(id).await;
             }
-            _ => drop(self.create_topic(topic, true).await),
+            // An option is at risk only if the forwarded request is lost, which needs a fault at that moment.
+            _ => {
+                for _ in 0..25 {
+                    self.create_topic(topic.clone(), true).await;
+                }
+            }
         }
         Some(())
     }

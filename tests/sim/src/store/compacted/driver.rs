@@ -194,7 +194,7 @@ impl Process {
         let keys = self
             .rng
             .pick(&[FEW_KEYS, ByteCount::kib(16), ByteCount::kib(16)]);
-        for (number, compactor) in (0..).zip(stores.compactors(keys)) {
+        for (number, compactor) in (0..).zip(stores.compactors(keys, &mut self.rng)) {
             tasks.spawn(Queue::Latency, self.replica(stores, number).keep_reading());
             if let Some(every_ms) = self.rng.pick(&[None, Some(2), Some(2), Some(100)])
                 && (number > 0 || self.leader_compacts)
