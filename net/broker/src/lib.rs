@@ -20,6 +20,7 @@ pub mod node;
 pub mod partition;
 mod produce;
 pub mod remote;
+mod repair;
 mod replication;
 pub mod rpc;
 pub mod security;

@@ -12,7 +12,7 @@ use crate::api::{
     partition_error_code, respond,
 };
 use crate::partition::{Partition, PartitionError};
-use crate::replication::{check_old_logs, list_lost};
+use crate::repair::{check_old_logs, list_lost};
 use crate::shard::Shard;
 
 /// Handles VerifyReplica.

@@ -15,7 +15,7 @@ use super::worker::Worker;
 use crate::api::{Caller, partition_id};
 use crate::controller::{BackendFuture, PeerBackend, offset_from_wire, offset_to_wire};
 use crate::partition::{PartitionOp, PartitionOpResult};
-use crate::replication::check_old_logs;
+use crate::repair::check_old_logs;
 use crate::shard::{execute_on, timestamps_of_all};
 
 /// The memory budget for the response to a forwarded request.
@@ -137,7 +137,7 @@ async fn read_local_batches(
     let Some(Ok(PartitionOpResult::Offer(offer, reached))) = op_results.pop() else {
         return None;
     };
-    Some(crate::replication::offer_to_wire(offer, reached))
+    Some(crate::repair::offer_to_wire(offer, reached))
 }
 
 /// Executes a client request that another node or the console has forwarded.

@@ -47,8 +47,9 @@ use crate::controller::{
 };
 use crate::http::{Admin, Console, Pages, Sources};
 use crate::mutants::{Mutant, is_on};
+use crate::repair::{watch_old_logs, watch_refetch_notes};
 use crate::replication::restored::standalone_start;
-use crate::replication::{Conditions, start_replication, watch_old_logs, watch_refetch_notes};
+use crate::replication::{Conditions, start_replication};
 use crate::shard::{OpenParams, Placement, Shard, ShardMesh, ShardRequest, ShardResponse};
 
 /// The time for which a node keeps responding after its controlled shutdown.

@@ -21,7 +21,8 @@ use crate::metrics::{
     ShardReport,
 };
 use crate::partition::Partition;
-use crate::replication::{announce_offline, repair_logs, watch_contact, watch_disk};
+use crate::repair::repair_logs;
+use crate::replication::{announce_offline, watch_contact, watch_disk};
 use crate::shard::{FaultyPartition, KnownFaults, Shard, ShardRequest, Stores};
 use crate::tiering::{report_tiering, start_claims};
 

@@ -1,4 +1,4 @@
-//! Drives the leaders and followers of one shard, and repairs damaged logs from other replicas.
+//! Drives the leaders and followers of one shard.
 //!
 //! ```text
 //! leader's shard                                          follower's shard
@@ -15,38 +15,26 @@ mod conditions;
 mod connections;
 mod contact;
 mod detours;
-mod donors;
 mod fetcher;
-mod handover;
 mod health;
 mod isr;
-mod loss;
 mod messages;
 mod metrics;
-mod old_logs;
 mod reconnect;
-mod refetch_notes;
-mod repair;
 mod replica;
 mod replicas;
 mod responder;
 pub(crate) mod restored;
 mod send_timer;
 mod throttle;
-mod truncation;
 
 pub(crate) use conditions::Conditions;
 pub(crate) use connections::FollowerConnections;
 pub(crate) use detours::run_detours;
-pub(crate) use donors::offer_to_wire;
 pub(crate) use health::{hand_over, hand_over_gap, watch_contact, watch_disk};
 pub(crate) use isr::{announce_offline, start_replication, still_leads, still_leads_eventually};
-pub(crate) use loss::list_lost;
 #[cfg(test)]
 pub(crate) use metrics::REPLICATION_METRICS;
 pub(crate) use metrics::write_replication_metrics;
-pub(crate) use old_logs::{check_old_logs, watch_old_logs};
-pub(crate) use refetch_notes::watch_refetch_notes;
-pub(crate) use repair::repair_logs;
 pub(crate) use replicas::Replicas;
 pub(crate) use throttle::ThrottleSchedule;

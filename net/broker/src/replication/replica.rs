@@ -8,15 +8,13 @@
 mod append;
 mod backlog;
 mod comparison;
-mod completeness;
 mod election;
 mod follower;
 mod isolation;
-mod last_copy;
 mod leader;
-mod overtaken;
+mod operation;
 mod parked;
-mod refetch;
+mod removal;
 #[cfg(test)]
 mod tests;
 mod tiered;
@@ -33,23 +31,22 @@ use replica::{
     Proposal, Relation, Step, TierMarks,
 };
 use runtime::{Queue, TaskGroup, Watch};
-use storage::{Log, ReadError, RefetchNote};
+use storage::{Log, RefetchNote};
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
 
 use self::backlog::Backlog;
 use self::comparison::Lookups;
+use self::operation::Operation;
 pub(super) use self::parked::NextRead;
 use self::parked::Parked;
-pub(super) use self::refetch::Downloads;
-use self::refetch::{Progress, Refetch};
 use super::buffers::Records;
 use super::conditions::durability;
 use super::contact::{Contact, Handover};
 use super::messages::{FetchRequest, Mailbox};
-use super::truncation;
 use crate::causes::with_causes;
 use crate::mutants::{Mutant, is_on};
-use crate::partition::{Partition, Role, Stall};
+use crate::partition::{Partition, Role};
+use crate::repair::{BackupProgress, Downloads};
 
 /// A failed leader is detected through its connection. The response timeout only covers a fetch
 /// that a live leader has dropped.
@@ -60,9 +57,6 @@ const FETCH_TIMEOUTS: FetchTimeouts = FetchTimeouts {
 
 /// The delay before retrying after the log rejected records or could not be read.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-
-/// The delay before retrying a failed truncation.
-const TRUNCATE_RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// The services that a replica driver needs from its shard.
 pub(super) trait ReplicaHost {
@@ -120,8 +114,7 @@ pub(super) struct ReplicaDriver {
     machine: RefCell<Machine>,
     /// Whether the log's leader epochs are loaded.
     is_loaded: Cell<bool>,
-    /// Whether a log operation that must run to completion is in progress.
-    is_busy: Cell<bool>,
+    operation: Cell<Option<Operation>>,
     /// Ends the wait for a log that cannot accept records. The value counts the demands to fetch
     /// again, and each change of the metadata notifies it too.
     interruptions: Watch<u64>,
@@ -136,10 +129,7 @@ pub(super) struct ReplicaDriver {
     sent_marks: RefCell<BTreeMap<NodeId, SentMarks>>,
     lookups: Lookups,
     inspection: Cell<Inspection>,
-    checked: Cell<Option<Progress>>,
-    check_backoff: Cell<Duration>,
-    /// The last epoch of an overtaken log, and the offset at which its backup continues.
-    backed_up: Cell<Option<(Option<LeaderEpoch>, Offset)>>,
+    backups: BackupProgress,
     backlog: Backlog,
     /// The time of the next scheduled wakeup.
     timer: Cell<Option<Monotonic>>,
@@ -164,7 +154,7 @@ impl ReplicaDriver {
             host,
             machine: RefCell::new(Machine::Waiting),
             is_loaded: Cell::new(false),
-            is_busy: Cell::new(false),
+            operation: Cell::new(None),
             interruptions: Watch::new(0),
             contact: Cell::new(Contact::at(runtime::now())),
             is_metadata_doubtful: Cell::new(false),
@@ -175,9 +165,7 @@ impl ReplicaDriver {
             sent_marks: RefCell::default(),
             lookups: Lookups::default(),
             inspection: Cell::new(Inspection::NotStarted),
-            checked: Cell::new(None),
-            backed_up: Cell::new(None),
-            check_backoff: Cell::new(RETRY_AFTER),
+            backups: BackupProgress::default(),
             backlog: Backlog::default(),
             timer: Cell::new(None),
             failure: Cell::default(),
@@ -233,10 +221,6 @@ impl ReplicaDriver {
         &self.partition
     }
 
-    pub(super) fn is_busy(&self) -> bool {
-        self.is_busy.get()
-    }
-
     /// Returns whether the metadata names this node as the leader.
     pub(super) fn is_elected(&self) -> bool {
         let image = self.image.borrow();
@@ -287,7 +271,7 @@ impl ReplicaDriver {
     }
 
     fn update_role(&self) {
-        if !self.is_loaded.get() || self.is_busy.get() {
+        if !self.is_loaded.get() || self.is_busy() {
             self.interruptions.update(|_| ());
             return; // Invariant 1.
         }
@@ -461,10 +445,10 @@ impl ReplicaDriver {
                 self.wake_parked(leader);
                 leader.deadline(now)
             }
-            Machine::Follower(it) if self.is_busy.get() && !self.may_report(it) => None,
+            Machine::Follower(it) if self.is_busy() && !self.may_report(it) => None,
             Machine::Follower(follower) => {
                 follower.update_log(self.marks());
-                if !self.is_busy.get() {
+                if !self.is_busy() {
                     self.inherit(follower);
                     self.log().advance_high_watermark(follower.high_watermark());
                 }
@@ -575,41 +559,6 @@ impl ReplicaDriver {
         });
     }
 
-    /// Truncates the log at the start of a damaged range in which it diverges from the leader of
-    /// `epoch`. Returns whether truncation was attempted.
-    ///
-    /// Such damage cannot be repaired, because no other replica has the records. The truncation may
-    /// also remove committed records, which are then fetched again, so it is done only once this
-    /// replica cannot be elected.
-    async fn truncate_damage(self: &Rc<Self>, error: &ReadError, epoch: LeaderEpoch) -> bool {
-        let &ReadError::Corrupt { segment, position } = error else {
-            return false;
-        };
-        let Ok(Some(from)) = self.log().start_of_damage(segment, position).await else {
-            return false;
-        };
-        let state = self.state_of(self.node).filter(|&(now, _)| now == epoch);
-        let state = state.map(|(_, state)| state);
-        if state.is_some_and(is_eligible) {
-            self.partition.record_stall(Stall::Follower);
-        }
-        if state != Some(ReplicaState::OutOfSync) || self.is_busy.replace(true) {
-            return false;
-        }
-        // Reset the follower, because responses in flight refer to the log before truncation.
-        let from = match self.machine.replace(Machine::Waiting) {
-            Machine::Follower(follower) => follower.truncation_offset(from),
-            Machine::Waiting | Machine::Leader(_) => from,
-        };
-        if let Err(error) = truncation::remove_damaged_end(self.log(), from).await {
-            self.log_failure(&error);
-            runtime::sleep(RETRY_AFTER).await;
-        }
-        self.is_busy.set(false);
-        self.follow();
-        true
-    }
-
     /// Returns the partition's leader epoch and the state of the replica on `node`.
     fn state_of(&self, node: NodeId) -> Option<(LeaderEpoch, ReplicaState)> {
         let image = self.image.borrow();
@@ -667,73 +616,10 @@ impl ReplicaDriver {
         self.interruptions.wait_until(is_due).await;
     }
 
-    /// Truncates or restarts the log to match the leader of `epoch`, which has `high_watermark`.
-    fn truncate(self: &Rc<Self>, step: Step, epoch: LeaderEpoch, high_watermark: Offset) {
-        self.is_busy.set(true);
-        let (loss, refetched) = match &*self.machine.borrow() {
-            Machine::Follower(it) => (it.presumed_loss(), it.refetched().zip(it.leader())),
-            Machine::Waiting | Machine::Leader(_) => (None, None),
-        };
-        let refetch = refetched.map(|(offsets, leader)| Refetch {
-            is_whole_log: matches!(step, Step::Restart { .. }),
-            offsets,
-            leader,
-            epoch,
-            high_watermark,
-        });
-        let needs_backup =
-            matches!(&*self.machine.borrow(), Machine::Follower(it) if it.needs_backup(step));
-        let driver = Rc::clone(self);
-        self.tasks.spawn(Queue::Latency, async move {
-            let may_remove = match refetch {
-                Some(refetch) => Box::pin(driver.confirm_refetch(&refetch)).await,
-                None => !needs_backup || Box::pin(driver.back_up_overtaken()).await,
-            };
-            if !may_remove {
-                driver.is_busy.set(false);
-                return driver.step_completed();
-            }
-            let done = match Box::pin(truncation::synced_loss(driver.log(), loss)).await {
-                Ok(None) => match Box::pin(driver.plan_restart(step)).await {
-                    Some(plan) => truncation::execute(driver.log(), step, &plan).await,
-                    None => Ok(()),
-                },
-                Ok(Some(halted)) => {
-                    driver.halt(halted);
-                    Ok(())
-                }
-                Err(error) => Err(storage::Error::Read(error)),
-            };
-            driver.is_busy.set(false);
-            match done {
-                Ok(()) => {}
-                Err(storage::Error::Read(error @ ReadError::Corrupt { .. })) => {
-                    if !driver.truncate_damage(&error, epoch).await {
-                        driver.retry_truncation(&error, RETRY_AFTER).await;
-                    }
-                    return;
-                }
-                Err(error) => return driver.retry_truncation(&error, TRUNCATE_RETRY_AFTER).await,
-            }
-            driver.step_completed();
-        });
-    }
-
     fn halt(&self, halted: replica::Halted) {
         tracing::error!(partition = %self.id(), %halted, "a replica has stopped: its leader lacks committed records");
         if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
             follower.halt();
-        }
-    }
-
-    /// Handles a failed truncation by fetching again after a backoff, during which the role can
-    /// change.
-    async fn retry_truncation(&self, error: &dyn std::error::Error, backoff: Duration) {
-        self.log_failure(error);
-        self.update_role();
-        runtime::sleep(backoff).await;
-        if !self.is_busy.get() {
-            self.step_completed();
         }
     }
 

@@ -17,11 +17,11 @@ use wire::cluster::calls;
 use super::buffers::{Buffers, Records};
 use super::fetcher::{Followers, ReplicaFetcher};
 use super::messages::{Detour, FetchRequest, Mailbox};
-use super::refetch_notes::watch_note;
-use super::replica::{Downloads, ReplicaDriver, ReplicaHost};
+use super::replica::{ReplicaDriver, ReplicaHost};
 use super::throttle::{Throttle, ThrottleSchedule};
 use crate::controller::ControllerClient;
 use crate::partition::Partition;
+use crate::repair::{Downloads, watch_note};
 use crate::rpc::Dialer;
 use crate::shard::{ControllerContact, Shard, Sharded};
 

@@ -11,6 +11,7 @@ use storage::{CopyError, is_loss_batch, loss_batch};
 use types::{Offset, TimestampMs};
 
 use super::backlog::Entry;
+use super::operation::Operation;
 use super::{Machine, RETRY_AFTER, ReplicaDriver};
 use crate::causes::with_causes;
 use crate::mutants::streams::{Mutant, is_on};
@@ -50,14 +51,14 @@ impl ReplicaDriver {
             self.drive();
             return;
         }
-        self.is_busy.set(true);
+        let operation = self.begin(Operation::Append);
         self.backlog.is_blocked.set(true);
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
             let is_online = driver.copy_later(records).await;
             driver.backlog.is_blocked.set(false);
+            drop(operation);
             if is_online {
-                driver.is_busy.set(false);
                 driver.step_completed();
             }
             // Other logs have waited for the same memory, and go first.

@@ -9,7 +9,7 @@ use types::{LeaderEpoch, Offset};
 use super::{Machine, RETRY_AFTER, ReplicaDriver};
 use crate::mutants::{Mutant, is_on};
 use crate::remote::{Objects, RemoteError};
-use crate::replication::truncation::RestartPlan;
+use crate::repair::truncation::RestartPlan;
 
 impl ReplicaDriver {
     /// Returns whether this node has led alone in `epoch`, although its tier may have held it

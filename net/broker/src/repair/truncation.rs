@@ -9,16 +9,16 @@ use types::{ByteCount, Offset};
 use crate::remote::LastCopies;
 
 /// The tier's input to the restart of a log.
-pub(super) struct RestartPlan {
+pub(crate) struct RestartPlan {
     /// The state to install, unless it is empty.
-    pub(super) state: Bytes,
+    pub(crate) state: Bytes,
     /// The records below this offset need no copy, except for `last_copies`.
-    pub(super) confirmed: Offset,
-    pub(super) last_copies: LastCopies,
+    pub(crate) confirmed: Offset,
+    pub(crate) last_copies: LastCopies,
 }
 
 impl RestartPlan {
-    pub(super) fn untiered() -> Self {
+    pub(crate) fn untiered() -> Self {
         Self {
             state: Bytes::new(),
             confirmed: Offset::ZERO,
@@ -29,7 +29,7 @@ impl RestartPlan {
 
 /// Returns `loss` if a power failure cannot explain it, because one of its batches was committed only
 /// after a sync. The leader is then an older copy, and this replica must keep its records.
-pub(super) async fn synced_loss(
+pub(crate) async fn synced_loss(
     log: &Log,
     loss: Option<Halted>,
 ) -> Result<Option<Halted>, ReadError> {
@@ -62,7 +62,7 @@ pub(super) async fn synced_loss(
 }
 
 /// Truncates or restarts a log as the follower state machine has decided.
-pub(super) async fn execute(log: &Log, step: Step, plan: &RestartPlan) -> Result<(), Error> {
+pub(crate) async fn execute(log: &Log, step: Step, plan: &RestartPlan) -> Result<(), Error> {
     let partition = log.id().partition;
     match step {
         Step::Append => Ok(()),
@@ -106,7 +106,7 @@ async fn truncate_damaged(log: &Log, from: Offset) -> Result<(), Error> {
 }
 
 /// Backs up and removes everything from `from`, the start of a damaged range.
-pub(super) async fn remove_damaged_end(log: &Log, from: Offset) -> Result<(), Error> {
+pub(crate) async fn remove_damaged_end(log: &Log, from: Offset) -> Result<(), Error> {
     let directory = log.set_aside(from).await?;
     let (partition, directory) = (log.id().partition, directory.display());
     tracing::warn!(%partition, %from, %directory, "backed up the damaged end of a log before truncating it: it diverges from the leader's log");

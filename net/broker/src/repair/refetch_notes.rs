@@ -61,7 +61,7 @@ async fn watch_listed(shard: &Rc<Shard>, layout: &Layout) -> bool {
 }
 
 /// Maintains the fault for a note, unless a task already does.
-pub(super) fn watch_note(shard: &Rc<Shard>, note: RefetchNote) {
+pub(crate) fn watch_note(shard: &Rc<Shard>, note: RefetchNote) {
     if shard.health().refetches().contains_key(&note) {
         return;
     }

@@ -8,29 +8,18 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use controller::image::ReplicaState;
 use record::{BATCH_HEADER_SIZE, Batches, check_stored};
 use runtime::{Either, race};
 use storage::{FirstBatch, FoundBatches, ReadError, ReadLimits};
 use types::{ByteCount, Offset, TimestampMs};
 
+use super::backups::{Backups, Refetch};
 use super::completeness::has_same_records;
-use super::refetch::{Progress, Refetch};
-use super::{Machine, RETRY_AFTER, ReplicaDriver};
+use super::donors::{batches_request, request_offer};
+use super::progress::Check;
 use crate::mutants::{Mutant, is_on};
 use crate::partition::Offer;
-use crate::replication::donors::{batches_request, request_offer};
 use crate::rpc::CallError;
-
-/// A check that was held up for this long starts over once it can continue, because the leader's disk
-/// may have decayed meanwhile.
-const PAUSE_MAX: Duration = Duration::from_mins(1);
-
-/// The longest pause after a failed check. Each attempt also wastes the response to a fetch.
-const BACKOFF_MAX: Duration = Duration::from_secs(4);
-
-/// A failed backup waits for this multiple of its duration, because it may have written a whole segment.
-pub(super) const BACKUP_COST_FACTOR: u32 = 10;
 
 #[derive(Debug, thiserror::Error)]
 enum Unconfirmed {
@@ -47,10 +36,14 @@ enum Unconfirmed {
     },
 }
 
-impl ReplicaDriver {
+impl Backups<'_> {
     /// Returns whether the records are to be removed now. If not, the follower must give up its step
     /// and decide again.
-    pub(super) async fn confirm_refetch(&self, refetch: &Refetch) -> bool {
+    pub(crate) async fn confirm_refetch(
+        &self,
+        refetch: &Refetch,
+        interrupted: impl Future<Output = ()>,
+    ) -> bool {
         if is_on(Mutant::LastCopyDiscarded) {
             Box::pin(self.write_note(refetch)).await;
             return true;
@@ -58,21 +51,19 @@ impl ReplicaDriver {
         let checking = async {
             let checked = Box::pin(self.prepare_refetch(refetch)).await;
             if let Err(error) = &checked {
-                self.log_failure(error);
-                let backoff = self.check_backoff.get();
-                self.check_backoff.set(BACKOFF_MAX.min(backoff * 2));
-                let pause = match error {
-                    Unconfirmed::Backup { cost, .. } => backoff.max(*cost * BACKUP_COST_FACTOR),
+                self.follower.log_failure(error);
+                let cost = match error {
+                    Unconfirmed::Backup { cost, .. } => *cost,
                     Unconfirmed::Unreadable(_) | Unconfirmed::Call(_) | Unconfirmed::InSync => {
-                        backoff
+                        Duration::ZERO
                     }
                 };
-                runtime::sleep(pause).await;
+                runtime::sleep(self.progress.check_failed(cost)).await;
             }
             checked.unwrap_or(false)
         };
         // An election must not wait for the check.
-        let raced = race(self.interrupted(), Box::pin(checking)).await;
+        let raced = race(interrupted, Box::pin(checking)).await;
         matches!(raced, Either::Right(true))
     }
 
@@ -80,30 +71,24 @@ impl ReplicaDriver {
     async fn prepare_refetch(&self, refetch: &Refetch) -> Result<bool, Unconfirmed> {
         // No in-sync replica starts over, so such metadata is outdated. It would show no need for a
         // backup, and end the note at once.
-        let is_in_sync = matches!(self.state_of(self.node), Some((_, ReplicaState::InSync)));
-        if refetch.is_whole_log && is_in_sync {
+        if refetch.is_whole_log && self.follower.is_in_sync() {
             return Err(Unconfirmed::InSync);
         }
         let progress = Box::pin(self.check_leader(refetch)).await?;
         if progress.may_keep {
             tracing::info!(partition = %self.id(), "keeping a compacted log after an unclean election: it has the same records as the leader");
-            if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
-                follower.keep_log();
-            }
+            self.follower.keep_log();
         } else {
             if refetch.is_whole_log && progress.backed_up_to < progress.end {
                 Box::pin(self.back_up_second_copy(progress)).await?;
             }
             // The backup may have waited for those of many other logs, and then found no room.
-            if runtime::now().since(progress.checked_at) > PAUSE_MAX {
-                let next = refetch.offsets.start;
-                let rewound = self.checked.get().map(|it| Progress { next, ..it });
-                self.checked.set(rewound);
+            if (self.progress).rewind_if_stale(progress, refetch.offsets.start, runtime::now()) {
                 Box::pin(self.check_leader(refetch)).await?;
             }
             Box::pin(self.write_note(refetch)).await;
         }
-        self.checked.set(None);
+        self.progress.finish_check();
         Ok(!progress.may_keep)
     }
 
@@ -111,36 +96,24 @@ impl ReplicaDriver {
         if is_on(Mutant::RefetchForgotten) {
             return;
         }
-        let note = Box::pin(self.log().note_refetch(refetch.offsets.end, refetch.epoch)).await;
-        if let Some(host) = self.host.upgrade() {
-            host.watch_refetch(note);
-        }
+        let note = Box::pin(self.log.note_refetch(refetch.offsets.end, refetch.epoch)).await;
+        self.follower.watch_refetch(note);
     }
 
     /// Without another in-sync replica, the leader would have the only copy for a while, and may be
     /// damaged after the check. After an unclean election, the leader may also lack values of this
     /// log. A lack of space must not keep the follower from catching up, though.
-    async fn back_up_second_copy(&self, progress: Progress) -> Result<(), Unconfirmed> {
-        let may_differ =
-            matches!(&*self.machine.borrow(), Machine::Follower(it) if it.may_lack_values());
-        let is_needed = may_differ
-            || self.is_metadata_doubtful.get()
-            || (self.image.borrow().partition(self.id())).is_some_and(|it| it.isr().count() == 1);
-        let downloads = self.host.upgrade().and_then(|it| it.downloads());
+    async fn back_up_second_copy(&self, progress: Check) -> Result<(), Unconfirmed> {
+        let is_needed = self.follower.needs_second_copy();
+        let downloads = self.follower.downloads();
         let Some(downloads) = downloads.filter(|_| is_needed) else {
             return Ok(());
         };
         let _permit = downloads.backups.acquire(1).await;
         let partition = self.id();
-        let on_progress = |backed_up_to: Offset| {
-            self.checked.set(Some(Progress {
-                at: runtime::now(),
-                backed_up_to,
-                ..progress
-            }));
-        };
+        let on_progress = |next| self.progress.backed_up(progress, next, runtime::now());
         let saved = self
-            .log()
+            .log
             .set_aside_if_room(progress.backed_up_to, &on_progress)
             .await;
         match saved {
@@ -151,7 +124,7 @@ impl ReplicaDriver {
             // The error may pass, and the removal could not be undone then.
             Err(source @ storage::Error::Read(ReadError::Io(_))) => {
                 // Neither the wait for other backups nor the saved part is wasted work.
-                let cost = runtime::now().since(self.checked.get().unwrap_or(progress).at);
+                let cost = self.progress.unsaved_time(progress, runtime::now());
                 return Err(Unconfirmed::Backup { source, cost });
             }
             Err(error) => tracing::warn!(%partition, %error, "cannot back up a compacted log"),
@@ -159,23 +132,11 @@ impl ReplicaDriver {
         Ok(())
     }
 
-    async fn check_leader(&self, refetch: &Refetch) -> Result<Progress, Unconfirmed> {
+    async fn check_leader(&self, refetch: &Refetch) -> Result<Check, Unconfirmed> {
         let Range { start, end } = refetch.offsets;
-        let epoch = refetch.epoch;
-        let may_keep = refetch.is_whole_log
-            && matches!(&*self.machine.borrow(), Machine::Follower(it) if it.may_keep_log());
-        let now = runtime::now();
-        let earlier = (self.checked.get()).filter(|it| (it.epoch, it.end) == (epoch, end));
-        let mut progress = Progress {
-            epoch,
-            next: earlier.map_or(start, |it| it.next.max(start)),
-            end,
-            at: now,
-            checked_at: earlier.map_or(now, |it| it.checked_at),
-            may_keep: may_keep && earlier.is_none_or(|it| it.may_keep),
-            backed_up_to: earlier.map_or(Offset::ZERO, |it| it.backed_up_to),
-        };
-        let mut is_stale = earlier.is_some_and(|it| now.since(it.at) > PAUSE_MAX);
+        let may_keep = refetch.is_whole_log && self.follower.may_keep_log();
+        let (mut progress, mut is_stale) =
+            (self.progress).resume(refetch.epoch, start..end, may_keep, runtime::now());
         let mut saved_to = start;
         while progress.next < end || is_stale {
             if progress.next < end {
@@ -186,10 +147,7 @@ impl ReplicaDriver {
                 progress.next = start;
                 saved_to = start;
             }
-            self.check_backoff.set(RETRY_AFTER);
-            progress.at = runtime::now();
-            progress.checked_at = progress.at;
-            self.checked.set(Some(progress));
+            self.progress.checked(&mut progress, runtime::now());
         }
         Ok(progress)
     }
@@ -198,12 +156,12 @@ impl ReplicaDriver {
     async fn check_piece(
         &self,
         refetch: &Refetch,
-        progress: &mut Progress,
+        progress: &mut Check,
         saved_to: &mut Offset,
     ) -> Result<(), Unconfirmed> {
         let from = progress.next;
         let end = refetch.offsets.end;
-        let downloads = self.host.upgrade().and_then(|it| it.downloads());
+        let downloads = self.follower.downloads();
         let downloads = downloads.ok_or(CallError::Lost)?;
         let permit = downloads.permits.acquire(1).await;
         let is_committed = from < refetch.high_watermark;
@@ -221,7 +179,7 @@ impl ReplicaDriver {
                     if progress.may_keep {
                         let offsets = from..found.next.min(end);
                         progress.may_keep =
-                            Box::pin(has_same_records(self.log(), &found.batches, offsets)).await;
+                            Box::pin(has_same_records(self.log, &found.batches, offsets)).await;
                     }
                     (found.next, lacking)
                 }
@@ -257,11 +215,11 @@ impl ReplicaDriver {
             until: end,
             first_batch: FirstBatch::Whole,
         };
-        let read = self.log().read_for_repair(start, limits).await;
+        let read = self.log.read_for_repair(start, limits).await;
         let is_empty = read.is_ok_and(|it| {
             it.size.as_usize() <= BATCH_HEADER_SIZE && it.end.is_none_or(|next| next >= end)
         });
-        if !is_empty && let Some(directory) = self.log().set_aside_next(offsets, saved_to).await? {
+        if !is_empty && let Some(directory) = self.log.set_aside_next(offsets, saved_to).await? {
             tracing::warn!(partition = %self.id(), %start, %end, directory = %directory.display(), "backed up records that the leader may lack");
         }
         Ok(())

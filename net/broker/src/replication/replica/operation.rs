@@ -1,0 +1,36 @@
+//! The log operations during which a replica keeps its role.
+
+use std::rc::Rc;
+
+use super::ReplicaDriver;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Operation {
+    /// The leader's records wait for the log.
+    Append,
+    /// The log is truncated or restarted, after any checks and backups.
+    Truncate,
+    /// The damaged end of a diverging log is removed.
+    RemoveDamage,
+}
+
+/// An operation in progress, which ends when this is dropped.
+#[must_use = "dropping it ends the operation"]
+pub(super) struct Running(Rc<ReplicaDriver>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.operation.set(None);
+    }
+}
+
+impl ReplicaDriver {
+    pub(super) fn begin(self: &Rc<Self>, operation: Operation) -> Running {
+        self.operation.set(Some(operation));
+        Running(Rc::clone(self))
+    }
+
+    pub(in super::super) fn is_busy(&self) -> bool {
+        self.operation.get().is_some()
+    }
+}
