@@ -21,6 +21,7 @@ SIMULATIONS = {
     "combined": 30,
     "repairs": 100,
     "rollbacks": 300,
+    "links": 60,
 }
 # A mutant must be caught by its recorded run, or else within 1,000 seeds.
 MUTANT_SEEDS = [range(start, start + 50) for start in range(0, 1000, 50)]

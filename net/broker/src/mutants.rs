@@ -87,6 +87,20 @@ types::mutants! {
         StaleLeaderHinted,
         /// A leader that reaches the controller but none of its followers keeps its partitions.
         LeaderWithoutFollowersStays,
+        /// No probe is larger than a small packet.
+        ProbesStaySmall,
+        /// The controller ignores a broken link unless a broker has lost two.
+        SingleLinkIgnored,
+        /// Each partition judges its followers alone.
+        PeerLatencyIgnored,
+        /// A follower that has lost its leader keeps its consumers waiting.
+        StrandedFollowerServes,
+        /// Each leader sends at the whole rate of a throttled follower.
+        FollowerRateNotShared,
+        /// Records in memory pass the throttle.
+        ThrottleSkipsMemory,
+        /// A replica is stopped in the middle of a truncation.
+        TruncationCancelled,
         /// A leader whose disk is slow keeps its partitions.
         SlowLeaderStays,
         /// A leader whose disk is slow hands over even if its followers are just as slow.

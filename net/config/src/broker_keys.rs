@@ -44,20 +44,23 @@ pub(super) fn find(name: &str) -> Option<&'static TopicKey> {
     rows().find(|row| row.name == name)
 }
 
-/// The topic config that lists the replicas to which the leader's throttle applies.
+/// The topic configs that list the replicas to which each throttle applies.
 const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
+const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
+const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 
 const THROTTLE_KEYS: &[TopicKey] = &[
     rate(
         LEADER_RATE,
-        "The maximum number of bytes per second that a leader reads from disk for out-of-sync followers. Applies to the replicas in \
+        "The maximum number of bytes per second that a leader sends to out-of-sync followers. Applies to the replicas in \
          `leader.replication.throttled.replicas`.",
     ),
     rate(
-        "follower.replication.throttled.rate",
-        "No effect: replication is throttled only by the leader.",
+        FOLLOWER_RATE,
+        "The maximum number of bytes per second that a broker receives for its out-of-sync replicas, from all leaders together. \
+         Applies to the replicas in `follower.replication.throttled.replicas`.",
     ),
 ];
 
@@ -76,16 +79,29 @@ const fn rate(name: &'static str, doc: &'static str) -> TopicKey {
     TopicKey { name, key }
 }
 
-/// Returns the rate, in bytes per second, at which a leader may read a partition for followers
-/// outside the ISR. Returns `None` if the partition is not throttled.
+/// Returns the rate, in bytes per second, at which a leader may send records to followers outside
+/// the ISR. Returns `None` if the partition is not throttled.
 pub fn leader_rate(image: &Image, leader: NodeId, id: TopicPartition) -> Option<u64> {
-    let listed = image.topic(id.topic)?.configs.get(LEADER_REPLICAS)?;
-    if !contains_replica(listed, id.partition.get(), leader) {
+    throttle_rate(image, (LEADER_REPLICAS, LEADER_RATE), leader, id)
+}
+
+/// Like [`leader_rate`], for what a follower outside the ISR may receive from all leaders.
+pub fn follower_rate(image: &Image, follower: NodeId, id: TopicPartition) -> Option<u64> {
+    throttle_rate(image, (FOLLOWER_REPLICAS, FOLLOWER_RATE), follower, id)
+}
+
+fn throttle_rate(
+    image: &Image,
+    (replicas, rate): (&str, &str),
+    node: NodeId,
+    id: TopicPartition,
+) -> Option<u64> {
+    let listed = image.topic(id.topic)?.configs.get(replicas)?;
+    if !contains_replica(listed, id.partition.get(), node) {
         return None;
     }
-    let own = image.broker_configs(leader);
-    let own = own.and_then(|configs| configs.get(LEADER_RATE));
-    let rate = own.or_else(|| image.all_brokers_configs().get(LEADER_RATE))?;
+    let own = image.broker_configs(node).and_then(|it| it.get(rate));
+    let rate = own.or_else(|| image.all_brokers_configs().get(rate))?;
     rate.parse().ok()
 }
 

@@ -210,7 +210,7 @@ mod tests {
             assert!(warnings(setting).concat().contains(want), "{setting}");
         }
         assert_eq!(warnings("log.cleaner.threads=1"), [""; 0]);
-        assert!(broker_config_warning("follower.replication.throttled.rate", "5").is_some());
+        assert!(broker_config_warning("follower.replication.throttled.rate", "5").is_none());
         assert!(broker_config_warning("leader.replication.throttled.rate", "5").is_none());
     }
 }

@@ -13,9 +13,10 @@ const ANY_TIME: Kind = Kind::Integer {
 };
 const NO_UNCLEAN_ELECTION: &str =
     "No effect: a replica that may lack committed records is never elected automatically.";
-const LEADERS_THROTTLED: &str = "The replicas that are throttled as leaders: they read from disk for out-of-sync followers \
+const LEADERS_THROTTLED: &str = "The replicas that are throttled as leaders: they send to out-of-sync followers \
                                  no faster than the broker's `leader.replication.throttled.rate`.";
-const NO_THROTTLE: &str = "No effect: replication is throttled only by the leader.";
+const FOLLOWERS_THROTTLED: &str = "The replicas that are throttled as followers: while they are out of sync, they receive \
+                                   no more than the broker's `follower.replication.throttled.rate`.";
 const FLUSH_MESSAGES: &str = "With `durability=os`, a partition may leave fewer than this many records unsynced, \
                               besides the usual 50 ms or 1 MiB. It applies only if the topic sets this config or \
                               `flush.ms`.";
@@ -113,7 +114,7 @@ pub(super) const KEPT_KEYS: &[TopicKey] = &[
         Kind::Replicas,
         Unit::None,
         "",
-        NO_THROTTLE,
+        FOLLOWERS_THROTTLED,
     ),
 ];
 

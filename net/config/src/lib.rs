@@ -53,7 +53,7 @@ use types::properties;
 
 pub use address::{Address, AddressUse, InvalidAddress};
 pub use authentication::{KeyLocation, SaslConfig, TokenConfig};
-pub use broker_keys::leader_rate;
+pub use broker_keys::{follower_rate, leader_rate};
 pub use describe::{
     ConfigEntry, ConfigSynonym, describe_all_brokers, describe_broker, describe_loggers,
     describe_topic, describe_topic_keys,

@@ -181,6 +181,15 @@ node_keys! {
     /// replicas (ISR). A follower that is much slower than the others is removed sooner.
     replica_lag_max: Duration = "replica.lag.time.max.ms",
         Kind::Integer { min: 1, max: i64::MAX }, Milliseconds, Some("30000");
+    /// A follower leaves the ISR if it keeps taking longer than this to confirm a write, and four
+    /// times as long as the other replicas. Raise it to keep one distant replica in sync.
+    replica_latency_max: Duration = "replica.latency.max.ms",
+        Kind::Integer { min: 10, max: COUNT_MAX }, Milliseconds, Some("250");
+    /// A voter starts an election after between 1 and 1.5 times this long without a message from
+    /// the controller. The timeout grows by itself while elections fail. Raise it if the network
+    /// often stalls for longer.
+    election_timeout: Duration = "quorum.election.timeout.ms",
+        Kind::Integer { min: 325, max: 60_000 }, Milliseconds, Some("325");
     /// Whether the controller automatically moves leadership back to preferred replicas, for
     /// example after a restart.
     balances_leaders: bool = "auto.leader.rebalance.enable", Kind::Boolean, None, Some("true");

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
+use std::time::Duration;
 
 use raft::eraftpb::{self, Message, MessageType};
 use raft::{Config, RawNode, SnapshotStatus};
@@ -22,12 +23,14 @@ use crate::mutants::{Mutant, is_on};
 use crate::output::{Output, ReadId, Replica, Role, Status, WriteId};
 use crate::run::{Generations, Run};
 use crate::timing::{
-    EARLY_ELECTIONS, ELECTION_MAX, ELECTION_MIN, HEARTBEAT, LEASE, STARTUP_WAIT, election_timeout,
+    EARLY_ELECTIONS, ELECTION_MAX, ELECTION_MIN, HEARTBEAT, LEASE, Pace, STARTUP_WAIT,
+    election_timeout,
 };
 use crate::vote_guard::{VoteGuard, is_dispensable};
 
 mod forks;
 mod history;
+mod pacing;
 mod ready;
 mod terms;
 
@@ -62,6 +65,13 @@ pub struct Member {
     outputs: Vec<Output>,
     /// The current time in ticks.
     now: u64,
+    pace: Pace,
+    /// The last tick at which the disk completed a sync or had none to do.
+    synced_at: u64,
+    /// The last tick at which this member did not lead.
+    followed_at: u64,
+    /// Whether the leader's last message said that it has lost its majority.
+    is_leader_in_doubt: bool,
     reads: Reads,
     snapshots: Snapshots,
     contacts: Contacts,
@@ -118,6 +128,7 @@ impl Member {
             max_uncommitted_size: METADATA_ENTRY_SIZE_MAX.0,
             ..Config::default()
         };
+        let pace = Pace::new(Duration::ZERO, content.hard_state.term);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raw = RawNode::new(&config, Log::new(content), &logger);
         Self {
@@ -127,6 +138,10 @@ impl Member {
             unsynced: VecDeque::new(),
             outputs: Vec::new(),
             now: 0,
+            pace,
+            synced_at: 0,
+            followed_at: 0,
+            is_leader_in_doubt: false,
             reads: Reads::default(),
             snapshots: Snapshots::default(),
             contacts: Contacts::default(),
@@ -148,6 +163,11 @@ impl Member {
         Self { run, ..self }
     }
 
+    /// Sets the shortest election timeout, which stretches the lease in proportion.
+    pub fn set_election_timeout(&mut self, timeout: Duration) {
+        self.pace = Pace::new(timeout, self.term());
+    }
+
     /// Advances the clock by one [`crate::TICK`]. After a stall, call this once rather than once
     /// per missed tick, because the messages that arrived meanwhile have not been read yet.
     pub fn tick(&mut self) {
@@ -155,6 +175,12 @@ impl Member {
             return;
         }
         self.now += 1;
+        if self.unsynced.is_empty() {
+            self.synced_at = self.now;
+        }
+        if !self.leads_unsynced() {
+            self.followed_at = self.now;
+        }
         if self.now >= STARTUP_WAIT {
             self.votes.end_startup();
         }
@@ -164,6 +190,7 @@ impl Member {
             // outputs.
             let timeout = election_timeout(self.jitter());
             self.raw.raft.set_randomized_election_timeout(timeout);
+            self.keep_pace();
             self.raw.tick();
         }
         if self.early_election.is_some_and(|due| due <= self.now) {
@@ -229,6 +256,9 @@ impl Member {
             self.received_term_starts = sender.lineage.unwrap_or_default().starts;
             self.received_term_starts
                 .retain(|it| it.entry.index <= index);
+        }
+        if from.get() == self.raw.raft.leader_id {
+            self.is_leader_in_doubt = sender.is_in_doubt;
         }
         let is_response = matches!(
             kind,
@@ -328,6 +358,7 @@ impl Member {
 
     /// Reports that all writes up to and including `write_id` are durable.
     pub fn persisted(&mut self, write_id: WriteId) {
+        self.synced_at = self.now;
         self.raw.on_persist_ready(write_id.0);
         while let Some(done) = self
             .unsynced

@@ -52,6 +52,7 @@ const HAS_READ: u8 = 4;
 const IS_UNVERIFIED: u8 = 8;
 const IS_LINEAGE_PARTIAL: u8 = 16;
 const IS_FROM_LEADER: u8 = 32;
+const IS_IN_DOUBT: u8 = 64;
 
 /// The message that reports a fork. raft-rs never sends or receives this type.
 pub(crate) const FORK_NOTICE: MessageType = MessageType::MsgUnreachable;
@@ -66,6 +67,8 @@ pub(crate) struct Sender {
     /// Whether the member votes without having seen the logs of all other voters.
     pub(crate) is_unverified: bool,
     pub(crate) is_leader: bool,
+    /// Whether the sender leads, but has not heard from a majority for a while.
+    pub(crate) is_in_doubt: bool,
 }
 
 pub(crate) fn is_about_votes(kind: MessageType) -> bool {
@@ -174,6 +177,7 @@ pub(crate) fn encode(message: &Message, sender: &Sender) -> Option<Vec<u8>> {
 fn encode_sender(sender: &Sender, raw: &mut RawMessage, bytes: &mut Vec<u8>) {
     let flag = |is_set: bool, flag| if is_set { flag } else { 0 };
     raw.flags |= flag(sender.is_unverified, IS_UNVERIFIED) | flag(sender.is_leader, IS_FROM_LEADER);
+    raw.flags |= flag(sender.is_in_doubt, IS_IN_DOUBT);
     if let Some(generations) = sender.generations {
         raw.extra = generations.to_bits().into();
     }
@@ -258,6 +262,7 @@ pub(crate) fn decode(
         generations: generations.filter(|_| is_about_votes(message.get_msg_type())),
         is_unverified: raw.flags & IS_UNVERIFIED != 0,
         is_leader: raw.flags & IS_FROM_LEADER != 0,
+        is_in_doubt: raw.flags & IS_IN_DOUBT != 0,
     };
     Ok((message, sender))
 }

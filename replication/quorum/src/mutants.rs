@@ -28,5 +28,7 @@ types::mutants! {
         RolledBackLeaderStays,
         /// A leader resumes its term after a stall in which it may have been replaced.
         StalledLeaderStays,
+        /// The timeouts do not grow after failed elections.
+        TimeoutsFixed,
     }
 }

@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use types::{ByteCount, Monotonic};
 
-use crate::lag::{SLOW_FACTOR, SLOW_LATENCY_MIN};
+use crate::lag::SLOW_FACTOR;
+
+/// A disk below this latency never counts as slow, however fast those of other nodes are.
+const SLOW_LATENCY_MIN: Duration = Duration::from_millis(250);
 
 /// The interval between samples. A write that starts and ends between two of them is fast.
 pub const DISK_CHECK_INTERVAL: Duration = SLOW_LATENCY_MIN;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, PartitionEpoch};
 
-use crate::lag::{Lag, SLOW_FACTOR, SLOW_LATENCY_MIN};
-use crate::model::{Broker, Fetch, LogMarks, Partition, Proposal};
+use crate::lag::{Lag, LagLimits, SLOW_FACTOR, Sample, join_limit};
+use crate::model::{Broker, Durability, Fetch, LogMarks, Partition, Proposal};
 use crate::mutants::{self, Mutant};
-use crate::remote::RemoteReplica;
+use crate::remote::{RemoteReplica, Standing};
 
 /// The retry interval for an unresolved proposal.
 const RETRY_AFTER: Duration = Duration::from_millis(300);
@@ -26,7 +26,9 @@ pub(crate) struct InSyncReplicas {
     pending: Option<Box<PendingProposal>>,
     /// The time that the leader takes to persist its own appends.
     leader_lag: Lag,
-    lag_time_max: Duration,
+    is_leader_leaving: bool,
+    durability: Durability,
+    limits: LagLimits,
 }
 
 impl InSyncReplicas {
@@ -34,7 +36,7 @@ impl InSyncReplicas {
         leader: NodeId,
         partition: &Partition<'_>,
         log: &LogMarks,
-        lag_time_max: Duration,
+        limits: LagLimits,
         now: Monotonic,
     ) -> Self {
         let mut leader_lag = Lag::new(log.end, now);
@@ -52,7 +54,9 @@ impl InSyncReplicas {
             followers: Vec::new(),
             pending: None,
             leader_lag,
-            lag_time_max,
+            is_leader_leaving: false,
+            durability: partition.durability,
+            limits,
         };
         replicas.update_metadata(partition, log.end, now);
         replicas
@@ -77,11 +81,13 @@ impl InSyncReplicas {
         }
         self.partition_epoch = partition.partition_epoch;
         self.min_isr = partition.min_isr;
+        self.durability = partition.durability;
         let mut followers = Vec::with_capacity(partition.replicas.len().saturating_sub(1));
         let mut leader = None;
         for replica in partition.replicas {
             if replica.broker.node == self.leader.node {
                 leader = Some(replica.broker);
+                self.is_leader_leaving = replica.is_leaving;
                 continue;
             }
             let known = self.followers.iter().find(|it| it.belongs_to(replica));
@@ -96,6 +102,75 @@ impl InSyncReplicas {
         self.leader = leader.expect("a leader has a replica");
         self.in_sync_count = 1 + followers.iter().filter(|it| it.is_in_sync).count();
         self.followers = followers;
+        for index in 0..self.followers.len() {
+            let standing = self.standing(index);
+            let follower = &mut self.followers[index];
+            follower.standing = standing;
+            follower
+                .awaited_until
+                .take_if(|_| standing != Standing::Good);
+        }
+    }
+
+    /// Judges a follower by the latency of its node. A brief delay of another node can prevent its
+    /// removal, but cannot let it join.
+    fn standing(&self, index: usize) -> Standing {
+        let own = self.followers[index].node_latency;
+        if own.recent <= join_limit(self.limits.latency) || self.is_needed_by_target(index) {
+            return Standing::Good;
+        }
+        let to_leave = self.relative_limit(index, Duration::ZERO, |it| it.node_latency.recent);
+        let to_join = self.relative_limit(index, Duration::ZERO, |it| it.node_latency.lasting);
+        if own.lasting > to_leave {
+            Standing::Slow
+        } else if own.recent > join_limit(to_join) {
+            Standing::Barred
+        } else {
+            Standing::Good
+        }
+    }
+
+    /// Returns whether a reassignment leaves no more replicas than `min.insync.replicas`, and this
+    /// one among them. It can then stay in the ISR however slow it is.
+    fn is_needed_by_target(&self, index: usize) -> bool {
+        let staying = self.followers.iter().filter(|it| !it.is_leaving).count();
+        let staying = staying + usize::from(!self.is_leader_leaving);
+        staying <= self.min_isr.min(self.followers.len()) && !self.followers[index].is_leaving
+    }
+
+    /// Returns the limit on a follower's latency, given those of the leader and the other followers.
+    /// A replica that stays is not compared with those that a reassignment removes.
+    fn relative_limit(
+        &self,
+        index: usize,
+        leader: Duration,
+        latency: impl Fn(&RemoteReplica) -> Duration,
+    ) -> Duration {
+        let counts = |is_leaving: bool| !is_leaving || self.followers[index].is_leaving;
+        let others = self.followers.iter().enumerate();
+        let others = others.filter(|(other, it)| *other != index && counts(it.is_leaving));
+        let mut latencies: Vec<Duration> = others.map(|(_, it)| latency(it)).collect();
+        latencies.extend(counts(self.is_leader_leaving).then_some(leader));
+        latencies.sort_unstable();
+        let median = latencies.get(latencies.len() / 2);
+        let limit = median.map_or(self.limits.time, |it| it.saturating_mul(SLOW_FACTOR));
+        limit.max(self.limits.latency)
+    }
+
+    pub(crate) fn take_samples(&mut self, mut take: impl FnMut(NodeId, Sample)) {
+        for follower in &mut self.followers {
+            // An append that needs no sync says nothing in favour of the disk.
+            let counts = |it: &Sample| *it != Sample::Fast || self.durability == Durability::Synced;
+            if let Some(sample) = follower.sample.take().filter(counts) {
+                take(follower.broker.node, sample);
+            }
+        }
+    }
+
+    pub(crate) fn barred(&self) -> impl Iterator<Item = NodeId> {
+        let outside = self.followers.iter().filter(|it| !it.is_in_sync);
+        let barred = outside.filter(|it| it.may_join && it.standing != Standing::Good);
+        barred.map(|it| it.broker.node)
     }
 
     pub(crate) fn set_hung_disks(&mut self, nodes: &[NodeId]) {
@@ -129,8 +204,12 @@ impl InSyncReplicas {
     }
 
     pub(crate) fn waits_for(&self, node: NodeId) -> bool {
+        !self.has_min_isr() || self.is_counted(node)
+    }
+
+    pub(crate) fn is_counted(&self, node: NodeId) -> bool {
         let mut followers = self.followers.iter();
-        !self.has_min_isr() || followers.any(|it| it.broker.node == node && self.counts(it))
+        followers.any(|it| it.broker.node == node && self.counts(it))
     }
 
     /// Returns whether a follower is in the maximal ISR or about to join it.
@@ -155,7 +234,7 @@ impl InSyncReplicas {
             self.leader_lag.appended(log.end, now);
         }
         let lag = &mut self.leader_lag;
-        lag.persisted(log.persisted_end, log.end, SLOW_LATENCY_MIN, now);
+        lag.persisted(log.persisted_end, log.end, self.limits.latency, now);
     }
 
     /// Records a fetch from the follower at `index`, whose log matches.
@@ -194,7 +273,7 @@ impl InSyncReplicas {
         let live = self.followers.iter().filter(|it| it.may_join);
         let outside = live.filter(|it| !it.is_in_sync);
         let reports = outside.filter_map(|it| it.reported);
-        let recent = reports.filter(|it| now.since(it.at) < self.lag_time_max);
+        let recent = reports.filter(|it| now.since(it.at) < self.limits.time);
         recent.map(|it| it.persisted_end).min()
     }
 
@@ -215,20 +294,24 @@ impl InSyncReplicas {
     fn propose(&mut self, join_offset: Offset, now: Monotonic) -> Option<PendingProposal> {
         let removed = self.follower_to_remove(now);
         let needs_more = !self.has_min_isr();
-        let mut is_changed = false;
         for (index, follower) in self.followers.iter_mut().enumerate() {
             let has_enough = follower
                 .reported
                 .is_some_and(|it| it.persisted_end >= join_offset);
-            let is_steady = needs_more || !follower.lag.is_slow(now);
+            let is_steady =
+                needs_more || (follower.standing == Standing::Good && !follower.lag.is_slow(now));
             follower.is_proposed = if follower.is_in_sync {
                 removed != Some(index)
             } else {
                 follower.may_join && has_enough && is_steady
             };
-            is_changed |= follower.is_proposed != follower.is_in_sync;
         }
-        if !is_changed {
+        if let Some(index) = removed {
+            self.followers[index].give_up(now);
+        } else {
+            self.remove_slow_node();
+        }
+        if (self.followers.iter()).all(|it| it.is_proposed == it.is_in_sync) {
             return None;
         }
         let proposed = self.followers.iter().filter(|it| it.is_proposed);
@@ -239,6 +322,17 @@ impl InSyncReplicas {
             isr: std::iter::once(self.leader).chain(proposed).collect(),
         };
         Some(PendingProposal::new(proposal, now))
+    }
+
+    /// Takes the follower on the slowest node out of the proposed ISR, if that can spare it. Its
+    /// replacement may join in the same step, so that a reassignment never completes with both.
+    fn remove_slow_node(&mut self) {
+        let proposed = self.followers.iter().filter(|it| it.is_proposed).count();
+        let slow = self.followers.iter_mut();
+        let slow = slow.filter(|it| it.is_proposed && it.standing == Standing::Slow);
+        if let Some(slowest) = slow.max_by_key(|it| it.node_latency.lasting) {
+            slowest.is_proposed = proposed < self.min_isr;
+        }
     }
 
     /// Returns the slowest of the followers that have lagged for too long.
@@ -258,7 +352,7 @@ impl InSyncReplicas {
         if !follower.is_in_sync {
             return None;
         }
-        let behind_at = follower.lag.behind_at(self.lag_time_max)?;
+        let behind_at = follower.lag.behind_at(self.limits.time)?;
         if self.in_sync_count <= self.min_isr {
             return Some(behind_at);
         }
@@ -267,19 +361,17 @@ impl InSyncReplicas {
     }
 
     /// Returns the latency above which a follower counts as slow. The limit is relative to the
-    /// other ISR members, including the leader, so that no follower is removed if all disks are
-    /// slow.
+    /// other replicas, including the leader, so that no follower is removed if all disks are slow or
+    /// all nodes are distant.
     fn slow_limit(&self, index: usize, now: Monotonic) -> Duration {
-        if self.followers[index].lag.latency(now) <= SLOW_LATENCY_MIN {
-            return SLOW_LATENCY_MIN;
+        if self.followers[index].lag.latency(now) <= join_limit(self.limits.latency) {
+            return self.limits.latency;
         }
-        let others = self.followers.iter().enumerate();
-        let peers = others.filter(|(other, it)| *other != index && it.is_in_sync);
-        let lags = peers.map(|(_, it)| &it.lag).chain([&self.leader_lag]);
-        let mut latencies: Vec<Duration> = lags.map(|lag| lag.latency(now)).collect();
-        latencies.sort_unstable();
-        let median = latencies[latencies.len() / 2];
-        SLOW_LATENCY_MIN.max(median.saturating_mul(SLOW_FACTOR))
+        if self.is_needed_by_target(index) {
+            return self.limits.time.max(self.limits.latency);
+        }
+        let leader = self.leader_lag.latency(now);
+        self.relative_limit(index, leader, |it| it.reference_latency(now))
     }
 
     /// Returns the latency of the slowest follower in the ISR, if the leader is writing.

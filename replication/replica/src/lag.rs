@@ -1,15 +1,17 @@
 //! Measures the time that a follower takes to persist the leader's appends.
 //!
 //! As with TCP's round-trip time, one append is timed at a time, from the leader's write until the
-//! follower reports it as persisted. This takes 64 bytes per follower, regardless of the number of
-//! appends in flight.
+//! follower reports it as persisted. The memory for this does not depend on the number of appends
+//! in flight.
 
 use std::time::Duration;
 
 use types::{Monotonic, Offset};
 
-/// A follower below this latency never counts as slow, however fast its peers are.
-pub(crate) const SLOW_LATENCY_MIN: Duration = Duration::from_millis(250);
+use crate::mutants::{self, Mutant};
+
+/// The longest wait for a fetch that does not count as latency.
+const FETCH_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// A follower is slow if its latency exceeds the median of its peers by this factor.
 pub(crate) const SLOW_FACTOR: u32 = 4;
@@ -19,8 +21,35 @@ pub(crate) const SLOW_FACTOR: u32 = 4;
 const SLOW_FOR: Duration = Duration::from_secs(1);
 
 /// A follower whose node reports a hung disk is removed after being slow for this long. It is not
-/// zero, because only a latency above [`SLOW_LATENCY_MIN`] is compared with those of the peers.
+/// zero, because only a latency above [`LagLimits::latency`] is compared with those of the peers.
 const HUNG_SLOW_FOR: Duration = Duration::from_millis(50);
+
+/// The limits beyond which a follower leaves the ISR.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LagLimits {
+    /// `replica.lag.time.max.ms`.
+    pub time: Duration,
+    /// `replica.latency.max.ms`. A follower within it is never slow, however fast its peers are.
+    pub latency: Duration,
+}
+
+/// Returns the latency up to which a follower may join the ISR, if it would leave above `limit`.
+pub fn join_limit(limit: Duration) -> Duration {
+    limit.saturating_sub(limit / 10)
+}
+
+/// One measurement of a follower, compared with the other replicas of its partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sample {
+    Fast,
+    /// An in-sync follower was slow with the append of this time.
+    Slow {
+        latency: Duration,
+        began: Monotonic,
+    },
+    /// A follower outside the ISR was slow.
+    Behind,
+}
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lag {
@@ -34,6 +63,10 @@ pub(crate) struct Lag {
     slow_since: Option<Monotonic>,
     /// Whether the follower has requested records since the measurement began.
     has_fetched: bool,
+    /// Whether the measurement began with an append, and not with records that were already there.
+    is_of_append: bool,
+    /// The time of the leader's last append.
+    appended_at: Monotonic,
     /// Whether the follower's node reports a hung disk.
     pub(crate) has_hung_disk: bool,
 }
@@ -47,6 +80,8 @@ impl Lag {
             last: Duration::ZERO,
             slow_since: None,
             has_fetched: false,
+            is_of_append: false,
+            appended_at: now,
             has_hung_disk: false,
         }
     }
@@ -58,6 +93,7 @@ impl Lag {
 
     fn begin(&mut self, target: Option<Offset>, now: Monotonic) {
         (self.target, self.since, self.has_fetched) = (target, now, false);
+        self.is_of_append = false;
     }
 
     /// Starts a new measurement unless the follower has persisted the whole log.
@@ -68,17 +104,18 @@ impl Lag {
     /// Records that the follower requested records from `offset`.
     ///
     /// Outside a stream, a record waits up to one round trip for the next fetch, and its
-    /// acknowledgement takes another. Up to [`SLOW_LATENCY_MIN`] of the wait is excluded, so that
+    /// acknowledgement takes another. Up to [`FETCH_WAIT_MAX`] of the wait is excluded, so that
     /// network latency counts only once.
     pub(crate) fn fetched(&mut self, offset: Offset, now: Monotonic) {
         let is_first = !std::mem::replace(&mut self.has_fetched, true);
         if is_first && self.target.is_some_and(|target| offset < target) {
-            self.since = self.since.after(SLOW_LATENCY_MIN).min(now);
+            self.since = self.since.after(FETCH_WAIT_MAX).min(now);
         }
     }
 
     /// Starts timing an append unless a measurement is already in progress.
     pub(crate) fn appended(&mut self, log_end: Offset, now: Monotonic) {
+        self.appended_at = now;
         if self.target.is_some() {
             return;
         }
@@ -86,19 +123,25 @@ impl Lag {
             (self.last, self.slow_since) = (Duration::ZERO, None);
         }
         self.begin(Some(log_end), now);
+        self.is_of_append = true;
     }
 
-    /// Records the follower's persisted end. Returns whether this completes a measurement within
-    /// `limit`. A longer one counts as slow.
+    /// Returns the start of the current measurement, if it is that of an append.
+    pub(crate) fn timed_append(&self) -> Option<Monotonic> {
+        self.is_of_append.then_some(self.since)
+    }
+
+    /// Records the follower's persisted end. If this completes a measurement, returns whether that
+    /// is within `limit`. A longer one counts as slow.
     pub(crate) fn persisted(
         &mut self,
         persisted_end: Offset,
         log_end: Offset,
         limit: Duration,
         now: Monotonic,
-    ) -> bool {
+    ) -> Option<bool> {
         if self.target.is_none_or(|target| persisted_end < target) {
-            return false;
+            return None;
         }
         self.last = now.since(self.since);
         if self.last > limit {
@@ -107,8 +150,13 @@ impl Lag {
         } else {
             self.slow_since = None;
         }
+        let began = self.since;
         self.reset(persisted_end, log_end, now);
-        self.slow_since.is_none()
+        // The log's last records have been on their way since they were appended.
+        if self.target.is_some() && !mutants::is_on(Mutant::LatencyTimedFromReport) {
+            (self.since, self.is_of_append) = (self.appended_at.max(began), true);
+        }
+        Some(self.slow_since.is_none())
     }
 
     /// Returns the follower's current latency.
@@ -156,6 +204,8 @@ impl Lag {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const SLOW_LATENCY_MIN: Duration = Duration::from_millis(250);
 
     fn at(ms: u64) -> Monotonic {
         Monotonic::from_start(Duration::from_millis(ms))

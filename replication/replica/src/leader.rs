@@ -5,6 +5,7 @@ use std::time::Duration;
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset};
 
 use crate::isr::{InSyncReplicas, LeadershipCheck};
+use crate::lag::{LagLimits, Sample};
 use crate::model::{
     Broker, EpochEnd, EpochStart, Fetch, LeaderMarks, LogMarks, Partition, Proposal, Relation,
 };
@@ -75,7 +76,7 @@ pub struct Leader {
 
 impl Leader {
     /// Starts an epoch with `node` as the leader, using the high watermark that it had as a
-    /// follower. `lag_time_max` is `replica.lag.time.max.ms`.
+    /// follower.
     ///
     /// The caller must write [`Self::epoch_start`] to the log before the first append.
     ///
@@ -86,7 +87,7 @@ impl Leader {
         partition: &Partition<'_>,
         log: LogMarks,
         high_watermark: Offset,
-        lag_time_max: Duration,
+        limits: LagLimits,
         now: Monotonic,
     ) -> Result<Self, Error> {
         log.check();
@@ -98,7 +99,7 @@ impl Leader {
             return Err(Error::EpochInLog { epoch, reached });
         }
         let epoch_start = log.end;
-        let replicas = InSyncReplicas::new(node, partition, &log, lag_time_max, now);
+        let replicas = InSyncReplicas::new(node, partition, &log, limits, now);
         Ok(Self::begin(epoch_start, log, high_watermark, replicas))
     }
 
@@ -111,12 +112,12 @@ impl Leader {
         partition: &Partition<'_>,
         log: LogMarks,
         epoch_start: Offset,
-        lag_time_max: Duration,
+        limits: LagLimits,
         now: Monotonic,
     ) -> Self {
         log.check();
         let high_watermark = log.persisted_end;
-        let replicas = InSyncReplicas::new(node, partition, &log, lag_time_max, now);
+        let replicas = InSyncReplicas::new(node, partition, &log, limits, now);
         Self::begin(epoch_start, log, high_watermark, replicas)
     }
 
@@ -377,6 +378,21 @@ impl Leader {
     /// Returns whether the high watermark may depend on a follower's progress.
     pub fn waits_for(&self, node: NodeId) -> bool {
         self.replicas.waits_for(node)
+    }
+
+    /// Returns whether a follower is in the ISR or about to join it.
+    pub fn is_counted(&self, node: NodeId) -> bool {
+        self.replicas.is_counted(node)
+    }
+
+    /// Passes on the measurements since the last call. Call this after [`Self::poll`].
+    pub fn take_samples(&mut self, take: impl FnMut(NodeId, Sample)) {
+        self.replicas.take_samples(take);
+    }
+
+    /// Returns the followers that the latency of their node keeps out of the ISR.
+    pub fn barred(&self) -> impl Iterator<Item = NodeId> {
+        self.replicas.barred()
     }
 
     /// Returns whether a node's fetch may stay open, because it is a follower whose progress counts.

@@ -48,6 +48,9 @@
 //! with records, and continues at their end within a [`StreamWindow`]. The follower passes such a
 //! response to [`Follower::streamed`]. Each response comes with the offset that it continues.
 //!
+//! **Peers.** A node has one [`PeerMonitor`] for each other broker. It gets the leaders' samples from
+//! [`Leader::take_samples`], and its result goes into the [`Replica`]s of every [`Partition`].
+//!
 //! **Time.** Call `poll` when the `deadline` is reached.
 
 mod disk;
@@ -58,6 +61,7 @@ mod leader;
 mod linger;
 mod model;
 pub mod mutants;
+mod peers;
 mod recovery;
 mod remote;
 mod window;
@@ -65,12 +69,14 @@ mod window;
 pub use disk::{DISK_CHECK_INTERVAL, DiskCondition, DiskMonitor, DiskSample, Peers};
 pub use follower::{FetchTimeouts, Follower, Halted, InheritedState, Step};
 pub use isr::LeadershipCheck;
+pub use lag::{LagLimits, Sample, join_limit};
 pub use leader::{Acknowledgement, Error, Leader};
 pub use linger::Linger;
 pub use model::{
     Broker, Durability, EpochEnd, EpochStart, Fetch, FetchResponse, LeaderMarks, LogMarks,
     LogPosition, Partition, Proposal, Relation, Replica, TierMarks,
 };
+pub use peers::{PEER_TICK, PeerLatency, PeerMonitor, Probe, UNREACHABLE_AFTER, Work};
 pub use recovery::{Loss, Recovered, Shutdown, check_recovered_log};
 pub use types::{BrokerEpoch, PartitionEpoch};
 pub use window::{CatchUpWindow, StreamWindow, Ticket};

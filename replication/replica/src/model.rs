@@ -4,6 +4,7 @@
 use types::{BrokerEpoch, Incarnation, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 
 use crate::mutants::{self, Mutant};
+use crate::peers::PeerLatency;
 
 /// A follower's fetch request for one partition.
 ///
@@ -228,6 +229,10 @@ pub struct Replica {
     /// Whether the broker is active and its data directory is online. The controller rejects any
     /// other replica, so the leader would keep proposing it in vain.
     pub may_join: bool,
+    /// Whether a reassignment is removing the replica.
+    pub is_leaving: bool,
+    /// This node's measure of the replica's node.
+    pub latency: PeerLatency,
 }
 
 /// A proposed ISR change, which is sent in an AlterPartition request.

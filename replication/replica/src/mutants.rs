@@ -67,5 +67,7 @@ types::mutants! {
         CatchUpIgnoresGrowth,
         /// A small frame waits for the report of the previous one, even on a long link.
         FrameAwaitsReport,
+        /// Records that are already on their way are timed from the follower's last report.
+        LatencyTimedFromReport,
     }
 }

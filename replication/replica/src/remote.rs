@@ -4,9 +4,20 @@ use std::time::Duration;
 
 use types::{Incarnation, Monotonic, Offset};
 
-use crate::lag::Lag;
+use crate::lag::{Lag, Sample, join_limit};
 use crate::model::{Broker, Fetch, Replica};
 use crate::mutants::{self, Mutant};
+use crate::peers::PeerLatency;
+
+/// What the latency of a follower's node means for its place in the ISR.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    Good,
+    /// The follower may stay, but not join.
+    Barred,
+    /// The follower must leave.
+    Slow,
+}
 
 /// The offsets from the follower's last matching fetch.
 #[derive(Clone, Copy, Debug)]
@@ -25,6 +36,11 @@ pub(crate) struct RemoteReplica {
     /// Whether the follower is in the ISR of the latest proposal.
     pub(crate) is_proposed: bool,
     pub(crate) may_join: bool,
+    pub(crate) is_leaving: bool,
+    pub(crate) node_latency: PeerLatency,
+    pub(crate) standing: Standing,
+    /// The latest measurement that the driver has not taken.
+    pub(crate) sample: Option<Sample>,
     /// `None` until the follower has fetched in this leader epoch and broker epoch. It is also
     /// cleared when the follower leaves the ISR, because old progress does not show that it is
     /// alive.
@@ -44,6 +60,10 @@ impl RemoteReplica {
             is_in_sync: replica.is_in_sync,
             is_proposed: replica.is_in_sync,
             may_join: replica.may_join,
+            is_leaving: replica.is_leaving,
+            node_latency: replica.latency,
+            standing: Standing::Good,
+            sample: None,
             reported: None,
             lag: Lag::new(log_end, now),
             awaited_until: None,
@@ -69,6 +89,8 @@ impl RemoteReplica {
         self.broker = replica.broker;
         self.is_in_sync = replica.is_in_sync;
         self.may_join = replica.may_join;
+        self.is_leaving = replica.is_leaving;
+        self.node_latency = replica.latency;
     }
 
     /// Returns whether the follower is in the committed ISR or is added by a pending proposal.
@@ -97,8 +119,8 @@ impl RemoteReplica {
         if self.reported.replace(reported).is_none() {
             self.lag.reset(persisted_end, log_end, now);
         } else {
-            let keeps_up = self.lag.persisted(persisted_end, log_end, slow, now);
-            if keeps_up && self.may_join && !self.is_in_sync {
+            let keeps_up = self.measure(persisted_end, log_end, slow, now);
+            if keeps_up && self.may_join && !self.is_in_sync && self.standing == Standing::Good {
                 // Allow one round trip for its next fetch, and one for the acknowledgement.
                 self.awaited_until = Some(now.after(slow.saturating_mul(2)));
             }
@@ -107,4 +129,45 @@ impl RemoteReplica {
             self.lag.fetched(fetch.offset, now);
         }
     }
+
+    /// Returns whether `persisted_end` completes a measurement that is not slow.
+    fn measure(
+        &mut self,
+        persisted_end: Offset,
+        log_end: Offset,
+        slow: Duration,
+        now: Monotonic,
+    ) -> bool {
+        let limit = if self.is_in_sync {
+            slow
+        } else {
+            join_limit(slow)
+        };
+        let began = self.lag.timed_append();
+        let Some(is_fast) = self.lag.persisted(persisted_end, log_end, limit, now) else {
+            return false;
+        };
+        self.sample = began.map(|began| match (is_fast, self.is_in_sync) {
+            (true, _) => Sample::Fast,
+            (false, true) => slow_sample(began, now),
+            (false, false) => Sample::Behind,
+        });
+        is_fast
+    }
+
+    /// Records that the follower is removed while it still owes the timed append.
+    pub(crate) fn give_up(&mut self, now: Monotonic) {
+        self.sample = self.lag.timed_append().map(|it| slow_sample(it, now));
+    }
+
+    /// Returns the latency with which other replicas are compared.
+    pub(crate) fn reference_latency(&self, now: Monotonic) -> Duration {
+        let own = self.is_in_sync.then(|| self.lag.latency(now));
+        own.unwrap_or_default().max(self.node_latency.recent)
+    }
+}
+
+fn slow_sample(began: Monotonic, now: Monotonic) -> Sample {
+    let latency = now.since(began);
+    Sample::Slow { latency, began }
 }

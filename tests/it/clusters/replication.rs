@@ -266,20 +266,9 @@ fn the_preferred_replica_leads_again_after_its_return() {
 
 #[test]
 fn a_throttled_reassignment_is_slow_and_can_be_cancelled() {
-    let nodes = start("replicas-move", &[1], "admin.listen=127.0.0.1:0");
-    let cluster = nodes.run_ok("cluster describe -o json", b"");
-    let cluster: serde_json::Value = serde_json::from_str(&cluster).unwrap();
-    let admin = cluster["brokers"][0]["admin_address"].as_str().unwrap();
+    let nodes = start("replicas-move", &[1], "");
     let lines = format!("{}\n", "line ".repeat(200)).repeat(8_000);
     nodes.run_ok("produce t", lines.as_bytes());
-    // The cache is throttled like the disk, but the tail is not.
-    wait_for("the write-out", || {
-        let (_, page) = get(admin.parse().unwrap(), "/metrics");
-        let tails = page
-            .lines()
-            .filter(|it| it.starts_with("riverrun_tail_bytes{"));
-        tails.map(|it| sample(it, "")).sum::<f64>() < 1.5e6
-    });
     nodes.run_ok(
         "config set --topic t leader.replication.throttled.replicas=*",
         b"",

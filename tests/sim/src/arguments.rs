@@ -128,6 +128,9 @@ struct Arguments {
     /// Simulate restores from backups, and damage to a standalone node's metadata
     #[arg(long)]
     rollbacks: bool,
+    /// Simulate slow nodes, broken links, throttles and distant voters
+    #[arg(long)]
+    links: bool,
     /// The number of worker processes (default: one per core)
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
@@ -176,6 +179,7 @@ impl Arguments {
             (self.combined, Kind::Combined),
             (self.repairs, Kind::Repairs),
             (self.rollbacks, Kind::Rollbacks),
+            (self.links, Kind::Links),
         ];
         let selected = flags.into_iter().filter(|(is_set, _)| *is_set);
         let kinds: Vec<Kind> = selected.map(|(_, kind)| kind).collect();

@@ -279,6 +279,17 @@ const ROLLBACKS_MUTANTS: &[Mutant] = &[
     Mutant::Storage(Storage::MetadataCopyOverwritten),
 ];
 
+/// The mutants that only the runs with faults of links catch.
+const LINKS_MUTANTS: &[Mutant] = &[
+    Mutant::Broker(Broker::PeerLatencyIgnored),
+    Mutant::Broker(Broker::ProbesStaySmall),
+    Mutant::Broker(Broker::SingleLinkIgnored),
+    Mutant::Broker(Broker::StrandedFollowerServes),
+    Mutant::Broker(Broker::FollowerRateNotShared),
+    Mutant::Broker(Broker::ThrottleSkipsMemory),
+    Mutant::Quorum(Quorum::TimeoutsFixed),
+];
+
 fn all() -> impl Iterator<Item = Mutant> {
     NODE_MUTANTS
         .iter()
@@ -291,6 +302,7 @@ fn all() -> impl Iterator<Item = Mutant> {
         .chain(COMBINED_MUTANTS)
         .chain(REPAIRS_MUTANTS)
         .chain(ROLLBACKS_MUTANTS)
+        .chain(LINKS_MUTANTS)
         .copied()
 }
 
@@ -337,6 +349,7 @@ pub(crate) fn kinds(mutant: Mutant) -> Option<Vec<Kind>> {
         (COMBINED_MUTANTS, Kind::Combined),
         (REPAIRS_MUTANTS, Kind::Repairs),
         (ROLLBACKS_MUTANTS, Kind::Rollbacks),
+        (LINKS_MUTANTS, Kind::Links),
     ];
     let has_it = |(table, _): &(&[Mutant], Kind)| table.contains(&mutant);
     tables.into_iter().find(has_it).map(|(_, kind)| vec![kind])

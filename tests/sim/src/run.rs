@@ -8,8 +8,8 @@ use std::str::FromStr;
 use crate::checkers::Violation;
 use crate::outcome::{Outcome, Tally, Verbosity};
 use crate::scenarios::{
-    cluster, lasting, mirror, node, operations, queues, repairs, restores, rollbacks, tiered,
-    transactions,
+    cluster, lasting, links, mirror, node, operations, queues, repairs, restores, rollbacks,
+    tiered, transactions,
 };
 use crate::store;
 
@@ -42,10 +42,12 @@ pub(crate) enum Kind {
     Repairs,
     /// A standalone node or a whole cluster that is restored while its clients keep running.
     Rollbacks,
+    /// A cluster with a slow node, a broken link, a throttle or distant voters.
+    Links,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::Node,
         Self::Storage,
         Self::Cluster,
@@ -57,6 +59,7 @@ impl Kind {
         Self::Combined,
         Self::Repairs,
         Self::Rollbacks,
+        Self::Links,
     ];
 
     /// The default kinds. Clusters are left out because their runs take much longer.
@@ -77,6 +80,7 @@ impl fmt::Display for Kind {
             Self::Combined => "combined",
             Self::Repairs => "repairs",
             Self::Rollbacks => "rollbacks",
+            Self::Links => "links",
         })
     }
 }
@@ -134,6 +138,7 @@ impl SimRun {
             Kind::Tiered => tiered::run(self.seed, verbosity),
             Kind::Repairs => repairs::run(self.seed, verbosity),
             Kind::Rollbacks => rollbacks::run(self.seed, verbosity),
+            Kind::Links => links::run(self.seed, verbosity),
             Kind::Combined => mirror::combined::run(self.seed, verbosity),
         }));
         result.unwrap_or_else(|_| Outcome {

@@ -160,7 +160,18 @@ impl Simulation {
         self.world.network.expire_between(one.id(), other.id());
     }
 
-    /// Undoes [`Simulation::cut_link`].
+    /// Drops the large packets from one node to another, as a wrong MTU does. A connection stalls
+    /// at its first large write.
+    pub fn narrow_link(&self, from: &NodeHandle, to: &NodeHandle) {
+        self.world.network.narrow(from.id(), to.id());
+    }
+
+    /// Delays the traffic from one node to another by this much more than usual.
+    pub fn slow_link(&self, from: &NodeHandle, to: &NodeHandle, delay: Duration) {
+        self.world.network.set_slowdown(from.id(), to.id(), delay);
+    }
+
+    /// Undoes [`Simulation::cut_link`] and [`Simulation::narrow_link`].
     pub fn restore_link(&self, from: &NodeHandle, to: &NodeHandle) {
         let now = self.world.executor.now();
         self.world.network.restore(from.id(), to.id(), now);

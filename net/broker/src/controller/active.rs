@@ -25,6 +25,7 @@ use wire::cluster::calls::{CallRejection, Introduction, NodeFault};
 use super::driver::ControllerDriver;
 use super::error::ControlError;
 use super::membership::{DesiredMembers, MemberTracker};
+use super::peer_reports::PeerReports;
 use crate::causes::with_causes;
 use crate::rpc::{Dialer, PeerWarnings, RpcClient};
 use crate::shard::{Cause, hung_shard_reason};
@@ -58,6 +59,7 @@ pub(crate) struct ActiveController {
     brokers: RefCell<Option<BrokerLeases>>,
     /// The fault that each broker has reported, with the time of its last report.
     faults: RefCell<BTreeMap<NodeId, (NodeFault, Monotonic)>>,
+    pub(super) peers: RefCell<PeerReports>,
     /// The number of open RPC connections from each node.
     connections: RefCell<BTreeMap<NodeId, usize>>,
     /// The interval between preferred leader elections, or `None` if they are disabled.
@@ -94,6 +96,7 @@ impl ActiveController {
             lease: config.session_timeout,
             brokers: RefCell::new(None),
             faults: RefCell::default(),
+            peers: RefCell::default(),
             connections: RefCell::default(),
             balance_interval: config
                 .balances_leaders
@@ -123,6 +126,7 @@ impl ActiveController {
             let brokers = BrokerLeases::new(self.lease, &self.controller.image(), runtime::now());
             *self.brokers.borrow_mut() = Some(brokers);
             *self.log_ends.borrow_mut() = LogEnds::default();
+            self.peers.take();
             self.checked_at.set(runtime::now());
             *self.members.borrow_mut() = MemberTracker::default();
             self.balanced_at.set(runtime::now());
@@ -199,6 +203,7 @@ impl ActiveController {
         for request in self.fence_expired() {
             self.execute_internal(&request).await;
         }
+        self.avoid_broken_links().await;
         self.update_members();
         self.commit_min_isr().await;
         for (name, replicas) in self.internal_factors {
@@ -208,11 +213,25 @@ impl ActiveController {
         if self.balance_interval.is_some_and(|it| since_balanced >= it) && !self.has_bad_disk() {
             self.balanced_at.set(runtime::now());
             let full = self.faults().into_iter().filter(Cause::is_lack_of_space);
-            let except = full.map(|it| NodeId(it.node_id)).collect();
+            let affected = self.peers.borrow().affected();
+            let except = full.map(|it| NodeId(it.node_id)).chain(affected).collect();
             let request = Request::BalanceLeaders { except };
             while let Some(Reply::BalanceLeaders { more: true }) =
                 self.execute_internal(&request).await
             {}
+        }
+    }
+
+    async fn avoid_broken_links(&self) {
+        let unfit: Vec<NodeId> = self.faults.borrow().keys().copied().collect();
+        let requests =
+            (self.peers.borrow_mut()).poll(&self.controller.image(), &unfit, runtime::now());
+        for request in requests {
+            if let Some(Reply::Resign(partitions @ 1..)) = self.execute_internal(&request).await
+                && let Request::Resign { node, .. } = request
+            {
+                tracing::warn!(%node, partitions, "moved leaders away from a broken link");
+            }
         }
     }
 
@@ -311,7 +330,14 @@ impl ActiveController {
         let hung = hung.filter(|node| !faults.contains_key(node));
         let hung = hung.map(|node| Cause::HungShard.of(node, hung_shard_reason(ShardId(0))));
         let reported = faults.values().map(|(fault, _)| fault.clone());
-        reported.chain(hung).collect()
+        let mut all: Vec<NodeFault> = reported.chain(hung).collect();
+        // A node's own fault explains more than what the others notice of it.
+        for fault in self.peers.borrow().faults() {
+            if all.iter().all(|it| it.node_id != fault.node_id) {
+                all.push(fault.clone());
+            }
+        }
+        all
     }
 
     /// Returns whether an active broker would hand preferred leadership straight back.

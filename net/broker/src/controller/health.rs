@@ -15,7 +15,9 @@ use types::{Monotonic, NodeId};
 use wire::cluster::calls::{Heartbeat, HeartbeatResponse, NodeFault};
 
 use super::driver::ControllerDriver;
+use super::probes::Probes;
 use crate::mutants::{Mutant, is_on};
+use crate::rpc::Dialer;
 use crate::shard::{Cause, ControllerContact, NodeHealth, hung_shard_reason};
 
 /// The least time without Raft messages that counts as a fault. A lost connection of the quorum
@@ -31,6 +33,7 @@ pub(crate) struct BrokerHealth {
     health: Arc<NodeHealth>,
     controller: Rc<ControllerDriver>,
     metadata_log: RefCell<DiskMonitor>,
+    probes: Probes,
     /// The time for which the controller has responded to heartbeats but sent no Raft message.
     deaf_for: Cell<Duration>,
     responded_at: Cell<Monotonic>,
@@ -45,8 +48,10 @@ impl BrokerHealth {
         config: Arc<NodeConfig>,
         health: Arc<NodeHealth>,
         controller: Rc<ControllerDriver>,
+        dialer: Rc<Dialer>,
     ) -> Self {
         Self {
+            probes: Probes::new(dialer, Arc::clone(&health), config.replica_latency_max),
             config,
             health,
             controller,
@@ -62,8 +67,12 @@ impl BrokerHealth {
         self.config.session_timeout
     }
 
-    /// Watches the metadata log and keeps the node's health current. Never returns.
+    /// Keeps the node's health current. Never returns.
     pub(super) async fn run(&self) {
+        runtime::race(self.watch_metadata_log(), self.probes.run(&self.controller)).await;
+    }
+
+    async fn watch_metadata_log(&self) {
         loop {
             runtime::sleep(DISK_CHECK_INTERVAL).await;
             let (progress, written) = self.health.writes(0);
@@ -91,6 +100,7 @@ impl BrokerHealth {
 
     /// Adds this broker's health to a heartbeat.
     pub(super) fn complete(&self, heartbeat: &mut Heartbeat) {
+        self.probes.complete(heartbeat);
         heartbeat.wants_fence = self.wants_fence();
         heartbeat.cannot_persist = self.cannot_persist();
         let cause = if (0..self.config.data_dirs.len()).all(|it| self.health.is_full(it)) {
@@ -200,8 +210,12 @@ impl BrokerHealth {
         let cut_off = || Cause::NoController.of(node, "it has no contact with a controller");
         let own = own.or_else(|| is_cut_off.then(cut_off));
         let others = response.faults.iter();
-        let others = others.filter(|it| has_controller && it.node_id != node.0);
-        self.health.set_faults(others.cloned().chain(own).collect());
+        // Only the controller knows what the other nodes notice of this one.
+        let is_news =
+            |it: &NodeFault| it.node_id != node.0 || (own.is_none() && !it.peers.is_empty());
+        let others = others.filter(|it| has_controller && is_news(it));
+        self.health
+            .set_faults(others.cloned().chain(own.clone()).collect());
     }
 
     fn log(&self, fault: Option<&NodeFault>) {

@@ -122,7 +122,9 @@ impl BrokerLifecycle {
             if leader == self.node() {
                 Ok(call.clone().serve(&self.service, leader).await?)
             } else {
-                self.calls.call(leader, call, RPC_TIMEOUT).await
+                // A new connection to a distant controller needs several round trips.
+                let timeout = RPC_TIMEOUT.max(self.health.session_timeout() / 2);
+                self.calls.call(leader, call, timeout).await
             }
         });
         match race(response, self.controller.replaced(leader)).await {

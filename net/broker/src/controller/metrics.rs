@@ -12,6 +12,8 @@ families! {
     /// 1 for each node that has a [fault](operating.md#a-node-with-a-fault), as far as this node
     /// knows.
     NODE_FAULT = "riverrun_node_fault", Gauge, ["node", "cause"], "is 1";
+    /// 1 for each pair of nodes with a `broken_link` or a `slow_follower`. `node` has the fault.
+    PEER_FAULT = "riverrun_peer_fault", Gauge, ["node", "peer", "cause"], "is 1";
     /// Partitions in the cluster that have no leader, according to this node's metadata.
     LEADERLESS = "riverrun_partitions_without_leader", Gauge, [], "is above 0";
 }
@@ -26,6 +28,15 @@ pub(crate) fn write_controller_metrics(page: &mut Exposition, node: &NodeReport)
     let mut faults = page.family(&NODE_FAULT);
     for fault in &node.faults {
         faults.add(&[&fault.node_id.to_string(), &fault.cause], 1);
+    }
+    let mut pairs = page.family(&PEER_FAULT);
+    for fault in &node.faults {
+        for peer in &fault.peers {
+            pairs.add(
+                &[&fault.node_id.to_string(), &peer.to_string(), &fault.cause],
+                1,
+            );
+        }
     }
     page.family(&LEADERLESS)
         .add(&[], cluster.partitions_without_leader);

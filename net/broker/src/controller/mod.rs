@@ -23,6 +23,8 @@ mod listener;
 pub(crate) mod members;
 mod membership;
 mod metrics;
+mod peer_reports;
+mod probes;
 mod producer_ids;
 mod quorum;
 mod quorum_links;

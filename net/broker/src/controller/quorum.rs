@@ -146,6 +146,8 @@ pub(crate) struct QuorumDriver<S> {
     leader: Cell<Option<NodeId>>,
     /// Whether this node leads and has applied all entries from earlier terms.
     leads: Watch<bool>,
+    /// Whether this node also has recent responses from a majority.
+    is_confirmed: Cell<bool>,
     is_current: Watch<bool>,
     needs_ticks: Watch<bool>,
     /// The index of the last applied entry. `snapshot` is the last index in the log's snapshot.
@@ -196,6 +198,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
             proposal: RefCell::default(),
             leader: Cell::new(None),
             leads: Watch::new(false),
+            is_confirmed: Cell::new(false),
             is_current: Watch::new(false),
             applied: Cell::new(applied),
             snapshot: Cell::new(applied),
@@ -212,6 +215,10 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
         };
         driver.execute()?;
         Ok(Rc::new(driver))
+    }
+
+    pub(crate) fn set_election_timeout(&self, timeout: Duration) {
+        self.member.borrow_mut().set_election_timeout(timeout);
     }
 
     /// Spawns the tasks that drive the member.
@@ -279,7 +286,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
 
     /// Returns how long the state may have been behind the leader's.
     pub(crate) fn staleness(&self) -> Duration {
-        if self.leads.get() {
+        if self.is_confirmed.get() {
             return Duration::ZERO;
         }
         runtime::now().since(self.current_at.get())
@@ -438,6 +445,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
         self.exit_reason.borrow_mut().get_or_insert(exit_reason);
         self.proposal.take();
         self.leads.set(false);
+        self.is_confirmed.set(false);
         self.needs_ticks.set(false);
         self.is_current.update(|_| ());
     }
@@ -503,8 +511,11 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
                 self.current_at.set(arrived_at);
             }
         }
-        if self.leads.get() != leads {
+        let is_confirmed = leads && !member.is_in_doubt();
+        if self.is_confirmed.replace(is_confirmed) != is_confirmed {
             self.current_at.set(runtime::now());
+        }
+        if self.leads.get() != leads {
             self.leads.set(leads);
         }
         if member.is_snapshot_wanted() {
@@ -668,7 +679,7 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
             return;
         }
         self.heard_at.set(runtime::now());
-        if self.pending_commit.get().is_none() {
+        if self.pending_commit.get().is_none() && !member.is_in_doubt() {
             let commit = member.leader_commit();
             self.pending_commit.set(Some((commit, runtime::now())));
         }

@@ -146,6 +146,7 @@ impl RpcHandler for calls::Heartbeat {
         if let Some(difference) = clock_skew(self.clock) {
             active.clocks.warn(&from, difference);
         }
+        (active.peers.borrow_mut()).record(from, &self, runtime::now());
         let fault = self.faults.into_iter().next();
         let reply = active.on_heartbeat(heartbeat, fault).await?;
         Ok(calls::HeartbeatResponse {
@@ -155,6 +156,12 @@ impl RpcHandler for calls::Heartbeat {
             faults: active.faults(),
             clock: runtime::wall_clock().0,
         })
+    }
+}
+
+impl RpcHandler for calls::Probe {
+    async fn serve(self, _service: &NodeService, _from: NodeId) -> Served<Self> {
+        Ok(Self::default())
     }
 }
 

@@ -174,7 +174,8 @@ impl NodeService {
             Resign,
             AdvanceTiers,
             ForwardToLeader,
-            NodeStatus
+            NodeStatus,
+            Probe
         ))
     }
 }

@@ -166,7 +166,8 @@ pub(super) async fn join(
         return Err(exit_reason.into());
     }
     let (config, node_health) = (Arc::clone(&shard.config), Arc::clone(&shard.health()));
-    let health = BrokerHealth::new(config, node_health, Rc::clone(&controller));
+    let dialer = Rc::clone(&transport.dialer);
+    let health = BrokerHealth::new(config, node_health, Rc::clone(&controller), dialer);
     let broker = BrokerLifecycle::new(
         Rc::clone(&transport.calls),
         Rc::clone(&transport.service),
@@ -302,6 +303,7 @@ fn start_quorum(
         initial_metadata(&shard.config),
         Rc::clone(&outbox),
     )?;
+    quorum.set_election_timeout(shard.config.election_timeout);
     quorum.start(tasks, Rc::clone(&transport.inbox));
     let exited = Rc::new(LocalQueue::new(EXITED_MAX));
     let links = QuorumLinks::new(id, Rc::clone(&transport.dialer), Rc::clone(&exited));

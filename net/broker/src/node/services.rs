@@ -81,7 +81,7 @@ impl Services {
                 local_controller,
                 followers: Rc::new(FollowerConnections::new(shard, followers, &replicas)),
                 replicas,
-                throttle_schedule: Rc::new(ThrottleSchedule::new()),
+                throttle_schedule: Rc::default(),
                 shares: Rc::new(Shares::new(shard, shares, &groups)),
                 coordinators: groups,
                 transactions,

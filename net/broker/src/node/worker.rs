@@ -33,6 +33,9 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// [`DRAIN_TIMEOUT`] expires.
 const REPLICATION_WAIT: Duration = Duration::from_secs(1);
 
+/// The time that a stopping node waits for truncations. Only a long backup or a hung disk exceeds it.
+const OPERATIONS_WAIT: Duration = Duration::from_secs(5);
+
 /// The interval between checks whether the node is withdrawn.
 const WITHDRAWAL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -265,6 +268,7 @@ impl Worker {
         });
         self.server.shutdown(DRAIN_TIMEOUT).await;
         drop(resigning);
+        let _timed_out = runtime::timeout(OPERATIONS_WAIT, self.services.replicas.finish()).await;
         match self.shard.stores() {
             Some(stores) => stores.close().await,
             None => Vec::new(),

@@ -48,6 +48,8 @@ pub struct Partition {
     /// Whether this replica refuses clients because another node may have taken over unnoticed. Its
     /// role is then [`Role::Follower`], whatever the metadata says.
     is_cut_off: Cell<bool>,
+    /// Whether this follower is outside the ISR and hears nothing from its leader.
+    pub(super) is_stranded: Cell<bool>,
     /// Whether the ISR is large enough to commit records.
     has_min_isr: Cell<bool>,
     /// The stall that replication has reported since the repair task last checked.
@@ -195,6 +197,7 @@ impl Partition {
             last_led: Cell::new(None),
             is_sole_replica: Cell::new(true),
             is_cut_off: Cell::new(false),
+            is_stranded: Cell::new(false),
             stall: Cell::new(None),
             damage: DamageState::default(),
             has_min_isr: Cell::new(true),
@@ -251,6 +254,7 @@ impl Partition {
         });
         if is_sole_replica {
             self.set_cut_off(false);
+            self.set_stranded(false);
             self.set_has_min_isr(true);
             self.epoch_start.set(Offset::ZERO);
             self.set_low_watermark(self.log.positions().start);
@@ -297,6 +301,12 @@ impl Partition {
 
     pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
         if self.is_cut_off.replace(is_cut_off) != is_cut_off {
+            self.interrupt_fetches();
+        }
+    }
+
+    pub(crate) fn set_stranded(&self, is_stranded: bool) {
+        if !self.is_stranded.replace(is_stranded) && is_stranded {
             self.interrupt_fetches();
         }
     }

@@ -154,9 +154,14 @@ impl Partition {
                 PartitionError::NotAvailable
             });
         }
+        let until = isolation.end(empty.high_watermark, empty.last_stable);
+        if self.is_stranded.get() && from >= until {
+            // This replica may never get further records.
+            return Err(PartitionError::NotLeader);
+        }
         let limits = ReadLimits {
             size_max,
-            until: isolation.end(empty.high_watermark, empty.last_stable),
+            until,
             first_batch: FirstBatch::Whole,
         };
         while is_on(Mutant::FetchAwaitsStore) && self.awaits_download(from) {

@@ -22,7 +22,7 @@ use crate::shard::{Cause, NodeHealth, Shard, Space};
 const CONTACT_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const CONTACT_CHECK_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
-/// The interval between checks for leaders without followers.
+/// The interval between checks for followers with hung disks.
 const FOLLOWER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The interval between handovers to followers that may be full too, and then hand back. Each
@@ -246,13 +246,9 @@ pub(crate) async fn watch_contact(shard: Rc<Shard>, replicas: Rc<Replicas>) {
     race(contact, watch_followers(&shard, &replicas)).await;
 }
 
-/// Hands over the partitions whose followers cannot reach this node. Their `acks=all` writes would
-/// otherwise fail for as long as that lasts.
-///
-/// Also tells the leaders about hung disks. A follower whose reads hang keeps up until its journal
+/// Tells the leaders about hung disks. A follower whose reads hang keeps up until its journal
 /// is full, so it can stall long after the fault was reported.
 async fn watch_followers(shard: &Shard, replicas: &Rc<Replicas>) {
-    let timeout = shard.config.session_timeout;
     let mut was_any_hung = false;
     loop {
         runtime::sleep(FOLLOWER_CHECK_INTERVAL).await;
@@ -266,24 +262,11 @@ async fn watch_followers(shard: &Shard, replicas: &Rc<Replicas>) {
             replicas.set_hung_disks(&hung).await;
         }
         was_any_hung = !hung.is_empty();
-        if shard.health().contact().is_doubtful(timeout)
-            || is_on(Mutant::LeaderWithoutFollowersStays)
-        {
-            continue;
-        }
-        let without_followers = replicas.without_followers(timeout).await;
-        if !without_followers.is_empty() {
-            tracing::warn!(
-                shard = %shard.id(),
-                partitions = without_followers.len(),
-                "handing over: the followers cannot connect to this node's cluster.listen"
-            );
-            hand_over(Rc::clone(replicas), without_followers).await;
-        }
     }
 }
 
-/// Makes the shard's replicas refuse clients while they are cut off.
+/// Makes the shard's replicas refuse clients while they are cut off, and exchanges the measurements
+/// of other nodes with shard 0.
 async fn watch_controller_contact(shard: &Shard, replicas: &Replicas) {
     let health = Arc::clone(&shard.health());
     let timeout = shard.config.session_timeout;
@@ -291,6 +274,7 @@ async fn watch_controller_contact(shard: &Shard, replicas: &Replicas) {
     let (mut was_doubtful, mut was_refusing) = (false, false);
     loop {
         runtime::sleep(interval).await;
+        replicas.check_peers(&health, timeout).await;
         let contact = health.contact();
         let is_doubtful = contact.is_doubtful(timeout) || replicas.awaits_handover();
         // A healthy node visits no partition.

@@ -25,10 +25,10 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use controller::Image;
-use controller::image::{self, ReplicaState};
+use controller::image::{self, Reassignment, ReplicaState};
 use replica::{
-    Broker, Fetch, FetchResponse, FetchTimeouts, Follower, Leader, LeaderMarks, LogMarks, Peers,
-    Proposal, Relation, Step, TierMarks,
+    Broker, Fetch, FetchResponse, FetchTimeouts, Follower, LagLimits, Leader, LeaderMarks,
+    LogMarks, PeerLatency, Peers, Proposal, Relation, Sample, Step, TierMarks,
 };
 use runtime::{Queue, TaskGroup, Watch};
 use storage::{Log, RefetchNote};
@@ -41,7 +41,7 @@ pub(super) use self::parked::NextRead;
 use self::parked::Parked;
 use super::buffers::Records;
 use super::conditions::durability;
-use super::contact::{Contact, Handover};
+use super::contact::Contact;
 use super::messages::{FetchRequest, Mailbox};
 use crate::causes::with_causes;
 use crate::mutants::{Mutant, is_on};
@@ -77,6 +77,13 @@ pub(super) trait ReplicaHost {
     /// Records whether the partition has no leader on any node.
     fn set_leaderless(&self, id: TopicPartition, is_leaderless: bool);
 
+    /// Records whether the driver needs the periodic checks of its peers.
+    fn set_watched(&self, id: TopicPartition, is_watched: bool);
+
+    fn latency_of(&self, node: NodeId) -> PeerLatency;
+
+    fn add_sample(&self, node: NodeId, sample: Sample);
+
     /// Called after the partition's role has changed.
     fn role_changed(&self, partition: &Rc<Partition>);
 }
@@ -109,11 +116,12 @@ pub(super) struct ReplicaDriver {
     node: NodeId,
     partition: Rc<Partition>,
     image: Rc<RefCell<Image>>,
-    lag_time_max: Duration,
+    limits: LagLimits,
     host: Weak<dyn ReplicaHost>,
     machine: RefCell<Machine>,
     /// Whether the log's leader epochs are loaded.
     is_loaded: Cell<bool>,
+    has_resigned: Cell<bool>,
     operation: Cell<Option<Operation>>,
     /// Ends the wait for a log that cannot accept records. The value counts the demands to fetch
     /// again, and each change of the metadata notifies it too.
@@ -121,7 +129,6 @@ pub(super) struct ReplicaDriver {
     contact: Cell<Contact>,
     /// Whether the node has lost contact with the controller, so that the ISR may have changed.
     is_metadata_doubtful: Cell<bool>,
-    handover: RefCell<Handover>,
     /// The leader epoch that this replica has resigned, and the revision that has its successor.
     resigned: Cell<Option<(LeaderEpoch, u64)>>,
     is_deleting: Rc<Cell<bool>>,
@@ -143,22 +150,22 @@ impl ReplicaDriver {
         node: NodeId,
         partition: Rc<Partition>,
         image: Rc<RefCell<Image>>,
-        lag_time_max: Duration,
+        limits: LagLimits,
         host: Weak<dyn ReplicaHost>,
     ) -> Rc<Self> {
         let driver = Rc::new(Self {
             node,
             partition,
             image,
-            lag_time_max,
+            limits,
             host,
             machine: RefCell::new(Machine::Waiting),
             is_loaded: Cell::new(false),
+            has_resigned: Cell::new(false),
             operation: Cell::new(None),
             interruptions: Watch::new(0),
             contact: Cell::new(Contact::at(runtime::now())),
             is_metadata_doubtful: Cell::new(false),
-            handover: RefCell::default(),
             resigned: Cell::new(None),
             is_deleting: Rc::new(Cell::new(false)),
             parked: RefCell::default(),
@@ -210,9 +217,11 @@ impl ReplicaDriver {
         self.log().keep_tombstones_from(None);
     }
 
-    /// Gives up any role permanently. A log operation in progress still runs to completion.
+    /// Gives up any role permanently. A log operation in progress skips its waits, but otherwise
+    /// runs to completion.
     pub(super) fn resign(&self) {
-        self.is_loaded.set(false);
+        self.has_resigned.set(true);
+        self.interruptions.update(|count| *count += 1);
         self.machine.replace(Machine::Waiting);
         self.partition.set_role(Role::Follower);
     }
@@ -271,7 +280,7 @@ impl ReplicaDriver {
     }
 
     fn update_role(&self) {
-        if !self.is_loaded.get() || self.is_busy() {
+        if !self.is_loaded.get() || self.has_resigned.get() || self.is_busy() {
             self.interruptions.update(|_| ());
             return; // Invariant 1.
         }
@@ -326,6 +335,7 @@ impl ReplicaDriver {
         }
         if let Some(host) = self.host.upgrade() {
             host.set_leaderless(self.id(), is_leaderless);
+            host.set_watched(self.id(), self.update_watch());
         }
         if is_new {
             self.log().keep_tombstones_from(None);
@@ -356,15 +366,15 @@ impl ReplicaDriver {
         high_watermark: Offset,
         now: Monotonic,
     ) -> Machine {
-        let (node, lag) = (self.node, self.lag_time_max);
+        let (node, limits) = (self.node, self.limits);
         let epoch = partition.leader_epoch;
         if self.partition.role() == Role::Leader(epoch) || self.was_sole_replica_in(epoch) {
             let start = self.log().latest_epoch_start();
             return Machine::Leader(Leader::from_sole_replica(
-                node, partition, marks, start, lag, now,
+                node, partition, marks, start, limits, now,
             ));
         }
-        match Leader::new(node, partition, marks, high_watermark, lag, now) {
+        match Leader::new(node, partition, marks, high_watermark, limits, now) {
             Ok(leader) => Machine::Leader(leader),
             Err(error) => {
                 let id = self.id();
@@ -391,6 +401,7 @@ impl ReplicaDriver {
         let id = self.id();
         let topic = image.topic(id.topic)?;
         let entry = topic.partition(id.partition)?;
+        let host = self.host.upgrade();
         let replica = |it: &image::Replica| {
             let broker = image.broker(it.node);
             let epoch = broker.map_or(BrokerEpoch(-1), |broker| broker.epoch);
@@ -402,6 +413,11 @@ impl ReplicaDriver {
                 incarnation: it.incarnation,
                 is_in_sync: it.state == ReplicaState::InSync,
                 may_join: !it.is_offline && broker.is_some_and(image::Broker::is_active),
+                is_leaving: it.reassignment == Some(Reassignment::Removing),
+                latency: host
+                    .as_ref()
+                    .map(|host| host.latency_of(it.node))
+                    .unwrap_or_default(),
             }
         };
         let replicas: Vec<replica::Replica> = entry.replicas.iter().map(replica).collect();
@@ -437,6 +453,7 @@ impl ReplicaDriver {
                 if let Some(proposal) = leader.poll(now) {
                     host.propose(id, proposal);
                 }
+                leader.take_samples(|node, sample| host.add_sample(node, sample));
                 self.log().advance_high_watermark(leader.high_watermark());
                 self.partition.set_has_min_isr(leader.has_enough_replicas());
                 self.partition.set_low_watermark(leader.low_watermark());
@@ -612,7 +629,8 @@ impl ReplicaDriver {
         };
         let current = || self.state_of(self.node).map(|(epoch, _)| epoch);
         let seen = self.interruptions.get();
-        let is_due = |&count: &u64| count != seen || current() != followed;
+        let is_due =
+            |&count: &u64| count != seen || current() != followed || self.has_resigned.get();
         self.interruptions.wait_until(is_due).await;
     }
 
@@ -627,7 +645,7 @@ impl ReplicaDriver {
     /// long time.
     fn log_failure(&self, error: &dyn std::error::Error) {
         let reason = with_causes(error);
-        if self.failure.replace(reason.clone()) != reason {
+        if self.failure.replace(reason.clone()) != reason && !self.has_resigned.get() {
             tracing::error!(partition = %self.id(), reason, "a replica cannot follow its leader");
         }
     }

@@ -3,12 +3,15 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use config::{Pool, leader_rate};
+use config::Pool;
 use controller::Image;
-use controller::image::ReplicaState;
-use replica::{Broker, Fetch, FetchResponse, LeadershipCheck, Peers, Proposal};
+use replica::{
+    Broker, Fetch, FetchResponse, LagLimits, LeadershipCheck, PeerLatency, Peers, Proposal, Sample,
+    Work,
+};
 use runtime::{LocalQueue, Queue, TaskGroup, Watch, race};
 use storage::{RefetchNote, ShardStore};
 use types::{ByteCount, Monotonic, NodeId, Offset, ShardId, TopicPartition};
@@ -18,12 +21,13 @@ use super::buffers::{Buffers, Records};
 use super::fetcher::{Followers, ReplicaFetcher};
 use super::messages::{Detour, FetchRequest, Mailbox};
 use super::replica::{ReplicaDriver, ReplicaHost};
-use super::throttle::{Throttle, ThrottleSchedule};
+use super::throttle::{Rates, Throttle, ThrottleSchedule};
 use crate::controller::ControllerClient;
+use crate::mutants::{Mutant, is_on};
 use crate::partition::Partition;
 use crate::repair::{Downloads, watch_note};
 use crate::rpc::Dialer;
-use crate::shard::{ControllerContact, Shard, Sharded};
+use crate::shard::{ControllerContact, NodeHealth, PeerLatencies, Shard, Sharded};
 
 /// The interval at which the log ends of leaderless partitions are reported to the controller.
 const LOG_ENDS_INTERVAL: Duration = Duration::from_millis(500);
@@ -46,7 +50,7 @@ pub(crate) struct Replicas {
     shards: u16,
     image: Rc<RefCell<Image>>,
     pub(super) controller: Rc<ControllerClient>,
-    lag_time_max: Duration,
+    limits: LagLimits,
     on_role_change: OnRoleChange,
     /// The number of role changes of this shard's replicas.
     leader_changes: Cell<u64>,
@@ -59,8 +63,12 @@ pub(crate) struct Replicas {
     drivers: RefCell<BTreeMap<TopicPartition, Rc<ReplicaDriver>>>,
     fetchers: RefCell<BTreeMap<NodeId, Rc<ReplicaFetcher>>>,
     pub(super) detours: LocalQueue<(FetchRequest, Detour)>,
-    /// The number of open connections from each follower node, and the time of its last change.
-    connections: RefCell<BTreeMap<NodeId, (usize, Monotonic)>>,
+    /// The latencies that the leaders know.
+    latencies: RefCell<PeerLatencies>,
+    /// The leaders' samples since the last call of [`Self::check_peers`].
+    work: RefCell<BTreeMap<NodeId, Work>>,
+    /// The followers outside the ISR, and the leaders that keep a slow node out of it.
+    watched: RefCell<BTreeSet<TopicPartition>>,
     proposals: RefCell<Vec<calls::Proposal>>,
     has_proposals: Watch<()>,
     /// The local partitions that have no leader.
@@ -72,6 +80,8 @@ pub(crate) struct Replicas {
     pub(super) buffers: Rc<Buffers>,
     /// The most that a stream sends ahead of what its follower has persisted.
     pub(super) window: ByteCount,
+    /// The removed drivers whose log operation has not ended.
+    finishing: TaskGroup,
     tasks: TaskGroup,
 }
 
@@ -92,7 +102,10 @@ impl Replicas {
             shards,
             image: shard.shared_image(),
             controller: Rc::clone(controller),
-            lag_time_max: config.replica_lag_max,
+            limits: LagLimits {
+                time: config.replica_lag_max,
+                latency: config.replica_latency_max,
+            },
             on_role_change,
             leader_changes: Cell::new(0),
             handover_revision: Cell::new(0),
@@ -102,7 +115,9 @@ impl Replicas {
             drivers: RefCell::default(),
             fetchers: RefCell::default(),
             detours: LocalQueue::new(DETOURS_MAX),
-            connections: RefCell::default(),
+            latencies: RefCell::new(shard.health().peer_latencies()),
+            work: RefCell::default(),
+            watched: RefCell::default(),
             proposals: RefCell::default(),
             has_proposals: Watch::new(()),
             leaderless: RefCell::default(),
@@ -112,6 +127,7 @@ impl Replicas {
             throttle: Rc::new(Throttle::new(schedule)),
             buffers: Rc::new(Buffers::new(pool)),
             window: config.replication_window.unwrap_or(pool),
+            finishing: TaskGroup::new(),
             tasks: TaskGroup::new(),
         })
     }
@@ -165,12 +181,12 @@ impl Replicas {
             self.node,
             Rc::clone(partition),
             Rc::clone(&self.image),
-            self.lag_time_max,
+            self.limits,
             host,
         );
         let previous = self.drivers.borrow_mut().insert(id, Rc::clone(&driver));
         if let Some(previous) = previous {
-            previous.stop();
+            self.stop(previous);
         }
         if self.is_started.get() {
             driver.start();
@@ -190,9 +206,36 @@ impl Replicas {
     pub(crate) fn forget(&self, id: TopicPartition) {
         let previous = self.drivers.borrow_mut().remove(&id);
         if let Some(previous) = previous {
-            previous.stop();
+            self.stop(previous);
         }
         self.set_leaderless(id, false);
+        self.set_watched(id, false);
+    }
+
+    /// Stops a driver. A log that stays in use would go offline if its truncation were cancelled.
+    fn stop(&self, driver: Rc<ReplicaDriver>) {
+        let is_in_use = driver.is_busy() && driver.partition().is_online();
+        if !is_in_use || is_on(Mutant::TruncationCancelled) {
+            return driver.stop();
+        }
+        driver.resign();
+        self.finishing.spawn(Queue::Latency, async move {
+            driver.until_idle().await;
+            driver.stop();
+        });
+    }
+
+    /// Resigns all roles, and waits for the log operations in progress, which the closing of their
+    /// store would make fail.
+    pub(crate) async fn finish(&self) {
+        if is_on(Mutant::TruncationCancelled) {
+            return;
+        }
+        self.resign();
+        for driver in self.all() {
+            driver.until_idle().await;
+        }
+        self.finishing.join_all().await;
     }
 
     /// Returns the check that confirms that there is no newer leader. Returns `None` if this node
@@ -228,33 +271,29 @@ impl Replicas {
         refused
     }
 
-    /// Returns the partitions that this node leads without any of their in-sync followers, although
-    /// the controller hears from those.
-    ///
-    /// A follower that waits for its disk is silent too, so only a missing connection counts. One
-    /// that has died is fenced before `session_timeout` has passed here.
-    pub(super) async fn without_followers(&self, session_timeout: Duration) -> Vec<TopicPartition> {
-        let disconnected: BTreeSet<NodeId> = {
-            let (image, connections) = (self.image.borrow(), self.connections.borrow());
-            let is_gone = |&(count, at): &(usize, Monotonic)| {
-                count == 0 && runtime::now().since(at) >= session_timeout
-            };
-            let brokers = image.brokers();
-            let active = brokers.filter(|(_, it)| it.is_active() && !it.is_dedicated_controller());
-            let others = active.map(|(node, _)| node).filter(|&it| it != self.node);
-            (others.filter(|it| connections.get(it).is_none_or(is_gone))).collect()
-        };
-        let mut without_followers = Vec::new();
-        if disconnected.len() < 2 {
-            return without_followers;
+    /// Passes the leaders' samples to the node, and the node's measure of its peers to the leaders.
+    /// In a healthy cluster, this visits no partition.
+    pub(super) async fn check_peers(&self, health: &NodeHealth, session_timeout: Duration) {
+        let latencies = health.peer_latencies();
+        if !Arc::ptr_eq(&self.latencies.replace(Arc::clone(&latencies)), &latencies) {
+            for driver in self.all() {
+                if self.is_current(&driver) && driver.is_elected() {
+                    driver.follow();
+                }
+                runtime::yield_if_due().await;
+            }
         }
-        for driver in self.all() {
-            if self.is_current(&driver) && driver.lacks_followers(&disconnected, session_timeout) {
-                without_followers.push(driver.partition().id());
+        let watched: Vec<TopicPartition> = self.watched.borrow().iter().copied().collect();
+        for id in watched {
+            if let Some(driver) = self.driver(id) {
+                driver.check_leader(session_timeout);
+                driver.for_each_barred(|it| {
+                    self.work.borrow_mut().entry(it).or_default().is_barred = true;
+                });
             }
             runtime::yield_if_due().await;
         }
-        without_followers
+        health.add_peer_work(self.work.take());
     }
 
     /// Tells the leaders which nodes report a hung disk.
@@ -279,12 +318,6 @@ impl Replicas {
     /// Returns whether the shard has yet to apply the metadata of a handover.
     pub(super) fn awaits_handover(&self) -> bool {
         self.image.borrow().revision() < self.handover_revision.get()
-    }
-
-    fn count_connections(&self, node: NodeId, change: fn(usize) -> usize) {
-        let mut connections = self.connections.borrow_mut();
-        let count = connections.get(&node).map_or(0, |it| it.0);
-        connections.insert(node, (change(count), runtime::now()));
     }
 
     fn is_current(&self, driver: &Rc<ReplicaDriver>) -> bool {
@@ -438,26 +471,15 @@ impl Replicas {
         });
     }
 
-    pub(super) fn on_connect(&self, follower: NodeId) {
-        self.count_connections(follower, |count| count + 1);
-    }
-
-    pub(super) fn on_disconnect(&self, follower: NodeId, mailbox: &Rc<Mailbox>) {
-        self.count_connections(follower, |count| count - 1);
+    pub(super) fn on_disconnect(&self, mailbox: &Rc<Mailbox>) {
         for driver in self.drivers.borrow().values() {
             driver.on_disconnect(mailbox);
         }
     }
 
-    /// Returns the throttle rate for a follower in bytes per second, or `None` if it is not
-    /// throttled.
-    pub(super) fn rate(&self, follower: NodeId, id: TopicPartition) -> Option<u64> {
-        let image = self.image.borrow();
-        let replica = image.partition(id)?.replica(follower)?;
-        if replica.state == ReplicaState::InSync {
-            return None;
-        }
-        leader_rate(&image, self.node, id)
+    /// Returns `None` if a follower is not throttled.
+    pub(super) fn rates(&self, follower: NodeId, id: TopicPartition) -> Option<Rates> {
+        (self.throttle).rates(&self.image.borrow(), (self.node, follower), id)
     }
 
     pub(crate) fn leader_changes(&self) -> u64 {
@@ -525,6 +547,23 @@ impl ReplicaHost for Replicas {
         } else if leaderless.insert(id) {
             self.has_leaderless.set(());
         }
+    }
+
+    fn set_watched(&self, id: TopicPartition, is_watched: bool) {
+        if is_watched {
+            self.watched.borrow_mut().insert(id);
+        } else {
+            self.watched.borrow_mut().remove(&id);
+        }
+    }
+
+    fn latency_of(&self, node: NodeId) -> PeerLatency {
+        let latencies = self.latencies.borrow();
+        latencies.get(&node).copied().unwrap_or_default()
+    }
+
+    fn add_sample(&self, node: NodeId, sample: Sample) {
+        self.work.borrow_mut().entry(node).or_default().add(sample);
     }
 
     fn role_changed(&self, partition: &Rc<Partition>) {

@@ -10,7 +10,8 @@ use wire::cluster::replication::{PartitionFetchResponse, STREAMS_VERSION};
 use super::messages::{FetchRequest, Frame, Mailbox, Ready, response_message};
 use super::replica::{NextRead, ReplicaDriver};
 use super::replicas::Replicas;
-use super::throttle::Throttle;
+use super::throttle::Rates;
+use crate::mutants;
 use crate::mutants::streams::{Mutant, is_on};
 
 /// The size limit of one partition's response. At least one batch is returned.
@@ -65,7 +66,6 @@ pub(super) struct Responder {
 
 impl Responder {
     pub(super) fn open(replicas: &Rc<Replicas>, follower: Follower, reads: DiskReads) -> Self {
-        replicas.on_connect(follower.node);
         let window = (follower.version >= STREAMS_VERSION).then_some(replicas.window);
         Self {
             replicas: Rc::clone(replicas),
@@ -81,8 +81,7 @@ impl Responder {
     /// Forgets the waiting fetches, once the connection has closed.
     pub(super) fn close(&self) {
         self.reading.cancel_all();
-        self.replicas
-            .on_disconnect(self.follower.node, &self.mailbox);
+        self.replicas.on_disconnect(&self.mailbox);
     }
 
     pub(super) fn fetched(&self, epoch: BrokerEpoch, request: &FetchRequest) {
@@ -159,10 +158,14 @@ impl Responder {
         let node = self.follower.node;
         let driver = self.replicas.driver(id)?;
         let mut next = driver.next_read(node, &self.mailbox, RESPONSE_SIZE_MAX)?;
-        // The cache can hold gigabytes, which a throttled follower must not get at full speed.
-        next.is_in_memory &= driver.has_in_tail(node) || self.replicas.rate(node, id).is_none();
+        let rates = (next.may_be_throttled)
+            .then(|| self.replicas.rates(node, id))
+            .flatten();
+        let skips = next.is_in_memory && mutants::is_on(mutants::Mutant::ThrottleSkipsMemory);
+        let rates = rates.filter(|_| !skips);
+        next.is_in_memory &= rates.is_none();
         if !next.is_in_memory || next.is_catching_up {
-            self.respond_later(driver, next);
+            self.respond_later(driver, next, rates);
             return None;
         }
         next.size_max = next.size_max.min(frame_size);
@@ -176,14 +179,13 @@ impl Responder {
 
     /// Waits for the throttle, the window and the disk in a separate task, which delays no other
     /// partition.
-    fn respond_later(&self, driver: Rc<ReplicaDriver>, mut next: NextRead) {
+    fn respond_later(&self, driver: Rc<ReplicaDriver>, mut next: NextRead, rates: Option<Rates>) {
         let node = self.follower.node;
         let id = driver.partition().id();
         let replicas = Rc::clone(&self.replicas);
         let mailbox = Rc::clone(&self.mailbox);
-        let rate = replicas.rate(node, id).filter(|_| !next.is_in_memory);
         // The throttle's waits would pass for a queue on the link.
-        next.is_catching_up &= rate.is_none();
+        next.is_catching_up &= rates.is_none();
         if next.is_catching_up {
             driver.defer(node);
         }
@@ -205,10 +207,10 @@ impl Responder {
                     return;
                 }
             }
-            let (_permit, size_max) = match rate {
-                Some(rate) => (
-                    Some(replicas.throttle.acquire().await),
-                    Throttle::size_max(rate),
+            let (_permit, size_max) = match rates {
+                Some(rates) => (
+                    Some(replicas.throttle.acquire(node).await),
+                    rates.size_max(),
                 ),
                 None if next.is_catching_up => {
                     (Some(catch_up_turn.await), mailbox.wait_to_catch_up().await)
@@ -223,8 +225,11 @@ impl Responder {
             drop((slot, turn));
             if let Some((message, chunks)) = response {
                 // The replica may have joined the ISR meanwhile.
-                if let Some(rate) = rate.and_then(|_| replicas.rate(node, id)) {
-                    replicas.throttle.wait(total_size(&chunks), rate).await;
+                if let Some(rates) = rates.and_then(|_| replicas.rates(node, id)) {
+                    replicas
+                        .throttle
+                        .wait(node, total_size(&chunks), rates)
+                        .await;
                 }
                 mailbox.push(Ready::Read(id, message, chunks, memory));
             }

@@ -1,13 +1,21 @@
-//! Throttles disk reads for followers. The rate applies to the whole node. Shard 0 keeps the only
-//! schedule, so a single partition can use the full rate and all shards together cannot exceed it.
+//! Throttles what leaders send to followers outside the ISR.
+//!
+//! A rate applies to a whole node. Shard 0 keeps the only schedule, so a single partition can use the
+//! full rate and all shards together cannot exceed it. A follower cannot pause the streams of some of
+//! its partitions, so its rate is enforced by the leaders, each of which takes an equal share.
 
-use std::cell::Cell;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use config::{follower_rate, leader_rate};
+use controller::Image;
+use controller::image::ReplicaState;
 use runtime::{Permit, Queue, Semaphore};
-use types::{ByteCount, Monotonic, ShardId};
+use types::{ByteCount, Monotonic, NodeId, PartitionIndex, ShardId, TopicPartition};
 
+use crate::mutants::{Mutant, is_on};
 use crate::shard::Sharded;
 
 /// The cap on the time reserved for one response, so that raising a very low rate takes effect
@@ -18,64 +26,141 @@ const TIME_MAX: Duration = Duration::from_secs(10);
 /// time for the next fetch of a distant follower to arrive.
 const RESPONSES_PER_SECOND: u64 = 2;
 
+/// The limits on the responses for one replica, in bytes per second.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rates {
+    /// The limit for all followers of this node.
+    leader: Option<u64>,
+    /// This node's share of the follower's limit.
+    follower: Option<u64>,
+}
+
+impl Rates {
+    /// Returns the size limit of one response.
+    pub(super) fn size_max(self) -> ByteCount {
+        let least = self.leader.into_iter().chain(self.follower).min();
+        ByteCount((least.unwrap_or(u64::MAX) / RESPONSES_PER_SECOND).max(1))
+    }
+}
+
 /// Paces the throttled responses of one shard.
 pub(super) struct Throttle {
     schedule: Sharded<ThrottleSchedule>,
-    /// One permit, so that a shard keeps one throttled response in memory at a time.
-    permits: Semaphore,
+    /// One permit for each follower, so that a shard keeps one of its responses in memory at a time.
+    permits: RefCell<BTreeMap<NodeId, Semaphore>>,
+    /// The number of leaders that share each follower's rate, and the revision that has it.
+    senders: RefCell<BTreeMap<NodeId, (u64, u64)>>,
 }
 
 impl Throttle {
     pub(super) fn new(schedule: Sharded<ThrottleSchedule>) -> Self {
-        let permits = Semaphore::new(1);
-        Self { schedule, permits }
+        Self {
+            schedule,
+            permits: RefCell::default(),
+            senders: RefCell::default(),
+        }
     }
 
-    /// Returns the size limit of one throttled response.
-    pub(super) fn size_max(bytes_per_second: u64) -> ByteCount {
-        ByteCount((bytes_per_second / RESPONSES_PER_SECOND).max(1))
+    /// Returns `None` if the follower's replica is not throttled.
+    pub(super) fn rates(
+        &self,
+        image: &Image,
+        (leader, follower): (NodeId, NodeId),
+        id: TopicPartition,
+    ) -> Option<Rates> {
+        if image.partition(id)?.replica(follower)?.state == ReplicaState::InSync {
+            return None;
+        }
+        let rates = Rates {
+            leader: leader_rate(image, leader, id),
+            follower: follower_rate(image, follower, id)
+                .map(|it| it / self.senders(image, follower)),
+        };
+        rates.leader.or(rates.follower).map(|_| rates)
+    }
+
+    fn senders(&self, image: &Image, follower: NodeId) -> u64 {
+        let mut senders = self.senders.borrow_mut();
+        let (count, revision) = senders.entry(follower).or_default();
+        if std::mem::replace(revision, image.revision()) != image.revision() {
+            *count = count_senders(image, follower);
+        }
+        if is_on(Mutant::FollowerRateNotShared) {
+            return 1;
+        }
+        (*count).max(1)
     }
 
     /// Waits until a read may begin. The caller keeps the permit until it has sent the response.
-    pub(super) async fn acquire(&self) -> Permit {
-        self.permits.acquire(1).await
+    pub(super) async fn acquire(&self, follower: NodeId) -> Permit {
+        let permits = {
+            let mut all = self.permits.borrow_mut();
+            all.entry(follower)
+                .or_insert_with(|| Semaphore::new(1))
+                .clone()
+        };
+        permits.acquire(1).await
     }
 
     /// Waits until a response of this size may be sent.
-    pub(super) async fn wait(&self, size: ByteCount, bytes_per_second: u64) {
-        let reserve = move |_, schedule: Rc<ThrottleSchedule>| async move {
-            schedule.reserve(size, bytes_per_second, runtime::now())
-        };
-        let pending = self.schedule.run_on(ShardId(0), Queue::Latency, reserve);
-        if let Ok(delay) = pending.await.await {
-            runtime::sleep(delay).await;
+    pub(super) async fn wait(&self, follower: NodeId, size: ByteCount, rates: Rates) {
+        for (to, rate) in [(Some(follower), rates.follower), (None, rates.leader)] {
+            let Some(rate) = rate else {
+                continue;
+            };
+            let reserve = move |_, schedule: Rc<ThrottleSchedule>| async move {
+                schedule.reserve(to, size, rate, runtime::now())
+            };
+            let pending = self.schedule.run_on(ShardId(0), Queue::Latency, reserve);
+            if let Ok(delay) = pending.await.await {
+                runtime::sleep(delay).await;
+            }
         }
     }
 }
 
-/// The earliest time at which the node may send its next throttled response.
-#[derive(Debug)]
+/// Counts the leaders of a node's throttled replicas outside the ISR.
+fn count_senders(image: &Image, follower: NodeId) -> u64 {
+    let mut leaders = BTreeSet::new();
+    for topic in image.topics() {
+        for (entry, index) in topic.partitions.iter().zip(0..) {
+            let is_outside =
+                (entry.replica(follower)).is_some_and(|it| it.state != ReplicaState::InSync);
+            let leader = entry
+                .leader
+                .filter(|it| is_outside && !leaders.contains(it));
+            if let Some((leader, partition)) = leader.zip(PartitionIndex::new(index)) {
+                let topic = topic.id;
+                let rate = follower_rate(image, follower, TopicPartition { topic, partition });
+                leaders.extend(rate.map(|_| leader));
+            }
+        }
+    }
+    ByteCount::from(leaders.len()).0
+}
+
+/// The earliest time at which the node may send its next throttled response to each follower, and
+/// to any.
+#[derive(Debug, Default)]
 pub(crate) struct ThrottleSchedule {
-    free_at: Cell<Monotonic>,
+    free_at: RefCell<BTreeMap<Option<NodeId>, Monotonic>>,
 }
 
 impl ThrottleSchedule {
-    pub(crate) fn new() -> Self {
-        let free_at = Cell::new(Monotonic::ZERO);
-        Self { free_at }
-    }
-
     /// Reserves a time slot for a response, and returns the delay until the slot starts.
-    pub(crate) fn reserve(
+    fn reserve(
         &self,
+        to: Option<NodeId>,
         size: ByteCount,
         bytes_per_second: u64,
         now: Monotonic,
     ) -> Duration {
-        let begins = self.free_at.get().max(now);
+        let mut all = self.free_at.borrow_mut();
+        let free_at = all.entry(to).or_default();
+        let begins = now.max(*free_at);
         let nanoseconds = u128::from(size.0) * 1_000_000_000 / u128::from(bytes_per_second.max(1));
         let takes = Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX));
-        self.free_at.set(begins.after(takes.min(TIME_MAX)));
+        *free_at = begins.after(takes.min(TIME_MAX));
         begins.since(now)
     }
 }
@@ -87,10 +172,12 @@ mod tests {
 
     #[test]
     fn responses_follow_each_other_at_the_rate() {
-        let schedule = ThrottleSchedule::new();
+        let schedule = ThrottleSchedule::default();
         let delay = |size, rate, ms| {
             let now = Monotonic::from_start(Duration::from_millis(ms));
-            schedule.reserve(ByteCount(size), rate, now).as_millis()
+            schedule
+                .reserve(None, ByteCount(size), rate, now)
+                .as_millis()
         };
         assert_eq!([0, 0, 50].map(|ms| delay(100, 1_000, ms)), [0, 100, 150]);
         // Idle time does not allow a burst later.

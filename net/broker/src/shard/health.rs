@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use replica::DiskCondition;
+use replica::{DiskCondition, PeerLatency, Work};
 use storage::{LogId, RefetchNote};
 use types::{ByteCount, NodeId, ShardId, TopicPartition};
 use wire::cluster::calls::NodeFault;
@@ -31,6 +31,11 @@ pub(crate) enum Cause {
     NoController,
     /// The controller has fenced the node, and has no report from it.
     NoHeartbeat,
+    /// The node and some other brokers cannot reach each other, although the controller hears from
+    /// all of them.
+    BrokenLink,
+    /// Some leaders keep the node's replicas out of the ISR for their latency.
+    SlowFollower,
     /// The object store lacks the cluster's claim. Only the node itself knows this.
     MissingClaim,
     /// The node keeps the log of a replica that a move has dropped. Only `cluster health` gets this
@@ -55,6 +60,8 @@ impl Cause {
             Self::NoMetadata => "no_metadata",
             Self::NoController => "no_controller",
             Self::NoHeartbeat => "no_heartbeat",
+            Self::BrokenLink => "broken_link",
+            Self::SlowFollower => "slow_follower",
             Self::MissingClaim => "missing_claim",
             Self::KeptLog => "kept_log",
             Self::FullListener => "full_listener",
@@ -72,6 +79,7 @@ impl Cause {
             node_id: node.0,
             cause: self.name().to_owned(),
             reason: reason.into(),
+            peers: Vec::new(),
         }
     }
 }
@@ -104,6 +112,9 @@ impl ControllerContact {
 /// The replicas that a move has dropped, which are no longer in their shard's table but still have
 /// their logs. Each has a fault, unless its first check is still running.
 type KeptLogs = BTreeMap<LogId, Option<String>>;
+
+/// The latencies of the other nodes that can matter to an ISR. In a healthy cluster, there are none.
+pub(crate) type PeerLatencies = Arc<BTreeMap<NodeId, PeerLatency>>;
 
 #[derive(Debug, Default)]
 struct ShardHealth {
@@ -143,6 +154,9 @@ pub(crate) struct NodeHealth {
     refetches: Mutex<BTreeMap<RefetchNote, Option<String>>>,
     /// The faults of this node and those that the controller has reported of others.
     faults: Mutex<Vec<NodeFault>>,
+    /// What the leaders of all shards have seen of each other node, until shard 0 takes it.
+    peer_work: Mutex<BTreeMap<NodeId, Work>>,
+    peer_latencies: Mutex<PeerLatencies>,
 }
 
 /// The tick count of a shard that has ended.
@@ -165,6 +179,8 @@ impl NodeHealth {
             old_logs: Mutex::default(),
             refetches: Mutex::default(),
             faults: Mutex::default(),
+            peer_work: Mutex::default(),
+            peer_latencies: Mutex::default(),
         }
     }
 
@@ -305,6 +321,24 @@ impl NodeHealth {
         let staleness_ms = u64::try_from(contact.staleness.as_millis()).unwrap_or(u64::MAX);
         self.staleness_ms.store(staleness_ms, Relaxed);
         self.is_withdrawn.store(contact.is_withdrawn, Relaxed);
+    }
+
+    pub(crate) fn add_peer_work(&self, work: BTreeMap<NodeId, Work>) {
+        for (node, work) in work {
+            lock(&self.peer_work).entry(node).or_default().merge(work);
+        }
+    }
+
+    pub(crate) fn take_peer_work(&self) -> BTreeMap<NodeId, Work> {
+        std::mem::take(&mut lock(&self.peer_work))
+    }
+
+    pub(crate) fn peer_latencies(&self) -> PeerLatencies {
+        Arc::clone(&lock(&self.peer_latencies))
+    }
+
+    pub(crate) fn set_peer_latencies(&self, latencies: PeerLatencies) {
+        *lock(&self.peer_latencies) = latencies;
     }
 
     pub(crate) fn is_listener_full(&self) -> bool {

@@ -17,7 +17,9 @@ mod stores;
 
 pub(crate) use disk_waits::READ_TIME_MAX;
 pub(crate) use faults::{FaultyPartition, GATHER_TIME, KnownFaults};
-pub(crate) use health::{Cause, ControllerContact, NodeHealth, Space, hung_shard_reason};
+pub(crate) use health::{
+    Cause, ControllerContact, NodeHealth, PeerLatencies, Space, hung_shard_reason,
+};
 pub use messages::{
     AppendAck, AppendPart, Charge, Delivery, MetadataChange, ReadBudget, ReadPart, ShardMesh,
     ShardRequest, ShardResponse,

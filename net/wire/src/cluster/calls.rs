@@ -169,6 +169,7 @@ node_calls! {
     14 ReadMetrics => FoundMetrics,
     15 AdvanceTiers => Applied,
     20 QueryHoldings => Holdings,
+    21 Probe => Probe,
 }
 
 message! {
@@ -283,6 +284,25 @@ message! {
         pub cannot_persist: bool [0+ tag 2],
         /// The broker's most serious fault, if it has one.
         pub faults: Vec<NodeFault> [0+ tag 3],
+        /// The brokers that do not respond to this one's probes.
+        pub unreachable: Vec<i32> [0+ tag 4],
+        /// The followers that this broker keeps out of an ISR for their latency.
+        pub slow_peers: Vec<SlowPeer> [0+ tag 5],
+    }
+}
+
+message! {
+    pub struct SlowPeer {
+        pub node_id: i32 [0+],
+        pub latency_ms: i32 [0+],
+    }
+}
+
+message! {
+    /// Tests the link between two brokers. The refusal of an earlier release serves as well as the
+    /// response, which has no padding.
+    pub struct Probe {
+        pub padding: Bytes [0+],
     }
 }
 
@@ -308,6 +328,8 @@ message! {
         pub cause: String [0+],
         /// A description for operators.
         pub reason: String [0+],
+        /// The nodes at the other end, if the fault is one between nodes.
+        pub peers: Vec<i32> [0+ tag 0],
     }
 }
 

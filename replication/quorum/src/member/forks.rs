@@ -37,6 +37,7 @@ impl Member {
             generations: is_starting.then_some(self.run.generations),
             is_unverified: is_starting && self.votes.is_unverified(),
             is_leader: kind == FORK_NOTICE && self.leads_unsynced(),
+            is_in_doubt: self.leads_unsynced() && self.is_in_doubt(),
         }
     }
 

@@ -48,6 +48,10 @@ impl Member {
             held.extend(immediate);
         } else {
             self.send(immediate);
+            if written.installs.is_none() {
+                let responses = self.take_heartbeat_responses(&mut held);
+                self.send(responses);
+            }
         }
         if is_on(Mutant::AnswerBeforeSync) {
             self.send(std::mem::take(&mut held));

@@ -108,7 +108,7 @@ proptest! {
         let committed = Committed::new(3, 3, 2);
         let partition = committed.partition();
         let (me, log) = (NodeId(0), log(100, 100));
-        let mut leader = Leader::new(me, &partition, log, offset(50), TIME, at(0)).unwrap();
+        let mut leader = Leader::new(me, &partition, log, offset(50), crate::support::limits(TIME), at(0)).unwrap();
         let mut high_watermark = leader.high_watermark();
         for (ms, (from, fetch, known)) in (0..).zip(requests) {
             let relation = leader.fetched(from, &fetch, known, Some(0), at(ms * 100));

@@ -10,17 +10,17 @@ use types::{Incarnation, NodeId};
 
 use crate::support::{Committed, at, broker, epoch, fetch, log, offset};
 
-const LAG_TIME_MAX: Duration = Duration::from_secs(30);
+const LIMITS: replica::LagLimits = crate::support::limits(Duration::from_secs(30));
 
 /// Returns a leader with 100 persisted records of epoch 4 and a high watermark of 90.
-fn leader(committed: &Committed) -> Leader {
+pub(crate) fn leader(committed: &Committed) -> Leader {
     let (node, log) = (NodeId(0), log(100, 100));
     let partition = committed.partition();
-    Leader::new(node, &partition, log, offset(90), LAG_TIME_MAX, at(0)).unwrap()
+    Leader::new(node, &partition, log, offset(90), LIMITS, at(0)).unwrap()
 }
 
 /// Delivers a fetch from a follower whose log matches.
-fn fetched(leader: &mut Leader, node: i32, persisted_end: i64, end: i64, ms: u64) {
+pub(crate) fn fetched(leader: &mut Leader, node: i32, persisted_end: i64, end: i64, ms: u64) {
     let known = EpochEnd {
         epoch: epoch(4),
         end: offset(100_000),
@@ -30,7 +30,7 @@ fn fetched(leader: &mut Leader, node: i32, persisted_end: i64, end: i64, ms: u64
     assert_eq!(relation, Ok(Relation::Matches));
 }
 
-fn proposed(leader: &mut Leader, ms: u64) -> Option<Vec<i32>> {
+pub(crate) fn proposed(leader: &mut Leader, ms: u64) -> Option<Vec<i32>> {
     let nodes = |proposal: &Proposal| proposal.isr.iter().map(|it| it.node.0).collect();
     leader.poll(at(ms)).map(nodes)
 }
@@ -492,14 +492,7 @@ fn a_log_that_has_reached_an_epoch_cannot_lead_in_it() {
     let mut committed = Committed::new(1, 1, 1);
     committed.leader_epoch = 4;
     let partition = committed.partition();
-    let refused = Leader::new(
-        NodeId(0),
-        &partition,
-        log(9, 9),
-        offset(9),
-        LAG_TIME_MAX,
-        at(0),
-    );
+    let refused = Leader::new(NodeId(0), &partition, log(9, 9), offset(9), LIMITS, at(0));
     let (epoch, reached) = (epoch(4), epoch(4));
     assert_eq!(refused.unwrap_err(), Error::EpochInLog { epoch, reached });
 }
@@ -508,7 +501,7 @@ fn a_log_that_has_reached_an_epoch_cannot_lead_in_it() {
 /// leadership.
 fn is_confirmed_by(committed: &Committed, confirmed_by: &[i32]) -> bool {
     let partition = committed.partition();
-    let lag = Duration::from_secs(30);
+    let lag = LIMITS;
     let leader = Leader::new(NodeId(0), &partition, log(100, 100), offset(90), lag, at(0));
     let confirmed_by: BTreeSet<NodeId> = confirmed_by.iter().copied().map(NodeId).collect();
     leader
@@ -537,7 +530,7 @@ pub(crate) fn leadership_is_confirmed_when_no_newer_leader_can_have_committed() 
 fn a_proposed_replica_must_also_confirm_leadership() {
     let committed = Committed::new(3, 2, 1);
     let partition = committed.partition();
-    let lag = Duration::from_secs(30);
+    let lag = LIMITS;
     let leader = Leader::new(NodeId(0), &partition, log(100, 100), offset(90), lag, at(0));
     let mut leader = leader.unwrap();
     let matching = Fetch {

@@ -3,13 +3,18 @@
 use std::time::Duration;
 
 use replica::{
-    Broker, BrokerEpoch, Durability, Fetch, LeaderMarks, LogMarks, Partition, PartitionEpoch,
-    Replica, TierMarks,
+    Broker, BrokerEpoch, Durability, Fetch, LagLimits, LeaderMarks, LogMarks, Partition,
+    PartitionEpoch, PeerLatency, Replica, TierMarks,
 };
 use types::{Incarnation, LeaderEpoch, Monotonic, NodeId, Offset};
 
 pub(crate) fn at(ms: u64) -> Monotonic {
     Monotonic::from_start(Duration::from_millis(ms))
+}
+
+pub(crate) const fn limits(time: Duration) -> LagLimits {
+    let latency = Duration::from_millis(250);
+    LagLimits { time, latency }
 }
 
 pub(crate) fn offset(offset: i64) -> Offset {
@@ -52,6 +57,8 @@ impl Committed {
             incarnation: Incarnation(0),
             is_in_sync: node < in_sync,
             may_join: true,
+            is_leaving: false,
+            latency: PeerLatency::default(),
         };
         Self {
             leader: 0,

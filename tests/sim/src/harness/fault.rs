@@ -55,6 +55,8 @@ faults! {
     Reset: Network, "The node's connections are reset.";
     FlakyNetwork: Network, "Random connections are reset.";
     Partition: Network, "Links to other nodes are cut.";
+    SlowLinks: Network, "Links to other nodes add up to 300 ms.";
+    SmallPackets: Network, "Links to other nodes drop large packets.";
     BlockedPort: Network, "Other nodes cannot connect.";
     ClockJump: Clock, "The wall clock jumps.";
     BadIndexes: Decay, "Indexes and snapshots of a running node go bad.";
@@ -89,7 +91,12 @@ pub(crate) enum Class {
 impl Fault {
     /// Returns whether the fault needs a second node.
     pub(crate) fn needs_peer(self) -> bool {
-        matches!(self, Self::Partition | Self::BlockedPort) || self.is_damage()
+        self.is_of_links() || self == Self::BlockedPort || self.is_damage()
+    }
+
+    /// Returns whether the fault applies to the links of its injection.
+    pub(crate) fn is_of_links(self) -> bool {
+        matches!(self, Self::Partition | Self::SlowLinks | Self::SmallPackets)
     }
 
     /// Returns whether the fault destroys data that only another node can replace.
@@ -130,7 +137,7 @@ impl Fault {
             Self::Partition => 3_000,
             // The other nodes take seconds to notice these.
             Self::HungShard | Self::HungDisk | Self::SlowSyncs | Self::BlockedPort => 5_000,
-            Self::HungReads | Self::SlowReads => 8_000,
+            Self::HungReads | Self::SlowReads | Self::SlowLinks | Self::SmallPackets => 8_000,
             _ if self.is_damage() => 500,
             _ => 1_000,
         }

@@ -3,7 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use runtime::sim::{Crash, DiskError, DiskFault, DiskImage, DiskPlan, NetworkPlan, Operation};
+use runtime::sim::{
+    Crash, DiskError, DiskFault, DiskImage, DiskPlan, NetworkPlan, NodeHandle, Operation,
+    Simulation,
+};
 use types::{ByteCount, NodeId, ShardId};
 
 use super::cluster::Cluster;
@@ -43,8 +46,10 @@ pub(crate) struct Injection {
     pub(crate) bandwidth: ByteCount,
     /// The shard that freezes.
     pub(crate) shard: ShardId,
-    /// The links that a partition cuts, each in one direction. Clients still reach every node.
+    /// The links that are cut, slow or narrow, each in one direction. Clients still reach every node.
     pub(crate) links: Vec<(NodeId, NodeId)>,
+    /// The delay of each slow link.
+    pub(crate) link_delay: Duration,
     pub(crate) clock_step_ms: i64,
     /// The segment to damage. `None` draws one when the node is down.
     pub(crate) segment: Option<PathBuf>,
@@ -128,6 +133,7 @@ impl Cluster {
             shard: ShardId(u16::try_from(shard).expect("a node has few shards")),
             clock_step_ms: rng.pick(&[-1_000, 1_000]),
             links: draw_links(node, self.others(node), &mut rng),
+            link_delay: Duration::from_millis(rng.pick(&[50, 130, 200, 300])),
             segment: None,
             companions: Vec::new(),
         }
@@ -196,11 +202,10 @@ impl Cluster {
             | Fault::DiskError
             | Fault::FailingDisk => host.set_disk(DiskPlan::default()),
             Fault::FlakyNetwork => self.simulation.set_network(NetworkPlan::default()),
-            Fault::Partition => {
-                for &(from, to) in &injection.links {
-                    self.simulation.restore_link(self.host(from), self.host(to));
-                }
+            Fault::Partition | Fault::SmallPackets => {
+                self.for_links(&injection, Simulation::restore_link);
             }
+            Fault::SlowLinks => self.slow_links(&injection, Duration::ZERO),
             Fault::BlockedPort => (self.simulation).unblock_port(host, broker.cluster_port.get()),
             Fault::ClockJump => host.step_wall_clock(-injection.clock_step_ms),
             // These are over at once, when the node starts, or when it has repaired its files.
@@ -268,15 +273,27 @@ impl Cluster {
                 reset_per_ten_thousand: 100,
                 ..NetworkPlan::default()
             }),
-            Fault::Partition => {
-                for &(from, to) in &injection.links {
-                    self.simulation.cut_link(self.host(from), self.host(to));
-                }
-            }
+            Fault::Partition => self.for_links(injection, Simulation::cut_link),
+            Fault::SmallPackets => self.for_links(injection, Simulation::narrow_link),
+            Fault::SlowLinks => self.slow_links(injection, injection.link_delay),
             Fault::BlockedPort => self.simulation.block_port(host, broker.cluster_port.get()),
             Fault::ClockJump => host.step_wall_clock(injection.clock_step_ms),
             _ => host.set_disk(self.draw_disk(injection)),
         }
+    }
+
+    fn for_links(
+        &self,
+        injection: &Injection,
+        change: impl Fn(&Simulation, &NodeHandle, &NodeHandle),
+    ) {
+        for &(from, to) in &injection.links {
+            change(&self.simulation, self.host(from), self.host(to));
+        }
+    }
+
+    fn slow_links(&self, injection: &Injection, delay: Duration) {
+        self.for_links(injection, |it, from, to| it.slow_link(from, to, delay));
     }
 
     fn draw_disk(&self, injection: &Injection) -> DiskPlan {
@@ -381,7 +398,9 @@ fn describe(injection: &Injection) -> String {
     match fault {
         Fault::HungShard => format!("{fault:?} {}", injection.shard.0),
         Fault::HungDisk | Fault::HungReads => format!("{fault:?} in {directory}"),
-        Fault::Partition => format!("{fault:?} of {:?}", injection.links),
+        Fault::Partition | Fault::SmallPackets | Fault::SlowLinks => {
+            format!("{fault:?} of {:?}", injection.links)
+        }
         Fault::ClockJump => format!("{fault:?} by {} ms", injection.clock_step_ms),
         _ => format!("{fault:?}"),
     }

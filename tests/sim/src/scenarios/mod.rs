@@ -5,6 +5,7 @@ pub(crate) mod cluster;
 #[cfg(test)]
 mod directed;
 pub(crate) mod lasting;
+pub(crate) mod links;
 pub(crate) mod mirror;
 pub(crate) mod node;
 pub(crate) mod operations;

@@ -19,6 +19,9 @@ use crate::sim::throttle::Throttle;
 /// The capacity of a listener's accept queue.
 const BACKLOG_MAX: usize = 1024;
 
+/// The payload of a TCP segment with an MTU of 1,500.
+const SMALL_PACKET_MAX: usize = 1_448;
+
 pub(crate) type Backlog = LocalQueue<Arc<Socket>>;
 
 /// A connection, tracked so that a test can reset or cut it.
@@ -55,6 +58,8 @@ impl Link {
 struct Route {
     /// The fixed latency, in addition to the plan's random latency.
     delay: Duration,
+    /// The latency of a fault.
+    slowdown: Duration,
     bandwidth: Option<Throttle>,
 }
 
@@ -65,6 +70,8 @@ pub(crate) struct Network {
     links: RefCell<Vec<Link>>,
     /// The links that are cut, as `(from, to)`.
     cuts: RefCell<BTreeSet<(HostId, HostId)>>,
+    /// The links that drop large packets, as `(from, to)`.
+    narrow: RefCell<BTreeSet<(HostId, HostId)>>,
     /// The ports whose connections are cut in both directions.
     blocked: RefCell<BTreeSet<(HostId, u16)>>,
     routes: RefCell<BTreeMap<(HostId, HostId), Route>>,
@@ -84,6 +91,29 @@ impl Network {
     pub(crate) fn set_delay(&self, from: HostId, to: HostId, delay: Duration) {
         let mut routes = self.routes.borrow_mut();
         routes.entry((from, to)).or_default().delay = delay;
+    }
+
+    pub(crate) fn set_slowdown(&self, from: HostId, to: HostId, slowdown: Duration) {
+        let mut routes = self.routes.borrow_mut();
+        routes.entry((from, to)).or_default().slowdown = slowdown;
+    }
+
+    /// Makes a link drop large packets until it is restored.
+    pub(crate) fn narrow(&self, from: HostId, to: HostId) {
+        self.narrow.borrow_mut().insert((from, to));
+    }
+
+    /// Returns whether a write of this size is dropped, however often TCP repeats it.
+    pub(crate) fn drops(
+        &self,
+        from: HostId,
+        to: impl FnOnce() -> Option<HostId>,
+        size: usize,
+    ) -> bool {
+        let narrow = self.narrow.borrow();
+        size > SMALL_PACKET_MAX
+            && !narrow.is_empty()
+            && to().is_some_and(|to| narrow.contains(&(from, to)))
     }
 
     pub(crate) fn set_bandwidth(&self, from: HostId, to: HostId, per_second: ByteCount) {
@@ -107,7 +137,7 @@ impl Network {
             return Duration::ZERO;
         };
         let queue = |it: &mut Throttle| it.admit(Monotonic::from_start(now), size);
-        route.delay + route.bandwidth.as_mut().map_or(Duration::ZERO, queue)
+        route.delay + route.slowdown + route.bandwidth.as_mut().map_or(Duration::ZERO, queue)
     }
 
     /// Starts listening on a port, and returns its accept queue.
@@ -202,6 +232,7 @@ impl Network {
     /// Unblocks traffic from one host to another.
     pub(crate) fn restore(&self, from: HostId, to: HostId, now: Duration) {
         self.cuts.borrow_mut().remove(&(from, to));
+        self.narrow.borrow_mut().remove(&(from, to));
         for link in &*self.links.borrow() {
             if let Some(pipe) = link.pipe(from, to)
                 && !self.blocked.borrow().contains(&(link.ends[1], link.port))

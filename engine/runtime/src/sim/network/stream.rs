@@ -285,6 +285,15 @@ impl WriteHalf {
             executor.draw(|rng| outgoing.poll_writable(context, bytes.len(), rng))
         })
         .await?;
+        let from = Context::with(|context| context.host.id);
+        let to = || {
+            world
+                .host_at(self.socket.peer.ip(), from)
+                .map(|host| host.id)
+        };
+        if world.network.drops(from, to, bytes.len()) {
+            outgoing.cut(executor.now());
+        }
         bytes.truncate(count);
         let latency = latency(&world, self.socket.peer, ByteCount::from(count).0);
         let arrival = outgoing.write(bytes, executor.now(), latency);

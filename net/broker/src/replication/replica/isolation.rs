@@ -4,7 +4,6 @@
 //! on its followers, which stop fetching once they know of a new one. An idle partition has no
 //! traffic, so the leader responds to parked fetches to make them fetch again.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -69,24 +68,34 @@ impl ReplicaDriver {
         self.resigned.get().is_some_and(is_pending)
     }
 
-    /// Returns whether this leader should hand over because all of its in-sync followers are among
-    /// the `disconnected` brokers. A single follower is as likely to be at fault as the leader.
-    pub(in super::super) fn lacks_followers(
-        &self,
-        disconnected: &BTreeSet<NodeId>,
-        timeout: Duration,
-    ) -> bool {
-        let Machine::Leader(leader) = &*self.machine.borrow() else {
-            return false;
+    /// Returns whether the driver needs periodic checks in its present role.
+    pub(super) fn update_watch(&self) -> bool {
+        let is_outside = self
+            .state_of(self.node)
+            .is_some_and(|it| it.1 != ReplicaState::InSync);
+        let (may_be_stranded, has_barred) = match &*self.machine.borrow() {
+            Machine::Follower(it) => (is_outside && it.leader().is_some(), false),
+            Machine::Leader(it) => (false, it.barred().next().is_some()),
+            Machine::Waiting => (false, false),
         };
-        let (image, now) = (self.image.borrow(), runtime::now());
-        let replicas = image.partition(self.id()).into_iter();
-        let followers = (replicas.flat_map(|it| &it.replicas))
-            .filter(|it| it.node != self.node && it.state == ReplicaState::InSync);
-        followers.clone().count() >= 2
-            && followers.clone().all(|it| disconnected.contains(&it.node))
-            && self.contact.get().silence(now) >= timeout
-            && self.handover.borrow_mut().begin(leader.epoch(), now)
+        if !may_be_stranded {
+            self.partition.set_stranded(false);
+        }
+        may_be_stranded || has_barred
+    }
+
+    /// Makes a follower outside the ISR send its consumers away while it hears nothing from its leader.
+    pub(in super::super) fn check_leader(&self, timeout: Duration) {
+        let is_stranded = matches!(*self.machine.borrow(), Machine::Follower(_))
+            && self.contact.get().silence(runtime::now()) >= timeout
+            && !is_on(Mutant::StrandedFollowerServes);
+        self.partition.set_stranded(is_stranded);
+    }
+
+    pub(in super::super) fn for_each_barred(&self, visit: impl FnMut(NodeId)) {
+        if let Machine::Leader(leader) = &*self.machine.borrow() {
+            leader.barred().for_each(visit);
+        }
     }
 
     /// Returns whether the controller could elect another replica.

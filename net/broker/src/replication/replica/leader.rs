@@ -265,6 +265,8 @@ impl ReplicaDriver {
             size_max,
             is_in_memory: self.log().is_in_memory(parked.fetch.offset),
             is_awaited: matches!(&*self.machine.borrow(), Machine::Leader(it) if it.waits_for(node)),
+            may_be_throttled: parked.fetch.offset < end
+                && matches!(&*self.machine.borrow(), Machine::Leader(it) if !it.is_counted(node)),
             is_catching_up: match &*self.machine.borrow() {
                 Machine::Leader(leader) => parked.is_catching_up(leader, node, end),
                 Machine::Waiting | Machine::Follower(_) => false,
@@ -278,12 +280,6 @@ impl ReplicaDriver {
         parked
             .get(&node)
             .is_some_and(|it| self.log().is_in_memory(it.fetch.offset))
-    }
-
-    /// Returns whether the next records for a follower have not been written to their segment yet.
-    pub(in super::super) fn has_in_tail(&self, node: NodeId) -> bool {
-        let parked = self.parked.borrow();
-        (parked.get(&node)).is_some_and(|it| self.log().is_in_tail(it.fetch.offset))
     }
 
     /// Records that the result of [`Self::next_read`] waits for its turn to catch up.

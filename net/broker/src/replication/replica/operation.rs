@@ -21,6 +21,9 @@ pub(super) struct Running(Rc<ReplicaDriver>);
 impl Drop for Running {
     fn drop(&mut self) {
         self.0.operation.set(None);
+        if self.0.has_resigned.get() {
+            self.0.interruptions.update(|_| ());
+        }
     }
 }
 
@@ -32,5 +35,10 @@ impl ReplicaDriver {
 
     pub(in super::super) fn is_busy(&self) -> bool {
         self.operation.get().is_some()
+    }
+
+    /// Waits for the end of the last operation of a driver that has resigned.
+    pub(in super::super) async fn until_idle(&self) {
+        self.interruptions.wait_until(|_| !self.is_busy()).await;
     }
 }

@@ -38,6 +38,8 @@ pub(in super::super) struct NextRead {
     pub(in super::super) is_catching_up: bool,
     /// Whether the high watermark may depend on the follower.
     pub(in super::super) is_awaited: bool,
+    /// Whether there are records, for a follower that is neither in the ISR nor about to join it.
+    pub(in super::super) may_be_throttled: bool,
 }
 
 pub(super) struct Parked {

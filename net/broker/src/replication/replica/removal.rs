@@ -52,8 +52,10 @@ impl ReplicaDriver {
             }
             let done = match Box::pin(truncation::synced_loss(driver.log(), loss)).await {
                 Ok(None) => match Box::pin(driver.plan_restart(step)).await {
-                    Some(plan) => truncation::execute(driver.log(), step, &plan).await,
-                    None => Ok(()),
+                    Some(plan) if !driver.has_resigned.get() => {
+                        truncation::execute(driver.log(), step, &plan).await
+                    }
+                    _ => Ok(()),
                 },
                 Ok(Some(halted)) => {
                     driver.halt(halted);
@@ -109,7 +111,7 @@ impl ReplicaDriver {
         if state.is_some_and(is_eligible) {
             self.partition.record_stall(Stall::Follower);
         }
-        if state != Some(ReplicaState::OutOfSync) || self.is_busy() {
+        if state != Some(ReplicaState::OutOfSync) || self.is_busy() || self.has_resigned.get() {
             return false;
         }
         let operation = self.begin(Operation::RemoveDamage);

@@ -69,7 +69,8 @@ mod mutants {
     const SEEDS_MAX: u64 = 400;
 
     /// These require a restored disk, which only the cluster simulator provides.
-    const CLUSTER_ONLY: [Mutant; 6] = [
+    const CLUSTER_ONLY: [Mutant; 7] = [
+        Mutant::TimeoutsFixed,
         Mutant::LostEntriesNotReported,
         Mutant::RestoredVoterVotesFreely,
         Mutant::OlderCopyVotes,

@@ -12,7 +12,7 @@ use crate::simulation::process::Role;
 use crate::simulation::world::{CONTROLLER, World};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(150);
-const LAG_TIME_MAX: Duration = Duration::from_millis(2_500);
+const LIMITS: replica::LagLimits = crate::support::limits(Duration::from_millis(2_500));
 const HEARTBEAT_MS: u64 = 100;
 
 impl World {
@@ -72,7 +72,7 @@ impl World {
             }
             _ if leads => {
                 let me = node_id(node);
-                let leader = Leader::new(me, partition, marks, high_watermark, LAG_TIME_MAX, now);
+                let leader = Leader::new(me, partition, marks, high_watermark, LIMITS, now);
                 let leader = leader.unwrap_or_else(|error| panic!("changed: {error}"));
                 begins = Some(leader.epoch_start());
                 Role::Leader(leader)

@@ -44,6 +44,8 @@ impl Metadata {
             incarnation: types::Incarnation(0),
             is_in_sync: self.in_sync.has(node),
             may_join: self.alive.has(node),
+            is_leaving: false,
+            latency: replica::PeerLatency::default(),
         };
         let replicas: [Replica; NODES_MAX] = std::array::from_fn(replica);
         use_it(&Partition {

@@ -76,6 +76,7 @@ fn detector(mutant: Mutant) -> Detector {
         Mutant::WindowIgnored => Test(streams::only_persisted_records_leave_the_window),
         Mutant::CatchUpNotLimited => Test(streams::catching_up_fills_a_link_but_not_its_queue),
         Mutant::CatchUpIgnoresGrowth => Test(streams::catching_up_outruns_the_producers),
+        Mutant::LatencyTimedFromReport => Test(crate::peers::a_busy_distant_follower_leaves_once),
         Mutant::FrameAwaitsReport => {
             Test(crate::linger::the_wait_follows_the_jitter_and_not_the_distance)
         }

@@ -26,11 +26,18 @@ pub(crate) const FAULTS: Faults<()> = Faults {
         (Fault::FlippedBits, 15),
         (Fault::BadSectors, 15),
     ],
-    exclusions: &[Exclusion {
-        faults: Fault::is_cluster_wide,
-        when: None,
-        reason: "The fault hits every client, and leaves no healthy node to take over.",
-    }],
+    exclusions: &[
+        Exclusion {
+            faults: Fault::is_cluster_wide,
+            when: None,
+            reason: "The fault hits every client, and leaves no healthy node to take over.",
+        },
+        Exclusion {
+            faults: |it| matches!(it, Fault::SlowLinks | Fault::SmallPackets),
+            when: None,
+            reason: "The scenario `links` checks the progress under this fault, with its own bounds.",
+        },
+    ],
 };
 
 /// The nodes that the fault concerns.

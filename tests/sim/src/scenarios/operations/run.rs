@@ -176,12 +176,8 @@ impl Run {
     /// Updates `healthy_since`. No node counts as healthy during a network partition, because any
     /// node may be separated from the controller.
     fn update_health(&self, shards: &Shards) {
-        let splits = |it: Fault| {
-            matches!(
-                it,
-                Fault::Partition | Fault::BlockedPort | Fault::FlakyNetwork
-            )
-        };
+        let splits =
+            |it: Fault| it.is_of_links() || matches!(it, Fault::BlockedPort | Fault::FlakyNetwork);
         let mut repairs = self.repairs.iter();
         let is_cut =
             repairs.any(|it| matches!(&it.2, Repair::Heal(it) if splits(it.injection.fault)));

@@ -1,0 +1,152 @@
+//! Probes the other brokers, and keeps the node's measure of each. Runs on shard 0.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use replica::{PEER_TICK, PeerLatency, PeerMonitor, UNREACHABLE_AFTER, Work, join_limit};
+use runtime::{Queue, Task};
+use types::{Monotonic, NodeId};
+use wire::cluster::calls::{Heartbeat, Probe, SlowPeer};
+
+use super::driver::ControllerDriver;
+use crate::mutants::{Mutant, is_on};
+use crate::rpc::{CallError, Dialer, RpcClient};
+use crate::shard::NodeHealth;
+
+/// The padding of a large probe, which exceeds a jumbo frame.
+static PADDING: [u8; 10 * 1024] = [0; 10 * 1024];
+
+/// A peer counts as barred for this long after a shard has said so, because the ticks of the two
+/// are not aligned.
+const BARRED_FOR: Duration = Duration::from_secs(1);
+
+struct Peer {
+    monitor: Rc<RefCell<PeerMonitor>>,
+    barred_at: Option<Monotonic>,
+    probe: Option<Task<()>>,
+}
+
+pub(super) struct Probes {
+    /// These connections carry nothing else, so a probe that is stuck delays no other call.
+    calls: Rc<RpcClient>,
+    health: Arc<NodeHealth>,
+    latency_max: Duration,
+    peers: RefCell<BTreeMap<NodeId, Peer>>,
+}
+
+impl Probes {
+    pub(super) fn new(dialer: Rc<Dialer>, health: Arc<NodeHealth>, latency_max: Duration) -> Self {
+        Self {
+            calls: Rc::new(RpcClient::new(dialer)),
+            health,
+            latency_max,
+            peers: RefCell::default(),
+        }
+    }
+
+    /// Never returns.
+    pub(super) async fn run(&self, controller: &ControllerDriver) {
+        loop {
+            runtime::sleep(PEER_TICK).await;
+            let own = self.calls.dialer().identity().node;
+            let brokers: BTreeMap<NodeId, bool> = {
+                let image = controller.image();
+                let brokers = image.brokers();
+                let brokers = brokers.filter(|(_, it)| !it.is_dedicated_controller());
+                brokers.map(|(node, it)| (node, it.is_active())).collect()
+            };
+            let (work, mut peers) = (self.health.take_peer_work(), self.peers.borrow_mut());
+            peers.retain(|node, _| brokers.contains_key(node));
+            let others = brokers.iter().filter(|it| *it.0 != own);
+            for (&node, &is_active) in others.filter(|_| brokers.contains_key(&own)) {
+                let peer = peers.entry(node).or_insert_with(|| self.new_peer());
+                let work = work.get(&node).copied().unwrap_or_default();
+                self.tick(node, peer, is_active.then_some(work));
+            }
+            self.publish(&peers);
+        }
+    }
+
+    fn new_peer(&self) -> Peer {
+        let monitor = PeerMonitor::new(self.latency_max, runtime::now());
+        Peer {
+            monitor: Rc::new(RefCell::new(monitor)),
+            barred_at: None,
+            probe: None,
+        }
+    }
+
+    /// `work` is `None` if the peer is not active.
+    fn tick(&self, node: NodeId, peer: &mut Peer, work: Option<Work>) {
+        let (mut monitor, now) = (peer.monitor.borrow_mut(), runtime::now());
+        let Some(work) = work else {
+            peer.probe = None;
+            self.calls.disconnect(node);
+            return monitor.suspend(now);
+        };
+        if work.is_barred {
+            peer.barred_at = Some(now);
+        }
+        let due = monitor.tick(work, now);
+        drop(monitor);
+        if let Some(due) = due {
+            let is_large = due.is_large && !is_on(Mutant::ProbesStaySmall);
+            let (calls, monitor) = (Rc::clone(&self.calls), Rc::clone(&peer.monitor));
+            peer.probe = Some(runtime::spawn(Queue::Latency, async move {
+                let sent = probe(&calls, node, is_large).await;
+                monitor.borrow_mut().probed(sent, runtime::now());
+            }));
+        }
+    }
+
+    /// Tells the shards of a change that can matter, because they then visit all of their leaders.
+    fn publish(&self, peers: &BTreeMap<NodeId, Peer>) {
+        let latencies = || (peers.iter()).map(|(&node, it)| (node, it.monitor.borrow().latency()));
+        let limit = join_limit(self.latency_max);
+        // A low latency matters only if a high one is compared with it.
+        let has_slow = latencies().any(|it| it.1.lasting > limit);
+        let floor = if has_slow { limit / 4 } else { limit };
+        let latencies = latencies().map(|(node, it)| (node, it.above(floor)));
+        let latencies: BTreeMap<_, _> = latencies
+            .filter(|it| it.1 != PeerLatency::default() && !is_on(Mutant::PeerLatencyIgnored))
+            .collect();
+        let known = self.health.peer_latencies();
+        let differs = |(new, old): (&PeerLatency, &PeerLatency)| new.differs_from(*old);
+        if !latencies.keys().eq(known.keys()) || latencies.values().zip(known.values()).any(differs)
+        {
+            self.health.set_peer_latencies(Arc::new(latencies));
+        }
+    }
+
+    /// Adds the peers with which this node makes no or slow progress to a heartbeat.
+    pub(super) fn complete(&self, heartbeat: &mut Heartbeat) {
+        for (node, peer) in &*self.peers.borrow() {
+            let monitor = peer.monitor.borrow();
+            let is_barred =
+                (peer.barred_at).is_some_and(|at| runtime::now().since(at) < BARRED_FOR);
+            if monitor.is_unreachable() {
+                heartbeat.unreachable.push(node.0);
+            } else if is_barred && monitor.peak() > join_limit(self.latency_max) {
+                heartbeat.slow_peers.push(SlowPeer {
+                    node_id: node.0,
+                    latency_ms: i32::try_from(monitor.peak().as_millis()).unwrap_or(i32::MAX),
+                });
+            }
+        }
+    }
+}
+
+/// Returns the time at which the probe was sent, if it has had a response.
+async fn probe(calls: &RpcClient, node: NodeId, is_large: bool) -> Option<Monotonic> {
+    calls.caller(node).await.ok()?;
+    let padding = Bytes::from_static(if is_large { &PADDING } else { &[] });
+    let sent = runtime::now();
+    let response = calls
+        .call(node, &Probe { padding }, UNREACHABLE_AFTER)
+        .await;
+    matches!(response, Ok(_) | Err(CallError::Refused { .. })).then_some(sent)
+}

@@ -1,0 +1,289 @@
+//! The four kinds of runs.
+
+use std::time::Duration;
+
+use client::admin::{self, ConfigChange, ConfigResource};
+use controller::image::Partition;
+use types::NodeId;
+
+use super::client::{TOPIC, TRANSACTIONAL_TOPIC};
+use super::run::Run;
+use crate::checkers::{Checked, fail};
+use crate::harness::driver::{Driver as _, PROGRESS};
+use crate::harness::fault::Fault;
+use crate::harness::injection::{Direction, Injected, Injection};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MS: Duration = Duration::from_millis(1);
+
+const MOVED_TOPIC: &str = "m";
+
+fn check(holds: bool, checker: &'static str, what: impl FnOnce() -> String) -> Checked {
+    if holds { Ok(()) } else { fail(checker, what()) }
+}
+
+fn reassign(run: &mut Run, topic: &str, targets: impl Iterator<Item = Vec<i32>>) -> Checked {
+    let target = |(nodes, index): (Vec<i32>, i32)| {
+        let nodes = nodes.into_iter().map(NodeId).collect();
+        ((topic.to_owned(), index), Some(nodes))
+    };
+    let request = admin::reassign(&targets.zip(0..).map(target).collect(), 10 * SECOND);
+    run.call(&request).map(drop)
+}
+
+/// Lets time pass, and counts the most changes of a value of one partition.
+fn count_changes<T: PartialEq>(
+    run: &Run,
+    time: Duration,
+    value: fn(&Partition) -> T,
+) -> Checked<usize> {
+    let values = |run: &Run| run.partitions(TOPIC).iter().map(value).collect::<Vec<T>>();
+    let mut known = values(run);
+    let mut counts = vec![0; known.len()];
+    run.until(time, |run| {
+        for ((count, known), new) in counts.iter_mut().zip(&mut known).zip(values(run)) {
+            *count += usize::from(std::mem::replace(known, new) != *known);
+        }
+        false
+    })?;
+    Ok(counts.into_iter().max().unwrap_or(0))
+}
+
+pub(super) fn slow_follower(run: &mut Run) -> Checked {
+    let victim = NodeId(4);
+    run.start(|_| Vec::new())?;
+    let count = run.rng.pick(&[1, 3, 30, 100]);
+    let replicas: Vec<_> = (0..count)
+        .map(|it| vec![1 + it % 3, 1 + (it + 1) % 3, 4])
+        .collect();
+    let partitions = run.create(TOPIC, &replicas)?;
+    run.create(MOVED_TOPIC, &[vec![1, 2, 3]])?;
+    let is_disk = run.rng.percent(25);
+    // A slow disk shows only in writes, of which each leader needs a few.
+    let pause_ms = run.rng.pick(if is_disk {
+        &[10, 50]
+    } else {
+        &[20, 100, 700, 4_000]
+    });
+    let client = run.client("producer");
+    run.cluster.spawn(client.produce(partitions, 100, pause_ms));
+    run.wait(1_000, 3_000)?;
+
+    let latency = MS
+        * run
+            .rng
+            .pick(&[100, 200, 235, 250, 265, 300, 400, 600, 600, 1_200]);
+    let direction = Direction::draw(&mut run.rng);
+    let fault = if is_disk {
+        Fault::SlowSyncs
+    } else {
+        Fault::SlowLinks
+    };
+    let injection = Injection {
+        sync_time: 600 * MS,
+        links: direction.links(victim, &run.cluster.others(victim)),
+        link_delay: if direction == Direction::Both {
+            latency / 2
+        } else {
+            latency
+        },
+        ..run.cluster.draw(victim, fault)
+    };
+    run.cluster.trace(&format!(
+        "{count} partitions, pauses of {pause_ms} ms, {latency:?}"
+    ));
+    let (began, injected) = (run.simulation().now(), run.cluster.inject(injection));
+    let has_victim = |it: &Partition| it.isr().any(|it| it == NodeId(4));
+    let mut changes = count_changes(run, SECOND, has_victim)?;
+    if !is_disk {
+        reassign(run, MOVED_TOPIC, std::iter::once(vec![1, 2, 4]))?;
+    }
+    changes += count_changes(run, 30 * SECOND, has_victim)?;
+    check(changes <= 2, "flapping", || {
+        format!("an ISR has changed {changes} times")
+    })?;
+    let moved = &run.partitions(MOVED_TOPIC)[0];
+    check(moved.isr().count() == 3, "reassignment", || {
+        format!("it has left {moved:?}")
+    })?;
+    let kept = run
+        .partitions(TOPIC)
+        .iter()
+        .filter(|it| has_victim(it))
+        .count();
+    if is_disk || latency >= 300 * MS {
+        run.check_progress(
+            began.after(5 * SECOND),
+            200 * MS,
+            MS * u32::try_from(pause_ms).unwrap_or(0),
+        )?;
+        check(kept == 0, PROGRESS, || {
+            format!("the follower is in {kept} ISRs")
+        })?;
+        let faults = run.witness().node_faults();
+        let is_named = matches!(&faults[..], [only] if only.node_id == victim.0);
+        check(is_named, "report", || {
+            format!("the known faults are {faults:?}")
+        })?;
+    } else if latency <= 200 * MS {
+        check(changes == 0, "false alarm", || {
+            "the follower has left an ISR".to_owned()
+        })?;
+    }
+    run.cluster.heal(injected);
+    Ok(())
+}
+
+pub(super) fn broken_links(run: &mut Run) -> Checked {
+    run.start(|_| Vec::new())?;
+    let ids = run.cluster.ids();
+    let count = i32::try_from(ids.len()).expect("there are few nodes");
+    let replicas = |first: i32| (first..first + 3).map(|it| 1 + it % count).collect();
+    let replicas: Vec<Vec<i32>> = (0..count).map(replicas).collect();
+    let partitions = run.create(TOPIC, &replicas)?;
+    run.create(TRANSACTIONAL_TOPIC, &replicas)?;
+    let size = run.rng.pick(&[100, 4_000, 4_000]);
+    for (nodes, partition) in replicas.iter().zip(0..) {
+        let client = run.client(&format!("producer of partition {partition}"));
+        run.cluster
+            .spawn(client.produce(partition..partition + 1, size, 200));
+        let rack = run.rng.pick(&nodes[1..]).to_string();
+        let client = run.client(&format!("consumer of partition {partition} in rack {rack}"));
+        run.cluster.spawn(client.consume(partition, rack));
+    }
+    for id in ["a", "b"] {
+        let client = run.client(&format!("transactional producer {id}"));
+        run.cluster
+            .spawn(client.transact(id.to_owned(), partitions.clone()));
+    }
+    run.wait(3_000, 5_000)?;
+
+    let victim = run.rng.pick(&ids);
+    let mut others = run.cluster.others(victim);
+    if run.rng.percent(70) {
+        others = vec![run.rng.pick(&others)];
+    }
+    let fault = run.rng.pick(&[Fault::Partition, Fault::SmallPackets]);
+    let injection = Injection {
+        links: Direction::draw(&mut run.rng).links(victim, &others),
+        ..run.cluster.draw(victim, fault)
+    };
+    run.cluster
+        .trace(&format!("the controller is {:?}", run.controller()));
+    let (began, injected) = (run.simulation().now(), run.cluster.inject(injection));
+    count_changes(run, 15 * SECOND, |it| it.leader_epoch)?;
+    let moves = count_changes(run, 15 * SECOND, |it| it.leader_epoch)?;
+    check(moves == 0, "flapping", || {
+        format!("a leader has moved {moves} more times")
+    })?;
+    run.check_progress(began.after(15 * SECOND), SECOND, 200 * MS)?;
+    let faults = run.witness().node_faults();
+    let is_involved = |node: &i32| *node == victim.0 || others.contains(&NodeId(*node));
+    let is_named = matches!(&faults[..], [only] if is_involved(&only.node_id) && only.peers.iter().all(is_involved));
+    check(is_named, "report", || {
+        format!("the known faults are {faults:?}")
+    })?;
+    run.cluster.heal(injected);
+    Ok(())
+}
+
+fn set_config(run: &mut Run, resource: &ConfigResource, name: String, value: String) -> Checked {
+    let value = Some(value);
+    run.call(&admin::alter_configs(
+        resource,
+        &[ConfigChange { name, value }],
+    ))
+    .map(drop)
+}
+
+pub(super) fn throttle(run: &mut Run) -> Checked {
+    const RATE: usize = 40_000;
+    const RECORD_SIZE: usize = 2_000;
+    const SECONDS: u32 = 10;
+    run.start(|_| Vec::new())?;
+    let target = i32::try_from(run.cluster.ids().len()).expect("there are few nodes");
+    let leaders = run.rng.pick(&[1, target - 1, target - 1]);
+    let replicas = (0..leaders * run.rng.pick(&[1, 3, 8])).map(|it| vec![1 + it % leaders]);
+    let replicas: Vec<Vec<i32>> = replicas.collect();
+    let partitions = run.create(TOPIC, &replicas)?;
+    let side = if leaders == 1 {
+        run.rng.pick(&["leader", "follower"])
+    } else {
+        "follower"
+    };
+    let topic = ConfigResource::Topic(TOPIC.to_owned());
+    set_config(
+        run,
+        &topic,
+        format!("{side}.replication.throttled.replicas"),
+        "*".to_owned(),
+    )?;
+    let rate = format!("{side}.replication.throttled.rate");
+    set_config(run, &ConfigResource::Brokers, rate, RATE.to_string())?;
+    let mut client = run.client("producer");
+    run.finish("filling the topic", async {
+        for (partition, number) in partitions.cycle().zip(0..320) {
+            client.write(partition, number, RECORD_SIZE).await;
+        }
+    })?;
+
+    run.cluster.trace(&format!(
+        "{leaders} leaders, {} partitions, the {side}'s rate",
+        replicas.len()
+    ));
+    reassign(run, TOPIC, replicas.iter().map(|it| vec![it[0], target]))?;
+    run.simulation().run_for(SECONDS * SECOND);
+    let shards = run
+        .cluster
+        .node(NodeId(target))
+        .shards()
+        .unwrap_or_default();
+    let logs = shards.iter().flat_map(|it| it.partitions());
+    let records: i64 = logs.map(|it| it.log().positions().end.get()).sum();
+    // A batch of one record has about 70 bytes of headers.
+    let received = usize::try_from(records).unwrap_or(0) * (RECORD_SIZE + 70);
+    let percent = 100 * received / (RATE * usize::try_from(SECONDS).unwrap_or(1));
+    check((80..=120).contains(&percent), "throttle", || {
+        format!("the node has received {percent} % of the rate")
+    })
+}
+
+pub(super) fn slow_quorum(run: &mut Run) -> Checked {
+    run.start(|rng| {
+        vec![format!(
+            "quorum.election.timeout.ms={}",
+            rng.pick(&[325, 325, 325, 1_000])
+        )]
+    })?;
+    let partitions = run.create(TOPIC, &[vec![1, 2, 3], vec![2, 3, 1], vec![3, 1, 2]])?;
+    for partition in partitions {
+        let client = run.client(&format!("producer of partition {partition}"));
+        run.cluster
+            .spawn(client.produce(partition..partition + 1, 100, 200));
+    }
+    let fault = run.rng.pick(&[Fault::SlowLinks, Fault::SlowSyncs]);
+    let inject = |node| {
+        run.cluster.inject(Injection {
+            sync_time: 600 * MS,
+            links: Direction::Out.links(node, &run.cluster.others(node)),
+            link_delay: 200 * MS,
+            ..run.cluster.draw(node, fault)
+        })
+    };
+    let injected: Vec<Injected> = run.cluster.ids().into_iter().map(inject).collect();
+    run.wait(15_000, 16_000)?;
+    run.expect("the slow cluster does not settle", |it| {
+        it.controller().is_some() && it.cluster.is_healthy()
+    })?;
+
+    let (controller, began) = (run.controller().expect("there is one"), run.simulation().now());
+    let killed = run
+        .cluster
+        .inject(run.cluster.draw(controller, Fault::Kill));
+    run.simulation().run_for(25 * SECOND);
+    run.check_progress(began.after(15 * SECOND), 3 * SECOND, 200 * MS)?;
+    for injected in injected.into_iter().chain([killed]) {
+        run.cluster.heal(injected);
+    }
+    Ok(())
+}
