@@ -10,10 +10,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not respond"
       - alert: RiverrunNodeFault
-        expr: max by (node, cause) (riverrun_node_fault{cause!~"no_heartbeat|no_controller|missing_claim"}) == 1
+        expr: max by (node, cause) (riverrun_node_fault{cause!~"no_heartbeat|no_controller|missing_claim|broken_link|slow_follower"}) == 1
         labels: { severity: page }
         annotations:
           summary: "node {{ $labels.node }} cannot do its work: {{ $labels.cause }}"
+      - alert: RiverrunFaultBetweenNodes
+        expr: max by (node, peer, cause) (riverrun_peer_fault) == 1
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "nodes {{ $labels.node }} and {{ $labels.peer }} do not work together: {{ $labels.cause }}"
       # A restart also causes these faults, so they must last.
       - alert: RiverrunNodeCutOff
         expr: max by (node, cause) (riverrun_node_fault{cause=~"no_heartbeat|no_controller"}) == 1

@@ -612,7 +612,7 @@ mod tests {
     fn keys_are_few_and_have_unique_names() {
         let names: BTreeSet<_> = keys().map(|key| key.name).collect();
         assert_eq!(names.len(), keys().count());
-        assert!(NODE_KEYS.len() <= 94, "{}", NODE_KEYS.len());
+        assert!(NODE_KEYS.len() <= 96, "{}", NODE_KEYS.len());
         assert!(TOPIC_KEYS.len() <= 20, "{}", TOPIC_KEYS.len());
     }
 

@@ -16,6 +16,7 @@ mod hostile;
 mod isr;
 mod leases;
 mod levels;
+mod links;
 mod partitions;
 mod quotas;
 mod reassignments;

@@ -33,6 +33,7 @@ mod deadlines;
 mod error_codes;
 mod rebuilds;
 mod streams;
+mod truncations;
 
 const TOPIC: &str = "t";
 

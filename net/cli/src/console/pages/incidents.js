@@ -41,6 +41,8 @@ const FAULTS = {
   hung_shard: ["has a hung shard", "It exits by itself; read its log"],
   hung_disk: ["has a hung disk", "Look for disk errors", "dmesg --level err,warn"],
   slow_disk: ["has a slow disk", "Check the latency of its disks", "iostat -x 1"],
+  broken_link: ["has a broken link", "Try large packets to the other node", "ping -M do -s 8972 OTHER_NODE"],
+  slow_follower: ["is slow to replicate", "Check the latency of its links and disks", "iostat -x 1"],
   no_metadata: ["cannot be reached by other nodes", "Check the firewall for cluster.listen", "nft list ruleset"],
 };
 

@@ -276,7 +276,10 @@ pub(super) fn slow_quorum(run: &mut Run) -> Checked {
         it.controller().is_some() && it.cluster.is_healthy()
     })?;
 
-    let (controller, began) = (run.controller().expect("there is one"), run.simulation().now());
+    let (controller, began) = (
+        run.controller().expect("there is one"),
+        run.simulation().now(),
+    );
     let killed = run
         .cluster
         .inject(run.cluster.draw(controller, Fault::Kill));
