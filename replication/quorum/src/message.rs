@@ -488,6 +488,7 @@ mod tests {
                 generations: is_about_votes(kind).then_some(generations),
                 is_unverified: true,
                 is_leader: true,
+                is_in_doubt: true,
             };
             for (version, sender) in [(1, Sender::default()), (2, described)] {
                 let bytes = encode(&sent, &sender).unwrap();

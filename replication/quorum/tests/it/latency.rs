@@ -26,7 +26,7 @@ struct Network {
 }
 
 impl Network {
-    fn new(ids: std::ops::Range<i32>) -> Self {
+    fn new(ids: std::ops::Range<u64>) -> Self {
         let membership = Membership {
             voters: voters(ids),
             ..Membership::default()
@@ -51,7 +51,8 @@ impl Network {
         for member in self.members.values_mut().filter(|_| is_refused) {
             member.on_connection_refused(dead);
         }
-        while !(self.leaders().iter()).any(|it| self.members[it].is_current()) {
+        let has_committed = |it: &Member| it.status().high_watermark == it.last_index();
+        while !(self.leaders().iter()).any(|it| has_committed(&self.members[it])) {
             assert!(self.now < began + 4_000, "no leader is elected");
             self.tick();
         }
@@ -131,6 +132,7 @@ fn a_dead_leader_is_replaced_though_a_round_trip_is_longer_than_an_early_electio
 }
 
 #[test]
+#[ignore = "it runs many seeds, so it belongs to the gate"]
 fn distant_voters_and_slow_disks_elect_a_lasting_leader_within_15_seconds() {
     for (latency, sync_time) in [(8, 0), (1, 24), (12, 0), (1, 12)] {
         for (first, count) in (1..120).step_by(3).zip([3, 3, 3, 5].into_iter().cycle()) {
