@@ -22,6 +22,7 @@ use wire::cluster::calls::{
 use super::driver::{CONTROLLER_WAIT, ControllerDriver};
 use super::error::ControlError;
 use super::forwarder::Forwarder;
+use super::handover::handover_timeout;
 use super::health::BrokerHealth;
 use super::rpc_handlers::clock_skew;
 use super::rpc_service::{NodeService, RpcHandler};
@@ -43,9 +44,6 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 /// local metadata.
 const REJECTIONS_MAX: u32 = 20;
 const REJECTION_BACKOFF: Duration = Duration::from_millis(250);
-
-/// The maximum time that a controlled shutdown waits for other brokers to take over.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time for which client requests still wait for the controller after a controlled shutdown.
 const STOPPING_WAIT: Duration = Duration::from_secs(1);
@@ -272,16 +270,23 @@ impl BrokerLifecycle {
     /// has timed out.
     pub(crate) async fn controlled_shutdown(&self) {
         self.stage.set(Stage::Leaving);
+        let has_response = Cell::new(false);
         let leaving = async {
             loop {
                 match self.heartbeat(true).await {
                     Ok(response) if response.should_shut_down => return,
                     Err(CallError::Refused { .. }) => return,
-                    Ok(_) | Err(_) => runtime::sleep(RETRY_BACKOFF / 4).await,
+                    Ok(_) => has_response.set(true),
+                    Err(_) => {}
                 }
+                runtime::sleep(RETRY_BACKOFF / 4).await;
             }
         };
-        if runtime::timeout(SHUTDOWN_TIMEOUT, leaving).await.is_err() {
+        // This node's own controller responds only after every shard has applied the handover.
+        let has_controller = || has_response.take() || self.controller.leads();
+        let partitions = self.controller.image().partition_count();
+        let timeout = handover_timeout(partitions, has_controller);
+        if let Either::Right(()) = race(leaving, timeout).await {
             tracing::warn!("controlled shutdown timed out before other brokers took over");
         }
         self.stage.set(Stage::Left);

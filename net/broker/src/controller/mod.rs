@@ -14,6 +14,7 @@ mod error;
 pub(crate) mod features;
 mod forwarder;
 pub(crate) mod forwarding;
+mod handover;
 mod health;
 mod ineffective;
 mod join;
