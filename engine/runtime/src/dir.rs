@@ -31,6 +31,11 @@ pub fn pending_read_age(directory: &Path) -> Duration {
     dispatch!(pending_read_age(directory))
 }
 
+/// Creates a directory without syncing its parent. Fails with `AlreadyExists` if the name is taken.
+pub async fn create_dir(path: &Path) -> io::Result<()> {
+    dispatch!(create_dir(path).await)
+}
+
 /// Creates a directory and its missing parents, and syncs every directory that changed.
 pub async fn create_dir_all(path: &Path) -> io::Result<()> {
     dispatch!(create_dir_all(path).await)

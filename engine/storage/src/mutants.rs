@@ -63,6 +63,8 @@ types::mutants! {
         StaleSyncMovesDurable,
         /// The directory entries of new segments are not synced.
         DirectoryNotSynced,
+        /// The log directories that a closing store creates together are not synced in their parent.
+        GroupDirectoriesNotSynced,
         /// The journal is read and written without its secret.
         ChecksumsWithoutSecret,
         /// A journal file with a damaged head is treated as unused.

@@ -26,7 +26,7 @@ use crate::recovery::{Replayed, with_reserves};
 use crate::segment::{self, Haste};
 use crate::shared::{Shared, WHOLE_LOG, health};
 use crate::spool::{remove_spool, run_spool};
-use crate::state::{LoadState, LogCore, SegmentPosition};
+use crate::state::{LogCore, SegmentPosition};
 
 /// The number of logs that are written out concurrently for each [`Haste`], in addition to those of a checkpoint.
 const WRITE_OUT_TASKS: usize = 4;
@@ -254,19 +254,7 @@ impl ShardStore {
         }
         let removed = Box::pin(remove_spool(shared)).await;
         removed.map_err(|error| shared.fail("removing the spool", &error))?;
-        for core in &cores {
-            // The log's last write-out may still be writing index entries.
-            let permit = core.locks.io().await;
-            if core.check_online().is_err() {
-                continue;
-            }
-            if core.state.borrow().load_state == LoadState::Loaded {
-                segment::flush_last_index(shared, core).await?;
-            }
-            segment::close_snapshot(shared, core).await?;
-            drop(permit);
-            runtime::yield_if_due().await;
-        }
+        Box::pin(segment::close_logs(shared, &cores)).await?;
         tasks.borrow_mut().clear();
         Box::pin(close_journal(shared, journal)).await?;
         shared.take_offline(Offline::Closed, "closed".to_owned());

@@ -82,6 +82,7 @@ const NODE_MUTANTS: &[Mutant] = &[
     Mutant::Storage(Storage::FullDiskReleasesDebt),
     Mutant::Storage(Storage::StaleSyncMovesDurable),
     Mutant::Storage(Storage::DirectoryNotSynced),
+    Mutant::Storage(Storage::GroupDirectoriesNotSynced),
     Mutant::Storage(Storage::ChecksumsWithoutSecret),
     Mutant::Storage(Storage::DamagedHeadPassedOver),
     Mutant::Storage(Storage::DirectFrameBeforeSync),

@@ -35,6 +35,10 @@ pub(crate) fn offload_disk_operations() {
     context::with(|context| context.disk.offload());
 }
 
+pub(crate) async fn create_dir(path: &Path) -> io::Result<()> {
+    on_path(path, |path| fs::create_dir(path)).await
+}
+
 /// Creates a directory and its missing parents, and syncs the parent of each new directory.
 pub(crate) async fn create_dir_all(path: &Path) -> io::Result<()> {
     on_path(path, |path| {

@@ -186,6 +186,25 @@ impl OpenFiles {
         Ok(file)
     }
 
+    /// Like [`Self::create`], but syncs nothing. The caller must sync the log's directory and its
+    /// parent before another task can create the file.
+    pub(crate) async fn create_unsynced(
+        &self,
+        layout: &Layout,
+        id: &LogId,
+        segment: Offset,
+    ) -> io::Result<()> {
+        let directory = layout.log(id);
+        match runtime::create_dir(&directory).await {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            result => result?,
+        }
+        let path = directory.join(segment_name(segment));
+        let key = (id.incarnation, segment);
+        let opened = self.open_and_insert(key, &path, OpenMode::Create).await;
+        opened.map(drop)
+    }
+
     /// Returns a number for a compacted file that is unique across all runs.
     pub(crate) fn next_number(&self, layout: &Layout) -> u64 {
         self.compacted.update(|count| count + 1);

@@ -91,11 +91,21 @@ pub(crate) async fn checkpoint_logs(
     shared: &Rc<Shared>,
     logs: Vec<Rc<LogCore>>,
 ) -> Result<(), Offline> {
-    let slots = runtime::Semaphore::new(CONCURRENCY);
+    let slots = runtime::Semaphore::new(if shared.is_closing() {
+        segment::CLOSING_CONCURRENCY
+    } else {
+        CONCURRENCY
+    });
+    let group_size = segment::group_size(shared);
     // Once all logs are written, the file system needs only one commit for all their syncs.
     for is_written in [false, true] {
         let tasks = TaskGroup::new();
-        for core in logs.iter().map(Rc::clone) {
+        for (index, core) in logs.iter().map(Rc::clone).enumerate() {
+            // The store may also begin to close during an ordinary checkpoint.
+            if !is_written && index.is_multiple_of(group_size) && shared.is_closing() {
+                let group = &logs[index..logs.len().min(index + group_size)];
+                Box::pin(segment::create_segments(shared, group)).await?;
+            }
             let permit = slots.acquire(1).await;
             let shared = Rc::clone(shared);
             tasks.spawn(Queue::Background, async move {

@@ -160,7 +160,7 @@ fn is_known(state: &LogState, segment: Offset) -> bool {
 }
 
 /// Like [`flush_index`] for the last segment of a loaded log, when the store closes.
-pub(crate) async fn flush_last_index(shared: &Shared, core: &LogCore) -> Result<(), Offline> {
+pub(super) async fn flush_last_index(shared: &Shared, core: &LogCore) -> Result<(), Offline> {
     let segment = {
         let state = &mut *core.state.borrow_mut();
         let segment = state.written_at.segment;
@@ -389,12 +389,14 @@ async fn write_waiting_snapshot(shared: &Shared, core: &LogCore) -> Result<(), O
 ///
 /// The caller must hold the log's `io` permit. Errors that only affect the snapshot, such as a full
 /// disk, are ignored.
-pub(crate) async fn close_snapshot(shared: &Shared, core: &LogCore) -> Result<(), Offline> {
+pub(super) async fn close_snapshot(shared: &Shared, core: &LogCore) -> Result<(), Offline> {
     let snapshot = {
         let state = &mut *core.state.borrow_mut();
         let is_new = state.snapshots.distance > 0;
         let has_files = state.written_at.position > 0 || !state.segments.closed().is_empty();
-        if !is_fully_loaded(state) || !is_new || !has_files {
+        // Otherwise the index has all of the state, and a load looks for no snapshot.
+        let is_needed = state.has_producers || state.active.at.segment > Offset::ZERO;
+        if !is_fully_loaded(state) || !is_new || !has_files || !is_needed {
             return Ok(());
         }
         assert_eq!(state.offsets.durable(), state.offsets.end());

@@ -14,6 +14,7 @@
 //! after the written end are never read or sent.
 
 mod aborted;
+mod closing;
 mod continuity;
 mod direct;
 mod flush;
@@ -29,12 +30,10 @@ mod verify;
 mod write;
 
 pub(crate) use aborted::{forget_transactions, scan_transactions, segments_version, summary_at};
+pub(crate) use closing::{CLOSING_CONCURRENCY, close_logs, create_segments, group_size};
 pub(crate) use continuity::Continuity;
 pub(crate) use direct::{direct_size_min, run_direct_writes};
-pub(crate) use flush::{
-    close_snapshot, flush_last_index, flush_summaries, needs_load_to_flush, write_cut_snapshot,
-    write_index,
-};
+pub(crate) use flush::{flush_summaries, needs_load_to_flush, write_cut_snapshot, write_index};
 pub(crate) use gaps::list_closed;
 pub(crate) use missing::{open_written, put_placeholder, restore_closed, restore_written};
 pub(crate) use open::{

@@ -65,6 +65,13 @@ impl Locks {
         self.io.acquire(1)
     }
 
+    /// Takes [`Self::replace_segments`] and [`Self::io`] if both are free. It does not wait, so a
+    /// task may hold them for several logs.
+    pub(crate) fn try_all_files(&self) -> Option<[Permit; 2]> {
+        let segments = self.segments.try_acquire(EXCLUSIVE_PERMITS)?;
+        Some([segments, self.io.try_acquire(1)?])
+    }
+
     /// Excludes other syncs of the log's segments.
     pub(crate) fn syncing(&self) -> impl Future<Output = Permit> {
         self.syncing.acquire(1)

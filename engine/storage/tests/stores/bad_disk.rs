@@ -144,7 +144,10 @@ fn replicas_with_unreadable_blocks_serve_the_rest_and_repair_each_other() {
 #[test]
 fn an_unreadable_index_or_last_block_stops_neither_a_start_nor_an_append() {
     on_sim("last_block", |dir| async move {
-        written(&dir).await.close().await;
+        let node = written(&dir).await;
+        // A ring without a free file gets no closing head, and its replay would rewrite the block.
+        runtime::sleep(Duration::from_secs(1)).await;
+        node.close().await;
         let segment = only_segment(&dir, 0);
         spoil(&segment, position_of(20) - 1);
         spoil(&only_segment(&dir, 1).with_extension("index"), 0);

@@ -13,6 +13,8 @@ mod budget;
 #[cfg(test)]
 mod cache;
 #[cfg(test)]
+mod closing;
+#[cfg(test)]
 mod compaction;
 #[cfg(test)]
 mod crash;

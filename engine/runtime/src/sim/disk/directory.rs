@@ -17,6 +17,16 @@ use crate::contract::{
 use crate::sim::context::Context;
 use crate::sim::faults::Operation;
 
+pub(crate) async fn create_dir(path: &Path) -> io::Result<()> {
+    let owned = path.to_owned();
+    let work = move |disk: &Disk| {
+        let mut names = disk.names.borrow_mut();
+        let dentry = names.dentry(&owned)?;
+        names.add_directory(dentry).map(drop)
+    };
+    execute(Operation::Name, path, work).await
+}
+
 pub(crate) async fn create_dir_all(path: &Path) -> io::Result<()> {
     let mut missing = Vec::new();
     let mut parent = Some(path);
@@ -27,17 +37,11 @@ pub(crate) async fn create_dir_all(path: &Path) -> io::Result<()> {
         parent = directory.parent();
     }
     for directory in missing.into_iter().rev() {
-        let owned = directory.to_owned();
-        let work = move |disk: &Disk| {
-            let mut names = disk.names.borrow_mut();
-            let dentry = names.dentry(&owned)?;
-            match names.add_directory(dentry) {
-                // Another task created it in the meantime.
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-                result => result.map(drop),
-            }
-        };
-        execute(Operation::Name, directory, work).await?;
+        match create_dir(directory).await {
+            // Another task created it in the meantime.
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            result => result?,
+        }
         sync_dir(directory.parent().unwrap_or_else(|| Path::new("/"))).await?;
     }
     if is_directory(path) {
