@@ -99,6 +99,11 @@ impl NodeHandle {
         self.host.disk.restore(image);
     }
 
+    /// Returns the space that the files take, in whole blocks.
+    pub fn disk_used(&self) -> types::ByteCount {
+        self.host.disk.used()
+    }
+
     /// Returns the path and size of every file on the disk.
     pub fn files(&self) -> Vec<(PathBuf, u64)> {
         self.host.disk.files()

@@ -143,7 +143,9 @@ impl Run {
 
     /// Returns the stores, unless they are closed.
     async fn work(&self, epoch: Epoch, rng: &mut Rng) -> Result<Option<Stores>, String> {
-        let before = journal_files(epoch.stores);
+        // A start also deletes files from a ring that is larger than its limit.
+        let mut before = journal_files(epoch.stores);
+        before.retain(|it| ring_size(it) <= self.options.journal_size_max.0);
         let opened = Stores::open(epoch.stores, self.options, self.logs, self.config).await;
         let stores = opened.map_err(|error| format!("the stores do not start: {error:?}"))?;
         let after = journal_files(epoch.stores);
@@ -244,6 +246,14 @@ fn journal_files(stores: u16) -> Vec<PathBuf> {
     };
     let files = this_node().files().into_iter();
     files.map(|it| it.0).filter(is_listed).collect()
+}
+
+/// Returns the size of the ring to which a journal file belongs.
+fn ring_size(file: &Path) -> u64 {
+    let ring = file.with_file_name("journal-");
+    let files = this_node().files().into_iter();
+    let files = files.filter(|it| it.0.to_string_lossy().starts_with(&*ring.to_string_lossy()));
+    files.map(|it| it.1).sum()
 }
 
 /// Resizes the disk so that exactly `free` is left.

@@ -245,9 +245,7 @@ impl Process {
             Some(Trouble::FailedLog) => fail(Operation::Open, ".log"),
             Some(Trouble::FailedWrite) => fail(Operation::Write, "/journal-"),
             Some(Trouble::Flood) => plan.sync_latency.1 = Duration::from_millis(300),
-            Some(Trouble::FullDisk) => {
-                plan.capacity = ByteCount(node.files().iter().map(|it| it.1).sum());
-            }
+            Some(Trouble::FullDisk) => plan.capacity = node.disk_used(),
             Some(Trouble::Quiet) | None => {}
         }
         plan

@@ -73,6 +73,11 @@ impl Disk {
         self.generation.get()
     }
 
+    pub(crate) fn used(&self) -> types::ByteCount {
+        let space = self.lock_space().disk_space();
+        types::ByteCount(space.total.0 - space.free.0)
+    }
+
     pub(crate) fn set_plan(&self, plan: DiskPlan) {
         self.lock_space().set_capacity(plan.capacity.0);
         self.plan.replace(plan);
