@@ -115,7 +115,7 @@ async fn has_space(shared: &Shared, ring_size: u64) -> bool {
         return true;
     }
     let space = Box::pin(runtime::disk_space(shared.layout.path()));
-    let space = shared.writes.in_background(space).await;
+    let space = shared.writes.on_journal_file(space).await;
     space.is_ok_and(|it| has_space_for_extra(options, ring_size, it))
 }
 
@@ -124,7 +124,7 @@ async fn has_space(shared: &Shared, ring_size: u64) -> bool {
 async fn delete_undersized(shared: &Shared, journal: &Journal) -> io::Result<()> {
     while let Some(path) = journal.take_undersized() {
         let removed = Box::pin(fs::remove_if_there(&path));
-        shared.writes.in_background(removed).await?;
+        shared.writes.on_journal_file(removed).await?;
     }
     Ok(())
 }
@@ -158,8 +158,8 @@ pub(crate) async fn make_file(
 ) -> io::Result<JournalFile> {
     let writes = &shared.writes;
     let open = Box::pin(File::open(path, OpenMode::Create));
-    let file = writes.in_background(open).await?;
-    writes.in_background(file.allocate(0, size)).await?;
+    let file = writes.on_journal_file(open).await?;
+    writes.on_journal_file(file.allocate(0, size)).await?;
     let unused = Head {
         sequence: Sequence {
             run: shared.layout.run(),
@@ -190,13 +190,13 @@ pub(crate) async fn make_file(
     }
     let mut buffer = AlignedBuffer::zeroed(ByteCount(HEADERS_SIZE).as_usize());
     unused.write(&mut buffer);
-    writes.in_background(file.write_at(buffer, 0)).await?;
-    writes.in_background(file.sync_data()).await?;
+    writes.on_journal_file(file.write_at(buffer, 0)).await?;
+    writes.on_journal_file(file.sync_data()).await?;
     let directory = path
         .parent()
         .expect("a journal file is in its shard's directory");
     let synced = Box::pin(runtime::sync_dir(directory));
-    writes.in_background(synced).await?;
+    writes.on_journal_file(synced).await?;
     Ok(JournalFile {
         index,
         file,
@@ -220,7 +220,7 @@ async fn fill(
     }
     (shared
         .writes
-        .in_background(file.write_at(piece, range.start)))
+        .on_journal_file(file.write_at(piece, range.start)))
     .await?;
     (shared.layout.budget()).end_write(write, runtime::now(), Pass::Fill, length);
     shared.count(|counters| counters.other_written_bytes += length);

@@ -101,7 +101,7 @@ pub(super) async fn release_unneeded(
             .retry_while_full(|| shared.is_closing(), remove)
             .await?;
         let synced = Box::pin(runtime::sync_dir(&directory));
-        shared.writes.in_background(synced).await?;
+        shared.writes.on_journal_file(synced).await?;
         journal.take_back(file);
     }
     Ok(())
@@ -109,12 +109,12 @@ pub(super) async fn release_unneeded(
 
 async fn write_file(shared: &Shared, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let written = Box::pin(runtime::write_file_durably(path, bytes));
-    shared.writes.in_background(written).await
+    shared.writes.on_journal_file(written).await
 }
 
 async fn remove_file(shared: &Shared, path: &Path) -> io::Result<()> {
     let removed = Box::pin(fs::remove_if_there(path));
-    shared.writes.in_background(removed).await
+    shared.writes.on_journal_file(removed).await
 }
 
 #[cfg(test)]

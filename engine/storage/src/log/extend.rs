@@ -192,10 +192,6 @@ impl Log {
             self.shared.writes.notify_appended();
         }
         self.shared.tails.charge(&self.core, state, footprint);
-        if self.shared.tails.has_memory_for_waiter() {
-            // Another active log has raised the limit, and no write-out may follow to say so.
-            self.shared.notify_unblocked();
-        }
         self.shared.space.charge(footprint.debt);
     }
 

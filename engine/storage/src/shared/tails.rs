@@ -95,10 +95,6 @@ impl Tails {
         self.common_room() > 0
     }
 
-    pub(crate) fn has_memory_for_waiter(&self) -> bool {
-        self.waiting.get() > 0 && self.has_memory()
-    }
-
     fn common_room(&self) -> u64 {
         let size = self.size.get();
         let common_max = self.journalled_max() - self.reserve_size();

@@ -32,6 +32,8 @@ pub(crate) struct Writes {
     /// The number of background operations in flight, and the last time that they made progress.
     background_count: Cell<usize>,
     background_moved_at: Cell<Monotonic>,
+    /// The end of the last of those operations that was not on a journal file.
+    logs_moved_at: Cell<Monotonic>,
     /// The number of rounds that are waiting for a free journal file.
     stalled: Cell<usize>,
     /// How long the ring lets lazy work pause.
@@ -54,6 +56,7 @@ impl Writes {
             direct_moved_at: Cell::new(Monotonic::ZERO),
             background_count: Cell::new(0),
             background_moved_at: Cell::new(Monotonic::ZERO),
+            logs_moved_at: Cell::new(Monotonic::ZERO),
             stalled: Cell::new(0),
             spool_since: Cell::new(None),
             ring_patience: Cell::new(Patience::FULL),
@@ -78,15 +81,31 @@ impl Writes {
         result
     }
 
-    /// Waits for an operation on a log's files or on a new journal file, which holds up appends once
-    /// the journal or the tails are full. It must not wait for the budget or for free space.
-    pub(crate) async fn in_background<T>(&self, operation: impl Future<Output = T>) -> T {
+    /// Waits for an operation on a log's files, which holds up appends once the journal or the tails
+    /// are full. It must not wait for the budget or for free space.
+    pub(crate) fn in_background<F: Future>(&self, operation: F) -> impl Future<Output = F::Output> {
+        self.track(operation, true)
+    }
+
+    /// Like [`Self::in_background`], for an operation that frees no memory of the tails.
+    pub(crate) fn on_journal_file<F: Future>(
+        &self,
+        operation: F,
+    ) -> impl Future<Output = F::Output> {
+        self.track(operation, false)
+    }
+
+    async fn track<F: Future>(&self, operation: F, is_on_log: bool) -> F::Output {
         if self.background_count.get() == 0 {
             self.background_moved_at.set(runtime::now());
+            self.logs_moved_at.set(runtime::now());
         }
         let _in_flight = Counted::new(&self.background_count);
         let result = operation.await;
         self.background_moved_at.set(runtime::now());
+        if is_on_log {
+            self.logs_moved_at.set(self.background_moved_at.get());
+        }
         // Only then does a direct write wait for the work of other logs. At any other time, their
         // progress would hide its hang.
         if self.stalled.get() > 0 && self.behind_round.get() > 0 {
@@ -191,9 +210,16 @@ impl Writes {
         let direct = self.has_direct().then(|| self.direct_moved_at.get());
         // A finished direct write holds its memory until a write-out releases it.
         let awaits_release = !self.has_direct() && !tails.has_direct_memory(cache);
-        let is_full = self.stalled.get() > 0 || !tails.has_memory() || awaits_release;
+        let lacks_memory = !tails.has_memory() || awaits_release;
+        let is_full = self.stalled.get() > 0 || lacks_memory;
         let is_held_up = is_full && self.background_count.get() > 0;
-        let background = is_held_up.then(|| self.background_moved_at.get());
+        let background = is_held_up.then(|| {
+            if lacks_memory {
+                self.logs_moved_at.get()
+            } else {
+                self.background_moved_at.get()
+            }
+        });
         let (journal, spool) = (self.journal_since.get(), self.spool_since.get());
         [journal, spool, direct, background]
             .into_iter()

@@ -173,3 +173,15 @@ async fn write(log: Rc<Log>, is_over: Rc<Cell<bool>>, mut rng: Rng) {
         synced.expect("no operation fails");
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// In this run, the checkpoint after a minute prepares a journal file just before the check.
+    #[test]
+    fn a_new_journal_file_does_not_hide_that_the_logs_hang() {
+        let violations = run(495, Verbosity::Outcome).violations;
+        assert!(violations.is_empty(), "{violations:?}");
+    }
+}

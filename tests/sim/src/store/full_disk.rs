@@ -145,7 +145,8 @@ impl Run {
     async fn work(&self, epoch: Epoch, rng: &mut Rng) -> Result<Option<Stores>, String> {
         // A start also deletes files from a ring that is larger than its limit.
         let mut before = journal_files(epoch.stores);
-        before.retain(|it| ring_size(it) <= self.options.journal_size_max.0);
+        let extra = self.options.journal_size_extra.unwrap_or_default();
+        before.retain(|it| ring_size(it) <= self.options.journal_size_max.0 + extra.0);
         let opened = Stores::open(epoch.stores, self.options, self.logs, self.config).await;
         let stores = opened.map_err(|error| format!("the stores do not start: {error:?}"))?;
         let after = journal_files(epoch.stores);
