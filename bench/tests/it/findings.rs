@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use client::blocking::{self, ClusterOptions, Observer, Peer};
+use client::blocking::{self, ClusterOptions, Observer, Peer, Retries};
 use client::connection::ClientResponse;
 use serde_json::Value;
 use wire::api::ApiKey;
@@ -140,7 +140,9 @@ fn the_client_shows_its_responses_and_closed_connections_to_an_observer() {
     };
     let fetched = cluster.serve(|| {
         blocking::Cluster::connect(&[&cluster.address(0)], options)?
-            .call(Peer::Any, &fetch::Request::default())
+            .with_retries(Retries::Never, |it| {
+                it.call(Peer::Any, &fetch::Request::default())
+            })
     });
     assert!(fetched.is_err() && SEEN.0.iter().all(|it| it.load(Ordering::Relaxed)));
 }

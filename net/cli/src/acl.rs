@@ -12,6 +12,7 @@ use controller::acl::{
 };
 use serde_json::{Value, json};
 use types::ErrorCode;
+use wire::api::ApiKey;
 use wire::messages::{create_acls, delete_acls, describe_acls};
 
 use crate::args::Common;
@@ -181,7 +182,16 @@ pub(crate) fn check_effect(rule: &Rule) -> Result<(), Failure> {
 }
 
 fn remove(cluster: &mut Cluster, rules: &[Rule]) -> Result<Report, Failure> {
-    let removed = delete(cluster, rules)?;
+    // If the request has to be repeated, its response omits what the first attempt has removed.
+    let before = describe(cluster).ok();
+    let lost_before = cluster.lost_requests(ApiKey::DeleteAcls);
+    let mut removed = delete(cluster, rules)?;
+    if let Some(before) = before
+        && cluster.lost_requests(ApiKey::DeleteAcls) > lost_before
+    {
+        let existed = |it: &&Rule| before.contains(it) || removed.contains(it);
+        removed = rules.iter().filter(existed).collect();
+    }
     if removed.is_empty() {
         return Err("there is no such ACL; see riverrun acl list".into());
     }

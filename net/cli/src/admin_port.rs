@@ -7,7 +7,7 @@ use std::{fmt, io};
 
 use broker::causes::with_causes;
 use client::admin::NodeListener;
-use client::blocking::{Cluster, Peer, Socket};
+use client::blocking::{Cluster, Peer, Retries, Socket};
 use client::security::Security;
 use sasl::Credentials;
 use types::Secret;
@@ -100,8 +100,9 @@ pub(crate) fn trusted_users(cluster: &mut Cluster, known: &[String]) -> BTreeSet
     for (peer, host, port) in peers {
         if is_local(&host)
             && let Some(user) = port_owner::user(port).filter(|it| !users.contains(it))
+            // A retry could reach a later owner of the port.
             && cluster
-                .call_at_most(peer, &api_versions::Request::default(), 0)
+                .with_retries(Retries::Never, |it| it.call_at_most(peer, &api_versions::Request::default(), 0))
                 .is_ok()
         {
             users.insert(user);

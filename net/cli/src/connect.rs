@@ -171,7 +171,7 @@ fn reach(
         refresh(cluster)?;
         for node in leaders(cluster, name) {
             if let Err(error) = cluster.version(Peer::Node(node), wire::api::ApiKey::Produce) {
-                return if error.is_node_unreachable() {
+                return if error.is_node_unreachable() || error.is_connection_lost() {
                     unreachable = Some(node);
                     Err(error)
                 } else {

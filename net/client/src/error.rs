@@ -126,6 +126,13 @@ pub enum Error {
         #[source]
         refusal: BrokerError,
     },
+    /// A request was repeated after a lost connection, and its first attempt may explain the error.
+    #[error("{subject}: the request may have succeeded before its connection was lost")]
+    Unconfirmed {
+        subject: String,
+        #[source]
+        refusal: BrokerError,
+    },
     #[error("{topic} has no partition {partition}")]
     NoPartition { topic: String, partition: i32 },
     /// The connection to a node closed just before it was used.
@@ -155,6 +162,18 @@ impl Error {
             self,
             Self::Unreachable { .. } | Self::UnknownNode { .. } | Self::NotConnected
         )
+    }
+
+    /// Returns whether an open connection was closed or reset. That excludes a peer that is too slow
+    /// or speaks another protocol, which a new connection would not change.
+    pub fn is_connection_lost(&self) -> bool {
+        use io::ErrorKind::{InvalidData, TimedOut, WouldBlock};
+        match self {
+            Self::Broken { source, .. } => {
+                !matches!(source.kind(), InvalidData | TimedOut | WouldBlock)
+            }
+            other => matches!(other, Self::NotConnected),
+        }
     }
 
     /// Creates an [`Error::Refused`] for the given topic, partition or API.

@@ -13,6 +13,7 @@ mod error;
 pub mod group;
 pub mod login;
 pub mod metadata;
+pub mod mutants;
 mod partitioner;
 pub mod producer;
 pub mod properties;

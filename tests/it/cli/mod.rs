@@ -8,6 +8,7 @@ mod configs;
 mod exit;
 mod groups;
 mod habits;
+mod lost_connections;
 mod mirrors;
 mod quotas;
 mod reading;

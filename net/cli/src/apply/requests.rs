@@ -46,13 +46,20 @@ pub(super) fn send(
     change: &Change,
     mode: Mode,
 ) -> Result<Option<BrokerError>, client::Error> {
+    let (key, done) = refusals_when_done(change);
+    let lost_before = cluster.lost_requests(key);
     let attempt = || {
-        let response = call(cluster, Peer::Any, change, mode)?;
-        if response.code() != Some(ErrorCode::NotController) {
-            return Ok(response);
+        let mut response = call(cluster, Peer::Any, change, mode)?;
+        if response.code() == Some(ErrorCode::NotController) {
+            cluster.refresh(Some(&[]), false)?;
+            response = call(cluster, Peer::Controller, change, mode)?;
         }
-        cluster.refresh(Some(&[]), false)?;
-        call(cluster, Peer::Controller, change, mode)
+        // A lost attempt may have made the change. The caller reads the result back in any case.
+        let is_repeat = mode == Mode::Execute && cluster.lost_requests(key) > lost_before;
+        if is_repeat && response.code().is_some_and(|it| done.contains(&it)) {
+            response.refusal = None;
+        }
+        Ok(response)
     };
     until_admitted(attempt, |time| {
         if time.as_secs() > 0 {
@@ -63,6 +70,23 @@ pub(super) fn send(
         }
         thread::sleep(time);
     })
+}
+
+/// Returns the API of a change, and the errors that it gets once it has been made.
+fn refusals_when_done(change: &Change) -> (ApiKey, &'static [ErrorCode]) {
+    use ErrorCode::{
+        InvalidPartitions, TopicAlreadyExists, UnknownTopicId, UnknownTopicOrPartition,
+    };
+    match change {
+        Change::Create(_) => (ApiKey::CreateTopics, &[TopicAlreadyExists]),
+        Change::Grow(..) => (ApiKey::CreatePartitions, &[InvalidPartitions]),
+        Change::Delete(..) => (
+            ApiKey::DeleteTopics,
+            &[UnknownTopicId, UnknownTopicOrPartition],
+        ),
+        Change::Configure(..) => (ApiKey::IncrementalAlterConfigs, &[]),
+        Change::Quotas(..) => (ApiKey::AlterClientQuotas, &[]),
+    }
 }
 
 /// Waits for the throttle time of each response (KIP-219), and repeats a request that exceeded

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use broker::http::Permission;
 use client::admin::{Config, ConfigResource, PartitionKey};
-use client::blocking::{Admin, Cluster};
+use client::blocking::{Admin, Cluster, Retries};
 use config::{NodeConfig, OFFSETS_TOPIC};
 use controller::image::{LEVEL_FEATURE, LEVEL_TERM_IDS};
 use serde_json::{Value, json};
@@ -73,6 +73,11 @@ impl Health {
         cluster: &mut Cluster,
         permissions: Permissions<'_>,
     ) -> Result<Self, Failure> {
+        // A broker that goes down during the checks is a finding, and no reason to wait.
+        cluster.with_retries(Retries::Once, |it| Self::check(it, permissions))
+    }
+
+    fn check(cluster: &mut Cluster, permissions: Permissions<'_>) -> Result<Self, Failure> {
         cluster.refresh(None, false)?;
         let mut health = Self {
             may_describe: permissions.has(&Permission::DescribeCluster),

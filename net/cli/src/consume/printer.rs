@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::blocking::Cluster;
+use client::blocking::{Cluster, Retries};
 use client::consumer::ConsumedRecord;
 use types::Monotonic;
 
@@ -155,10 +155,9 @@ impl<'a> IdleCheck<'a> {
         }
         self.last_activity = now;
         let topics: Vec<&str> = self.args.topics.iter().map(String::as_str).collect();
-        match (
-            cluster.refresh(Some(&topics), false),
-            self.unreachable_since,
-        ) {
+        // The user should learn at once that the cluster is down.
+        let refreshed = cluster.with_retries(Retries::Once, |it| it.refresh(Some(&topics), false));
+        match (refreshed, self.unreachable_since) {
             (Ok(()), gone) => {
                 if gone.is_some() {
                     self.unreachable_since = None;

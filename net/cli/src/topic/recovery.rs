@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use client::admin::{Election, PartitionKey};
-use client::blocking::{Admin, Cluster, Peer};
+use client::blocking::{Admin, Cluster, Peer, Retries};
 use client::{BrokerError, Error};
 use serde_json::{Value, json};
 use types::{ErrorCode, NodeId};
@@ -267,7 +267,9 @@ fn list_lost(
     let mut was_closed = false;
     let deadline = cluster.now().after(LIST_WAIT);
     while request.offset >= 0 {
-        let mut response = match cluster.call(Peer::Node(node), &request) {
+        // A closed connection is a possible answer here, so this loop has its own retry.
+        let list_page = |cluster: &mut Cluster| cluster.call(Peer::Node(node), &request);
+        let mut response = match cluster.with_retries(Retries::Never, list_page) {
             Ok(response) if response.lists_lost => response,
             Err(error @ (Error::Unreachable { .. } | Error::TimedOut { .. })) => {
                 return Err(error.into());

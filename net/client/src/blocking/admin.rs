@@ -11,9 +11,9 @@ use wire::messages::{unregister_broker, update_features};
 
 use super::cluster::{Cluster, Peer};
 use crate::admin::{
-    self, Config, ConfigChange, ConfigResource, CreatedTopic, DescribedCluster, Election,
-    EntityFilter, Feature, LogDirectory, NewTopic, OffsetQuery, PartitionKey, PartitionResults,
-    Quorum, QuorumMember, QuotaChange, QuotaEntity, Quotas, Reassignment, Results, Targets,
+    self, Config, ConfigChange, ConfigResource, DescribedCluster, Election, EntityFilter, Feature,
+    LogDirectory, OffsetQuery, PartitionKey, PartitionResults, Quorum, QuorumMember, QuotaChange,
+    QuotaEntity, Quotas, Reassignment, Results, Targets,
 };
 use crate::error::{BrokerError, Error};
 use crate::metadata::Metadata;
@@ -29,42 +29,21 @@ const TOPICS_MAX: usize = 1000;
 ///
 /// Every method can fail like [`Cluster::call`]. An error code for a single item is returned in
 /// that item's result. An error code for the whole operation is returned as [`Error::Refused`].
+///
+/// A broker refuses some changes once they have been made, such as the creation of a topic. If such
+/// a request has been repeated after a lost connection, that refusal counts as success. Topics,
+/// groups and credentials are looked up first, so that a change that was never needed still fails.
 #[derive(Debug)]
 pub struct Admin<'a> {
     pub(super) cluster: &'a mut Cluster,
     /// The timeout that is passed to the broker in each request.
-    timeout: Duration,
+    pub(super) timeout: Duration,
 }
 
 impl<'a> Admin<'a> {
     pub fn new(cluster: &'a mut Cluster) -> Self {
         let timeout = cluster.options().request_timeout / 2;
         Self { cluster, timeout }
-    }
-
-    pub fn create_topics(&mut self, topics: &[NewTopic]) -> Result<Results<CreatedTopic>, Error> {
-        let request = admin::create_topics(topics, self.timeout);
-        self.call_controller(&request).map(admin::topics_created)
-    }
-
-    pub fn delete_topics(&mut self, names: &[&str]) -> Result<Results<()>, Error> {
-        let timeout = self.timeout;
-        let response = self.cluster.with_failover(|cluster| {
-            cluster.refresh(Some(&[]), false)?;
-            let version = cluster.version(Peer::Controller, ApiKey::DeleteTopics)?;
-            let request = admin::delete_topics(names, timeout, version);
-            cluster.call(Peer::Controller, &request)
-        })?;
-        Ok(admin::topics_deleted(response))
-    }
-
-    /// Grows a topic to a total of `count` partitions.
-    pub fn create_partitions(&mut self, name: &str, count: i32) -> Result<(), Error> {
-        let request = admin::create_partitions(name, count, self.timeout);
-        let results = self
-            .call_controller(&request)
-            .map(admin::partitions_created)?;
-        only(name, results)
     }
 
     pub fn topic_configs(&mut self, name: &str) -> Result<Vec<Config>, Error> {
@@ -176,28 +155,35 @@ impl<'a> Admin<'a> {
         keys: Option<&[PartitionKey]>,
     ) -> Result<PartitionResults<()>, Error> {
         let request = admin::elect_leaders(election, keys, self.timeout);
-        let elected = self.call_controller(&request).map(admin::leaders_elected)?;
-        elected.map_err(|refusal| Error::refused("ElectLeaders", refusal))
+        let (response, repeat) = self.change_at_controller(&request)?;
+        let elected = admin::leaders_elected(response);
+        let elected = elected.map_err(|refusal| Error::refused("ElectLeaders", refusal))?;
+        Ok(repeat.forgive_each(ErrorCode::ElectionNotNeeded, elected))
     }
 
     /// Removes a stopped broker from the cluster.
     pub fn unregister_broker(&mut self, node: NodeId) -> Result<(), Error> {
-        let response = self.call_controller(&unregister_broker::Request { broker_id: node.0 })?;
+        let request = unregister_broker::Request { broker_id: node.0 };
+        let (response, repeat) = self.change_at_controller(&request)?;
         let removed = BrokerError::check(response.error_code, response.error_message);
+        let removed = repeat.forgive(ErrorCode::BrokerIdNotRegistered, removed);
         removed.map_err(|refusal| Error::refused(format!("broker {node}"), refusal))
     }
 
     /// Promotes an observer of the metadata quorum to a voter.
     pub fn add_voter(&mut self, member: &QuorumMember) -> Result<(), Error> {
-        let response = self.call_controller(&admin::add_voter(member, self.timeout))?;
+        let request = admin::add_voter(member, self.timeout);
+        let (response, repeat) = self.change_at_controller(&request)?;
         let added = BrokerError::check(response.error_code, response.error_message);
+        let added = repeat.forgive(ErrorCode::DuplicateVoter, added);
         added.map_err(|refusal| Error::refused(format!("node {}", member.node), refusal))
     }
 
     /// Removes a voter from the metadata quorum.
     pub fn remove_voter(&mut self, member: &QuorumMember) -> Result<(), Error> {
-        let response = self.call_controller(&admin::remove_voter(member))?;
+        let (response, repeat) = self.change_at_controller(&admin::remove_voter(member))?;
         let removed = BrokerError::check(response.error_code, response.error_message);
+        let removed = repeat.forgive(ErrorCode::VoterNotFound, removed);
         removed.map_err(|refusal| Error::refused(format!("node {}", member.node), refusal))
     }
 
@@ -211,9 +197,10 @@ impl<'a> Admin<'a> {
         while left.len() > 0 {
             let part: Targets = left.by_ref().take(REQUEST_PARTITIONS_MAX).collect_map();
             let request = admin::reassign(&part, self.timeout);
-            let moved = self.call_controller(&request).map(admin::reassigned)?;
+            let (response, repeat) = self.change_at_controller(&request)?;
             let refused = |refusal| Error::refused("AlterPartitionReassignments", refusal);
-            results.extend(moved.map_err(refused)?);
+            let moved = admin::reassigned(response).map_err(refused)?;
+            results.extend(repeat.forgive_each(ErrorCode::NoReassignmentInProgress, moved));
         }
         Ok(results)
     }
@@ -347,11 +334,14 @@ impl<'a> Admin<'a> {
         key: &PartitionKey,
         scope: i64,
     ) -> Result<(), Error> {
-        let response = self
-            .cluster
-            .call(Peer::Node(node), &admin::accept_loss(key, scope))?;
-        let accepted = admin::loss_accepted(&response);
-        accepted.map_err(|refusal| Error::refused(format!("node {node}"), refusal))
+        let request = admin::accept_loss(key, scope);
+        let (response, repeat) = self.change(Peer::Node(node), &request)?;
+        let subject = format!("node {node}");
+        admin::loss_accepted(&response).map_err(|refusal| match repeat {
+            Repeat::No => Error::refused(subject, refusal),
+            // The scope is outdated after a restart, but also once the records are discarded.
+            Repeat::Yes => Error::Unconfirmed { subject, refusal },
+        })
     }
 
     pub fn log_directories(&mut self, node: NodeId) -> Result<Vec<LogDirectory>, Error> {
@@ -361,6 +351,35 @@ impl<'a> Admin<'a> {
         directories.map_err(|refusal| Error::refused(format!("node {node}"), refusal))
     }
 
+    /// Sends a request that is not idempotent.
+    pub(super) fn change<C: Call>(
+        &mut self,
+        peer: Peer,
+        request: &C,
+    ) -> Result<(C::Response, Repeat), Error> {
+        self.watch(C::KEY, |it| it.cluster.call(peer, request))
+    }
+
+    /// Like [`Self::call_controller`], for a request that is not idempotent.
+    pub(super) fn change_at_controller<C: Call>(
+        &mut self,
+        request: &C,
+    ) -> Result<(C::Response, Repeat), Error> {
+        self.watch(C::KEY, |it| it.call_controller(request))
+    }
+
+    /// Runs `calls`, and also returns whether they have repeated a lost request of this API.
+    pub(super) fn watch<T>(
+        &mut self,
+        key: ApiKey,
+        calls: impl FnOnce(&mut Self) -> Result<T, Error>,
+    ) -> Result<(T, Repeat), Error> {
+        let lost_before = self.cluster.lost_requests(key);
+        let value = calls(self)?;
+        let is_repeat = self.cluster.lost_requests(key) > lost_before;
+        Ok((value, if is_repeat { Repeat::Yes } else { Repeat::No }))
+    }
+
     /// Sends a request to the controller. Refreshes the metadata first, in case the controller has
     /// changed.
     fn call_controller<C: Call>(&mut self, request: &C) -> Result<C::Response, Error> {
@@ -368,6 +387,45 @@ impl<'a> Admin<'a> {
             cluster.refresh(Some(&[]), false)?;
             cluster.call(Peer::Controller, request)
         })
+    }
+}
+
+/// Whether a response answers a request that the broker may already have executed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Repeat {
+    No,
+    Yes,
+}
+
+impl Repeat {
+    /// Returns whether the earlier attempt explains a result. `done` is the error code for a change
+    /// that has already been made.
+    pub(super) fn explains<T>(self, done: ErrorCode, result: &Result<T, BrokerError>) -> bool {
+        self == Self::Yes && result.as_ref().is_err_and(|it| it.known() == Some(done))
+    }
+
+    /// Turns a refusal that the earlier attempt explains into a success.
+    pub(super) fn forgive(
+        self,
+        done: ErrorCode,
+        result: Result<(), BrokerError>,
+    ) -> Result<(), BrokerError> {
+        if self.explains(done, &result) {
+            Ok(())
+        } else {
+            result
+        }
+    }
+
+    fn forgive_each(
+        self,
+        done: ErrorCode,
+        mut results: PartitionResults<()>,
+    ) -> PartitionResults<()> {
+        for result in results.values_mut().filter(|it| self.explains(done, it)) {
+            *result = Ok(());
+        }
+        results
     }
 }
 
@@ -423,7 +481,7 @@ fn broker_of(resource: &ConfigResource) -> Option<Peer> {
 }
 
 /// Returns the only result of a single-item request.
-fn only<T>(name: &str, results: Results<T>) -> Result<T, Error> {
+pub(super) fn only<T>(name: &str, results: Results<T>) -> Result<T, Error> {
     let result = results.into_iter().next().map(|(_, result)| result);
     let result = result.unwrap_or_else(|| Err(ErrorCode::UnknownServerError.into()));
     result.map_err(|refusal| Error::refused(name, refusal))

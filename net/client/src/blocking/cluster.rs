@@ -1,5 +1,6 @@
 //! The client's handle to a cluster, which holds its metadata and connects to nodes on demand.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use types::name::host_and_port;
@@ -8,6 +9,7 @@ use wire::Call;
 use wire::api::ApiKey;
 
 use super::exchange::{CallId, ClusterOptions, Event, Exchange, LinkKey};
+use super::retries::{Attempts, Retries, Setback};
 use crate::error::{BrokerError, Error};
 use crate::metadata::{self, Metadata};
 
@@ -27,6 +29,19 @@ pub struct Cluster {
     bootstrap: Vec<String>,
     metadata: Metadata,
     exchange: Exchange,
+    retries: Retries,
+    /// Whether an attempt of [`Self::repeat`] is running, whose own calls are not repeated.
+    is_in_attempt: bool,
+    /// The number of calls that have lost their request, by the key of the API.
+    lost_requests: BTreeMap<i16, u64>,
+}
+
+/// Where the next attempt of a call goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Routing {
+    SamePeer,
+    /// The attempt chooses its node from new metadata.
+    Failover,
 }
 
 impl Cluster {
@@ -45,6 +60,9 @@ impl Cluster {
                 .collect(),
             metadata: Metadata::default(),
             exchange: Exchange::new(options),
+            retries: Retries::default(),
+            is_in_attempt: false,
+            lost_requests: BTreeMap::new(),
         };
         cluster.refresh(Some(&[]), false)?;
         Ok(cluster)
@@ -123,22 +141,77 @@ impl Cluster {
         }
     }
 
-    /// Retries `attempt` while it fails on an unreachable node and other brokers could take over.
-    /// Returns the last error once `failover_timeout` expires.
+    /// Runs `calls` with another policy for lost connections. Use this if the caller has a deadline
+    /// or retries of its own, or if a broker that is down is the answer.
+    pub fn with_retries<T>(&mut self, retries: Retries, calls: impl FnOnce(&mut Self) -> T) -> T {
+        let usual = std::mem::replace(&mut self.retries, retries);
+        let result = calls(self);
+        self.retries = usual;
+        result
+    }
+
+    /// Returns how many requests of an API have been lost with their connections. If this has grown
+    /// during a call, its response may reflect an earlier attempt, as `TOPIC_ALREADY_EXISTS` can.
+    pub fn lost_requests(&self, key: ApiKey) -> u64 {
+        self.lost_requests.get(&key.wire()).copied().unwrap_or(0)
+    }
+
+    /// Runs `attempt`, which chooses a node and calls it. Repeats all of it after a lost connection,
+    /// and while the node is unreachable and other brokers could take over. Returns the last error
+    /// once `failover_timeout` expires.
     pub fn with_failover<T>(
         &mut self,
+        attempt: impl FnMut(&mut Self) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        self.repeat(Routing::Failover, attempt)
+    }
+
+    /// Repeats `attempt` for as long as [`Attempts`] allows. All blocking calls pass through here.
+    fn repeat<T>(
+        &mut self,
+        routing: Routing,
         mut attempt: impl FnMut(&mut Self) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let deadline = self.now().after(self.options().failover_timeout);
-        loop {
-            match attempt(self) {
-                Err(error) if error.is_node_unreachable() && self.may_fail_over(deadline) => {
-                    self.pause();
-                    self.refresh(Some(&[]), false)?;
-                }
-                done => return done,
-            }
+        if std::mem::replace(&mut self.is_in_attempt, true) {
+            return attempt(self);
         }
+        // A relay has no connection to lose, and reports its refusals as I/O errors.
+        let retries = match self.options().relay {
+            Some(_) => Retries::Never,
+            None => self.retries,
+        };
+        let mut attempts = Attempts::new(retries, self.now(), self.options().failover_timeout);
+        let result = loop {
+            let lost_before = self.lost_total();
+            let error = match attempt(self) {
+                Ok(value) => break Ok(value),
+                Err(error) => error,
+            };
+            let setback = match error.is_connection_lost() {
+                true if self.lost_total() > lost_before => Setback::LostRequest,
+                true => Setback::LostEarly,
+                false if error.is_node_unreachable() => Setback::Unreachable,
+                false => break Err(error),
+            };
+            let may_fail_over = routing == Routing::Failover && self.metadata.brokers.len() > 1;
+            if !attempts.goes_on(self.now(), setback, may_fail_over) {
+                break Err(error);
+            }
+            self.pause();
+            if routing == Routing::Failover
+                && let Err(error) = self.refresh(Some(&[]), false)
+                && !error.is_connection_lost()
+                && !(error.is_node_unreachable() && attempts.is_awaiting_restart())
+            {
+                break Err(error);
+            }
+        };
+        self.is_in_attempt = false;
+        result
+    }
+
+    fn lost_total(&self) -> u64 {
+        self.lost_requests.values().sum()
     }
 
     /// Returns whether another broker could still take over before the deadline.
@@ -159,8 +232,12 @@ impl Cluster {
     /// Sends a request and waits for its response. Other responses are queued for
     /// [`Self::receive`].
     ///
-    /// Fails if the address is invalid, the connection fails or the response is malformed. The
-    /// request is never retried.
+    /// If the connection is lost, the request is repeated on a new one, for which the call waits up
+    /// to `failover_timeout`. The broker may thus execute a request twice, and a caller to whom that
+    /// matters consults [`Self::lost_requests`] or opts out with [`Self::with_retries`].
+    ///
+    /// Fails if the peer is unreachable from the start, keeps closing the connection or does not
+    /// respond in time, or if the response is malformed.
     pub fn call<C: Call>(&mut self, peer: Peer, message: &C) -> Result<C::Response, Error> {
         self.call_at_most(peer, message, i16::MAX)
     }
@@ -172,21 +249,33 @@ impl Cluster {
         message: &C,
         version_max: i16,
     ) -> Result<C::Response, Error> {
-        let link = self.connect_to(peer)?;
-        self.exchange.call(link, message, version_max)
+        self.repeat(Routing::SamePeer, |cluster| {
+            let link = cluster.connect_to(peer)?;
+            let response = cluster.exchange.call(link, message, version_max);
+            if response.as_ref().is_err_and(Error::is_connection_lost) {
+                *cluster.lost_requests.entry(C::KEY.wire()).or_default() += 1;
+            }
+            response
+        })
     }
 
     /// Returns the highest version of an API that both this client and the peer support. Fails if
     /// there is no such version or the peer is unreachable.
     pub fn version(&mut self, peer: Peer, key: ApiKey) -> Result<i16, Error> {
-        let link = self.connect_to(peer)?;
-        self.exchange
-            .version(link, key)
-            .ok_or(Error::UnsupportedApi { key })
+        self.repeat(Routing::SamePeer, |cluster| {
+            let link = cluster.connect_to(peer)?;
+            // The connection may have closed right after a login.
+            if !cluster.exchange.is_linked(link) {
+                return Err(Error::NotConnected);
+            }
+            let version = cluster.exchange.version(link, key);
+            version.ok_or(Error::UnsupportedApi { key })
+        })
     }
 
     /// Sends a request in a version no higher than `version_max`, without waiting.
-    /// [`Self::receive`] returns the result later, unless this call fails.
+    /// [`Self::receive`] returns the result later, unless this call fails. The caller handles a
+    /// lost connection, because only it knows the order of its requests.
     pub fn send<C: Call>(
         &mut self,
         peer: Peer,

@@ -7,6 +7,7 @@ use wire::messages::{fetch, list_offsets};
 
 use super::cluster::{Cluster, Peer};
 use super::exchange::{CallId, Event};
+use super::retries::Retries;
 use crate::connection::ClientResponse;
 use crate::consumer::{
     ConsumedRecord, Consumer as Machine, ConsumerOptions, ConsumerRequest, RequestBody, Start,
@@ -114,7 +115,8 @@ impl Consumer {
     /// after its backoff.
     fn refresh(&mut self) {
         let names: Vec<&str> = self.machine.topics().into_iter().collect();
-        let _retried_later = self.cluster.refresh(Some(&names), false);
+        let refresh = |cluster: &mut Cluster| cluster.refresh(Some(&names), false);
+        let _retried_later = self.cluster.with_retries(Retries::Never, refresh);
     }
 
     fn send_requests(&mut self) {

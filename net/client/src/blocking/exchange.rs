@@ -44,7 +44,8 @@ pub struct ClusterOptions {
     pub topic_timeout: Duration,
     /// The time to wait for a group coordinator to become available.
     pub coordinator_timeout: Duration,
-    /// The time to wait for other nodes to take over from an unreachable node.
+    /// The time to wait for other nodes to take over from an unreachable node, or for a node to
+    /// return after it has lost a request.
     pub failover_timeout: Duration,
     /// The delay before a retry.
     pub retry_backoff: Duration,

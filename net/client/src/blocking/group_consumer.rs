@@ -37,10 +37,14 @@ pub struct GroupConsumer {
     cluster: Cluster,
     member: Member,
     in_flight: Option<(CallId, RequestId)>,
+    /// The latest request that has carried a commit.
+    commit_request: Option<RequestId>,
     /// The start position for partitions without a committed offset.
     start: Start,
     /// The next offset of each partition that has advanced since the last commit.
     consumed: BTreeMap<PartitionKey, Committed>,
+    /// The offsets of the commit that is queued or in flight.
+    committing: BTreeMap<PartitionKey, Committed>,
     /// The position after the last returned record, which does not count as consumed yet.
     returned: Option<(PartitionKey, Committed)>,
     commit_next: Monotonic,
@@ -67,8 +71,10 @@ impl GroupConsumer {
             cluster: Cluster::connect(bootstrap, coordinator_options)?,
             member: Member::new(member),
             in_flight: None,
+            commit_request: None,
             start,
             consumed: BTreeMap::new(),
+            committing: BTreeMap::new(),
             returned: None,
             commit_next: Monotonic::ZERO,
             commit_refusal: None,
@@ -99,7 +105,7 @@ impl GroupConsumer {
     }
 
     /// Commits the consumed offsets, including the last returned record, and leaves the group.
-    /// Fails if the coordinator rejects the commit.
+    /// Fails if the coordinator rejects the commit or does not confirm it in time.
     pub fn close(mut self) -> Result<(), Error> {
         self.mark_consumed();
         self.commit_refusal = None;
@@ -114,6 +120,12 @@ impl GroupConsumer {
         let until = self.cluster.now().after(LEAVE_TIMEOUT);
         while !self.member.has_left() && self.cluster.now() < until {
             self.drive(DRIVE_INTERVAL)?;
+        }
+        if self.member.is_committing() {
+            return Err(Error::TimedOut {
+                what: "the last commit of the offsets",
+                limit: LEAVE_TIMEOUT,
+            });
         }
         let refusal = self.commit_refusal.take();
         refusal.map_or(Ok(()), |refusal| Err(self.member.refused(refusal)))
@@ -147,7 +159,11 @@ impl GroupConsumer {
     fn commit_consumed(&mut self) {
         let consumed = std::mem::take(&mut self.consumed);
         if !consumed.is_empty() {
-            self.member.commit(consumed);
+            if !self.member.is_committing() {
+                self.committing.clear();
+            }
+            self.committing.extend(consumed);
+            self.member.commit(self.committing.clone());
         }
         self.commit_next = self.cluster.now().after(COMMIT_INTERVAL);
     }
@@ -176,9 +192,12 @@ impl GroupConsumer {
         }
         let now = self.cluster.now();
         while let Some(request) = self.member.poll(now, self.cluster.metadata()) {
+            if matches!(request.body, RequestBody::OffsetCommit(_)) {
+                self.commit_request = Some(request.id);
+            }
             match self.send(&request) {
                 Ok(call) => self.in_flight = Some((call, request.id)),
-                Err(_) => self.member.handle_failure(now, request.id),
+                Err(_) => self.handle_failure(request.id),
             }
         }
         Ok(())
@@ -210,9 +229,18 @@ impl GroupConsumer {
             }
             Event::Failed(call, _) => {
                 if let Some((_, id)) = matching(call) {
-                    self.member.handle_failure(now, id);
+                    self.handle_failure(id);
                 }
             }
+        }
+    }
+
+    /// The member repeats all of its lost requests except a commit. Its generation cannot have
+    /// changed meanwhile, because it sends one request at a time.
+    fn handle_failure(&mut self, id: RequestId) {
+        self.member.handle_failure(self.cluster.now(), id);
+        if self.commit_request == Some(id) {
+            self.member.commit(self.committing.clone());
         }
     }
 

@@ -94,11 +94,27 @@ impl Admin<'_> {
 
     /// Deletes an empty group and its offsets.
     pub fn delete_group(&mut self, group: &str) -> Result<(), Error> {
+        let existed = match self.describe_group(group) {
+            Ok(_) => true,
+            Err(Error::Refused { refusal, .. }) if !is_not_ready(&refusal) => false,
+            Err(error) => return Err(error),
+        };
         let request = admin::delete_group(group);
-        self.call_coordinator(group, &request, i16::MAX, admin::group_deleted)
+        let (deleted, repeat) = self.watch(ApiKey::DeleteGroups, |it| {
+            let read = |response| match admin::group_deleted(response) {
+                Err(refusal) if is_not_ready(&refusal) => Err(refusal),
+                deleted => Ok(deleted),
+            };
+            it.call_coordinator(group, &request, i16::MAX, read)
+        })?;
+        if existed && repeat.explains(ErrorCode::GroupIdNotFound, &deleted) {
+            return Ok(());
+        }
+        deleted.map_err(|refusal| Error::refused(group, refusal))
     }
 
-    /// Removes members from a group. The broker logs `reason`.
+    /// Removes members from a group. The broker logs `reason`. After a lost connection, a member
+    /// that the first attempt has removed is reported as unknown.
     pub fn remove_members(
         &mut self,
         group: &str,

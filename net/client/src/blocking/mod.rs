@@ -12,6 +12,9 @@
 //!
 //! With one reader thread per socket, a single caller can wait for several brokers using only the
 //! standard library. A reader thread blocks on the caller only when the channel is full.
+//!
+//! Every call that waits for its response repeats the request if the connection is lost, as
+//! [`Cluster::call`] describes. A caller opts out with [`Cluster::with_retries`].
 
 mod admin;
 mod cluster;
@@ -21,8 +24,12 @@ mod group_consumer;
 mod groups;
 mod link;
 mod producer;
+mod retries;
 mod share_consumer;
 mod socket;
+#[cfg(test)]
+mod tests;
+mod topics;
 mod transactions;
 mod users;
 
@@ -33,6 +40,7 @@ pub use exchange::{CallId, Clock, ClusterOptions, Event, Exchange, Observer, wal
 pub use group_consumer::GroupConsumer;
 pub use link::Relay;
 pub use producer::Producer;
+pub use retries::Retries;
 pub use share_consumer::{ShareConsumer, ShareOptions, ShareTotals};
 pub use socket::Socket;
 pub use transactions::TransactionOptions;

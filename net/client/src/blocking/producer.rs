@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use record::NewRecord;
-use types::{Monotonic, NodeId, ProducerEpoch, ProducerId, TimestampMs, TransactionResult};
+use types::{Monotonic, ProducerEpoch, ProducerId, TimestampMs, TransactionResult};
 use wire::messages::{init_producer_id, produce};
 
 use super::cluster::{Cluster, Peer};
 use super::exchange::{CallId, Event, wall_clock};
+use super::retries::Retries;
 use super::transactions::{TransactionOptions, TransactionSession};
 use crate::error::{BrokerError, Error};
 use crate::producer::{
@@ -30,7 +31,7 @@ pub struct Producer {
     cluster: Cluster,
     machine: Machine,
     session: Option<TransactionSession>,
-    in_flight: BTreeMap<CallId, (NodeId, RequestId)>,
+    in_flight: BTreeMap<CallId, RequestId>,
     drive_next: Monotonic,
     /// The lookup state of a topic that is not in the metadata yet.
     missing: Option<MissingTopic>,
@@ -184,7 +185,8 @@ impl Producer {
         }
         let lookup_next = now.after(self.cluster.options().retry_backoff);
         self.missing = Some(MissingTopic { since, lookup_next });
-        let refreshed = self.cluster.refresh(Some(&[topic]), true);
+        let refresh = |cluster: &mut Cluster| cluster.refresh(Some(&[topic]), true);
+        let refreshed = self.cluster.with_retries(Retries::Never, refresh);
         let metadata = self.cluster.metadata();
         if refreshed.is_ok() && metadata.topics.contains_key(topic) {
             return Ok(true);
@@ -270,7 +272,8 @@ impl Producer {
     /// after its backoff.
     fn refresh(&mut self) {
         let names = self.machine.topics();
-        if let Err(error) = self.cluster.refresh(Some(&names), false) {
+        let refresh = |cluster: &mut Cluster| cluster.refresh(Some(&names), false);
+        if let Err(error) = self.cluster.with_retries(Retries::Never, refresh) {
             self.last_error = Some(error);
         }
     }
@@ -300,14 +303,14 @@ impl Producer {
             return;
         }
         let (body, version_max) = (&request.body, request.version_max);
-        let sent = match self.in_flight.iter().find(|(_, it)| it.0 == request.node) {
-            // On a new connection, this request would overtake those that the old one has lost.
+        let predecessor = self.machine.predecessor(request);
+        let sent = match self.in_flight.iter().find(|it| Some(*it.1) == predecessor) {
             Some((&earlier, _)) => self.cluster.send_behind(earlier, body, version_max),
             None => self.cluster.send(peer, body, version_max),
         };
         match sent {
             Ok(call) => {
-                self.in_flight.insert(call, (request.node, request.id));
+                self.in_flight.insert(call, request.id);
             }
             Err(error) => {
                 self.last_error = Some(error);
@@ -320,7 +323,7 @@ impl Producer {
         let now = self.cluster.now();
         match event {
             Event::Response(call, received) => {
-                let Some((_, id)) = self.in_flight.remove(&call) else {
+                let Some(id) = self.in_flight.remove(&call) else {
                     return;
                 };
                 match received.decode::<produce::Request>() {
@@ -336,7 +339,7 @@ impl Producer {
                 }
             }
             Event::Failed(call, error) => {
-                if let Some((_, id)) = self.in_flight.remove(&call) {
+                if let Some(id) = self.in_flight.remove(&call) {
                     self.last_error = Some(error);
                     self.machine.handle_failure(now, id);
                 }
@@ -363,6 +366,7 @@ mod tests {
     use std::sync::mpsc::{Sender, channel};
     use std::thread;
 
+    use types::NodeId;
     use wire::api::ApiKey;
     use wire::frame;
     use wire::header::ResponseHeader;
@@ -451,7 +455,8 @@ mod tests {
             assert!(request.windows(5).any(|it| it == b"older"));
             // This closes the connection, which the producer learns only in its next poll.
             let request = metadata::Request::default();
-            let _closed = producer.cluster.call(Peer::Node(NodeId(0)), &request);
+            let call = |cluster: &mut Cluster| cluster.call(Peer::Node(NodeId(0)), &request);
+            let _closed = producer.cluster.with_retries(Retries::Never, call);
         }
     }
 

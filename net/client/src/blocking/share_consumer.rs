@@ -11,6 +11,7 @@ use wire::messages::{share_fetch, share_group_heartbeat};
 
 use super::admin::Admin;
 use super::cluster::{Cluster, Peer};
+use super::retries::Retries;
 use crate::admin::milliseconds;
 use crate::error::{BrokerError, Error};
 use crate::security::entropy;
@@ -249,7 +250,9 @@ impl ShareConsumer {
             topics: acks.topics(partitions.difference(&session.partitions).copied()),
             ..Default::default()
         };
-        let response = self.cluster.call(Peer::Node(node), &request);
+        // A session refuses a repeated request, so the next poll opens a new one instead.
+        let fetch = |cluster: &mut Cluster| cluster.call(Peer::Node(node), &request);
+        let response = self.cluster.with_retries(Retries::Never, fetch);
         let response = response.and_then(|it| {
             self.check(it.error_code, it.error_message.clone())
                 .map(|()| it)

@@ -12,6 +12,7 @@ use wire::messages::{
 
 use super::admin::Admin;
 use super::cluster::{Cluster, Peer};
+use super::retries::Retries;
 use crate::admin::{self, PartitionKey, by_topic, milliseconds};
 use crate::error::{BrokerError, Error};
 use crate::producer::TransactionProtocol;
@@ -102,7 +103,8 @@ fn retry<T>(
         other => other.is_node_unreachable(),
     };
     loop {
-        match attempt(cluster) {
+        // Each attempt looks for its node again, so it must not wait for the one that it has lost.
+        match cluster.with_retries(Retries::Never, &mut attempt) {
             Err(error) if is_retriable(&error) && cluster.now() < deadline => cluster.pause(),
             done => return done,
         }

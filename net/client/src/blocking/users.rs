@@ -1,7 +1,7 @@
 //! The admin client's methods for SCRAM users.
 
 use sasl::scram::Hash;
-use types::Secret;
+use types::{ErrorCode, Secret};
 
 use super::admin::Admin;
 use super::cluster::Peer;
@@ -29,8 +29,16 @@ impl Admin<'_> {
     }
 
     pub fn delete_credential(&mut self, user: &str, hash: Hash) -> Result<(), Error> {
-        let request = admin::delete_credential(user, hash);
-        let response = self.cluster.call(Peer::Any, &request)?;
-        admin::credential_altered(response).map_err(|refusal| Error::refused(user, refusal))
+        let existed = match self.users() {
+            Ok(users) => users.get(user).is_some_and(|it| it.contains_key(&hash)),
+            Err(Error::Refused { .. }) => false,
+            Err(error) => return Err(error),
+        };
+        let (response, repeat) = self.change(Peer::Any, &admin::delete_credential(user, hash))?;
+        let deleted = admin::credential_altered(response);
+        if existed && repeat.explains(ErrorCode::ResourceNotFound, &deleted) {
+            return Ok(());
+        }
+        deleted.map_err(|refusal| Error::refused(user, refusal))
     }
 }

@@ -15,6 +15,7 @@ use super::transaction::{Transaction, TransactionProtocol};
 use crate::admin::PartitionKey;
 use crate::error::BrokerError;
 use crate::metadata::Metadata;
+use crate::mutants::{self, Mutant};
 use crate::partitioner::Partitioner;
 use crate::request::{ClientRequest, NAMES_VERSION_MAX, RequestId, SharedPartitionKey};
 
@@ -115,13 +116,20 @@ pub struct Producer {
     pub(super) queues: BTreeMap<SharedPartitionKey, Queue>,
     partitioners: BTreeMap<Arc<str>, Partitioner>,
     seed: u32,
-    pub(super) in_flight: BTreeMap<RequestId, Vec<(SharedPartitionKey, RecordNumber)>>,
+    pub(super) in_flight: BTreeMap<RequestId, InFlightRequest>,
     pub(super) outcomes: VecDeque<Outcome>,
     record_next: u64,
     request_next: u64,
     pub(super) buffered: u64,
     flushing: bool,
     pub(super) metadata_is_stale: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct InFlightRequest {
+    node: NodeId,
+    /// The partition and the first record of each batch.
+    pub(super) batches: Vec<(SharedPartitionKey, RecordNumber)>,
 }
 
 /// The state of the producer ID that idempotence requires.
@@ -318,7 +326,8 @@ impl Producer {
                 self.metadata_is_stale = true;
                 continue;
             };
-            if queue.is_in_flight_elsewhere(node) {
+            if queue.is_in_flight_elsewhere(node) && !mutants::is_on(Mutant::FormerLeaderNotAwaited)
+            {
                 queue.paused_until = now.after(self.options.retry_backoff);
                 continue;
             }
@@ -339,6 +348,17 @@ impl Producer {
             .into_iter()
             .filter_map(|(node, builder)| self.register(node, builder))
             .collect()
+    }
+
+    /// Returns an earlier request to the same node whose result has not been reported. The caller
+    /// must send `request` on the connection of that one, or else report its failure. On a new
+    /// connection, it would overtake the batches that the old one has lost.
+    pub fn predecessor(&self, request: &ProducerRequest) -> Option<RequestId> {
+        if mutants::is_on(Mutant::LostBatchesOvertaken) {
+            return None;
+        }
+        let mut earlier = self.in_flight.range(..request.id);
+        earlier.find(|it| it.1.node == request.node).map(|it| *it.0)
     }
 
     fn register(&mut self, node: NodeId, builder: RequestBuilder) -> Option<ProducerRequest> {
@@ -365,7 +385,8 @@ impl Producer {
                 self.delivered(&partition_key, first, None);
             }
         } else {
-            self.in_flight.insert(id, builder.batches);
+            let batches = builder.batches;
+            self.in_flight.insert(id, InFlightRequest { node, batches });
         }
         let version_max = if builder.lacks_topic_ids {
             NAMES_VERSION_MAX

@@ -9,8 +9,8 @@
 //! ```
 //!
 //! The owner of the sockets calls [`Producer::poll`] after each push, after each response and at
-//! [`Producer::deadline`]. It sends the returned requests and reports their results. The current
-//! time is always passed as an argument.
+//! [`Producer::deadline`]. It sends each returned request behind its [`Producer::predecessor`], and
+//! reports the results. The current time is always passed as an argument.
 //!
 //! Invariants:
 //! 1. The records of a partition are appended in the order they were pushed. Without idempotence,

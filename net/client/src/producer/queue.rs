@@ -15,6 +15,7 @@ use record::{BuildError, Producer as Identity};
 use types::{Monotonic, NodeId, ProducerEpoch, ProducerId, Sequence};
 
 use super::batch::{Batch, RecordNumber};
+use crate::mutants::{self, Mutant};
 
 #[derive(Debug)]
 pub(super) struct Queue {
@@ -123,6 +124,12 @@ impl Queue {
         }
     }
 
+    /// Removes the batches that wait for a retry and are older than `first`. Only a mutant does this.
+    pub(super) fn take_retries_before(&mut self, first: RecordNumber) -> Vec<Batch> {
+        let is_older = |batch: &mut Batch| batch.numbers.first() < Some(&first);
+        self.retries.extract_if(.., is_older).collect()
+    }
+
     /// Moves the batches that are waiting for a retry to the front of `ready`, once nothing is in
     /// flight.
     pub(super) fn requeue_retries(&mut self) {
@@ -145,10 +152,9 @@ impl Queue {
         );
         self.requeue_retries();
         self.sequence_next = Sequence::ZERO;
-        let (ambiguous, mut certain): (Vec<_>, Vec<_>) = self
-            .ready
-            .drain(..)
-            .partition(|batch| batch.ambiguous || batch.is_passed);
+        let (ambiguous, mut certain): (Vec<_>, Vec<_>) = self.ready.drain(..).partition(|batch| {
+            batch.ambiguous || (batch.is_passed && !mutants::is_on(Mutant::PassedBatchResent))
+        });
         for batch in &mut certain {
             batch.encoded = None;
         }

@@ -12,6 +12,7 @@ use super::batch::{Batch, Outcome, RecordNumber};
 use super::machine::{Producer, ProducerIdState};
 use crate::error::BrokerError;
 use crate::metadata::Metadata;
+use crate::mutants::{self, Mutant};
 use crate::request::{RequestId, SharedPartitionKey};
 
 /// A record fails if it is not delivered within this time after it was pushed.
@@ -36,7 +37,7 @@ impl Producer {
                 by_partition.insert((name, partition.index), partition);
             }
         }
-        for (partition_key, first) in self.in_flight.remove(&id).unwrap_or_default() {
+        for (partition_key, first) in self.complete(id) {
             match by_partition.get(&(Some(&*partition_key.0), partition_key.1)) {
                 Some(partition) if partition.error_code == ErrorCode::None.code() => {
                     self.delivered(&partition_key, first, Some(partition.base_offset));
@@ -57,9 +58,15 @@ impl Producer {
     /// Reports that a request will get no response because its connection failed.
     pub fn handle_failure(&mut self, now: Monotonic, id: RequestId) {
         self.metadata_is_stale = true;
-        for (partition_key, first) in self.in_flight.remove(&id).unwrap_or_default() {
+        for (partition_key, first) in self.complete(id) {
             self.handle_error(now, &partition_key, first, no_response());
         }
+    }
+
+    /// Removes a request from those in flight, and returns its batches.
+    fn complete(&mut self, id: RequestId) -> Vec<(SharedPartitionKey, RecordNumber)> {
+        let request = self.in_flight.remove(&id);
+        request.map(|it| it.batches).unwrap_or_default()
     }
 
     pub(super) fn delivered(
@@ -76,8 +83,15 @@ impl Producer {
         };
         // Older batches still need their retry, because a broker that does not know the producer
         // accepts any sequence number.
+        let mut inferred = Vec::new();
+        if mutants::is_on(Mutant::DeliveryInferred) {
+            inferred = queue.take_retries_before(first);
+        }
         queue.mark_passed(first);
         queue.requeue_retries();
+        for older in inferred {
+            self.deliver(partition_key, older, None);
+        }
         self.deliver(
             partition_key,
             batch,
@@ -257,6 +271,9 @@ fn no_response() -> BrokerError {
 
 /// Returns whether the records may have been appended despite this error.
 fn is_ambiguous(code: Option<ErrorCode>) -> bool {
+    if code == Some(ErrorCode::NotLeaderOrFollower) && mutants::is_on(Mutant::FormerLeaderTrusted) {
+        return false;
+    }
     matches!(
         code,
         None | Some(
