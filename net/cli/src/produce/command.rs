@@ -50,9 +50,9 @@ pub(crate) fn run(args: &Produce) -> Result<(), Failure> {
     let mut session = Session::new(parser, &interrupt, producer, progress);
 
     let blocks = Blocks::read(input.source)?;
-    let sent = session.send_all(&blocks);
-    let drained = session.drain();
-    session.end_transaction(sent.is_ok() && drained.is_ok())?;
+    let ending = session.run(&blocks);
+    session.end_transaction(ending)?;
+    let result = session.result(ending);
     let pushed = session.pushed();
     let describe = |(rejected, line)| rejection_message(rejected, line, &args.topic);
     let failures: Vec<String> = session.failures().map(describe).collect();
@@ -69,7 +69,7 @@ pub(crate) fn run(args: &Produce) -> Result<(), Failure> {
     if !failures.is_empty() {
         return Err(format!("{}; {summary}", failures.join("; ")).into());
     }
-    let Err(error) = sent.and(drained) else {
+    let Err(error) = result else {
         return report(args, &written, bytes, elapsed);
     };
     let message = format!("{}; {summary}", with_causes(error.as_ref()));

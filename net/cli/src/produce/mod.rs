@@ -7,11 +7,13 @@
 //! ```
 //!
 //! Input is read on a separate thread, so that lines typed at a terminal are sent while the command
-//! waits for the next one.
+//! waits for the next one. The session does the I/O, and [`course`] decides when it stops reading,
+//! how long it waits and whether it commits.
 
 mod args;
 mod blocks;
 mod command;
+mod course;
 mod parser;
 mod session;
 mod written;

@@ -11,6 +11,7 @@ use record::{Header, NewRecord};
 use types::{ByteCount, ErrorCode, Monotonic, TimestampMs, TransactionResult};
 
 use super::blocks::{Blocks, IDLE_WAIT, NextBlock};
+use super::course::{Course, Decision, Ending, Event, Mode, Step, Stop};
 use super::parser::{LineParser, lines};
 use super::written::{LineNumbers, Rejected, Tally, Written};
 use crate::args::RecordFormat;
@@ -29,9 +30,6 @@ const BLOCKS_IN_FLIGHT_MAX: usize = 64;
 /// A notice is printed if no response arrives for this long.
 const NOTICE_DELAY: Duration = Duration::from_secs(5);
 
-/// The time to wait for responses after a signal. The command must exit within two seconds.
-const INTERRUPTED_WAIT_MAX: Duration = Duration::from_millis(1500);
-
 /// The time to wait for a deleted topic to be recreated.
 const TOPIC_MISSING_TIME_MAX: Duration = Duration::from_secs(3);
 
@@ -45,6 +43,9 @@ pub(super) struct Session<'a> {
     parser: LineParser<'a>,
     interrupt: &'a Interrupt,
     producer: Producer,
+    course: Course,
+    /// The first error in reading the input or in polling the producer.
+    error: Option<Failure>,
     /// The headers that are added to every record.
     headers: Vec<Header<'a>>,
     progress: Progress,
@@ -81,6 +82,11 @@ impl<'a> Session<'a> {
             interrupt,
             headers: parser.headers(),
             producer,
+            course: Course::new(match parser.args.transactional_id {
+                Some(_) => Mode::Transactional,
+                None => Mode::Plain,
+            }),
+            error: None,
             progress,
             written: Written::default(),
             pushed: 0,
@@ -95,76 +101,85 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Sends records until the input ends, an error occurs or a signal arrives. A rejected record
-    /// also stops the loop, but is reported through [`Self::failures`] instead of as an error.
-    pub(super) fn send_all(&mut self, blocks: &Blocks) -> Result<(), Failure> {
-        while self.written.rejected.is_none() {
-            self.check_interrupt()?;
-            if self.in_flight.len() >= BLOCKS_IN_FLIGHT_MAX {
-                self.poll(IDLE_WAIT)?;
-                continue;
-            }
-            let wait = if self.in_flight.is_empty() {
-                IDLE_WAIT
-            } else {
-                BUSY_WAIT
-            };
-            let next = blocks.next(wait);
-            // Ctrl-C also ends the program that writes to the pipe, so the input may be cut short.
-            self.check_interrupt()?;
-            match next.map_err(|fault| self.at_line(fault))? {
-                NextBlock::Block(block) => self.push(&block)?,
-                NextBlock::Nothing => {}
-                NextBlock::End => return Ok(()),
-            }
-            if !self.in_flight.is_empty() {
-                self.poll(Duration::ZERO)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Waits for the outcome of every pushed record. After a signal, waits at most
-    /// [`INTERRUPTED_WAIT_MAX`]. A signal fails a transaction at once, even if all outcomes have
-    /// arrived.
-    pub(super) fn drain(&mut self) -> Result<(), Failure> {
-        let mut deadline = None;
+    /// Sends records and waits for their outcomes, for as long as the course says.
+    pub(super) fn run(&mut self, blocks: &Blocks) -> Ending {
         loop {
-            if self.parser.args.transactional_id.is_some() {
-                self.check_interrupt()?;
-            }
-            if self.written.settled == self.pushed {
-                return Ok(());
+            if self.written.rejected.is_some() {
+                self.course.handle(Event::Rejection);
             }
             if self.interrupt.is_requested() {
-                let now = self.producer.cluster().now();
-                if now >= *deadline.get_or_insert_with(|| now.after(INTERRUPTED_WAIT_MAX)) {
-                    return Err(Stopped.into());
+                self.course.handle(Event::Signal);
+            }
+            let now = self.producer.cluster().now();
+            let result = match self.course.step(now, self.pushed - self.written.settled) {
+                Step::Read => self.read(blocks),
+                Step::Drain => self.poll(IDLE_WAIT),
+                Step::End(ending) => return ending,
+            };
+            match result {
+                Ok(()) => {}
+                Err(error) if error.is::<Stopped>() => self.course.handle(Event::Signal),
+                Err(error) => {
+                    self.course.handle(Event::Error);
+                    self.error.get_or_insert(error);
                 }
             }
-            self.poll(IDLE_WAIT)?;
         }
     }
 
-    /// Commits the transaction if the input `is_complete` and no record was rejected, and otherwise
-    /// aborts it. Does nothing without `--transactional-id`.
-    pub(super) fn end_transaction(&mut self, is_complete: bool) -> Result<(), Failure> {
-        if self.parser.args.transactional_id.is_none() {
-            return Ok(());
+    /// Sends the next block of the input, if there is room for it and it arrives soon.
+    fn read(&mut self, blocks: &Blocks) -> Result<(), Failure> {
+        if self.in_flight.len() >= BLOCKS_IN_FLIGHT_MAX {
+            return self.poll(IDLE_WAIT);
         }
-        if is_complete && self.written.rejected.is_none() {
-            self.tally.set_committing();
-            let committed = self.producer.end_transaction(TransactionResult::Commit);
-            committed.map_err(|error| {
-                format!("the commit was not confirmed: {}", describe_error(&error))
-            })?;
-            self.tally.set_committed();
-            return Ok(());
+        let wait = if self.in_flight.is_empty() {
+            IDLE_WAIT
+        } else {
+            BUSY_WAIT
+        };
+        let next = blocks.next(wait);
+        // Ctrl-C also ends the program that writes to the pipe, so the input may be cut short.
+        self.check_interrupt()?;
+        match next.map_err(|fault| self.at_line(fault))? {
+            NextBlock::Block(block) => self.push(&block)?,
+            NextBlock::Nothing => {}
+            NextBlock::End => {
+                self.course.handle(Event::EndOfInput);
+                return Ok(());
+            }
         }
-        // An open transaction blocks read-committed consumers until its timeout. After a signal,
-        // the grace period limits the wait for an unresponsive broker.
-        let _aborted_at_its_timeout = self.producer.abandon_transaction();
+        if !self.in_flight.is_empty() {
+            self.poll(Duration::ZERO)?;
+        }
         Ok(())
+    }
+
+    /// Commits or aborts the transaction, if there is one. Fails if a commit is not confirmed.
+    pub(super) fn end_transaction(&mut self, ending: Ending) -> Result<(), Failure> {
+        match ending.decision {
+            None => {}
+            Some(Decision::Commit) => {
+                self.tally.set_committing();
+                let committed = self.producer.end_transaction(TransactionResult::Commit);
+                committed.map_err(|error| {
+                    format!("the commit was not confirmed: {}", describe_error(&error))
+                })?;
+                self.tally.set_committed();
+            }
+            // An open transaction blocks read-committed consumers until its timeout. After a signal,
+            // the grace period limits the wait for an unresponsive broker.
+            Some(Decision::Abort) => drop(self.producer.abandon_transaction()),
+        }
+        Ok(())
+    }
+
+    /// Returns the signal or the error that has stopped the session. A rejected record is reported
+    /// through [`Self::failures`] instead.
+    pub(super) fn result(&mut self, ending: Ending) -> Result<(), Failure> {
+        match ending.stop {
+            Some(Stop::Signal) => Err(Stopped.into()),
+            Some(Stop::Error | Stop::Rejection) | None => self.error.take().map_or(Ok(()), Err),
+        }
     }
 
     /// Returns the number of records passed to the producer.
