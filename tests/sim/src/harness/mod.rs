@@ -30,3 +30,4 @@ pub(crate) mod selection;
 pub(crate) mod settings;
 pub(crate) mod start_damage;
 pub(crate) mod tuning;
+pub(crate) mod writer;

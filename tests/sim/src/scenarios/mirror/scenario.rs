@@ -122,7 +122,7 @@ impl Run {
         self.finish("a commit after a write to a conflict", async {
             Box::pin(writer.write(&key, None)).await?;
             // The topic has no mirror, so the target lacks every offset.
-            writer.outputs.insert(key.clone(), 0);
+            writer.notes.outputs.insert(key.clone(), 0);
             Box::pin(writer.commit_offset_in(GROUPS[1], (PLAIN.to_owned(), 0))).await
         })?;
         let (machine, _) = mirror::copy(copier::options(&self.state, false));

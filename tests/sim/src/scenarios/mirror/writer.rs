@@ -1,69 +1,55 @@
-//! Producers, some of which commit a group's offsets after their writes. A producer starts over with
-//! a new ID or epoch after any error, so it needs to understand none of them.
+//! The work of the writers, some of which commit a group's offsets after their writes, and what they
+//! tell the ledger.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use client::admin::{self, Committed, NAMES_VERSION_MAX, PartitionKey};
+use client::producer::TransactionProtocol;
 use mirror::Side;
-use record::{BatchBuilder, Compression, Header, NewRecord};
-use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
-use wire::messages::{
-    add_offsets_to_txn, add_partitions_to_txn, end_txn, init_producer_id, produce,
-    txn_offset_commit,
-};
+use record::{Compression, Header, NewRecord};
+use types::{LeaderEpoch, Offset};
+use wire::messages::{add_offsets_to_txn, txn_offset_commit};
 
-use super::caller::Caller;
+use super::caller::{Caller, Sided};
 use super::ledger::{Commit, Observation, Written};
 use super::logs::NUMBER_HEADER;
 use super::plan::{COMPACTED, RECREATED, TAKEN};
 use crate::harness::caller::Route;
 use crate::harness::link::pause;
-
-const TRANSACTION_TIMEOUT_MS: i32 = 2_000;
+pub(super) use crate::harness::writer::Kind;
+use crate::harness::writer::{self, Destination, Leadership};
 
 /// The number of keys that the source's producers use. Those of the target never repeat a key.
 const KEYS: usize = 12;
 
-/// The number of times that an idempotent producer sends a batch.
-const ATTEMPTS_MAX: usize = 8;
+pub(super) type Writer = writer::Writer<Sided>;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    Plain,
-    Idempotent,
-    /// Has this transactional ID.
-    Transactional(&'static str),
-}
-
-pub(super) struct Writer {
-    caller: Caller,
-    kind: Kind,
-    pub(super) acks: i16,
+#[derive(Default)]
+pub(super) struct Notes {
     /// Whether each batch is one record of 20 kB.
     pub(super) is_large: bool,
     group: Option<&'static str>,
-    identity: Option<(i64, i16)>,
-    /// Whether this instance uses version 1 of the transaction protocol, which keeps its epoch.
-    is_v1: bool,
-    sequences: BTreeMap<PartitionKey, Sequence>,
     /// The last acknowledged offset in each partition that the target must get.
     pub(super) outputs: BTreeMap<PartitionKey, i64>,
 }
 
+impl Destination for Sided {
+    type Notes = Notes;
+
+    const V1_PERCENT: Option<u64> = Some(60);
+    const IS_PATIENT: bool = true;
+
+    fn leader_of(&self, key: &PartitionKey) -> Option<Leadership> {
+        self.site(self.side).leadership(key)
+    }
+}
+
 impl Writer {
     pub(super) fn new(caller: Caller, kind: Kind, group: Option<&'static str>) -> Self {
-        Self {
-            caller,
-            kind,
-            acks: -1,
-            is_large: false,
-            group,
-            identity: None,
-            is_v1: true,
-            sequences: BTreeMap::new(),
-            outputs: BTreeMap::new(),
-        }
+        let mut writer = Self::of_kind(caller, kind);
+        writer.notes.group = group;
+        writer
     }
 
     /// Works whenever its cluster is open, until its host is killed.
@@ -71,16 +57,14 @@ impl Writer {
         loop {
             self.caller.begin().await;
             if Box::pin(self.work()).await.is_none() || self.caller.rng.percent(10) {
-                self.identity = None;
+                self.start_over();
             }
             self.caller.rest(self.caller.state.plan.idle_max_ms).await;
         }
     }
 
     async fn work(&mut self) -> Option<()> {
-        if self.identity.is_none() && self.kind != Kind::Plain {
-            self.initialize().await?;
-        }
+        self.prepare().await?;
         let state = self.caller.state.clone();
         let transaction = self.next_transaction();
         for _ in 0..self.caller.rng.between(1, 4) {
@@ -90,7 +74,7 @@ impl Writer {
                 pause(&mut self.caller.rng, 0, 500).await;
             }
         }
-        if let Some(group) = self.group.filter(|_| !state.are_groups_stopped.get()) {
+        if let Some(group) = self.notes.group.filter(|_| !state.are_groups_stopped.get()) {
             Box::pin(self.commit_offset(group)).await?;
         }
         let Some(transaction) = transaction else {
@@ -125,97 +109,40 @@ impl Writer {
         Some(may_commit.len() - 1)
     }
 
-    fn transactional_id(&self) -> Option<&'static str> {
-        match self.kind {
-            Kind::Transactional(id) => Some(id),
-            Kind::Plain | Kind::Idempotent => None,
-        }
-    }
-
-    pub(super) async fn initialize(&mut self) -> Option<()> {
-        let request = init_producer_id::Request {
-            transactional_id: self.transactional_id().map(str::to_owned),
-            transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
-            producer_id: -1,
-            producer_epoch: -1,
-        };
-        let succeeds = |it: &init_producer_id::Response| it.error_code == 0;
-        let response = if let Some(id) = self.transactional_id() {
-            let caller = &mut self.caller;
-            (caller.call_route(Route::Transactions(id.to_owned()), (&request, 4), succeeds)).await?
-        } else {
-            self.caller.call_any(&request).await.filter(succeeds)?
-        };
-        self.identity = Some((response.producer_id, response.producer_epoch));
-        self.is_v1 = self.caller.rng.percent(60);
-        self.sequences.clear();
-        Some(())
-    }
-
     /// Writes one batch, and returns `None` unless it was acknowledged.
     pub(super) async fn write(
         &mut self,
         key: &PartitionKey,
         transaction: Option<usize>,
     ) -> Option<()> {
-        if transaction.is_some() && self.is_v1 {
+        if transaction.is_some() {
             self.add_partition(key).await?;
         }
         let (numbers, batch) = self.build(key, transaction);
-        let request = produce::Request {
-            transactional_id: self.transactional_id().map(str::to_owned),
-            acks: self.acks,
-            timeout_ms: 1_000,
-            topic_data: vec![produce::TopicData {
-                name: key.0.clone(),
-                partition_data: vec![produce::PartitionData {
-                    index: key.1,
-                    records: Some(batch),
-                }],
-                ..Default::default()
-            }],
-        };
-        let version_max = if self.is_v1 { 11 } else { 12 };
-        for _ in 0..self.identity.map_or(1, |_| ATTEMPTS_MAX) {
-            let leadership = self.caller.site().leadership(key);
-            let response = self.caller.call_leader(key, &request, version_max).await;
-            let topics = response.into_iter().flat_map(|it| it.responses);
-            let mut results = topics.flat_map(|it| it.partition_responses);
-            if let Some(result) = results.find(|it| it.error_code == 0) {
-                self.acknowledge(key, result.base_offset, numbers);
-                if let Some(&offset) = self.outputs.get(key).filter(|_| self.acks == 1) {
-                    let unreplicated = &mut self.caller.state.ledger.borrow_mut().unreplicated;
-                    unreplicated.insert((key.clone(), offset), leadership);
-                }
-                return Some(());
-            }
-            pause(&mut self.caller.rng, 5, 100).await;
+        let acknowledged = self.produce(key, batch).await?;
+        self.acknowledge(key, acknowledged.base_offset, numbers);
+        if let Some(&offset) = self.notes.outputs.get(key).filter(|_| self.acks == 1) {
+            let unreplicated = &mut self.caller.state.ledger.borrow_mut().unreplicated;
+            unreplicated.insert((key.clone(), offset), Some(acknowledged.leadership));
         }
-        None
+        Some(())
     }
 
     /// Returns the numbers of a few new records, and their batch.
     fn build(&mut self, key: &PartitionKey, transaction: Option<usize>) -> (Vec<usize>, Bytes) {
         let (side, rng) = (self.caller.state.side, &mut self.caller.rng);
-        let count: u8 = if self.is_large {
+        let count: u8 = if self.notes.is_large {
             1
         } else {
             rng.pick(&[1, 1, 1, 2, 5])
         };
-        let compression = if self.is_large {
+        let compression = if self.notes.is_large {
             Compression::None
         } else {
             rng.pick(&[Compression::None, Compression::None, Compression::Lz4])
         };
-        let mut builder = BatchBuilder::new(compression);
-        if let Some((id, epoch)) = self.identity {
-            let next = self.sequences.entry(key.clone()).or_insert(Sequence::ZERO);
-            builder = builder.with_producer(record::Producer {
-                id: ProducerId(id),
-                epoch: ProducerEpoch(epoch),
-                base_sequence: std::mem::replace(next, next.after(count.into())),
-            });
-        }
+        let mut builder = self.start_batch(key, count, compression);
+        let rng = &mut self.caller.rng;
         if transaction.is_some() {
             builder = builder.transactional();
         }
@@ -228,7 +155,7 @@ impl Writer {
                 Side::Target => KEYS + number,
             };
             let is_tombstone = side == Side::Source && key.0 == COMPACTED && rng.percent(25);
-            let words = if self.is_large {
+            let words = if self.notes.is_large {
                 2_500
             } else {
                 rng.pick(&[1, 1, 10, 80])
@@ -257,34 +184,13 @@ impl Writer {
                 let log = log.expect("a topic that accepts records is never deleted");
                 state.observe(Observation::Acknowledged(log, offset, number));
             } else if key.0 != RECREATED && key.0 != TAKEN {
-                self.outputs.insert(key.clone(), offset);
+                self.notes.outputs.insert(key.clone(), offset);
                 if self.acks == -1 {
                     let mut ledger = state.ledger.borrow_mut();
                     ledger.replicated.insert((key.clone(), offset), number);
                 }
             }
         }
-    }
-
-    async fn add_partition(&mut self, (name, index): &PartitionKey) -> Option<()> {
-        let (id, identity) = (self.transactional_id()?, self.identity?);
-        let request = add_partitions_to_txn::Request {
-            v3_and_below_transactional_id: id.to_owned(),
-            v3_and_below_producer_id: identity.0,
-            v3_and_below_producer_epoch: identity.1,
-            v3_and_below_topics: vec![add_partitions_to_txn::Topic {
-                name: name.clone(),
-                partitions: vec![*index],
-            }],
-        };
-        let succeeds = |response: &add_partitions_to_txn::Response| {
-            let topics = response.results_by_topic_v3_and_below.iter();
-            let mut results = topics.flat_map(|it| &it.results_by_partition);
-            results.any(|it| it.partition_error_code == 0)
-        };
-        let added =
-            (self.caller).call_route(Route::Transactions(id.to_owned()), (&request, 3), succeeds);
-        added.await.map(drop)
     }
 
     /// Commits an offset near the end of a partition. Some offsets go back, and some lie beyond it.
@@ -310,7 +216,7 @@ impl Writer {
                 group,
                 log,
                 offset: offset.get(),
-                outputs: self.outputs.clone(),
+                outputs: self.notes.outputs.clone(),
             });
             Committed {
                 offset,
@@ -337,17 +243,16 @@ impl Writer {
         (name, partition_index): PartitionKey,
         committed: Committed,
     ) -> Option<()> {
-        let (id, (producer_id, producer_epoch)) = (self.transactional_id()?, self.identity?);
-        let caller = &mut self.caller;
-        if self.is_v1 {
+        let (id, (producer_id, producer_epoch)) = (self.transactional_id()?, self.identity()?);
+        if self.protocol() == TransactionProtocol::V1 {
             let request = add_offsets_to_txn::Request {
                 transactional_id: id.to_owned(),
                 producer_id,
                 producer_epoch,
                 group_id: group.to_owned(),
             };
-            let coordinated = Route::Transactions(id.to_owned());
-            (caller.call_route(coordinated, (&request, 3), |it| it.error_code == 0)).await?;
+            self.call_coordinator(&request, 3, |it| it.error_code == 0)
+                .await?;
         }
         let request = txn_offset_commit::Request {
             transactional_id: id.to_owned(),
@@ -367,32 +272,12 @@ impl Writer {
                 }],
             }],
         };
-        let call = (&request, if self.is_v1 { 4 } else { 5 });
-        let sent = caller.call_route(Route::Group(group.to_owned()), call, |it| {
-            it.topics[0].partitions[0].error_code == 0
-        });
+        let call = (&request, self.protocol().end_version_max());
+        let sent = self
+            .caller
+            .call_route(Route::Group(group.to_owned()), call, |it| {
+                it.topics[0].partitions[0].error_code == 0
+            });
         sent.await.map(drop)
-    }
-
-    pub(super) async fn end(&mut self, committed: bool) -> Option<()> {
-        let (id, (producer_id, producer_epoch)) = (self.transactional_id()?, self.identity?);
-        let request = end_txn::Request {
-            transactional_id: id.to_owned(),
-            producer_id,
-            producer_epoch,
-            committed,
-        };
-        let (coordinated, version_max) = (
-            Route::Transactions(id.to_owned()),
-            if self.is_v1 { 4 } else { 5 },
-        );
-        let call = (&request, version_max);
-        let ended = (self.caller).call_route(coordinated, call, |it| it.error_code == 0);
-        let response = ended.await?;
-        if !self.is_v1 {
-            self.identity = Some((response.producer_id, response.producer_epoch));
-            self.sequences.clear();
-        }
-        Some(())
     }
 }

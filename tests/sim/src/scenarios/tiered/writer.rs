@@ -1,48 +1,43 @@
-//! Idempotent and transactional producers. One starts over with a new ID or epoch after any error,
-//! so it needs to understand none of them.
+//! The work of the idempotent and transactional writers, and what they tell the ledger.
 
-use std::collections::BTreeMap;
+use std::rc::Rc;
 
-use record::{BatchBuilder, Compression, NewRecord};
-use types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use wire::Call;
-use wire::messages::{end_txn, init_producer_id, produce};
+use bytes::Bytes;
+use client::admin::PartitionKey;
+use record::{Compression, NewRecord};
+use types::TimestampMs;
 
 use super::caller::Caller;
 use super::ledger::{Fate, Found, Observation, Written};
-use super::state::{PARTITIONS, TOPIC};
-use crate::harness::caller::Route;
+use super::state::{PARTITIONS, State, TOPIC};
 use crate::harness::link::pause;
+use crate::harness::writer::{self, Destination, Kind, Leadership};
 
-const TRANSACTION_TIMEOUT_MS: i32 = 2_000;
+pub(super) type Writer = writer::Writer<Rc<State>>;
 
-/// The number of times that a batch is sent.
-const ATTEMPTS_MAX: usize = 8;
+impl Destination for Rc<State> {
+    type Notes = ();
 
-/// The last version of Produce that has topic names.
-const PRODUCE_VERSION: i16 = 12;
+    const V1_PERCENT: Option<u64> = None;
+    const IS_PATIENT: bool = false;
 
-pub(super) struct Writer {
-    pub(super) caller: Caller,
-    transactional_id: Option<&'static str>,
-    identity: Option<(i64, i16)>,
-    sequences: BTreeMap<i32, Sequence>,
+    fn leader_of(&self, key: &PartitionKey) -> Option<Leadership> {
+        self.leadership(key.1)
+    }
 }
 
 pub(super) struct Batch {
-    index: i32,
+    key: PartitionKey,
     numbers: Vec<usize>,
-    request: produce::Request,
+    bytes: Bytes,
 }
 
 impl Writer {
     pub(super) fn new(caller: Caller, transactional_id: Option<&'static str>) -> Self {
-        Self {
+        Self::of_kind(
             caller,
-            transactional_id,
-            identity: None,
-            sequences: BTreeMap::new(),
-        }
+            transactional_id.map_or(Kind::Idempotent, Kind::Transactional),
+        )
     }
 
     /// Works whenever clients may, until its host is killed.
@@ -52,21 +47,19 @@ impl Writer {
             self.caller.begin().await;
             let current = self.caller.state.history.get();
             if std::mem::replace(&mut history, current) != current {
-                self.identity = None;
+                self.start_over();
             }
             if Box::pin(self.work()).await.is_none() || self.caller.rng.percent(5) {
-                self.identity = None;
+                self.start_over();
             }
             self.caller.rest().await;
         }
     }
 
     async fn work(&mut self) -> Option<()> {
-        if self.identity.is_none() {
-            self.initialize().await?;
-        }
+        self.prepare().await?;
         let state = self.caller.state.clone();
-        let transaction = self.transactional_id.map(|_| {
+        let transaction = self.transactional_id().map(|_| {
             let transactions = &mut state.ledger.borrow_mut().transactions;
             transactions.push(Fate::Uncommitted);
             transactions.len() - 1
@@ -93,31 +86,14 @@ impl Writer {
         Some(())
     }
 
-    pub(super) async fn initialize(&mut self) -> Option<()> {
-        let request = init_producer_id::Request {
-            transactional_id: self.transactional_id.map(str::to_owned),
-            transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
-            producer_id: -1,
-            producer_epoch: -1,
-        };
-        let response = self.call_coordinator(&request, 4).await;
-        let response = response.filter(|it| it.error_code == 0)?;
-        self.identity = Some((response.producer_id, response.producer_epoch));
-        self.sequences.clear();
-        Some(())
-    }
-
-    /// Panics outside of a task, and before [`Self::initialize`] has succeeded.
+    /// Panics outside of a task.
     pub(super) fn build(&mut self, index: i32, transaction: Option<usize>) -> Batch {
-        let (rng, (id, epoch)) = (&mut self.caller.rng, self.identity.expect("it has an ID"));
+        let key = (TOPIC.to_owned(), index);
+        let rng = &mut self.caller.rng;
         let count: u8 = rng.pick(&[1, 1, 2, 5]);
-        let next = self.sequences.entry(index).or_insert(Sequence::ZERO);
         let compression = rng.pick(&[Compression::None, Compression::None, Compression::Lz4]);
-        let mut builder = BatchBuilder::new(compression).with_producer(record::Producer {
-            id: ProducerId(id),
-            epoch: ProducerEpoch(epoch),
-            base_sequence: std::mem::replace(next, next.after(count.into())),
-        });
+        let mut builder = self.start_batch(&key, count, compression);
+        let rng = &mut self.caller.rng;
         if transaction.is_some() {
             builder = builder.transactional();
         }
@@ -138,76 +114,27 @@ impl Writer {
             };
             builder.push(&record).expect("a few records fit in a batch");
         }
-        let records = Some(builder.build().expect("the batch has records"));
-        let request = produce::Request {
-            transactional_id: self.transactional_id.map(str::to_owned),
-            acks: -1,
-            timeout_ms: 1_000,
-            topic_data: vec![produce::TopicData {
-                name: TOPIC.to_owned(),
-                partition_data: vec![produce::PartitionData { index, records }],
-                ..Default::default()
-            }],
-        };
         Batch {
-            index,
+            key,
             numbers,
-            request,
+            bytes: builder.build().expect("the batch has records"),
         }
     }
 
     /// Returns the batch's offset, unless all attempts fail.
     pub(super) async fn send(&mut self, batch: &Batch) -> Option<i64> {
-        for _ in 0..ATTEMPTS_MAX {
-            let (leader, _) = self.caller.state.leadership(batch.index)?;
-            let response = self.caller.call(leader, &batch.request, PRODUCE_VERSION);
-            let topics = response.await.into_iter().flat_map(|it| it.responses);
-            let mut results = topics.flat_map(|it| it.partition_responses);
-            if let Some(result) = results.find(|it| it.error_code == 0) {
-                let found = |(offset, &number): (i64, &usize)| Found {
-                    offset,
-                    content: Some(number),
-                    is_visible: None,
-                };
-                let found = (result.base_offset..).zip(&batch.numbers).map(found);
-                let observation = Observation::Acknowledged(found.collect());
-                self.caller.state.observe(batch.index, observation);
-                return Some(result.base_offset);
-            }
-            self.caller.back_off().await;
-        }
-        None
-    }
-
-    async fn end(&mut self, committed: bool) -> Option<()> {
-        let (producer_id, producer_epoch) = self.identity?;
-        let request = end_txn::Request {
-            transactional_id: self.transactional_id?.to_owned(),
-            producer_id,
-            producer_epoch,
-            committed,
+        let base_offset = self
+            .produce(&batch.key, batch.bytes.clone())
+            .await?
+            .base_offset;
+        let found = |(offset, &number): (i64, &usize)| Found {
+            offset,
+            content: Some(number),
+            is_visible: None,
         };
-        let response = self.call_coordinator(&request, 5).await;
-        let response = response.filter(|it| it.error_code == 0)?;
-        self.identity = Some((response.producer_id, response.producer_epoch));
-        self.sequences.clear();
-        Some(())
-    }
-
-    /// A producer without a transactional ID calls any node.
-    async fn call_coordinator<C: Call>(
-        &mut self,
-        request: &C,
-        version_max: i16,
-    ) -> Option<C::Response> {
-        let Some(id) = self.transactional_id else {
-            return self.caller.call_any(request).await;
-        };
-        let route = Route::Transactions(id.to_owned());
-        self.caller.forget(route.clone());
-        (self
-            .caller
-            .call_route(route, (request, version_max), |_| true))
-        .await
+        let found = (base_offset..).zip(&batch.numbers).map(found);
+        let observation = Observation::Acknowledged(found.collect());
+        self.caller.state.observe(batch.key.1, observation);
+        Some(base_offset)
     }
 }

@@ -224,7 +224,7 @@ impl Combined {
         victim: Option<NodeId>,
     ) -> Checked<Option<i64>> {
         let key = watched();
-        writer.is_large = victim.is_some();
+        writer.notes.is_large = victim.is_some();
         let copied = self.rng.index(TRANSACTION_LENGTH);
         let mirrored = self.rng.index(TRANSACTION_LENGTH + 1);
         let transaction = writer.next_transaction();
@@ -234,7 +234,7 @@ impl Combined {
                 .finish("a write", writer.write(&key, transaction))?
                 .is_some()
             {
-                first.get_or_insert_with(|| writer.outputs[&key]);
+                first.get_or_insert_with(|| writer.notes.outputs[&key]);
             }
             if let Some(node) = victim.filter(|_| index == copied) {
                 self.cluster(Side::Source).crash(node, Crash::Process);

@@ -63,13 +63,13 @@ impl Combined {
     fn write_large(&mut self, side: Side, count: usize) -> Checked {
         let key = watched();
         let mut writer = Writer::new(self.caller(Side::Source), Kind::Plain, None);
-        writer.is_large = true;
+        writer.notes.is_large = true;
         for _ in 0..count {
             self.wait(60, 60)?;
             let written = self.finish("a large write", writer.write(&key, None))?;
             if written.is_none()
                 || !self.until(Duration::from_secs(1), |_| {
-                    self.has_committed(side, &key, writer.outputs[&key])
+                    self.has_committed(side, &key, writer.notes.outputs[&key])
                 })?
             {
                 break;

@@ -177,7 +177,7 @@ impl Combined {
                 runtime::sleep(RETRY_PAUSE).await;
             }
         })?;
-        Ok(writer.outputs[key])
+        Ok(writer.notes.outputs[key])
     }
 
     /// Checks that a new record of the watched partition reaches a cluster and its tier.
