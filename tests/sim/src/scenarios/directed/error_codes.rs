@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use types::{ErrorCode, NodeId, ProducerId};
+use types::{ErrorCode, Monotonic, NodeId, ProducerId};
 use wire::messages::{
     delete_records, describe_producers, elect_leaders, list_offsets, offset_for_leader_epoch,
     produce,
@@ -54,19 +54,59 @@ const EXPLAINED: &[ErrorCode] = &[
 /// The shortest time after which a request gives up on a read, which is that of an abort.
 const READ_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
+/// The longest that a read goes on after its request has timed out.
+const ABANDONED_TIME_MAX: Duration = Duration::from_secs(2);
+
 struct Node {
     address: SocketAddr,
-    /// Whether slow reads have added up to a timeout. Other requests can then fail at once.
-    has_timed_out: Cell<bool>,
+    /// The period in which a read that has timed out may still be running. Other reads of its log
+    /// fail at once during that time.
+    abandoned: Cell<Option<(Monotonic, Monotonic)>>,
+}
+
+/// The result of one probe.
+#[derive(Clone, Copy, Debug)]
+struct Answer {
+    probe: Probe,
+    code: i16,
+    sent: Monotonic,
+    received: Monotonic,
 }
 
 impl Node {
-    fn explains(&self, code: i16, waited: Duration) -> bool {
+    fn new(address: SocketAddr) -> Self {
+        Self {
+            address,
+            abandoned: Cell::new(None),
+        }
+    }
+
+    fn explains(&self, answer: Answer) -> bool {
+        let Answer {
+            code,
+            sent,
+            received,
+            ..
+        } = answer;
         if code != ErrorCode::KafkaStorageError.code() {
+            // A search by time always goes to the disk, so its success shows that the read is over.
+            if code == 0 && matches!(answer.probe, Probe::ListOffsets(_)) {
+                self.end_excuse(sent, received);
+            }
             return EXPLAINED.iter().any(|it| it.code() == code);
         }
-        (self.has_timed_out).update(|it| it || waited >= READ_TIMEOUT_MIN);
-        self.has_timed_out.get()
+        if received.since(sent) >= READ_TIMEOUT_MIN {
+            self.abandoned
+                .set(Some((received, received.after(ABANDONED_TIME_MAX))));
+        }
+        self.abandoned.get().is_some_and(|(_, end)| sent <= end)
+    }
+
+    /// Notes that the node has had no abandoned read at some time between `from` and `to`.
+    fn end_excuse(&self, from: Monotonic, to: Monotonic) {
+        if let Some((start, end)) = self.abandoned.get().filter(|it| it.0 <= from) {
+            self.abandoned.set(Some((start, end.min(to))));
+        }
     }
 }
 
@@ -171,8 +211,14 @@ impl Probe {
                     && let Ok(code) = self.call(&mut link, &context).await
                 {
                     seen.borrow_mut().insert((self, code));
-                    let waited = runtime::now().since(sent);
-                    if !node.explains(code, waited) {
+                    let received = runtime::now();
+                    if !node.explains(Answer {
+                        probe: self,
+                        code,
+                        sent,
+                        received,
+                    }) {
+                        let waited = received.since(sent);
                         let name = error_name(code);
                         context.unexpected(format!(
                             "{self:?} got {name} from {to} after {waited:.3?}"
@@ -258,10 +304,7 @@ fn run(seed: u64, seen: &Seen, removals: &mut u32) -> Checked<Vec<String>> {
             sync_time: Duration::from_millis(rng.pick(&[20, 150, 300])),
             ..cluster.draw(NodeId(node), Fault::SlowReads)
         }));
-        let node = Rc::new(Node {
-            address,
-            has_timed_out: Cell::new(false),
-        });
+        let node = Rc::new(Node::new(address));
         for probe in Probe::ALL {
             let context = Rc::clone(&cluster.context);
             cluster.spawn(probe.repeat(context, Rc::clone(&node), Rc::clone(seen), rng.fork()));
@@ -279,6 +322,32 @@ fn run(seed: u64, seen: &Seen, removals: &mut u32) -> Checked<Vec<String>> {
     let violations = check(&cluster.context.take_history());
     let violations = violations.iter().map(ToString::to_string);
     Ok(violations.chain(cluster.failures()).collect())
+}
+
+#[test]
+fn a_timeout_excuses_storage_errors_only_while_its_read_may_be_running() {
+    let node = Node::new(([10, 0, 0, 1], 9092).into());
+    let at = |ms| Monotonic::from_start(Duration::from_millis(ms));
+    let explains = |code: ErrorCode, sent_ms, received_ms| {
+        node.explains(Answer {
+            probe: Probe::ListOffsets(0),
+            code: code.code(),
+            sent: at(sent_ms),
+            received: at(received_ms),
+        })
+    };
+    let fault = ErrorCode::KafkaStorageError;
+    assert!(!explains(fault, 0, 10));
+    assert!(explains(fault, 0, 5_000));
+    assert!(explains(fault, 6_000, 6_001));
+    assert!(!explains(fault, 7_500, 7_501), "the read has had its time");
+    assert!(explains(fault, 10_000, 15_000));
+    assert!(explains(ErrorCode::None, 15_100, 15_200));
+    assert!(explains(fault, 15_150, 15_300));
+    assert!(
+        !explains(fault, 15_300, 15_301),
+        "a later read has succeeded"
+    );
 }
 
 #[test]
