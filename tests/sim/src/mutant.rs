@@ -1,8 +1,9 @@
-//! Mutants: deliberate bugs in the broker that the simulator must catch to prove that it is
+//! Mutants: deliberate bugs in the broker or its client that the simulator must catch to prove that it is
 //! sensitive enough.
 
 use broker::mutants::Mutant as Broker;
 use broker::mutants::shares::Mutant as Serving;
+use client::mutants::Mutant as Client;
 use config::mutants::Mutant as Config;
 use controller::mutants::Mutant as Controller;
 use coordinator::mutants::Mutant as Group;
@@ -38,6 +39,8 @@ pub(crate) enum Mutant {
     Serving(Serving),
     Tier(Tier),
     Store(Store),
+    /// A mutant of the shipped client.
+    Client(Client),
 }
 
 /// The mutants that node and storage runs catch. The remaining coordinator mutants need
@@ -109,10 +112,15 @@ const NODE_MUTANTS: &[Mutant] = &[
     Mutant::Storage(Storage::RepairKeepsAborted),
     Mutant::Storage(Storage::MovedOffsetAccepted),
     Mutant::Storage(Storage::LastStableGuessed),
+    Mutant::Client(Client::FormerLeaderTrusted),
+    Mutant::Client(Client::DeliveryInferred),
+    Mutant::Client(Client::PassedBatchResent),
+    Mutant::Client(Client::LostBatchesOvertaken),
 ];
 
 /// The mutants that only cluster runs catch.
 const CLUSTER_MUTANTS: &[Mutant] = &[
+    Mutant::Client(Client::FormerLeaderNotAwaited),
     Mutant::Storage(Storage::ScrubberSkipsClosedSegments),
     Mutant::Replica(Replica::PowerFailureIgnored),
     Mutant::Replica(Replica::NewerLeaderIgnored),
@@ -391,6 +399,7 @@ fn switch(mutant: Mutant, is_enabled: bool) {
         Mutant::Broker(mutant) => broker::mutants::switch(mutant, is_enabled),
         Mutant::Tier(mutant) => tier::mutants::switch(mutant, is_enabled),
         Mutant::Store(mutant) => object_store::mutants::switch(mutant, is_enabled),
+        Mutant::Client(mutant) => client::mutants::switch(mutant, is_enabled),
         Mutant::Config(mutant) => config::mutants::switch(mutant, is_enabled),
         Mutant::Mirror(mutant) => mirror::mutants::switch(mutant, is_enabled),
     }
@@ -460,5 +469,8 @@ mod tests {
         assert_eq!(mirror.count(), Mirror::ALL.len());
         let store = all().filter(|it| matches!(it, Mutant::Store(_)));
         assert_eq!(store.count(), Store::ALL.len());
+        // The blocking calls need real sockets, so the client's own tests catch their mutant.
+        let client = all().filter(|it| matches!(it, Mutant::Client(_)));
+        assert_eq!(client.count() + 1, Client::ALL.len());
     }
 }

@@ -11,6 +11,9 @@ use crate::history::{
     CommitNumber, Delivery, Event, GroupEvent, GroupNumber, History, LogName, Mark, StreamId,
 };
 
+/// The topic of the shipped clients, which do not use the history.
+pub(crate) const SHIPPED_TOPIC: &str = "shipped";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Work,

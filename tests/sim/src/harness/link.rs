@@ -108,6 +108,11 @@ impl Link {
         self.request_timeout = request_timeout;
     }
 
+    /// Takes the connection apart, for a client that reads while it writes.
+    pub(crate) fn into_parts(self) -> (Connection, FrameReader, ChunkWriter) {
+        (self.protocol, self.reader, self.writer)
+    }
+
     pub(crate) fn version_max(&self) -> i16 {
         self.version_max
     }

@@ -28,6 +28,7 @@ pub(crate) mod link;
 mod parked;
 pub(crate) mod selection;
 pub(crate) mod settings;
+pub(crate) mod shipped;
 pub(crate) mod start_damage;
 pub(crate) mod tuning;
 pub(crate) mod writer;

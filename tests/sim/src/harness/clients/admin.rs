@@ -14,7 +14,7 @@ use wire::messages::{
 };
 
 use super::topic::Topic;
-use crate::harness::context::{ClientContext, error_name, is_transient};
+use crate::harness::context::{ClientContext, SHIPPED_TOPIC, error_name, is_transient};
 use crate::harness::link::{ADMIN_VERSIONS_MAX, Link, pause};
 use crate::history::Durability;
 use crate::rng::Rng;
@@ -178,7 +178,8 @@ impl Admin {
             ..metadata::Request::default()
         };
         let mut topics = self.call(&request).await.topics;
-        let is_audited = |name: &str| !self.context.guest_topics.get().contains(&name);
+        let is_audited =
+            |name: &str| name != SHIPPED_TOPIC && !self.context.guest_topics.get().contains(&name);
         topics.retain(|it| !it.is_internal && it.name.as_deref().is_none_or(is_audited));
         topics
     }

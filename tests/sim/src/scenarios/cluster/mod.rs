@@ -14,6 +14,8 @@
 //! All replicas must be in sync within 10 s of the last fault. The log is then audited on the
 //! leader and, after the leader is killed, on its successor.
 //!
+//! Every fourth seed also has the [shipped clients](crate::harness::shipped).
+//!
 //! With an odd seed, a run also has the clients of [`super::transactions`], and so do a quarter of
 //! the operations runs. These runs do not record when their faults last, so they excuse every delay
 //! and closed connection. Half of them have a group whose members use either protocol. In some, a

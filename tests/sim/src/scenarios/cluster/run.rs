@@ -23,6 +23,7 @@ use crate::harness::fault::Fault;
 use crate::harness::injection::{Direction, Injection};
 use crate::harness::selection::{Exclusion, Faults};
 use crate::harness::settings::{Directories, draw_config};
+use crate::harness::shipped::Shipped;
 use crate::history::{Durability, Event};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
@@ -80,6 +81,7 @@ struct Run {
     reassigner: Option<NodeHandle>,
     topic: TopicId,
     transactions: Option<Workload>,
+    shipped: Option<Shipped>,
 }
 
 /// Executes a cluster run.
@@ -114,6 +116,7 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
         reassigner: None,
         topic: TopicId::ZERO,
         transactions: Workload::draw(&cluster.context, seed, 2).map(|it| it.with_latency(latency)),
+        shipped: Shipped::draw(&cluster, seed, 0),
         cluster,
     };
     let checked = run.execute();
@@ -196,6 +199,9 @@ impl Run {
         self.start_group(&topic);
         if let Some(transactions) = &self.transactions {
             transactions.start(&self.cluster);
+        }
+        if let Some(shipped) = &self.shipped {
+            shipped.start(&self.cluster);
         }
         Ok(())
     }
@@ -382,6 +388,10 @@ impl Run {
 
     fn audit(&mut self) -> Checked {
         let audit = audit(Rc::clone(&self.cluster.context), self.rng.fork());
-        self.finish("the audit of a healthy cluster", audit)
+        self.finish("the audit of a healthy cluster", audit)?;
+        match &self.shipped {
+            Some(shipped) => self.finish("the audit of the shipped clients", shipped.audit())?,
+            None => Ok(()),
+        }
     }
 }

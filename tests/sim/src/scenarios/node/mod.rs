@@ -21,6 +21,8 @@
 //! and offset, before and after a clean restart. The checkers in [`crate::checkers`] then judge the
 //! history.
 //!
+//! Every fourth seed also has the [shipped clients](crate::harness::shipped).
+//!
 //! Every eighth seed also runs a node with a 1 MiB pool for requests, beside slow readers, slow
 //! senders and producers that write to a hung directory. While these faults last, another client
 //! must connect, write and read within a second, and the stalled producers must get their

@@ -17,6 +17,7 @@ use crate::harness::driver::{Driver, PROGRESS};
 use crate::harness::fault::{Class, Fault};
 use crate::harness::injection::{Injected, Injection};
 use crate::harness::settings::{Directories, draw_config};
+use crate::harness::shipped::Shipped;
 use crate::history::{Event, Shutdown};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
@@ -27,6 +28,7 @@ const ISOLATION_PERIOD: u64 = 8;
 struct Run {
     cluster: Cluster,
     rng: Rng,
+    shipped: Option<Shipped>,
 }
 
 /// Executes a node run.
@@ -50,7 +52,12 @@ fn run_epochs(seed: u64, verbosity: Verbosity) -> Outcome {
         cluster.context.begin();
         cluster.spawn(tenant::run(Rc::clone(&cluster.context), plan, rng.fork()));
     }
-    let mut run = Run { cluster, rng };
+    let shipped = Shipped::draw(&cluster, seed, 3).inspect(|it| it.start(&cluster));
+    let mut run = Run {
+        cluster,
+        rng,
+        shipped,
+    };
     let checked = epochs.iter().try_for_each(|it| run.run_epoch(it));
     let checked = checked.and_then(|()| run.conclude());
     run.cluster.outcome(checked, verbosity)
@@ -168,6 +175,10 @@ impl Run {
 
     fn audit(&mut self) -> Checked {
         let audit = audit(Rc::clone(&self.cluster.context), self.rng.fork());
-        self.finish("the audit of a healthy broker", audit)
+        self.finish("the audit of a healthy broker", audit)?;
+        match &self.shipped {
+            Some(shipped) => self.finish("the audit of the shipped clients", shipped.audit())?,
+            None => Ok(()),
+        }
     }
 }
