@@ -103,7 +103,10 @@ pub(crate) async fn checkpoint_logs(
         for (index, core) in logs.iter().map(Rc::clone).enumerate() {
             // The store may also begin to close during an ordinary checkpoint.
             if !is_written && index.is_multiple_of(group_size) && shared.is_closing() {
-                let group = &logs[index..logs.len().min(index + group_size)];
+                let group = logs
+                    .chunks(group_size)
+                    .nth(index / group_size)
+                    .unwrap_or_default();
                 Box::pin(segment::create_segments(shared, group)).await?;
             }
             let permit = slots.acquire(1).await;

@@ -50,6 +50,8 @@ pub(crate) async fn replay(
     from: Offset,
     mut apply: impl FnMut(Entry<'_>) -> Result<(), ReplayError>,
 ) -> Result<(), ReplayError> {
+    // The offsets of an offline log may be unknown, and it would pass for an empty one.
+    log.check_online().map_err(ReadError::from)?;
     let until = log.positions().end;
     log.committed_to(until).await.map_err(ReadError::from)?;
     let mut next = from;
@@ -119,4 +121,21 @@ pub(crate) fn batch<'a>(
         })?;
     }
     builder.build()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::tests::open;
+
+    #[test]
+    fn an_offline_log_is_not_replayed_as_an_empty_one() {
+        runtime::testing::on_sim("offline-replay", |path| async {
+            let (_directory, _store, partition) = open(path).await;
+            let log = partition.log();
+            assert!(replay(log, Offset::ZERO, |_| Ok(())).await.is_ok());
+            log.mark_removed();
+            assert!(replay(log, Offset::ZERO, |_| Ok(())).await.is_err());
+        });
+    }
 }
