@@ -28,6 +28,7 @@ pub(crate) struct Reported {
 }
 
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct RemoteReplica {
     pub(crate) broker: Broker,
     incarnation: Incarnation,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use controller::image::Broker;
 use controller::{BrokenLinks, Image, Request};
 use types::limits::BROKERS_MAX;
 use types::{Monotonic, NodeId};
@@ -75,7 +76,7 @@ impl PeerReports {
                 *latency_ms = peer.latency_ms.max(*latency_ms);
             }
         }
-        followers.retain(|&node, _| image.broker(node).is_some_and(|it| it.is_active()));
+        followers.retain(|&node, _| image.broker(node).is_some_and(Broker::is_active));
         let fault = |(node, (leaders, latency_ms)): (NodeId, (BTreeSet<NodeId>, i32))| {
             let reason = format!(
                 "it takes about {latency_ms} ms to respond to {}, so its replicas stay out of sync",

@@ -43,7 +43,9 @@ impl Watched {
             }
             if self.now.is_multiple_of(250) {
                 let mut seen = Work::default();
-                work(self.now).into_iter().for_each(|it| seen.add(it));
+                if let Some(sample) = work(self.now) {
+                    seen.add(sample);
+                }
                 if let Some(probe) = self.monitor.tick(seen, at(self.now)) {
                     let took = link(probe.is_large);
                     self.probe = Some((self.now, self.now + took.unwrap_or(3_000), took.is_some()));

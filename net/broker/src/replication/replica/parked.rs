@@ -31,6 +31,7 @@ pub(super) enum Stage {
 
 /// The read for a fetch that is ready.
 #[derive(Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(in super::super) struct NextRead {
     pub(in super::super) size_max: ByteCount,
     pub(in super::super) is_in_memory: bool,

@@ -49,7 +49,11 @@ fn lead(partition: Partition) -> Rc<ReplicaDriver> {
     let image = Rc::new(RefCell::new(controller.image().clone()));
     let host = Weak::<Replicas>::new();
     let lag_time_max = Duration::from_secs(30);
-    let driver = ReplicaDriver::new(NodeId(1), Rc::new(partition), image, lag_time_max, host);
+    let limits = replica::LagLimits {
+        time: lag_time_max,
+        latency: Duration::from_millis(250),
+    };
+    let driver = ReplicaDriver::new(NodeId(1), Rc::new(partition), image, limits, host);
     driver.is_loaded.set(true);
     driver.follow();
     driver

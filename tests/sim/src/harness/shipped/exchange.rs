@@ -121,7 +121,7 @@ impl Exchange {
     async fn open(&mut self, node: NodeId) {
         let index = usize::try_from(node.0 - 1).expect("node IDs start at 1");
         let dialled = Link::dial_at(&self.state.context, self.state.addresses[index], i16::MAX);
-        let Ok(Ok(link)) = runtime::timeout(REQUEST_TIMEOUT, dialled).await else {
+        let Ok(Ok(link)) = runtime::timeout(REQUEST_TIMEOUT, Box::pin(dialled)).await else {
             return;
         };
         let (protocol, reader, writer) = link.into_parts();

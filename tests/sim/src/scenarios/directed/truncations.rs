@@ -28,7 +28,7 @@ fn fails_after(delay: Duration) -> Checked<bool> {
     uncommitted.acks = 1;
     run.call(1, &uncommitted);
     run.expect("no failover", |it| it.leader(2) == Some(NodeId(2)))?;
-    let log = Rc::clone(run.partition(1).unwrap().log());
+    let log = Rc::clone(run.replica(1).unwrap().log());
     assert_eq!(log.positions().end.get(), 2);
     let _lasting = cluster.inject(Injection {
         sync_time: Duration::from_millis(200),

@@ -17,6 +17,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
 
 const MOVED_TOPIC: &str = "m";
+const SLOW_NODE: NodeId = NodeId(4);
 
 fn check(holds: bool, checker: &'static str, what: impl FnOnce() -> String) -> Checked {
     if holds { Ok(()) } else { fail(checker, what()) }
@@ -49,8 +50,29 @@ fn count_changes<T: PartialEq>(
     Ok(counts.into_iter().max().unwrap_or(0))
 }
 
+fn has_victim(partition: &Partition) -> bool {
+    partition.isr().any(|it| it == SLOW_NODE)
+}
+
+/// Checks that the slow node is in no ISR, and that only it has a fault.
+fn check_removal(run: &Run) -> Checked {
+    let kept = run
+        .partitions(TOPIC)
+        .iter()
+        .filter(|it| has_victim(it))
+        .count();
+    check(kept == 0, PROGRESS, || {
+        format!("the follower is in {kept} ISRs")
+    })?;
+    let faults = run.witness().node_faults();
+    let is_named = matches!(&faults[..], [only] if only.node_id == SLOW_NODE.0);
+    check(is_named, "report", || {
+        format!("the known faults are {faults:?}")
+    })
+}
+
 pub(super) fn slow_follower(run: &mut Run) -> Checked {
-    let victim = NodeId(4);
+    let victim = SLOW_NODE;
     run.start(|_| Vec::new())?;
     let count = run.rng.pick(&[1, 3, 30, 100]);
     let replicas: Vec<_> = (0..count)
@@ -93,7 +115,6 @@ pub(super) fn slow_follower(run: &mut Run) -> Checked {
         "{count} partitions, pauses of {pause_ms} ms, {latency:?}"
     ));
     let (began, injected) = (run.simulation().now(), run.cluster.inject(injection));
-    let has_victim = |it: &Partition| it.isr().any(|it| it == NodeId(4));
     let mut changes = count_changes(run, SECOND, has_victim)?;
     if !is_disk {
         reassign(run, MOVED_TOPIC, std::iter::once(vec![1, 2, 4]))?;
@@ -106,25 +127,13 @@ pub(super) fn slow_follower(run: &mut Run) -> Checked {
     check(moved.isr().count() == 3, "reassignment", || {
         format!("it has left {moved:?}")
     })?;
-    let kept = run
-        .partitions(TOPIC)
-        .iter()
-        .filter(|it| has_victim(it))
-        .count();
     if is_disk || latency >= 300 * MS {
         run.check_progress(
             began.after(5 * SECOND),
             200 * MS,
             MS * u32::try_from(pause_ms).unwrap_or(0),
         )?;
-        check(kept == 0, PROGRESS, || {
-            format!("the follower is in {kept} ISRs")
-        })?;
-        let faults = run.witness().node_faults();
-        let is_named = matches!(&faults[..], [only] if only.node_id == victim.0);
-        check(is_named, "report", || {
-            format!("the known faults are {faults:?}")
-        })?;
+        check_removal(run)?;
     } else if latency <= 200 * MS {
         check(changes == 0, "false alarm", || {
             "the follower has left an ISR".to_owned()
