@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use types::{Monotonic, NodeId, PartitionIndex, TopicPartition};
 
-use crate::image::{Broker, Image, Partition};
+use crate::image::{Broker, Image, Partition, ReplicaState};
 use crate::request::{Request, Resignation};
 
 /// A broker that has been silent for this long may be paused, which says nothing about its links.
@@ -18,6 +18,9 @@ const REPORT_EXPIRY: Duration = Duration::from_secs(2);
 
 /// A report must have lasted for this long, so that the other brokers can find the same fault.
 const SETTLE_TIME: Duration = Duration::from_millis(2_500);
+
+/// The same for a slow link, which the leaders have already watched for 1.5 seconds.
+const DISTANT_TIME: Duration = Duration::from_secs(1);
 
 /// The bounds on the pause between two moves of a partition, which doubles. Its new leader may have
 /// reasons of its own to hand it back.
@@ -35,6 +38,8 @@ pub struct BrokenLinks {
     links: BTreeMap<Link, Monotonic>,
     settled: BTreeSet<Link>,
     avoided: BTreeSet<NodeId>,
+    /// The brokers whose links several leaders find slow, with the time since which they do.
+    distant: BTreeMap<NodeId, Monotonic>,
     /// The time of each partition's last move, and the pause that must follow it.
     moves: BTreeMap<TopicPartition, (Monotonic, Duration)>,
 }
@@ -45,6 +50,25 @@ impl BrokenLinks {
         self.reports.insert(node, (unreachable, now));
     }
 
+    /// Records the brokers that several leaders keep out of their ISRs for a slow link.
+    pub fn set_distant(&mut self, nodes: &[NodeId], now: Monotonic) {
+        let since = |&node: &NodeId| (node, *self.distant.get(&node).unwrap_or(&now));
+        self.distant = nodes.iter().map(since).collect();
+    }
+
+    /// Returns a broker among `candidates` that has no broken link, if `node` reports one.
+    pub fn better_than(&self, node: NodeId, candidates: &[NodeId]) -> Option<NodeId> {
+        let is_intact = |it: &NodeId| {
+            self.reports.contains_key(it) && peers_of(*it, self.links.keys()).is_empty()
+        };
+        let has_reported = self.settled.iter().any(|it| it.0 == node);
+        candidates
+            .iter()
+            .copied()
+            .find(is_intact)
+            .filter(|_| has_reported)
+    }
+
     /// Returns each broker that should not lead, with the other ends of its broken links.
     pub fn avoided(&self) -> impl Iterator<Item = (NodeId, BTreeSet<NodeId>)> {
         (self.avoided.iter()).map(|&node| (node, peers_of(node, self.settled.iter())))
@@ -53,15 +77,20 @@ impl BrokenLinks {
     /// Returns the brokers that may lose partitions again if they get their preferred ones back.
     pub fn affected(&self) -> BTreeSet<NodeId> {
         let reporters = self.settled.iter().map(|it| it.0);
-        reporters.chain(self.avoided.iter().copied()).collect()
+        let others = self.avoided.iter().chain(self.distant.keys());
+        reporters.chain(others.copied()).collect()
+    }
+
+    /// Decides which brokers to avoid.
+    pub fn update(&mut self, image: &Image, now: Monotonic) {
+        self.update_links(image, now);
+        self.avoided = self.choose_avoided(image);
     }
 
     /// Returns the requests that move leaders now. No partition moves to a broker in `unfit`.
     pub fn poll(&mut self, image: &Image, unfit: &[NodeId], now: Monotonic) -> Vec<Request> {
-        self.update_links(image, now);
-        self.avoided = self.choose_avoided(image);
         (self.moves).retain(|_, (at, _)| now.since(*at) < 2 * MOVE_PAUSE_MAX);
-        if self.settled.is_empty() {
+        if self.settled.is_empty() && self.distant.is_empty() {
             return Vec::new();
         }
         let mut resigned: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
@@ -77,7 +106,9 @@ impl BrokenLinks {
                     topic: topic.id,
                     partition,
                 };
-                if let Some(preferred) = self.successor(image, (entry, leader), needs, unfit)
+                let successor = (self.successor(image, (entry, leader), needs, unfit))
+                    .or_else(|| self.nearer_leader((entry, leader), needs.0, unfit, now));
+                if let Some(preferred) = successor
                     && self.begin_move(id, now)
                 {
                     let resignation = Resignation::Handover { preferred };
@@ -155,12 +186,17 @@ impl BrokenLinks {
         if !is_avoided && self.settled.iter().all(|it| it.0 != leader) {
             return None;
         }
+        let reached = entry
+            .isr()
+            .filter(|&it| !self.settled.contains(&(leader, it)));
+        let is_stuck = reached.count() < min_isr;
+        // A replica outside the ISR may need hours to join, so a partition that works does not rely on it.
         let running = || {
-            let nodes = entry.replicas.iter().map(|it| it.node);
+            let usable = (entry.replicas.iter())
+                .filter(|it| !it.is_offline && (is_stuck || it.state == ReplicaState::InSync));
+            let nodes = usable.map(|it| it.node);
             nodes.filter(|&it| image.broker(it).is_some_and(Broker::is_active))
         };
-        let reached = running().filter(|&it| !self.settled.contains(&(leader, it)));
-        let is_stuck = reached.count() < min_isr;
         let is_better = |&(node, reached): &(NodeId, usize)| {
             // A coordinator must reach the leaders of all partitions, and not only its followers.
             let helps_clients = is_coordinator && peers_of(node, self.links.keys()).is_empty();
@@ -172,9 +208,31 @@ impl BrokenLinks {
         };
         let others = entry
             .isr()
-            .filter(|it| *it != leader && !self.avoided.contains(it) && !unfit.contains(it));
+            .filter(|&it| it != leader && self.is_fit(it, unfit));
         let best = others.map(reach).filter(is_better);
         best.min_by_key(|it| Reverse(it.1)).map(|it| it.0)
+    }
+
+    /// Returns the successor of a distant leader, if the other in-sync replicas can do without it.
+    fn nearer_leader(
+        &self,
+        (entry, leader): (&Partition, NodeId),
+        min_isr: usize,
+        unfit: &[NodeId],
+        now: Monotonic,
+    ) -> Option<NodeId> {
+        let is_settled = now.since(*self.distant.get(&leader)?) >= DISTANT_TIME;
+        let is_near =
+            |it: &NodeId| self.is_fit(*it, unfit) && peers_of(*it, self.links.keys()).is_empty();
+        let is_enough = entry.isr().filter(is_near).count() >= min_isr.max(2);
+        entry
+            .isr()
+            .find(is_near)
+            .filter(|_| is_settled && is_enough)
+    }
+
+    fn is_fit(&self, node: NodeId, unfit: &[NodeId]) -> bool {
+        !self.avoided.contains(&node) && !self.distant.contains_key(&node) && !unfit.contains(&node)
     }
 
     /// Returns whether a partition may move now, and records that it does.

@@ -159,9 +159,10 @@ impl InSyncReplicas {
 
     pub(crate) fn take_samples(&mut self, mut take: impl FnMut(NodeId, Sample)) {
         for follower in &mut self.followers {
-            // An append that needs no sync says nothing in favour of the disk.
-            let counts = |it: &Sample| *it != Sample::Fast || self.durability == Durability::Synced;
-            if let Some(sample) = follower.sample.take().filter(counts) {
+            // An append that needs no sync says nothing about the disk, and the probes time the link.
+            if let Some(sample) = follower.sample.take()
+                && self.durability == Durability::Synced
+            {
                 take(follower.broker.node, sample);
             }
         }

@@ -137,6 +137,8 @@ pub struct PeerMonitor {
     fast_at: Option<Monotonic>,
     /// The lasting latency of the samples, and the last evidence for it.
     work: (Duration, Monotonic),
+    /// The time between the last two slow samples.
+    gap: Duration,
     /// The highest lasting latency, and the last time that it was about as high.
     peak: (Duration, Monotonic),
     good_period: Duration,
@@ -158,6 +160,7 @@ impl PeerMonitor {
             streak: None,
             fast_at: None,
             work: (Duration::ZERO, now),
+            gap: Duration::ZERO,
             peak: (Duration::ZERO, now),
             good_period: GOOD_PERIOD_MIN,
             slow_at: None,
@@ -232,13 +235,15 @@ impl PeerMonitor {
             if began >= streak.first && now.since(streak.first) >= SLOW_FOR {
                 self.work = (streak.least, now);
             }
+            self.gap = earlier.map_or(Duration::ZERO, |it| now.since(it.last));
             self.streak = Some(streak);
         }
         // A replica outside the ISR may be catching up, so it can only show that nothing has changed.
         if work.has_behind && self.fast_at.is_none_or(|at| now.since(at) >= SLOW_FOR) {
             (self.work.1, self.peak.1) = (now, now);
         }
-        if now.since(self.work.1) >= self.good_period {
+        // A pause between rare writes is no evidence of an improvement.
+        if now.since(self.work.1) >= self.good_period.max(2 * self.gap) {
             self.work.0 = Duration::ZERO;
         }
     }
@@ -271,7 +276,8 @@ impl PeerMonitor {
         }
     }
 
-    fn link(&self) -> Duration {
+    /// Returns the lasting latency of the probes alone.
+    pub fn link(&self) -> Duration {
         let least = self.probes.iter().map(|it| it.1).min();
         least.filter(|_| self.probes.len() > 1).unwrap_or_default()
     }

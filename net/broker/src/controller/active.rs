@@ -223,14 +223,25 @@ impl ActiveController {
     }
 
     async fn avoid_broken_links(&self) {
+        let (own, now) = (self.dialer.identity().node, runtime::now());
         let unfit: Vec<NodeId> = self.faults.borrow().keys().copied().collect();
-        let requests =
-            (self.peers.borrow_mut()).poll(&self.controller.image(), &unfit, runtime::now());
+        let voters = self.controller.status().voters;
+        let fit = voters
+            .iter()
+            .map(|it| it.id.node())
+            .filter(|it| !unfit.contains(it));
+        (self.peers.borrow_mut()).update(&self.controller.image(), now);
+        let next = (self.peers.borrow_mut()).next_controller(own, &Vec::from_iter(fit), now);
+        if let Some(next) = voters.iter().find(|it| Some(it.id.node()) == next) {
+            tracing::warn!(node = %next.id.node(), "this node has a broken link: another becomes the controller");
+            return self.controller.quorum().transfer_leadership(next.id);
+        }
+        let requests = (self.peers.borrow_mut()).moves(&self.controller.image(), &unfit, now);
         for request in requests {
             if let Some(Reply::Resign(partitions @ 1..)) = self.execute_internal(&request).await
                 && let Request::Resign { node, .. } = request
             {
-                tracing::warn!(%node, partitions, "moved leaders away from a broken link");
+                tracing::warn!(%node, partitions, "moved leaders away from a slow or broken link");
             }
         }
     }

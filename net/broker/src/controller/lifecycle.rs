@@ -120,8 +120,10 @@ impl BrokerLifecycle {
             if leader == self.node() {
                 Ok(call.clone().serve(&self.service, leader).await?)
             } else {
-                // A new connection to a distant controller needs several round trips.
+                // A distant controller needs three round trips to connect, and as many to register.
                 let timeout = RPC_TIMEOUT.max(self.health.session_timeout() / 2);
+                let connected = runtime::timeout(timeout, self.calls.caller(leader)).await;
+                connected.unwrap_or(Err(CallError::TimedOut))?;
                 self.calls.call(leader, call, timeout).await
             }
         });

@@ -15,11 +15,15 @@ use crate::shard::Cause;
 /// The time after which a report of slow followers is forgotten.
 const REPORT_EXPIRY: Duration = Duration::from_secs(2);
 
+/// The interval between a controller's attempts to give way, each of which delays its decisions.
+const GIVE_WAY_INTERVAL: Duration = Duration::from_mins(1);
+
 #[derive(Default)]
 pub(super) struct PeerReports {
     links: BrokenLinks,
     slow: BTreeMap<NodeId, (Vec<SlowPeer>, Monotonic)>,
     faults: Vec<NodeFault>,
+    gave_way_at: Option<Monotonic>,
 }
 
 impl PeerReports {
@@ -34,18 +38,22 @@ impl PeerReports {
         self.slow.insert(node, (slow.cloned().collect(), now));
     }
 
-    /// Updates the faults, and returns the requests that move leaders.
-    pub(super) fn poll(&mut self, image: &Image, unfit: &[NodeId], now: Monotonic) -> Vec<Request> {
-        self.slow
-            .retain(|_, (_, at)| now.since(*at) < REPORT_EXPIRY);
+    /// Updates the faults.
+    pub(super) fn update(&mut self, image: &Image, now: Monotonic) {
+        (self.slow).retain(|_, (_, at)| now.since(*at) < REPORT_EXPIRY);
         let slow = self.slow_followers(image);
-        // A node that only one leader finds slow may be well placed for the others.
-        let unfit = unfit.iter().copied();
-        let widely_slow = slow.iter().filter(|it| it.peers.len() > 1);
-        let unfit: Vec<_> = unfit
-            .chain(widely_slow.map(|it| NodeId(it.node_id)))
-            .collect();
-        let requests = self.links.poll(image, &unfit, now);
+        let reporters = |node: &NodeId| {
+            let is_about = |it: &SlowPeer| it.node_id == node.0 && it.is_distant;
+            self.slow
+                .values()
+                .filter(|it| it.0.iter().any(is_about))
+                .count()
+        };
+        // A node that only one leader finds distant may be well placed for the others.
+        let nodes = slow.iter().map(|it| NodeId(it.node_id));
+        let distant: Vec<NodeId> = nodes.filter(|it| reporters(it) > 1).collect();
+        self.links.set_distant(&distant, now);
+        self.links.update(image, now);
         let broken = self.links.avoided().map(|(node, peers)| {
             let reason = format!(
                 "its link to {} is broken, or drops large packets",
@@ -61,10 +69,35 @@ impl PeerReports {
         }
         self.log(&faults);
         self.faults = faults;
+    }
+
+    /// Returns the requests that move leaders. No partition moves to a broker in `unfit`.
+    pub(super) fn moves(
+        &mut self,
+        image: &Image,
+        unfit: &[NodeId],
+        now: Monotonic,
+    ) -> Vec<Request> {
         if is_on(Mutant::LeaderWithoutFollowersStays) {
             return Vec::new();
         }
-        requests
+        self.links.poll(image, unfit, now)
+    }
+
+    /// Returns the voter that should replace this controller before anything moves. The entry with
+    /// the moves may be too large for a broken link, whose other end would then be fenced.
+    pub(super) fn next_controller(
+        &mut self,
+        own: NodeId,
+        voters: &[NodeId],
+        now: Monotonic,
+    ) -> Option<NodeId> {
+        let is_due = self
+            .gave_way_at
+            .is_none_or(|at| now.since(at) >= GIVE_WAY_INTERVAL);
+        let next = self.links.better_than(own, voters).filter(|_| is_due)?;
+        self.gave_way_at = Some(now);
+        Some(next)
     }
 
     fn slow_followers(&self, image: &Image) -> Vec<NodeFault> {

@@ -133,6 +133,7 @@ impl Probes {
             } else if is_barred && monitor.peak() > join_limit(self.latency_max) {
                 heartbeat.slow_peers.push(SlowPeer {
                     node_id: node.0,
+                    is_distant: monitor.link() > self.latency_max,
                     latency_ms: i32::try_from(monitor.peak().as_millis()).unwrap_or(i32::MAX),
                 });
             }

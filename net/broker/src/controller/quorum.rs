@@ -370,6 +370,12 @@ impl<S: StateMachine + 'static> QuorumDriver<S> {
         Ok(())
     }
 
+    /// Asks another voter to take over, which may fail without an error.
+    pub(super) fn transfer_leadership(&self, to: VoterId) {
+        self.member.borrow_mut().transfer_leadership(to);
+        self.process_outputs();
+    }
+
     /// Notifies the member of peers whose process has exited, until the queue is closed.
     pub(crate) async fn watch_exited_peers(&self, exited: &LocalQueue<VoterId>) {
         while let Some(member) = exited.pop().await {

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use types::Monotonic;
+use types::{LeaderEpoch, Monotonic};
+
+/// The least time between two handovers for a lack of followers. If no two brokers reach each
+/// other, they would pass the partition around forever.
+const HANDOVER_INTERVAL_MIN: Duration = Duration::from_mins(1);
 
 /// The last contact of a leader with any follower, or of a follower with its leader.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +47,22 @@ impl Contact {
     }
 }
 
+/// The last time that a replica handed over because no follower was connected to it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Handover(Option<(LeaderEpoch, Monotonic)>);
+
+impl Handover {
+    /// Returns whether the leader of `epoch` may hand over, and records that it does.
+    pub(super) fn begin(&mut self, epoch: LeaderEpoch, now: Monotonic) -> bool {
+        let is_due = |(last, at)| last == epoch || now.since(at) >= HANDOVER_INTERVAL_MIN;
+        let is_due = self.0.is_none_or(is_due);
+        if is_due {
+            self.0 = Some((epoch, now));
+        }
+        is_due
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -59,6 +79,14 @@ mod tests {
         let probes = [499, 500, 750].map(|ms| contact.probe(TIMEOUT, at(ms)));
         assert_eq!(probes, [false, true, false]);
         assert!(!contact.is_lost(TIMEOUT, at(1_999)) && contact.is_lost(TIMEOUT, at(2_000)));
+    }
+
+    #[test]
+    fn a_handover_is_retried_but_not_repeated_within_a_minute() {
+        let mut handover = Handover::default();
+        let attempts = [(1, 0), (1, 1_000), (4, 60_999), (4, 61_000)];
+        let begin = |(epoch, ms)| handover.begin(LeaderEpoch::new(epoch).unwrap(), at(ms));
+        assert_eq!(attempts.map(begin), [true, true, false, true]);
     }
 
     #[test]

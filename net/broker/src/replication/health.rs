@@ -22,7 +22,7 @@ use crate::shard::{Cause, NodeHealth, Shard, Space};
 const CONTACT_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const CONTACT_CHECK_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
-/// The interval between checks for followers with hung disks.
+/// The interval between checks for leaders without followers.
 const FOLLOWER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The interval between handovers to followers that may be full too, and then hand back. Each
@@ -246,9 +246,13 @@ pub(crate) async fn watch_contact(shard: Rc<Shard>, replicas: Rc<Replicas>) {
     race(contact, watch_followers(&shard, &replicas)).await;
 }
 
-/// Tells the leaders about hung disks. A follower whose reads hang keeps up until its journal
+/// Hands over the partitions whose followers cannot reach this node. The controller does that
+/// sooner, but only if it and those followers run a release with probes.
+///
+/// Also tells the leaders about hung disks. A follower whose reads hang keeps up until its journal
 /// is full, so it can stall long after the fault was reported.
 async fn watch_followers(shard: &Shard, replicas: &Rc<Replicas>) {
+    let timeout = shard.config.session_timeout;
     let mut was_any_hung = false;
     loop {
         runtime::sleep(FOLLOWER_CHECK_INTERVAL).await;
@@ -262,6 +266,20 @@ async fn watch_followers(shard: &Shard, replicas: &Rc<Replicas>) {
             replicas.set_hung_disks(&hung).await;
         }
         was_any_hung = !hung.is_empty();
+        if shard.health().contact().is_doubtful(timeout)
+            || is_on(Mutant::LeaderWithoutFollowersStays)
+        {
+            continue;
+        }
+        let without_followers = replicas.without_followers(timeout).await;
+        if !without_followers.is_empty() {
+            tracing::warn!(
+                shard = %shard.id(),
+                partitions = without_followers.len(),
+                "handing over: the followers cannot connect to this node's cluster.listen"
+            );
+            hand_over(Rc::clone(replicas), without_followers).await;
+        }
     }
 }
 

@@ -41,7 +41,7 @@ pub(super) use self::parked::NextRead;
 use self::parked::Parked;
 use super::buffers::Records;
 use super::conditions::durability;
-use super::contact::Contact;
+use super::contact::{Contact, Handover};
 use super::messages::{FetchRequest, Mailbox};
 use crate::causes::with_causes;
 use crate::mutants::{Mutant, is_on};
@@ -129,6 +129,7 @@ pub(super) struct ReplicaDriver {
     contact: Cell<Contact>,
     /// Whether the node has lost contact with the controller, so that the ISR may have changed.
     is_metadata_doubtful: Cell<bool>,
+    handover: RefCell<Handover>,
     /// The leader epoch that this replica has resigned, and the revision that has its successor.
     resigned: Cell<Option<(LeaderEpoch, u64)>>,
     is_deleting: Rc<Cell<bool>>,
@@ -166,6 +167,7 @@ impl ReplicaDriver {
             interruptions: Watch::new(0),
             contact: Cell::new(Contact::at(runtime::now())),
             is_metadata_doubtful: Cell::new(false),
+            handover: RefCell::default(),
             resigned: Cell::new(None),
             is_deleting: Rc::new(Cell::new(false)),
             parked: RefCell::default(),

@@ -63,6 +63,8 @@ pub(crate) struct Replicas {
     drivers: RefCell<BTreeMap<TopicPartition, Rc<ReplicaDriver>>>,
     fetchers: RefCell<BTreeMap<NodeId, Rc<ReplicaFetcher>>>,
     pub(super) detours: LocalQueue<(FetchRequest, Detour)>,
+    /// The number of open connections from each follower node, and the time of its last change.
+    connections: RefCell<BTreeMap<NodeId, (usize, Monotonic)>>,
     /// The latencies that the leaders know.
     latencies: RefCell<PeerLatencies>,
     /// The leaders' samples since the last call of [`Self::check_peers`].
@@ -117,6 +119,7 @@ impl Replicas {
             detours: LocalQueue::new(DETOURS_MAX),
             latencies: RefCell::new(shard.health().peer_latencies()),
             work: RefCell::default(),
+            connections: RefCell::default(),
             watched: RefCell::default(),
             proposals: RefCell::default(),
             has_proposals: Watch::new(()),
@@ -296,6 +299,35 @@ impl Replicas {
         health.add_peer_work(self.work.take());
     }
 
+    /// Returns the partitions that this node leads without any of their in-sync followers, although
+    /// the controller hears from those.
+    ///
+    /// A follower that waits for its disk is silent too, so only a missing connection counts. One
+    /// that has died is fenced before `session_timeout` has passed here.
+    pub(super) async fn without_followers(&self, session_timeout: Duration) -> Vec<TopicPartition> {
+        let disconnected: BTreeSet<NodeId> = {
+            let (image, connections) = (self.image.borrow(), self.connections.borrow());
+            let is_gone = |&(count, at): &(usize, Monotonic)| {
+                count == 0 && runtime::now().since(at) >= session_timeout
+            };
+            let brokers = image.brokers();
+            let active = brokers.filter(|(_, it)| it.is_active() && !it.is_dedicated_controller());
+            let others = active.map(|(node, _)| node).filter(|&it| it != self.node);
+            (others.filter(|it| connections.get(it).is_none_or(is_gone))).collect()
+        };
+        let mut without_followers = Vec::new();
+        if disconnected.len() < 2 {
+            return without_followers;
+        }
+        for driver in self.all() {
+            if self.is_current(&driver) && driver.lacks_followers(&disconnected, session_timeout) {
+                without_followers.push(driver.partition().id());
+            }
+            runtime::yield_if_due().await;
+        }
+        without_followers
+    }
+
     /// Tells the leaders which nodes report a hung disk.
     pub(super) async fn set_hung_disks(&self, nodes: &[NodeId]) {
         for driver in self.all() {
@@ -318,6 +350,12 @@ impl Replicas {
     /// Returns whether the shard has yet to apply the metadata of a handover.
     pub(super) fn awaits_handover(&self) -> bool {
         self.image.borrow().revision() < self.handover_revision.get()
+    }
+
+    fn count_connections(&self, node: NodeId, change: fn(usize) -> usize) {
+        let mut connections = self.connections.borrow_mut();
+        let count = connections.get(&node).map_or(0, |it| it.0);
+        connections.insert(node, (change(count), runtime::now()));
     }
 
     fn is_current(&self, driver: &Rc<ReplicaDriver>) -> bool {
@@ -471,7 +509,12 @@ impl Replicas {
         });
     }
 
-    pub(super) fn on_disconnect(&self, mailbox: &Rc<Mailbox>) {
+    pub(super) fn on_connect(&self, follower: NodeId) {
+        self.count_connections(follower, |count| count + 1);
+    }
+
+    pub(super) fn on_disconnect(&self, follower: NodeId, mailbox: &Rc<Mailbox>) {
+        self.count_connections(follower, |count| count - 1);
         for driver in self.drivers.borrow().values() {
             driver.on_disconnect(mailbox);
         }

@@ -66,6 +66,7 @@ pub(super) struct Responder {
 
 impl Responder {
     pub(super) fn open(replicas: &Rc<Replicas>, follower: Follower, reads: DiskReads) -> Self {
+        replicas.on_connect(follower.node);
         let window = (follower.version >= STREAMS_VERSION).then_some(replicas.window);
         Self {
             replicas: Rc::clone(replicas),
@@ -81,7 +82,8 @@ impl Responder {
     /// Forgets the waiting fetches, once the connection has closed.
     pub(super) fn close(&self) {
         self.reading.cancel_all();
-        self.replicas.on_disconnect(&self.mailbox);
+        self.replicas
+            .on_disconnect(self.follower.node, &self.mailbox);
     }
 
     pub(super) fn fetched(&self, epoch: BrokerEpoch, request: &FetchRequest) {
@@ -225,12 +227,11 @@ impl Responder {
             drop((slot, turn));
             if let Some((message, chunks)) = response {
                 // The replica may have joined the ISR meanwhile.
-                if let Some(rates) = rates.and_then(|_| replicas.rates(node, id)) {
-                    replicas
-                        .throttle
-                        .wait(node, total_size(&chunks), rates)
-                        .await;
-                }
+                let current = || rates.and_then(|_| replicas.rates(node, id));
+                replicas
+                    .throttle
+                    .wait(node, total_size(&chunks), current)
+                    .await;
                 mailbox.push(Ready::Read(id, message, chunks, memory));
             }
         });

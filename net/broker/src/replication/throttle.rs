@@ -18,9 +18,8 @@ use types::{ByteCount, Monotonic, NodeId, PartitionIndex, ShardId, TopicPartitio
 use crate::mutants::{Mutant, is_on};
 use crate::shard::Sharded;
 
-/// The cap on the time reserved for one response, so that raising a very low rate takes effect
-/// soon.
-const TIME_MAX: Duration = Duration::from_secs(10);
+/// A waiting response checks its rates this often, so that raising a very low one takes effect soon.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A throttled response holds at most this fraction of a second's bytes, or one batch. That leaves
 /// time for the next fetch of a distant follower to arrive.
@@ -102,18 +101,29 @@ impl Throttle {
         permits.acquire(1).await
     }
 
-    /// Waits until a response of this size may be sent.
-    pub(super) async fn wait(&self, follower: NodeId, size: ByteCount, rates: Rates) {
-        for (to, rate) in [(Some(follower), rates.follower), (None, rates.leader)] {
-            let Some(rate) = rate else {
-                continue;
-            };
-            let reserve = move |_, schedule: Rc<ThrottleSchedule>| async move {
-                schedule.reserve(to, size, rate, runtime::now())
-            };
-            let pending = self.schedule.run_on(ShardId(0), Queue::Latency, reserve);
-            if let Ok(delay) = pending.await.await {
-                runtime::sleep(delay).await;
+    /// Waits until a response of this size may be sent. `rates` returns the current limits.
+    pub(super) async fn wait(
+        &self,
+        follower: NodeId,
+        size: ByteCount,
+        rates: impl Fn() -> Option<Rates>,
+    ) {
+        for to in [Some(follower), None] {
+            let rate = || rates().and_then(|it| to.map_or(it.leader, |_| it.follower));
+            let mut place = None;
+            while let Some(rate) = rate() {
+                let queue = move |_, schedule: Rc<ThrottleSchedule>| async move {
+                    schedule.queue(to, (size, place), rate, runtime::now())
+                };
+                let pending = self.schedule.run_on(ShardId(0), Queue::Latency, queue);
+                let Ok((taken, delay)) = pending.await.await else {
+                    return;
+                };
+                place = Some(taken);
+                runtime::sleep(delay.min(CHECK_INTERVAL)).await;
+                if delay <= CHECK_INTERVAL {
+                    break;
+                }
             }
         }
     }
@@ -139,50 +149,72 @@ fn count_senders(image: &Image, follower: NodeId) -> u64 {
     ByteCount::from(leaders.len()).0
 }
 
-/// The earliest time at which the node may send its next throttled response to each follower, and
-/// to any.
+/// The throttled bytes that the node has queued for each follower, and for all of them.
 #[derive(Debug, Default)]
 pub(crate) struct ThrottleSchedule {
-    free_at: RefCell<BTreeMap<Option<NodeId>, Monotonic>>,
+    lines: RefCell<BTreeMap<Option<NodeId>, Line>>,
+}
+
+/// The counts are in billionths of a byte, which a rate adds in each nanosecond.
+#[derive(Debug, Default)]
+struct Line {
+    queued: u128,
+    /// The part of `queued` that the rate has allowed by `at`.
+    allowed: u128,
+    at: Monotonic,
 }
 
 impl ThrottleSchedule {
-    /// Reserves a time slot for a response, and returns the delay until the slot starts.
-    fn reserve(
+    /// Returns a response's place in the line, and its remaining delay at this rate. A response
+    /// without a place gets the last one.
+    fn queue(
         &self,
         to: Option<NodeId>,
-        size: ByteCount,
+        (size, place): (ByteCount, Option<u128>),
         bytes_per_second: u64,
         now: Monotonic,
-    ) -> Duration {
-        let mut all = self.free_at.borrow_mut();
-        let free_at = all.entry(to).or_default();
-        let begins = now.max(*free_at);
-        let nanoseconds = u128::from(size.0) * 1_000_000_000 / u128::from(bytes_per_second.max(1));
-        let takes = Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX));
-        *free_at = begins.after(takes.min(TIME_MAX));
-        begins.since(now)
+    ) -> (u128, Duration) {
+        let mut lines = self.lines.borrow_mut();
+        let (line, rate) = (
+            lines.entry(to).or_default(),
+            u128::from(bytes_per_second.max(1)),
+        );
+        let passed = now.since(std::mem::replace(&mut line.at, now)).as_nanos();
+        line.allowed = line
+            .queued
+            .min(line.allowed.saturating_add(passed.saturating_mul(rate)));
+        let place = place.unwrap_or_else(|| {
+            let last = line.queued;
+            line.queued += u128::from(size.0) * 1_000_000_000;
+            last
+        });
+        let nanoseconds = place.saturating_sub(line.allowed) / rate;
+        (
+            place,
+            Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX)),
+        )
     }
 }
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
     #[test]
     fn responses_follow_each_other_at_the_rate() {
         let schedule = ThrottleSchedule::default();
-        let delay = |size, rate, ms| {
+        let queue = |size, place, rate, ms| {
             let now = Monotonic::from_start(Duration::from_millis(ms));
-            schedule
-                .reserve(None, ByteCount(size), rate, now)
-                .as_millis()
+            schedule.queue(None, (ByteCount(size), place), rate, now)
         };
+        let delay = |size, rate, ms| queue(size, None, rate, ms).1.as_millis();
         assert_eq!([0, 0, 50].map(|ms| delay(100, 1_000, ms)), [0, 100, 150]);
         // Idle time does not allow a burst later.
         assert_eq!([0, 0].map(|_| delay(100, 1_000, 5_000)), [0, 100]);
-        assert_eq!(delay(1 << 20, 0, 6_000), 0);
-        assert_eq!(delay(1, 1_000, 6_000), TIME_MAX.as_millis());
+        // A large batch is paid for in full, unless the rate rises.
+        assert_eq!(delay(1_000_000, 1_000, 6_000), 0);
+        let (place, wait) = queue(1, None, 1_000, 6_000);
+        assert_eq!(wait, Duration::from_secs(1_000));
+        assert_eq!(queue(1, Some(place), 500_000, 7_000).1.as_millis(), 1_000);
     }
 }

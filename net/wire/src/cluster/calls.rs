@@ -295,6 +295,8 @@ message! {
     pub struct SlowPeer {
         pub node_id: i32 [0+],
         pub latency_ms: i32 [0+],
+        /// Whether the probes are slow, and not only the writes.
+        pub is_distant: bool [0+],
     }
 }
 

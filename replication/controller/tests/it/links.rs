@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use controller::BrokenLinks;
 use controller::Request;
-use controller::request::{ConfigOperation, ConfigResource, Election, NewTopic};
+use controller::request::{BrokerStep, ConfigOperation, ConfigResource, Election, NewTopic};
 use types::{Monotonic, NodeId};
 
 use crate::cluster::{cluster, partition};
@@ -45,6 +45,7 @@ impl Watched {
                 self.links
                     .report(node, own.map(|it| NodeId(it.1)).collect(), self.now);
             }
+            self.links.update(self.harness.image(), self.now);
             for request in self.links.poll(self.harness.image(), &self.unfit, self.now) {
                 self.harness.commit(&request).unwrap();
                 count += 1;
@@ -146,4 +147,33 @@ fn a_partition_that_keeps_coming_back_moves_ever_more_rarely() {
         it.harness.commit(&back).unwrap();
     }
     assert_eq!(moves, 9);
+}
+
+#[test]
+fn a_working_partition_does_not_move_to_a_leader_that_needs_a_replica_outside_the_isr() {
+    let mut it = Watched::new(3, "2", &[&[1, 2, 3]]);
+    it.harness.step(3, BrokerStep::Fence);
+    it.harness.step(3, BrokerStep::Unfence);
+    assert_eq!(it.run(60, &[(2, 1), (3, 1)]), 0);
+    assert_eq!(
+        it.run(60, &[(1, 2), (2, 1), (3, 1)]),
+        1,
+        "it no longer works"
+    );
+}
+
+#[test]
+fn a_distant_leader_hands_over_if_two_near_replicas_are_in_sync() {
+    let mut it = Watched::new(3, "1", &[&[1, 2, 3], &[1, 2], &[2, 3, 1]]);
+    it.links.set_distant(&[NodeId(1)], it.now);
+    assert_eq!(it.run(60, &[]), 1);
+    assert_eq!(it.leaders(), [2, 1, 2]);
+}
+
+#[test]
+fn only_its_own_report_makes_a_controller_give_way() {
+    let (mut it, voters) = (Watched::new(3, "2", RING), [1, 2, 3].map(NodeId));
+    it.run(5, &[(1, 2)]);
+    let better = voters.map(|node| it.links.better_than(node, &voters));
+    assert_eq!(better, [Some(NodeId(3)), None, None]);
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use replica::{PeerLatency, PeerMonitor, Sample, Work};
+use replica::{Durability, PeerLatency, PeerMonitor, Sample, Work};
 
 use crate::leader::{fetched, leader, proposed};
 use crate::support::{Committed, at, log};
@@ -248,5 +248,40 @@ pub(crate) fn a_busy_distant_follower_leaves_once() {
             }
         }
         assert_eq!(changes, [[0, 1]], "{round_trip} ms");
+    }
+}
+
+#[test]
+fn rare_slow_writes_keep_a_node_out_in_between() {
+    let mut it = Watched::new();
+    it.run(
+        16_000,
+        |_| Some(150),
+        |now| slow(now, 360).filter(|_| now % 10_000 == 0),
+    );
+    for _ in 0..240 {
+        assert_eq!(it.monitor.latency().recent, 360 * MS);
+        it.run(
+            250,
+            |_| Some(150),
+            |now| (now % 10_000 == 0).then_some(Sample::Behind),
+        );
+    }
+}
+
+#[test]
+fn only_synced_partitions_give_samples() {
+    for (durability, count) in [(Durability::Synced, 1), (Durability::Written, 0)] {
+        let committed = Committed {
+            durability,
+            ..Committed::new(2, 2, 1)
+        };
+        let mut leader = leader(&committed);
+        fetched(&mut leader, 1, 100, 100, 1);
+        leader.update_log(log(101, 101), at(10));
+        fetched(&mut leader, 1, 101, 101, 900);
+        let mut samples = Vec::new();
+        leader.take_samples(|_, sample| samples.push(sample));
+        assert_eq!(samples, vec![slow(900, 890).unwrap(); count]);
     }
 }

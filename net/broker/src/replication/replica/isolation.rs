@@ -4,6 +4,7 @@
 //! on its followers, which stop fetching once they know of a new one. An idle partition has no
 //! traffic, so the leader responds to parked fetches to make them fetch again.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -66,6 +67,26 @@ impl ReplicaDriver {
         let current = image.partition(self.id()).map(|it| it.leader_epoch);
         let is_pending = |(epoch, revision)| current == Some(epoch) && image.revision() < revision;
         self.resigned.get().is_some_and(is_pending)
+    }
+
+    /// Returns whether this leader should hand over because all of its in-sync followers are among
+    /// the `disconnected` brokers. A single follower is as likely to be at fault as the leader.
+    pub(in super::super) fn lacks_followers(
+        &self,
+        disconnected: &BTreeSet<NodeId>,
+        timeout: Duration,
+    ) -> bool {
+        let Machine::Leader(leader) = &*self.machine.borrow() else {
+            return false;
+        };
+        let (image, now) = (self.image.borrow(), runtime::now());
+        let replicas = image.partition(self.id()).into_iter();
+        let followers = (replicas.flat_map(|it| &it.replicas))
+            .filter(|it| it.node != self.node && it.state == ReplicaState::InSync);
+        followers.clone().count() >= 2
+            && followers.clone().all(|it| disconnected.contains(&it.node))
+            && self.contact.get().silence(now) >= timeout
+            && self.handover.borrow_mut().begin(leader.epoch(), now)
     }
 
     /// Returns whether the driver needs periodic checks in its present role.

@@ -68,7 +68,7 @@ mod mutants {
     /// Each mutant must be detected within this many runs.
     const SEEDS_MAX: u64 = 400;
 
-    /// These require a restored disk, which only the cluster simulator provides.
+    /// These require a restored disk or distant voters, which only the cluster simulator provides.
     const CLUSTER_ONLY: [Mutant; 7] = [
         Mutant::TimeoutsFixed,
         Mutant::LostEntriesNotReported,

@@ -75,12 +75,15 @@ pub(super) fn slow_follower(run: &mut Run) -> Checked {
     let victim = SLOW_NODE;
     run.start(|_| Vec::new())?;
     let count = run.rng.pick(&[1, 3, 30, 100]);
-    let replicas: Vec<_> = (0..count)
+    let mut replicas: Vec<_> = (0..count)
         .map(|it| vec![1 + it % 3, 1 + (it + 1) % 3, 4])
         .collect();
+    let is_disk = run.rng.percent(25);
+    if !is_disk && count > 1 && run.rng.percent(50) {
+        replicas.push(vec![4, 1, 2]);
+    }
     let partitions = run.create(TOPIC, &replicas)?;
     run.create(MOVED_TOPIC, &[vec![1, 2, 3]])?;
-    let is_disk = run.rng.percent(25);
     // A slow disk shows only in writes, of which each leader needs a few.
     let pause_ms = run.rng.pick(if is_disk {
         &[10, 50]
@@ -294,7 +297,10 @@ pub(super) fn slow_quorum(run: &mut Run) -> Checked {
         .inject(run.cluster.draw(controller, Fault::Kill));
     run.simulation().run_for(25 * SECOND);
     run.check_progress(began.after(15 * SECOND), 3 * SECOND, 200 * MS)?;
-    for injected in injected.into_iter().chain([killed]) {
+    let restarted = run.cluster.node(controller);
+    run.cluster.heal(killed);
+    run.expect("the node does not return", |_| restarted.is_ready())?;
+    for injected in injected {
         run.cluster.heal(injected);
     }
     Ok(())
