@@ -226,12 +226,13 @@ impl ActiveController {
         let (own, now) = (self.dialer.identity().node, runtime::now());
         let unfit: Vec<NodeId> = self.faults.borrow().keys().copied().collect();
         let voters = self.controller.status().voters;
-        let fit = voters
+        let fit: Vec<NodeId> = voters
             .iter()
             .map(|it| it.id.node())
-            .filter(|it| !unfit.contains(it));
+            .filter(|it| !unfit.contains(it))
+            .collect();
         (self.peers.borrow_mut()).update(&self.controller.image(), now);
-        let next = (self.peers.borrow_mut()).next_controller(own, &Vec::from_iter(fit), now);
+        let next = (self.peers.borrow_mut()).next_controller(own, &fit, now);
         if let Some(next) = voters.iter().find(|it| Some(it.id.node()) == next) {
             tracing::warn!(node = %next.id.node(), "this node has a broken link: another becomes the controller");
             return self.controller.quorum().transfer_leadership(next.id);
