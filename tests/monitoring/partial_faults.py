@@ -91,6 +91,34 @@ def check_fault(cluster, prometheus, page, cause):
     print(f"{cause}: cluster health, an alert and the console name node {victim}", flush=True)
 
 
+def check_broken_link(cluster, prometheus, page):
+    """The controller may blame either end of the link, and must name the other."""
+    wait_for("a healthy cluster", lambda: command(cluster, 1, "cluster health").returncode)
+    wait_for("the end of the alerts", lambda: causes_in_alerts(prometheus))
+    observer = json.loads(command(cluster, 1, "cluster quorum").stdout)["controller"]
+    one, other = (node for node in NODES if node != observer)
+    page.goto(f"http://{cluster.machine.address(observer, 'admin')}")
+    pairs = [(one, other), (other, one)]
+    cluster.machine.cut(pairs)
+
+    def alerted():
+        alerts = [alert["labels"] for alert in prometheus.get("alerts")["alerts"]]
+        return [(int(it["node"]), int(it["peer"])) for it in alerts if it.get("cause") == "broken_link"]
+
+    wait_for("an alert for broken_link", lambda: not alerted())
+    [(node, peer)] = alerted()
+    assert (node, peer) in pairs
+    reason = f"its link to node {peer} is broken"
+    assert causes_in_health(cluster, observer) == {(node, "broken_link")}
+    assert reason in command(cluster, observer, "cluster health").stdout
+    incident = page.locator(".incident").filter(has_text=f"Node {node} has a broken link")
+    expect(incident).to_contain_text(reason, timeout=60_000)
+    if SCREENSHOTS:
+        page.screenshot(path=f"{SCREENSHOTS}/broken_link.png")
+    cluster.machine.join(pairs)
+    print(f"broken_link: cluster health, an alert and the console name nodes {node} and {peer}", flush=True)
+
+
 def main():
     with tempfile.TemporaryDirectory() as name, sync_playwright() as playwright:
         scratch = Path(name)
@@ -109,6 +137,7 @@ def main():
         browser = playwright.chromium.launch(executable_path="/usr/bin/chromium", args=["--no-sandbox"])
         page = browser.new_page(viewport={"width": 1280, "height": 900})
         try:
+            check_broken_link(cluster, prometheus, page)
             for cause in FAULTS:
                 check_fault(cluster, prometheus, page, cause)
         except AssertionError:
