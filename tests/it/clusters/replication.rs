@@ -266,7 +266,7 @@ fn the_preferred_replica_leads_again_after_its_return() {
 
 #[test]
 fn a_throttled_reassignment_is_slow_and_can_be_cancelled() {
-    let nodes = start("replicas-move", &[1], "");
+    let nodes = start("replicas-move", &[1], "min.insync.replicas=1");
     let lines = format!("{}\n", "line ".repeat(200)).repeat(8_000);
     nodes.run_ok("produce t", lines.as_bytes());
     nodes.run_ok(

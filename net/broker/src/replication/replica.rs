@@ -36,7 +36,6 @@ use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition}
 
 use self::backlog::Backlog;
 use self::comparison::Lookups;
-use self::operation::Operation;
 pub(super) use self::parked::NextRead;
 use self::parked::Parked;
 use super::buffers::Records;
@@ -93,6 +92,17 @@ enum Machine {
     Waiting,
     Leader(Leader),
     Follower(Follower),
+}
+
+/// A log operation that must run to completion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Operation {
+    /// The leader's records wait for the log.
+    Append,
+    /// The log is truncated or restarted, after any checks and backups.
+    Truncate,
+    /// The damaged end of a diverging log is removed.
+    RemoveDamage,
 }
 
 /// The search for missing files that precedes a report after a quorum recovery.

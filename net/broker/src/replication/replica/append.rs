@@ -11,8 +11,7 @@ use storage::{CopyError, is_loss_batch, loss_batch};
 use types::{Offset, TimestampMs};
 
 use super::backlog::Entry;
-use super::operation::Operation;
-use super::{Machine, RETRY_AFTER, ReplicaDriver};
+use super::{Machine, Operation, RETRY_AFTER, ReplicaDriver};
 use crate::causes::with_causes;
 use crate::mutants::streams::{Mutant, is_on};
 use crate::replication::buffers::Records;

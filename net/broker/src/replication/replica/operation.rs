@@ -1,18 +1,8 @@
-//! The log operations during which a replica keeps its role.
+//! Begins and ends the log operations during which a replica keeps its role.
 
 use std::rc::Rc;
 
-use super::ReplicaDriver;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Operation {
-    /// The leader's records wait for the log.
-    Append,
-    /// The log is truncated or restarted, after any checks and backups.
-    Truncate,
-    /// The damaged end of a diverging log is removed.
-    RemoveDamage,
-}
+use super::{Operation, ReplicaDriver};
 
 /// An operation in progress, which ends when this is dropped.
 #[must_use = "dropping it ends the operation"]

@@ -9,8 +9,7 @@ use runtime::Queue;
 use storage::{ReadError, RefetchNote};
 use types::{LeaderEpoch, Offset};
 
-use super::operation::Operation;
-use super::{Machine, RETRY_AFTER, ReplicaDriver, is_eligible};
+use super::{Machine, Operation, RETRY_AFTER, ReplicaDriver, is_eligible};
 use crate::partition::Stall;
 use crate::repair::{Backups, Downloads, Refetch, RemovingFollower, truncation};
 

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use broker::mutants::{self, Mutant};
 use storage::Offline;
 use types::NodeId;
 
@@ -11,7 +12,6 @@ use crate::checkers::Checked;
 use crate::harness::driver::Driver as _;
 use crate::harness::fault::Fault;
 use crate::harness::injection::{Direction, Injection};
-use crate::mutant::{self, Mutant};
 
 /// Stops a former leader at some time after it has reached its successor again, and returns whether
 /// that has failed its log.
@@ -44,9 +44,10 @@ fn fails_after(delay: Duration) -> Checked<bool> {
 #[test]
 fn a_stop_during_a_truncation_does_not_fail_the_log() -> Checked {
     let delays = || (0..16).map(|it| Duration::from_millis(100 * it));
-    let mutant = Mutant::Broker(broker::mutants::Mutant::TruncationCancelled);
-    let is_hit = |&delay: &Duration| mutant::with(&[mutant], || fails_after(delay)).unwrap();
-    let delay = delays().find(is_hit).expect("no stop meets the truncation");
+    mutants::switch(Mutant::TruncationCancelled, true);
+    let hit = delays().find(|&delay| fails_after(delay).unwrap());
+    mutants::switch(Mutant::TruncationCancelled, false);
+    let delay = hit.expect("no stop meets the truncation");
     assert!(!fails_after(delay)?);
     Ok(())
 }

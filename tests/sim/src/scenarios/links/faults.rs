@@ -9,15 +9,39 @@ use types::NodeId;
 use super::client::{TOPIC, TRANSACTIONAL_TOPIC};
 use super::run::Run;
 use crate::checkers::{Checked, fail};
+use crate::harness::cluster::Cluster;
 use crate::harness::driver::{Driver as _, PROGRESS};
 use crate::harness::fault::Fault;
 use crate::harness::injection::{Direction, Injected, Injection};
+use crate::outcome::{Outcome, Verbosity};
+use crate::rng::Rng;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
 
 const MOVED_TOPIC: &str = "m";
 const SLOW_NODE: NodeId = NodeId(4);
+
+/// Executes a run.
+pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
+    let mut rng = Rng::new(seed);
+    let (nodes, execute): (i32, fn(&mut Run) -> Checked) = match seed % 4 {
+        0 => (4, slow_follower),
+        1 => (rng.pick(&[3, 3, 4, 5]), broken_links),
+        2 => (rng.pick(&[3, 4, 4, 9]), throttle),
+        _ => (3, slow_quorum),
+    };
+    let mut run = Run {
+        cluster: Cluster::with_seed(seed, nodes, &rng),
+        rng,
+        clients: Vec::new(),
+    };
+    let checked = execute(&mut run).and_then(|()| run.check_records());
+    let mut outcome = run.cluster.outcome(checked, verbosity);
+    let counts = run.clients.iter().map(|it| it.1.borrow().operations.len());
+    outcome.tally.acknowledged = u64::try_from(counts.sum::<usize>()).unwrap_or(0);
+    outcome
+}
 
 fn check(holds: bool, checker: &'static str, what: impl FnOnce() -> String) -> Checked {
     if holds { Ok(()) } else { fail(checker, what()) }
@@ -71,7 +95,7 @@ fn check_removal(run: &Run) -> Checked {
     })
 }
 
-pub(super) fn slow_follower(run: &mut Run) -> Checked {
+fn slow_follower(run: &mut Run) -> Checked {
     let victim = SLOW_NODE;
     run.start(|_| Vec::new())?;
     let count = run.rng.pick(&[1, 3, 30, 100]);
@@ -146,7 +170,7 @@ pub(super) fn slow_follower(run: &mut Run) -> Checked {
     Ok(())
 }
 
-pub(super) fn broken_links(run: &mut Run) -> Checked {
+fn broken_links(run: &mut Run) -> Checked {
     run.start(|_| Vec::new())?;
     let ids = run.cluster.ids();
     let count = i32::try_from(ids.len()).expect("there are few nodes");
@@ -208,7 +232,7 @@ fn set_config(run: &mut Run, resource: &ConfigResource, name: String, value: Str
     .map(drop)
 }
 
-pub(super) fn throttle(run: &mut Run) -> Checked {
+fn throttle(run: &mut Run) -> Checked {
     const RATE: usize = 40_000;
     const RECORD_SIZE: usize = 2_000;
     const SECONDS: u32 = 10;
@@ -260,7 +284,7 @@ pub(super) fn throttle(run: &mut Run) -> Checked {
     })
 }
 
-pub(super) fn slow_quorum(run: &mut Run) -> Checked {
+fn slow_quorum(run: &mut Run) -> Checked {
     run.start(|rng| {
         vec![format!(
             "quorum.election.timeout.ms={}",

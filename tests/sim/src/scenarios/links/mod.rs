@@ -15,4 +15,4 @@ mod client;
 mod faults;
 mod run;
 
-pub(crate) use run::run;
+pub(crate) use faults::run;

@@ -13,13 +13,11 @@ use wire::Call;
 use wire::messages::create_topics;
 
 use super::client::{Client, TOPIC, Trace};
-use super::faults;
 use crate::checkers::{Checked, fail};
 use crate::harness::clients::admin::Admin;
 use crate::harness::cluster::Cluster;
 use crate::harness::driver::{Driver, PROGRESS};
 use crate::harness::settings::{Directories, draw_config};
-use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
 
 pub(super) struct Run {
@@ -27,27 +25,6 @@ pub(super) struct Run {
     pub(super) rng: Rng,
     /// The name and the trace of each client.
     pub(super) clients: Vec<(String, Rc<RefCell<Trace>>)>,
-}
-
-/// Executes a run.
-pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
-    let mut rng = Rng::new(seed);
-    let (nodes, execute): (i32, fn(&mut Run) -> Checked) = match seed % 4 {
-        0 => (4, faults::slow_follower),
-        1 => (rng.pick(&[3, 3, 4, 5]), faults::broken_links),
-        2 => (rng.pick(&[3, 4, 4, 9]), faults::throttle),
-        _ => (3, faults::slow_quorum),
-    };
-    let mut run = Run {
-        cluster: Cluster::with_seed(seed, nodes, &rng),
-        rng,
-        clients: Vec::new(),
-    };
-    let checked = execute(&mut run).and_then(|()| run.check_records());
-    let mut outcome = run.cluster.outcome(checked, verbosity);
-    let counts = run.clients.iter().map(|it| it.1.borrow().operations.len());
-    outcome.tally.acknowledged = u64::try_from(counts.sum::<usize>()).unwrap_or(0);
-    outcome
 }
 
 impl Driver for Run {
@@ -179,7 +156,7 @@ impl Run {
     }
 
     /// Checks that a consumer finds every record that a client has written or read.
-    fn check_records(&mut self) -> Checked {
+    pub(super) fn check_records(&mut self) -> Checked {
         self.heal()?;
         self.cluster.context.finish();
         let read: Rc<RefCell<Trace>> = Rc::default();
