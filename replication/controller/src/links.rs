@@ -22,6 +22,10 @@ const SETTLE_TIME: Duration = Duration::from_millis(2_500);
 /// The same for a slow link, which the leaders have already watched for 1.5 seconds.
 const DISTANT_TIME: Duration = Duration::from_secs(1);
 
+/// The same for the controller's own report. The other end is fenced 2 seconds after it has missed a
+/// large entry.
+const GIVE_WAY_TIME: Duration = Duration::from_millis(500);
+
 /// The bounds on the pause between two moves of a partition, which doubles. Its new leader may have
 /// reasons of its own to hand it back.
 const MOVE_PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -57,11 +61,17 @@ impl BrokenLinks {
     }
 
     /// Returns a broker among `candidates` that has no broken link, if `node` reports one.
-    pub fn better_than(&self, node: NodeId, candidates: &[NodeId]) -> Option<NodeId> {
+    pub fn better_than(
+        &self,
+        node: NodeId,
+        candidates: &[NodeId],
+        now: Monotonic,
+    ) -> Option<NodeId> {
         let is_intact = |it: &NodeId| {
             self.reports.contains_key(it) && peers_of(*it, self.links.keys()).is_empty()
         };
-        let has_reported = self.settled.iter().any(|it| it.0 == node);
+        let mut own = self.links.iter().filter(|(link, _)| link.0 == node);
+        let has_reported = own.any(|(_, since)| now.since(*since) >= GIVE_WAY_TIME);
         candidates
             .iter()
             .copied()

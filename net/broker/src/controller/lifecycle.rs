@@ -15,8 +15,8 @@ use types::{
 };
 use wire::cluster::calls::{
     AdvanceTiers, AllocateProducerIds, AlterPartitions, Forward, ForwardToLeader, Heartbeat,
-    HeartbeatResponse, LogEnd, Proposal, QueryLeader, ReadTimestamps, RecordOffset, RegisterBroker,
-    ReportLogEnds, Resign, ResignedPartition, TakeOffline, TierCommit,
+    HeartbeatResponse, LogEnd, NodeCall as _, Proposal, QueryLeader, ReadTimestamps, RecordOffset,
+    RegisterBroker, ReportLogEnds, Resign, ResignedPartition, TakeOffline, TierCommit,
 };
 
 use super::driver::{CONTROLLER_WAIT, ControllerDriver};
@@ -61,6 +61,8 @@ pub(crate) struct BrokerLifecycle {
     calls: Rc<RpcClient>,
     /// Carries clients' requests to leaders, so that a burst of them cannot delay heartbeats.
     leader_calls: RpcClient,
+    /// Carries ISR proposals, which may be too large for a link that still passes heartbeats.
+    proposal_calls: RpcClient,
     service: Rc<NodeService>,
     controller: Rc<ControllerDriver>,
     epoch: Cell<Option<BrokerEpoch>>,
@@ -85,6 +87,7 @@ impl BrokerLifecycle {
         Self {
             forwarder: Forwarder::new(own_calls, Rc::clone(&service), Rc::clone(&controller)),
             leader_calls: RpcClient::new(Rc::clone(calls.dialer())),
+            proposal_calls: RpcClient::new(Rc::clone(calls.dialer())),
             client_lock: Semaphore::new(1),
             stage: Watch::new(Stage::Running),
             calls,
@@ -115,6 +118,12 @@ impl BrokerLifecycle {
         leader: NodeId,
         call: &C,
     ) -> Result<C::Response, CallError> {
+        let is_proposal = C::KIND == AlterPartitions::KIND;
+        let calls = if is_proposal {
+            &self.proposal_calls
+        } else {
+            &self.calls
+        };
         // A request to this node's own controller would wait forever if its disk hangs.
         let response = Box::pin(async {
             if leader == self.node() {
@@ -122,15 +131,15 @@ impl BrokerLifecycle {
             } else {
                 // A distant controller needs three round trips to connect, and as many to register.
                 let timeout = RPC_TIMEOUT.max(self.health.session_timeout() / 2);
-                let connected = runtime::timeout(timeout, self.calls.caller(leader)).await;
+                let connected = runtime::timeout(timeout, calls.caller(leader)).await;
                 connected.unwrap_or(Err(CallError::TimedOut))?;
-                self.calls.call(leader, call, timeout).await
+                calls.call(leader, call, timeout).await
             }
         });
         match race(response, self.controller.replaced(leader)).await {
             Either::Left(response) => response,
             Either::Right(()) => {
-                self.calls.disconnect(leader);
+                calls.disconnect(leader);
                 Err(CallError::Lost)
             }
         }

@@ -95,7 +95,10 @@ impl PeerReports {
         let is_due = self
             .gave_way_at
             .is_none_or(|at| now.since(at) >= GIVE_WAY_INTERVAL);
-        let next = self.links.better_than(own, voters).filter(|_| is_due)?;
+        let next = self
+            .links
+            .better_than(own, voters, now)
+            .filter(|_| is_due)?;
         self.gave_way_at = Some(now);
         Some(next)
     }

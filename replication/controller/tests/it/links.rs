@@ -173,7 +173,7 @@ fn a_distant_leader_hands_over_if_two_near_replicas_are_in_sync() {
 #[test]
 fn only_its_own_report_makes_a_controller_give_way() {
     let (mut it, voters) = (Watched::new(3, "2", RING), [1, 2, 3].map(NodeId));
-    it.run(5, &[(1, 2)]);
-    let better = voters.map(|node| it.links.better_than(node, &voters));
+    it.run(1, &[(1, 2)]);
+    let better = voters.map(|node| it.links.better_than(node, &voters, it.now));
     assert_eq!(better, [Some(NodeId(3)), None, None]);
 }

@@ -170,6 +170,19 @@ fn slow_follower(run: &mut Run) -> Checked {
     Ok(())
 }
 
+/// Checks that the only known fault names an end of the broken links.
+fn check_report(run: &Run, victim: NodeId, others: &[NodeId], fault: Fault) -> Checked {
+    let faults = run.witness().node_faults();
+    let is_involved = |node: &i32| *node == victim.0 || others.contains(&NodeId(*node));
+    let is_named = matches!(&faults[..], [only] if is_involved(&only.node_id) && only.peers.iter().all(is_involved));
+    // A node that is cut off from the controller is fenced, which one narrow link must not cause.
+    let may_be_fenced = fault == Fault::Partition || others.len() > 1;
+    let is_named = is_named && (may_be_fenced || faults[0].cause == "broken_link");
+    check(is_named, "report", || {
+        format!("the known faults are {faults:?}")
+    })
+}
+
 fn broken_links(run: &mut Run) -> Checked {
     run.start(|_| Vec::new())?;
     let ids = run.cluster.ids();
@@ -178,6 +191,11 @@ fn broken_links(run: &mut Run) -> Checked {
     let replicas: Vec<Vec<i32>> = (0..count).map(replicas).collect();
     let partitions = run.create(TOPIC, &replicas)?;
     run.create(TRANSACTIONAL_TOPIC, &replicas)?;
+    if run.rng.percent(30) {
+        // The changes of these make the controller's entries and the leaders' proposals large.
+        let idle: Vec<_> = replicas.iter().cycle().take(120).cloned().collect();
+        run.create("idle", &idle)?;
+    }
     let size = run.rng.pick(&[100, 4_000, 4_000]);
     for (nodes, partition) in replicas.iter().zip(0..) {
         let client = run.client(&format!("producer of partition {partition}"));
@@ -213,12 +231,7 @@ fn broken_links(run: &mut Run) -> Checked {
         format!("a leader has moved {moves} more times")
     })?;
     run.check_progress(began.after(15 * SECOND), SECOND, 200 * MS)?;
-    let faults = run.witness().node_faults();
-    let is_involved = |node: &i32| *node == victim.0 || others.contains(&NodeId(*node));
-    let is_named = matches!(&faults[..], [only] if is_involved(&only.node_id) && only.peers.iter().all(is_involved));
-    check(is_named, "report", || {
-        format!("the known faults are {faults:?}")
-    })?;
+    check_report(run, victim, &others, fault)?;
     run.cluster.heal(injected);
     Ok(())
 }
