@@ -460,7 +460,8 @@ mod tests {
         let elsewhere = of_transactions.len() + of_tiering.len() + of_budget.len();
         assert_eq!(storage.count() + elsewhere, Storage::ALL.len());
         let broker = all().filter(|it| matches!(it, Mutant::Broker(_)));
-        assert_eq!(broker.count(), Broker::ALL.len());
+        // A directed test catches `TruncationCancelled`.
+        assert_eq!(broker.count() + 1, Broker::ALL.len());
         let serving = all().filter(|it| matches!(it, Mutant::Serving(_)));
         assert_eq!(serving.count(), Serving::ALL.len());
         let config = all().filter(|it| matches!(it, Mutant::Config(_)));

@@ -1,6 +1,8 @@
 //! The writes that a store has in flight, which reveal a hung disk, and their lingers.
 
 use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::pin;
 
 use runtime::{Semaphore, Watch};
 use types::Monotonic;
@@ -101,7 +103,16 @@ impl Writes {
             self.logs_moved_at.set(runtime::now());
         }
         let _in_flight = Counted::new(&self.background_count);
-        let result = operation.await;
+        let (mut operation, mut polls) = (pin!(operation), 0_u64);
+        let result = poll_fn(|context| {
+            polls += 1;
+            operation.as_mut().poll(context)
+        })
+        .await;
+        // An operation that never waited, such as opening a cached file, did not involve the disk.
+        if polls == 1 {
+            return result;
+        }
         self.background_moved_at.set(runtime::now());
         if is_on_log {
             self.logs_moved_at.set(self.background_moved_at.get());

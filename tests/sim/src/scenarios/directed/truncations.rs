@@ -13,7 +13,7 @@ use crate::harness::driver::Driver as _;
 use crate::harness::fault::Fault;
 use crate::harness::injection::{Direction, Injection};
 
-/// Stops a former leader at some time after it has reached its successor again, and returns whether
+/// Lets a former leader reach its successor at some time during its shutdown, and returns whether
 /// that has failed its log.
 fn fails_after(delay: Duration) -> Checked<bool> {
     let run = Run::new(3, &[1, 2, 3])?;
@@ -34,20 +34,24 @@ fn fails_after(delay: Duration) -> Checked<bool> {
         sync_time: Duration::from_millis(200),
         ..cluster.draw(old, Fault::SlowSyncs)
     });
-    cluster.heal(cut);
-    run.expect("no new leader", |it| it.leader(1) == Some(NodeId(2)))?;
+    cluster.node(old).request_stop();
     run.simulation().run_for(delay);
-    run.stop(1)?;
+    cluster.heal(cut);
+    cluster.node(old).wait_stopped()?;
     Ok(log.check_online() == Err(Offline::Failed))
 }
 
 #[test]
 fn a_stop_during_a_truncation_does_not_fail_the_log() -> Checked {
-    let delays = || (0..16).map(|it| Duration::from_millis(100 * it));
+    let delays = || {
+        (30..70)
+            .chain(0..30)
+            .map(|it| Duration::from_millis(100 * it))
+    };
     mutants::switch(Mutant::TruncationCancelled, true);
     let hit = delays().find(|&delay| fails_after(delay).unwrap());
     mutants::switch(Mutant::TruncationCancelled, false);
     let delay = hit.expect("no stop meets the truncation");
-    assert!(!fails_after(delay)?);
+    assert!(!fails_after(delay)?, "{delay:?}");
     Ok(())
 }
