@@ -10,7 +10,6 @@ use wire::messages::{
     produce,
 };
 
-use crate::support::admin::{get, sample};
 use crate::support::nodes::Nodes;
 use crate::support::requests::{fetch_request, produce_request};
 use crate::support::{Caller, equal, wait_for};
