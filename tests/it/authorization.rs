@@ -94,6 +94,36 @@ fn every_advertised_api_has_an_authorization_rule() {
 }
 
 #[test]
+fn the_right_to_describe_the_cluster_shows_its_clients_but_no_config() {
+    let configs = |caller: &mut Caller, keys: &[&str]| {
+        let resources = vec![m::describe_configs::Resource {
+            resource_type: m::describe_configs::RESOURCE_BROKER,
+            resource_name: "1".to_owned(),
+            configuration_keys: Some(keys.iter().map(|&it| it.to_owned()).collect()),
+        }];
+        let request = msg!(describe_configs::Request { resources });
+        let result = caller.call(&request, 4).results.remove(0);
+        (result.error_code, !result.configs.is_empty())
+    };
+    let refused = (CLUSTER.1.code(), false);
+    let (with, without) = (Scratch::new("acl-clients"), Scratch::new("acl-no-clients"));
+    let (_broker, mut caller) = restricted(with.path(), &[(CLUSTER, DESCRIBE)]);
+    assert_eq!(configs(&mut caller, &["riverrun.clients"]), (0, true));
+    assert_eq!(
+        configs(&mut caller, &["riverrun.clients", "node.id"]),
+        refused
+    );
+    let resources = vec![msg!(incremental_alter_configs::Resource {
+        resource_type: m::describe_configs::RESOURCE_BROKER_LOGGER,
+        resource_name: "1".to_owned()
+    })];
+    let altered = caller.call(&msg!(incremental_alter_configs::Request { resources }), 1);
+    assert_eq!(altered.responses[0].error_code, refused.0);
+    let (_broker, mut caller) = restricted(without.path(), &[(TOPIC, DESCRIBE)]);
+    assert_eq!(configs(&mut caller, &["riverrun.clients"]), refused);
+}
+
+#[test]
 fn a_client_without_acls_is_refused_and_cannot_tell_what_exists() {
     let (scratch, empty) = (Scratch::new("acl-none"), Scratch::new("acl-empty"));
     let (_broker, mut caller) = restricted(scratch.path(), &[]);

@@ -9,7 +9,7 @@ use wire::messages::{create_topics, produce};
 use crate::support::admin::{get, sample};
 use crate::support::librdkafka::{Consumed, read_partition};
 use crate::support::requests::produce_request;
-use crate::support::{Caller, Node, Scratch, such_that, wait_for};
+use crate::support::{Caller, Node, Scratch, riverrun, such_that, wait_for};
 
 const TOPIC: &str = "latest";
 
@@ -125,6 +125,27 @@ fn compaction_keeps_the_last_value_of_each_key() {
         .map(|line| sample(line, "riverrun"))
         .sum();
     assert!(removed > 100_000.0, "{removed} bytes were removed");
+}
+
+#[test]
+fn a_new_rate_of_compaction_applies_to_the_pass_that_is_running() {
+    let scratch = Scratch::new("compaction-rate");
+    let broker = Node::dev(scratch.path()).args(&SETTINGS).start();
+    let set_rate = |rate: &str| {
+        let address = broker.bootstrap();
+        let args =
+            format!("config set --brokers log.cleaner.io.max.bytes.per.second={rate} -b {address}");
+        assert!(riverrun(&args).output().unwrap().status.success());
+    };
+    set_rate("1");
+    let mut caller = Caller::new(broker.address(), "compaction");
+    create_compacted(&mut caller);
+    fill(&mut caller);
+    // This shows that nothing happens. Without a limit, a pass takes a fraction of the time.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    assert_eq!(read_partition(&broker.bootstrap(), TOPIC, 0).len(), RECORDS);
+    set_rate("1.0E9");
+    read_until(&broker, |found| found.len() == KEYS);
 }
 
 #[test]

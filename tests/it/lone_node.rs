@@ -535,6 +535,7 @@ fn other_resource_types_describe_their_defaults() {
         assert_ne!(describe(kind, "").0, 0, "{kind}");
     }
     let level = ("root".to_owned(), "INFO".to_owned());
-    assert_eq!(describe(RESOURCE_BROKER_LOGGER, "1"), (0, vec![level]));
+    let (code, loggers) = describe(RESOURCE_BROKER_LOGGER, "1");
+    assert_eq!((code, &loggers[0]), (0, &level));
     assert_ne!(describe(RESOURCE_BROKER_LOGGER, "2").0, 0);
 }

@@ -24,6 +24,7 @@ mod durability;
 mod faults;
 mod groups;
 mod hostile;
+mod incidents;
 mod io_backends;
 mod kubernetes;
 mod lag;

@@ -288,3 +288,12 @@ pub(crate) fn millis(duration: Duration) -> i64 {
 pub(crate) fn before(now: TimestampMs, age: Duration) -> TimestampMs {
     TimestampMs(now.0.saturating_sub(millis(age)))
 }
+
+/// The limits on a store's background work, in bytes per second. They can change while it runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BackgroundRates {
+    /// As in [`crate::CompactionLimits`].
+    pub compaction: Option<u64>,
+    /// As in [`crate::ScrubberOptions`].
+    pub scrubber: u64,
+}

@@ -78,7 +78,7 @@ mod transactions;
 pub use cache_shares::{CacheBudget, CacheShares, share_cache};
 pub use catalog::{DataDir, DataDirs, UNKNOWN_LOGS_HINT, find_old_logs, has_old_log};
 pub use compaction::{CompactionLimits, Compactor};
-pub use config::{Compaction, Durability, LogConfig, StoreOptions, Window};
+pub use config::{BackgroundRates, Compaction, Durability, LogConfig, StoreOptions, Window};
 pub use damage::{EpochBounds, FoundBatches, Lost, RepairError};
 pub use disk::{Layout, SpaceLevel, UNKNOWN_LOGS, active_segment_share};
 pub use error::{AppendError, CopyError, Error, Offline, ReadError};

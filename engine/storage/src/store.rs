@@ -10,7 +10,7 @@ use std::time::Duration;
 use runtime::{BlockingWork, Queue, Task, Walk};
 use types::{ByteCount, CollectMap, Incarnation, ShardId};
 
-use crate::config::{LogConfig, StoreOptions};
+use crate::config::{BackgroundRates, LogConfig, StoreOptions};
 use crate::disk::{Layout, check_disk, fs};
 use crate::error::{Error, Offline, ReadError};
 use crate::format::LogEnd;
@@ -264,6 +264,13 @@ impl ShardStore {
 
     pub fn log_count(&self) -> usize {
         self.0.shared.logs.count()
+    }
+
+    /// Changes the rates of background work, also for a pass that is running.
+    pub fn set_rates(&self, rates: BackgroundRates) {
+        if self.0.shared.rates.get() != Some(rates) {
+            self.0.shared.rates.set(Some(rates));
+        }
     }
 
     /// Returns the reason why the store is offline, if it is.

@@ -10,6 +10,7 @@ mod ambiguity;
 mod apply;
 mod args;
 mod certificates;
+mod clients;
 mod cluster;
 mod config;
 mod connect;

@@ -7,6 +7,7 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 
 use crate::acl::{self, Acl};
 use crate::apply::{self, Apply, Export};
+use crate::clients::{self, Clients};
 use crate::cluster::{self, Cluster};
 use crate::config::{self, Config};
 use crate::consume::{self, Consume};
@@ -89,6 +90,8 @@ pub(crate) enum Command {
     Profile(Profile),
     /// Show live activity of the nodes in a riverrun cluster
     Top(Top),
+    /// Show the busiest clients of a riverrun cluster, with their traffic, errors and throttling
+    Clients(Clients),
     /// Check whether this machine can run a node, and measure disk and loopback latency
     Doctor(Doctor),
     /// Collect diagnostic information
@@ -124,6 +127,7 @@ pub fn run(args: Args) -> ExitCode {
         Command::Config(command) => config::run(&command),
         Command::Profile(command) => profile::run(&command),
         Command::Top(command) => top::run(&command),
+        Command::Clients(command) => clients::run(&command),
         Command::Doctor(command) => doctor::run(&command),
         Command::Debug(Debug::Bundle(command)) => debug::run(&command),
         Command::Version => print(Args::command().render_version()).map_err(Failure::from),

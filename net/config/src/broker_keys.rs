@@ -1,5 +1,5 @@
 //! Broker configs that can only be set at runtime and are not topic defaults: draining, quorum
-//! membership and replication throttles.
+//! membership, replication throttles and the connection limits of single addresses.
 //!
 //! As in Kafka (KIP-73), a throttle consists of a rate for each broker and a list of throttled
 //! replicas for each topic.
@@ -35,9 +35,25 @@ const VOTE_KEY: TopicKey = TopicKey {
     },
 };
 
+pub(super) const ADDRESS_LIMITS: &str = "max.connections.per.ip.overrides";
+
+const ADDRESS_LIMITS_KEY: TopicKey = TopicKey {
+    name: ADDRESS_LIMITS,
+    key: Key {
+        name: ADDRESS_LIMITS,
+        kind: Kind::Text,
+        unit: Unit::None,
+        default: None,
+        doc: "The IP addresses that have their own limit in place of `connections.per.address.max`, \
+              as in `10.0.0.7:0,10.0.0.8:500`. A limit of 0 refuses all new connections.",
+    },
+};
+
 /// Returns all of these configs, in documentation order.
 pub(super) fn rows() -> impl Iterator<Item = &'static TopicKey> {
-    THROTTLE_KEYS.iter().chain([&DRAINED_KEY, &VOTE_KEY])
+    THROTTLE_KEYS
+        .iter()
+        .chain([&DRAINED_KEY, &VOTE_KEY, &ADDRESS_LIMITS_KEY])
 }
 
 pub(super) fn find(name: &str) -> Option<&'static TopicKey> {

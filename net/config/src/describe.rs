@@ -14,6 +14,7 @@ use super::key::{ConfigType, Key, TopicKey};
 use super::layers::{ConfigSource, Layer, layers};
 use super::node::{self, NodeConfig};
 use super::remote_keys::{RATE_KEYS, find_rate};
+use super::runtime_keys;
 use super::security::{self, SecurityKey};
 use super::topic_keys::{self, TOPIC_KEYS};
 
@@ -76,11 +77,13 @@ pub fn describe_broker(node: &NodeConfig, image: &Image, shards: u16) -> Vec<Con
         .or_else(|| find_rate(key.name))
     {
         Some(row) => dynamic_entry(key.name, key, &layers(row, None, node, image)),
-        None => static_entry(key, node),
+        None => node_entry(key, node, image),
     };
     let at_runtime = broker_keys::rows()
         .map(|row| dynamic_entry(row.name, &row.key, &layers(row, None, node, image)));
-    let aliases = KAFKA_NAMES.iter().map(|row| kafka_alias(row, node, shards));
+    let aliases = KAFKA_NAMES
+        .iter()
+        .map(|row| kafka_alias(row, node, image, shards));
     let own = node::keys().map(describe);
     let entries = own.chain(at_runtime).chain(aliases);
     entries.chain(security_entries(node)).collect()
@@ -124,28 +127,28 @@ fn security_entries(node: &NodeConfig) -> impl Iterator<Item = ConfigEntry> {
     entries.into_values()
 }
 
-/// Describes the loggers of this node, which all share one level.
-pub fn describe_loggers(node: &NodeConfig) -> Vec<ConfigEntry> {
-    vec![ConfigEntry {
-        name: "root".into(),
-        value: Some(node.log_level.to_ascii_uppercase()),
+/// Describes one of this node's loggers.
+pub fn describe_logger(name: &'static str, level: &str) -> ConfigEntry {
+    ConfigEntry {
+        name: name.into(),
+        value: Some(level.to_ascii_uppercase()),
         source: ConfigSource::Logger,
         kind: ConfigType::Unknown,
-        read_only: true,
+        read_only: false,
         synonyms: Vec::new(),
         documentation: "",
-    }]
+    }
 }
 
 /// Describes the cluster-wide defaults. As in Kafka, only configs that have been set are listed.
 pub fn describe_all_brokers(image: &Image) -> Vec<ConfigEntry> {
     let set: &BTreeMap<String, String> = image.all_brokers_configs();
-    let describe = |row: &'static TopicKey| {
-        let (source, name) = (ConfigSource::AllBrokers, row.key.name);
-        let value = set.get(name).filter(|value| row.key.parse(value).is_ok())?;
+    let describe = |(name, key): (&'static str, &Key)| {
+        let source = ConfigSource::AllBrokers;
+        let value = set.get(name).filter(|value| key.parse(value).is_ok())?;
         Some(dynamic_entry(
             name,
-            &row.key,
+            key,
             &[Layer {
                 source,
                 name,
@@ -157,7 +160,9 @@ pub fn describe_all_brokers(image: &Image) -> Vec<ConfigEntry> {
         .iter()
         .chain(RATE_KEYS)
         .chain(broker_keys::rows());
-    rows.filter_map(describe).collect()
+    let others = runtime_keys::names().filter_map(|name| Some((name, runtime_keys::find(name)?)));
+    let keys = rows.map(|row| (row.key.name, &row.key)).chain(others);
+    keys.filter_map(describe).collect()
 }
 
 pub(super) fn dynamic_entry(name: &'static str, key: &Key, layers: &[Layer<'_>]) -> ConfigEntry {
@@ -180,12 +185,10 @@ pub(super) fn dynamic_entry(name: &'static str, key: &Key, layers: &[Layer<'_>])
 }
 
 /// Describes a config under its Kafka name.
-fn kafka_alias(row: &KafkaName, node: &NodeConfig, shards: u16) -> ConfigEntry {
+fn kafka_alias(row: &KafkaName, node: &NodeConfig, image: &Image, shards: u16) -> ConfigEntry {
     let entry = |name| {
-        static_entry(
-            node::find(name).expect("the table refers to existing keys"),
-            node,
-        )
+        let key = node::find(name).expect("the table refers to existing keys");
+        node_entry(key, node, image)
     };
     let described = match row.equivalent {
         Equivalent::Key(key) => entry(key),
@@ -243,7 +246,10 @@ fn computed(
     }
 }
 
-fn static_entry(key: &Key, node: &NodeConfig) -> ConfigEntry {
+fn node_entry(key: &Key, node: &NodeConfig, image: &Image) -> ConfigEntry {
+    if runtime_keys::find(key.name).is_some() {
+        return dynamic_entry(key.name, key, &runtime_keys::layers(key, node, image));
+    }
     let layer = |source, value| Layer {
         source,
         name: key.name,

@@ -2,7 +2,7 @@
 
 use super::key::{Key, UnknownKey, nearest, normalized};
 use super::typed::annotated;
-use super::{advice, broker_keys, node, remote_keys, security, topic_keys};
+use super::{advice, broker_keys, node, remote_keys, runtime_keys, security, topic_keys};
 
 /// Explains a node key, topic config or broker config. Fails if the name is unknown.
 pub fn explain(name: &str) -> Result<String, UnknownKey> {
@@ -43,12 +43,17 @@ pub fn explain_all() -> String {
     texts.join("\n")
 }
 
+/// Returns whether a node key can only change at a restart.
+pub(super) fn needs_restart(key: &Key) -> bool {
+    topic_keys::find_by_key(key.name).is_none()
+        && remote_keys::find_rate(key.name).is_none()
+        && runtime_keys::find(key.name).is_none()
+}
+
 fn explain_key(key: &Key) -> String {
     const DYNAMIC: &str = "at a restart, or at once through AlterConfigs on a broker";
     match topic_keys::find_by_key(key.name) {
-        None if remote_keys::find_rate(key.name).is_some() => {
-            format!("{}\n", key.name) + &details(key, DYNAMIC)
-        }
+        None if !needs_restart(key) => format!("{}\n", key.name) + &details(key, DYNAMIC),
         None => format!("{}\n", key.name) + &details(key, "at a restart"),
         Some(row) => {
             let lead = format!("{} (default of the topic config {})\n", key.name, row.name);

@@ -87,10 +87,14 @@ impl NodeConfig {
         })
     }
 
+    pub(super) fn store_count(&self, shards: u16) -> u64 {
+        u64::from(shards.max(1)) * ByteCount::from(self.data_dirs.len()).0
+    }
+
     /// Returns one store's share of the compaction limits. Each store compacts one log at a time, so
     /// that a hung directory stops no other.
     pub fn compaction_limits(&self, shards: u16) -> CompactionLimits {
-        let stores = u64::from(shards.max(1)) * ByteCount::from(self.data_dirs.len()).0;
+        let stores = self.store_count(shards);
         let per_second = self.compaction_bytes_per_second;
         CompactionLimits {
             keys_size_max: ByteCount(self.compaction_keys_max.0 / stores),

@@ -35,6 +35,7 @@ mod reachable;
 mod reference_doc;
 mod remote_keys;
 mod remote_store;
+mod runtime_keys;
 mod schema;
 mod secrets;
 mod security;
@@ -55,7 +56,7 @@ pub use address::{Address, AddressUse, InvalidAddress};
 pub use authentication::{KeyLocation, SaslConfig, TokenConfig};
 pub use broker_keys::{follower_rate, leader_rate};
 pub use describe::{
-    ConfigEntry, ConfigSynonym, describe_all_brokers, describe_broker, describe_loggers,
+    ConfigEntry, ConfigSynonym, describe_all_brokers, describe_broker, describe_logger,
     describe_topic, describe_topic_keys,
 };
 pub use document::{explain, explain_all};
@@ -74,6 +75,7 @@ pub use node::{ConsoleAccess, LogFormat, NodeConfig};
 pub use paths::InvalidPaths;
 pub use remote_keys::RemoteConfig;
 pub use remote_store::{DEFAULT_REMOTE_DIRECTORY, RemoteRates, remote_rates};
+pub use runtime_keys::{RuntimeSettings, other_broker_config_name};
 pub use schema::Schema;
 pub use security::{ListenerSecurity, Protocol, Scope, Security};
 pub use share_keys::{OffsetReset, SHARE_PREFIX, ShareConfig, ShareDefaults};

@@ -98,6 +98,8 @@ macro_rules! node_keys {
             pub(super) tail_memory_extra: ByteCount,
             /// Each shard's even share of the cache, and the most that it may have while others need less.
             pub cache_share: (ByteCount, ByteCount),
+            /// The most client connections that the limit on open files allows.
+            pub connections_possible: usize,
             /// A warning for each key whose value was out of reach.
             pub(super) adjusted: BTreeMap<&'static str, String>,
             /// The text of every explicitly set key, including topic defaults.
@@ -116,6 +118,7 @@ macro_rules! node_keys {
                     pool_scale: FULL_SCALE,
                     tail_memory_extra: ByteCount::ZERO,
                     cache_share: (ByteCount::mib(8), ByteCount::mib(8)),
+                    connections_possible: usize::MAX,
                     adjusted: BTreeMap::new(),
                     given,
                 }

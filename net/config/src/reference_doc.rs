@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::document::default_text;
+use super::document::{default_text, needs_restart};
 use super::kafka_names::{Equivalent, KAFKA_NAMES, PROTOCOLS_DOC};
 use super::key::Key;
 use super::{broker_keys, node, security, topic_keys};
@@ -12,7 +12,8 @@ fn markdown() -> String {
     let mut text = String::from(INTRODUCTION);
     for key in node::keys() {
         let default = default_text(key).replace("(not set)", "not set");
-        text += &line(key.name, key, &default);
+        let restart = if needs_restart(key) { "yes" } else { "no" };
+        text += &line(key.name, key, &default).replacen(" | ", &format!(" | {restart} | "), 1);
     }
     text += SECURITY;
     for row in security::keys() {
@@ -87,10 +88,11 @@ advertised = \"inside://node-1:9092, outside://broker.example.com:9094\"
 
 ## Node keys
 
-`riverrun config explain KEY` prints the same descriptions.
+`riverrun config explain KEY` prints the same descriptions. A key that needs no restart can also be
+[changed while the node runs](incidents.md#change-a-setting-without-a-restart).
 
-| key | default | range | unit | description |
-|---|---|---|---|---|
+| key | needs a restart | default | range | unit | description |
+|---|---|---|---|---|---|
 ";
 
 const SECURITY: &str = "
@@ -98,7 +100,7 @@ const SECURITY: &str = "
 
 [security.md](security.md) shows how to use these keys. The prefix `listener.name.NAME.` sets a key for one listener, and
 `listener.name.NAME.MECHANISM.` sets it for one SASL mechanism of that listener. The prefix `admin.` sets an `ssl.` key for
-the admin port. Passwords, keys and JAAS entries are read verbatim and never shown. Requests cannot change any of these keys.
+the admin port. Passwords, keys and JAAS entries are read verbatim and never shown. Changing any of these keys needs a restart.
 
 | key | default | range | unit | description |
 |---|---|---|---|---|
@@ -128,8 +130,7 @@ Kafka's other broker configs have no equivalent and are not returned.
 
 const OTHERS: &str = "
 Consumer groups have [three configs](groups.md), share groups have [nine](queues.md#configure-a-group), and client
-metrics have none. All loggers of a broker use the level in
-`logging.level`.
+metrics have none. The [loggers](incidents.md#log-more) of a broker start at the level in `logging.level`.
 ";
 
 fn line(name: &str, key: &Key, second: &str) -> String {

@@ -14,7 +14,7 @@ use super::node::{self, NodeConfig};
 use super::security::is_security_name;
 use super::topic::TopicConfig;
 use super::topic_keys::{self, TOPIC_KEYS};
-use super::{broker_keys, group_keys, kafka_names, remote_keys};
+use super::{broker_keys, group_keys, kafka_names, remote_keys, runtime_keys};
 
 /// The controller's view of the tables of keys.
 #[derive(Clone, Debug)]
@@ -32,7 +32,14 @@ impl Schema {
 impl ConfigSchema for Schema {
     fn check(&self, kind: ResourceKind, name: &str, value: &str) -> Result<String, ConfigRefusal> {
         let key = find(kind, name).ok_or_else(|| refusal(kind, name))?;
-        match key.parse(value) {
+        match key.parse(&whole_rate(name, value)) {
+            Ok(_)
+                if name == broker_keys::ADDRESS_LIMITS
+                    && runtime_keys::parse_address_limits(value).is_none() =>
+            {
+                let reason = "the value must be a list of IP addresses with their limits, as in 10.0.0.7:0,10.0.0.8:500";
+                Err(ConfigRefusal::Conflict { reason })
+            }
             Ok(Value::Boolean(true))
                 if name == REMOTE_STORAGE_ENABLE && !self.node.remote.is_enabled =>
             {
@@ -109,9 +116,22 @@ impl ConfigSchema for Schema {
     }
 }
 
+/// Rounds the rate of compaction, which is a floating-point number in Kafka.
+fn whole_rate(name: &str, value: &str) -> String {
+    let is_fraction = name == runtime_keys::COMPACTION_RATE && value.trim().parse::<i64>().is_err();
+    match value.trim().parse::<f64>() {
+        #[expect(clippy::cast_possible_truncation, reason = "Kafka's default saturates")]
+        Ok(rate) if is_fraction => (rate.ceil() as i64).to_string(),
+        _ => value.to_owned(),
+    }
+}
+
 /// Finds a config that can be changed at runtime.
 fn find(kind: ResourceKind, name: &str) -> Option<&'static Key> {
     let row = match kind {
+        ResourceKind::Broker if runtime_keys::find(name).is_some() => {
+            return runtime_keys::find(name);
+        }
         ResourceKind::Topic => topic_keys::find(name),
         ResourceKind::Broker => topic_keys::find_by_key(name)
             .or_else(|| broker_keys::find(name))

@@ -3,7 +3,7 @@
 //! Invariants:
 //! 1. The per-shard counts and the per-address counts each add up to the number of outstanding
 //!    permits.
-//! 2. Neither the total limit nor the per-address limit is ever exceeded.
+//! 2. No connection is admitted beyond the total limit or the per-address limit.
 //! 3. An address with no connections has no entry, so memory use is bounded by the total limit.
 
 use std::collections::BTreeMap;
@@ -49,6 +49,8 @@ pub(crate) enum Refused {
 /// Counts the outstanding permits.
 pub(crate) struct Admission {
     bounds: ConnectionBounds,
+    /// The addresses with a limit of their own.
+    overrides: BTreeMap<IpAddr, usize>,
     per_shard: Vec<usize>,
     per_address: BTreeMap<IpAddr, usize>,
     total: usize,
@@ -63,6 +65,7 @@ impl Admission {
         assert!(shards >= 1, "a node has at least one shard");
         Self {
             bounds,
+            overrides: BTreeMap::new(),
             per_shard: vec![0; usize::from(shards)],
             per_address: BTreeMap::new(),
             total: 0,
@@ -70,11 +73,22 @@ impl Admission {
         }
     }
 
+    /// Changes the limits for new connections. As in Kafka, the open ones stay.
+    pub(crate) fn set_bounds(
+        &mut self,
+        bounds: ConnectionBounds,
+        overrides: BTreeMap<IpAddr, usize>,
+    ) {
+        self.bounds = bounds;
+        self.overrides = overrides;
+    }
+
     /// Admits a connection from `address` and assigns it to the shard with the fewest connections.
     pub(crate) fn admit(&mut self, address: IpAddr) -> Result<ConnectionPermit, Refused> {
         let address = address.to_canonical();
         let from_address = self.per_address.get(&address).copied().unwrap_or(0);
-        if from_address >= self.bounds.per_address_max {
+        let own_max = self.overrides.get(&address).copied();
+        if from_address >= own_max.unwrap_or(self.bounds.per_address_max) {
             return Err(Refused::AddressLimit);
         }
         // Checked second, since the caller may close another connection to make room.

@@ -2,11 +2,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::time::Duration;
 
 use runtime::{LogRateLimiter, Pacer, Stopwatch, Traffic, Waits, Watch};
 use types::Monotonic;
 use wire::api::{Api, ApiKey};
 
+use crate::clients::Clients;
 use crate::liveness::Liveness;
 use crate::memory::{Budget, Charge};
 use crate::metrics::Metrics;
@@ -30,6 +32,9 @@ pub(crate) struct Shared<S> {
     pub(crate) slow_large_frame: Watch<()>,
     pub(crate) metrics: RefCell<Metrics>,
     pub(crate) reports: Reports,
+    pub(crate) clients: Rc<Clients>,
+    /// Replaces that of the options, because it can change.
+    pub(crate) idle_timeout: Rc<Cell<Duration>>,
     pub(crate) slow_requests: LogRateLimiter,
     pub(crate) unauthenticated: Unauthenticated,
     pub(crate) pacer: Pacer,

@@ -49,6 +49,7 @@
 mod account;
 mod admission;
 mod authenticator;
+mod clients;
 mod connection;
 mod endpoint;
 mod error;
@@ -72,11 +73,13 @@ mod session;
 mod socket_buffer;
 mod timing;
 mod unauthenticated;
+mod usage;
 mod window;
 mod writing;
 
 pub use admission::{ConnectionBounds, ConnectionPermit};
 pub use authenticator::{Authenticator, CERTIFICATE_LOGIN, LoginFuture, LoginPolicy};
+pub use clients::{ClientKey, ClientLoad, Clients, Grouping, Rates};
 pub use endpoint::{Encryption, Endpoint};
 pub use error::{Error, LoginError, Refusal, RequestSummary};
 pub use first_batches::FirstBatches;
@@ -91,3 +94,4 @@ pub use server::{IncomingConnection, Served, Server};
 pub use service::{DeferredReply, Outcome, Reply, Request, Response, Service};
 pub use session::{ClientSoftware, Session};
 pub use unauthenticated::{Ended, Ticket, Unauthenticated};
+pub use usage::Counts;

@@ -1,8 +1,9 @@
 //! Accepts connections within the configured limits and assigns each to a shard.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use runtime::{Accepted, Listener, LogRateLimiter, Watch};
@@ -66,6 +67,11 @@ impl Acceptor {
         }
     }
 
+    /// Changes the limits for new connections. `overrides` has the addresses with a limit of their own.
+    pub fn set_bounds(&self, bounds: ConnectionBounds, overrides: BTreeMap<IpAddr, usize>) {
+        self.admission.borrow_mut().set_bounds(bounds, overrides);
+    }
+
     /// Returns the bound addresses, in the order of the listeners.
     pub fn local_addrs(&self) -> &[SocketAddr] {
         &self.addresses
@@ -109,7 +115,7 @@ impl Acceptor {
                 ),
                 Err(Refused::AddressLimit) => (
                     &self.refused_address,
-                    "an address has reached connections.per.address.max",
+                    "an address has reached connections.per.address.max or its own limit",
                 ),
             };
             refusals.note(

@@ -169,6 +169,7 @@ async fn dispatch<S: Service>(
     let api = header.key.api();
     let frame_size = ByteCount::of(&frame);
     shared.metrics.borrow_mut().read(api.key, frame_size);
+    session.usage().total.received += frame_size.0;
     let header_size = frame.len() - body.len();
     drop(frame); // `body` keeps the buffer alive.
     let request = Request {

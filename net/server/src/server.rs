@@ -16,9 +16,10 @@ use runtime::{
 use types::{Monotonic, ShardId};
 
 use crate::authenticator::CERTIFICATE_LOGIN;
+use crate::clients::Clients;
 use crate::connection::{Connection, Shared};
 use crate::endpoint::Endpoint;
-use crate::error::Error;
+use crate::error::{Error, LoginError};
 use crate::handshake::handshake;
 use crate::liveness::{ConnectionStatus, Liveness, Reading};
 use crate::memory::Budget;
@@ -134,6 +135,8 @@ impl<S: Service> Server<S> {
                 options.authentication_timeout,
             ),
             pacer: Pacer::new(),
+            clients: Rc::default(),
+            idle_timeout: Rc::new(Cell::new(options.idle_timeout)),
             options,
             reports: Reports::default(),
             slow_requests: LogRateLimiter::default(),
@@ -179,6 +182,7 @@ impl<S: Service> Server<S> {
     async fn serve_incoming(&self, incoming: Box<IncomingConnection>) -> Result<Served, Error> {
         let (connection, reader, writer) = self.adopt(*incoming)?;
         let session = Rc::clone(&connection.session);
+        let _listed = self.shared.clients.list(&session);
         let served = if connection.ticket.is_some() {
             Box::pin(serve_secured(&self.connections, connection, reader, writer)).await
         } else {
@@ -186,10 +190,14 @@ impl<S: Service> Server<S> {
         };
         if let Err(error) = &served {
             self.shared.reports.note(&session, error);
+            if error.is_client_error() || matches!(error, Error::Login(LoginError::Failed)) {
+                session.usage().note_error(error.label());
+            }
         }
         // The connection may have failed while it was about to move.
         if !matches!(served, Ok(Served::Moves { .. })) {
             self.shared.report_end(&session);
+            (self.shared.clients).note_closed(&session, runtime::coarse_now());
         }
         served
     }
@@ -242,6 +250,15 @@ impl<S: Service> Server<S> {
     /// Returns the queue in which this shard computes handshakes.
     pub fn pacer(&self) -> &Pacer {
         &self.shared.pacer
+    }
+
+    pub fn clients(&self) -> &Rc<Clients> {
+        &self.shared.clients
+    }
+
+    /// Returns the time after which an idle connection is closed, which the caller may change.
+    pub fn idle_timeout(&self) -> &Rc<Cell<Duration>> {
+        &self.shared.idle_timeout
     }
 
     /// Returns a snapshot of the metrics.
@@ -487,7 +504,7 @@ async fn linger(reader: &mut FrameReader) {
 
 /// Periodically aborts connections that have timed out.
 async fn sweep<S: Service>(shared: Rc<Shared<S>>, connections: Rc<Connections<S>>) {
-    let options = &shared.options;
+    let mut options = shared.options.clone();
     let shortest = [
         options.idle_timeout,
         options.frame_timeout,
@@ -502,6 +519,7 @@ async fn sweep<S: Service>(shared: Rc<Shared<S>>, connections: Rc<Connections<S>
         runtime::sleep(interval).await;
         let now = runtime::now();
         let pressure = shared.budget.pressure();
+        options.idle_timeout = shared.idle_timeout.get();
         connections.for_each_open(|connection| {
             connection
                 .liveness
@@ -511,7 +529,7 @@ async fn sweep<S: Service>(shared: Rc<Shared<S>>, connections: Rc<Connections<S>
                 muted_until: connection.session.muted_until(),
                 pressure,
             };
-            if let Some(error) = connection.liveness.timed_out(now, options, status) {
+            if let Some(error) = connection.liveness.timed_out(now, &options, status) {
                 connection.liveness.abort(error);
             }
         });

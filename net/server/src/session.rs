@@ -3,6 +3,7 @@
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use runtime::Stopwatch;
 use sasl::Mechanism;
@@ -11,6 +12,7 @@ use types::{ClientId, Monotonic, Principal, ShardId};
 use crate::endpoint::Endpoint;
 use crate::first_batches::FirstBatches;
 use crate::rejected_batches::RejectedBatches;
+use crate::usage::Usage;
 
 /// The client's software name and version, from ApiVersions v3 and later (KIP-511).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +37,7 @@ pub struct Session {
     client_id: RefCell<ClientId>,
     client_id_raw: RefCell<String>,
     software: RefCell<Option<ClientSoftware>>,
-    requests: Cell<u64>,
+    usage: RefCell<Usage>,
     is_closed_by_client: Cell<bool>,
     muted_until: Cell<Monotonic>,
     remote_streak: Cell<Option<RemoteStreak>>,
@@ -79,7 +81,7 @@ impl Session {
             client_id: RefCell::new(ClientId::sanitised("")),
             client_id_raw: RefCell::new(String::new()),
             software: RefCell::new(None),
-            requests: Cell::new(0),
+            usage: RefCell::new(Usage::of_new_connection()),
             is_closed_by_client: Cell::new(false),
             muted_until: Cell::new(Monotonic::ZERO),
             remote_streak: Cell::new(None),
@@ -186,7 +188,11 @@ impl Session {
 
     /// Returns the number of requests read, including the current one.
     pub fn requests(&self) -> u64 {
-        self.requests.get()
+        self.usage.borrow().total.requests
+    }
+
+    pub(crate) fn usage(&self) -> RefMut<'_, Usage> {
+        self.usage.borrow_mut()
     }
 
     /// Returns the sanitised client ID of the latest request, which is empty if there was none.
@@ -249,6 +255,16 @@ impl Session {
         self.muted_until.update(|earlier| earlier.max(until));
     }
 
+    /// Mutes the connection for a quota's delay, and counts the part that is not muted already.
+    pub fn throttle(&self, now: Monotonic, delay: Duration) {
+        let until = now.after(delay);
+        let added = until.since(self.muted_until.get().clamp(now, until));
+        let added = u64::try_from(added.as_micros().div_ceil(1000)).unwrap_or(u64::MAX);
+        let total = &mut self.usage().total;
+        total.throttled_ms = total.throttled_ms.saturating_add(added);
+        self.mute(until);
+    }
+
     /// Records that shard `to` serves this request entirely. Returns the number of consecutive
     /// requests that it has served.
     pub fn note_remote_request(&self, to: ShardId) -> u32 {
@@ -302,7 +318,7 @@ impl Session {
 
     /// Counts a request and records its client ID. Allocates only if the ID has changed.
     pub(crate) fn note_request(&self, client_id: Option<&str>) {
-        self.requests.update(|requests| requests + 1);
+        self.usage().total.requests += 1;
         let client_id = client_id.unwrap_or_default();
         let mut raw = self.client_id_raw.borrow_mut();
         if raw.as_str() != client_id {

@@ -109,6 +109,7 @@ impl<S> WritingHalf<S> {
                 .metrics
                 .borrow_mut()
                 .completed(key, size, outcome, took);
+            self.connection.session.usage().note_response(size, outcome);
             if let DeferredReply::Response(response) = &reply {
                 match Account::of_response(key) {
                     Account::FetchResponses => self.fetch_responses.add(response.memory()),

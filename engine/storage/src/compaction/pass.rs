@@ -282,7 +282,7 @@ impl Pass<'_> {
         }
         self.shared
             .count(|counters| counters.compaction.read_bytes += size);
-        self.throttle.spend(size, self.shared.is_needed()).await;
+        self.throttle.spend(size, self.shared).await;
         // A concurrent truncation must not be mistaken for damage.
         self.check()?;
         Ok(Some(piece))
@@ -545,7 +545,7 @@ impl Pass<'_> {
         let size = ByteCount::of(bytes).0;
         self.shared
             .count(|counters| counters.compaction.written_bytes += size);
-        self.throttle.spend(size, self.shared.is_needed()).await;
+        self.throttle.spend(size, self.shared).await;
         Ok(())
     }
 

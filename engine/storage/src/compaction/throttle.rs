@@ -3,7 +3,10 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use runtime::Either;
 use types::Monotonic;
+
+use crate::shared::Shared;
 
 /// While clients need the shard or the disk, a pass sleeps this many times as long as each piece of work
 /// took, so that their reads and syncs find both idle.
@@ -17,7 +20,7 @@ const WORK_MAX: Duration = Duration::from_millis(2);
 #[derive(Debug)]
 pub(crate) struct Throttle {
     /// The rate limit in bytes per second. With `None`, only the sleeps limit the rate.
-    per_second: Option<u64>,
+    per_second: Cell<Option<u64>>,
     /// The time until which past I/O has used up the rate.
     busy_until: Cell<Monotonic>,
     /// The end of the last sleep.
@@ -27,7 +30,7 @@ pub(crate) struct Throttle {
 impl Throttle {
     pub(crate) fn new(per_second: Option<u64>) -> Self {
         Self {
-            per_second: per_second.map(|rate| rate.max(1)),
+            per_second: Cell::new(per_second),
             busy_until: Cell::new(Monotonic::ZERO),
             rested_at: Cell::new(Monotonic::ZERO),
         }
@@ -38,15 +41,22 @@ impl Throttle {
         self.rested_at.set(runtime::now());
     }
 
-    /// Sleeps after reading or writing `bytes` bytes.
-    pub(crate) async fn spend(&self, bytes: u64, gives_way: bool) {
+    /// Sleeps after reading or writing `bytes` bytes. A new rate ends the sleep, which a very low one
+    /// may have made hours long.
+    pub(crate) async fn spend(&self, bytes: u64, shared: &Shared) {
         let now = runtime::now();
-        if !gives_way {
+        if let Some(rates) = shared.rates.get() {
+            self.per_second.set(rates.compaction);
+        }
+        if !shared.is_needed() {
             self.rested_at.set(now);
         }
         let until = self.charge(now, bytes);
-        if until > now {
-            runtime::sleep_until(until).await;
+        if until > now
+            && let Either::Right(_) =
+                runtime::race(runtime::sleep_until(until), shared.rates.changed()).await
+        {
+            self.busy_until.set(Monotonic::ZERO);
         }
         self.rested_at.set(runtime::now());
     }
@@ -54,10 +64,10 @@ impl Throttle {
     fn charge(&self, now: Monotonic, bytes: u64) -> Monotonic {
         let worked = now.since(self.rested_at.get()).min(WORK_MAX);
         let rested = now.after(worked * REST_FACTOR);
-        let Some(rate) = self.per_second else {
+        let Some(rate) = self.per_second.get() else {
             return rested;
         };
-        let us = u128::from(bytes) * 1_000_000 / u128::from(rate);
+        let us = u128::from(bytes) * 1_000_000 / u128::from(rate.max(1));
         let took = Duration::from_micros(u64::try_from(us).unwrap_or(u64::MAX));
         let busy_until = self.busy_until.get().max(now).after(took);
         self.busy_until.set(busy_until);

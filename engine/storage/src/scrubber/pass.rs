@@ -194,7 +194,11 @@ impl<'a> Scrubber<'a> {
             remaining: self.remaining,
             age: self.age(),
         };
-        runtime::sleep(self.options.rest(step)).await;
+        let rates = &self.store.shared().rates;
+        if let Some(rates) = rates.get() {
+            self.options.bytes_per_second_max = rates.scrubber;
+        }
+        runtime::race(runtime::sleep(self.options.rest(step)), rates.changed()).await;
     }
 
     /// Returns the time since the start of the latest pass.

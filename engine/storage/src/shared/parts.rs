@@ -14,7 +14,7 @@ use super::logs::Logs;
 use super::queues::Queues;
 use super::tails::Tails;
 use super::writes::Writes;
-use crate::config::StoreOptions;
+use crate::config::{BackgroundRates, StoreOptions};
 use crate::disk::{Layout, OpenFiles, ReadBuffers, SegmentFile, Space};
 use crate::error::Offline;
 use crate::index::IndexCache;
@@ -51,6 +51,8 @@ pub(crate) struct Shared {
     pub(crate) read_at: Cell<Option<Monotonic>>,
     pub(crate) queues: Queues,
     pub(crate) writes: Writes,
+    /// Once set, these replace the rates that compaction and the scrubber were started with.
+    pub(crate) rates: Watch<Option<BackgroundRates>>,
     status: Status,
 }
 
@@ -118,6 +120,7 @@ impl Shared {
             read_at: Cell::new(None),
             queues: Queues::new(&options),
             writes: Writes::new(layout.clone()),
+            rates: Watch::new(None),
             status: Status {
                 offline: Watch::new(None),
                 reason: OnceCell::new(),

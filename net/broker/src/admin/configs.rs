@@ -1,46 +1,33 @@
-//! DescribeConfigs (32), AlterConfigs (33), IncrementalAlterConfigs (44) and ListConfigResources
-//! (74).
+//! DescribeConfigs (32) and ListConfigResources (74).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use config::{
-    ConfigEntry, ConfigType, SHARE_PREFIX, describe_all_brokers, describe_broker, describe_group,
-    describe_loggers, describe_topic, describe_topic_keys,
+    ConfigEntry, ConfigType, describe_all_brokers, describe_broker, describe_group,
+    describe_logger, describe_topic, describe_topic_keys,
 };
-use controller::image::{
-    Configs, LEVEL_SHARE_GROUPS, LEVEL_TIERS, LEVEL_TRANSACTIONS, REMOTE_STORAGE_ENABLE, Topic,
-};
-use controller::request::{ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource};
-use controller::{DecideError, Reply as Controlled, Request as Control};
+use controller::image::{Configs, Topic};
+use controller::request::ConfigResource;
 use serde_json::{Value, json};
-use server::Request;
-use types::mirror::SOURCE_KEY;
+use server::{Clients, Request};
 use types::{ErrorCode, NodeId};
 use wire::messages::describe_configs::{
     ConfigResult, RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP,
     RESOURCE_TOPIC, Request as Body, Resource, ResourceResult, Response, SOURCE_DEFAULT, Synonym,
     TYPE_STRING,
 };
-use wire::messages::incremental_alter_configs::{
-    OPERATION_APPEND, OPERATION_DELETE, OPERATION_SET, OPERATION_SUBTRACT,
-};
-use wire::messages::{
-    alter_configs as replace, create_topics, incremental_alter_configs as edit,
-    list_config_resources,
-};
+use wire::messages::{create_topics, list_config_resources};
 
+use super::clients;
 use super::shards::shards_of;
 use crate::api::{
-    Access, Failure, HandlerResult, Op, RequestContext, code_and_message, decode, error_text,
-    limit_repeats, merge, on, op, outcome, refusal_text, repeated, respond,
+    Access, Failure, HandlerResult, Op, RequestContext, decode, limit_repeats, on, op, outcome,
+    refusal_text, respond,
 };
-use crate::controller::{
-    ControllerClient, UNEXPECTED_REPLY, decide_code, default_deadline, full_listener_reason, mode,
-    require_level,
-};
+use crate::controller::full_listener_reason;
 use crate::metrics::TierReport;
-use crate::shard::{Cause, Shard};
+use crate::shard::{Cause, Loggers, Shard, Sharded};
 
 /// The first version of ListConfigResources that lists more than client metrics (KIP-1142).
 const LIST_ALL_TYPES_VERSION: i16 = 1;
@@ -76,6 +63,7 @@ const SHARDS_KEY: &str = "riverrun.shards";
 /// Handles DescribeConfigs.
 pub(crate) async fn describe_configs(
     context: &RequestContext<'_>,
+    clients: &Sharded<Clients>,
     request: &Request,
 ) -> HandlerResult {
     let mut body: Body = decode(request)?;
@@ -88,6 +76,7 @@ pub(crate) async fn describe_configs(
     add_leader_figures(context.shard, &resources, &mut results).await;
     add_stale_mirrors(context.shard, &resources, &mut results).await;
     add_shards(context, &resources, &mut results).await;
+    add_clients(clients, &resources, &mut results).await;
     let codes = outcome(results.iter().map(|result| result.error_code));
     let response = Response {
         results,
@@ -109,7 +98,10 @@ fn describe(context: &RequestContext<'_>, body: &Body, requested: &Resource) -> 
         .as_deref()
         .filter(|keys| !keys.is_empty());
     let is_wanted = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| key == name));
-    let allowed = authorize(context, op::DescribeConfigs, kind, name);
+    let allowed = match clients::wanted(requested) {
+        Some(_) => authorize(context, op::Describe, kind, name),
+        None => authorize(context, op::DescribeConfigs, kind, name),
+    };
     let entries = match allowed.and_then(|()| entries(context.shard, kind, name, is_wanted)) {
         Ok(entries) => entries,
         Err((code, text)) => {
@@ -229,6 +221,27 @@ async fn add_shards(
     }
 }
 
+/// Adds the clients to the first broker that asks for them, unless that was refused. Each is a config
+/// of its own, because the length of a value is limited.
+async fn add_clients(
+    all: &Sharded<Clients>,
+    resources: &[Resource],
+    results: &mut [ResourceResult],
+) {
+    let mut allowed = resources
+        .iter()
+        .zip(results)
+        .filter(|it| it.1.error_code == 0);
+    let asked = allowed.find_map(|(resource, result)| Some((clients::wanted(resource)?, result)));
+    if let Some(((key, grouping), result)) = asked {
+        let values = Box::pin(clients::report(all, grouping)).await;
+        let configs = values.iter().enumerate();
+        let configs =
+            configs.map(|(index, it)| read_only(&format!("{key}.{index}"), it.to_string()));
+        result.configs.extend(configs);
+    }
+}
+
 fn read_only(name: &str, value: String) -> ConfigResult {
     ConfigResult {
         name: name.to_owned(),
@@ -267,7 +280,12 @@ fn node_faults(shard: &Shard) -> String {
 }
 
 /// Checks an operation on a topic or a group, or on the cluster for the configs of brokers.
-fn authorize(access: &Access, operation: impl Op, kind: i8, name: &str) -> Result<(), Failure> {
+pub(super) fn authorize(
+    access: &Access,
+    operation: impl Op,
+    kind: i8,
+    name: &str,
+) -> Result<(), Failure> {
     let refusal = match kind {
         RESOURCE_TOPIC => access.authorize(operation, on::Topic(name)).err(),
         RESOURCE_GROUP => access.authorize(operation, on::Group(name)).err(),
@@ -299,7 +317,8 @@ fn entries(
         // Kafka returns defaults for any name. None of those configs would have an effect here.
         RESOURCE_CLIENT_METRICS => return Ok(Vec::new()),
         RESOURCE_BROKER_LOGGER if name == shard.node().to_string() => {
-            return Ok(describe_loggers(&shard.config));
+            let describe = |name| Some(describe_logger(name, shard.loggers.get()?.level(name)));
+            return Ok(Loggers::names().filter_map(describe).collect());
         }
         _ => find(shard, kind, name)?,
     };
@@ -398,7 +417,7 @@ pub(crate) fn list_config_resources(
                     add(topic.name.as_str().to_owned(), kind);
                 }
             }
-            RESOURCE_BROKER => {
+            RESOURCE_BROKER | RESOURCE_BROKER_LOGGER => {
                 for (node, _) in image.brokers() {
                     add(node.to_string(), kind);
                 }
@@ -417,330 +436,6 @@ pub(crate) fn list_config_resources(
     respond(&response, request.version, codes)
 }
 
-/// Handles AlterConfigs, which replaces all configs of each resource.
-pub(crate) async fn alter_configs(
-    context: &RequestContext<'_>,
-    controller: &ControllerClient,
-    request: &Request,
-) -> HandlerResult {
-    let body: replace::Request = decode(request)?;
-    let resources = body.resources.iter();
-    let duplicates = repeated(resources.map(|it| (it.resource_type, &it.resource_name)));
-    let plan = |requested: &replace::Resource| {
-        let (kind, name) = (requested.resource_type, &requested.resource_name);
-        check_unique(&duplicates, kind, name)?;
-        distinct(requested.configs.iter().map(|config| config.name.as_str()))?;
-        let mut configs = Vec::with_capacity(requested.configs.len());
-        for config in &requested.configs {
-            configs.push((
-                config.name.clone(),
-                value(&config.name, config.value.as_ref())?,
-            ));
-        }
-        Ok(ConfigAlteration {
-            resource: alterable(context, kind, name)?,
-            change: ConfigChanges::Replace(configs),
-        })
-    };
-    let planned = body.resources.iter().map(plan).collect();
-    let results = execute(context, controller, request, planned, body.validate_only).await;
-    let responses: Vec<replace::ResourceResult> = body
-        .resources
-        .into_iter()
-        .zip(results)
-        .map(|(requested, result)| {
-            let (error_code, error_message) = code_and_message(result);
-            replace::ResourceResult {
-                error_code,
-                error_message,
-                resource_type: requested.resource_type,
-                resource_name: requested.resource_name,
-            }
-        })
-        .collect();
-    let codes = outcome(responses.iter().map(|response| response.error_code));
-    let response = replace::Response {
-        responses,
-        ..Default::default()
-    };
-    respond(&response, request.version, codes)
-}
-
-/// Handles IncrementalAlterConfigs, which changes only the configs that the request names.
-pub(crate) async fn incremental_alter_configs(
-    context: &RequestContext<'_>,
-    controller: &ControllerClient,
-    request: &Request,
-) -> HandlerResult {
-    let body: edit::Request = decode(request)?;
-    let resources = body.resources.iter();
-    let duplicates = repeated(resources.map(|it| (it.resource_type, &it.resource_name)));
-    let plan = |requested: &edit::Resource| {
-        let (kind, name) = (requested.resource_type, &requested.resource_name);
-        check_unique(&duplicates, kind, name)?;
-        distinct(requested.configs.iter().map(|change| change.name.as_str()))?;
-        let mut changes = Vec::with_capacity(requested.configs.len());
-        for change in &requested.configs {
-            changes.push((change.name.clone(), operation(change)?));
-        }
-        let change = ConfigChanges::Edit(changes);
-        let resource = if kind == RESOURCE_TOPIC && may_suspend_cleanup(context, &change) {
-            parse_resource(context.shard, kind, name)?
-        } else {
-            alterable(context, kind, name)?
-        };
-        Ok(ConfigAlteration { resource, change })
-    };
-    let planned = body.resources.iter().map(plan).collect();
-    let results = execute(context, controller, request, planned, body.validate_only).await;
-    let responses: Vec<edit::ResourceResult> = body
-        .resources
-        .into_iter()
-        .zip(results)
-        .map(|(requested, result)| {
-            let (error_code, error_message) = code_and_message(result);
-            edit::ResourceResult {
-                error_code,
-                error_message,
-                resource_type: requested.resource_type,
-                resource_name: requested.resource_name,
-            }
-        })
-        .collect();
-    let codes = outcome(responses.iter().map(|response| response.error_code));
-    let response = edit::Response {
-        responses,
-        ..Default::default()
-    };
-    respond(&response, request.version, codes)
-}
-
-/// The type and name of each resource that appears more than once in a request.
-type Repeated<'a> = BTreeSet<(i8, &'a String)>;
-
-fn check_unique(duplicates: &Repeated<'_>, kind: i8, name: &String) -> Result<(), Failure> {
-    if duplicates.contains(&(kind, name)) {
-        let text = "appears more than once in the request".to_owned();
-        return Err((ErrorCode::InvalidRequest, text));
-    }
-    Ok(())
-}
-
-/// Resolves the resource to alter. Unlike an empty broker name, an empty topic name does not select
-/// a cluster-wide default.
-fn alterable(
-    context: &RequestContext<'_>,
-    kind: i8,
-    name: &str,
-) -> Result<ConfigResource, Failure> {
-    if kind == RESOURCE_BROKER {
-        // Kafka checks the broker's ID first. Anyone may list the brokers, so this reveals nothing.
-        resolve_for_alter(context.shard, kind, name)?;
-    }
-    authorize(context, op::AlterConfigs, kind, name)?;
-    if kind == RESOURCE_TOPIC && name.is_empty() {
-        let text = "the topic name is empty".to_owned();
-        return Err((ErrorCode::InvalidRequest, text));
-    }
-    resolve_for_alter(context.shard, kind, name)
-}
-
-/// Returns whether a copier only empties the `cleanup.policy` of a mirror, which must not delete
-/// records by configs that the copier may not update. The controller refuses the repeated
-/// `mirror.source` for any other topic.
-fn may_suspend_cleanup(access: &Access, change: &ConfigChanges) -> bool {
-    let ConfigChanges::Edit(all) = change else {
-        return false;
-    };
-    let [
-        (policy_key, ConfigOperation::Set(policy)),
-        (source_key, ConfigOperation::Set(source)),
-    ] = all.as_slice()
-    else {
-        return false;
-    };
-    policy_key == "cleanup.policy"
-        && policy.is_empty()
-        && source_key == SOURCE_KEY
-        && !source.trim().is_empty()
-        && access.permits(op::ClusterAction, on::Cluster)
-}
-
-fn operation(change: &edit::Change) -> Result<ConfigOperation, Failure> {
-    let value = || value(&change.name, change.value.as_ref());
-    match change.config_operation {
-        OPERATION_SET => value().map(ConfigOperation::Set),
-        OPERATION_DELETE => Ok(ConfigOperation::Delete),
-        OPERATION_APPEND => value().map(ConfigOperation::Append),
-        OPERATION_SUBTRACT => value().map(ConfigOperation::Subtract),
-        other => Err((
-            ErrorCode::InvalidRequest,
-            format!("unknown operation {other}"),
-        )),
-    }
-}
-
-/// Fails if a config name appears twice. This is checked before the resource is resolved.
-fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), Failure> {
-    let mut seen = BTreeSet::new();
-    for name in names {
-        if !seen.insert(name) {
-            let text = format!("config '{name}' appears twice");
-            return Err((ErrorCode::InvalidRequest, text));
-        }
-    }
-    Ok(())
-}
-
-fn value(name: &str, value: Option<&String>) -> Result<String, Failure> {
-    let missing = || {
-        (
-            ErrorCode::InvalidRequest,
-            format!("config '{name}' has no value"),
-        )
-    };
-    value.cloned().ok_or_else(missing)
-}
-
-/// Sends the valid alterations to the controller, and returns one result per resource in request
-/// order.
-async fn execute(
-    context: &RequestContext<'_>,
-    controller: &ControllerClient,
-    request: &Request,
-    mut planned: Vec<Result<ConfigAlteration, Failure>>,
-    validate_only: bool,
-) -> Vec<Result<(), Failure>> {
-    for plan in &mut planned {
-        if plan.as_ref().is_ok_and(is_promotion)
-            && let Err(code) = context.authorize(op::ClusterAction, on::Cluster)
-        {
-            let text = "promoting a mirror needs ClusterAction on the cluster".to_owned();
-            *plan = Err((code, text));
-        }
-        if !validate_only
-            && let Some(level) = plan.as_ref().ok().and_then(needed_level)
-            && (level != LEVEL_TIERS || context.shard.config.remote.is_enabled)
-            && let Err(error) = require_level(context.shard, controller, level).await
-        {
-            *plan = Err(error.into());
-        }
-    }
-    let alter = Control::AlterConfigs {
-        resources: planned.iter().flatten().cloned().collect(),
-        mode: mode(validate_only),
-    };
-    let deadline = default_deadline(request);
-    let executed = match controller.execute_for(context, alter, deadline).await {
-        Ok(Controlled::AlterConfigs(results)) => Ok(results),
-        Ok(_) => Err(UNEXPECTED_REPLY),
-        Err(error) => Err(error.into()),
-    };
-    let results = merge(planned, executed).map(|result| {
-        let (ConfigAlteration { resource, change }, result) = result?;
-        result.map_err(|error| (code(&resource, &error), error_text(&error)))?;
-        if !validate_only {
-            audit(context, &resource, &change);
-        }
-        Ok(())
-    });
-    results.collect()
-}
-
-/// A promotion ends the copy for good, so it is not left to those who may alter the topic's configs.
-fn is_promotion(alteration: &ConfigAlteration) -> bool {
-    let promotes = |name: &str, value: &str| name == SOURCE_KEY && value.trim().is_empty();
-    sets_any(alteration, promotes)
-}
-
-fn sets_any(alteration: &ConfigAlteration, is_wanted: impl Fn(&str, &str) -> bool) -> bool {
-    match &alteration.change {
-        ConfigChanges::Replace(all) => all.iter().any(|(name, value)| is_wanted(name, value)),
-        ConfigChanges::Edit(all) => all.iter().any(|(name, operation)| {
-            matches!(operation, ConfigOperation::Set(value) if is_wanted(name, value))
-        }),
-    }
-}
-
-pub(super) fn enables_tiering(name: &str, value: &str) -> bool {
-    name == REMOTE_STORAGE_ENABLE && value.trim().eq_ignore_ascii_case("true")
-}
-
-/// Returns the metadata level that a change of configs needs.
-fn needed_level(alteration: &ConfigAlteration) -> Option<u16> {
-    let is_for_shares = match &alteration.change {
-        ConfigChanges::Replace(all) => all.iter().any(|it| it.0.starts_with(SHARE_PREFIX)),
-        ConfigChanges::Edit(all) => all.iter().any(|it| it.0.starts_with(SHARE_PREFIX)),
-    };
-    match alteration.resource {
-        ConfigResource::Group(_) if is_for_shares => Some(LEVEL_SHARE_GROUPS),
-        ConfigResource::Group(_) => Some(LEVEL_TRANSACTIONS),
-        ConfigResource::Topic(_) if sets_any(alteration, enables_tiering) => Some(LEVEL_TIERS),
-        _ => None,
-    }
-}
-
-fn audit(access: &Access, resource: &ConfigResource, change: &ConfigChanges) {
-    let (verb, items): (_, Vec<String>) = match change {
-        ConfigChanges::Replace(all) => (
-            "replaced",
-            all.iter()
-                .map(|(name, value)| format!("{name}={value}"))
-                .collect(),
-        ),
-        ConfigChanges::Edit(all) => {
-            let item = |(name, operation): &(String, ConfigOperation)| match operation {
-                ConfigOperation::Set(value) => format!("{name}={value}"),
-                ConfigOperation::Delete => format!("{name} deleted"),
-                ConfigOperation::Append(value) => format!("{name}+={value}"),
-                ConfigOperation::Subtract(value) => format!("{name}-={value}"),
-            };
-            ("altered", all.iter().map(item).collect())
-        }
-    };
-    // Only accepted changes get here, and no secret can be changed at run time.
-    let (alter, items) = (op::AlterConfigs, items.join(", "));
-    match resource {
-        ConfigResource::Topic(name) if may_suspend_cleanup(access, change) => access.audit_change(
-            op::ClusterAction,
-            on::Cluster,
-            format_args!("{verb} configs of topic {name}: {items}"),
-        ),
-        ConfigResource::Topic(name) => access.audit_change(
-            alter,
-            on::Topic(name.as_str()),
-            format_args!("{verb} configs: {items}"),
-        ),
-        ConfigResource::Group(name) => access.audit_change(
-            alter,
-            on::Group(name),
-            format_args!("{verb} configs: {items}"),
-        ),
-        ConfigResource::Broker(node) => access.audit_change(
-            alter,
-            on::Cluster,
-            format_args!("{verb} configs of broker {node}: {items}"),
-        ),
-        ConfigResource::AllBrokers => access.audit_change(
-            alter,
-            on::Cluster,
-            format_args!("{verb} configs of all brokers: {items}"),
-        ),
-    }
-}
-
-/// Maps a controller error to its error code. For an invalid broker config, Kafka returns
-/// INVALID_REQUEST rather than INVALID_CONFIG.
-fn code(resource: &ConfigResource, error: &DecideError) -> ErrorCode {
-    match (resource, error) {
-        (
-            ConfigResource::Broker(_) | ConfigResource::AllBrokers,
-            DecideError::ConfigRefused { .. },
-        ) => ErrorCode::InvalidRequest,
-        _ => decide_code(error),
-    }
-}
-
 /// Resolves a resource to describe. Fails if it is a topic that does not exist.
 fn find(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Failure> {
     let resource = parse_resource(shard, kind, name)?;
@@ -751,19 +446,12 @@ fn find(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Failure> 
     Ok(resource)
 }
 
-/// Resolves a resource to alter. Any registered broker is accepted, because the controller stores
-/// the configs of all brokers.
-fn resolve_for_alter(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Failure> {
-    let node = name.parse().map(NodeId).ok();
-    let broker = node.filter(|&node| shard.image().broker(node).is_some());
-    match broker {
-        Some(broker) if kind == RESOURCE_BROKER => Ok(ConfigResource::Broker(broker)),
-        _ => parse_resource(shard, kind, name),
-    }
-}
-
 /// Parses a resource type and name, without checking that a topic exists.
-fn parse_resource(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Failure> {
+pub(super) fn parse_resource(
+    shard: &Shard,
+    kind: i8,
+    name: &str,
+) -> Result<ConfigResource, Failure> {
     match kind {
         RESOURCE_TOPIC => {
             let topic = name.parse().map_err(|error: types::InvalidTopicName| {
@@ -782,8 +470,8 @@ fn parse_resource(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource,
         RESOURCE_GROUP if name.is_empty() => Err((ErrorCode::InvalidRequest, "the name is empty".to_owned())),
         RESOURCE_GROUP => Ok(ConfigResource::Group(name.to_owned())),
         RESOURCE_BROKER_LOGGER => Err((
-            ErrorCode::InvalidConfig,
-            "the log level can only be set in the configuration file (logging.level), which takes effect at a restart"
+            ErrorCode::InvalidRequest,
+            "a broker's loggers can only be read from that broker, and changed by an IncrementalAlterConfigs request to it that names nothing else"
                 .to_owned(),
         )),
         other => Err(unknown_type(other)),

@@ -12,7 +12,7 @@ use types::{CollectMap, ErrorCode, Monotonic, NodeId, TopicId, TopicName};
 use wire::messages::topic::TopicRef;
 use wire::messages::{create_partitions, create_topics, delete_topics};
 
-use super::configs;
+use super::{config_changes, configs};
 use crate::api::{
     Access, Allowed, HandlerResult, RequestContext, decode, distinct, error_text, merge, on, op,
     outcome, refusal_text, repeated, respond,
@@ -135,7 +135,7 @@ const MIRRORS: Feature = Feature {
 const TIERS: Feature = Feature {
     level: LEVEL_TIERS,
     config: REMOTE_STORAGE_ENABLE,
-    is_used: |topic| (topic.configs.iter()).any(|it| configs::enables_tiering(&it.0, &it.1)),
+    is_used: |topic| (topic.configs.iter()).any(|it| config_changes::enables_tiering(&it.0, &it.1)),
 };
 
 /// Raises the metadata level for the topics among `parsed` that use a feature, or fails them. A

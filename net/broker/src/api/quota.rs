@@ -186,7 +186,7 @@ impl Metered {
     async fn charge(&self, quota: Option<&EffectiveQuota>, amount: f64) -> Duration {
         let wait = self.record(quota, amount).await;
         if wait > Duration::ZERO {
-            self.session.mute(runtime::now().after(wait));
+            self.session.throttle(runtime::now(), wait);
         }
         wait
     }

@@ -48,6 +48,11 @@ pub enum ConsoleQuery {
     Search(RecordSearch),
     /// The counters of all nodes.
     Nodes,
+    /// The busiest clients of all brokers.
+    Clients {
+        /// As in `riverrun clients --by`.
+        by: Option<String>,
+    },
     Groups,
     Group {
         name: String,
@@ -128,6 +133,7 @@ impl ConsoleQuery {
                 cursor: value("cursor"),
             }),
             "/api/nodes" => Self::Nodes,
+            "/api/clients" => Self::Clients { by: value("by") },
             "/api/groups" => Self::Groups,
             "/api/transactions" => Self::Transactions,
             "/api/acls" => Self::Acls,
@@ -149,6 +155,7 @@ impl ConsoleQuery {
                 (Permission::ReadTopic(topic.clone()), ApiKey::Fetch)
             }
             Self::Nodes => (Permission::DescribeCluster, ApiKey::DescribeQuorum),
+            Self::Clients { .. } => (Permission::DescribeCluster, ApiKey::DescribeConfigs),
             Self::Group { name } => (
                 Permission::DescribeGroup(name.clone()),
                 ApiKey::DescribeGroups,

@@ -18,8 +18,8 @@ use runtime::Queue;
 use storage::LogId;
 use types::{NodeId, TopicId, TopicPartition};
 
-use super::config_warnings;
 use super::services::Services;
+use super::{config_warnings, settings};
 use crate::partition::Partition;
 use crate::replication::announce_offline;
 use crate::shard::{MetadataChange, OpenParams, Shard, Stores, TopicConfigs};
@@ -214,6 +214,9 @@ impl<'a> Applier<'a> {
         if touched.brokers {
             self.services.fenced_brokers.update(self.shard);
         }
+        if touched.defaults {
+            settings::apply(self.shard, self.services);
+        }
         let Some(stores) = self.shard.stores() else {
             return;
         };
@@ -373,7 +376,7 @@ struct Touched {
     topics: BTreeSet<TopicId>,
     /// Partitions whose leader, replicas or tier have changed.
     partitions: BTreeSet<TopicPartition>,
-    /// Whether this node's default topic configs have changed.
+    /// Whether this node's broker configs have changed, which include the defaults of topics.
     defaults: bool,
     /// Whether a broker was registered, unregistered, fenced or unfenced.
     brokers: bool,

@@ -40,6 +40,8 @@ pub struct DescriptorBudget {
     segment_files: u64,
     /// The limit on client connections.
     connections: u64,
+    /// The most client connections that would fit.
+    connections_possible: u64,
 }
 
 /// The limit on open files is too low for the node to start.
@@ -113,6 +115,7 @@ impl DescriptorBudget {
             fixed,
             segment_files,
             connections: connections_wanted.min(left),
+            connections_possible: left,
         })
     }
 
@@ -127,6 +130,7 @@ impl DescriptorBudget {
             );
         }
         config.connections_max = connections;
+        config.connections_possible = number(self.connections_possible);
         config.segment_files_max = number(self.segment_files);
     }
 }

@@ -117,6 +117,9 @@ impl Handlers {
         if let Some(result) = security::reload_stores(context, certificates, &request).await {
             return result.unwrap_or_else(Reply::Close);
         }
+        if let Some(result) = admin::alter_loggers(context, &request) {
+            return result.unwrap_or_else(Reply::Close);
+        }
         let result = match controller::forward(context, &self.services.controller, &request).await {
             Some(result) => result,
             None => execute(context, &self.services, &request).await,
@@ -193,7 +196,9 @@ async fn execute(
         ApiKey::CreateTopics => admin::create_topics(context, controller, request).await,
         ApiKey::DeleteTopics => admin::delete_topics(context, controller, request).await,
         ApiKey::CreatePartitions => admin::create_partitions(context, controller, request).await,
-        ApiKey::DescribeConfigs => admin::describe_configs(context, request).await,
+        ApiKey::DescribeConfigs => {
+            admin::describe_configs(context, &services.sharded_clients, request).await
+        }
         ApiKey::AlterConfigs => admin::alter_configs(context, controller, request).await,
         ApiKey::IncrementalAlterConfigs => {
             admin::incremental_alter_configs(context, controller, request).await

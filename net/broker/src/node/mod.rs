@@ -16,11 +16,13 @@ mod quorum_recovery;
 mod rebuild;
 mod run;
 mod services;
+mod settings;
 mod supervisor;
 mod watchdog;
 mod worker;
 
 pub use crate::api::audit::CHANGE_FIELD as AUDIT_CHANGE_FIELD;
+pub use crate::shard::{LogLevels, Loggers};
 pub use descriptors::DescriptorBudget;
 pub use evidence::MissingEvidence;
 pub use own_name::OwnName;

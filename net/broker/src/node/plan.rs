@@ -14,6 +14,7 @@ use crate::controller::{ControlError, ExitReason, MetadataError};
 use crate::http::{ConsoleFile, ConsoleRequest};
 use crate::rpc::{CallError, ClusterSettings};
 use crate::security::CertificateError;
+use crate::shard::Loggers;
 
 /// The startup parameters of a node, shared by its shards.
 pub struct Plan {
@@ -38,6 +39,7 @@ pub struct Plan {
     pub log_lines_lost: Arc<AtomicU64>,
     /// The size of the audit lines for changes that have not been written yet, in bytes.
     pub audit_backlog: Arc<AtomicU64>,
+    pub loggers: Arc<Loggers>,
 }
 
 /// An event in a node's lifecycle.

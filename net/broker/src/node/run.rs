@@ -87,6 +87,7 @@ async fn run_worker(shard: Rc<Shard>, local: Rc<LocalController>, plan: Arc<Plan
     }
     let node = Rc::new(Worker::new(Rc::clone(&shard), local));
     set_once(&shard.audit.backlog, Arc::clone(&plan.audit_backlog));
+    set_once(&shard.loggers, Arc::clone(&plan.loggers));
     node.start_background();
     if plan.cluster.is_some() {
         node.services.start_detours(&shard);
@@ -114,6 +115,7 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     let endpoints = endpoints::open(shard, &node.services).await?;
     let (listeners, acceptor) = listen(shard, plan).await?;
     let acceptor = Rc::new(acceptor);
+    set_once(&node.services.acceptor, Rc::clone(&acceptor));
     let stop_requested = Rc::new(Watch::new(false));
     let admin = listen_admin(node, plan, &acceptor, &stop_requested).await?;
     let mut listening = Listening {

@@ -1,12 +1,13 @@
 //! The state that each feature keeps on every shard.
 
 use std::any::Any;
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::rc::{Rc, Weak};
+use std::time::Duration;
 
 use controller::image;
 use runtime::Queue;
-use server::Unauthenticated;
+use server::{Acceptor, Clients, Unauthenticated};
 use types::NodeId;
 
 use crate::api::Usage;
@@ -42,6 +43,11 @@ pub(super) struct Services {
     pub(super) sharded_certificates: Sharded<Certificates>,
     /// Set once the shard's server exists.
     pub(super) unauthenticated: OnceCell<Unauthenticated>,
+    pub(super) idle_timeout: OnceCell<Rc<Cell<Duration>>>,
+    pub(super) clients: OnceCell<Rc<Clients>>,
+    pub(super) sharded_clients: Sharded<Clients>,
+    /// Set only on shard 0, once it listens.
+    pub(super) acceptor: OnceCell<Rc<Acceptor>>,
     /// The quota buckets that this shard keeps for the node.
     pub(super) usage: Rc<Usage>,
 }
@@ -91,6 +97,12 @@ impl Services {
                 certificates: OnceCell::new(),
                 sharded_certificates: Sharded::new(mesh, |it| of(it).certificates()),
                 unauthenticated: OnceCell::new(),
+                idle_timeout: OnceCell::new(),
+                clients: OnceCell::new(),
+                sharded_clients: Sharded::new(mesh, |it| {
+                    of(it).clients.get().cloned().unwrap_or_default()
+                }),
+                acceptor: OnceCell::new(),
                 usage: Rc::default(),
             }
         })

@@ -68,6 +68,8 @@ impl Worker {
         let handlers = Rc::new(Handlers::new(Rc::clone(&shard), Rc::clone(&services)));
         let server = Server::new(Rc::clone(&handlers), server_options(&shard.config));
         set_once(&services.unauthenticated, server.unauthenticated().clone());
+        set_once(&services.idle_timeout, Rc::clone(server.idle_timeout()));
+        set_once(&services.clients, Rc::clone(server.clients()));
         set_once(&services.logins.pacer, server.pacer().clone());
         Self {
             services,

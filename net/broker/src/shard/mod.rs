@@ -5,6 +5,7 @@ mod audit_limits;
 mod disk_waits;
 mod faults;
 mod health;
+mod loggers;
 mod messages;
 mod metrics;
 mod operations;
@@ -20,6 +21,7 @@ pub(crate) use faults::{FaultyPartition, GATHER_TIME, KnownFaults};
 pub(crate) use health::{
     Cause, ControllerContact, NodeHealth, PeerLatencies, Space, hung_shard_reason,
 };
+pub use loggers::{LogLevels, Loggers};
 pub use messages::{
     AppendAck, AppendPart, Charge, Delivery, MetadataChange, ReadBudget, ReadPart, ShardMesh,
     ShardRequest, ShardResponse,

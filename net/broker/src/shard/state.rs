@@ -29,6 +29,7 @@ use wire::cluster::calls::NodeFault;
 use super::audit_limits::AuditLimits;
 use super::faults::FaultLog;
 use super::health::{Cause, NodeHealth, hung_shard_reason};
+use super::loggers::Loggers;
 use super::messages::{ShardMesh, ShardRequest, ShardResponse};
 use super::parked::ParkedFetches;
 use super::placement::PlacedTopics;
@@ -66,6 +67,8 @@ pub struct Shard {
     pub router: Router,
     pub(crate) config: Arc<NodeConfig>,
     pub(crate) audit: Rc<AuditLimits>,
+    /// Set when the shard starts.
+    pub(crate) loggers: OnceCell<Arc<Loggers>>,
     /// The active controller's node, if known.
     pub(crate) controller_node: Cell<Option<NodeId>>,
     /// The faults of the whole node. Used only on shard 0.
@@ -113,6 +116,7 @@ impl Shard {
         Self {
             router,
             audit: Rc::default(),
+            loggers: OnceCell::new(),
             faults: FaultLog::default(),
             tasks: TaskGroup::new(),
             blocking_work: BlockingWork::new(),

@@ -17,6 +17,7 @@ pub(crate) const FILES: &[ConsoleFile] = &[
     page!("/console.css", "console.css", "css"),
     page!("/console.js", "console.js", "javascript"),
     page!("/chart.js", "chart.js", "javascript"),
+    page!("/clients.js", "clients.js", "javascript"),
     page!("/common.js", "common.js", "javascript"),
     page!("/incidents.js", "incidents.js", "javascript"),
     page!("/load.js", "load.js", "javascript"),

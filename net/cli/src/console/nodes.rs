@@ -89,6 +89,9 @@ fn document(counters: &Counters, time: TimestampMs) -> Value {
             "leaders": it.leaders,
         })
     });
+    let rejected = counters.rejected.iter().map(|([topic, api, error], it)| {
+        json!({ "topic": topic, "api": api, "error": error, "count": it.count, "age_seconds": it.age_seconds })
+    });
     json!({
         "time_ms": time.0,
         "started_at_ms": counters.started_at.map(|it| it * 1000.0),
@@ -104,6 +107,7 @@ fn document(counters: &Counters, time: TimestampMs) -> Value {
         "syncs": counters.syncs.coarse(),
         "sync_buckets": counters.syncs.buckets(),
         "apis": apis,
+        "rejected": rejected.collect::<Value>(),
         "shards": shards.collect::<Value>(),
     })
 }

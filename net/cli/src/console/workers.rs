@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use types::NodeId;
 
 use super::{groups, nodes, records, search, security, topics, transactions};
+use crate::clients::{By, Listing, PAGE_ROWS_MAX};
 use crate::cluster::{describe_within, health, quorum};
 use crate::config::source;
 use crate::connect::{reachable, refusal_code};
@@ -130,6 +131,10 @@ fn execute(
         ConsoleQuery::Search(search) => search::step(cluster, search),
         ConsoleQuery::Nodes => {
             nodes::counters(&mut cluster, relay.ok_or("only a node can read these")?)
+        }
+        ConsoleQuery::Clients { by } => {
+            let by = <By as clap::ValueEnum>::from_str(by.as_deref().unwrap_or("client"), false)?;
+            Ok(Listing::ask(&mut cluster, by)?.report(PAGE_ROWS_MAX).json)
         }
         ConsoleQuery::Groups => groups::list(&mut cluster, permissions),
         ConsoleQuery::Group { name } => groups::describe(cluster, name, permissions, relay),

@@ -230,7 +230,7 @@ fn run_node(
     prepare_directories(&config)?;
     let launch = launch_options(&config)?;
     warn_if_cores_are_shared(&launch)?;
-    let log = logging.0.clone();
+    let log = logging.writer.clone();
     let (log_lines_lost, audit_backlog) = (log.lost(), log.audit_backlog());
     let limit = runtime::raise_limits();
     let shards = u16::try_from(launch.cpus.len())?;
@@ -271,10 +271,11 @@ fn run_node(
         failure: Mutex::new(None),
         log_lines_lost,
         audit_backlog,
+        loggers: Arc::clone(&logging.loggers),
     });
     match run_shards(&launch, &plan)? {
         None => readiness.finish(),
-        Some(StartError::QuorumRecovered) => Err(restart(&logging.0)),
+        Some(StartError::QuorumRecovered) => Err(restart(&logging.writer)),
         Some(StartError::Listen { address, source }) => {
             Err(cannot_listen(&plan, options, address, source))
         }

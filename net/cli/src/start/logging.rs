@@ -15,7 +15,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use broker::node::AUDIT_CHANGE_FIELD;
+use broker::node::{AUDIT_CHANGE_FIELD, LogLevels, Loggers};
 use config::{LogFormat, NodeConfig};
 use rustix::event::{PollFd, PollFlags, poll};
 use tracing::Metadata;
@@ -24,44 +24,65 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 use tracing_subscriber::prelude::*;
+use tracing_subscriber::reload;
 use types::ByteCount;
 
 use crate::table::escape_control;
 
 /// A guard that flushes the log when dropped.
-pub(super) struct Logging(pub(super) LogWriter);
+pub(super) struct Logging {
+    pub(super) writer: LogWriter,
+    pub(super) loggers: Arc<Loggers>,
+}
 
 impl Logging {
     /// Installs the subscriber and the panic hook. Must be called only once per process. Fails if
     /// the writer thread cannot be spawned.
     pub(super) fn start(config: &NodeConfig) -> io::Result<Self> {
         let log = LogWriter::open()?;
-        let level = config.log_level.parse().unwrap_or(LevelFilter::INFO);
-        let filter = Targets::new().with_default(level);
-        let filter = filter.with_target("audit", LevelFilter::INFO);
-        let writer = log.clone();
-        let builder = tracing_subscriber::fmt()
-            .with_max_level(level.max(LevelFilter::INFO))
+        let (root, modules) = (config.log_level, Vec::new());
+        let (levels, handle) = reload::Layer::new(filter(&LogLevels { root, modules }));
+        let registry = tracing_subscriber::registry().with(levels);
+        let format = tracing_subscriber::fmt::layer()
             .with_ansi(is_coloured())
             .log_internal_errors(false)
-            .with_writer(writer);
+            .with_writer(log.clone());
         match config.log_format {
-            LogFormat::Human => builder
-                .with_target(false)
-                .fmt_fields(EscapedFields)
-                .finish()
-                .with(filter)
-                .init(),
-            LogFormat::Json => builder.json().finish().with(filter).init(),
+            LogFormat::Human => {
+                let format = format.with_target(false).fmt_fields(EscapedFields);
+                registry.with(format).init();
+            }
+            LogFormat::Json => registry.with(format.json()).init(),
         }
         log_panics(log.clone());
-        Ok(Self(log))
+        let apply = move |levels| {
+            if let Err(error) = handle.reload(filter(&levels)) {
+                tracing::error!(%error, "cannot change the log level");
+            }
+        };
+        Ok(Self {
+            writer: log,
+            loggers: Arc::new(Loggers::new(root, apply)),
+        })
     }
+}
+
+/// No level hides the audit log.
+fn filter(levels: &LogLevels) -> Targets {
+    let level = |name: &str| name.parse().unwrap_or(LevelFilter::INFO);
+    let modules = levels
+        .modules
+        .iter()
+        .map(|&(path, name)| (path, level(name)));
+    Targets::new()
+        .with_default(level(levels.root))
+        .with_targets(modules)
+        .with_target("audit", LevelFilter::INFO)
 }
 
 impl Drop for Logging {
     fn drop(&mut self) {
-        self.0.flush();
+        self.writer.flush();
     }
 }
 

@@ -16,6 +16,7 @@ use super::view::{Screen, text};
 use crate::admin_port::{AdminClient, AdminPort, trusted_users};
 use crate::ambiguity;
 use crate::args::Bootstrap;
+use crate::clients::{By, Listing};
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
@@ -54,14 +55,14 @@ pub(crate) fn run(command: &Top) -> Result<(), Failure> {
     let interrupt = Interrupt::listen()?;
     let is_interactive = std::io::stdout().is_terminal() && !command.once;
     let nodes = admin_addresses(&mut cluster)?;
-    let snapshots = sample(cluster, nodes, command.interval)?;
+    let snapshots = sample(cluster, nodes, command)?;
     let keyboard = is_interactive.then(Keyboard::open).flatten();
     let mut earlier = None;
     while !interrupt.is_requested() {
         if keyboard.as_ref().is_some_and(Keyboard::wants_to_quit) {
             break;
         }
-        let now = match snapshots.recv_timeout(POLL_INTERVAL) {
+        let (now, clients) = match snapshots.recv_timeout(POLL_INTERVAL) {
             Err(RecvTimeoutError::Timeout) => continue,
             received => received?,
         };
@@ -78,7 +79,7 @@ pub(crate) fn run(command: &Top) -> Result<(), Failure> {
         };
         let mut stdout = Stdout::open()?;
         if is_interactive {
-            let text = text(earlier.as_ref().unwrap_or(&now), &now, screen);
+            let text = text(earlier.as_ref().unwrap_or(&now), &now, &clients, screen);
             stdout.write(HOME)?;
             // Erase before writing, because erasing after a full line removes its last character.
             for line in text.lines().take(height) {
@@ -87,7 +88,7 @@ pub(crate) fn run(command: &Top) -> Result<(), Failure> {
             }
             stdout.write(ERASE_BELOW)?;
         } else if let Some(earlier) = &earlier {
-            stdout.write(text(earlier, &now, screen).as_bytes())?;
+            stdout.write(text(earlier, &now, &clients, screen).as_bytes())?;
         }
         stdout.flush()?;
         if earlier.replace(now).is_some() && command.once {
@@ -101,13 +102,24 @@ pub(crate) fn run(command: &Top) -> Result<(), Failure> {
 fn sample(
     mut cluster: Cluster,
     mut nodes: BTreeMap<NodeId, Option<AdminPort>>,
-    interval: Duration,
-) -> std::io::Result<Receiver<Snapshot>> {
+    command: &Top,
+) -> std::io::Result<Receiver<(Snapshot, Listing)>> {
     let (sender, receiver) = sync_channel(1);
+    let interval = command.interval;
+    let shows_clients = command.show.is_none_or(|it| it == Detail::Clients);
+    let clients = move |cluster: &mut Cluster| {
+        let listing = shows_clients.then(|| Listing::ask(cluster, By::Client));
+        listing.map_or_else(Listing::default, |it| {
+            it.unwrap_or_else(|error| Listing::failed(&error))
+        })
+    };
     thread::Builder::new()
         .name("sampler".to_owned())
         .spawn(move || {
-            while sender.send(snapshot(&cluster, &nodes)).is_ok() {
+            while sender
+                .send((snapshot(&cluster, &nodes), clients(&mut cluster)))
+                .is_ok()
+            {
                 let next = cluster.now().after(interval);
                 // Without a quorum, the nodes that were last known still have metrics.
                 if let Ok(current) = admin_addresses(&mut cluster) {

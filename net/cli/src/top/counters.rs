@@ -30,6 +30,8 @@ pub(crate) const SAMPLES: &[&str] = &[
     "riverrun_partitions_under_replicated",
     "riverrun_partitions_without_leader",
     "riverrun_read_bytes_total",
+    "riverrun_rejected_requests_age_seconds",
+    "riverrun_rejected_requests_total",
     "riverrun_request_phase_seconds_bucket",
     "riverrun_request_seconds_bucket",
     "riverrun_requests_total",
@@ -65,6 +67,14 @@ pub(crate) struct Replica {
     pub(super) shard: u16,
     pub(super) received: f64,
     pub(super) sent: f64,
+}
+
+/// The requests that a node has rejected for one topic and cause.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Rejected {
+    pub(crate) count: f64,
+    /// The time since the latest one.
+    pub(crate) age_seconds: f64,
 }
 
 /// The caches of a node, and the paths of its reads.
@@ -105,6 +115,8 @@ pub(crate) struct Counters {
     pub(crate) topics: BTreeMap<String, (f64, f64)>,
     pub(crate) shards: BTreeMap<u16, Shard>,
     pub(super) cache: Cache,
+    /// By topic, API and error.
+    pub(crate) rejected: BTreeMap<[String; 3], Rejected>,
     /// By topic and partition. It is empty if the node's release does not report them.
     pub(super) replicas: BTreeMap<(String, i32), Replica>,
 }
@@ -140,6 +152,7 @@ impl Counters {
         for sample in samples(page) {
             counters.read_shard(&sample);
             counters.cache.read(&sample);
+            counters.read_rejected(&sample);
             let value = sample.value;
             let label = |name| sample.label(name).unwrap_or_default().to_owned();
             match sample.name {
@@ -182,6 +195,20 @@ impl Counters {
             }
         }
         counters
+    }
+
+    fn read_rejected(&mut self, sample: &Sample<'_>) {
+        let Some(figure) = sample.name.strip_prefix("riverrun_rejected_requests_") else {
+            return;
+        };
+        let key =
+            ["topic", "api", "error"].map(|it| sample.label(it).unwrap_or_default().to_owned());
+        let rejected = self.rejected.entry(key).or_default();
+        match figure {
+            "total" => rejected.count = sample.value,
+            "age_seconds" => rejected.age_seconds = sample.value,
+            _ => {}
+        }
     }
 
     fn read_shard(&mut self, sample: &Sample<'_>) -> Option<()> {

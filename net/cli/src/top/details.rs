@@ -1,12 +1,13 @@
-//! The tables below the nodes: topics, APIs, shards, partitions and reads, each with the busiest first.
+//! The tables below the nodes, each of which has the busiest first.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use types::NodeId;
 
-use super::counters::{Api, Counters, Replica, Snapshot};
+use super::counters::{Api, Counters, Rejected, Replica, Snapshot};
 use super::format::{bytes, percent};
+use crate::clients::Listing;
 use crate::table::Align::{self, Left, Right};
 use crate::table::{Table, or_dash, truncated};
 
@@ -16,6 +17,9 @@ const RATES_WIDTH: usize = 26;
 /// The columns that a partition, its node, its shard and their gaps take.
 const PLACE_WIDTH: usize = 24;
 
+/// Rejections stay on the screen for this long, because a client that fails often pauses.
+const REJECTED_SECONDS_MAX: f64 = 300.0;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Detail {
     Topics,
@@ -23,6 +27,8 @@ pub(super) enum Detail {
     Shards,
     Partitions,
     Reads,
+    Errors,
+    Clients,
 }
 
 /// Two samples of one node.
@@ -82,8 +88,10 @@ impl<const N: usize> Rows<N> {
 }
 
 impl Detail {
-    pub(super) const ALL: [Self; 5] = [
+    pub(super) const ALL: [Self; 7] = [
+        Self::Errors,
         Self::Topics,
+        Self::Clients,
         Self::Apis,
         Self::Reads,
         Self::Shards,
@@ -97,6 +105,8 @@ impl Detail {
             Self::Shards => "shards",
             Self::Partitions => "partitions",
             Self::Reads => "reads",
+            Self::Errors => "errors",
+            Self::Clients => "clients",
         }
     }
 
@@ -104,6 +114,7 @@ impl Detail {
     pub(super) fn table(
         self,
         nodes: &[Interval<'_>],
+        clients: &Listing,
         width: usize,
         is_shown: fn(f64) -> bool,
     ) -> String {
@@ -113,8 +124,51 @@ impl Detail {
             Self::Shards => shards(nodes).table(|_| true).fitted(width, &[3, 4, 7, 6]),
             Self::Partitions => partitions(nodes, width).table(is_shown).to_string(),
             Self::Reads => reads(nodes).table(is_shown).fitted(width, &[2, 5, 7]),
+            Self::Errors => errors(nodes).table(is_shown).fitted(width, &[4, 1]),
+            Self::Clients => clients.table(width, is_shown),
         }
     }
+}
+
+/// Sums the rejected requests of each topic and cause over all nodes.
+fn errors(nodes: &[Interval<'_>]) -> Rows<6> {
+    let mut sums = BTreeMap::<_, (f64, Rejected)>::new();
+    for node in nodes {
+        for (key, rejected) in &node.now.rejected {
+            let none = Rejected {
+                count: 0.0,
+                ..*rejected
+            };
+            let (rate, sum) = sums.entry(key).or_insert((0.0, none));
+            *rate += node
+                .rate(|it| Some(it.rejected.get(key)?.count))
+                .unwrap_or(0.0);
+            sum.count += rejected.count;
+            sum.age_seconds = sum.age_seconds.min(rejected.age_seconds);
+        }
+    }
+    let rows = sums.into_iter().map(|([topic, api, error], (rate, sum))| {
+        let cells = [
+            or_dash(Some(topic).filter(|it| !it.is_empty())),
+            api.clone(),
+            error.clone(),
+            format!("{rate:.1}"),
+            sum.count.to_string(),
+            format!("{:.0} s ago", sum.age_seconds),
+        ];
+        let recency = 1.0 - sum.age_seconds / REJECTED_SECONDS_MAX;
+        (rate + recency, cells)
+    });
+    let columns = [
+        ("topic", Left),
+        ("api", Left),
+        ("error", Left),
+        ("rejected/s", Right),
+        ("total", Right),
+        ("last", Right),
+    ];
+    let rows = rows.collect();
+    Rows { columns, rows }
 }
 
 /// Lists each node's cache, and the rates at which its readers get bytes by each path.

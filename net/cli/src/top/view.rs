@@ -6,6 +6,7 @@ use super::counters::{Counters, Snapshot};
 use super::details::{Detail, Interval};
 use super::format::{bytes, percent};
 use super::histogram::Histogram;
+use crate::clients::Listing;
 use crate::table::{Align, Table, escape_control, or_dash, truncated};
 
 /// The most rows of a table of details that shares the screen with the others.
@@ -23,14 +24,26 @@ pub(super) struct Screen {
 const OPTIONAL_COLUMNS: &[usize] = &[8, 10, 9, 2, 5, 11, 7, 4];
 
 /// Renders the nodes, their problems and the details.
-pub(super) fn text(earlier: &Snapshot, now: &Snapshot, screen: Screen) -> String {
+pub(super) fn text(
+    earlier: &Snapshot,
+    now: &Snapshot,
+    clients: &Listing,
+    screen: Screen,
+) -> String {
     let mut text = nodes(earlier, now, screen.width);
     let intervals = Interval::between(earlier, now);
     if let Some(detail) = screen.only {
-        text = text + "\n" + &detail.table(&intervals, screen.width, |_| true);
+        text = text + "\n" + &detail.table(&intervals, clients, screen.width, |_| true);
+        if detail == Detail::Clients {
+            text += &clients.notes();
+        }
     } else {
-        let tables =
-            Detail::ALL.map(|it| (it, it.table(&intervals, screen.width, |rate| rate > 0.0)));
+        let tables = Detail::ALL.map(|it| {
+            (
+                it,
+                it.table(&intervals, clients, screen.width, |rate| rate > 0.0),
+            )
+        });
         let room = screen.height.saturating_sub(text.lines().count());
         let mut choices = (2..=ROWS_MAX).rev().map(|it| shortened(&tables, it));
         let fitting = choices.find(|it| it.lines().count() <= room);
@@ -144,6 +157,10 @@ mod tests {
 
     use super::*;
 
+    fn text(earlier: &Snapshot, now: &Snapshot, screen: Screen) -> String {
+        super::text(earlier, now, &Listing::default(), screen)
+    }
+
     fn screen(width: usize) -> Screen {
         Screen {
             width,
@@ -227,6 +244,42 @@ mod tests {
         let (size, limit) = (bytes(2048.0), bytes(4096.0));
         let row = format!("1 {size} {limit} 9 s 75 % 0 B 200 B 0 B 20 B");
         assert!(words.contains(&row), "{text}");
+    }
+
+    #[test]
+    fn only_recent_rejections_share_the_screen() {
+        let snapshot = |seconds: u32| {
+            let series = |topic: &str, count: u32, age: u32| {
+                let labels =
+                    format!("{{topic=\"{topic}\",api=\"Produce\",error=\"INVALID_RECORD\"}}");
+                format!(
+                    "riverrun_rejected_requests_total{labels} {count}\n\
+                     riverrun_rejected_requests_age_seconds{labels} {age}\n"
+                )
+            };
+            let page = series("new", 10 * seconds, 0) + &series("old", 7, 400);
+            let at = Monotonic::ZERO.after(Duration::from_secs(seconds.into()));
+            Snapshot::from([1, 2].map(|id| (NodeId(id), Ok(Counters::read(&page, at)))))
+        };
+        let words = |only| {
+            let text = text(
+                &snapshot(1),
+                &snapshot(3),
+                Screen {
+                    only,
+                    ..screen(100)
+                },
+            );
+            text.split_whitespace().collect::<Vec<_>>().join(" ")
+        };
+        assert!(
+            words(None).ends_with("new Produce INVALID_RECORD 20.0 60 0 s ago"),
+            "{}",
+            words(None)
+        );
+        assert!(
+            words(Some(Detail::Errors)).ends_with("old Produce INVALID_RECORD 0.0 14 400 s ago")
+        );
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use broker::controller::{ControllerDriver, LocalController};
-use broker::node::{Milestone, Plan, run};
+use broker::node::{Loggers, Milestone, Plan, run};
 use broker::partition::Partition;
 use broker::rpc::ClusterSettings;
 use broker::shard::{Shard, ShardMesh};
@@ -267,6 +267,7 @@ impl Process {
             failure: Mutex::default(),
             log_lines_lost: Arc::default(),
             audit_backlog: Arc::default(),
+            loggers: Arc::new(Loggers::new(config.log_level, drop)),
         };
         Self {
             plan: Arc::new(plan),

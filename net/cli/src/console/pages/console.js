@@ -1,5 +1,6 @@
 // The web console. User-supplied strings are only ever inserted as text nodes, which prevents script injection.
 
+import { clients } from "/clients.js";
 import {
   UNKNOWN,
   ago,
@@ -116,6 +117,7 @@ function membersOf({ members }) {
 const pages = {
   overview,
   acls,
+  clients,
   users,
   topics,
   topic,
@@ -374,7 +376,8 @@ async function refresh(here) {
   while (here === view) {
     const begun = performance.now();
     try {
-      const data = await (here.page.load?.(here.stop.signal) ?? getJson(here.page.path(here), here.stop.signal));
+      const { signal } = here.stop;
+      const data = await (here.page.load?.(signal, here) ?? getJson(here.page.path(here), signal));
       here.data = here.page.prepare ? here.page.prepare(data, here, performance.now()) : data;
       [here.error, here.permission] = [null, null];
       here.updated = Date.now();

@@ -116,6 +116,53 @@ function transactionSteps({ topic, transactional_id: id, producer_id: producer, 
   ];
 }
 
+/** Rejected requests are an incident for this long after the last one. */
+const REJECTED_SECONDS = 300;
+const REJECTED_INCIDENTS_MAX = 5;
+
+/** What the most common errors mean. */
+const REJECTIONS = {
+  INVALID_TIMESTAMP: "The records' timestamps are too far from the broker's clock, so check the producer's clock.",
+  INVALID_RECORD: "The records are not valid for the topic. For example, a compacted topic needs keys.",
+  MESSAGE_TOO_LARGE: "The batches exceed the topic's max.message.bytes.",
+  NOT_ENOUGH_REPLICAS: "The topic has fewer in-sync replicas than min.insync.replicas.",
+  OFFSET_OUT_OF_RANGE: "A consumer asks for records that were deleted, or that do not exist.",
+  TOPIC_AUTHORIZATION_FAILED: "No ACL allows the client's user to do this.",
+};
+
+/** Sums the rejected requests of all nodes for each topic and cause, the most recent first. */
+export function rejections(nodes) {
+  const sums = new Map();
+  for (const it of nodes.flatMap((node) => node.rejected ?? [])) {
+    const id = `rejected ${it.topic} ${it.api} ${it.error}`;
+    const known = sums.get(id) ?? { ...it, id, count: 0 };
+    sums.set(id, { ...known, count: known.count + it.count, age_seconds: Math.min(known.age_seconds, it.age_seconds) });
+  }
+  // Ages that differ by a few seconds must not reorder the rows at each refresh.
+  const minutes = (it) => Math.floor(it.age_seconds / 60);
+  return [...sums.values()].sort((one, other) => minutes(one) - minutes(other) || other.count - one.count);
+}
+
+function rejectionIncidents(nodes, run, manager) {
+  const recent = rejections(nodes).filter((it) => it.age_seconds < REJECTED_SECONDS);
+  return recent.slice(0, REJECTED_INCIDENTS_MAX).map((it) => ({
+    id: it.id,
+    isWarning: true,
+    title: `${it.api} requests${it.topic ? ` for ${it.topic}` : ""} are rejected with ${it.error}`,
+    risk: [
+      Object.hasOwn(REJECTIONS, it.error) && REJECTIONS[it.error],
+      it.api === "Produce" && "A producer that ignores the error loses these records.",
+      `The nodes have rejected ${plural(it.count, "request")}, the last one ${Math.round(it.age_seconds)} s ago.`,
+    ]
+      .filter(Boolean)
+      .join(" "),
+    steps: [
+      ["Find the client with this error", run("clients")],
+      ["Read the exact reason in the log of the partition's leader", service(manager).log],
+    ],
+  }));
+}
+
 /** Builds what `incidents` needs of `/api/live` from `/api/cluster`, for a user who may not read the former. */
 export function liveOf(node, { brokers, health }) {
   const number = (kind) => health.problems.filter((it) => it.kind === kind).length;
@@ -302,6 +349,7 @@ export function incidents({ live, problems, nodes, groups, broker, session }) {
       steps: [["Add replicas", run(`topic reassign ${it.topic} --replication ${it.wanted}`)]],
     });
   }
+  found.push(...rejectionIncidents(nodes, run, manager));
   found.push(...groups.flatMap((it) => groupIncident(it, run, session.restricted)));
   return found.sort((one, other) => Boolean(one.isWarning) - Boolean(other.isWarning));
 }

@@ -3,8 +3,8 @@
 // Its sources are polled independently. `/api/live` needs no other node, so the page works while the others time out.
 
 import { chart } from "/chart.js";
-import { UNKNOWN, ago, bytes, count, el, getJson, partial, rate, sleep, table } from "/common.js";
-import { incidents, liveOf, service } from "/incidents.js";
+import { UNKNOWN, ago, bytes, count, el, getJson, partial, rate, seconds, sleep, table, topicLink } from "/common.js";
+import { incidents, liveOf, rejections, service } from "/incidents.js";
 import { caveat, latency, percentile, since } from "/percentiles.js";
 import { ifRestricted, loadSession, missing, needs, session } from "/permissions.js";
 
@@ -248,7 +248,8 @@ function summary() {
   document.title = found.length > 0 ? `(${found.length}) riverrun` : "riverrun";
   if (found.length > 0) return el("div", { role: "alert", "aria-live": "off" }, found.map(card));
   if (!isBroker) return el("div", { class: "banner" }, "This controller has a quorum. Brokers show the rest.");
-  if (!live || !cluster.data) return el("div", { class: "banner" }, "Loading…");
+  // Only the nodes' metrics show rejected requests.
+  if (!live || !cluster.data || !(nodes.data || nodes.error)) return el("div", { class: "banner" }, "Loading…");
   // The check cannot tell whether ACLs have hidden a topic from it.
   const verdict = session.restricted ? "✓ No problem in what you may see" : "✓ All is well";
   const words = ["broker", "topic", "partition"].map((word) => {
@@ -320,6 +321,21 @@ function drawOverview() {
   ];
 }
 
+const REJECTED_ROWS_MAX = 20;
+
+function rejectedRequests() {
+  const rows = rejections(sources.nodes.data ?? []).slice(0, REJECTED_ROWS_MAX);
+  if (rows.length === 0) return null;
+  const columns = [
+    { name: "Topic", kind: "name", value: (it) => (it.topic ? topicLink(it.topic) : null) },
+    { name: "API", value: (it) => it.api },
+    { name: "Error", kind: "mono", value: (it) => it.error },
+    { name: "Requests", kind: "number", value: (it) => count(it.count) },
+    { name: "Last", kind: "number", value: (it) => `${seconds(Math.max(1, Math.round(it.age_seconds)))} ago` },
+  ];
+  return [el("h2", {}, "Rejected requests, since the nodes started"), table(columns, rows, { name: "Rejected requests" })];
+}
+
 function figures() {
   const now = history.at(-1);
   const recent = (key) => history.reduce((sum, it) => sum + it[key], 0);
@@ -356,6 +372,7 @@ function figures() {
       tile("Free disk", bytes(disk?.free_bytes), disk ? `of ${bytes(disk.size_bytes)}` : null),
       backend ? tile("I/O backend", backend) : null,
     ),
+    rejectedRequests(),
     charts(),
     Object.keys(errors).length > 0
       ? [

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use types::{ErrorCode, TopicId};
 use wire::Call;
-use wire::messages::describe_configs::{self, RESOURCE_TOPIC};
+use wire::messages::describe_configs::{self, RESOURCE_BROKER, RESOURCE_TOPIC};
 use wire::messages::{
     create_partitions, create_topics, delete_records, delete_topics, incremental_alter_configs,
     metadata,
@@ -228,6 +228,15 @@ impl Admin {
 
     /// Sets a topic config. Returns whether it succeeded.
     pub(crate) async fn set_config(&mut self, topic: &str, key: &str, value: &str) -> bool {
+        self.alter((RESOURCE_TOPIC, topic), key, value).await
+    }
+
+    /// Sets a config for all brokers.
+    pub(crate) async fn set_broker_config(&mut self, key: &str, value: &str) {
+        self.alter((RESOURCE_BROKER, ""), key, value).await;
+    }
+
+    async fn alter(&mut self, (resource_type, name): (i8, &str), key: &str, value: &str) -> bool {
         let change = incremental_alter_configs::Change {
             name: key.to_owned(),
             config_operation: incremental_alter_configs::OPERATION_SET,
@@ -235,8 +244,8 @@ impl Admin {
         };
         let request = incremental_alter_configs::Request {
             resources: vec![incremental_alter_configs::Resource {
-                resource_type: RESOURCE_TOPIC,
-                resource_name: topic.to_owned(),
+                resource_type,
+                resource_name: name.to_owned(),
                 configs: vec![change],
             }],
             validate_only: false,
@@ -246,7 +255,7 @@ impl Admin {
         };
         let (result, _) = self.call_until_known(&request, first).await;
         if result.code != 0 {
-            self.unexpected("IncrementalAlterConfigs", topic, result);
+            self.unexpected("IncrementalAlterConfigs", name, result);
         }
         result.code == 0
     }

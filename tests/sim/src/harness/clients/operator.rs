@@ -20,6 +20,20 @@ const CONFIGS: &[(&str, &[&str])] = &[
     ("segment.bytes", &["1048576", "1500000", "4000000"]),
 ];
 
+/// The node keys that change while the other work runs. No value may stop that work.
+const NODE_KEYS: &[(&str, &[&str])] = &[
+    (
+        "log.cleaner.io.max.bytes.per.second",
+        &["4000000", "1000000000"],
+    ),
+    (
+        "log.scrubber.io.max.bytes.per.second",
+        &["16000000", "1000000000"],
+    ),
+    ("max.connections", &["5000", "20000"]),
+    ("connections.max", &["6000"]),
+];
+
 pub(crate) const PARTITIONS_MAX: i32 = 12;
 
 /// Returns the keys in [`CONFIGS`].
@@ -36,7 +50,13 @@ pub(crate) async fn run(mut admin: Admin, topic: Rc<Topic>) {
             return;
         }
         match admin.rng.between(1, 10) {
-            1..=3 => change_config(&mut admin, &topic).await,
+            1..=2 => change_config(&mut admin, &topic).await,
+            3 => {
+                change_config(&mut admin, &topic).await;
+                let (key, values) = admin.rng.pick(NODE_KEYS);
+                let value = admin.rng.pick(values);
+                admin.set_broker_config(key, value).await;
+            }
             4 => observe_configs(&mut admin, &topic.name, topic.id).await,
             5..=6 => {
                 observe_topics(&mut admin).await;
