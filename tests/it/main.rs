@@ -21,6 +21,7 @@ mod compaction;
 mod consumer_groups;
 mod directories;
 mod durability;
+mod events;
 mod faults;
 mod groups;
 mod hostile;

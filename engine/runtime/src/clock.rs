@@ -28,7 +28,8 @@ pub fn cpu_wait_time() -> Duration {
     dispatch!(cpu_wait_time())
 }
 
-/// Reads the wall clock, which may jump forward or backward.
+/// Reads the wall clock, which may jump forward or backward. Whatever expires uses
+/// [`crate::expiry_time`] and [`crate::stamp_time`] instead.
 pub fn wall_clock() -> TimestampMs {
     dispatch!(wall_clock())
 }

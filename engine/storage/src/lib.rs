@@ -85,14 +85,15 @@ pub use error::{AppendError, CopyError, Error, Offline, ReadError};
 pub use faults::{FaultKind, LogFault};
 pub use format::{LogEnd, is_loss_batch, loss_batch};
 pub use log::{
-    AppendContext, Appended, CompactionPause, Duplicate, Log, ObjectLimits, ProducerTransactions,
-    ReadLimits, ReadResult, RefetchNote, TimeSearch, TimestampOffset, search_block,
+    AppendContext, Appended, CompactionPause, Duplicate, Expired, Log, ObjectLimits,
+    ProducerTransactions, ReadLimits, ReadResult, RefetchNote, RetentionLimit, TimeSearch,
+    TimestampOffset, search_block,
 };
 pub use log_id::{Identity, LogId};
 pub use metadata_log::{MetadataLog, join_records, split_records};
 pub use metrics::{CacheMetrics, CompactionMetrics, ScrubberMetrics, StoreMetrics};
 pub use object::{Block, FOOTER_READ_SIZE, Footer, FooterError, LastBatch, NewObject, Section};
-pub use producers::{ActiveProducer, FirstSequence};
+pub use producers::{ActiveProducer, FirstSequence, ForgottenProducers};
 pub use recovery::{
     FoundJournal, KnownLogs, OldFiles, OldLog, Replayed, Shutdown, replay_journals,
 };

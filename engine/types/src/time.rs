@@ -58,4 +58,17 @@ pub struct Now {
     pub monotonic: Monotonic,
     /// Used for timestamps in records.
     pub wall: TimestampMs,
+    /// Used to decide what has expired. It is before `wall` while a jump of the clock is in doubt.
+    pub expiry: TimestampMs,
+}
+
+impl Now {
+    /// Returns the time of a wall clock that is not in doubt.
+    pub const fn new(monotonic: Monotonic, wall: TimestampMs) -> Self {
+        Self {
+            monotonic,
+            wall,
+            expiry: wall,
+        }
+    }
 }

@@ -306,6 +306,7 @@ impl<C: Catalog> Coordinator<C> {
                 self.persistent.apply(record);
             }
         }
+        self.events.extend(write.events);
         self.convert_group(now, &group, &mut actions);
         self.reconcile_group(&group);
         match write.effect {

@@ -72,7 +72,7 @@ pub use consumer::{ConsumerState, Job, Plan};
 pub use coordinator::Coordinator;
 pub use deleted::{TopicDeleted, TopicsDeleted};
 pub use error::{AppendFailure, GroupError, Obstacle};
-pub use event::{Departure, Event};
+pub use event::{Cause, Departure, Event, Participant, Removal};
 pub use lease::Lease;
 pub use pattern::{InvalidPattern, Pattern};
 pub use pending::PendingOffsets;

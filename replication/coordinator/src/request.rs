@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use share::{Open, Store};
 use types::{
-    LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicName,
+    LeaderEpoch, Offset, PartitionIndex, Principal, ProducerEpoch, ProducerId, TopicId, TopicName,
     TopicPartition,
 };
 
@@ -83,6 +83,7 @@ pub struct Join {
     pub instance: Option<InstanceId>,
     pub client_id: Text,
     pub client_host: Text,
+    pub user: Principal,
     pub session_timeout_ms: i32,
     /// The time that the member may take to rejoin. In version 0 it equals the session timeout.
     pub rebalance_timeout_ms: i32,
@@ -92,6 +93,8 @@ pub struct Join {
     pub protocols: Vec<Protocol>,
     pub known_member: KnownMember,
     pub skip_assignment: SkipAssignment,
+    /// The client's reason for joining (KIP-800).
+    pub reason: Option<Text>,
     /// Random bytes for generating a member ID, if one is needed.
     pub random: [u8; 16],
 }
@@ -137,6 +140,7 @@ pub struct ConsumerHeartbeat {
     pub rack: Option<Text>,
     pub client_id: Text,
     pub client_host: Text,
+    pub user: Principal,
     pub subscriber: Subscriber,
     pub rebalance_timeout_ms: Option<i32>,
     pub topics: Option<BTreeSet<Text>>,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use types::{ByteCount, EpochOffset, Marker, Monotonic, ProducerId, TimestampMs};
 
 use crate::entry::{Entry, InitStage, Waiting, Write};
+use crate::event::{Event, EventKind};
 use crate::identity::{PartitionName, Partitions, TransactionalId};
 use crate::memory::{Memory, id_size, partitions_size};
 use crate::mutants::{Mutant, is_on};
@@ -15,7 +16,7 @@ use crate::request::{
     Confirmation, Listed, Now, Request, RequestId, Resolution, Response, Settings, TransactionError,
 };
 use crate::rules::{self, Scope, Step};
-use crate::state::{Phase, Transaction};
+use crate::state::{Decider, Phase, Transaction};
 
 /// The time that a request waits for its ID's earlier requests, records and markers.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -89,7 +90,10 @@ pub struct Coordinator {
     is_allocating: bool,
     /// The last ID that [`Self::activate`] has handled.
     activated: Bound<TransactionalId>,
+    /// The IDs that are being deleted before their expiration time.
+    evicted: BTreeSet<TransactionalId>,
     actions: Vec<Action>,
+    events: Vec<Event>,
 }
 
 impl Coordinator {
@@ -106,7 +110,9 @@ impl Coordinator {
             spare: None,
             is_allocating: false,
             activated: Bound::Unbounded,
+            evicted: BTreeSet::new(),
             actions: Vec::new(),
+            events: Vec::new(),
         }
     }
 
@@ -211,6 +217,7 @@ impl Coordinator {
                 return false;
             }
             self.entry(&id).due = Some(now.monotonic);
+            self.evicted.insert(id.clone());
             self.advance(now, &id);
             freed += id_size(&id);
             if self.memory.admits_id(new, limit) {
@@ -228,6 +235,7 @@ impl Coordinator {
             Write::State(state) => Some(*state),
             Write::Tombstone => None,
         };
+        self.report(now, id, state.as_ref());
         self.store(id, state, at);
         let entry = self.entries.get_mut(id).expect("the entry was just stored");
         entry.on_committed(before, now, &self.settings);
@@ -236,6 +244,39 @@ impl Coordinator {
         }
         self.advance(now, id);
         self.take_actions()
+    }
+
+    /// Adds an event if an ID's next state is one that its producer has not asked for.
+    fn report(&mut self, now: Now, id: &TransactionalId, next: Option<&Transaction>) {
+        let is_evicted = self.evicted.remove(id);
+        let is_abort = |it: &Transaction| {
+            let by = it.decision.as_ref().map(|it| it.by);
+            it.phase == Phase::Prepare && by == Some(Decider::Coordinator)
+        };
+        if !next.is_none_or(is_abort) {
+            return;
+        }
+        let entry = &self.entries[id];
+        let Some(state) = &entry.committed else {
+            return;
+        };
+        let stage = entry.waiting.front().map(|it| it.stage);
+        let kind = match next {
+            None if is_evicted => EventKind::Evicted,
+            None => EventKind::Expired,
+            Some(_) if stage == Some(InitStage::Aborted) => EventKind::Superseded,
+            Some(_) if entry.due.is_some_and(|due| due <= now.monotonic) => {
+                EventKind::TimedOut(state.timeout)
+            }
+            Some(_) => EventKind::AbortRequested,
+        };
+        let (id, producer) = (id.clone(), state.producer);
+        self.events.push(Event { id, producer, kind });
+    }
+
+    /// Returns the events since the last call.
+    pub fn take_events(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.events)
     }
 
     /// Reports that an ID's record was not appended. Its waiting requests fail.

@@ -147,7 +147,7 @@ impl Entry {
         // The earlier coordinator's clock may have been ahead, so the elapsed time is at least
         // zero.
         let after = |since: Option<types::TimestampMs>, span: Duration| {
-            let elapsed = since.map_or(0, |since| now.wall.0.saturating_sub(since.0));
+            let elapsed = since.map_or(0, |since| now.expiry.0.saturating_sub(since.0));
             let elapsed = Duration::from_millis(u64::try_from(elapsed).unwrap_or(0));
             Some(now.monotonic.after(span.saturating_sub(elapsed)))
         };

@@ -21,6 +21,7 @@
 mod connections;
 mod coordinator;
 mod entry;
+mod event;
 mod identity;
 mod leader;
 mod memory;
@@ -32,6 +33,7 @@ mod sequences;
 mod state;
 
 pub use coordinator::{Action, Coordinator, Counts};
+pub use event::{Event, EventKind};
 pub use identity::{
     Claim, InvalidTransactionalId, PartitionName, Partitions, Producer, Protocol, TransactionalId,
 };

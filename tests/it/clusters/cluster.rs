@@ -182,6 +182,21 @@ fn a_paused_node_rejoins_the_isr_of_idle_partitions() {
 }
 
 #[test]
+fn the_death_of_a_node_is_logged_once() {
+    let mut nodes = Nodes::start("cluster-one-line", 3);
+    nodes.run_ok("topic create t -p 6", b"");
+    nodes.await_health();
+    nodes.kill(2);
+    nodes.await_log(1, "a broker was silent");
+    // The controller decides this after all requests to fence the node.
+    nodes.run_ok("topic delete t", b"");
+    let lines = std::iter::repeat_with(|| nodes.await_log(1, ""));
+    for line in lines.take_while(|it| !it.contains("deleted a topic")) {
+        assert!(!line.contains("a broker was silent"), "{line}");
+    }
+}
+
+#[test]
 fn a_group_resumes_after_the_death_of_any_node() {
     let mut nodes = Nodes::start("cluster-groups", 3);
     nodes.run_ok("topic create t -p 1", b"");

@@ -11,6 +11,7 @@ use types::{Monotonic, TimestampMs};
 use super::context::Context;
 use super::executor::{Event, EventKey};
 use super::world::World;
+use crate::clock_jumps::WallClock;
 
 /// The initial wall clock time of every host: 2026-01-01 00:00:00 UTC.
 const WALL_CLOCK_START_MS: i64 = 1_767_225_600_000;
@@ -47,6 +48,11 @@ pub(crate) fn wall_clock() -> TimestampMs {
         let elapsed = i64::try_from(elapsed).expect("a simulation ends within 500 years");
         TimestampMs(WALL_CLOCK_START_MS + elapsed + context.host.clock_offset_ms.get())
     })
+}
+
+/// The shards of a simulated node share one view.
+pub(crate) fn with_wall_clock<T>(f: impl FnOnce(&WallClock) -> T) -> T {
+    Context::with(|context| f(&context.host.wall_clock))
 }
 
 pub(crate) async fn sleep_until(deadline: Monotonic) {

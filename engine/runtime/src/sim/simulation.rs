@@ -293,6 +293,7 @@ impl Simulation {
         let shards = host.shards.get();
         let generation = host.starts.get() + 1;
         host.starts.set(generation);
+        host.wall_clock.reset();
         host.running.set(shards);
         for end in Mesh::<Q, R>::ends(shards) {
             let owner = Owner {

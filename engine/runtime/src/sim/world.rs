@@ -10,6 +10,7 @@ use super::disk::Disk;
 use super::executor::{Executor, HostId, TaskId};
 use super::hardware::Hardware;
 use super::network::Network;
+use crate::clock_jumps::WallClock;
 use crate::contract::Signal;
 use crate::descriptors::Shortages;
 use crate::queue::LocalQueue;
@@ -28,6 +29,7 @@ pub(crate) struct Host {
     pub(crate) disk: Rc<Disk>,
     /// The wall clock's offset from virtual time.
     pub(crate) clock_offset_ms: Cell<i64>,
+    pub(crate) wall_clock: WallClock,
     pub(crate) signals: RefCell<Rc<LocalQueue<Signal>>>,
     pub(crate) shards: Cell<u16>,
     pub(crate) power_failures: Cell<u64>,
@@ -56,6 +58,7 @@ impl Host {
             address: Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 1).to_bits() + number),
             disk: Rc::new(Disk::new()),
             clock_offset_ms: Cell::new(0),
+            wall_clock: WallClock::new(true),
             signals: RefCell::new(Self::new_signal_queue()),
             shards: Cell::new(0),
             power_failures: Cell::new(0),

@@ -28,6 +28,7 @@ use super::sys;
 use super::timers::Timers;
 use super::turn::Turn;
 use super::watchdog::Heartbeat;
+use crate::clock_jumps::WallClock;
 use crate::contract::{IoBackend, Queue, Signal, Stalls, Turns};
 use crate::descriptors::Shortages;
 
@@ -56,6 +57,7 @@ pub(super) struct ShardContext {
     pub(super) cold: ColdLimits,
     pub(super) tcp_congestion: Option<String>,
     pub(super) shortages: Rc<Shortages>,
+    pub(super) wall_clock: WallClock,
 }
 
 thread_local! {
@@ -177,6 +179,10 @@ pub(crate) fn turns() -> Turns {
 
 pub(crate) fn shortages() -> Rc<Shortages> {
     with(|context| Rc::clone(&context.shortages))
+}
+
+pub(crate) fn with_wall_clock<T>(f: impl FnOnce(&WallClock) -> T) -> T {
+    with(|context| f(&context.wall_clock))
 }
 
 /// Allocates a write buffer with stale content.

@@ -97,7 +97,7 @@ pub(crate) use cgroup::{memory_limit, throttled_time};
 pub(crate) use clock::{boot_id, cpu_wait_time, fill_random, now, wall_clock};
 pub(crate) use context::{
     allow_naps_until, busy_time, coarse_now, finish_file_operations, io_backend, next_signal,
-    shortages, stalls, take_buffer, turns,
+    shortages, stalls, take_buffer, turns, with_wall_clock,
 };
 pub(crate) use cpus::{affinity, allowed_cpus};
 pub(crate) use dir::{

@@ -47,6 +47,7 @@ use super::turn::Turn;
 use super::watchdog::{CHECK_INTERVAL, Heartbeat, Watchdog};
 use super::{preflight, pump, sys};
 use crate::backend;
+use crate::clock_jumps::WallClock;
 use crate::contract::{IoBackend, LaunchError, LaunchOptions};
 use crate::descriptors::Shortages;
 use crate::mesh::{Mesh, MeshBackend};
@@ -341,6 +342,7 @@ fn assemble(
         cold: ColdLimits::new(),
         tcp_congestion: options.tcp_congestion.clone(),
         shortages: Rc::new(Shortages::new()),
+        wall_clock: WallClock::new(shard == ShardId(0)),
     })
 }
 

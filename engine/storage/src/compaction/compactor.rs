@@ -122,11 +122,15 @@ impl Compactor {
     /// An error in one log is logged, and the next log is tried. Fails only if the store is
     /// offline.
     pub async fn run_next(&self, now: TimestampMs) -> Result<Option<LogId>, Offline> {
+        // While a jump of the clock is in doubt, `now` is the earlier of two times. The retention of
+        // tombstones must count from the later one.
+        let bounds = runtime::time_bounds();
+        let latest = TimestampMs(now.0.saturating_add(bounds.latest.0 - bounds.earliest.0));
         let mut due = self.find_candidates(now).await?;
         due.sort_by(|one, other| other.plan.dirty_ratio().total_cmp(&one.plan.dirty_ratio()));
         let mut compacted = None;
         for due in due {
-            match self.compact(&due, now).await {
+            match self.compact(&due, now, latest).await {
                 Ok(()) => {
                     compacted = Some(due.log.id());
                     break;
@@ -309,7 +313,12 @@ impl Compactor {
         oldest
     }
 
-    async fn compact(&self, due: &Candidate, now: TimestampMs) -> Result<(), Stopped> {
+    async fn compact(
+        &self,
+        due: &Candidate,
+        now: TimestampMs,
+        latest: TimestampMs,
+    ) -> Result<(), Stopped> {
         let Candidate { log, plan, rules } = due;
         let (shared, core) = (&log.shared, &log.core);
         let began = runtime::now();
@@ -324,7 +333,7 @@ impl Compactor {
             truncations,
             repairs,
         };
-        let horizon = TimestampMs(now.0.saturating_add(millis(rules.delete_retention)));
+        let horizon = TimestampMs(latest.0.saturating_add(millis(rules.delete_retention)));
         let secret = [runtime::random_u64(), runtime::random_u64()];
         let for_followers = core.state.borrow().tombstones_kept_from;
         let tombstones_kept_below = self.with_progress(log, |progress| {
@@ -354,7 +363,7 @@ impl Compactor {
         let mark = Mark { truncations, clean };
         self.with_progress(log, |progress| progress.record_pass(mark, damaged));
         self.store_mark(log).await;
-        tracing::info!(log = %core.id, up_to = %clean, ?took, "compacted");
+        tracing::debug!(log = %core.id, up_to = %clean, ?took, "compacted");
         Ok(())
     }
 

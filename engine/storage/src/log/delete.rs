@@ -21,7 +21,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use runtime::{Either, File, OpenMode, race};
-use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
+use types::{ByteCount, LeaderEpoch, Offset, OffsetRange, TimestampMs};
 
 use super::handle::Log;
 use super::load::load;
@@ -39,13 +39,30 @@ use crate::state::{Appends, LogState, SegmentPosition, TailBatch};
 /// is waiting for free space.
 const JOURNAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// The records that retention has deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Expired {
+    pub offsets: OffsetRange,
+    pub limit: RetentionLimit,
+}
+
+/// The limit that deletes the most records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RetentionLimit {
+    /// Has the largest timestamp of the deleted records.
+    Age {
+        newest: TimestampMs,
+    },
+    Size,
+}
+
 impl Log {
     /// Deletes the oldest segments according to the retention settings, but none that extends
     /// beyond the last stable offset. Fails like [`Log::delete_prefix`].
-    pub async fn apply_retention(&self, now: TimestampMs) -> Result<(), Error> {
+    pub async fn apply_retention(&self, now: TimestampMs) -> Result<Option<Expired>, Error> {
         let config = self.config();
-        let to = self
-            .retention_point(now, config.retention_age, config.retention_size)
+        let (to, limit) = self
+            .retention_limit(now, config.retention_age, config.retention_size)
             .await?;
         let is_due = {
             let state = self.core.state.borrow();
@@ -53,10 +70,13 @@ impl Log {
             let has_leftovers = first_kept(&state, to) > state.offsets.first_segment();
             to > state.offsets.start() || has_leftovers || is_emptied(&state, to)
         };
-        if is_due {
-            self.delete_prefix(to).await?;
+        if !is_due {
+            return Ok(None);
         }
-        Ok(())
+        let start = self.core.state.borrow().offsets.start();
+        let end = self.delete_prefix(to).await?.min(to);
+        let offsets = OffsetRange { start, end };
+        Ok((start < end).then_some(Expired { offsets, limit }))
     }
 
     /// Returns the log start offset that these limits lead to, without deleting anything.
@@ -66,9 +86,24 @@ impl Log {
         age: Option<Duration>,
         size: Option<ByteCount>,
     ) -> Result<Offset, ReadError> {
+        Ok(self.retention_limit(now, age, size).await?.0)
+    }
+
+    /// Like [`Log::retention_point`], and also returns the limit that leads there.
+    pub async fn retention_limit(
+        &self,
+        now: TimestampMs,
+        age: Option<Duration>,
+        size: Option<ByteCount>,
+    ) -> Result<(Offset, RetentionLimit), ReadError> {
         load(&self.shared, &self.core).await?;
-        let by_age = self.first_not_expired(now, age).await?;
-        Ok(by_age.max(self.first_within_size(size)))
+        let (by_age, newest) = self.first_not_expired(now, age).await?;
+        let by_size = self.first_within_size(size);
+        Ok(if by_size > by_age {
+            (by_size, RetentionLimit::Size)
+        } else {
+            (by_age, RetentionLimit::Age { newest })
+        })
     }
 
     /// Returns the highest log start offset that deletes only whole segments and nothing at or above
@@ -82,23 +117,24 @@ impl Log {
         Ok(first_kept(&state, offset).max(state.offsets.start()))
     }
 
-    /// Returns the base offset of the first segment that has an unexpired record. A segment without
-    /// timestamps expires only together with a later one.
+    /// Returns the base offset of the first segment that has an unexpired record, and the largest
+    /// timestamp before it. A segment without timestamps expires only together with a later one.
     async fn first_not_expired(
         &self,
         now: TimestampMs,
         age: Option<Duration>,
-    ) -> Result<Offset, ReadError> {
+    ) -> Result<(Offset, TimestampMs), ReadError> {
         let (start, last_stable) = {
             let state = self.core.state.borrow();
             (state.offsets.start(), state.last_stable())
         };
         let Some(age) = age else {
-            return Ok(start);
+            return Ok((start, TimestampMs::NONE));
         };
         let oldest = before(now, age);
         let segments = segments(&self.core.state.borrow());
         let mut kept = start;
+        let mut newest_expired = TimestampMs::NONE;
         for Segment { base, next, .. } in segments {
             if next <= start {
                 continue;
@@ -112,9 +148,10 @@ impl Log {
             }
             if newest > TimestampMs::NONE {
                 kept = next;
+                newest_expired = newest_expired.max(newest);
             }
         }
-        Ok(kept)
+        Ok((kept, newest_expired))
     }
 
     /// Returns the largest timestamp of an open or closed segment, or [`TimestampMs::NONE`] if no

@@ -14,7 +14,7 @@ use crate::config::{
 };
 use crate::disk::{Priority, Uncovered, debt_max, debt_of};
 use crate::mutants::{self, Mutant};
-use crate::producers::ProducerBatch;
+use crate::producers::{ForgottenProducers, ProducerBatch};
 use crate::shared::Shared;
 use crate::state::{Appends, LogState, Memory, TailBatch, copy_to_heap};
 use crate::transactions::Event;
@@ -180,9 +180,10 @@ impl Log {
                 let displaced = &mut state.displaced;
                 displaced.record(&state.producers, &producer, new.next, high_watermark);
             }
-            state.producers.record(&producer, batch, now);
-            let oldest = before(now, self.shared.options.producer_expiry);
-            state.producers.expire(oldest);
+            state.forgotten.evicted += state.producers.record(&producer, batch, now);
+            if (state.producers).has_expired(before(now, self.shared.options.producer_expiry)) {
+                state.forgotten.expired += state.producers.expire(self.oldest_kept_producer(now));
+            }
         }
         state.active.at.position += size;
         state.offsets.append(new.first..new.next);
@@ -213,9 +214,20 @@ impl Log {
         state.has_producers = true;
         state.must_sync_to = next;
         if !is_open {
-            let oldest = before(now, self.shared.options.producer_expiry);
-            state.transactions.expire(oldest);
+            state.transactions.expire(self.oldest_kept_producer(now));
         }
+    }
+
+    /// Returns the time since which a producer must have been active. The time of an append may
+    /// come from a clock that has jumped ahead.
+    fn oldest_kept_producer(&self, now: TimestampMs) -> TimestampMs {
+        let now = now.min(runtime::expiry_time());
+        before(now, self.shared.options.producer_expiry)
+    }
+
+    /// Returns the numbers of producers that the log has forgotten since the last call.
+    pub fn take_forgotten_producers(&self) -> ForgottenProducers {
+        std::mem::take(&mut self.core.state.borrow_mut().forgotten)
     }
 }
 

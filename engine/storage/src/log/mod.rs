@@ -32,6 +32,7 @@ mod verify;
 
 pub(crate) use aborted::limit_aborted;
 pub use append::{AppendContext, Appended, Duplicate};
+pub use delete::{Expired, RetentionLimit};
 pub use guards::CompactionPause;
 pub use handle::Log;
 pub(crate) use load::load;

@@ -4,5 +4,5 @@ mod displaced;
 mod table;
 
 pub(crate) use displaced::{Displaced, Written};
-pub use table::{ActiveProducer, FirstSequence};
+pub use table::{ActiveProducer, FirstSequence, ForgottenProducers};
 pub(crate) use table::{LOG_PRODUCERS_MAX, ProducerBatch, ProducerState, Producers, SequenceCheck};

@@ -71,6 +71,14 @@ pub struct ActiveProducer {
     pub transaction_start: Option<Offset>,
 }
 
+/// Numbers of producers whose state a log has deleted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ForgottenProducers {
+    pub expired: usize,
+    /// Those that had to make room for others.
+    pub evicted: usize,
+}
+
 /// The sequence numbers that are accepted from a producer that the log has no state for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirstSequence {
@@ -180,19 +188,26 @@ impl Producers {
     }
 
     /// Records a batch that was appended or found by recovery. This takes logarithmic time, even if
-    /// it evicts a producer.
-    pub(crate) fn record(&mut self, producer: &Producer, batch: ProducerBatch, seen: TimestampMs) {
+    /// it evicts a producer. Returns the number that it has evicted.
+    pub(crate) fn record(
+        &mut self,
+        producer: &Producer,
+        batch: ProducerBatch,
+        seen: TimestampMs,
+    ) -> usize {
         if let Some(state) = self.states.get_mut(&producer.id) {
             let before = state.end();
             state.record(producer.epoch, batch, seen);
             let order = self.order_of(producer.id);
             order.remove(&(before, producer.id));
             order.insert((batch.next, producer.id));
-            return;
+            return 0;
         }
+        let before = self.count();
         while self.count() >= LOG_PRODUCERS_MAX && self.evictable() > 0 {
             self.evict_oldest();
         }
+        let evicted = before - self.count();
         let mut state = ProducerState {
             epoch: producer.epoch,
             seen,
@@ -200,6 +215,7 @@ impl Producers {
         };
         state.record(producer.epoch, batch, seen);
         self.restore(producer.id, state);
+        evicted
     }
 
     /// Merges in batches that loading missed, at any offsets.
@@ -281,11 +297,18 @@ impl Producers {
     }
 
     /// Evicts producers that were last seen before `oldest`, in eviction order, and stops at the
-    /// first one that has not expired.
-    pub(crate) fn expire(&mut self, oldest: TimestampMs) {
-        while self.oldest_last_seen().is_some_and(|seen| seen < oldest) {
+    /// first one that has not expired. Returns their number.
+    pub(crate) fn expire(&mut self, oldest: TimestampMs) -> usize {
+        let before = self.count();
+        while self.has_expired(oldest) {
             self.evict_oldest();
         }
+        before - self.count()
+    }
+
+    /// Returns whether [`Self::expire`] would evict a producer.
+    pub(crate) fn has_expired(&self, oldest: TimestampMs) -> bool {
+        self.oldest_last_seen().is_some_and(|seen| seen < oldest)
     }
 
     /// Drops the batches that extend beyond `end`.
@@ -602,7 +625,7 @@ mod tests {
                     end -= draw(end.min(8) + 1);
                     known.truncate(Offset::new(end).unwrap());
                 }
-                1 => known.expire(TimestampMs(end - 60)),
+                1 => _ = known.expire(TimestampMs(end - 60)),
                 2 => known.evict_oldest(),
                 3 => {
                     let mut restored = Producers::default();

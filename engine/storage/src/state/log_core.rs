@@ -24,7 +24,7 @@ use crate::faults::{Damage, Fault, Hole, Holes};
 use crate::format::{Entry, Extent, LogEnd};
 use crate::log_id::LogId;
 use crate::mutants::{self, Mutant};
-use crate::producers::{Displaced, Producers};
+use crate::producers::{Displaced, ForgottenProducers, Producers};
 use crate::scheduling::Forecast;
 use crate::transactions::{Summaries, Transactions};
 
@@ -247,6 +247,7 @@ pub(crate) struct LogState {
     /// The original CRC of the last batch, if it is known. It spares an election a read of each log.
     pub(crate) last_checksum: Option<u32>,
     pub(crate) has_producers: bool,
+    pub(crate) forgotten: ForgottenProducers,
 
     /// The log's end when it was opened.
     pub(crate) opened: LogEnd,
@@ -433,6 +434,7 @@ impl LogState {
             lowest_truncation: None,
             last_checksum: None,
             has_producers: end.has_producers,
+            forgotten: ForgottenProducers::default(),
             opened: end,
             load_state,
             holes: Holes::default(),
@@ -574,6 +576,7 @@ impl LogState {
     pub(crate) fn evict_producer(&mut self) {
         if self.producers.evictable() >= self.transactions.evictable() {
             self.producers.evict_oldest();
+            self.forgotten.evicted += 1;
         } else {
             self.transactions.evict_oldest();
         }

@@ -79,13 +79,13 @@ impl Remedy {
         let log = node.log(0);
         let applied = async {
             match self {
-                Self::Age => log.apply_retention(TimestampMs(i64::MAX)).await,
+                Self::Age => log.apply_retention(TimestampMs(i64::MAX)).await.map(drop),
                 Self::Size => {
                     log.set_config(LogConfig {
                         retention_size: Some(ByteCount::mib(1)),
                         ..self.config()
                     });
-                    log.apply_retention(NOW).await
+                    log.apply_retention(NOW).await.map(drop)
                 }
                 Self::DeleteRecords => {
                     let deleted = log.delete_prefix(log.positions().end).await;

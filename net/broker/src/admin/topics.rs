@@ -14,14 +14,14 @@ use wire::messages::{create_partitions, create_topics, delete_topics};
 
 use super::{config_changes, configs};
 use crate::api::{
-    Access, Allowed, HandlerResult, RequestContext, decode, distinct, error_text, merge, on, op,
-    outcome, refusal_text, repeated, respond,
+    Access, Allowed, HandlerResult, RequestContext, decode, distinct, error_text, logged_sender,
+    merge, on, op, outcome, refusal_text, repeated, respond,
 };
 use crate::controller::{
     ControlError, ControllerClient, LevelError, check_level_in_reach, control_code, deadline,
     decide_code, fresh_topic_id, mode, require_level,
 };
-use crate::shard::Shard;
+use crate::shard::{Shard, log_event};
 
 /// The error code and message for one topic.
 type Failure = (ErrorCode, Option<String>);
@@ -311,6 +311,7 @@ pub(crate) async fn delete_topics(
             match result.and_then(|(_, deleted)| deleted.map_err(|it| refused(&it))) {
                 Ok(deleted) => {
                     let name = deleted.name.as_str();
+                    log_deletion(context, request, name, deleted.id);
                     context.audit_either(
                         op::Delete,
                         on::Topic(name),
@@ -340,6 +341,15 @@ pub(crate) async fn delete_topics(
         ..Default::default()
     };
     respond(&response, request.version, codes)
+}
+
+fn log_deletion(context: &RequestContext<'_>, request: &Request, topic: &str, id: TopicId) {
+    let client = logged_sender(context.session, request);
+    log_event!(info, context.shard.events.deletions, Some(&client), topic, "deleted a topic", {
+        topic,
+        topic_id = %id,
+        reason = "a client sent DeleteTopics"
+    });
 }
 
 /// Checks that the client may delete a topic, and that it is not the offsets topic.

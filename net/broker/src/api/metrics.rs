@@ -1,5 +1,7 @@
 //! Metrics of client connections, requests and quotas.
 
+use std::collections::BTreeMap;
+
 use controller::quota::QuotaKind;
 use runtime::Phase;
 use server::{AcceptorMetrics, ApiMetrics};
@@ -32,6 +34,11 @@ families! {
     RESPONSE_BYTES = "riverrun_response_bytes_total", Counter, ["api"], "";
     /// Responses that contained an error, by their first error code.
     RESPONSE_ERRORS = "riverrun_response_errors_total", Counter, ["api", "error"], "";
+    /// Partitions of Produce, Fetch, ShareFetch, OffsetCommit and TxnOffsetCommit requests that were
+    /// refused for a reason that a retry does not fix. `topic` is empty if the topic does not exist,
+    /// or if a shard already has 1,000 series.
+    REJECTED_REQUESTS = "riverrun_rejected_requests_total", Counter, ["topic", "api", "error"],
+        "increases";
     /// Time from receiving the last byte of a request until its response is passed to the
     /// connection. For Fetch and JoinGroup, this includes the wait that the client requested.
     REQUEST_TIME = "riverrun_request_seconds", Histogram, ["api"], "";
@@ -93,6 +100,7 @@ pub(crate) async fn write_request_metrics(page: &mut Exposition, reports: &[Shar
             samples.add(&[key.api().name, name], count);
         }
     }
+    write_rejections(page, reports).await;
     let mut samples = page.family(&REQUEST_TIME);
     for (key, api) in &merged.apis {
         if api.latencies.count() > 0 {
@@ -110,6 +118,22 @@ pub(crate) async fn write_request_metrics(page: &mut Exposition, reports: &[Shar
                 runtime::yield_after_slice().await;
             }
         }
+    }
+}
+
+async fn write_rejections(page: &mut Exposition, reports: &[ShardReport]) {
+    let mut counts: BTreeMap<[&str; 3], u64> = BTreeMap::new();
+    for report in reports {
+        for it in &report.rejections {
+            let labels = [&it.topic, it.api.api().name, it.error.name()];
+            *counts.entry(labels).or_default() += it.count;
+        }
+        runtime::yield_after_slice().await;
+    }
+    let mut samples = page.family(&REJECTED_REQUESTS);
+    for (labels, count) in counts {
+        samples.add(&labels, count);
+        runtime::yield_after_slice().await;
     }
 }
 

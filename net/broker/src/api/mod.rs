@@ -14,6 +14,7 @@ mod metrics;
 mod partitions;
 mod quota;
 mod read_only;
+mod rejections;
 mod software;
 
 pub(crate) use access::{Access, Allowed, Caller, Op, PendingChange, audit, on, op, refusal_text};
@@ -33,4 +34,5 @@ pub(crate) use partitions::{
 };
 pub(crate) use quota::{Meter, Usage, throttle_ms};
 pub(crate) use read_only::is_read_only;
+pub(crate) use rejections::{Rejections, is_routine, logged_client, logged_sender};
 pub(crate) use software::is_librdkafka;

@@ -270,13 +270,15 @@ impl ActiveController {
     /// Executes a request that the controller initiates itself. After a failure, the next check
     /// retries it.
     async fn execute_internal(&self, request: &Request) -> Option<Reply> {
-        match self.controller.execute(request).await {
-            Ok(reply) => {
+        match self.controller.commit(request).await {
+            Ok((reply, has_changed)) => {
+                // The end of each of a broker's connections, and of its lease, can ask for this.
                 if let Request::ChangeBroker {
                     node,
                     step: BrokerStep::Fence,
                     ..
                 } = request
+                    && has_changed
                 {
                     tracing::warn!(%node, "a broker was silent: others have taken over its partitions");
                 }

@@ -161,6 +161,11 @@ impl ControllerDriver {
     }
 
     pub(crate) async fn execute(&self, request: &Request) -> Result<Reply, ControlError> {
+        Ok(self.commit(request).await?.0)
+    }
+
+    /// Like [`Self::execute`], and also returns whether the request has changed the metadata.
+    pub(super) async fn commit(&self, request: &Request) -> Result<(Reply, bool), ControlError> {
         let _permit = self.decision_lock.acquire(1).await;
         let (data, reply) = loop {
             self.quorum.await_last_proposal().await?;
@@ -169,7 +174,7 @@ impl ControllerDriver {
             let skip = self.skip_before(request);
             let decision = (self.quorum.state()).decide(skip.as_ref().unwrap_or(request))?;
             if decision.records.is_empty() && skip.is_none() {
-                return Ok(decision.reply);
+                return Ok((decision.reply, false));
             }
             let data = join_records(decision.records.iter().map(Record::encode));
             self.quorum.preallocate(&data).await?;
@@ -194,7 +199,7 @@ impl ControllerDriver {
         let index = self.quorum.propose(data).await?;
         let is_applied = |applied: &Option<u64>| applied.is_none_or(|applied| applied >= index);
         let applied = self.applied.wait_until(is_applied).await;
-        applied.map(|_| reply).ok_or(ControlError::Stopping) // invariant 1
+        applied.map(|_| (reply, true)).ok_or(ControlError::Stopping) // invariant 1
     }
 
     /// Returns the skip that must be committed before a request, in case the metadata has been

@@ -279,9 +279,11 @@ impl<F: Feature> Driver<F> {
 
     /// Runs `step` on the state machine, if there is one, and executes the resulting actions.
     pub(crate) fn step(self: &Rc<Self>, step: impl FnOnce(&mut F::Machine, Now) -> Vec<F::Action>) {
+        let bounds = runtime::time_bounds();
         let now = Now {
             monotonic: runtime::now(),
-            wall: runtime::wall_clock(),
+            wall: bounds.latest,
+            expiry: bounds.earliest,
         };
         let Some(actions) = self.machine_mut().map(|mut it| step(&mut it, now)) else {
             return;

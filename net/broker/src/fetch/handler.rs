@@ -21,6 +21,7 @@ use server::{
 };
 use types::limits::{CLUSTER_PARTITIONS_MAX, TOPIC_NAME_LENGTH_MAX};
 use types::{ByteCount, ErrorCode, Monotonic, Principal, ShardId};
+use wire::api::ApiKey;
 use wire::frame::Part;
 use wire::messages::fetch::{
     AbortedTransaction, PartitionHead, RequestView, ResponseHead, ResponseWriter,
@@ -36,7 +37,8 @@ use super::session::{
 use super::wait::{self, Deadline};
 use super::watchlist::{SLOT_SIZE, Watchlist, Watchlists};
 use crate::api::{
-    HandlerResult, LeaderHints, RequestContext, affinity, is_stale_leader_error, throttle_ms,
+    HandlerResult, LeaderHints, Rejections, RequestContext, affinity, is_stale_leader_error,
+    throttle_ms,
 };
 use crate::partition::{Isolation, PartitionData, Wants};
 use crate::shard::{Awaited, Shard, Sharded};
@@ -300,7 +302,25 @@ async fn respond(
     let meter = &context.meter;
     let wait = meter.fetched(gathered.size).await;
     let wait = wait.max(meter.time().await);
+    if gathered.outcomes.iter().any(Result::is_err) {
+        report_rejections(context, plan, &gathered);
+    }
     build_response(context, manager, view, plan, gathered, wait)
+}
+
+#[cold]
+fn report_rejections(context: &RequestContext<'_>, plan: &Plan, gathered: &ReadResults) {
+    let mut rejections = Rejections::new(context.shard, ApiKey::Fetch, None);
+    for ((it, params), outcome) in plan.requested.iter().zip(&gathered.outcomes) {
+        if let Err(error) = *outcome {
+            let reason = || {
+                (error == ErrorCode::OffsetOutOfRange)
+                    .then(|| format!("offset {} is not in the log", params.fetch_offset))
+            };
+            rejections.add(&it.topic.on_wire(), it.partition, error.code(), reason);
+        }
+    }
+    rejections.report(context.session);
 }
 
 /// Encodes the response. An incremental response omits unchanged partitions.

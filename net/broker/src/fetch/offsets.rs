@@ -11,9 +11,10 @@ use wire::messages::{delete_records, list_offsets, offset_for_leader_epoch};
 
 use crate::api::{
     Budget, HandlerResult, Op, PlannedOp, RequestContext, check_leader, decode, execute_all,
-    find_partition, on, op, outcome, partition_id, respond,
+    find_partition, logged_sender, on, op, outcome, partition_id, respond,
 };
 use crate::partition::{Isolation, PartitionOp, PartitionOpResult};
+use crate::shard::log_event;
 
 /// The wire value for a missing offset, timestamp or epoch.
 const NONE: i64 = -1;
@@ -284,7 +285,7 @@ pub(crate) async fn delete_records(
     reject_duplicates(&mut planned);
     let timeout = Duration::from_millis(u64::try_from(body.timeout_ms).unwrap_or(0));
     let deadline = request.received.after(timeout);
-    let deleted = delete_audited(context, &body, &planned, deadline).await;
+    let deleted = delete_audited(context, request, &body, &planned, deadline).await;
     let confirm =
         |(planned, deleted): (PlannedOp, Result<PartitionOpResult, ErrorCode>)| match deleted? {
             PartitionOpResult::Start(start) => Ok((
@@ -334,6 +335,7 @@ pub(crate) async fn delete_records(
 /// so the audit lines do not wait for that.
 async fn delete_audited(
     context: &RequestContext<'_>,
+    request: &Request,
     body: &delete_records::Request,
     planned: &[PlannedOp],
     deadline: Monotonic,
@@ -351,8 +353,20 @@ async fn delete_audited(
         let partitions = topic.partitions.iter();
         partitions.map(|it| (topic.name.as_str(), it.partition_index))
     });
-    for ((topic, index), result) in requested.zip(&deleted) {
+    let (limiter, client) = (
+        &context.shard.events.deletions,
+        logged_sender(context.session, request),
+    );
+    for (((topic, index), result), planned) in requested.zip(&deleted).zip(planned) {
         if let Ok(PartitionOpResult::Start(start)) = result {
+            if matches!(planned, Ok((_, PartitionOp::DeleteBelow(_)))) {
+                log_event!(info, limiter, Some(&client), (topic, index), "deleted records", {
+                    topic,
+                    partition = index,
+                    below = %start,
+                    reason = "a client sent DeleteRecords"
+                });
+            }
             let change =
                 format_args!("deleted the records of partition {index} below offset {start}");
             context.audit_change(op::Delete, on::Topic(topic), change);

@@ -1,12 +1,14 @@
 //! Group administration: DescribeGroups (15), ListGroups (16) and DeleteGroups (42).
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use coordinator::{
     Described, DescribedMember, GroupError, GroupId, List, Request as GroupRequest,
     Response as GroupResponse,
 };
+use runtime::loggable;
 use server::{Reply, Request};
 use types::ErrorCode;
 use wire::messages::{delete_groups, describe_groups, list_groups};
@@ -15,10 +17,11 @@ use super::coordinators::Coordinators;
 use super::error::code;
 use super::routing::{PendingResponse, allowed_group, list, submit};
 use crate::api::{
-    HandlerResult, Op, PendingChange, RequestContext, decode, limit_repeats, on, op, outcome,
-    respond, respond_later,
+    HandlerResult, Op, PendingChange, RequestContext, decode, limit_repeats, logged_sender, on, op,
+    outcome, respond, respond_later,
 };
 use crate::controller::default_deadline;
+use crate::shard::log_event;
 
 /// The state reported for a group that does not exist.
 const DEAD: &str = "Dead";
@@ -191,6 +194,8 @@ pub(crate) async fn delete_groups(
         submitted.push((group, submission));
     }
     let access = context.access.clone();
+    let events = Rc::clone(&context.shard.events);
+    let client = logged_sender(context.session, request);
     Ok(Reply::later(async move {
         let mut results = Vec::with_capacity(submitted.len());
         for (group_id, submission) in submitted {
@@ -207,6 +212,11 @@ pub(crate) async fn delete_groups(
                 }
             };
             if error_code == 0 {
+                let group = loggable(&group_id);
+                log_event!(info, events.deletions, Some(&client), group, "deleted a group", {
+                    group,
+                    reason = "a client sent DeleteGroups"
+                });
                 let change = format_args!("deleted group {group_id}");
                 access.audit_change(op::Delete, on::Group(&group_id), change);
             }

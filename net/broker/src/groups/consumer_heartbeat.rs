@@ -1,6 +1,8 @@
 //! ConsumerGroupHeartbeat (68), the only membership request of the consumer protocol, and
 //! ShareGroupHeartbeat (76). That has a subset of its fields, and a response with the same bytes.
 
+use std::rc::Rc;
+
 use controller::image::{LEVEL_SHARE_GROUPS, LEVEL_TRANSACTIONS};
 use coordinator::record::Partitions;
 use coordinator::{
@@ -77,6 +79,8 @@ pub(crate) async fn member_heartbeat(
     let beat = GroupRequest::ConsumerHeartbeat(beat);
     let pending = submit(shard, coordinators, &group, beat).await;
     affinity::record_group_request(context, request, Requester::Member, pending.owner(shard));
+    let logger = coordinators.shared.logger.clone();
+    let session = Rc::clone(context.session);
     Ok(Reply::later(async move {
         let result = match pending.response().await {
             Ok(GroupResponse::ConsumerHeartbeat(result)) => result,
@@ -88,7 +92,10 @@ pub(crate) async fn member_heartbeat(
                 start(&group, &update.unstarted);
                 updated(&update)
             }
-            Err(error) => rejected(code(error), error.to_string()),
+            Err(error) => {
+                logger.error(group.as_str(), Some(&session), error);
+                rejected(code(error), error.to_string())
+            }
         };
         respond_later(&response, version, outcome([response.error_code]))
     }))
@@ -121,7 +128,10 @@ async fn admit(
     }
     let beat = Box::new(heartbeat(context, request, body).map_err(explain)?);
     let refuse = |code, text: String| {
-        coordinators.shared.logger.warn(&body.group_id, &text);
+        coordinators
+            .shared
+            .logger
+            .warn(&body.group_id, Some(context.session), &text);
         (code, text)
     };
     if let Some(pattern) = &beat.pattern {
@@ -193,6 +203,7 @@ fn heartbeat(
         rack: parse_optional(body.rack_id.as_deref())?,
         client_id: parse(request.client_id.as_str())?,
         client_host: parse(&format!("/{}", address.to_canonical()))?,
+        user: context.session.principal().clone(),
         subscriber: subscriber(context),
         rebalance_timeout_ms: Some(body.rebalance_timeout_ms).filter(|ms| *ms != -1),
         topics: topics.transpose()?,

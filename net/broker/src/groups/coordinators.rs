@@ -56,7 +56,7 @@ impl Coordinators {
             settings: settings(&shard.config),
             replicas: Rc::clone(replicas),
             jobs: JobRunner::new(),
-            logger: GroupLogger::default(),
+            logger: GroupLogger(Rc::clone(&shard.events)),
             deliveries,
         };
         Self {

@@ -250,7 +250,9 @@ impl Driver<Groups> {
             };
             match (group, response.error()) {
                 (_, Some(error @ GroupError::TimedOut)) => self.report_unwritable(&error),
-                (Some(group), Some(error)) => logger.error(group.as_str(), error),
+                // The handlers of these log the error with the client.
+                _ if matches!(response, Response::Join(_) | Response::ConsumerHeartbeat(_)) => {}
+                (Some(group), Some(error)) => logger.error(group.as_str(), None, error),
                 _ => {}
             }
             self.feature.shared.deliveries.send(sender, response);
@@ -441,7 +443,7 @@ impl Driver<Groups> {
         records: &[RecordBytes],
         producer: Option<Producer>,
     ) -> Result<AppendedBatch, AppendFailure> {
-        let now = runtime::wall_clock();
+        let now = runtime::stamp_time();
         let batch = batch(records, producer, now).map_err(|_| AppendFailure::TooLarge)?;
         let enough = self.partition.check_min_isr();
         enough.map_err(|error| self.report(&error))?;

@@ -1,56 +1,98 @@
-//! Logs why members leave and why groups cannot start. Most clients do not show these reasons.
+//! Logs why groups rebalance, lose members and offsets, or cannot start. Most clients do not show
+//! these reasons.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::time::Duration;
+use std::rc::Rc;
 
-use coordinator::{Event, GroupError};
-use types::Monotonic;
+use coordinator::{Event, GroupError, GroupId, Participant, Removal};
+use runtime::{LoggedClient, loggable};
+use server::Session;
+use types::ClientId;
 
-/// The time for which a warning is not repeated, although clients retry.
-const REPEAT_INTERVAL: Duration = Duration::from_mins(1);
+use crate::api::logged_client;
+use crate::shard::{EventLog, log_event};
 
-/// The maximum number of warnings of a shard in that time.
-const WARNINGS_MAX: usize = 100;
-
-/// The number of characters of a client's string that are logged.
-const TEXT_LENGTH_MAX: usize = 300;
-
-/// The warnings that one shard has logged recently.
-#[derive(Default)]
-pub(super) struct GroupLogger {
-    since: Cell<Option<Monotonic>>,
-    logged: RefCell<BTreeSet<(String, String)>>,
-}
+#[derive(Clone)]
+pub(super) struct GroupLogger(pub(super) Rc<EventLog>);
 
 impl GroupLogger {
     pub(super) fn event(&self, event: &Event) {
+        let requests = &self.0.requests;
         match event {
             Event::MemberLeft {
                 group,
                 member,
-                instance,
-                client_host,
                 reason,
-            } => tracing::info!(
-                group = short(group.as_str()),
-                member = short(member.as_str()),
-                instance = instance.as_ref().map(|it| short(it.as_str())),
-                host = client_host.as_str(),
-                reason = short(&reason.to_string()),
-                "a member left its group"
-            ),
+            } => {
+                let (group, client) = (loggable(group.as_str()), client_of(member));
+                log_event!(info, requests, client.as_ref(), group, "a member left its group", {
+                    group,
+                    member = loggable(member.id.as_str()),
+                    instance = member.instance.as_ref().map(|it| loggable(it.as_str())),
+                    host = member.client_host.as_str(),
+                    reason = loggable(&reason.to_string())
+                });
+            }
+            Event::Rebalance {
+                group,
+                group_type,
+                generation,
+                member,
+                cause,
+            } => {
+                let (group, member) = (loggable(group.as_str()), member.as_ref());
+                let instance = member.and_then(|it| it.instance.as_ref());
+                let client = member.and_then(client_of);
+                log_event!(info, requests, client.as_ref(), group, "a group is rebalancing", {
+                    group,
+                    protocol = group_type.name(),
+                    generation,
+                    member = member.map(|it| loggable(it.id.as_str())),
+                    instance = instance.map(|it| loggable(it.as_str())),
+                    reason = loggable(&cause.to_string())
+                });
+            }
+            Event::OffsetsRemoved {
+                group,
+                topic,
+                partitions,
+                reason,
+            } => self.removed(group, Some((topic.as_str(), *partitions)), *reason),
+            Event::SharesRemoved(group) => self.removed(group, None, Removal::TopicDeleted),
+            Event::GroupExpired(group) => self.expired(loggable(group.as_str())),
             Event::TooManyMatches(group) => self.warn(
                 group.as_str(),
+                None,
                 &"a pattern matches more topics than fit in a record or in the group's share of \
                   group.members.memory.max.bytes",
             ),
         }
     }
 
+    /// `offsets` has the topic and the number of its partitions.
+    fn removed(&self, group: &GroupId, offsets: Option<(&str, usize)>, reason: Removal) {
+        let (topic, partitions) = offsets.unzip();
+        let group = loggable(group.as_str());
+        log_event!(info, self.0.deletions, None, (group, topic), "deleted committed offsets", {
+            group,
+            topic,
+            partitions,
+            reason = match reason {
+                Removal::Expired => "they have expired after offsets.retention.minutes",
+                Removal::TopicDeleted => "their topic was deleted",
+            }
+        });
+    }
+
+    fn expired(&self, group: &str) {
+        log_event!(info, self.0.deletions, None, group, "deleted a group", {
+            group,
+            reason = "it has expired, because it has neither members nor offsets"
+        });
+    }
+
     /// Logs an error in a response, unless it is a normal part of the protocol.
-    pub(super) fn error(&self, group: &str, error: GroupError) {
+    pub(super) fn error(&self, group: &str, session: Option<&Session>, error: GroupError) {
         if matches!(
             error,
             GroupError::RecordTooLarge
@@ -64,40 +106,35 @@ impl GroupLogger {
                 | GroupError::UnsupportedAssignor
                 | GroupError::CannotUpgrade(_)
         ) {
-            self.warn(group, &error);
+            self.warn(group, session, &error);
         }
     }
 
-    pub(super) fn warn(&self, group: &str, reason: &dyn Display) {
-        let (group, reason) = (short(group), reason.to_string());
-        if self.is_new(group, &reason) {
-            tracing::warn!(group, reason, "a consumer group cannot serve a member");
-        }
+    pub(super) fn warn(&self, group: &str, session: Option<&Session>, reason: &dyn Display) {
+        let (group, reason) = (loggable(group), reason.to_string());
+        let (client, reason) = (session.map(logged_client), loggable(&reason));
+        log_event!(warn, self.0.requests, client.as_ref(), (group, reason), "a consumer group cannot serve a member", {
+            group,
+            reason
+        });
     }
 
     /// Logs why all groups or transactional IDs, or those of one partition, are unavailable.
     pub(super) fn unavailable(&self, topic: &str, reason: &dyn Display) {
         let reason = reason.to_string();
-        if self.is_new(topic, &reason) {
-            tracing::warn!(
-                topic,
-                reason,
-                "a coordinator is not available to its clients"
-            );
-        }
-    }
-
-    fn is_new(&self, subject: &str, reason: &str) -> bool {
-        let (now, mut logged) = (runtime::now(), self.logged.borrow_mut());
-        if (self.since.get()).is_none_or(|since| now.since(since) >= REPEAT_INTERVAL) {
-            self.since.set(Some(now));
-            logged.clear();
-        }
-        logged.len() < WARNINGS_MAX && logged.insert((subject.to_owned(), reason.to_owned()))
+        log_event!(warn, self.0.requests, None, (topic, &reason), "a coordinator is not available to its clients", {
+            topic,
+            reason
+        });
     }
 }
 
-fn short(text: &str) -> &str {
-    let end = text.char_indices().nth(TEXT_LENGTH_MAX);
-    end.map_or(text, |(end, _)| &text[..end])
+/// Kafka writes a member's host as `/address`.
+fn client_of(member: &Participant) -> Option<LoggedClient> {
+    let (_, address) = member.client_host.as_str().rsplit_once('/')?;
+    Some(LoggedClient {
+        id: ClientId::sanitised(member.client_id.as_str()),
+        user: member.user.clone(),
+        address: address.parse().ok()?,
+    })
 }

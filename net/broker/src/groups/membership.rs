@@ -1,5 +1,7 @@
 //! Group membership: JoinGroup (11), Heartbeat (12), LeaveGroup (13) and SyncGroup (14).
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 use coordinator::{
     Claim, GroupError, GroupId, Heartbeat, Join, JoinError, Joined, KnownMember, Leave,
@@ -58,10 +60,12 @@ pub(crate) async fn join_group(
         GroupRequest::Join(Box::new(join)),
     )
     .await;
+    let (logger, session) = (coordinators.shared.logger.clone(), Rc::clone(session));
     Ok(Reply::later(async move {
         let response = match pending.response().await {
             Ok(GroupResponse::Join(Ok(joined))) => joined_response(joined),
             Ok(GroupResponse::Join(Err(JoinError { member, error }))) => {
+                logger.error(group.as_str(), Some(&session), error);
                 join_error(member.as_str().to_owned(), code(error), version)
             }
             Ok(_) => join_error(
@@ -95,6 +99,9 @@ fn join(
         instance: parse_optional(body.group_instance_id.as_deref())?,
         client_id: parse(request.client_id.as_str())?,
         client_host: parse(&host)?,
+        user: session.principal().clone(),
+        reason: (body.reason.as_deref().filter(|it| !it.is_empty()))
+            .and_then(|it| runtime::loggable(it).parse().ok()),
         session_timeout_ms: body.session_timeout_ms,
         rebalance_timeout_ms: if version == 0 {
             body.session_timeout_ms

@@ -2,14 +2,17 @@
 
 use std::fmt::Display;
 use std::pin::pin;
+use std::rc::Rc;
 
 use controller::Image;
 use coordinator::{
     GroupError, GroupId, MissingGroup, NewOffset, OffsetCommit, OffsetDelete,
     Request as GroupRequest, Response as GroupResponse,
 };
-use server::{Reply, Request};
+use runtime::{LoggedClient, loggable};
+use server::{Outcome, Reply, Request, Session};
 use types::{ErrorCode, LeaderEpoch, PartitionIndex, TopicName};
+use wire::api::ApiKey;
 use wire::messages::topic::TopicRef;
 use wire::messages::{offset_commit, offset_delete};
 
@@ -18,11 +21,12 @@ use super::error::{code, code_of, parse};
 use super::membership::claim;
 use super::routing::{allowed_group, submit};
 use crate::api::{
-    Access, HandlerResult, RequestContext, Requester, affinity, decode, find_partition, on, op,
-    outcome, respond, respond_later,
+    Access, HandlerResult, Rejections, RequestContext, Requester, affinity, decode, find_partition,
+    logged_sender, on, op, outcome, respond, respond_later,
 };
 use crate::controller::default_deadline;
 use crate::mutants::{self, Mutant};
+use crate::shard::{EventLog, Shard, log_event};
 
 /// The first version that identifies topics by ID.
 const TOPIC_ID_VERSION: i16 = 10;
@@ -42,7 +46,8 @@ pub(crate) async fn offset_commit(
     let version = request.version;
     let respond_now = |topics, validations| {
         let response = commit_response(topics, validations, Ok(Vec::new()));
-        respond(&response, version, codes_of(&response))
+        let outcome = conclude(shard, context.session, &body.group_id, &response, version);
+        respond(&response, version, outcome)
     };
     let count = body.topics.iter().map(|it| it.partitions.len()).sum();
     let group = match allowed_group(context, op::Read, &body.group_id) {
@@ -60,6 +65,7 @@ pub(crate) async fn offset_commit(
     let pending = submit(shard, coordinators, &group, commit).await;
     affinity::record_group_request(context, request, requester(&body), pending.owner(shard));
     let phase = shard.offset_commit_phase();
+    let (shard, session) = (Rc::clone(shard), Rc::clone(context.session));
     Ok(Reply::later(async move {
         let committed = pin!(pending.committed());
         let result = match phase.during(committed).await {
@@ -68,7 +74,8 @@ pub(crate) async fn offset_commit(
             Err(error) => Err(error),
         };
         let response = commit_response(body.topics, validations, result);
-        respond_later(&response, version, codes_of(&response))
+        let outcome = conclude(&shard, &session, &body.group_id, &response, version);
+        respond_later(&response, version, outcome)
     }))
 }
 
@@ -191,9 +198,31 @@ pub(super) fn codes(
     validations.into_iter().map(&mut code).collect()
 }
 
-fn codes_of(response: &offset_commit::Response) -> server::Outcome {
+/// Returns the outcome for the metrics, and reports the partitions that were refused.
+fn conclude(
+    shard: &Shard,
+    session: &Session,
+    group: &str,
+    response: &offset_commit::Response,
+    version: i16,
+) -> Outcome {
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-    outcome(partitions.map(|partition| partition.error_code))
+    let outcome = outcome(partitions.map(|partition| partition.error_code));
+    if outcome != Outcome::Served {
+        let mut rejections = Rejections::new(shard, ApiKey::OffsetCommit, Some(group));
+        for topic in &response.topics {
+            let named = if version >= TOPIC_ID_VERSION {
+                TopicRef::Id(topic.topic_id)
+            } else {
+                TopicRef::Name(topic.name.as_str().into())
+            };
+            for it in &topic.partitions {
+                rejections.add(&named, it.partition_index, it.error_code, || None);
+            }
+        }
+        rejections.report(session);
+    }
+    outcome
 }
 
 pub(crate) async fn offset_delete(
@@ -218,6 +247,8 @@ pub(crate) async fn offset_delete(
         return respond(&delete_error(code), version, outcome([code]));
     };
     let access = context.access.clone();
+    let events = Rc::clone(&shard.events);
+    let client = logged_sender(context.session, request);
     let delete = OffsetDelete {
         group: GroupId::clone(&group),
         partitions,
@@ -239,8 +270,29 @@ pub(crate) async fn offset_delete(
         };
         change.finish(response.error_code);
         audit_deletion(&access, &body.group_id, &response);
+        log_deletion(&events, &client, loggable(&body.group_id), &response);
         respond_later(&response, version, outcome([response.error_code]))
     }))
+}
+
+fn log_deletion(
+    events: &EventLog,
+    client: &LoggedClient,
+    group: &str,
+    response: &offset_delete::Response,
+) {
+    for it in &response.topics {
+        let topic = it.name.as_str();
+        let partitions = it.partitions.iter().filter(|it| it.error_code == 0).count();
+        if partitions > 0 {
+            log_event!(info, events.deletions, Some(client), (group, topic), "deleted committed offsets", {
+                group,
+                topic,
+                partitions,
+                reason = "a client sent OffsetDelete"
+            });
+        }
+    }
 }
 
 fn audit_deletion(access: &Access, group: &str, response: &offset_delete::Response) {

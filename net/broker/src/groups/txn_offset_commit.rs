@@ -7,12 +7,14 @@ use runtime::Queue;
 use server::Request;
 use transaction::{Claim, Producer, Protocol};
 use types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
+use wire::api::ApiKey;
+use wire::messages::topic::TopicRef;
 use wire::messages::{offset_commit as plain, txn_offset_commit as message};
 
 use super::coordinators::Coordinators;
 use super::offset_commit::{codes, commit, validate_commit};
 use super::routing::{PendingResponse, allowed_group, partition_of};
-use crate::api::{HandlerResult, RequestContext, decode, op, outcome, respond};
+use crate::api::{HandlerResult, Rejections, RequestContext, decode, op, outcome, respond};
 use crate::partition::AppendRejection;
 use crate::shard::Shard;
 use crate::transactions::{allowed_id, confirm, unconfirmed_code};
@@ -36,6 +38,9 @@ pub(crate) async fn txn_offset_commit(
         Ok(codes) => codes,
         Err(code) => vec![code.code(); body.topics.iter().map(|it| it.partitions.len()).sum()],
     };
+    if codes.iter().any(|&code| code != 0) {
+        report_rejections(context, &body, &codes);
+    }
     let mut rest = codes.iter();
     let result = |(partition, &error_code): (&message::Partition, _)| message::PartitionResult {
         partition_index: partition.partition_index,
@@ -50,6 +55,20 @@ pub(crate) async fn txn_offset_commit(
         ..Default::default()
     };
     respond(&response, request.version, outcome(codes))
+}
+
+#[cold]
+fn report_rejections(context: &RequestContext<'_>, body: &message::Request, codes: &[i16]) {
+    let group = Some(body.group_id.as_str());
+    let mut rejections = Rejections::new(context.shard, ApiKey::TxnOffsetCommit, group);
+    let mut codes = codes.iter();
+    for topic in &body.topics {
+        let named = TopicRef::Name(topic.name.as_str().into());
+        for (partition, &code) in topic.partitions.iter().zip(&mut codes) {
+            rejections.add(&named, partition.partition_index, code, || None);
+        }
+    }
+    rejections.report(context.session);
 }
 
 /// Returns the error code of each partition, or one code for all of them.

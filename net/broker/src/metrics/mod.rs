@@ -19,5 +19,5 @@ pub(crate) use process::{write_disk_metrics, write_process_metrics};
 pub use report::ShardReport;
 pub(crate) use report::{
     ClusterReport, LedCounts, MemoryReport, NodeReport, PartitionFault, PartitionReport,
-    PoolReport, ReplicaCounts, Reports, ShareReport, TierReport, TieringReport,
+    PoolReport, RejectionReport, ReplicaCounts, Reports, ShareReport, TierReport, TieringReport,
 };

@@ -11,7 +11,8 @@ use controller::quota::QuotaKind;
 use coordinator::GroupId;
 use runtime::{DiskSpace, ProcessUsage};
 use storage::StoreMetrics;
-use types::{ByteCount, Latencies, NodeId, Offset, PartitionIndex, ShardId, TopicId};
+use types::{ByteCount, ErrorCode, Latencies, NodeId, Offset, PartitionIndex, ShardId, TopicId};
+use wire::api::ApiKey;
 use wire::cluster::calls::NodeFault;
 
 use crate::partition::Traffic;
@@ -24,6 +25,7 @@ pub struct ShardReport {
     pub(crate) ready: bool,
     /// Connection and request metrics.
     pub(crate) server: server::Metrics,
+    pub(crate) rejections: Vec<RejectionReport>,
     /// The metrics of each store, in data directory order. Empty until the stores are open.
     pub(crate) stores: Vec<StoreMetrics>,
     pub(crate) fetch_sessions: usize,
@@ -93,6 +95,16 @@ impl LedCounts {
             self.under_min_isr += usize::from(partition.replicas.is_under_min_isr());
         }
     }
+}
+
+/// The number of a topic's partitions that an API has refused with one error.
+#[derive(Clone, Debug)]
+pub(crate) struct RejectionReport {
+    /// Empty for topics that do not exist.
+    pub(crate) topic: String,
+    pub(crate) api: ApiKey,
+    pub(crate) error: ErrorCode,
+    pub(crate) count: u64,
 }
 
 /// The share groups of one shard.

@@ -13,7 +13,6 @@ use types::{ByteCount, ShardId};
 
 use super::dispatch::Handlers;
 use super::services::{Services, set_once};
-use crate::causes::with_causes;
 use crate::controller::LocalController;
 use crate::http::Pages;
 use crate::metrics::{
@@ -111,21 +110,19 @@ impl Worker {
     /// Periodically enforces the retention limits in a store. Never returns.
     async fn run_retention(self: Rc<Self>, store: ShardStore) {
         loop {
+            keep_time(&self.shard);
             let interval = runtime::sleep(self.shard.config.retention_interval);
             runtime::race(interval, until_full(&self.shard)).await;
             let mut partitions = self.shard.walk();
             while let Some(partition) = partitions.next().await {
-                if log_in(&store, &partition).is_none() || !partition.enforces_retention() {
+                if log_in(&store, &partition).is_none() {
                     continue;
                 }
-                let now = runtime::wall_clock();
-                if let Err(error) = partition.apply_retention(now).await {
-                    let id = partition.id();
-                    let (topic, partition) = (self.shard.topic_name(id.topic), id.partition);
-                    let reason = with_causes(&error);
-                    tracing::warn!(topic, %partition, reason, "retention failed");
+                self.shard.log_forgotten_producers(&partition);
+                if partition.enforces_retention() {
+                    self.shard.apply_retention(&partition).await;
+                    runtime::yield_if_due().await;
                 }
-                runtime::yield_if_due().await;
             }
         }
     }
@@ -136,8 +133,10 @@ impl Worker {
         let compactor = Compactor::new(store, config.compaction_limits(self.shard.mesh.shards()));
         loop {
             // A store that is offline has nothing to compact.
-            let compacted = compactor.run_next(runtime::wall_clock()).await;
-            if !matches!(compacted, Ok(Some(_))) {
+            let compacted = compactor.run_next(runtime::expiry_time()).await;
+            if let Ok(Some(log)) = compacted {
+                self.shard.log_compaction(log.partition);
+            } else {
                 runtime::sleep(config.compaction_interval).await;
             }
         }
@@ -270,6 +269,7 @@ impl Worker {
         });
         self.server.shutdown(DRAIN_TIMEOUT).await;
         drop(resigning);
+        self.shard.events.finish();
         let _timed_out = runtime::timeout(OPERATIONS_WAIT, self.services.replicas.finish()).await;
         match self.shard.stores() {
             Some(stores) => stores.close().await,
@@ -353,6 +353,7 @@ impl Worker {
             ready,
             memory: self.memory(&server, &stores),
             server,
+            rejections: self.shard.rejections.report(&self.shard.image()),
             stores,
             quota_waits: self.services.usage.waits(),
             stalls: runtime::stalls(),
@@ -478,11 +479,20 @@ async fn watch_space(shard: Rc<Shard>, store: ShardStore) {
 async fn until_full(shard: &Shard) {
     loop {
         runtime::sleep(ROUND_PAUSE).await;
+        keep_time(shard);
         // Directories may share a file system, so any full one is a reason.
         if shard.health().has_full_disk() {
             return;
         }
     }
+}
+
+/// Does what is due every few seconds. It shares the timers of retention, so that an idle shard
+/// wakes no more often.
+fn keep_time(shard: &Shard) {
+    // A jump of the clock is noticed, and logged, only when the clock is read.
+    runtime::time_bounds();
+    shard.events.expire();
 }
 
 fn log_in(store: &ShardStore, partition: &Partition) -> Option<Rc<Log>> {

@@ -364,17 +364,20 @@ impl Partition {
     }
 
     /// Deletes expired records, and notifies the followers of the new log start offset.
-    pub(crate) async fn apply_retention(&self, now: TimestampMs) -> Result<(), storage::Error> {
+    pub(crate) async fn apply_retention(
+        &self,
+        now: TimestampMs,
+    ) -> Result<Option<storage::Expired>, storage::Error> {
         if self.tier_link.is_tiered() {
             self.wake_tiering();
-            return Ok(());
+            return Ok(None);
         }
         let _deleting = self.begin_deletion();
         let applied = self.log.apply_retention(now).await;
         if !mutants::is_on(Mutant::NewLogStartNotSent) {
             self.notify_log_change();
         }
-        applied.map(drop)
+        applied
     }
 
     pub(crate) fn set_config(&self, config: &Rc<TopicConfig>) {

@@ -156,7 +156,7 @@ impl Partition {
         if got != current && !mutants::is_on(Mutant::SourceEpochKept) {
             return Ok(Err(AppendError::LeaderEpoch { got, current }));
         }
-        Ok(match self.log().copy(&bytes, runtime::wall_clock()) {
+        Ok(match self.log().copy(&bytes, runtime::stamp_time()) {
             Ok(end) => {
                 self.count(ByteCount::from(taken), ByteCount::ZERO);
                 self.notify_log_change();

@@ -200,7 +200,7 @@ impl Partition {
         marker: &Marker,
     ) -> Result<AppendedBatch, AppendError> {
         let context = AppendContext {
-            now: runtime::wall_clock(),
+            now: runtime::stamp_time(),
             leader_epoch,
             first_sequence: FirstSequence::Unchecked,
         };

@@ -325,7 +325,7 @@ impl Done {
 /// Appends each batch, in order.
 pub(super) async fn append_each(shard: &Shard, parts: &[AppendPart]) -> Results {
     shard.ready().await;
-    let now = runtime::wall_clock();
+    let now = runtime::stamp_time();
     let mut outcomes = Vec::with_capacity(parts.len());
     for part in parts {
         let partition = shard.partition(part.partition);

@@ -20,6 +20,7 @@ use server::{
 };
 use types::limits::CLUSTER_PARTITIONS_MAX;
 use types::{ByteCount, ErrorCode, LeaderEpoch, Monotonic, NodeId, PartitionIndex, TopicPartition};
+use wire::api::ApiKey;
 use wire::messages::leader::NodeEndpoint;
 use wire::messages::produce::{LEADER_VERSION, PartitionResponse, RecordError, RequestView};
 use wire::messages::topic::TopicRef;
@@ -29,8 +30,8 @@ use super::error::{append_code, record_errors};
 use super::pending::{self, Dispatch};
 use super::sequences;
 use crate::api::{
-    Access, Budget, ByOwner, HandlerResult, LeaderHints, RequestContext, affinity, check_leader,
-    error_text, on, op, outcome, throttle_ms,
+    Access, Budget, ByOwner, HandlerResult, LeaderHints, Rejections, RequestContext, affinity,
+    check_leader, error_text, on, op, outcome, partition_id, resolve, throttle_ms,
 };
 use crate::mutants::{self, Mutant};
 use crate::partition::{Acks, AppendRejection};
@@ -110,19 +111,27 @@ pub(crate) async fn produce(
             let results = pending.finish(&shard, ack, Some(session.stopwatch())).await;
             fill_results(&mut outcomes, &slots, results, &mut texts);
         }
+        let has_errors = outcomes.iter().any(|it| it.error_code != 0);
         match ack {
             AppendAck::Acknowledged(_) => {
                 let wait = wait.max(meter.time().await);
-                if outcomes.iter().any(|it| it.error_code != 0)
+                if has_errors
                     || !session.rejected_batches().is_empty()
                     || !session.first_batches().is_empty()
                 {
                     sequences::adjust_errors(&shard, &session, &view, outcomes.iter_mut());
                 }
+                if has_errors {
+                    report_rejections(&shard, &session, &view, &outcomes);
+                }
                 let endpoints = add_current_leaders(&shard, &session, &view, &mut outcomes);
                 DeferredReply::Response(respond(&view, &outcomes, wait, &endpoints))
             }
-            AppendAck::Appended => without_response(&outcomes),
+            AppendAck::Appended if has_errors => {
+                report_rejections(&shard, &session, &view, &outcomes);
+                without_response(&outcomes)
+            }
+            AppendAck::Appended => DeferredReply::None,
         }
     }))
 }
@@ -404,6 +413,37 @@ fn set_error(outcome: &mut PartitionResponse, rejection: &AppendRejection, texts
             })
             .collect();
     }
+}
+
+#[cold]
+fn report_rejections(
+    shard: &Shard,
+    session: &Session,
+    view: &RequestView,
+    outcomes: &[PartitionResponse],
+) {
+    let mut rejections = Rejections::new(shard, ApiKey::Produce, None);
+    let mut outcomes = outcomes.iter();
+    for topic in view.topics() {
+        let id = resolve(&shard.image(), &topic.topic).ok().map(|it| it.id);
+        for outcome in outcomes.by_ref().take(topic.partitions.count()) {
+            // This code also makes a producer wait for its transaction's coordinator.
+            if outcome.error_code == ErrorCode::NotEnoughReplicas.code()
+                && (id.and_then(|id| partition_id(id, outcome.index)))
+                    .is_some_and(|id| has_min_isr(shard, id))
+            {
+                continue;
+            }
+            let reason = || {
+                let message = outcome.error_message.as_ref()?;
+                let first = outcome.record_errors.first();
+                let detail = first.and_then(|it| it.batch_index_error_message.as_ref());
+                Some(detail.map_or_else(|| message.clone(), |it| format!("{message}: {it}")))
+            };
+            rejections.add(&topic.topic, outcome.index, outcome.error_code, reason);
+        }
+    }
+    rejections.report(session);
 }
 
 /// Adds the current leader to each partition that failed with `NOT_LEADER_OR_FOLLOWER`, and returns

@@ -13,7 +13,9 @@ use record::{Damaged, Malformed, Unmirrorable};
 use runtime::Queue;
 use server::{Reply, Request};
 use storage::{AppendError, ReadError};
-use types::{ByteCount, ErrorCode, LeaderEpoch, Monotonic, Offset, TopicId, TopicPartition};
+use types::{
+    ByteCount, ErrorCode, LeaderEpoch, Monotonic, Offset, OffsetRange, TopicId, TopicPartition,
+};
 use wire::messages::mirror_append::{self as message, ANY_END, PartitionResult};
 
 use super::acknowledge::{acknowledge, missing};
@@ -365,8 +367,14 @@ async fn raise_log_start(
     start: Offset,
 ) -> Result<(), PartitionError> {
     // The topic may have been promoted during the wait for the commit.
-    if shard.partition(id).is_some_and(|it| it.is_mirror()) {
+    if let Some(partition) = shard.partition(id).filter(|it| it.is_mirror()) {
+        let offsets = OffsetRange {
+            start: partition.start_offset(),
+            end: start,
+        };
         execute(shard, id, PartitionOp::DeleteBelow(Some(start))).await?;
+        let reason = || "the source of the mirror has deleted them".to_owned();
+        shard.log_deleted(id, offsets, reason);
     }
     Ok(())
 }

@@ -76,7 +76,7 @@ async fn append(
         .map(|part| producer_of(part).zip(shard.partition(part.partition)))
         .collect();
     let mut refusals = confirm_all(transactions, id, protocol, &targets).await;
-    let now = runtime::wall_clock();
+    let now = runtime::stamp_time();
     let mut results = Vec::with_capacity(parts.len());
     for (slot, (part, target)) in parts.iter().zip(targets).enumerate() {
         if let Some((batch, partition)) = &target {

@@ -3,6 +3,7 @@
 
 mod audit_limits;
 mod disk_waits;
+mod event_log;
 mod faults;
 mod health;
 mod loggers;
@@ -11,12 +12,15 @@ mod metrics;
 mod operations;
 mod parked;
 mod placement;
+mod rejection_counts;
+mod retention;
 mod router;
 mod run_on;
 mod state;
 mod stores;
 
 pub(crate) use disk_waits::READ_TIME_MAX;
+pub(crate) use event_log::{EventLog, log_event};
 pub(crate) use faults::{FaultyPartition, GATHER_TIME, KnownFaults};
 pub(crate) use health::{
     Cause, ControllerContact, NodeHealth, PeerLatencies, Space, hung_shard_reason,
@@ -35,6 +39,7 @@ pub(crate) use metrics::{
 pub(crate) use operations::{execute_each, execute_on, timestamps_of_all};
 pub use parked::{Awaited, ParkedFetches, WaitPart};
 pub(crate) use placement::Placement;
+pub(crate) use retention::{age_limit, size_limit};
 pub use router::Router;
 pub(crate) use router::legacy_owner;
 pub(crate) use run_on::{Pending, Sharded, run_on, spawn_job};

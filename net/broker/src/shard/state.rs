@@ -27,12 +27,14 @@ use types::{
 use wire::cluster::calls::NodeFault;
 
 use super::audit_limits::AuditLimits;
+use super::event_log::{EventLog, log_event};
 use super::faults::FaultLog;
 use super::health::{Cause, NodeHealth, hung_shard_reason};
 use super::loggers::Loggers;
 use super::messages::{ShardMesh, ShardRequest, ShardResponse};
 use super::parked::ParkedFetches;
 use super::placement::PlacedTopics;
+use super::rejection_counts::RejectionCounts;
 use super::router::{Router, shard_for};
 use super::stores::{Directories, Stores};
 use crate::causes::with_causes;
@@ -69,6 +71,8 @@ pub struct Shard {
     pub(crate) audit: Rc<AuditLimits>,
     /// Set when the shard starts.
     pub(crate) loggers: OnceCell<Arc<Loggers>>,
+    pub(crate) events: Rc<EventLog>,
+    pub(crate) rejections: RejectionCounts,
     /// The active controller's node, if known.
     pub(crate) controller_node: Cell<Option<NodeId>>,
     /// The faults of the whole node. Used only on shard 0.
@@ -117,6 +121,8 @@ impl Shard {
             router,
             audit: Rc::default(),
             loggers: OnceCell::new(),
+            events: Rc::new(EventLog::new()),
+            rejections: RejectionCounts::default(),
             faults: FaultLog::default(),
             tasks: TaskGroup::new(),
             blocking_work: BlockingWork::new(),
@@ -486,6 +492,13 @@ impl Shard {
 
     /// Deletes the files of a log in the background.
     pub(crate) fn delete_log(&self, stores: &Stores, id: LogId) {
+        let topic = self.topic_name(id.partition.topic);
+        log_event!(info, self.events.deletions, None, id.partition, "deleted a replica", {
+            topic = (!topic.is_empty()).then_some(topic.as_str()),
+            topic_id = %id.partition.topic,
+            partition = %id.partition.partition,
+            reason = if topic.is_empty() { "its topic was deleted" } else { "it was reassigned" }
+        });
         let stores = stores.clone();
         let slot = self.deletion_slot.acquire(1);
         self.tasks.spawn(Queue::Background, async move {

@@ -7,15 +7,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use coordinator::GroupId;
-use runtime::Queue;
+use runtime::{LoggedClient, Queue, loggable};
 use server::{Reply, Request};
 use share::{STORE_WAIT_MAX, are_well_formed};
 use types::limits::CLUSTER_PARTITIONS_MAX;
 use types::{ErrorCode, Monotonic, TopicPartition};
 use wire::messages::leader::LeaderIdAndEpoch;
 use wire::messages::share_acknowledge::{
-    AcknowledgementBatch, EPOCH_CLOSE, EPOCH_OPEN, PartitionResponse, RENEW, Request as Body,
-    Response, TopicResponse,
+    AcknowledgementBatch, EPOCH_CLOSE, EPOCH_OPEN, PartitionResponse, REJECT, RENEW,
+    Request as Body, Response, TopicResponse,
 };
 use wire::messages::topic::{TopicRef, by_topic};
 
@@ -24,10 +24,10 @@ use super::service::Shares;
 use super::sessions::{End, Handle, Step, Stepped, WirePartition, connection_of};
 use crate::api::{
     Access, ByOwner, HandlerResult, LeaderHints, RequestContext, check_leader, decode,
-    find_partition, is_stale_leader_error, op, outcome, respond, respond_later,
+    find_partition, is_stale_leader_error, logged_client, op, outcome, respond, respond_later,
 };
 use crate::groups::allowed_group;
-use crate::shard::{Pending, Shard};
+use crate::shard::{Pending, Shard, log_event};
 
 type Acks = Vec<(TopicPartition, Vec<AcknowledgementBatch>)>;
 
@@ -193,17 +193,54 @@ async fn apply(
     let deadline = runtime::now().after(STORE_WAIT_MAX);
     for group in by_owner.into_groups() {
         let (session, acks) = (Arc::clone(session), group.parts);
-        let work = move |_, it: Rc<Shares>| apply_here(&it, &session, &acks, deadline);
+        let has_rejects = acks.iter().any(|(_, batches)| batches.iter().any(rejects));
+        let client = has_rejects.then(|| logged_client(context.session));
+        let work =
+            move |_, it: Rc<Shares>| apply_here(&it, &session, client.as_ref(), &acks, deadline);
         let pending = shares.sharded.run_on(group.owner, Queue::Latency, work);
         applied.stored.push((group.slots, pending.await));
     }
     applied
 }
 
-/// Applies acknowledgements at once. The future waits until they are stored.
+fn rejects(batch: &AcknowledgementBatch) -> bool {
+    batch.acknowledge_types.contains(&REJECT)
+}
+
+/// Logs the first record that a member has rejected in a partition, if any.
+fn log_rejection(
+    shard: &Shard,
+    session: &Handle,
+    client: &LoggedClient,
+    id: TopicPartition,
+    batches: &[AcknowledgementBatch],
+) {
+    let first = |batch: &AcknowledgementBatch| {
+        let mut types = batch
+            .acknowledge_types
+            .iter()
+            .zip(batch.first_offset..=batch.last_offset);
+        types.find(|it| *it.0 == REJECT).map(|it| it.1)
+    };
+    if let Some(offset) = batches.iter().find_map(first) {
+        let group = loggable(session.group.as_str());
+        log_event!(info, shard.events.requests, Some(client), (group, id.topic), "a share group archived records", {
+            group,
+            topic = shard.topic_name(id.topic),
+            partition = %id.partition,
+            offset,
+            member = loggable(&session.member),
+            reason = "the member has rejected them"
+        });
+    }
+}
+
+/// Applies acknowledgements at once. The future waits until they are stored. `client` is needed
+/// only if they reject records.
 fn apply_here(
     shares: &Shares,
     session: &Handle,
+    client: Option<&LoggedClient>,
     acks: &Acks,
     deadline: Monotonic,
 ) -> impl Future<Output = Vec<ErrorCode>> + use<> {
@@ -212,6 +249,9 @@ fn apply_here(
         let led = shares.find(&session.group, *id);
         let led = led.ok_or(ErrorCode::InvalidRecordState)?;
         let ticket = led.acknowledge(&session.member, batches)?;
+        if let Some(client) = client {
+            log_rejection(&shares.shard, session, client, *id, batches);
+        }
         Ok(ticket.map(|ticket| (led, ticket)))
     });
     let results: Vec<Result<_, ErrorCode>> = results.collect();

@@ -18,12 +18,13 @@ use server::{DeferredReply, Refusal, Reply, Request, Reservation, ResponseBudget
 use share::{AcquireMode, Delivery, Want};
 use types::{ByteCount, ErrorCode, TopicPartition};
 use wire::Message as _;
+use wire::api::ApiKey;
 use wire::messages::share_acknowledge::{self, EPOCH_OPEN};
 use wire::messages::share_fetch::{
     AcquiredRecords, BATCH_OPTIMIZED, PartitionResponse, RECORD_LIMIT, Request as Body, Response,
     TopicResponse,
 };
-use wire::messages::topic::by_topic;
+use wire::messages::topic::{TopicRef, by_topic};
 
 use super::acknowledge::{Applied, begin, check_partition, hint, lock_duration_ms};
 use super::buffer::READ_SIZE;
@@ -32,8 +33,8 @@ use super::service::Shares;
 use super::sessions::{Stepped, WirePartition};
 use super::visit::{Records, Round, visit_all};
 use crate::api::{
-    Access, ByOwner, HandlerResult, LeaderHints, Meter, RequestContext, affinity, decode, on, op,
-    outcome, respond, throttle_ms,
+    Access, ByOwner, HandlerResult, LeaderHints, Meter, Rejections, RequestContext, affinity,
+    decode, on, op, outcome, respond, throttle_ms,
 };
 use crate::fetch::{Deadline, RESPONSE_SIZE_MAX, is_unknown};
 use crate::partition::Wants;
@@ -150,7 +151,22 @@ impl Fetch {
             was_throttled.fetch_or(!wait.is_zero(), Relaxed);
         }
         let wait = wait.max(self.meter.time().await);
+        if results.values().any(Result::is_err) {
+            self.report_rejections(&results);
+        }
         encode(&self.response(acks, results, wait), version)
+    }
+
+    #[cold]
+    fn report_rejections(&self, results: &Results) {
+        let group = Some(self.session.handle.group.as_str());
+        let mut rejections = Rejections::new(&self.shares.shard, ApiKey::ShareFetch, group);
+        for (&(topic, partition), result) in results {
+            if let Err(error) = result {
+                rejections.add(&TopicRef::Id(topic), partition, error.code(), || None);
+            }
+        }
+        rejections.report(&self.connection);
     }
 
     /// Makes rounds until there are records, a partition fails, or the deadline passes. Also returns

@@ -10,6 +10,7 @@ use coordinator::{
     GroupError, GroupId, Request as GroupRequest, Response as GroupResponse, ShareDelete,
     ShareOffsets, ShareReset,
 };
+use runtime::loggable;
 use server::Request;
 use types::{ErrorCode, LeaderEpoch, Offset, TopicId, TopicPartition};
 use wire::messages::{
@@ -20,11 +21,12 @@ use wire::messages::{
 use super::service::Shares;
 use crate::api::{
     Access, Allowed, Budget, HandlerResult, Op, RequestContext, decode, distinct, error_text,
-    find_partition, limit_repeated_partitions, limit_repeats, on, op, outcome, partition_id,
-    respond,
+    find_partition, limit_repeated_partitions, limit_repeats, logged_sender, on, op, outcome,
+    partition_id, respond,
 };
 use crate::controller::{default_deadline, require_level};
 use crate::groups::{allowed_group, group_code, high_watermarks, submit};
+use crate::shard::log_event;
 
 /// Handles DescribeShareGroupOffsets.
 pub(crate) async fn describe_share_group_offsets(
@@ -245,6 +247,16 @@ async fn delete_offsets(
     for (topic, _) in valid.zip(were_subscribed).filter(|it| !it.1) {
         topic.error_code = ErrorCode::UnknownTopicOrPartition.code();
         topic.error_message = Some("the group has no offsets for this topic".to_owned());
+    }
+    let (limiter, group) = (&context.shard.events.deletions, loggable(group.as_str()));
+    let client = logged_sender(context.session, request);
+    for it in topics.iter().filter(|it| it.error_code == 0) {
+        let topic = it.topic_name.as_str();
+        log_event!(info, limiter, Some(&client), (group, topic), "deleted committed offsets", {
+            group,
+            topic,
+            reason = "a client sent DeleteShareGroupOffsets"
+        });
     }
     Ok(topics)
 }

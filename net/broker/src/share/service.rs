@@ -20,7 +20,7 @@ use super::memory::Memory;
 use super::sessions::{End, Handle, Sessions, connection_of};
 use crate::coordinators::Peers;
 use crate::groups::Coordinators;
-use crate::shard::{Pending, Shard, Sharded};
+use crate::shard::{Pending, Shard, Sharded, log_event};
 
 /// The number of groups whose records a shard counts. The one that has been idle longest is dropped.
 const COUNTED_GROUPS_MAX: usize = 1_000;
@@ -137,6 +137,7 @@ impl Shares {
         if new == Counts::default() {
             return;
         }
+        self.log_archived(led, new);
         let mut all = self.counts.borrow_mut();
         if all.len() >= COUNTED_GROUPS_MAX
             && !all.contains_key(&led.group)
@@ -148,5 +149,23 @@ impl Shares {
         let (counts, changed) = all.entry(led.group.clone()).or_insert(empty);
         *counts += new;
         *changed = now;
+    }
+
+    /// Logs the records that a group will not deliver again, although no member has finished them.
+    fn log_archived(&self, led: &Led, new: Counts) {
+        let given_up = "they have reached share.delivery.count.limit";
+        let deleted = "they were deleted from the log before they were finished";
+        for (count, reason) in [(new.given_up, given_up), (new.deleted, deleted)] {
+            if count > 0 {
+                let (group, id) = (runtime::loggable(led.group.as_str()), led.partition.id());
+                log_event!(info, self.shard.events.deletions, None, (group, id, reason), "a share group archived records", {
+                    group,
+                    topic = self.shard.topic_name(id.topic),
+                    partition = %id.partition,
+                    count,
+                    reason
+                });
+            }
+        }
     }
 }

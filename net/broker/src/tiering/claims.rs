@@ -15,7 +15,7 @@ use types::{Monotonic, ShardId};
 use crate::controller::{ControllerClient, LocalController};
 use crate::mutants::{Mutant, is_on};
 use crate::remote::{ClaimStatus, RemoteError};
-use crate::shard::Shard;
+use crate::shard::{Shard, log_event};
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -295,9 +295,22 @@ impl Claims {
         let mut pages = remote.list(prefix, Listing::Keys);
         let parse = |name: &str| Key::parse(name.split_once('/')?.1).map(|_| name.to_owned());
         while let Some(names) = pages.next_page(parse).await? {
+            let (mut count, mut result) = (0, Ok(()));
             for name in names.iter().take_while(|_| remote.is_claimed()) {
-                remote.delete(&format!("{prefix}{name}")).await?;
+                result = remote.delete(&format!("{prefix}{name}")).await;
+                if result.is_err() {
+                    break;
+                }
+                count += 1;
             }
+            if count > 0 {
+                log_event!(info, self.shard.events.deletions, None, prefix, "deleted objects from the object store", {
+                    prefix,
+                    count,
+                    reason = "their topic was deleted, or is no longer tiered"
+                });
+            }
+            result?;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::{Semaphore, race};
-use storage::{Log, ReadError};
+use storage::{Log, ReadError, RetentionLimit};
 use tier::{Attempt, Commit, Tier};
 use types::{ByteCount, LeaderEpoch, Monotonic, Offset};
 
@@ -145,12 +145,22 @@ impl Driver {
 
     /// Returns the offset below which local retention would delete the records if they were tiered.
     pub(super) async fn local_retention_point(&self) -> Result<Offset, ReadError> {
+        Ok(self.local_retention_limit().await?.0)
+    }
+
+    /// Also returns the limit that leads there, unless the disk is full.
+    pub(super) async fn local_retention_limit(
+        &self,
+    ) -> Result<(Offset, Option<RetentionLimit>), ReadError> {
         let (config, log) = (self.partition.config(), self.log());
         if self.is_disk_full() {
-            return Ok(log.positions().end);
+            return Ok((log.positions().end, None));
         }
         let (age, size) = (config.local_retention_age(), config.local_retention_size());
-        log.retention_point(runtime::wall_clock(), age, size).await
+        let (to, limit) = log
+            .retention_limit(runtime::expiry_time(), age, size)
+            .await?;
+        Ok((to, Some(limit)))
     }
 
     pub(super) fn attempt(&self, leader_epoch: LeaderEpoch) -> Attempt {

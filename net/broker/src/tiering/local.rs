@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use runtime::{Either, race};
-use storage::ReadError;
+use storage::{ReadError, RetentionLimit};
 use tier::{Admission, LocalLog, LogBounds, Tier};
 use types::{Offset, OffsetRange};
 
@@ -14,9 +14,18 @@ use super::driver::Driver;
 use crate::partition::{Partition, PartitionError, Role};
 use crate::remote::{LastCopies, RemoteError};
 use crate::replication::Replicas;
+use crate::shard::{age_limit, log_event, size_limit};
 
 /// The interval at which a held replica looks whether its last step as a follower has ended.
 const BUSY_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The reason for deleting local records that are in the store.
+#[derive(Clone, Copy)]
+enum Eviction {
+    Retention(RetentionLimit),
+    FullDisk,
+    Damage,
+}
 
 impl Driver {
     /// Runs until the tier or the replica is gone. It is never cancelled before, because a restart
@@ -195,10 +204,13 @@ impl Driver {
         let limit = tier.end().min(high_watermark);
         // The store has a good copy of damaged records, which other replicas may have deleted.
         let is_damaged = log.damaged_segments().iter().any(|&base| base < limit);
+        let mut eviction = Eviction::Damage;
         let to = if is_damaged || self.has_lost_marker(&tier) {
             limit
         } else {
-            let wanted = self.local_retention_point().await?.min(limit);
+            let (wanted, exceeded) = self.local_retention_limit().await?;
+            let wanted = wanted.min(limit);
+            eviction = exceeded.map_or(Eviction::FullDisk, Eviction::Retention);
             // Later batches may be waiting for the space of the active segment, and can leave it.
             if self.is_disk_full() && wanted == log.positions().durable {
                 wanted
@@ -224,9 +236,31 @@ impl Driver {
         let evictable = tier.evictable_below(&self.local_log(&tier, true).await?, high_watermark);
         // A new leader may have been elected, whose log must stay as it is until it is compared.
         if to <= evictable && self.is_current() && !self.partition.is_held() {
+            let start = log.positions().start;
             self.delete_below(to).await?;
+            self.log_eviction(OffsetRange { start, end: to }, eviction);
         }
         Ok(())
+    }
+
+    fn log_eviction(&self, offsets: OffsetRange, eviction: Eviction) {
+        let (id, config) = (self.partition.id(), self.partition.config());
+        log_event!(info, self.shard.events.deletions, None, id, "deleted the local copy of tiered records", {
+            topic = self.shard.topic_name(id.topic),
+            partition = %id.partition,
+            from = %offsets.start,
+            below = %offsets.end,
+            reason = match eviction {
+                Eviction::Retention(RetentionLimit::Age { .. }) => {
+                    age_limit("local.retention.ms", config.local_retention_age())
+                }
+                Eviction::Retention(RetentionLimit::Size) => {
+                    size_limit("local.retention.bytes", config.local_retention_size())
+                }
+                Eviction::FullDisk => "the disk is full".to_owned(),
+                Eviction::Damage => "it was damaged, or lacked a transaction's marker".to_owned(),
+            }
+        });
     }
 
     /// Returns whether this follower waits for the marker of a transaction that is wholly tiered.

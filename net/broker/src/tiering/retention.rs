@@ -11,6 +11,7 @@ use super::driver::Driver;
 use crate::mutants::{Mutant, is_on};
 use crate::partition::PartitionError;
 use crate::remote::borrowed;
+use crate::shard::{age_limit, size_limit};
 
 /// The time for which retention waits for directories. Without them, it deletes less.
 const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -43,8 +44,9 @@ impl Driver {
         let (tier, config) = (self.tier(), self.partition.config());
         let (age, size_max) = (config.retention_age(), config.retention_size());
         let mut to = Offset::ZERO;
+        let mut size = 0;
         if tier.start.is_some() && (age.is_some() || size_max.is_some()) {
-            let (log, now) = (self.log(), runtime::wall_clock());
+            let (log, now) = (self.log(), runtime::expiry_time());
             let age_ms = age.map(|it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX));
             let counted = (!is_on(Mutant::SizeCountsOverlap)).then(|| tier.end());
             let untiered = log.size_from(counted.unwrap_or(Offset::ZERO)).await?;
@@ -57,13 +59,24 @@ impl Driver {
                 expired: OffsetRange { start, end },
                 tiered_end: self.tier().end(),
             };
+            size = total_size(&tier, &retention);
             to = self.retained_from(&tier, &retention, oldest).await;
         }
         let to = to.min(self.partition.high_watermark());
         let turn = self.commit_turn.acquire(1).await;
         // A change of the tier makes retention run again.
         if to <= tier.end() || self.tier().end() == tier.end() {
+            let start = self.partition.start_offset();
             self.partition.commit_start(&self.tiered, to, epoch).await?;
+            let reason = || {
+                let by_age = age.map(|_| age_limit("retention.ms", age));
+                let exceeded = size_max.filter(|max| size > max.0);
+                let by_size = exceeded.map(|_| size_limit("retention.bytes", size_max));
+                let reasons: Vec<String> = by_size.into_iter().chain(by_age).collect();
+                reasons.join(", or ")
+            };
+            let offsets = OffsetRange { start, end: to };
+            self.shard.log_deleted(self.partition.id(), offsets, reason);
         }
         drop(turn);
         // This keeps the metrics current while an upload waits.
@@ -79,7 +92,7 @@ impl Driver {
         oldest: &mut Option<Oldest>,
     ) -> Offset {
         let start = tier.start_or_zero();
-        let size = retention.untiered.0 + tier.root().map_or(0, |it| it.size.0);
+        let size = total_size(tier, retention);
         let known = oldest.filter(|it| it.0 == start).map(|it| it.1);
         let mut loaded = Vec::new();
         if retention.size_max.is_some_and(|max| size > max.0) || known < retention.oldest {
@@ -92,4 +105,8 @@ impl Driver {
         }
         tier.retained_from(retention, &borrowed(&loaded))
     }
+}
+
+fn total_size(tier: &Tier, retention: &Retention) -> u64 {
+    retention.untiered.0 + tier.root().map_or(0, |it| it.size.0)
 }

@@ -9,6 +9,7 @@ use types::{LeaderEpoch, Monotonic, Offset};
 
 use super::driver::Driver;
 use crate::remote::{RemoteError, borrowed};
+use crate::shard::log_event;
 
 /// The interval between sweeps without a cause. They find uploads that have arrived late.
 const SWEEP_INTERVAL: Duration = Duration::from_hours(24);
@@ -75,6 +76,7 @@ struct Findings {
     is_incomplete: bool,
     /// The number of objects to delete, including those beyond [`DELETIONS_MAX`].
     garbage: usize,
+    deleted: usize,
     /// The head's directory, and that of the latest page.
     directories: Vec<Rc<Directory>>,
 }
@@ -101,12 +103,22 @@ impl Driver {
             return true;
         }
         // Uploads never wait for the sweeps of other partitions. A listing is enough to allow them.
-        let findings = Findings {
+        let mut findings = Findings {
             is_incomplete: turn.is_none(),
             ..Findings::default()
         };
-        match self.sweep(epoch, is_whole, findings).await {
-            Ok(findings) => self.conclude(sweeps, &findings, (start, is_whole)),
+        let swept = self.sweep(epoch, is_whole, &mut findings).await;
+        if findings.deleted > 0 {
+            let id = self.partition.id();
+            log_event!(info, self.shard.events.deletions, None, id, "deleted objects from the object store", {
+                topic = self.shard.topic_name(id.topic),
+                partition = %id.partition,
+                count = findings.deleted,
+                reason = "they were below the log start offset, or were never committed"
+            });
+        }
+        match swept {
+            Ok(()) => self.conclude(sweeps, &findings, (start, is_whole)),
             Err(error) => {
                 self.note("sweep", &error);
                 if !sweeps.allows_uploads {
@@ -152,16 +164,16 @@ impl Driver {
         &self,
         epoch: LeaderEpoch,
         is_whole: bool,
-        mut findings: Findings,
-    ) -> Result<Findings, RemoteError> {
+        findings: &mut Findings,
+    ) -> Result<(), RemoteError> {
         let mut pages = self.objects().list();
         while let Some(keys) = pages.next_page(Key::parse).await? {
             for key in keys {
-                let verdict = self.judge(key, &mut findings).await;
+                let verdict = self.judge(key, findings).await;
                 findings.garbage += usize::from(verdict == Verdict::Delete);
                 let is_at_limit = findings.garbage > DELETIONS_MAX;
                 if !is_whole && (verdict == Verdict::Keep || is_at_limit) {
-                    return Ok(findings);
+                    return Ok(());
                 }
                 match verdict {
                     Verdict::Overtake => findings.needs_object = true,
@@ -171,13 +183,14 @@ impl Driver {
                         findings.is_incomplete = findings.is_incomplete
                             || !self.may_write(epoch)
                             || self.shard.remote.delete(&name).await.is_err();
+                        findings.deleted += usize::from(!findings.is_incomplete);
                     }
                     Verdict::Keep | Verdict::Needs(_) | Verdict::Delete => {}
                 }
                 runtime::yield_if_due().await;
             }
         }
-        Ok(findings)
+        Ok(())
     }
 
     /// Decides about an object. The result still needs a directory only if that cannot be read.

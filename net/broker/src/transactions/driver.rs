@@ -13,8 +13,8 @@ use config::{Pool, TRANSACTIONS_TOPIC};
 use runtime::{Queue, Sender, oneshot};
 use storage::{FirstSequence, Log};
 use transaction::{
-    Action, Coordinator, Counts, Listed, Now, PartitionName, Partitions, Record, Request,
-    RequestId, Response, Settings, TransactionError, TransactionalId,
+    Action, Coordinator, Counts, Event, EventKind, Listed, Now, PartitionName, Partitions, Record,
+    Request, RequestId, Response, Settings, TransactionError, TransactionalId,
 };
 use types::{ByteCount, EpochOffset, Marker, Monotonic, PartitionIndex, TopicPartition};
 
@@ -23,6 +23,7 @@ use crate::controller::ProducerIds;
 use crate::coordinators::{Driver, Entry, Feature, Peers, ReplayError, State, batch, replay};
 use crate::partition::{Acks, AppendedBatch};
 use crate::replication::{Replicas, still_leads};
+use crate::shard::log_event;
 
 /// The delay before retrying a failed allocation of a producer ID.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -218,6 +219,35 @@ impl Driver<TransactionalIds> {
             offset: appended.first,
         };
         self.step(|coordinator, now| coordinator.committed(now, &record.id, at));
+        let events = self.machine_mut().map(|mut it| it.take_events());
+        events.iter().flatten().for_each(|it| self.log(it));
+    }
+
+    fn log(&self, event: &Event) {
+        let id = runtime::loggable(event.id.as_str());
+        macro_rules! log {
+            ($message:literal, $reason:expr) => {
+                log_event!(info, self.shard.events.deletions, None, id, $message, {
+                    transactional_id = id,
+                    producer = %event.producer.id,
+                    reason = $reason
+                })
+            };
+        }
+        let aborted = |reason: &str| log!("aborted a transaction", reason);
+        let deleted = |reason: &str| log!("deleted a transactional ID", reason);
+        match event.kind {
+            EventKind::TimedOut(timeout) => aborted(&format!(
+                "it timed out after its producer's transaction.timeout.ms={}",
+                timeout.as_millis()
+            )),
+            EventKind::Superseded => aborted("a producer has initialized its ID again"),
+            EventKind::AbortRequested => {
+                aborted("the leader of one of its partitions asked for it")
+            }
+            EventKind::Expired => deleted("it has expired after transactional.id.expiration.ms"),
+            EventKind::Evicted => deleted("it was idle, and its coordinator is full"),
+        }
     }
 
     async fn append(&self, record: &Record) -> Option<AppendedBatch> {
@@ -227,7 +257,7 @@ impl Driver<TransactionalIds> {
         {
             return None;
         }
-        let now = runtime::wall_clock();
+        let now = runtime::stamp_time();
         let (key, value) = (record.key(), record.value());
         let batch = batch([(&key[..], value.as_deref())], None, now).ok()?;
         self.partition.check_min_isr().ok()?;

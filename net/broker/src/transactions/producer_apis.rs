@@ -22,9 +22,11 @@ use super::routing::submit;
 use super::service::Transactions;
 use crate::admin::auto_create;
 use crate::api::{
-    Allowed, HandlerResult, Op, RequestContext, decode, find_partition, on, op, outcome, respond,
+    Allowed, HandlerResult, Op, RequestContext, decode, find_partition, is_routine, logged_client,
+    on, op, outcome, respond,
 };
 use crate::controller::require_level;
+use crate::shard::log_event;
 
 /// The first version of EndTxn that bumps the epoch (KIP-890).
 const BUMPING_VERSION: i16 = 5;
@@ -59,7 +61,29 @@ pub(crate) async fn init_producer(
         producer: (body.producer_id != -1).then_some(producer),
     };
     let response = submit(transactions, &id, request).await;
+    log_refusal(context, "InitProducerId", &id, &response);
     response.map(producer_of).map_err(coordinator_code)
+}
+
+/// Logs the coordinator's error, unless the client recovers from it by itself.
+fn log_refusal(context: &RequestContext<'_>, api: &str, id: &TransactionalId, outcome: &Outcome) {
+    let Err(reason) = *outcome else {
+        return;
+    };
+    let error = coordinator_code(reason);
+    // A full coordinator has a retriable code, but may stay full.
+    if !is_routine(error) || reason == TransactionError::Full {
+        let (client, id) = (
+            logged_client(context.session),
+            runtime::loggable(id.as_str()),
+        );
+        log_event!(info, context.shard.events.requests, Some(&client), (id, error), "refused a transactional request", {
+            transactional_id = id,
+            api,
+            error = error.name(),
+            reason = reason.to_string()
+        });
+    }
 }
 
 fn producer_of(response: Response) -> Producer {
@@ -163,6 +187,7 @@ async fn add(
         connection: context.session.opened(),
     };
     let added = submit(transactions, id, request).await;
+    log_refusal(context, "AddPartitionsToTxn or AddOffsetsToTxn", id, &added);
     added.map(drop).map_err(coordinator_code)
 }
 
@@ -238,6 +263,7 @@ pub(crate) async fn end_txn(
         is_awaited,
     };
     let ended = submit(transactions, &id, end(false)).await;
+    log_refusal(context, "EndTxn", &id, &ended);
     if ended != Err(TransactionError::DoubtfulConnection) {
         return finish_end(ended, version);
     }

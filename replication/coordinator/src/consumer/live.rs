@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use types::{Monotonic, TopicPartition};
+use types::{Monotonic, Principal, TopicPartition};
 
 use crate::catalog::{CatalogChange, Subscriber};
 use crate::consumer::resolution::Views;
@@ -20,6 +20,8 @@ pub(crate) struct ConsumerGroup {
     pub(crate) sequences: Option<BTreeMap<TopicPartition, i64>>,
     /// The client behind each member with a pattern. A new coordinator learns it from a heartbeat.
     pub(crate) subscribers: BTreeMap<MemberId, Subscriber>,
+    /// The users of the members that have told this coordinator something new, for its events.
+    pub(crate) users: BTreeMap<MemberId, Principal>,
     /// The result of the last job for each pattern.
     pub(crate) views: BTreeMap<Text, Views>,
     /// The memory of `views`.

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use types::Principal;
+
 use crate::record::MemberMetadata;
 use crate::request::{Join, Protocol, RequestId};
 use crate::response::JoinedMember;
@@ -16,6 +18,8 @@ pub(crate) struct Member {
     pub(crate) instance: Option<InstanceId>,
     pub(crate) client_id: Text,
     pub(crate) client_host: Text,
+    /// It is not stored, so it is unknown after a load.
+    pub(crate) user: Option<Principal>,
     pub(crate) session_timeout_ms: i32,
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) protocols: Vec<Protocol>,
@@ -34,6 +38,7 @@ impl Member {
             instance: join.instance.clone(),
             client_id: join.client_id.clone(),
             client_host: join.client_host.clone(),
+            user: Some(join.user.clone()),
             session_timeout_ms: join.session_timeout_ms,
             rebalance_timeout_ms: join.rebalance_timeout_ms,
             protocols: distinct(&join.protocols),
@@ -50,6 +55,7 @@ impl Member {
             instance: stored.instance.clone(),
             client_id: stored.client_id.clone(),
             client_host: stored.client_host.clone(),
+            user: None,
             session_timeout_ms: stored.session_timeout_ms,
             rebalance_timeout_ms: stored.rebalance_timeout_ms,
             protocols: vec![Protocol {
@@ -65,6 +71,7 @@ impl Member {
 
     /// Updates the protocols and timeouts from a repeated JoinGroup request.
     pub(crate) fn update(&mut self, join: &Join) {
+        self.user = Some(join.user.clone());
         self.protocols = distinct(&join.protocols);
         self.rebalance_timeout_ms = join.rebalance_timeout_ms;
         self.session_timeout_ms = join.session_timeout_ms;

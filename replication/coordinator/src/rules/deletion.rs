@@ -6,6 +6,7 @@ use types::{PartitionIndex, TimestampMs, TopicName};
 
 use crate::deleted::TopicsDeleted;
 use crate::error::GroupError;
+use crate::event::{Event, Removal};
 use crate::group::Phase;
 use crate::mutants::{self, Mutant};
 use crate::queues::{LockScope, Task};
@@ -70,8 +71,10 @@ impl Scope<'_> {
                 Remaining::Some => Effect::Resume(Task::TopicsDeleted(deleted.clone())),
                 Remaining::None => Effect::None,
             };
+            let events = self.removals(&records, Removal::TopicDeleted);
             self.keep_group(&mut records);
             self.outbox.write(records, LockScope::Group, effect);
+            self.outbox.report_when_durable(events);
         }
     }
 
@@ -93,9 +96,11 @@ impl Scope<'_> {
             });
             (records, remaining) = self.tombstones(expired);
         }
+        let mut events = self.removals(&records, Removal::Expired);
         let none_left = records.len() == self.persistent.offset_count();
         if none_left && !self.group.has_members() && self.persistent.pending.is_empty() {
             records.extend(self.group_tombstones());
+            events.push(Event::GroupExpired(self.id.clone()));
         }
         if !records.is_empty() {
             let effect = match remaining {
@@ -103,7 +108,25 @@ impl Scope<'_> {
                 Remaining::None => Effect::None,
             };
             self.outbox.write(records, LockScope::Group, effect);
+            self.outbox.report_when_durable(events);
         }
+    }
+
+    /// Returns an event for each topic among the tombstones of offsets.
+    fn removals(&self, tombstones: &[Record], reason: Removal) -> Vec<Event> {
+        let mut counts: BTreeMap<&TopicName, usize> = BTreeMap::new();
+        for record in tombstones {
+            if let Record::Offset { topic, .. } = record {
+                *counts.entry(topic).or_default() += 1;
+            }
+        }
+        let event = |(topic, partitions): (&TopicName, usize)| Event::OffsetsRemoved {
+            group: self.id.clone(),
+            topic: topic.clone(),
+            partitions,
+            reason,
+        };
+        counts.into_iter().map(event).collect()
     }
 
     /// Returns the start of the retention period, or `None` if the group's offsets cannot expire
@@ -138,7 +161,7 @@ impl Scope<'_> {
     }
 
     fn is_expired(&self, committed: &CommittedOffset, retention: Retention) -> bool {
-        let now = self.now.wall.0;
+        let now = self.now.expiry.0;
         if let Some(expire_at) = committed.expire_at {
             return now >= expire_at.0;
         }

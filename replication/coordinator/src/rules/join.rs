@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::error::GroupError;
-use crate::event::Departure;
+use crate::event::{Cause, Departure};
 use crate::group::{JoinWindow, Member, Phase, milliseconds};
 use crate::queues::{LockScope, Task};
 use crate::record::{GroupMetadata, Record};
@@ -123,7 +123,7 @@ impl Scope<'_> {
         self.group.add(id.clone(), member, &join.protocol_type);
         self.group.park_joining(id, request_id);
         self.arm_session_for(id, NEW_MEMBER_JOIN_TIMEOUT);
-        self.rebalance_or_complete();
+        self.rebalance_or_complete(Some(id), Cause::Joined(join.reason.clone()));
     }
 
     /// Handles a join with a member ID that is not pending.
@@ -152,9 +152,17 @@ impl Scope<'_> {
             let joined = self.group.as_joined(id);
             return self.reply(request_id, Response::Join(Ok(joined)));
         }
+        // Only the join that starts a rebalance is reported, so the others save the comparison.
+        let is_compared = !has_same_protocols && !matches!(self.group.phase, Phase::Preparing(_));
+        let topics = is_compared.then(|| self.group.topics_of(id));
         self.group.change(id, |member| member.update(join));
         self.park_join(request_id, id);
-        self.rebalance_or_complete();
+        let cause = if topics.is_some_and(|it| it != self.group.topics_of(id)) {
+            Cause::Resubscribed(join.reason.clone())
+        } else {
+            Cause::Rejoined(join.reason.clone())
+        };
+        self.rebalance_or_complete(Some(id), cause);
     }
 
     /// Parks a JoinGroup request. An earlier one from the same member, which its client has
@@ -189,7 +197,10 @@ impl Scope<'_> {
         self.install(&replacement);
         self.park_join(request_id, &replacement.new);
         match self.group.phase {
-            Phase::Stable | Phase::Completing => self.prepare_rebalance(),
+            Phase::Stable | Phase::Completing => {
+                let cause = Cause::Joined(replacement.join.reason.clone());
+                self.prepare_rebalance(self.participant(&replacement.new), cause);
+            }
             Phase::Preparing(_) | Phase::Empty => self.complete_if_all_joined(),
         }
     }

@@ -56,7 +56,7 @@ impl Scope<'_> {
 
     fn on_member_left(&mut self) {
         match self.group.phase {
-            Phase::Completing | Phase::Stable => self.prepare_rebalance(),
+            Phase::Completing | Phase::Stable => self.rebalance_after_departure(),
             Phase::Preparing(_) => self.complete_if_all_joined(),
             Phase::Empty => {}
         }
@@ -75,7 +75,7 @@ impl Scope<'_> {
             self.report_departure(id, Departure::SessionExpired);
             self.drop_member(id, GroupError::UnknownMember);
             match self.group.phase {
-                Phase::Completing | Phase::Stable => self.prepare_rebalance(),
+                Phase::Completing | Phase::Stable => self.rebalance_after_departure(),
                 Phase::Preparing(_) | Phase::Empty => self.try_complete_join(),
             }
         }

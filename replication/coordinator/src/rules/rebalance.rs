@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use crate::error::GroupError;
-use crate::event::Departure;
+use crate::event::{Cause, Departure, Event, Participant};
 use crate::group::{JoinWindow, Phase};
 use crate::queues::LockScope;
 use crate::record::Record;
 use crate::response::Response;
 use crate::rules::scope::{Effect, Scope};
+use crate::settings::GroupType;
 use crate::text::{Blob, MemberId};
 use crate::timers::TimerKey;
 
@@ -26,15 +27,36 @@ impl Scope<'_> {
     }
 
     /// Starts a rebalance, or completes the current join phase if all members have joined.
-    pub(crate) fn rebalance_or_complete(&mut self) {
+    pub(crate) fn rebalance_or_complete(&mut self, member: Option<&MemberId>, cause: Cause) {
         match self.group.phase {
-            Phase::Empty | Phase::Completing | Phase::Stable => self.prepare_rebalance(),
+            Phase::Empty | Phase::Completing | Phase::Stable => {
+                self.prepare_rebalance(member.and_then(|it| self.participant(it)), cause);
+            }
             Phase::Preparing(_) => self.complete_if_all_joined(),
         }
     }
 
+    /// Starts a rebalance because of the first departure that this rule has reported. There is none
+    /// if a pending member has asked to leave.
+    pub(crate) fn rebalance_after_departure(&mut self) {
+        let departure = self.outbox.events.iter().find_map(|event| match event {
+            Event::MemberLeft { member, reason, .. } => Some((member.clone(), reason.clone())),
+            _ => None,
+        });
+        let (member, reason) = departure.unzip();
+        let reason = reason.unwrap_or(Departure::Requested(None));
+        self.prepare_rebalance(member, Cause::Left(reason));
+    }
+
     /// Starts a rebalance, which requires all members to rejoin.
-    pub(crate) fn prepare_rebalance(&mut self) {
+    pub(crate) fn prepare_rebalance(&mut self, member: Option<Participant>, cause: Cause) {
+        self.outbox.events.push(Event::Rebalance {
+            group: self.id.clone(),
+            group_type: GroupType::Classic,
+            generation: self.group.generation,
+            member,
+            cause,
+        });
         if self.group.phase == Phase::Completing {
             self.fail_syncs(GroupError::RebalanceInProgress);
         }
@@ -151,7 +173,7 @@ impl Scope<'_> {
             self.group.remove(id);
             self.cancel_session(id);
         }
-        self.prepare_rebalance();
+        self.rebalance_after_departure();
     }
 
     /// Fails all parked SyncGroup requests and clears all assignments.

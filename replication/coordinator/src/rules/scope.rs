@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::catalog::Catalog;
 use crate::consumer::Job;
 use crate::error::GroupError;
-use crate::event::{Departure, Event};
+use crate::event::{Cause, Departure, Event, Participant};
 use crate::group::{Group, JoinWindow, Phase, milliseconds};
 use crate::mutants::{self, Mutant};
 use crate::persistent::PersistentGroup;
@@ -98,6 +98,8 @@ pub(crate) struct Write {
     /// The response to send once the records are durable.
     pub(crate) reply: Option<(RequestId, Response)>,
     pub(crate) reservation: Reservation,
+    /// The events to report once the records are durable.
+    pub(crate) events: Vec<Event>,
 }
 
 /// The work to do after a write is durable and its records have been applied.
@@ -169,7 +171,14 @@ impl Outbox {
             effect,
             reply: None,
             reservation: Reservation::default(),
+            events: Vec::new(),
         });
+    }
+
+    /// Reports events once this outbox's write is durable.
+    pub(crate) fn report_when_durable(&mut self, events: Vec<Event>) {
+        let write = self.write.as_mut().expect("the events are about a write");
+        write.events = events;
     }
 
     /// Reserves capacity for this outbox's write, if there is one.
@@ -254,8 +263,10 @@ impl Scope<'_> {
         // The members of a group that was converted from the consumer protocol have no leader yet.
         let metadata = self.persistent.metadata.as_ref();
         let is_converted = metadata.is_some_and(|it| it.leader.is_none() && !it.members.is_empty());
-        if is_converted || self.group.len() > self.settings.group_max_size {
-            self.prepare_rebalance();
+        if is_converted {
+            self.prepare_rebalance(None, Cause::Converted);
+        } else if self.group.len() > self.settings.group_max_size {
+            self.prepare_rebalance(None, Cause::TooManyMembers);
         }
     }
 
@@ -263,14 +274,24 @@ impl Scope<'_> {
         self.outbox.reply(request_id, response);
     }
 
+    /// Describes a member of a classic group, unless it is pending.
+    pub(crate) fn participant(&self, id: &MemberId) -> Option<Participant> {
+        self.group.member(id).map(|member| Participant {
+            id: id.clone(),
+            instance: member.instance.clone(),
+            client_id: member.client_id.clone(),
+            client_host: member.client_host.clone(),
+            user: member.user.clone(),
+        })
+    }
+
     /// Reports that a member of a classic group is about to leave. Pending members are ignored.
     pub(crate) fn report_departure(&mut self, id: &MemberId, reason: Departure) {
-        if let Some(member) = self.group.member(id) {
+        if let Some(member) = self.participant(id) {
+            let group = self.id.clone();
             self.outbox.events.push(Event::MemberLeft {
-                group: self.id.clone(),
-                member: id.clone(),
-                instance: member.instance.clone(),
-                client_host: member.client_host.clone(),
+                group,
+                member,
                 reason,
             });
         }

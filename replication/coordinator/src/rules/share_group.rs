@@ -11,6 +11,7 @@ use types::limits::INTERNAL_BATCH_SIZE_MAX;
 use types::{Offset, TopicId, TopicPartition};
 
 use crate::error::GroupError;
+use crate::event::Event;
 use crate::mutants::{self, Mutant};
 use crate::queues::{LockScope, Task};
 use crate::record::{Record, ShareRecord, StoredPartition, StoredTopic};
@@ -271,6 +272,8 @@ impl<'a> Scope<'a> {
             (self.outbox).write(records, LockScope::Group, Effect::Resume(Task::Expire));
         } else if !records.is_empty() {
             self.outbox.write(records, LockScope::Group, Effect::None);
+            let event = Event::SharesRemoved(self.id.clone());
+            self.outbox.report_when_durable(vec![event]);
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use types::CollectMap;
 
 use crate::error::GroupError;
+use crate::event::Cause;
 use crate::group::Phase;
 use crate::mutants::{self, Mutant};
 use crate::queues::LockScope;
@@ -96,7 +97,7 @@ impl Scope<'_> {
     /// not be stored.
     pub(crate) fn reject_assignments(&mut self, error: GroupError) {
         self.fail_syncs(error);
-        self.rebalance_or_complete();
+        self.rebalance_or_complete(None, Cause::AssignmentsNotStored);
     }
 
     fn reply_assignment(&mut self, request_id: RequestId, id: &MemberId) {

@@ -59,10 +59,10 @@ impl Harness {
 
     pub(crate) fn now(&self) -> Now {
         let ms = i64::try_from(self.elapsed.as_millis()).unwrap();
-        Now {
-            monotonic: Monotonic::from_start(self.elapsed),
-            wall: TimestampMs(WALL_START_MS + ms),
-        }
+        Now::new(
+            Monotonic::from_start(self.elapsed),
+            TimestampMs(WALL_START_MS + ms),
+        )
     }
 
     fn execute(&mut self, actions: Vec<Action>) {
@@ -366,6 +366,8 @@ pub(crate) fn legacy_join(client: &str) -> Join {
         protocols: protocols(&["range"]),
         known_member: KnownMember::Optional,
         skip_assignment: SkipAssignment::Unsupported,
+        user: types::Principal::user("alice"),
+        reason: None,
         random,
     }
 }

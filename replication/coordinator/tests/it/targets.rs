@@ -284,10 +284,9 @@ fn no_group_takes_all_memory_with_members_matches_or_partitions() {
     }
     Member::matching("x", ".*").beat(&mut harness);
     harness.run_jobs();
-    assert_eq!(
-        harness.coordinator.take_events(),
-        [Event::TooManyMatches(group())]
-    );
+    let mut events = harness.coordinator.take_events();
+    events.retain(|it| !matches!(it, Event::Rebalance { .. }));
+    assert_eq!(events, [Event::TooManyMatches(group())]);
     assert!(another_group_can_join(&mut harness));
 
     let mut harness = small_coordinator();

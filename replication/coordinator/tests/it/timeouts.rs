@@ -29,6 +29,12 @@ fn assert_times_out(harness: &mut Harness, request_ids: &[RequestId]) {
     }
 }
 
+fn departure_count(harness: &mut Harness) -> usize {
+    let events = harness.coordinator.take_events();
+    let is_departure = |it: &&_| matches!(it, coordinator::Event::MemberLeft { .. });
+    events.iter().filter(is_departure).count()
+}
+
 #[test]
 fn every_request_times_out_and_a_queued_one_has_no_effect() {
     let mut harness = Harness::new();
@@ -114,7 +120,7 @@ fn a_revocation_that_was_confirmed_in_time_counts_although_it_was_queued() {
     send_beat(&mut harness, confirmation);
     harness.stall(4_000);
     harness.sync_log();
-    assert_eq!(harness.coordinator.take_events(), []);
+    assert_eq!(departure_count(&mut harness), 0);
 }
 
 #[test]
@@ -223,5 +229,5 @@ fn members_that_expire_together_share_their_writes() {
         write_count += 1;
     }
     assert_eq!(write_count, 3);
-    assert_eq!(harness.coordinator.take_events().len(), 1_000);
+    assert_eq!(departure_count(&mut harness), 1_000);
 }

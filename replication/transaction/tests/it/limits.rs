@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use transaction::Protocol::V1;
 use transaction::TransactionError::{Full, TooManyPartitions};
-use transaction::{Producer, Request, Response, Settings, TransactionalId};
+use transaction::{EventKind, Producer, Request, Response, Settings, TransactionalId};
 use types::ByteCount;
 use types::TransactionResult::Commit;
 
@@ -24,6 +24,45 @@ fn ids(harness: &Harness) -> Vec<String> {
     listed.map(|it| it.id.as_str().to_owned()).collect()
 }
 
+fn events(harness: &mut Harness) -> Vec<(String, EventKind)> {
+    let events = harness.coordinator.take_events().into_iter();
+    events
+        .map(|it| (it.id.as_str().to_owned(), it.kind))
+        .collect()
+}
+
+#[test]
+fn only_the_coordinators_own_aborts_are_events() {
+    let producer = Producer::new(7, 3);
+    let begin = || {
+        let mut harness = Harness::with(producer);
+        harness.call(add(producer, &[0])).unwrap();
+        harness
+    };
+    let mut harness = begin();
+    harness
+        .call(end(producer, V1, types::TransactionResult::Abort))
+        .unwrap();
+    assert_eq!(events(&mut harness), []);
+
+    let mut harness = begin();
+    harness.submit(crate::support::init(None));
+    harness.commit_records();
+    assert_eq!(
+        events(&mut harness),
+        [("t".to_owned(), EventKind::Superseded)]
+    );
+
+    let mut harness = begin();
+    let timeout = empty(&id(), producer).state.unwrap().timeout;
+    harness.wait(timeout);
+    harness.commit_records();
+    assert_eq!(
+        events(&mut harness),
+        [("t".to_owned(), EventKind::TimedOut(timeout))]
+    );
+}
+
 #[test]
 fn an_idle_id_expires_and_then_starts_at_epoch_zero() {
     let mut harness = Harness::with(Producer::new(7, 3));
@@ -32,6 +71,7 @@ fn an_idle_id_expires_and_then_starts_at_epoch_zero() {
     assert_eq!(ids(&harness), ["t"]);
     harness.wait(SETTINGS.id_expiration / 2);
     harness.commit_records();
+    assert_eq!(events(&mut harness), [("t".to_owned(), EventKind::Expired)]);
     assert_eq!(harness.coordinator.counts().ids, 0);
     assert_eq!(harness.successor().coordinator.counts().ids, 0);
     assert_eq!(init(&mut harness, "t"), granted(100, 0));
@@ -47,6 +87,7 @@ fn a_new_id_displaces_only_one_that_has_been_idle_for_the_maximum_timeout() {
     harness.wait(SETTINGS.timeout_max);
     assert_eq!(init(&mut harness, "c"), granted(102, 0));
     assert_eq!(ids(&harness), ["a", "c"]);
+    assert_eq!(events(&mut harness), [("b".to_owned(), EventKind::Evicted)]);
 }
 
 fn with_memory(memory_max: ByteCount) -> Harness {

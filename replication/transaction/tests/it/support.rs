@@ -178,10 +178,10 @@ impl Harness {
     }
 
     pub(crate) fn now(&self) -> Now {
-        Now {
-            monotonic: Monotonic::from_start(self.elapsed),
-            wall: TimestampMs(self.elapsed.as_millis().try_into().unwrap()),
-        }
+        Now::new(
+            Monotonic::from_start(self.elapsed),
+            TimestampMs(self.elapsed.as_millis().try_into().unwrap()),
+        )
     }
 
     pub(crate) fn submit(&mut self, request: Request) -> RequestId {

@@ -29,6 +29,7 @@ use crate::harness::link::Link;
 use crate::harness::settings::{Directories, FIRST_DIRECTORY, draw_config};
 use crate::rng::Rng;
 
+mod clock_jumps;
 mod deadlines;
 mod error_codes;
 mod rebuilds;

@@ -42,7 +42,7 @@ impl ReplicaDriver {
         let is_copied = records.bytes.is_empty()
             || self
                 .log()
-                .copy(&records.bytes, runtime::wall_clock())
+                .copy(&records.bytes, runtime::stamp_time())
                 .is_ok();
         if is_copied {
             // Nothing was awaited, so no change of the role is pending.
@@ -86,7 +86,7 @@ impl ReplicaDriver {
     /// `false` if the log is offline.
     async fn copy_later(&self, mut records: Records) -> bool {
         loop {
-            match self.log().copy(&records.bytes, runtime::wall_clock()) {
+            match self.log().copy(&records.bytes, runtime::stamp_time()) {
                 Ok(_) => return true,
                 Err(CopyError::Busy) => {
                     // The disk may hang. A new role cannot wait for it, because this node may

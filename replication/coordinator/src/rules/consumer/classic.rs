@@ -52,7 +52,7 @@ impl Draft<'_, '_> {
             }),
             ..Subscription::default()
         };
-        self.subscribe(&id, known.as_ref(), member)
+        self.subscribe(&id, known.as_ref(), member, &join.user)
             .map_err(reject)?;
         self.update_target();
         self.advance(&id, Some(&subscribed.owned));

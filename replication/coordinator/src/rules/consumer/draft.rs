@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use types::TopicId;
+use types::{Principal, TopicId};
 
 use crate::consumer::{ConsumerGroup, is_reconciled, reconcile};
 use crate::error::GroupError;
-use crate::event::{Departure, Event};
+use crate::event::{Cause, Departure, Event, Participant};
 use crate::group::milliseconds;
 use crate::mutants::{self, Mutant};
 use crate::queues::LockScope;
@@ -113,15 +113,22 @@ impl Draft<'_, '_> {
         id: &MemberId,
         known: Option<&MemberId>,
         mut new: Subscription,
+        user: &Principal,
     ) -> Result<(), GroupError> {
         let old = known.and_then(|known| self.group.state.members.get(known).cloned());
         self.check_limits(old.as_deref(), &new)?;
         if let Some(shared) = self.group.state.shared_list(&new.topics) {
             new.topics = Arc::clone(shared);
         }
+        self.group.users.insert(id.clone(), user.clone());
         if old.as_ref().is_none_or(|old| {
             (&old.topics, &old.pattern, &old.assignor) != (&new.topics, &new.pattern, &new.assignor)
         }) {
+            let cause = match old {
+                Some(_) => Cause::Resubscribed(None),
+                None => Cause::Joined(None),
+            };
+            self.report_rebalance(Some(self.participant(id, &new)), cause);
             self.has_new_input = true;
             self.resubscribed.insert(id.clone());
         }
@@ -195,20 +202,48 @@ impl Draft<'_, '_> {
 
     /// Removes a member and frees its partitions.
     pub(super) fn remove(&mut self, id: &MemberId, reason: Departure) {
-        self.report_departure(id, reason);
+        self.report_departure(id, reason.clone());
+        if !std::mem::replace(&mut self.has_new_input, true) {
+            let member = self.group.state.members.get(id);
+            let member = member.map(|it| self.participant(id, it));
+            self.report_rebalance(member, Cause::Left(reason));
+        }
         self.delete(id);
-        self.has_new_input = true;
     }
 
     pub(super) fn report_departure(&mut self, id: &MemberId, reason: Departure) {
         if let Some(member) = self.group.state.members.get(id) {
-            self.scope.outbox.events.push(Event::MemberLeft {
+            let event = Event::MemberLeft {
                 group: self.scope.id.clone(),
-                member: id.clone(),
-                instance: member.instance.clone(),
-                client_host: member.client_host.clone(),
+                member: self.participant(id, member),
                 reason,
-            });
+            };
+            self.scope.outbox.events.push(event);
+        }
+    }
+
+    /// Reports that the group epoch is about to rise.
+    pub(super) fn report_rebalance(&mut self, member: Option<Participant>, cause: Cause) {
+        self.scope.outbox.events.push(Event::Rebalance {
+            group: self.scope.id.clone(),
+            group_type: if self.group.is_share() {
+                GroupType::Share
+            } else {
+                GroupType::Consumer
+            },
+            generation: self.group.state.group_epoch(),
+            member,
+            cause,
+        });
+    }
+
+    fn participant(&self, id: &MemberId, member: &Subscription) -> Participant {
+        Participant {
+            id: id.clone(),
+            instance: member.instance.clone(),
+            client_id: member.client_id.clone(),
+            client_host: member.client_host.clone(),
+            user: self.group.users.get(id).cloned(),
         }
     }
 
@@ -219,6 +254,7 @@ impl Draft<'_, '_> {
         self.group.waiting_since.remove(id);
         self.group.unsynced.remove(id);
         self.group.subscribers.remove(id);
+        self.group.users.remove(id);
         self.scope.cancel_session(id);
         self.cancel_rebalance(id);
     }

@@ -127,7 +127,7 @@ impl Draft<'_, '_> {
         let old = (known.as_ref()).and_then(|it| self.group.state.members.get(it));
         let new = updated(old.map(|it| (**it).clone()).unwrap_or_default(), beat);
         let has_pattern = new.pattern.is_some();
-        self.subscribe(id, known.as_ref(), new)?;
+        self.subscribe(id, known.as_ref(), new, &beat.user)?;
         self.group.unsynced.remove(id);
         self.arm_session(id);
         if has_pattern && !self.knows_subscriber(beat) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::assignor::Assignor;
 use crate::consumer::{Budget, ConsumerState, Job, Plan, Unwritten};
-use crate::event::Event;
+use crate::event::{Cause, Event};
 use crate::record::{
     ConsumerRecord, GroupEpoch, Partitions, ShareRecord, StoredTopic, TargetEpoch,
 };
@@ -106,6 +106,9 @@ impl Draft<'_, '_> {
             is_for_topics: state.assignment_epoch() >= plan.epoch,
         };
         if let Some(epoch) = epoch {
+            if epoch > latest {
+                self.report_rebalance(None, Cause::TopicsChanged);
+            }
             self.set_epoch(epoch.max(latest), plan.topics_hash);
         }
     }

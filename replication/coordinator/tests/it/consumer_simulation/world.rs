@@ -116,10 +116,10 @@ impl World {
     }
 
     fn now(&self) -> Now {
-        Now {
-            monotonic: Monotonic::from_start(Duration::from_millis(self.ms)),
-            wall: TimestampMs(1_700_000_000_000 + self.ms.cast_signed()),
-        }
+        Now::new(
+            Monotonic::from_start(Duration::from_millis(self.ms)),
+            TimestampMs(1_700_000_000_000 + self.ms.cast_signed()),
+        )
     }
 
     fn heal(&mut self) {

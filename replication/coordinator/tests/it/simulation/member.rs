@@ -151,6 +151,8 @@ impl Member {
             protocols: protocols(&["range"]),
             known_member: KnownMember::Required,
             skip_assignment: SkipAssignment::Supported,
+            user: types::Principal::user("alice"),
+            reason: None,
             random: [0; 16],
         }))
     }

@@ -164,10 +164,10 @@ impl SimRun {
 
     fn now(&self) -> Now {
         let elapsed = Duration::from_millis(self.now_ms);
-        Now {
-            monotonic: Monotonic::from_start(elapsed),
-            wall: TimestampMs(1_000_000 + i64::try_from(self.now_ms).unwrap()),
-        }
+        Now::new(
+            Monotonic::from_start(elapsed),
+            TimestampMs(1_000_000 + i64::try_from(self.now_ms).unwrap()),
+        )
     }
 
     fn schedule(&mut self, delay: u64, event: Event) {
@@ -627,10 +627,7 @@ impl SimRun {
         for group in 0..GROUPS {
             let id = format!("g{group}").parse().unwrap();
             let coordinator = self.coordinator.as_mut().unwrap();
-            let now = Now {
-                monotonic: Monotonic::ZERO,
-                wall: TimestampMs(0),
-            };
+            let now = Now::new(Monotonic::ZERO, TimestampMs(0));
             let actions = coordinator.request(now, RequestId(u64::MAX), Request::Describe(id));
             let Some(Action::Reply { response, .. }) = actions.into_iter().next() else {
                 panic!("DescribeGroups responds immediately")

@@ -128,10 +128,10 @@ impl Network {
     }
 
     pub(super) fn now(&self) -> Now {
-        Now {
-            monotonic: Monotonic::from_start(Duration::from_millis(self.now_ms)),
-            wall: TimestampMs(self.now_ms.cast_signed()),
-        }
+        Now::new(
+            Monotonic::from_start(Duration::from_millis(self.now_ms)),
+            TimestampMs(self.now_ms.cast_signed()),
+        )
     }
 
     pub(super) fn after(&mut self, delay_ms: u64, event: Event) {

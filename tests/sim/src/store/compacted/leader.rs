@@ -99,7 +99,10 @@ impl Replica {
                     retention_size: Some(ByteCount(size)),
                     ..self.log.config()
                 });
-                self.log.apply_retention(runtime::wall_clock()).await
+                self.log
+                    .apply_retention(runtime::wall_clock())
+                    .await
+                    .map(drop)
             };
             self.report(deleted.map_err(|error| format!("cannot delete records: {error}")));
         }

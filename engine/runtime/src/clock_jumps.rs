@@ -1,0 +1,246 @@
+//! The rule by which a jump of the wall clock deletes nothing until it has lasted for an hour.
+//!
+//! The monotonic clock tells what the wall clock would show without the jump. Until the jump is
+//! undone or has lasted, either time may be right. Whatever decides that something has expired then
+//! uses the earlier one, [`expiry_time`]. A time that is stored, and from which something will
+//! expire, is the later one, [`stamp_time`].
+//!
+//! Nothing is stored about the clock, so a process believes the time at which it starts.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use types::{Monotonic, TimestampMs};
+
+/// A step of up to this size is followed at once.
+const TOLERANCE_MS: u64 = 2_000;
+
+/// The time for which a jump must last. NTP can take about half of it to step a wrong clock back.
+const SETTLING_TIME: Duration = Duration::from_hours(1);
+
+/// The clocks are compared again once the wall clock has moved this far, or backward.
+const COMPARISON_INTERVAL_MS: i64 = 500;
+
+/// A comparison is repeated if the thread was preempted for this long between the readings.
+const READING_TIME_MAX: Duration = Duration::from_millis(100);
+
+types::mutants! {
+    /// A deliberate bug in the handling of jumps of the wall clock.
+    pub enum Mutant {
+        /// Things expire by a clock that has jumped ahead.
+        ExpiryFollowsJump,
+        /// Stored times come from a clock that has jumped back.
+        StampsFollowJump,
+        /// A jump is doubted for as long as the process runs.
+        JumpNeverBelieved,
+    }
+}
+
+/// The earliest and the latest that the time may be. They differ only after a jump of the clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TimeBounds {
+    pub earliest: TimestampMs,
+    pub latest: TimestampMs,
+}
+
+/// Reads the wall clock, and allows for a recent jump.
+pub fn time_bounds() -> TimeBounds {
+    dispatch!(with_wall_clock(WallClock::read))
+}
+
+/// Returns the time by which records, offsets and other state expire.
+pub fn expiry_time() -> TimestampMs {
+    time_bounds().earliest
+}
+
+/// Returns the time to store with something that will expire.
+pub fn stamp_time() -> TimestampMs {
+    time_bounds().latest
+}
+
+/// One shard's view of the wall clock.
+#[derive(Debug)]
+pub(crate) struct WallClock {
+    offsets: Cell<Option<Offsets>>,
+    /// The wall clock at the latest comparison.
+    compared_at: Cell<TimestampMs>,
+    /// Every shard notices a jump, but only one logs it.
+    is_logging: bool,
+}
+
+impl WallClock {
+    pub(crate) fn new(is_logging: bool) -> Self {
+        Self {
+            offsets: Cell::new(None),
+            compared_at: Cell::new(TimestampMs::NONE),
+            is_logging,
+        }
+    }
+
+    /// Forgets the jumps, as a new process does.
+    #[cfg(feature = "sim")]
+    pub(crate) fn reset(&self) {
+        self.offsets.set(None);
+    }
+
+    fn read(&self) -> TimeBounds {
+        let wall = crate::wall_clock();
+        let moved = wall.0.saturating_sub(self.compared_at.get().0);
+        match self.offsets.get() {
+            Some(offsets) if (0..COMPARISON_INTERVAL_MS).contains(&moved) => offsets.bounds(wall),
+            _ => self.compare(),
+        }
+    }
+
+    #[cold]
+    fn compare(&self) -> TimeBounds {
+        let (now, wall) = loop {
+            let (before, wall) = (crate::now(), crate::wall_clock());
+            if crate::now().since(before) < READING_TIME_MAX {
+                break (before, wall);
+            }
+        };
+        let known = self.offsets.get();
+        let mut offsets = known.unwrap_or_else(|| Offsets::new(now, wall));
+        let change = offsets.observe(now, wall);
+        self.offsets.set(Some(offsets));
+        self.compared_at.set(wall);
+        match change.filter(|_| self.is_logging) {
+            Some(Change::Jumped { ahead_ms }) => tracing::warn!(
+                direction = if ahead_ms > 0 { "forward" } else { "backward" },
+                seconds = (ahead_ms.unsigned_abs() + 500) / 1_000,
+                "the wall clock has jumped: retention and expiry ignore that unless it lasts for an hour"
+            ),
+            Some(Change::Returned) => tracing::info!("the wall clock is back from its jump"),
+            Some(Change::Lasted) => tracing::warn!(
+                "the jump of the wall clock has lasted for an hour: retention and expiry now follow it"
+            ),
+            None => {}
+        }
+        offsets.bounds(wall)
+    }
+}
+
+/// The rule itself. An offset is the wall clock minus the monotonic clock, in milliseconds.
+#[derive(Clone, Copy, Debug)]
+struct Offsets {
+    believed: i64,
+    current: i64,
+    /// The time of the latest jump.
+    since: Monotonic,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Change {
+    /// Has the distance from the believed time.
+    Jumped {
+        ahead_ms: i64,
+    },
+    Returned,
+    Lasted,
+}
+
+impl Offsets {
+    fn new(now: Monotonic, wall: TimestampMs) -> Self {
+        Self {
+            believed: offset(now, wall),
+            current: offset(now, wall),
+            since: now,
+        }
+    }
+
+    fn observe(&mut self, now: Monotonic, wall: TimestampMs) -> Option<Change> {
+        let was_in_doubt = self.current != self.believed;
+        let previous = std::mem::replace(&mut self.current, offset(now, wall));
+        if self.current.abs_diff(self.believed) <= TOLERANCE_MS {
+            self.believed = self.current;
+            return was_in_doubt.then_some(Change::Returned);
+        }
+        if self.current.abs_diff(previous) > TOLERANCE_MS {
+            self.since = now;
+            let ahead_ms = self.current.saturating_sub(self.believed);
+            return Some(Change::Jumped { ahead_ms });
+        }
+        if now.since(self.since) < SETTLING_TIME || is_on(Mutant::JumpNeverBelieved) {
+            return None;
+        }
+        self.believed = self.current;
+        Some(Change::Lasted)
+    }
+
+    fn bounds(self, wall: TimestampMs) -> TimeBounds {
+        let ahead_ms = self.current.saturating_sub(self.believed);
+        let believed = TimestampMs(wall.0.saturating_sub(ahead_ms));
+        let unless = |mutant| if is_on(mutant) { wall } else { believed };
+        TimeBounds {
+            earliest: wall.min(unless(Mutant::ExpiryFollowsJump)),
+            latest: wall.max(unless(Mutant::StampsFollowJump)),
+        }
+    }
+}
+
+fn offset(now: Monotonic, wall: TimestampMs) -> i64 {
+    let elapsed = i64::try_from(now.since_start().as_millis()).unwrap_or(i64::MAX);
+    wall.0.saturating_sub(elapsed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: i64 = 1_800_000_000;
+    const MONTH: i64 = 30 * 86_400;
+
+    /// Reads a clock that is `error` seconds ahead. Returns the change, and by how many seconds the
+    /// bounds are ahead.
+    fn read(offsets: &mut Offsets, second: i64, error: i64) -> (Option<Change>, i64, i64) {
+        let now = Monotonic::from_start(Duration::from_secs(second.unsigned_abs()));
+        let wall = TimestampMs((START + second + error) * 1_000);
+        let change = offsets.observe(now, wall);
+        let TimeBounds { earliest, latest } = offsets.bounds(wall);
+        let ahead = |time: TimestampMs| time.0 / 1_000 - START - second;
+        (change, ahead(earliest), ahead(latest))
+    }
+
+    fn start() -> Offsets {
+        Offsets::new(Monotonic::ZERO, TimestampMs(START * 1_000))
+    }
+
+    fn jumped(seconds: i64) -> Change {
+        let ahead_ms = seconds * 1_000;
+        Change::Jumped { ahead_ms }
+    }
+
+    #[test]
+    fn a_brief_jump_neither_hastens_expiry_nor_backdates_a_stamp() {
+        for error in [MONTH, -MONTH, 3, -3] {
+            let (mut it, low, high) = (start(), error.min(0), error.max(0));
+            assert_eq!(read(&mut it, 9_000, 0), (None, 0, 0));
+            assert_eq!(
+                read(&mut it, 9_001, error),
+                (Some(jumped(error)), low, high)
+            );
+            assert_eq!(read(&mut it, 12_600, error), (None, low, high));
+            assert_eq!(read(&mut it, 12_601, 0), (Some(Change::Returned), 0, 0));
+            assert_eq!(read(&mut it, 20_000, 0), (None, 0, 0));
+        }
+    }
+
+    #[test]
+    fn a_jump_is_followed_an_hour_after_the_latest_one() {
+        let mut it = start();
+        read(&mut it, 0, MONTH);
+        assert_eq!(read(&mut it, 3_000, 60), (Some(jumped(60)), 0, 60));
+        assert_eq!(read(&mut it, 6_599, 60), (None, 0, 60));
+        assert_eq!(read(&mut it, 6_600, 60), (Some(Change::Lasted), 60, 60));
+        assert_eq!(read(&mut it, 6_601, 60), (None, 60, 60));
+    }
+
+    #[test]
+    fn small_steps_are_followed_at_once() {
+        let mut it = start();
+        for step in 1..100 {
+            assert_eq!(read(&mut it, step, 2 * step), (None, 2 * step, 2 * step));
+        }
+    }
+}
