@@ -121,6 +121,28 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"
+      - alert: RiverrunGroupNearRetention
+        expr: >-
+          max by (group, topic) (riverrun_group_lag_seconds
+            / on (topic) group_left () max by (topic) (riverrun_retention_seconds)) > 0.75
+          or max by (group, topic) (riverrun_group_lag_records
+            / on (topic, partition) group_left () max by (topic, partition) (riverrun_retention_records)) > 0.75
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "group {{ $labels.group }} is about to lose records of {{ $labels.topic }}: its lag is {{ $value | humanizePercentage }} of the retention"
+      # The metric disappears when the group's consumer skips the records, so the alert looks back.
+      - alert: RiverrunGroupLostRecords
+        expr: sum by (group, topic) (max by (group, topic, partition) (max_over_time(riverrun_group_lost_records[6h]))) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "group {{ $labels.group }} has lost {{ $value }} records of {{ $labels.topic }}, which were deleted before it read them"
+      - alert: RiverrunGroupBeyondEnd
+        expr: max by (group, topic) (riverrun_group_beyond_end_records) > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "group {{ $labels.group }} has committed an offset {{ $value }} beyond the end of {{ $labels.topic }}"
       # Keep the threshold above the longest transaction of your applications, such as Flink's checkpoint interval.
       - alert: RiverrunTransactionOpen
         expr: riverrun_transaction_oldest_age_seconds > 600

@@ -227,6 +227,20 @@ fn lag_follows_the_log_and_ends_with_the_group() {
     let page = metrics(&broker);
     assert_lag(&page, "late", 4);
     assert_lag(&page, "far", 0);
+    let outside = page.lines().filter(|it| {
+        it.starts_with("riverrun_group_lost_") || it.starts_with("riverrun_group_beyond_")
+    });
+    let labels = format!("topic=\"{TOPIC}\",partition=\"1\"");
+    let want = [
+        format!("riverrun_group_lost_records{{group=\"late\",{labels}}} 4"),
+        format!("riverrun_group_beyond_end_records{{group=\"far\",{labels}}} 89"),
+    ];
+    assert_eq!(outside.collect::<Vec<_>>(), want);
+    let retention = format!("riverrun_retention_seconds{{topic=\"{TOPIC}\"}} 604800\n");
+    assert_eq!(page.matches(&retention).count(), 1, "{page}");
+    let (_, as_kafka) = get(broker.admin(), "/metrics/kafka");
+    let exported = format!("kafka_consumergroup_lag{{consumergroup=\"late\",{labels}}} 8\n");
+    assert!(as_kafka.contains(&exported), "{as_kafka}");
     for group in ["gone", "odd"] {
         assert!(!page.contains(&format!("group=\"{group}\"")), "{page}");
     }

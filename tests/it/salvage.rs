@@ -29,10 +29,37 @@ fn salvaged_records_can_be_produced_again() {
 
     let list = String::from_utf8(salvage(&nodes, "").stdout).unwrap();
     let line = list.lines().find(|it| it.ends_with("end offset 5"));
+    assert!(
+        line.expect(&list).contains(": topic t partition 0 ("),
+        "{list}"
+    );
     let log = line.expect(&list).split([' ', ':']).nth(1).unwrap();
     let saved = salvage(&nodes, &format!("{log} --from 1 --to 3"));
     assert!(saved.status.success(), "{saved:?}");
+    assert!(
+        saved
+            .stdout
+            .starts_with(br#"{"topic":"t","partition":0,"offset":1,"#)
+    );
     assert_eq!(salvage(&nodes, "999999").status.code(), Some(1));
+
+    let aside = nodes.data(1).join("aside");
+    fs::create_dir(&aside).unwrap();
+    fs::rename(nodes.data(1).join("metadata"), aside.join("metadata")).unwrap();
+    let nameless = salvage(&nodes, "");
+    let hint = String::from_utf8_lossy(&nameless.stderr);
+    assert!(
+        nameless.status.success() && hint.contains("use --metadata"),
+        "{nameless:?}"
+    );
+    let named = salvage(&nodes, &format!("--metadata {}", aside.display()));
+    assert_eq!(named.stdout, list.as_bytes());
+    assert_eq!(
+        salvage(&nodes, "--metadata /nowhere").status.code(),
+        Some(1)
+    );
+    fs::rename(aside.join("metadata"), nodes.data(1).join("metadata")).unwrap();
+    fs::remove_dir(aside).unwrap();
 
     fs::write(&ends, intact).unwrap();
     nodes.start_all();

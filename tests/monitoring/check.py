@@ -1,6 +1,7 @@
 """Tests the dashboard and the alerts against a real Prometheus that scrapes three nodes under load.
 
-Every panel must have data and no alert may fire. Then a node is killed, and the matching alerts must fire.
+Every panel must have data and no alert may fire. Then groups fall out of their logs and a node is killed, and the
+matching alerts must fire.
 
 usage: check.py RIVERRUN
 """
@@ -18,6 +19,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from kafka import KafkaConsumer, OffsetAndMetadata, TopicPartition
 from launcher import Dev, Process, reserve_address
 
 MONITORING = Path(__file__).parents[2] / "packaging/monitoring"
@@ -101,10 +103,42 @@ def main():
         expected = {"RiverrunGroupBehind", "RiverrunDiskFillsUp"}
         wait_for("alerts of a healthy cluster", lambda: prometheus.alerts() - expected)
 
+        check_groups(cluster, prometheus)
+
         os.kill(int((folder / "cluster/2/pid").read_text()), signal.SIGKILL)
         wanted = {"RiverrunNodeDown", "RiverrunUnderReplicated"}
         wait_for("alerts that do not fire", lambda: wanted - prometheus.alerts())
-    print(f"{len(list(panels()))} queries have data, and the alerts detect a killed node")
+    print(f"{len(list(panels()))} queries have data, and the alerts detect lost records and a killed node")
+
+
+def check_groups(cluster, prometheus):
+    """Each topic has one replica, so that the coordinator's node often lacks the log."""
+    old = json.dumps({"value": "v" * 1000, "timestamp": int(time.time() - 50 * 60) * 1000}) + "\n"
+    for name, config in [
+        ("aged", "retention.ms=1h"),
+        ("full", "retention.bytes=120000"),
+        ("roomy", "retention.bytes=1000000"),
+        ("trimmed", "retention.ms=7d"),
+    ]:
+        cluster.run_ok("topic", "create", name, "--partitions", 1, "--replication", 1, "--config", config)
+        cluster.run_ok("produce", name, "-f", "json", given=old * 100)
+        cluster.run_ok("group", "reset", name, "--topic", name, "--to-earliest", "--execute")
+    cluster.run_ok("topic", "trim", "trimmed", "--before", 40, "--execute")
+    consumer = KafkaConsumer(bootstrap_servers=cluster.bootstrap, group_id="early", enable_auto_commit=False)
+    consumer.commit({TopicPartition("roomy", 0): OffsetAndMetadata(107, "", -1)})
+    consumer.close()
+
+    def differences(wanted):
+        alerts = [it for it in prometheus.get("alerts")["alerts"] if it["labels"]["alertname"] in dict(wanted)]
+        return {(it["labels"]["alertname"], it["labels"]["group"]) for it in alerts} ^ wanted
+
+    lost = {("RiverrunGroupLostRecords", "trimmed")}
+    near = {("RiverrunGroupNearRetention", "aged"), ("RiverrunGroupNearRetention", "full")}
+    wait_for("the alerts of groups", lambda: differences(lost | near | {("RiverrunGroupBeyondEnd", "early")}))
+    assert prometheus.has_data("riverrun_group_lost_records == 40")
+    cluster.run_ok("consume", "trimmed", "--group", "trimmed", "--exit")
+    wait_for("the loss ends with a commit", lambda: prometheus.has_data("riverrun_group_lost_records"))
+    assert prometheus.has_data('ALERTS{alertname="RiverrunGroupLostRecords"}') and not differences(lost)
 
 
 def is_up(prometheus):

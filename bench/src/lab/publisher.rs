@@ -143,10 +143,9 @@ impl<'a> Publisher<'a> {
     }
 
     fn print_summary(&self) -> Result<(), Error> {
-        let first = self
-            .failure()
-            .into_iter()
-            .chain(output::verdicts(&self.values));
+        let verdicts = output::verdict_lines(&self.values);
+        let verdicts = verdicts.iter().map(|it| output::verdict_text(it));
+        let first = self.failure().into_iter().chain(verdicts);
         let mut texts = first.chain(self.held.iter().cloned());
         texts.try_for_each(|it| report::print(&it, false))
     }

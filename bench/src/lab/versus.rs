@@ -135,13 +135,28 @@ fn alternate(options: &args::Versus, plans: &[Plan], sides: &mut [Side; 2]) -> R
 impl Side {
     /// Runs a workload on new topics. Fails if a signal cut the run short.
     fn run(&mut self, plan: &Plan, workload: &Workload) -> Result<RunResult, Error> {
-        let result = Testbed::create(plan)?.measure(workload, &mut |_| Ok(()))?;
+        let result = Testbed::create(plan)?.measure(workload, &mut |_| Ok(()));
+        let result = result.map_err(|error| self.explain(error))?;
         self.verification.add(&result.verification);
         if self.runs.is_empty() {
             self.cluster.clone_from(&result.heading.origin.cluster);
             self.topic.clone_from(&result.heading.topic);
         }
         interrupt::check().map(|()| result)
+    }
+
+    /// Names the side in an error about a run without progress.
+    fn explain(&self, error: Error) -> Error {
+        let remedy = match error {
+            Error::NothingMeasured | Error::NoProgress { .. } => {
+                "; the broker or this machine is overloaded, so lower --rate, raise --duration, or stop other programs"
+            }
+            // This has the errors that the broker returned.
+            Error::Invalid(_) | Error::NothingCommitted => "",
+            other => return other,
+        };
+        let Self { name, address, .. } = self;
+        Error::Invalid(format!("{name} ({address}): {error}{remedy}"))
     }
 
     fn warm_up(&mut self, plan: &Plan, runs_max: usize) -> Result<(), Error> {
@@ -263,5 +278,26 @@ impl fmt::Display for Versus {
             }
         }
         write!(f, "\n  checked    {}\n{}", self.verification, self.heading)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_without_a_response_names_its_broker_and_a_remedy() {
+        let side = Side {
+            name: "Kafka".to_owned(),
+            address: "k:9092".to_owned(),
+            ..Side::default()
+        };
+        let line = side.explain(Error::NothingMeasured).line();
+        assert!(
+            line.starts_with("Kafka (k:9092): no request completed"),
+            "{line}"
+        );
+        assert!(line.contains("lower --rate, raise --duration"), "{line}");
+        assert_eq!(side.explain(Error::Interrupted).exit_code(), 130);
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::verdict::verdicts;
+use super::verdict::{verdict_lines, verdict_text};
 use crate::error::Error;
 use crate::findings::{self, Findings, Source};
 use crate::{interrupt, report};
@@ -17,6 +17,8 @@ pub(crate) struct Judged<'a, R> {
     pub(crate) failure: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) verdict: Option<String>,
+    #[serde(skip)]
+    verdict_text: Option<String>,
     #[serde(flatten)]
     pub(crate) result: &'a R,
     pub(crate) findings: Findings,
@@ -30,9 +32,11 @@ impl<'a, R: Serialize + fmt::Display> Judged<'a, R> {
     /// Gives `result` the verdict of `json`.
     pub(crate) fn by(result: &'a R, json: &Value) -> Self {
         let findings = Findings::of(json);
+        let lines = verdict_lines(std::slice::from_ref(json)).pop();
         Self {
             failure: findings.failure(),
-            verdict: verdicts(std::slice::from_ref(json)).pop(),
+            verdict: lines.as_ref().map(|it| it.join(" ")),
+            verdict_text: lines.as_deref().map(verdict_text),
             result,
             findings,
         }
@@ -66,7 +70,7 @@ impl<'a, R: Serialize + fmt::Display> Judged<'a, R> {
 
 impl<R: fmt::Display> fmt::Display for Judged<'_, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for line in self.failure.iter().chain(&self.verdict) {
+        for line in self.failure.iter().chain(&self.verdict_text) {
             writeln!(f, "{line}")?;
         }
         self.result.fmt(f)

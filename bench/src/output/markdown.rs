@@ -3,16 +3,23 @@
 use serde_json::Value;
 
 use super::figures::{self, FIGURES, Figure, items};
-use super::verdict::verdicts;
+use super::verdict::verdict_lines;
 use crate::findings::Findings;
 use crate::{statistics, verification};
 
 pub(crate) fn markdown(results: &[Value]) -> String {
     let failure = verification::recorded_failures(results);
-    let headlines = failure.into_iter().chain(verdicts(results));
-    let mut blocks: Vec<_> = headlines
-        .map(|it| format!("**{}**", escaped(&it)))
-        .collect();
+    let mut blocks = Vec::new();
+    for lines in failure
+        .map(|it| vec![it])
+        .into_iter()
+        .chain(verdict_lines(results))
+    {
+        let mut lines = lines.iter().map(|it| escaped(it));
+        blocks.extend(lines.next().map(|it| format!("**{it}**")));
+        let reasons: Vec<_> = lines.map(|it| format!("- {it}")).collect();
+        blocks.extend((!reasons.is_empty()).then(|| reasons.join("\n")));
+    }
     let (comparisons, others): (Vec<_>, Vec<_>) = results
         .iter()
         .partition(|it| it["work"] == "versus" && Findings::of(it).is_comparable());

@@ -23,4 +23,4 @@ pub(crate) use page::page;
 pub(crate) use parts::{PartData, SavedSecond, merge_parts};
 pub(crate) use result::{Heading, Probed, ProgressLine, Row, RunResult};
 pub(crate) use trackers::{bencher, bencher_v1, check_tracked};
-pub(crate) use verdict::verdicts;
+pub(crate) use verdict::{verdict_lines, verdict_text};

@@ -11,14 +11,25 @@ const DOUBT: &str = "Doubtful, because the generator was late: ";
 
 /// Returns one verdict for each result, or for each pair of a cluster's result and its peer's.
 pub(crate) fn verdicts(results: &[Value]) -> Vec<String> {
+    let all = verdict_lines(results).into_iter();
+    all.map(|it| it.join(" ")).collect()
+}
+
+/// Like [`verdicts`], with a line for the claim and for each reason.
+pub(crate) fn verdict_lines(results: &[Value]) -> Vec<Vec<String>> {
     let groups = results.chunk_by(|own, next| {
         own["peer"] != true && next["peer"] == true && own["work"] == next["work"]
     });
     groups.filter_map(verdict).collect()
 }
 
+/// Formats the lines of a verdict for a terminal.
+pub(crate) fn verdict_text(lines: &[String]) -> String {
+    lines.join("\n  - ")
+}
+
 /// States every finding, around the claim that the figures support.
-fn verdict(group: &[Value]) -> Option<String> {
+fn verdict(group: &[Value]) -> Option<Vec<String>> {
     let findings = match group {
         [it] => Findings::of(it),
         _ => group
@@ -41,9 +52,8 @@ fn verdict(group: &[Value]) -> Option<String> {
     for it in findings.iter() {
         let place = match it.effect {
             Effect::Failed => {
-                return Some(
-                    "There is no verdict, because the records failed their check.".to_owned(),
-                );
+                let text = "There is no verdict, because the records failed their check.";
+                return Some(vec![text.to_owned()]);
             }
             Effect::Doubtful if claim.as_ref().is_some_and(|it| it.contains(DOUBT)) => continue,
             Effect::Interrupted | Effect::Stalled | Effect::Missed => &mut before,
@@ -57,7 +67,7 @@ fn verdict(group: &[Value]) -> Option<String> {
     }
     before.extend([claim, sides.and_then(durability)].into_iter().flatten());
     before.extend(after.into_iter().chain(part(&group[0])));
-    (!before.is_empty()).then(|| before.join(" "))
+    (!before.is_empty()).then_some(before)
 }
 
 /// Returns the name of the cluster in a result, or in a side of a comparison.
@@ -424,12 +434,20 @@ mod tests {
             let mut result = comparison("ratios", &json!({"median": 3.2}));
             result["b"]["runs"] = json!([run]);
             result["verification"] = json!({"unchecked": 2, "removed": 3});
-            let verdict = &verdicts(&[result])[0];
+            let verdict = &verdicts(std::slice::from_ref(&result))[0];
             assert!(
                 verdict
                     .starts_with("B fell behind, so the figures cannot be compared. B: 1 records")
             );
             assert!(verdict.ends_with(". 5 records were not checked."));
+            let text = verdict_text(&verdict_lines(&[result])[0]);
+            let lines: Vec<_> = text.lines().collect();
+            assert_eq!(
+                lines[0],
+                "B fell behind, so the figures cannot be compared."
+            );
+            assert!(lines[1].starts_with("  - B: 1 records"), "{text}");
+            assert_eq!(lines[2..], ["  - 5 records were not checked."]);
         }
     }
 

@@ -35,7 +35,7 @@ fn a_late_generator_gives_doubtful_figures_and_a_remedy() {
             first.contains("Doubtful") && first.contains("times as fast as"),
             "{text}"
         );
-        assert!(first.contains("B: It may not be warmed up"), "{text}");
+        assert!(text.contains("- B: It may not be warmed up"), "{text}");
         assert!(
             text.contains("median end-to-end latency") && text.contains("chrt"),
             "{text}"

@@ -75,7 +75,7 @@ pub enum Invalid {
         offset_delta: i32,
     },
     /// At least one timestamp is out of range. Maps to `INVALID_TIMESTAMP` with record errors.
-    #[error("{} records rejected, at least one because of its timestamp", .0.count)]
+    #[error("{}", .0.timestamp_reason())]
     Timestamps(RecordErrors),
     /// Records for a compacted topic have no key. Maps to `INVALID_RECORD` with record errors.
     #[error("{} records rejected because they have no key", .0.count)]
@@ -116,6 +116,31 @@ pub enum Rejection {
 }
 
 impl RecordErrors {
+    /// Describes the first timestamp that is out of range. Most clients show only this message, and
+    /// not those of the records.
+    fn timestamp_reason(&self) -> String {
+        let count = self.count;
+        let rejected = format!(
+            "{count} record{} rejected",
+            if count == 1 { "" } else { "s" }
+        );
+        let first = self.errors.iter().find_map(|it| match it.rejection {
+            Rejection::Timestamp { timestamp, window } => Some((timestamp, window)),
+            Rejection::KeyMissing => None,
+        });
+        match first {
+            Some((timestamp, TimestampWindow { latest, .. })) if timestamp > latest => format!(
+                "{rejected}: timestamp {timestamp} is after {latest}, the latest that \
+                 message.timestamp.after.max.ms allows"
+            ),
+            Some((timestamp, TimestampWindow { earliest, .. })) => format!(
+                "{rejected}: timestamp {timestamp} is before {earliest}, the earliest that \
+                 message.timestamp.before.max.ms allows"
+            ),
+            None => format!("{rejected}, at least one because of its timestamp"),
+        }
+    }
+
     #[cold]
     pub(crate) fn push(&mut self, batch_index: u32, rejection: Rejection) {
         self.count += 1;

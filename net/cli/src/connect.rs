@@ -147,29 +147,43 @@ pub(crate) fn reach_topic(
         // There is no point in waiting for a leader if the replicas are faulty.
         check_faults(cluster, &partitions)?;
     }
-    reach(cluster, name, |cluster| {
+    reach(cluster, &[name], |cluster| {
         cluster.await_topic(name, may_create)
     })
 }
 
+/// Like [`reach_topic`] for each topic, with one Metadata request for all that have a leader.
+pub(crate) fn reach_topics(cluster: &mut Cluster, names: &[&str]) -> Result<(), Failure> {
+    reach(cluster, names, |cluster| {
+        cluster.refresh(Some(names), false)
+    })?;
+    for name in names {
+        if leaders(cluster, name).is_empty() {
+            reach_topic(cluster, name, false)?;
+        }
+    }
+    Ok(())
+}
+
 /// Checks that the topic's current leaders, if any, are reachable.
 pub(crate) fn reach_leaders(cluster: &mut Cluster, name: &str) -> Result<(), Failure> {
-    reach(cluster, name, |cluster| {
+    reach(cluster, &[name], |cluster| {
         cluster.refresh(Some(&[name]), false)
     })
 }
 
-/// Connects to the leaders of a topic. `refresh` updates the metadata, and is called again after a
+/// Connects to the leaders of topics. `refresh` updates the metadata, and is called again after a
 /// node turns out to be unreachable.
 fn reach(
     cluster: &mut Cluster,
-    name: &str,
+    names: &[&str],
     refresh: impl Fn(&mut Cluster) -> Result<(), Error>,
 ) -> Result<(), Failure> {
     let mut unreachable = None;
     let reached = cluster.with_failover(|cluster| {
         refresh(cluster)?;
-        for node in leaders(cluster, name) {
+        let nodes: BTreeSet<NodeId> = names.iter().flat_map(|it| leaders(cluster, it)).collect();
+        for node in nodes {
             if let Err(error) = cluster.version(Peer::Node(node), wire::api::ApiKey::Produce) {
                 return if error.is_node_unreachable() || error.is_connection_lost() {
                     unreachable = Some(node);
@@ -188,7 +202,7 @@ fn reach(
                 let reason = describe_error(&error);
                 format!("{reason} (the advertised address of node {node})").into()
             }
-            _ => topic_error(name, error),
+            _ => topic_error(&names.join(", "), error),
         }),
     }
 }

@@ -6,9 +6,9 @@
 //! ```
 //!
 //! Bytes that are not UTF-8 are written as `key_base64` or `value_base64`, in headers too. A null
-//! key or value is `null`. On input, every field is optional, and `topic`, `partition` and `offset`
-//! do not affect where the record is written. A timestamp is a number of milliseconds or an RFC
-//! 3339 string. The input can also have the field names and the flat headers of `kcat -J`.
+//! key or value is `null`. On input, every field is optional, `topic` and `offset` are ignored, and
+//! `partition` counts only on request. A timestamp is a number of milliseconds or a date and time.
+//! The input can also have the field names and the flat headers of `kcat -J`.
 
 use std::ops::Range;
 
@@ -96,6 +96,8 @@ pub(crate) struct InputRecord {
     pub(crate) headers: Headers,
     /// Milliseconds since the Unix epoch. `None` means the current time.
     pub(crate) timestamp: Option<i64>,
+    /// Not checked yet, because it is usually ignored.
+    pub(crate) partition: Option<serde_json::Value>,
 }
 
 /// The reason why a line is not a valid record.
@@ -124,6 +126,8 @@ pub(crate) enum ParseError {
     TimestampOutOfRange(i64),
     #[error("timestamp {0:?} is not a time such as \"2026-01-31T12:00:00Z\"")]
     InvalidTimestamp(String),
+    #[error("timestamp {0:?} has no time zone; append Z for UTC, or an offset such as +01:00")]
+    TimestampWithoutZone(String),
     /// The line starts with a UTF-16 byte order mark.
     #[error("the input is UTF-16, not UTF-8; to convert it: iconv -f UTF-16 -t UTF-8")]
     Utf16,
@@ -188,9 +192,14 @@ impl Time {
                 Ok(time)
             }
             Self::Milliseconds(time) => Err(ParseError::TimestampOutOfRange(time)),
-            Self::Text(text) => match timestamp::parse(&text) {
-                Some(time) => Ok(time.0),
-                None => Err(ParseError::InvalidTimestamp(text)),
+            Self::Text(text) => match (timestamp::parse(&text), text.parse()) {
+                (Some(time), _) => Ok(time.0),
+                // Protobuf's JSON and others put 64-bit numbers in quotes.
+                (None, Ok(time)) => Self::Milliseconds(time).read(is_printed),
+                _ if timestamp::parse(&format!("{text}Z")).is_some() => {
+                    Err(ParseError::TimestampWithoutZone(text))
+                }
+                _ => Err(ParseError::InvalidTimestamp(text)),
             },
         }
     }
@@ -214,8 +223,7 @@ struct Object {
     _broker: Option<IgnoredAny>,
     #[serde(rename = "topic")]
     _topic: Option<IgnoredAny>,
-    #[serde(rename = "partition")]
-    _partition: Option<IgnoredAny>,
+    partition: Option<serde_json::Value>,
     offset: Option<IgnoredAny>,
 }
 
@@ -248,6 +256,7 @@ pub(crate) fn parse(line: &[u8]) -> Result<Option<InputRecord>, ParseError> {
         value: bytes(VALUE, object.value, object.value_base64)?,
         headers: headers(object.headers)?,
         timestamp: timestamp.transpose()?,
+        partition: object.partition,
     }))
 }
 
@@ -336,6 +345,7 @@ mod tests {
             value: Some(vec![0xff]),
             headers: vec![(b"h".to_vec(), None)],
             timestamp: Some(5),
+            partition: None,
         };
         assert_eq!(
             printed(&input),
@@ -353,6 +363,7 @@ mod tests {
             value: Some("v".into()),
             headers: vec![("a".into(), Some("1".into())), ("a".into(), None)],
             timestamp: Some(5),
+            partition: Some(0.into()),
         };
         assert_eq!(parse(line).unwrap(), Some(want));
     }
@@ -396,6 +407,7 @@ mod tests {
         assert_eq!(time(r#""1970-01-01T00:00:05Z""#), Ok(Some(5_000)));
         assert_eq!(time("-1"), Ok(Some(-1)), "none, as it is printed");
         assert_eq!(time("null"), Ok(None));
+        assert_eq!(time(r#""1767225600000""#), Ok(Some(1_767_225_600_000)));
         for (input, want) in [
             ("1767225600", "if it is in seconds, use 1767225600000;"),
             (
@@ -408,6 +420,8 @@ mod tests {
             ),
             ("0", "not a time in milliseconds since 1970;"),
             ("1767225600.5", "integer number of milliseconds since 1970"),
+            (r#""2026-01-01 12:00:00""#, "has no time zone; append Z"),
+            (r#""1767225600""#, "if it is in seconds"),
             (r#""yesterday""#, "\"yesterday\" is not a time such as"),
         ] {
             let message = time(input).unwrap_err();
@@ -451,7 +465,8 @@ mod tests {
             headers in prop::collection::vec((some_bytes(), prop::option::of(some_bytes())), 0..3),
             timestamp: i64,
         ) {
-            let input = InputRecord { key, value, headers, timestamp: Some(timestamp) };
+            let partition = Some(3.into());
+            let input = InputRecord { key, value, headers, timestamp: Some(timestamp), partition };
             let line = printed(&input);
             prop_assert!(!line.contains('\n'));
             prop_assert_eq!(parse(line.as_bytes()).unwrap(), Some(input));

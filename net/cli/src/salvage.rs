@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use broker::causes::with_causes;
+use broker::node::LogNames;
 use broker::{OldFiles, OldLog};
 use bytes::Bytes;
 use client::consumer::Fetched;
 use record::{AbortedFilter, Batch, read_marker};
-use types::{Offset, TransactionResult};
+use types::{Offset, TopicPartition, TransactionResult};
 use wire::messages::fetch;
 
 use crate::failure::{Failure, is_broken_pipe, print_stderr};
@@ -40,6 +42,10 @@ pub(crate) struct Salvage {
     /// Also print the records of aborted transactions
     #[arg(long, requires = "log")]
     aborted: bool,
+    /// The node's first data directory, whose metadata log has the names of the topics [default:
+    /// the directory that has the logs]
+    #[arg(long, value_name = "DIR")]
+    metadata: Option<PathBuf>,
 }
 
 pub(crate) fn run(args: Salvage) -> Result<(), Failure> {
@@ -62,17 +68,21 @@ async fn salvage(args: &Salvage) -> Result<(), Failure> {
         )
         .into());
     }
+    let names = names(args).await?;
     let Some(number) = args.log else {
-        return list(&files);
+        return list(&files, &names);
     };
     let log = files.logs().find(|it| it.end.incarnation().0 == number);
     let log = log
         .ok_or_else(|| format!("{folder} has no log {number}: omit the number to list its logs"))?;
     let from = args.from.and_then(Offset::new).unwrap_or(Offset::ZERO);
     let from = from.max(log.end.start());
+    let id = names.partition(&log);
+    let topic = id.and_then(|it| names.topic(it.topic));
     let mut printer = Printer {
         stdout: Stdout::open()?,
-        partition: log.id.map_or(-1, |it| it.partition.partition.get()),
+        topic: topic.map_or("", |it| it.as_str()).into(),
+        partition: id.map_or(-1, |it| it.partition.get()),
         aborted: if args.aborted {
             AbortedFilter::default()
         } else {
@@ -107,18 +117,39 @@ async fn salvage(args: &Salvage) -> Result<(), Failure> {
     Ok(())
 }
 
-fn list(files: &OldFiles) -> Result<(), Failure> {
+/// Reads the names of the topics. The records matter more, so this fails only for `--metadata`.
+async fn names(args: &Salvage) -> Result<LogNames, Failure> {
+    let folder = (args.folder.canonicalize()).unwrap_or_else(|_| args.folder.clone());
+    let removed = folder.parent().filter(|it| it.ends_with("removed"));
+    let own = removed.and_then(Path::parent).unwrap_or(&folder);
+    let data_dir = args.metadata.as_deref().unwrap_or(own);
+    let reason = match LogNames::read(data_dir).await {
+        Ok(Some(names)) => return Ok(names),
+        Ok(None) => format!("{} has no metadata log", data_dir.display()),
+        Err(error) => with_causes(error.as_ref()),
+    };
+    if args.metadata.is_some() {
+        return Err(format!("cannot read the names of the topics: {reason}").into());
+    }
+    if args.log.is_none() {
+        print_stderr(&format!(
+            "the names of the topics are unknown: {reason}; use --metadata with the first data directory of any node of the cluster"
+        ));
+    }
+    Ok(LogNames::default())
+}
+
+fn list(files: &OldFiles, names: &LogNames) -> Result<(), Failure> {
     let mut stdout = Stdout::open()?;
-    for OldLog { id, end } in files.logs() {
-        let owner = id.map_or_else(
-            || "unknown partition".to_owned(),
-            |it| {
-                format!(
-                    "topic ID {} partition {}",
-                    it.partition.topic, it.partition.partition
-                )
+    for log in files.logs() {
+        let owner = match names.partition(&log) {
+            None => "unknown partition".to_owned(),
+            Some(TopicPartition { topic, partition }) => match names.topic(topic) {
+                Some(name) => format!("topic {name} partition {partition} (topic ID {topic})"),
+                None => format!("topic ID {topic} partition {partition}"),
             },
-        );
+        };
+        let end = log.end;
         let number = end.incarnation();
         stdout.line(format!(
             "log {number}: {owner}, start offset {}, end offset {}",
@@ -178,6 +209,8 @@ async fn find_aborted(
 
 struct Printer {
     stdout: Stdout,
+    /// Empty if it is unknown.
+    topic: Arc<str>,
     partition: i32,
     aborted: AbortedFilter,
     wanted: Range<i64>,
@@ -204,11 +237,10 @@ impl Printer {
         };
         let mut fetched = Fetched::unassigned(self.wanted.start, response);
         while let Some(records) = fetched.next_records(usize::MAX)? {
-            for record in records
-                .iter()
-                .filter(|it| it.offset.get() < self.wanted.end)
-            {
-                self.stdout.json(&JsonRecord(record))?;
+            let records = records.into_iter();
+            for mut record in records.filter(|it| it.offset.get() < self.wanted.end) {
+                record.topic = Arc::clone(&self.topic);
+                self.stdout.json(&JsonRecord(&record))?;
                 self.stdout.write(b"\n")?;
             }
         }

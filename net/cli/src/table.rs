@@ -52,6 +52,18 @@ impl<const N: usize> Table<N> {
         text
     }
 
+    /// Formats the table without the columns in `optional` that have only zeros and dashes.
+    pub(crate) fn without_empty(&self, optional: &[usize]) -> String {
+        let is_empty = |&column: &usize| {
+            let mut rows = self.rows.iter().skip(1);
+            rows.all(|row| matches!(row[column].as_str(), "0" | "-"))
+        };
+        let hidden: Vec<usize> = optional.iter().copied().filter(is_empty).collect();
+        let mut text = String::new();
+        let _infallible = self.write(&mut text, &hidden);
+        text
+    }
+
     fn write(&self, f: &mut impl fmt::Write, hidden: &[usize]) -> fmt::Result {
         let mut widths = [0; N];
         for row in &self.rows {

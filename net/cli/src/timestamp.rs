@@ -7,19 +7,43 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use types::TimestampMs;
 
-/// Parses a time such as `2026-01-31T12:00:00Z` (RFC 3339), truncating it to milliseconds. A date
-/// alone is the start of that day in UTC.
+/// Parses a time such as `2026-01-31T12:00:00Z` (RFC 3339) or `2026-01-31 13:00 +0100`, truncating
+/// it to milliseconds. A date alone is the start of that day in UTC. A time of day needs a zone.
 pub(crate) fn parse(text: &str) -> Option<TimestampMs> {
-    if text.len() == "2026-01-31".len() {
-        return parse(&format!("{text}T00:00:00Z"));
-    }
-    let time = OffsetDateTime::parse(text, &Rfc3339).ok()?;
-    // The parser also takes any separator, and leap seconds, which records cannot represent.
-    if !matches!(text.get(10..11), Some("T" | "t")) || text.get(17..19) == Some("60") {
+    let text = as_rfc_3339(text)?;
+    let time = OffsetDateTime::parse(&text, &Rfc3339).ok()?;
+    // The parser also takes leap seconds, which records cannot represent.
+    if text.get(17..19) == Some("60") {
         return None;
     }
     let milliseconds = i64::from(time.millisecond());
     Some(TimestampMs(time.unix_timestamp() * 1000 + milliseconds))
+}
+
+/// Rewrites the spellings of `date`, SQL databases, Python, Java and Go, without checking the digits.
+fn as_rfc_3339(text: &str) -> Option<String> {
+    let (date, rest) = text.split_at_checked("2026-01-31".len())?;
+    if rest.is_empty() {
+        return Some(format!("{date}T00:00:00Z"));
+    }
+    let rest = rest.strip_prefix(['T', 't', ' '])?;
+    let end = rest.find(|it: char| !matches!(it, '0'..='9' | ':' | '.' | ','))?;
+    let (clock, zone) = rest.split_at(end);
+    let clock = clock.replace(',', ".");
+    let seconds = if clock.len() == "12:00".len() {
+        ":00"
+    } else {
+        ""
+    };
+    let zone = match zone.strip_prefix(' ').unwrap_or(zone) {
+        "UTC" | "GMT" | "+0000 UTC" => "Z".to_owned(),
+        zone => match zone.split_at_checked("+01".len()) {
+            Some((hours, "")) => format!("{hours}:00"),
+            Some((hours, minutes)) if !minutes.starts_with(':') => format!("{hours}:{minutes}"),
+            _ => zone.to_owned(),
+        },
+    };
+    Some(format!("{date}T{clock}{seconds}{zone}"))
 }
 
 /// Returns the time that lies `duration` in the past, but not before 1970.
@@ -111,13 +135,33 @@ mod tests {
     }
 
     #[test]
+    fn the_usual_spellings_mean_the_same_time() {
+        for text in [
+            "2027-01-03 12:00:00Z",
+            "2027-01-03T12:00:00+0000",
+            "2027-01-03T12:00Z",
+            "2027-01-03 13:00:00+01",
+            "2027-01-03 06:30:00.000 -0530",
+            "2027-01-03T13:00:00,000000000+01:00",
+            "2027-01-03 12:00:00 UTC",
+            "2027-01-03 12:00:00 +0000 UTC",
+        ] {
+            assert_eq!(milliseconds(text), Some(1_798_977_600_000), "{text}");
+        }
+    }
+
+    #[test]
     fn invalid_times_are_rejected() {
         for text in [
             "",
             "2026-02-30",
             "2026-01-31T12:00:00",
-            "2026-01-31 12:00:00Z",
-            "2026-01-31T12:00Z",
+            "2026-01-31 12:00:00",
+            "2026-01-31_12:00:00Z",
+            "2026-01-31T12Z",
+            "2026-01-31T12:00:00 CET",
+            "2026-01-31T12:00:00+010",
+            "2026-01-31T12:00:00+0160",
             "2026-01-31T12:00:00.Z",
             "2026-01-31T12:00:00Z ",
             "2026-01-31T12:00:00+2:00",
@@ -145,11 +189,14 @@ mod tests {
             time in -60_000_000_000_000_i64..250_000_000_000_000,
             ahead in -1439_i64..1440,
         ) {
-            prop_assert_eq!(milliseconds(&format_time(time, ahead)), Some(time));
+            let mut text = format_time(time, ahead);
+            prop_assert_eq!(milliseconds(&text), Some(time));
+            text.remove(text.len() - ":00".len());
+            prop_assert_eq!(milliseconds(&text.replace('T', " ")), Some(time));
         }
 
         #[test]
-        fn parsing_never_panics(text in "[0-9TZ:.+-]{0,40}") {
+        fn parsing_never_panics(text in "(2026-01-31 )?[0-9TZé :.,+-]{0,40}") {
             let _never_panics = parse(&text);
         }
     }

@@ -38,6 +38,10 @@ pub fn topic_config_warning(
         "retention.ms" | "retention.bytes" if !has("cleanup.policy", "delete") => {
             "cleanup.policy does not include delete"
         }
+        "retention.bytes" => return segment_warning(name, effective),
+        "local.retention.bytes" if has(REMOTE_STORAGE_ENABLE, "true") => {
+            return segment_warning(name, effective);
+        }
         "min.cleanable.dirty.ratio"
         | "min.compaction.lag.ms"
         | "max.compaction.lag.ms"
@@ -78,6 +82,19 @@ pub fn topic_config_warning(
         _ => return warning(name, key, &value),
     };
     Some(format!("{name} has no effect: {why}"))
+}
+
+/// Warns of a size limit that the active segment alone can exceed.
+fn segment_warning(name: &str, effective: &dyn Fn(&str) -> Option<String>) -> Option<String> {
+    let number = |name| effective(name)?.parse::<u64>().ok();
+    let (limit, segment) = (number(name)?, number("segment.bytes")?);
+    // A segment cannot be made smaller than this.
+    (segment > limit.max(topic_keys::SEGMENT_BYTES_MIN.unsigned_abs())).then(|| {
+        format!(
+            "{name} is {limit}, but only whole segments are deleted, and segment.bytes is \
+             {segment}; lower segment.bytes, or each partition can keep that much more"
+        )
+    })
 }
 
 /// Returns a warning about a config that is set at runtime for one broker or for all.
@@ -166,6 +183,12 @@ mod tests {
                 "include delete",
             ),
             ("t", "retention.ms=1 mirror.source=a/b", "a mirror follows"),
+            ("t", "retention.bytes=1000000", "lower segment.bytes"),
+            (
+                "t",
+                "local.retention.bytes=1 remote.storage.enable=true",
+                "lower segment.bytes",
+            ),
             ("t", "delete.retention.ms=1", "include compact"),
             ("t", "local.retention.ms=1", "remote.storage.enable"),
             (OFFSETS_TOPIC, "cleanup.policy=delete", "always compacted"),
@@ -188,6 +211,8 @@ mod tests {
             ("t", "unclean.leader.election.enable=false"),
             ("t", "max.message.bytes=104857600"),
             ("t", "retention.ms=1"),
+            ("t", "retention.bytes=1073741824"),
+            ("t", "retention.bytes=1000000 segment.bytes=1048576"),
             ("t", "retention.ms=-1 cleanup.policy=compact"),
             ("t", "local.retention.ms=1 remote.storage.enable=true"),
             (OFFSETS_TOPIC, "durability=os"),

@@ -28,7 +28,7 @@ pub(super) fn find_by_key(name: &str) -> Option<&'static TopicKey> {
 }
 
 /// The same minimum as in Kafka.
-const SEGMENT_BYTES_MIN: i64 = 1 << 20;
+pub(super) const SEGMENT_BYTES_MIN: i64 = 1 << 20;
 const ANY_TIME: Kind = Kind::Integer {
     min: 0,
     max: i64::MAX,

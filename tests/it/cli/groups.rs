@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::support::cli::{Fixture, spawn_consumer};
+use crate::support::Caller;
+use crate::support::cli::{Fixture, spawn_consumer, stderr};
+use crate::support::requests::commit;
 
 /// Creates a topic with two partitions of ten records each.
 fn two_partitions(name: &str) -> Fixture {
@@ -98,6 +100,96 @@ fn the_lag_names_the_partitions_without_an_offset() {
     let text = fixture.run_ok("group lag g");
     assert!(text.contains("1 record to read"), "{text}");
     assert!(text.contains("omits 1 partition with 3 records"), "{text}");
+}
+
+/// Checks the lost records and the distance beyond the end in every command that shows them.
+fn assert_outside(fixture: &Fixture, group: &str, want: [u64; 2]) {
+    let listed = fixture.json("group list -o json");
+    let listed = listed
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|it| it["group"] == group);
+    for output in [
+        &fixture.json(&format!("group lag {group} -o json")),
+        &fixture.json(&format!("group describe {group} -o json")),
+        listed.unwrap(),
+    ] {
+        let found = ["lost_records", "beyond_end_records"].map(|it| output[it].as_u64());
+        assert_eq!(found, want.map(Some), "{output}");
+    }
+}
+
+#[test]
+fn deleted_records_are_lost_until_the_group_skips_them() {
+    let fixture = two_partitions("cli-group-lost");
+    fixture.run_ok("group reset g --topic t --to-offset 3 --execute");
+    assert!(!fixture.run_ok("group lag g").contains("lost"));
+    fixture.run_ok("topic trim t --before 8 --execute");
+    assert_outside(&fixture, "g", [10, 0]);
+    let text = fixture.run_ok("group lag g");
+    let first = text.lines().next().unwrap();
+    assert!(
+        first.contains("4 records to read") && first.ends_with(", 10 lost"),
+        "{text}"
+    );
+    assert!(
+        fixture
+            .run_ok("group describe g")
+            .contains("has lost 10 records")
+    );
+    assert!(fixture.run_ok("group list").ends_with("4    10\n"));
+
+    // No record follows the reset, which must be committed all the same.
+    fixture.run_ok("topic trim t --before 10 --execute");
+    let warnings = stderr(&fixture.run("consume t --group g --exit"));
+    for partition in 0..2 {
+        let want =
+            format!("t partition {partition}: skipped 7 records, because offset 3 was deleted");
+        assert!(warnings.contains(&want), "{warnings}");
+    }
+    assert_outside(&fixture, "g", [0, 0]);
+    assert_eq!(stderr(&fixture.run("consume t --group g --exit")), "");
+}
+
+#[test]
+fn a_share_group_loses_the_deleted_records_that_it_has_not_finished() {
+    let fixture = Fixture::new("cli-share-lost");
+    fixture.produce("t", "job\n".repeat(10).as_bytes());
+    fixture.run_ok("config set --group q share.auto.offset.reset=earliest");
+    fixture.run_ok("consume t --share-group q -n 2");
+    fixture.run_ok("topic trim t --before 7 --execute");
+    assert_outside(&fixture, "q", [5, 0]);
+    let output = fixture.run("consume t --share-group q --exit");
+    assert!(
+        stderr(&output).contains("t partition 0: skipped 5 records"),
+        "{output:?}"
+    );
+    assert_eq!(output.stdout, b"job\njob\njob\n");
+    assert_outside(&fixture, "q", [0, 0]);
+}
+
+#[test]
+fn an_offset_beyond_the_end_is_pointed_out() {
+    let fixture = two_partitions("cli-group-beyond");
+    fixture.run_ok("group reset g --topic t --to-latest --execute");
+    commit(
+        &mut Caller::new(fixture.broker.address(), "client"),
+        "g",
+        "t",
+        1,
+        14,
+    );
+    assert_outside(&fixture, "g", [0, 4]);
+    let text = fixture.run_ok("group lag g");
+    assert!(
+        text.starts_with("g: Empty, 0 records to read, 4 beyond the end\n"),
+        "{text}"
+    );
+    let warnings = stderr(&fixture.run("consume t --group g --exit"));
+    let want = "t partition 1: offset 14 is beyond the end of the log; continuing at offset 0";
+    assert!(warnings.contains(want), "{warnings}");
+    assert_eq!(committed(&fixture, "g"), [10, 10]);
 }
 
 #[test]

@@ -3,10 +3,11 @@
 use std::io::{Read as _, Write as _};
 use std::process::Stdio;
 
+use crate::support::admin::get;
 use crate::support::cli::{Fixture, error_line, spawn_consumer, stderr};
 use crate::support::messages::message_lines;
 use crate::support::process::wait_for_exit;
-use crate::support::{Node, Port};
+use crate::support::{Node, Port, Scratch, riverrun};
 
 #[test]
 fn produce_sends_each_line_without_waiting_for_the_next() {
@@ -175,4 +176,35 @@ fn a_consumer_outlives_a_restart_of_its_broker() {
     fixture.produce("t", b"after\n");
     assert_eq!(consumer.line(), "after");
     consumer.interrupt();
+}
+
+#[test]
+fn consume_looks_up_all_topics_together() {
+    let scratch = Scratch::new("cli-many-topics");
+    let broker = Node::dev(scratch.path()).admin().start();
+    let run = |args: &str| {
+        let mut command = riverrun(&format!("{args} -b {}", broker.address()));
+        let output = command.stdin(Stdio::null()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    let lookups = || -> u64 {
+        let (_, page) = get(broker.admin(), "/metrics");
+        let lines = page
+            .lines()
+            .filter(|it| it.starts_with("riverrun_requests_total{"));
+        let lines =
+            lines.filter(|it| it.contains("\"Metadata\"") || it.contains("\"ListOffsets\""));
+        lines
+            .map(|it| it.rsplit(' ').next().unwrap().parse::<u64>().unwrap())
+            .sum()
+    };
+    let topics: Vec<_> = (0..60).map(|it| format!("tenant-{it}")).collect();
+    run(&format!("topic create {}", topics.join(" ")));
+    run("group reset g --topic tenant-0 --to-earliest --execute");
+    for args in ["--exit", "-o :2999-01-01T00:00Z", "--group g --exit"] {
+        let before = lookups();
+        run(&format!("consume ^tenant- {args}"));
+        let count = lookups() - before;
+        assert!(count < 30, "{args}: {count}");
+    }
 }

@@ -203,3 +203,61 @@ fn a_file_is_validated_before_any_record_is_sent() {
         "{output}"
     );
 }
+
+#[test]
+fn a_copy_can_keep_the_partition_of_each_record() {
+    let fixture = Fixture::new("cli-keep-partitions");
+    fixture.run_ok("topic create t copy -p 3");
+    fixture.run_ok("topic create small -p 2");
+    for partition in 0..3 {
+        fixture.produce(
+            &format!("t -k same -p {partition}"),
+            format!("{partition}\n").as_bytes(),
+        );
+    }
+    let records = fixture.consumed("t -f json");
+    fixture.produce("copy -f json --keep-partitions", &records);
+    for partition in 0..3 {
+        let copied = fixture.consumed(&format!("copy -p {partition}"));
+        assert_eq!(copied, format!("{partition}\n").as_bytes());
+    }
+    for (args, input, want) in [
+        (
+            "small -f json",
+            r#"{"partition":2}"#,
+            "small has no partition 2: it has 2",
+        ),
+        (
+            "small -f json",
+            r#"{"partition":-1}"#,
+            "must be a whole number from 0",
+        ),
+        ("small", "line", "needs --format json"),
+    ] {
+        let command = format!("produce {args} --keep-partitions");
+        let line = error_line(&fixture.run_with_input(&command, input.as_bytes()));
+        assert!(line.contains(want), "{line}");
+    }
+}
+
+#[test]
+fn a_rejected_timestamp_is_reported_with_the_range_and_its_configs() {
+    let fixture = Fixture::new("cli-timestamp-range");
+    fixture.run_ok("topic create t -c message.timestamp.before.max.ms=2d");
+    for (time, want) in [
+        (
+            "2999-01-01 00:00Z",
+            "the latest that message.timestamp.after.max.ms allows",
+        ),
+        (
+            "2001-01-01 00:00Z",
+            "the earliest that message.timestamp.before.max.ms allows",
+        ),
+    ] {
+        let input = format!(r#"{{"timestamp":"{time}"}}"#);
+        let line = error_line(&fixture.run_with_input("produce t -f json", input.as_bytes()));
+        for want in ["1 record rejected", want, "2d 0h before", "1h 0m after"] {
+            assert!(line.contains(want), "{line}");
+        }
+    }
+}

@@ -1,8 +1,11 @@
 //! Tests of the `topic` commands.
 
 use serde_json::Value;
+use types::ErrorCode;
 
+use crate::support::Caller;
 use crate::support::cli::Fixture;
+use crate::support::requests::metadata;
 
 #[test]
 fn topics_are_created_listed_described_altered_and_deleted() {
@@ -68,4 +71,20 @@ fn topics_are_created_listed_described_altered_and_deleted() {
         let output = fixture.run_failing(args);
         assert!(output.contains("there is no topic t"), "{args}: {output}");
     }
+}
+
+#[test]
+fn the_request_that_creates_a_deleted_topic_again_does_not_find_it() {
+    let fixture = Fixture::new("cli-deleted-topic");
+    let mut caller = Caller::new(fixture.broker.address(), "client");
+    let mut look_up = || {
+        let topic = caller.call(&metadata("t", true), 9).topics.remove(0);
+        (topic.error_code, topic.partitions.len())
+    };
+    assert_eq!(look_up(), (0, 1), "a new topic is returned at once");
+    fixture.run_ok("topic delete t");
+    assert_eq!(look_up(), (ErrorCode::UnknownTopicOrPartition.code(), 0));
+    assert_eq!(look_up(), (0, 1));
+    fixture.run_ok("topic delete t");
+    fixture.produce("t", b"a\n");
 }

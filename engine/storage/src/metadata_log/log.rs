@@ -91,6 +91,16 @@ impl MetadataLog {
         Self::open_or(layout, member, LogContent::default()).await
     }
 
+    /// Reads the log in a data directory without changing any file. Returns `None` if there is no
+    /// log in the current format.
+    pub async fn read(data_dir: &Path) -> Result<Option<LogContent>, Error> {
+        let layout = Layout::new(data_dir.to_path_buf(), 0);
+        let path = log_path(&layout.metadata(), 0);
+        let stored = Box::pin(read_stored(&layout, &path)).await?;
+        let found = read_file(&stored.bytes).map_err(|error| error.in_file(&path))?;
+        Ok(found.map(|(content, _)| content))
+    }
+
     async fn open_or(
         layout: &Layout,
         member: VoterId,

@@ -22,6 +22,23 @@ pub(crate) struct Committed {
     pub(crate) window: Option<(Offset, u32)>,
 }
 
+impl Committed {
+    /// Returns the number of unfinished offsets below `start`. If `start` lies within the window of
+    /// a share group, this is a lower bound.
+    pub(super) fn lost_below(&self, start: Offset) -> u64 {
+        let Some(deleted @ 1..) = start.since(self.offset) else {
+            return 0;
+        };
+        let Some((end, unfinished)) = self.window else {
+            return deleted;
+        };
+        let undelivered = start.since(end).unwrap_or(0);
+        let kept = end.since(start).unwrap_or(0);
+        // The group's start offset is unfinished in any case.
+        (undelivered + u64::from(unfinished).saturating_sub(kept)).max(1)
+    }
+}
+
 /// A group's lag on one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GroupLag {
@@ -30,6 +47,10 @@ pub(crate) struct GroupLag {
     pub(crate) next: PartitionOffset,
     /// The number of offsets from `next` to the high watermark that are not finished.
     pub(crate) records: u64,
+    /// The number of unfinished offsets below the log start offset.
+    pub(crate) lost: u64,
+    /// The distance by which the committed offset exceeds the high watermark.
+    pub(crate) beyond_end: u64,
     /// The age of the first unread record, or `None` if it has not been looked up.
     pub(crate) age: Option<Duration>,
 }
@@ -94,6 +115,8 @@ fn lag(committed: Committed, partition: TopicPartition, log: OffsetRange) -> Gro
     let begun = end.since(next).unwrap_or(0).min(unfinished.into());
     let records = begun + log.end.since(end.max(next)).unwrap_or(0);
     GroupLag {
+        lost: committed.lost_below(log.start),
+        beyond_end: committed.offset.since(log.end).unwrap_or(0),
         committed,
         next: (partition, next),
         records,
@@ -152,6 +175,30 @@ mod tests {
         assert_eq!(lags, [(15, 5), (20, 0), (10, 10), (22, 0)]);
         assert_eq!(lag_at(20).age, Some(Duration::ZERO), "no unread records");
         assert_eq!(lag_at(19).age, None, "not looked up yet");
+    }
+
+    #[test]
+    fn an_offset_outside_the_log_is_reported_with_its_distance() {
+        let found = [3, 10, 20, 22].map(lag_at);
+        let found = found.map(|it| (it.lost, it.beyond_end));
+        assert_eq!(found, [(7, 0), (0, 0), (0, 0), (0, 2)]);
+    }
+
+    #[test]
+    fn a_share_group_loses_only_unfinished_records() {
+        for (start, end, unfinished, lost) in [
+            (3, 8, 2, 4),
+            (3, 3, 0, 7),
+            (3, 12, 6, 4),
+            (3, 18, 2, 1),
+            (12, 18, 2, 0),
+        ] {
+            let shared = Committed {
+                window: Some((at(end), unfinished)),
+                ..committed("g", start)
+            };
+            assert_eq!(shared.lost_below(at(10)), lost, "{start} to {end}");
+        }
     }
 
     #[test]

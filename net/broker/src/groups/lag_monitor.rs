@@ -47,7 +47,7 @@ impl LagMonitor {
     /// cluster.
     pub(crate) async fn measure(
         &self,
-        shard: &Shard,
+        shard: &Rc<Shard>,
         coordinators: &Coordinators,
         broker: Option<&BrokerLifecycle>,
         reports: &[ShardReport],
@@ -58,6 +58,8 @@ impl LagMonitor {
         let logs = Box::pin(remote_logs(shard, broker, &committed, reports)).await;
         let remote_ids: BTreeSet<_> = logs.iter().map(|log| log.partition).collect();
         let mut lags = lags(committed, reports, &logs).await;
+        Box::pin(confirm_losses(coordinators, &mut lags)).await;
+        Box::pin(confirm_ends(shard, &coordinators.controller, &mut lags)).await;
         let mut unread = BTreeSet::new();
         for rows in lags.chunks(ROWS_PER_YIELD) {
             let rows = rows.iter().filter(|lag| lag.records > 0);
@@ -85,6 +87,57 @@ impl LagMonitor {
             runtime::yield_after_slice().await;
         }
         lags
+    }
+}
+
+/// Compares the log start offsets with offsets that were committed no earlier. An application such
+/// as Kafka Streams deletes records right after it has committed them, which is no loss.
+async fn confirm_losses(coordinators: &Coordinators, lags: &mut [GroupLag]) {
+    let key = |it: &Committed| (it.group.clone(), it.topic.clone(), it.partition);
+    let mut suspects = BTreeMap::new();
+    for rows in lags.chunks_mut(ROWS_PER_YIELD) {
+        for lag in rows.iter_mut().filter(|it| it.lost > 0) {
+            lag.lost = 0;
+            suspects.insert(key(&lag.committed), lag);
+        }
+        runtime::yield_after_slice().await;
+    }
+    if suspects.is_empty() {
+        return;
+    }
+    for rows in committed(coordinators).await.chunks(ROWS_PER_YIELD) {
+        for latest in rows {
+            if let Some(lag) = suspects.get_mut(&key(latest)) {
+                lag.lost = latest.lost_below(lag.next.1);
+            }
+        }
+        runtime::yield_after_slice().await;
+    }
+}
+
+/// Compares the committed offsets with high watermarks that the leaders have reported since. A
+/// shard's report is older than the offsets, and may be that of a follower.
+async fn confirm_ends(shard: &Rc<Shard>, controller: &ControllerClient, lags: &mut [GroupLag]) {
+    let mut suspects = BTreeMap::new();
+    for rows in lags.chunks(ROWS_PER_YIELD) {
+        let rows = rows.iter().filter(|it| it.beyond_end > 0);
+        let rows = rows.take(LOOKUPS_MAX - suspects.len());
+        suspects.extend(rows.map(|it| (it.next.0, it.committed.topic.as_str())));
+        runtime::yield_after_slice().await;
+    }
+    if suspects.is_empty() {
+        return;
+    }
+    let lookup = Box::pin(high_watermarks(shard, controller, suspects));
+    let ends = runtime::timeout(LOOKUP_TIME_MAX, lookup).await;
+    let ends = ends.unwrap_or_default();
+    for rows in lags.chunks_mut(ROWS_PER_YIELD) {
+        for lag in rows.iter_mut().filter(|it| it.beyond_end > 0) {
+            let of = &lag.committed;
+            let end = ends.get(&(of.topic.to_string(), of.partition));
+            lag.beyond_end = end.and_then(|&it| of.offset.since(it)).unwrap_or(0);
+        }
+        runtime::yield_after_slice().await;
     }
 }
 

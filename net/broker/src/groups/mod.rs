@@ -25,6 +25,7 @@ mod membership;
 mod metrics;
 mod offset_commit;
 mod offset_fetch;
+mod retention;
 mod routing;
 mod txn_offset_commit;
 
@@ -39,7 +40,9 @@ pub(crate) use lag_monitor::{LagMonitor, high_watermarks};
 pub(crate) use membership::{heartbeat, join_group, leave_group, sync_group};
 #[cfg(test)]
 pub(crate) use metrics::GROUP_METRICS;
-pub(crate) use metrics::{GroupReport, by_group, write_coordinator_metrics, write_group_metrics};
+pub(crate) use metrics::{
+    GroupReport, by_group, write_coordinator_metrics, write_group_metrics, write_retention_metrics,
+};
 pub(crate) use offset_commit::{offset_commit, offset_delete};
 pub(crate) use offset_fetch::offset_fetch;
 pub(crate) use routing::{

@@ -13,6 +13,7 @@ use types::{ErrorCode, LeaderEpoch, PartitionIndex, ShardId, TopicPartition};
 use super::coordinators::Coordinators;
 use super::lag::Committed;
 use super::metrics::GroupReport;
+use super::retention::Retention;
 use crate::api::{Access, Allowed, Op, on};
 use crate::replication::still_leads_eventually;
 use crate::shard::{Shard, ShardRequest, ShardResponse};
@@ -203,9 +204,14 @@ pub(super) async fn committed(coordinators: &Coordinators) -> Vec<Committed> {
     all
 }
 
-/// Counts the groups on this node. Skips shards that have stopped.
+/// Counts the groups on this node, and adds the retention of its partitions. Skips shards that have
+/// stopped.
 pub(crate) async fn report(coordinators: &Coordinators) -> GroupReport {
-    let work = |_, it: Rc<Coordinators>| async move { it.report().await };
+    let work = |shard: Rc<Shard>, it: Rc<Coordinators>| async move {
+        let mut report = it.report().await;
+        report.retention = Retention::of(&shard).await;
+        report
+    };
     let mut all = GroupReport::default();
     for reply in coordinators
         .sharded
@@ -214,6 +220,7 @@ pub(crate) async fn report(coordinators: &Coordinators) -> GroupReport {
     {
         let report = reply.await.unwrap_or_default();
         all.handovers.merge(&report.handovers);
+        all.retention.extend(report.retention);
         for (key, count) in report.counts {
             *all.counts.entry(key).or_default() += count;
         }

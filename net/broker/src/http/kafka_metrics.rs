@@ -63,9 +63,9 @@ aliases! {
     GROUP_OFFSET = "kafka_consumergroup_current_offset", Gauge,
         ["consumergroup", "topic", "partition"], "Offset that the consumer group has committed for the partition.";
     GROUP_LAG = "kafka_consumergroup_lag", Gauge, ["consumergroup", "topic", "partition"],
-        "Records in the partition that the consumer group has not consumed yet.";
+        "Records in the partition that the consumer group has not consumed, including those that were deleted first.";
     LAG_RECORDS = "kafka_consumergroup_group_lag", Gauge, ["group", "topic", "partition"],
-        "Records in the partition that the consumer group has not consumed yet, under Kafka Lag Exporter's name.";
+        "Records in the partition that the consumer group has not consumed, including deleted ones, under Kafka Lag Exporter's name.";
     LAG_SECONDS = "kafka_consumergroup_group_lag_seconds", Gauge, ["group", "topic", "partition"],
         "Age of the first record that the consumer group has not consumed yet.";
 }
@@ -118,8 +118,10 @@ pub(super) async fn render_as_kafka(
         Some(it.committed.offset.get())
     })
     .await;
-    by_group(&mut page, &GROUP_LAG, lags, |it| Some(it.records)).await;
-    by_group(&mut page, &LAG_RECORDS, lags, |it| Some(it.records)).await;
+    // The exporters count from the committed offset, even if the log starts after it.
+    for family in [&GROUP_LAG, &LAG_RECORDS] {
+        by_group(&mut page, family, lags, |it| Some(it.records + it.lost)).await;
+    }
     by_group(&mut page, &LAG_SECONDS, lags, |it| {
         Some(it.age?.as_secs_f64())
     })

@@ -5,7 +5,9 @@ use server::AcceptorMetrics;
 use crate::api::{write_connection_metrics, write_quota_metrics, write_request_metrics};
 use crate::controller::write_controller_metrics;
 use crate::fetch::write_fetch_metrics;
-use crate::groups::{GroupLag, GroupReport, write_coordinator_metrics, write_group_metrics};
+use crate::groups::{
+    GroupLag, GroupReport, write_coordinator_metrics, write_group_metrics, write_retention_metrics,
+};
 use crate::metrics::{
     Exposition, NodeReport, ShardReport, write_disk_metrics, write_process_metrics,
 };
@@ -35,6 +37,7 @@ pub(super) async fn render(
     write_transaction_metrics(&mut page, transactions);
     write_coordinator_metrics(&mut page, groups);
     write_group_metrics(&mut page, lags).await;
+    write_retention_metrics(&mut page, groups).await;
     write_share_metrics(&mut page, reports).await;
     page.finish()
 }

@@ -15,6 +15,7 @@ use wire::messages::metadata::{
 use wire::messages::topic::TopicRef;
 
 use super::cluster::{admin_target, brokers, cluster_operations};
+use super::deleted_topics::DeletedTopics;
 use super::fenced_brokers::FencedBrokers;
 use crate::admin::auto_create;
 use crate::api::{
@@ -40,6 +41,7 @@ pub(crate) async fn metadata(
     context: &RequestContext<'_>,
     controller: &ControllerClient,
     fenced: &FencedBrokers,
+    deleted: &DeletedTopics,
     request: &Request,
 ) -> HandlerResult {
     let RequestContext { shard, session, .. } = *context;
@@ -48,7 +50,7 @@ pub(crate) async fn metadata(
     let requested = requested(&body, version);
     let creations = match requested {
         Some(topics) if body.allow_auto_topic_creation && shard.config.auto_create_topics => {
-            create_missing(context, controller, topics).await
+            create_missing(context, controller, deleted, topics).await
         }
         _ => BTreeMap::new(),
     };
@@ -150,10 +152,11 @@ async fn with_partitions(shard: &Shard, found: impl Iterator<Item = Found<'_>>) 
 }
 
 /// Creates the topics that do not exist, if the client may. For each, returns the error code to use
-/// if it is still missing from the image.
+/// if it is still missing from the image. `UNKNOWN_TOPIC_OR_PARTITION` applies in any case.
 async fn create_missing<'a>(
     context: &RequestContext<'_>,
     controller: &ControllerClient,
+    deleted: &DeletedTopics,
     requested: &'a [RequestTopic],
 ) -> BTreeMap<&'a str, ErrorCode> {
     let shard = context.shard;
@@ -182,7 +185,12 @@ async fn create_missing<'a>(
                 format_args!("created topic {name} automatically"),
             );
         }
-        codes.insert(name, failure.unwrap_or(ErrorCode::LeaderNotAvailable));
+        let code = match failure {
+            Some(code) => code,
+            None if deleted.contains(name) => ErrorCode::UnknownTopicOrPartition,
+            None => ErrorCode::LeaderNotAvailable,
+        };
+        codes.insert(name, code);
     }
     codes
 }
@@ -197,9 +205,13 @@ fn one_topic<'a>(
     let Some(name) = &requested.name else {
         return by_id(context, image, requested.topic_id, include_operations);
     };
+    let creation = creations.get(name.as_str());
     let code = match context.topic_named(op::Describe, image, name) {
+        Ok(_) if creation == Some(&ErrorCode::UnknownTopicOrPartition) => {
+            ErrorCode::UnknownTopicOrPartition
+        }
         Ok(topic) => return known(context, topic, include_operations),
-        Err(ErrorCode::UnknownTopicOrPartition) => match creations.get(name.as_str()) {
+        Err(ErrorCode::UnknownTopicOrPartition) => match creation {
             Some(&code) => code,
             None if name.parse::<TopicName>().is_err() => ErrorCode::InvalidTopic,
             None => ErrorCode::UnknownTopicOrPartition,

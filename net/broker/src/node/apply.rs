@@ -209,6 +209,7 @@ impl<'a> Applier<'a> {
             let gone: BTreeSet<TopicId> = deleted.iter().map(|it| it.topic_id).collect();
             self.shard.forget_offline(&gone);
             self.take_partitions_of(&deleted);
+            (self.services.deleted_topics).add(deleted.iter().map(|it| &it.topic));
             self.delete_offsets_of(deleted);
         }
         if touched.brokers {

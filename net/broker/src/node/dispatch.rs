@@ -181,10 +181,10 @@ async fn execute(
 ) -> HandlerResult {
     let (coordinators, transactions) = (&services.coordinators, &services.transactions);
     let (controller, fenced) = (&*services.controller, &services.fenced_brokers);
-    let shares = &services.shares;
+    let (shares, deleted) = (&services.shares, &services.deleted_topics);
     match request.key {
         ApiKey::ApiVersions => metadata::api_versions(context, request),
-        ApiKey::Metadata => metadata::metadata(context, controller, fenced, request).await,
+        ApiKey::Metadata => metadata::metadata(context, controller, fenced, deleted, request).await,
         ApiKey::DescribeCluster => metadata::describe_cluster(context, request),
         ApiKey::DescribeTopicPartitions => metadata::describe_topic_partitions(context, request),
         ApiKey::DescribeQuorum => metadata::describe_quorum(context, controller, request).await,

@@ -14,7 +14,7 @@ use crate::api::Usage;
 use crate::controller::{ControllerClient, LocalController};
 use crate::fetch::FetchManager;
 use crate::groups::Coordinators;
-use crate::metadata::FencedBrokers;
+use crate::metadata::{DeletedTopics, FencedBrokers};
 use crate::partition::Partition;
 use crate::replication::{FollowerConnections, Replicas, ThrottleSchedule, run_detours};
 use crate::security::{Certificates, Logins};
@@ -37,6 +37,7 @@ pub(super) struct Services {
     pub(super) fetches: Rc<FetchManager>,
     pub(super) shares: Rc<Shares>,
     pub(super) fenced_brokers: FencedBrokers,
+    pub(super) deleted_topics: DeletedTopics,
     pub(super) logins: Rc<Logins>,
     /// Loaded only on shard 0, before it listens.
     pub(super) certificates: OnceCell<Rc<Certificates>>,
@@ -93,6 +94,7 @@ impl Services {
                 transactions,
                 fetches: Rc::new(FetchManager::new(shard, fetches)),
                 fenced_brokers: FencedBrokers::default(),
+                deleted_topics: DeletedTopics::default(),
                 logins: Rc::new(Logins::new(shard, logins)),
                 certificates: OnceCell::new(),
                 sharded_certificates: Sharded::new(mesh, |it| of(it).certificates()),

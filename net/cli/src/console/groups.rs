@@ -11,7 +11,7 @@ use types::NodeId;
 use super::share_losses::losses;
 use super::transactions::holding_back;
 use crate::failure::Failure;
-use crate::group::{GroupLag, GroupOffsets, group_lags};
+use crate::group::{Anomalies, GroupLag, GroupOffsets, group_lags};
 use crate::permissions::{Permissions, note_missing};
 
 /// Lists all groups with their total lag.
@@ -36,7 +36,9 @@ pub(super) fn list(cluster: &mut Cluster, permissions: Permissions<'_>) -> Resul
             "topics": topics,
             "lag": lag.filter(|_| !may_be_hidden).map(GroupLag::known),
             "lag_by_topic": lag.map(GroupLag::by_topic),
+            "lost_by_topic": lag.map(GroupLag::lost_by_topic),
         });
+        Anomalies::add_to(lag.map(GroupLag::anomalies), &mut row);
         if !is_visible(&group) {
             note_missing(
                 &mut row,

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::admin::{OffsetQuery, PartitionKey};
-use client::blocking::{Cluster, Consumer, GroupConsumer, Peer};
-use client::consumer::{ConsumedRecord, ConsumerOptions, OutOfRange, Start};
+use client::blocking::{Admin, Cluster, Consumer, GroupConsumer, Peer};
+use client::consumer::{ConsumedRecord, ConsumerOptions, OutOfRange, Reset, Start};
 use client::group::MemberOptions;
-use types::{Offset, OffsetRange};
+use types::{CollectMap, Offset, OffsetRange};
 use wire::api::ApiKey;
 
 use super::args::Consume;
@@ -22,11 +22,12 @@ use super::position::Position;
 use super::printer::{IDLE_WAIT, Printer};
 use super::share;
 use super::topics::selected_topics;
-use crate::connect::{connect, partitions_of, reach_topic, with_fault_details};
-use crate::failure::Failure;
+use crate::connect::{connect, partitions_of, reach_topics, with_fault_details};
+use crate::failure::{Failure, print_stderr};
+use crate::group::lost_records;
 use crate::interrupt::Interrupt;
-use crate::offsets::{log_ends, offsets, offsets_error};
-use crate::output::Stdout;
+use crate::offsets::{all_log_ends, offsets, offsets_error};
+use crate::output::{Stdout, counted};
 use crate::progress::{Progress, Unit};
 
 /// The offset range of each partition, by topic.
@@ -43,22 +44,25 @@ pub(crate) fn run(mut args: Consume) -> Result<(), Failure> {
     let mut cluster = connect(&args.bootstrap)?;
     args.topics = selected_topics(&args, &mut cluster)?;
     let args = &args;
-    let mut logs = Logs::new();
-    for topic in &args.topics {
-        reach_topic(&mut cluster, topic, false)?;
-        let partitions = selected_partitions(args, topic, &cluster);
-        logs.insert(topic, log_ends(&mut cluster, &partitions)?);
-    }
+    let logs = find_logs(args, &mut cluster)?;
     if let Some(group) = &args.group {
         return GroupReader::join((args, group), bounds.start(), cluster, logs, stdout)?
             .run(&interrupt);
     }
     if let Some(group) = &args.share_group {
+        warn_of_deleted_jobs(&mut cluster, group, &logs);
         return share::run((args, group), cluster, stdout, &interrupt);
     }
     let mut plans = BTreeMap::new();
+    let timed = timed_stops(&mut cluster, &logs, bounds.end)?;
     for (&topic, logs) in &logs {
-        let stops = stop_offsets(&mut cluster, topic, logs, bounds.end)?;
+        let stop = |(&partition, &log): (&i32, &OffsetRange)| match bounds.end?.within(log) {
+            Start::Beginning => Some((partition, log.start)),
+            Start::At(offset) => Some((partition, offset)),
+            Start::Since(_) => Some((partition, *timed.get(&(topic.to_owned(), partition))?)),
+            Start::End => None,
+        };
+        let stops = logs.iter().filter_map(stop).collect_map();
         plans.insert(topic, Plan::new(args, topic, logs, bounds.start(), &stops)?);
     }
     let span: Option<u64> = plans.values().map(|plan| plan.span).sum();
@@ -77,6 +81,45 @@ pub(crate) fn run(mut args: Consume) -> Result<(), Failure> {
     PlanReader::new(args, consumer, stdout, progress).run(&plans, &interrupt)
 }
 
+/// Looks up the selected partitions of all topics together.
+fn find_logs<'a>(args: &'a Consume, cluster: &mut Cluster) -> Result<Logs<'a>, Failure> {
+    let topics: Vec<&str> = args.topics.iter().map(String::as_str).collect();
+    reach_topics(cluster, &topics)?;
+    let keys = (topics.iter()).flat_map(|it| selected_partitions(args, it, cluster));
+    let keys: Vec<_> = keys.collect();
+    let mut logs: Logs<'a> = topics.iter().map(|&it| (it, BTreeMap::new())).collect_map();
+    for (key, range) in all_log_ends(cluster, &keys)? {
+        let range = range.map_err(|refusal| offsets_error(key.clone(), refusal))?;
+        if let Some(partitions) = logs.get_mut(key.0.as_str()) {
+            partitions.insert(key.1, range);
+        }
+    }
+    Ok(logs)
+}
+
+/// Warns of the records that a share group is about to skip. The broker does so without a word.
+fn warn_of_deleted_jobs(cluster: &mut Cluster, group: &str, logs: &Logs<'_>) {
+    let mut ranges = logs.values().flat_map(BTreeMap::values);
+    if ranges.all(|it| it.start == Offset::ZERO) {
+        return;
+    }
+    // A group that does not exist yet has lost nothing.
+    let offsets = Admin::new(cluster).group_offsets(group, true);
+    for ((topic, partition), offset) in offsets.unwrap_or_default() {
+        let log = logs.get(topic.as_str()).and_then(|it| it.get(&partition));
+        let lost = offset
+            .ok()
+            .zip(log)
+            .map(|(offset, &log)| lost_records(offset, log));
+        if let Some(lost @ 1..) = lost {
+            print_stderr(&format!(
+                "warning: {topic} partition {partition}: skipped {}, deleted before the group finished them",
+                counted(lost, "record")
+            ));
+        }
+    }
+}
+
 /// Returns the requested partitions if the topic has them, and all partitions otherwise.
 fn selected_partitions(args: &Consume, topic: &str, cluster: &Cluster) -> Vec<PartitionKey> {
     let mut keys = partitions_of(cluster, topic);
@@ -87,30 +130,24 @@ fn selected_partitions(args: &Consume, topic: &str, cluster: &Cluster) -> Vec<Pa
     keys
 }
 
-/// Returns the offset of `end` in each partition in which it is not the end of the log.
-fn stop_offsets(
+/// If `end` is a time, returns its offset in each partition that has a record from then on.
+fn timed_stops(
     cluster: &mut Cluster,
-    topic: &str,
-    logs: &BTreeMap<i32, OffsetRange>,
+    logs: &Logs<'_>,
     end: Option<Position>,
-) -> Result<BTreeMap<i32, Offset>, Failure> {
+) -> Result<BTreeMap<PartitionKey, Offset>, Failure> {
     let mut stops = BTreeMap::new();
-    if let Some(Position::Absolute(Start::Since(time))) = end {
-        let keys: Vec<_> = logs.keys().map(|&it| (topic.to_owned(), it)).collect();
-        for (key, found) in offsets(cluster, &keys, OffsetQuery::Since(time))? {
-            let partition = key.1;
-            let found = found.map_err(|refusal| offsets_error(key, refusal))?;
-            stops.extend(found.map(|it| (partition, it)));
-        }
+    let Some(Position::Absolute(Start::Since(time))) = end else {
+        return Ok(stops);
+    };
+    let mut keys = Vec::new();
+    for (&topic, partitions) in logs {
+        keys.extend(partitions.keys().map(|&it| (topic.to_owned(), it)));
     }
-    stops.extend(
-        logs.iter()
-            .filter_map(|(&partition, &log)| match end?.within(log) {
-                Start::Beginning => Some((partition, log.start)),
-                Start::At(offset) => Some((partition, offset)),
-                Start::End | Start::Since(_) => None,
-            }),
-    );
+    for (key, found) in offsets(cluster, &keys, OffsetQuery::Since(time))? {
+        let found = found.map_err(|refusal| offsets_error(key.clone(), refusal))?;
+        stops.extend(found.map(|it| (key, it)));
+    }
     Ok(stops)
 }
 
@@ -157,13 +194,15 @@ impl<'a> PlanReader<'a> {
         plans: &BTreeMap<&str, Plan>,
         interrupt: &Interrupt,
     ) -> Result<(), Failure> {
+        let mut starts = Vec::new();
         for (&topic, plan) in plans {
             for (&partition, range) in &plan.ranges {
-                self.consumer.assign(topic, partition, range.start)?;
+                starts.push(((topic.to_owned(), partition), range.start));
                 self.ends
                     .extend(range.end.map(|end| ((topic.into(), partition), end)));
             }
         }
+        self.consumer.assign_all(&starts)?;
         let read = self.print_all(interrupt);
         // Flush the records that were read before any error.
         self.printer.flush()?;
@@ -304,7 +343,11 @@ impl<'a> GroupReader<'a> {
     fn print_all(&mut self, interrupt: &Interrupt) -> Result<(), Failure> {
         let mut reported = None;
         while !interrupt.is_requested() && !self.is_done() {
-            if let Some(record) = self.consumer.next_record(IDLE_WAIT)? {
+            let next = self.consumer.next_record(IDLE_WAIT);
+            while let Some(reset) = self.consumer.take_reset() {
+                self.printer.note(&reset_warning(&reset));
+            }
+            if let Some(record) = next? {
                 self.handle_record(&record)?;
                 continue;
             }
@@ -350,4 +393,20 @@ impl<'a> GroupReader<'a> {
         }
         Ok(())
     }
+}
+
+fn reset_warning(reset: &Reset) -> String {
+    let Reset {
+        topic,
+        partition,
+        from,
+        to,
+    } = reset;
+    let what = if to > from {
+        let skipped = counted(to.abs_diff(*from), "record");
+        format!("skipped {skipped}, because offset {from} was deleted before the group read it")
+    } else {
+        format!("offset {from} is beyond the end of the log")
+    };
+    format!("warning: {topic} partition {partition}: {what}; continuing at offset {to}")
 }

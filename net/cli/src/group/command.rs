@@ -6,6 +6,7 @@ use types::ErrorCode;
 
 use super::args::{Group, GroupAction};
 use super::lag::lag;
+use super::position::Anomalies;
 use super::state::{GroupStatus, no_such_group};
 use super::totals::{GroupLag, group_lags};
 use super::{description, reset};
@@ -46,6 +47,8 @@ fn list(cluster: &mut Cluster) -> Result<Report, Failure> {
         ("type", Align::Left),
         ("protocol", Align::Left),
         ("lag", Align::Right),
+        ("lost", Align::Right),
+        ("beyond end", Align::Right),
     ]);
     let mut rows = Vec::new();
     for group in &groups {
@@ -54,23 +57,28 @@ fn list(cluster: &mut Cluster) -> Result<Report, Failure> {
         let (state, kind) = (non_empty(&group.state), non_empty(&group.group_type));
         let protocol = non_empty(&group.protocol_type);
         let lag = lags.get(group.id.as_str()).and_then(GroupLag::total);
-        rows.push(json!({
+        let anomalies = lags.get(group.id.as_str()).map(GroupLag::anomalies);
+        let mut row = json!({
             "group": group.id,
             "state": state,
             "type": kind,
             "protocol_type": protocol,
             "lag": lag,
-        }));
+        });
+        Anomalies::add_to(anomalies, &mut row);
+        rows.push(row);
         table.row([
             group.id.clone(),
             or_dash(state),
             or_dash(kind),
             or_dash(protocol),
             or_dash(lag),
+            or_dash(anomalies.map(|it| it.lost)),
+            or_dash(anomalies.map(|it| it.beyond_end)),
         ]);
     }
     let if_empty = "no groups; join one: riverrun consume TOPIC --group NAME";
-    Ok(Report::list(&table, rows, if_empty))
+    Ok(Report::list(&table.without_empty(&[5, 6]), rows, if_empty))
 }
 
 fn delete(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {

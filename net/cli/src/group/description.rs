@@ -7,13 +7,20 @@ use client::admin::{GroupMember, PartitionKey};
 use client::blocking::Cluster;
 use serde_json::json;
 
+use super::position::Anomalies;
 use super::state::{GroupStatus, host, no_such_group};
+use super::totals::anomalies;
 use crate::failure::Failure;
 use crate::output::{Report, counted, line};
 use crate::table::{Align, Table, or_dash};
 
 pub(super) fn describe(cluster: &mut Cluster, name: &str) -> Result<Report, Failure> {
-    report(name, &GroupStatus::of(cluster, name)?)
+    let status = GroupStatus::of(cluster, name)?;
+    let mut report = report(name, &status)?;
+    let found = anomalies(cluster, name, status.is_share());
+    report.text += &found.unwrap_or_default().warnings();
+    Anomalies::add_to(found, &mut report.json);
+    Ok(report)
 }
 
 pub(super) fn report(name: &str, status: &GroupStatus) -> Result<Report, Failure> {

@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use client::admin::{GroupMember, GroupOffset, PartitionKey};
+use client::admin::{GroupOffset, PartitionKey};
 use client::blocking::{Admin, Cluster, Consumer, wall_clock};
 use client::consumer::{ConsumerOptions, OutOfRange, Start};
 use serde_json::{Value, json};
 use types::{ByteCount, CollectMap, ErrorCode, Offset, OffsetRange};
 
 use super::description;
+use super::position::{Anomalies, Row, confirm_losses};
 use super::state::{GroupStatus, no_such_group};
 use crate::connect::{partitions_of, refusal_code};
 use crate::duration;
@@ -24,37 +25,6 @@ use crate::output::{Report, counted, line};
 use crate::permissions::Permissions;
 use crate::table::{Align, Table, or_dash};
 use crate::timestamp::age;
-
-/// The state of one partition. Unknown values are `None`.
-#[derive(Debug, Default)]
-pub(super) struct Row {
-    /// In a share group, the start offset.
-    pub(super) committed: Option<Offset>,
-    /// In a share group, the unfinished records as the broker counts them.
-    pub(super) unfinished: Option<u64>,
-    pub(super) log: Option<OffsetRange>,
-    member: Option<GroupMember>,
-    age: Option<Duration>,
-}
-
-impl Row {
-    /// Returns the first unread offset that is still in the log.
-    fn unread(&self) -> Option<Offset> {
-        Some(self.committed?.max(self.log?.start))
-    }
-
-    /// Returns the number of unread offsets. An empty log has no lag, even without a committed
-    /// offset.
-    pub(super) fn lag(&self) -> Option<u64> {
-        let log = self.log?;
-        if log.start == log.end {
-            return Some(0);
-        }
-        let unread = log.end.since(self.unread()?).unwrap_or(0);
-        // The broker goes on counting deleted records until the group fetches again.
-        Some(self.unfinished.map_or(unread, |it| it.min(unread)))
-    }
-}
 
 pub(super) fn lag(mut cluster: Cluster, name: &str) -> Result<Report, Failure> {
     let status = GroupStatus::of(&mut cluster, name)?;
@@ -113,6 +83,7 @@ impl<'a> GroupOffsets<'a> {
             // The lag of a deleted or leaderless partition is unknown.
             rows.entry(key).or_default().log = range.ok();
         }
+        confirm_losses(cluster, name, status.is_share(), &mut rows);
         Ok(Self {
             name,
             status,
@@ -209,59 +180,76 @@ fn report(
     if let Some(oldest) = oldest.filter(|_| waiting.is_some()) {
         write!(text, ", the oldest is {} old", duration::format(oldest))?;
     }
+    let anomalies = Anomalies::of(rows);
+    if anomalies.lost > 0 {
+        write!(text, ", {} lost", anomalies.lost)?;
+    }
+    if anomalies.beyond_end > 0 {
+        write!(text, ", {} beyond the end", anomalies.beyond_end)?;
+    }
     let mut text = line(&text);
-    let mut table = Table::new([
-        ("topic", Align::Left),
-        ("partition", Align::Right),
-        (
-            if status.is_share() {
-                "start"
-            } else {
-                "committed"
-            },
-            Align::Right,
-        ),
-        ("next offset", Align::Right),
-        ("lag", Align::Right),
-        ("age", Align::Right),
-        ("client id", Align::Left),
-    ]);
-    let mut partitions = Vec::new();
-    for ((topic, partition), row) in rows {
-        let (start, end) = (row.log.map(|it| it.start), row.log.map(|it| it.end));
-        let member = row.member.as_ref();
-        partitions.push(json!({
-            "topic": topic,
-            "partition": partition,
-            "committed": row.committed.map(Offset::get),
-            "first_offset": start.map(Offset::get),
-            "next_offset": end.map(Offset::get),
-            "lag": row.lag(),
-            "lag_seconds": seconds(row),
-            "client_id": member.map(|member| &member.client_id),
-            "member_id": member.map(|member| &member.id),
-        }));
-        table.row([
-            topic.clone(),
-            partition.to_string(),
-            or_dash(row.committed),
-            or_dash(end),
-            or_dash(row.lag()),
-            or_dash(row.age.map(duration::format)),
-            or_dash(member.map(|member| &member.client_id)),
-        ]);
-    }
     if !rows.is_empty() {
-        write!(text, "\n{table}")?;
+        write!(text, "\n{}{}", table(status, rows), anomalies.warnings())?;
     }
-    let json = json!({
+    let mut json = json!({
         "group": name,
         "state": state,
         "lag": total,
         "lag_seconds": waiting.and_then(|all| all.into_iter().reduce(f64::max)),
-        "partitions": partitions,
+        "partitions": rows.iter().map(|(key, row)| row_json(key, row)).collect::<Vec<_>>(),
     });
+    Anomalies::add_to(Some(anomalies), &mut json);
     Ok(Report { text, json })
+}
+
+fn table(status: &GroupStatus, rows: &BTreeMap<PartitionKey, Row>) -> String {
+    let position = if status.is_share() {
+        "start"
+    } else {
+        "committed"
+    };
+    let mut table = Table::new([
+        ("topic", Align::Left),
+        ("partition", Align::Right),
+        (position, Align::Right),
+        ("next offset", Align::Right),
+        ("lag", Align::Right),
+        ("lost", Align::Right),
+        ("beyond end", Align::Right),
+        ("age", Align::Right),
+        ("client id", Align::Left),
+    ]);
+    for ((topic, partition), row) in rows {
+        table.row([
+            topic.clone(),
+            partition.to_string(),
+            or_dash(row.committed),
+            or_dash(row.log.map(|it| it.end)),
+            or_dash(row.lag()),
+            or_dash(row.lost()),
+            or_dash(row.beyond_end()),
+            or_dash(row.age.map(duration::format)),
+            or_dash(row.member.as_ref().map(|member| &member.client_id)),
+        ]);
+    }
+    table.without_empty(&[5, 6])
+}
+
+fn row_json((topic, partition): &PartitionKey, row: &Row) -> Value {
+    let member = row.member.as_ref();
+    json!({
+        "topic": topic,
+        "partition": partition,
+        "committed": row.committed.map(Offset::get),
+        "first_offset": row.log.map(|it| it.start.get()),
+        "next_offset": row.log.map(|it| it.end.get()),
+        "lag": row.lag(),
+        "lag_seconds": seconds(row),
+        "lost_records": row.lost(),
+        "beyond_end_records": row.beyond_end(),
+        "client_id": member.map(|member| &member.client_id),
+        "member_id": member.map(|member| &member.id),
+    })
 }
 
 /// Formats the total lag, or the reason why it is unknown.
@@ -308,14 +296,13 @@ fn ages(
         ..ConsumerOptions::default()
     };
     let mut consumer = Consumer::new(cluster, options);
-    let mut wanted = 0;
-    for ((topic, partition), &offset) in unread {
-        // Skip topics with leaderless partitions, because the consumer would wait for them.
-        if has_leaders(consumer.cluster(), topic) {
-            consumer.assign(topic, *partition, Start::At(offset))?;
-            wanted += 1;
-        }
-    }
+    // Skip topics with leaderless partitions, because the consumer would wait for them.
+    let led = unread
+        .iter()
+        .filter(|it| has_leaders(consumer.cluster(), &it.0.0));
+    let starts: Vec<_> = led.map(|(key, &it)| (key.clone(), Start::At(it))).collect();
+    consumer.assign_all(&starts)?;
+    let mut wanted = starts.len();
     let deadline = consumer.cluster().now().after(WAIT_MAX);
     let mut ages = BTreeMap::new();
     while wanted > 0 && !consumer.is_at_end() {
@@ -390,6 +377,25 @@ mod tests {
             ..row(3, 10, 20)
         };
         assert_eq!((shared(2).lag(), shared(17).lag()), (Some(2), Some(10)));
+    }
+
+    #[test]
+    fn an_offset_outside_the_log_is_reported_with_its_distance() {
+        let found = [3, 10, 20, 25, -1].map(|it| row(it, 10, 20));
+        let found = found.map(|it| it.lost().zip(it.beyond_end()));
+        assert_eq!(
+            found,
+            [Some((7, 0)), Some((0, 0)), Some((0, 0)), Some((0, 5)), None]
+        );
+        assert_eq!(row(3, 10, 10).lost(), Some(7), "the log is empty");
+        let shared = |unfinished| Row {
+            unfinished: Some(unfinished),
+            ..row(3, 10, 20)
+        };
+        assert_eq!(
+            [2, 14, 17, 30].map(|it| shared(it).lost()),
+            [1, 4, 7, 7].map(Some)
+        );
     }
 
     fn status(state: &str) -> GroupStatus {

@@ -6,7 +6,7 @@ use broker::http::Permission;
 use client::admin::{GroupMember, ListedGroup, PartitionKey};
 use client::blocking::{Admin, Cluster};
 
-use super::lag::Row;
+use super::position::{Anomalies, Row, confirm_losses};
 use crate::failure::Failure;
 use crate::offsets::reported_log_ends;
 use crate::permissions::Permissions;
@@ -38,6 +38,22 @@ impl GroupLag {
         topics
     }
 
+    pub(crate) fn anomalies(&self) -> Anomalies {
+        Anomalies::of(&self.0)
+    }
+
+    /// Returns the lost records of each topic that has any.
+    pub(crate) fn lost_by_topic(&self) -> BTreeMap<&str, u64> {
+        let mut topics = BTreeMap::new();
+        for ((topic, _), row) in &self.0 {
+            if let Some(lost @ 1..) = row.lost() {
+                let sum = topics.entry(topic.as_str()).or_insert(0_u64);
+                *sum = sum.saturating_add(lost);
+            }
+        }
+        topics
+    }
+
     pub(crate) fn committed_topics(&self) -> BTreeSet<&str> {
         let committed = self.0.iter().filter(|(_, row)| row.committed.is_some());
         committed.map(|((topic, _), _)| topic.as_str()).collect()
@@ -51,7 +67,8 @@ pub(crate) fn group_lags<'a>(
     permissions: Permissions<'_>,
 ) -> Result<BTreeMap<&'a str, GroupLag>, Failure> {
     let mut lags = BTreeMap::new();
-    for group in groups.into_iter().take(GROUPS_MAX) {
+    let groups: Vec<_> = groups.into_iter().take(GROUPS_MAX).collect();
+    for &group in &groups {
         lags.extend(positions(cluster, group, permissions).map(|it| (group.id.as_str(), it)));
     }
     let mut keys: BTreeSet<&PartitionKey> = lags.values().flat_map(|it| it.0.keys()).collect();
@@ -65,7 +82,26 @@ pub(crate) fn group_lags<'a>(
     for (key, row) in lags.values_mut().flat_map(|it| &mut it.0) {
         row.log = ends.get(key).and_then(|it| it.as_ref().ok()).copied();
     }
+    for group in groups {
+        if let Some(lag) = lags.get_mut(group.id.as_str()) {
+            let is_share = group.group_type.eq_ignore_ascii_case("share");
+            confirm_losses(cluster, &group.id, is_share, &mut lag.0);
+        }
+    }
     Ok(lags)
+}
+
+/// Returns how far one group's offsets lie outside their logs, unless they cannot be read.
+pub(super) fn anomalies(cluster: &mut Cluster, name: &str, is_share: bool) -> Option<Anomalies> {
+    // The members do not matter, and are not looked up for an empty group.
+    let group = ListedGroup {
+        id: name.to_owned(),
+        state: "Empty".to_owned(),
+        group_type: if is_share { "share" } else { "" }.to_owned(),
+        protocol_type: String::new(),
+    };
+    let lags = group_lags(cluster, [&group], Permissions::ALL).ok()?;
+    lags.get(name).map(GroupLag::anomalies)
 }
 
 fn positions(

@@ -32,9 +32,10 @@ If the last line has no newline, `consume` prints it with one.
 With --format json, each line is an object like those that `consume --format json` prints:
   {\"key\":\"k\",\"value\":\"v\",\"headers\":[{\"key\":\"h\",\"value\":\"x\"}],\"timestamp\":1767225600000}
 All fields are optional; without a value, the record is a tombstone. `key_base64` and
-`value_base64` hold bytes that are not UTF-8. `topic`, `partition` and `offset` are ignored.
-`timestamp` is a number of milliseconds or a string such as \"2026-01-31T12:00:00Z\". Blank lines
-are skipped. The output of `kcat -J` is accepted too.
+`value_base64` hold bytes that are not UTF-8. `topic` and `offset` are ignored, and so is
+`partition` without --keep-partitions. `timestamp` is a number of milliseconds or a string such as
+\"2026-01-31T12:00:00Z\" or \"2026-01-31 13:00 +0100\". Blank lines are skipped. The output of
+`kcat -J` is accepted too.
 
 A file is validated before anything is sent. Standard input is validated as it arrives.
 
@@ -42,7 +43,7 @@ Examples:
   riverrun produce logs --from access.log -z zstd
   echo 'user7:signed in' | riverrun produce events -K :
   echo | riverrun produce users -k user7 -Z
-  riverrun consume events -f json --exit | riverrun produce copy -f json";
+  riverrun consume events -f json --exit | riverrun produce copy -f json --keep-partitions";
 
 /// Arguments of `riverrun produce`.
 #[derive(Debug, clap::Args)]
@@ -74,6 +75,9 @@ pub(crate) struct Produce {
     /// partition until a batch is full]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..), allow_negative_numbers = true)]
     pub(crate) partition: Option<i32>,
+    /// With --format json, write each record to the partition in its field `partition`, if it has one
+    #[arg(long, conflicts_with = "partition")]
+    pub(super) keep_partitions: bool,
     /// Add a header to every record, also as KEY:VALUE if there is no =; can be repeated
     #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = header)]
     pub(crate) headers: Vec<Setting>,

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use broker::causes::with_causes;
+use client::admin::Config;
 use client::blocking::{Admin, Cluster, Producer, TransactionOptions};
 use client::producer::{ProducerOptions, TransactionProtocol};
 use record::Compression;
@@ -17,20 +18,27 @@ use super::blocks::Blocks;
 use super::parser::LineParser;
 use super::session::Session;
 use super::written::{Rejected, Summary, Written};
-use crate::args::OutputFormat;
-use crate::connect::{connect, reach_topic};
+use crate::args::{OutputFormat, RecordFormat};
+use crate::connect::{connect, partitions_of, reach_topic};
+use crate::duration;
 use crate::failure::Failure;
 use crate::interrupt::{Interrupt, Stopped};
 use crate::output::{Stdout, counted};
 use crate::progress::{Progress, Unit};
 
 pub(crate) fn run(args: &Produce) -> Result<(), Failure> {
+    if args.keep_partitions && matches!(args.format, RecordFormat::Lines) {
+        return Err("--keep-partitions needs --format json".into());
+    }
     let interrupt = Interrupt::listen()?;
     let input = Input::open(args.from.as_deref())?;
     let mut cluster = connect(&args.bootstrap)?;
     reach_topic(&mut cluster, &args.topic, true)?;
     check_partition(&cluster, args)?;
-    let batch_size_max = batch_size_max(&mut cluster, &args.topic);
+    // Without the configs, all checks are left to the broker.
+    let configs = Admin::new(&mut cluster).topic_configs(&args.topic);
+    let configs = configs.unwrap_or_default();
+    let batch_size_max = number(&configs, "max.message.bytes").map(ByteCount);
     let started = cluster.now();
     let progress = input.progress(started);
     let defaults = ProducerOptions::default();
@@ -44,6 +52,7 @@ pub(crate) fn run(args: &Produce) -> Result<(), Failure> {
     let parser = LineParser {
         args,
         batch_size_max,
+        partition_count: partitions_of(&cluster, &args.topic).len(),
     };
     validate_file(&input, parser, &interrupt)?;
     let producer = producer(cluster, options, args)?;
@@ -54,7 +63,7 @@ pub(crate) fn run(args: &Produce) -> Result<(), Failure> {
     session.end_transaction(ending)?;
     let result = session.result(ending);
     let pushed = session.pushed();
-    let describe = |(rejected, line)| rejection_message(rejected, line, &args.topic);
+    let describe = |(rejected, line)| rejection_message(rejected, line, &args.topic, &configs);
     let failures: Vec<String> = session.failures().map(describe).collect();
     let (written, bytes, elapsed) = session.finish(started);
     let summary = Summary {
@@ -171,14 +180,9 @@ fn check_partition(cluster: &Cluster, args: &Produce) -> Result<(), Failure> {
     }
 }
 
-/// Returns the topic's `max.message.bytes`. If it is unavailable, the size check is left to the
-/// broker.
-fn batch_size_max(cluster: &mut Cluster, topic: &str) -> Option<ByteCount> {
-    let configs = Admin::new(cluster).topic_configs(topic).ok()?;
-    let config = configs
-        .into_iter()
-        .find(|it| it.name == "max.message.bytes")?;
-    config.value?.parse().ok().map(ByteCount)
+fn number(configs: &[Config], name: &str) -> Option<u64> {
+    let config = configs.iter().find(|it| it.name == name)?;
+    config.value.as_ref()?.parse().ok()
 }
 
 fn compression(codec: Codec) -> Compression {
@@ -192,11 +196,14 @@ fn compression(codec: Codec) -> Compression {
 }
 
 /// Formats the error for a rejected line, with a hint where there is one.
-fn rejection_message(rejected: &Rejected, line: u64, topic: &str) -> String {
+fn rejection_message(rejected: &Rejected, line: u64, topic: &str, configs: &[Config]) -> String {
     let refusal = &rejected.refusal;
     let hint = match refusal.known() {
         Some(ErrorCode::MessageTooLarge) if !rejected.is_ambiguous => {
             format!("; to allow more: riverrun topic alter {topic} --config max.message.bytes=N")
+        }
+        Some(ErrorCode::InvalidTimestamp) if !rejected.is_ambiguous => {
+            timestamp_hint(topic, configs)
         }
         Some(ErrorCode::Network) if rejected.is_ambiguous => {
             "; the broker did not respond, so the record may have been written".to_owned()
@@ -205,6 +212,26 @@ fn rejection_message(rejected: &Rejected, line: u64, topic: &str) -> String {
         _ => String::new(),
     };
     format!("line {line}: {refusal}{hint}")
+}
+
+fn timestamp_hint(topic: &str, configs: &[Config]) -> String {
+    let limit = |side: &str| {
+        let key = format!("message.timestamp.{side}.max.ms");
+        // The largest value means that there is no limit.
+        let limit = number(configs, &key).filter(|&it| it < i64::MAX.unsigned_abs())?;
+        let limit = duration::format(Duration::from_millis(limit));
+        Some(format!("{limit} {side} the broker's time ({key})"))
+    };
+    let limits: Vec<_> = ["before", "after"].into_iter().filter_map(limit).collect();
+    let range = if limits.is_empty() {
+        String::new()
+    } else {
+        format!("; {topic} accepts up to {}", limits.join(" and "))
+    };
+    format!(
+        "{range}; correct the timestamps or this machine's clock, or raise the limit with \
+         riverrun config set --topic {topic}"
+    )
 }
 
 fn report(
@@ -273,7 +300,7 @@ mod tests {
                     refusal: code.into(),
                     is_ambiguous,
                 };
-                let message = rejection_message(&rejected, 1, "t");
+                let message = rejection_message(&rejected, 1, "t", &[]);
                 assert_eq!(message.ends_with("may have been written"), is_ambiguous);
             }
         }

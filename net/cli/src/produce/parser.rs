@@ -17,6 +17,8 @@ pub(super) struct LineParser<'a> {
     pub(super) args: &'a Produce,
     /// The topic's `max.message.bytes`, if known.
     pub(super) batch_size_max: Option<ByteCount>,
+    /// The number of the topic's partitions when the command started.
+    pub(super) partition_count: usize,
 }
 
 /// A record exceeds the topic's `max.message.bytes`.
@@ -59,8 +61,28 @@ impl<'a> LineParser<'a> {
         let typed = json_record::parse(line)?;
         if let Some(typed) = &typed {
             self.check_size(typed.key.as_deref(), typed.value.as_deref())?;
+            self.kept_partition(typed)?;
         }
         Ok(typed)
+    }
+
+    /// Returns the partition that `--keep-partitions` demands for a record.
+    pub(super) fn kept_partition(&self, record: &InputRecord) -> Result<Option<i32>, Failure> {
+        let Some(given) = (record.partition.as_ref()).filter(|_| self.args.keep_partitions) else {
+            return Ok(None);
+        };
+        let Some(index @ 0..) = given.as_i64().and_then(|it| i32::try_from(it).ok()) else {
+            return Err("with --keep-partitions, partition must be a whole number from 0".into());
+        };
+        let (topic, count) = (&self.args.topic, self.partition_count);
+        if usize::try_from(index)? >= count {
+            return Err(format!(
+                "{topic} has no partition {index}: it has {count}, numbered from 0; to add more: \
+                 riverrun topic alter {topic} --partitions N"
+            )
+            .into());
+        }
+        Ok(Some(index))
     }
 
     /// Parses the whole input and discards the records, so that errors are reported before anything

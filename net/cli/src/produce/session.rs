@@ -304,7 +304,7 @@ impl<'a> Session<'a> {
             value: Some(value),
             headers: &headers,
         };
-        let sent = self.send(&record);
+        let sent = self.send(&record, None);
         self.headers = headers;
         sent
     }
@@ -325,11 +325,11 @@ impl<'a> Session<'a> {
             value: typed.value.as_deref(),
             headers: &headers,
         };
-        self.send(&record)
+        self.send(&record, self.parser.kept_partition(&typed)?)
     }
 
     /// Passes a record to the producer. Waits while its buffer is full, unless a signal arrives.
-    fn send(&mut self, record: &NewRecord<'_>) -> Result<(), Failure> {
+    fn send(&mut self, record: &NewRecord<'_>, kept: Option<i32>) -> Result<(), Failure> {
         let args = self.parser.args;
         let record = NewRecord {
             key: record
@@ -338,10 +338,10 @@ impl<'a> Session<'a> {
             value: record.value.filter(|it| !(args.tombstone && it.is_empty())),
             ..*record
         };
-        let partition = if args.spread && record.key.is_none() {
+        let partition = if args.spread && record.key.is_none() && kept.is_none() {
             self.next_partition()
         } else {
-            args.partition
+            kept.or(args.partition)
         };
         let destination = (args.topic.as_str(), partition);
         while self.producer.offer_record(destination, &record)?.is_none() {

@@ -1,6 +1,6 @@
 //! The blocking consumer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use wire::messages::{fetch, list_offsets};
@@ -8,9 +8,11 @@ use wire::messages::{fetch, list_offsets};
 use super::cluster::{Cluster, Peer};
 use super::exchange::{CallId, Event};
 use super::retries::Retries;
+use crate::admin::PartitionKey;
 use crate::connection::ClientResponse;
 use crate::consumer::{
-    ConsumedRecord, Consumer as Machine, ConsumerOptions, ConsumerRequest, RequestBody, Start,
+    ConsumedRecord, Consumer as Machine, ConsumerOptions, ConsumerRequest, RequestBody, Reset,
+    Start,
 };
 use crate::error::Error;
 use crate::request::RequestId;
@@ -61,6 +63,32 @@ impl Consumer {
         self.cluster.await_leader(topic, partition)?;
         self.machine.assign(topic, partition, start);
         Ok(())
+    }
+
+    /// Like [`Self::assign`] for each partition, with one Metadata request for all of them.
+    pub fn assign_all(&mut self, starts: &[(PartitionKey, Start)]) -> Result<(), Error> {
+        let topics: BTreeSet<&str> = starts.iter().map(|(key, _)| key.0.as_str()).collect();
+        if !topics.is_empty() {
+            self.cluster.refresh(Some(&Vec::from_iter(topics)), false)?;
+        }
+        for ((topic, partition), start) in starts {
+            if self.cluster.metadata().leader(topic, *partition).is_some() {
+                self.machine.assign(topic, *partition, *start);
+            } else {
+                self.assign(topic, *partition, *start)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// See [`Machine::take_reset`].
+    pub(super) fn take_reset(&mut self) -> Option<Reset> {
+        self.machine.take_reset()
+    }
+
+    /// See [`Machine::fetch_offset`].
+    pub(super) fn fetch_offset(&self, topic: &str, partition: i32) -> Option<i64> {
+        self.machine.fetch_offset(topic, partition)
     }
 
     /// Stops consuming a partition.

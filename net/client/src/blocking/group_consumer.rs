@@ -1,16 +1,16 @@
 //! A blocking consumer that is a member of a consumer group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use types::Monotonic;
+use types::{Monotonic, Offset};
 
 use super::admin::Admin;
 use super::cluster::{Cluster, Peer};
 use super::consumer::Consumer;
 use super::exchange::{CallId, ClusterOptions, Event};
 use crate::admin::{Committed, LeavingMember, PartitionKey};
-use crate::consumer::{ConsumedRecord, ConsumerOptions, Start};
+use crate::consumer::{ConsumedRecord, ConsumerOptions, Reset, Start};
 use crate::error::{BrokerError, Error};
 use crate::group::{GroupEvent, GroupRequest, Member, MemberOptions, RequestBody};
 use crate::request::RequestId;
@@ -47,6 +47,10 @@ pub struct GroupConsumer {
     committing: BTreeMap<PartitionKey, Committed>,
     /// The position after the last returned record, which does not count as consumed yet.
     returned: Option<(PartitionKey, Committed)>,
+    /// The latest reset of each partition, until the caller takes it.
+    resets: BTreeMap<PartitionKey, Reset>,
+    /// The partitions whose position after a reset does not count as consumed yet.
+    moved: BTreeSet<PartitionKey>,
     commit_next: Monotonic,
     /// The error of the last commit. The affected records will be consumed again by some member.
     commit_refusal: Option<BrokerError>,
@@ -76,6 +80,8 @@ impl GroupConsumer {
             consumed: BTreeMap::new(),
             committing: BTreeMap::new(),
             returned: None,
+            resets: BTreeMap::new(),
+            moved: BTreeSet::new(),
             commit_next: Monotonic::ZERO,
             commit_refusal: None,
         })
@@ -90,11 +96,18 @@ impl GroupConsumer {
             self.drive(Duration::ZERO)?;
             let left = until.since(self.cluster.now());
             let slice = left.min(DRIVE_INTERVAL);
-            if let Some(record) = self.consumer.next_record(slice)? {
+            let next = self.consumer.next_record(slice);
+            while let Some(reset) = self.consumer.take_reset() {
+                let key = (reset.topic.to_string(), reset.partition);
+                self.moved.insert(key.clone());
+                self.resets.insert(key, reset);
+            }
+            if let Some(record) = next? {
                 let key = (record.topic.to_string(), record.partition);
                 self.returned = Some((key, Committed::at(record.offset.advance(1))));
                 return Ok(Some(record));
             }
+            self.mark_moved();
             if left.is_zero() {
                 return Ok(None);
             }
@@ -131,6 +144,11 @@ impl GroupConsumer {
         refusal.map_or(Ok(()), |refusal| Err(self.member.refused(refusal)))
     }
 
+    /// Returns a reset of a position that was not in the log.
+    pub fn take_reset(&mut self) -> Option<Reset> {
+        self.resets.pop_first().map(|(_, reset)| reset)
+    }
+
     /// Marks the last returned record as not consumed, so that its offset is not committed.
     pub fn discard_last_record(&mut self) {
         self.returned = None;
@@ -154,6 +172,16 @@ impl GroupConsumer {
 
     fn mark_consumed(&mut self) {
         self.consumed.extend(self.returned.take());
+    }
+
+    /// Makes resets count even if no record follows them. No record may be buffered, or the commit
+    /// would skip it.
+    fn mark_moved(&mut self) {
+        for key in std::mem::take(&mut self.moved) {
+            let offset = self.consumer.fetch_offset(&key.0, key.1);
+            let position = offset.and_then(Offset::new).map(Committed::at);
+            self.consumed.extend(position.map(|it| (key, it)));
+        }
     }
 
     fn commit_consumed(&mut self) {
@@ -268,17 +296,16 @@ impl GroupConsumer {
     }
 
     fn assign(&mut self, partitions: Vec<(PartitionKey, Option<Committed>)>) -> Result<(), Error> {
-        for ((topic, partition), committed) in partitions {
-            let start = committed.map_or(self.start, |it| Start::At(it.offset));
-            self.consumer.assign(&topic, partition, start)?;
-        }
-        Ok(())
+        let start = |it: Option<Committed>| it.map_or(self.start, |it| Start::At(it.offset));
+        let starts = partitions.into_iter().map(|(key, it)| (key, start(it)));
+        self.consumer.assign_all(&starts.collect::<Vec<_>>())
     }
 
     fn unassign(&mut self, partitions: &[PartitionKey]) {
         for key in partitions {
             self.consumer.unassign(&key.0, key.1);
             self.consumed.remove(key);
+            self.moved.remove(key);
         }
     }
 }

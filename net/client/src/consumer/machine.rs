@@ -21,6 +21,8 @@ pub struct Consumer {
     batch: VecDeque<ConsumedRecord>,
     batch_assignment: u64,
     pub(super) errors: VecDeque<Error>,
+    /// The latest reset of each partition, until the caller takes it.
+    pub(super) resets: BTreeMap<SharedPartitionKey, Reset>,
     pub(super) buffered: u64,
     pub(super) metadata_is_stale: bool,
     pub(super) request_next: u64,
@@ -28,6 +30,15 @@ pub struct Consumer {
     /// Rotates the order of partitions in requests for fairness, because only the first partition
     /// is guaranteed to get data.
     pub(super) rotation: usize,
+}
+
+/// A jump of a partition's position, because the offset `from` was not in the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reset {
+    pub topic: Arc<str>,
+    pub partition: i32,
+    pub from: i64,
+    pub to: i64,
 }
 
 /// The state of an assigned partition.
@@ -43,6 +54,8 @@ pub(super) struct Partition {
     pub(super) paused_until: Monotonic,
     /// The time at which the leader started to report storage errors for this partition.
     pub(super) unreadable_since: Option<Monotonic>,
+    /// The offset that was out of range, while its replacement is being looked up.
+    pub(super) out_of_range: Option<i64>,
 }
 
 /// The next request that a partition needs.
@@ -75,6 +88,7 @@ impl Consumer {
             batch: VecDeque::new(),
             batch_assignment: 0,
             errors: VecDeque::new(),
+            resets: BTreeMap::new(),
             buffered: 0,
             metadata_is_stale: false,
             request_next: 0,
@@ -106,6 +120,7 @@ impl Consumer {
             end: None,
             paused_until: Monotonic::ZERO,
             unreadable_since: None,
+            out_of_range: None,
         };
         self.partitions
             .insert((Arc::from(topic), partition), assigned);
@@ -134,6 +149,19 @@ impl Consumer {
     /// Returns whether the metadata needs a refresh, and clears the flag.
     pub fn take_metadata_is_stale(&mut self) -> bool {
         std::mem::take(&mut self.metadata_is_stale)
+    }
+
+    /// Returns a reset that the policy for offsets out of range has made.
+    pub fn take_reset(&mut self) -> Option<Reset> {
+        self.resets.pop_first().map(|(_, reset)| reset)
+    }
+
+    /// Returns the offset of a partition's next fetch, which is after all buffered records.
+    pub fn fetch_offset(&self, topic: &str, partition: i32) -> Option<i64> {
+        match self.partitions.get(&(Arc::from(topic), partition))?.state {
+            FetchState::Fetch { from } => Some(from),
+            FetchState::ListOffset { .. } | FetchState::Failed => None,
+        }
     }
 
     /// Returns whether every partition has been consumed up to its last known end.

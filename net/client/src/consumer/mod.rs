@@ -28,6 +28,6 @@ mod tests;
 
 pub(crate) use fetched::visit_records;
 pub use fetched::{ConsumedRecord, Fetched, aborted_filter};
-pub use machine::Consumer;
+pub use machine::{Consumer, Reset};
 pub use options::{ConsumerOptions, Isolation, OutOfRange, Start};
 pub use polling::{ConsumerRequest, RequestBody};

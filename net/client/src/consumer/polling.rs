@@ -151,6 +151,16 @@ impl<T> Default for RequestBuilder<T> {
     }
 }
 
+impl<T> RequestBuilder<T> {
+    /// Finds a topic's entry. The partitions arrive in a rotation of their order, so it can only be
+    /// the first or the last one.
+    fn entry(&mut self, is_wanted: impl Fn(&T) -> bool) -> Option<&mut T> {
+        let mut topics = self.topics.iter_mut();
+        let ends = [topics.next(), topics.next_back()];
+        ends.into_iter().flatten().find(|it| is_wanted(it))
+    }
+}
+
 impl RequestBuilder<list_offsets::Topic> {
     fn add_lookup(&mut self, key: &SharedPartitionKey, assignment: u64, timestamp: i64) {
         let partition = list_offsets::Partition {
@@ -159,7 +169,7 @@ impl RequestBuilder<list_offsets::Topic> {
             ..Default::default()
         };
         self.keys.push((key.clone(), assignment));
-        if let Some(topic) = self.topics.iter_mut().find(|topic| *topic.name == *key.0) {
+        if let Some(topic) = self.entry(|topic| *topic.name == *key.0) {
             topic.partitions.push(partition);
         } else {
             let name = key.0.to_string();
@@ -186,7 +196,7 @@ impl RequestBuilder<fetch::Topic> {
             ..Default::default()
         };
         self.keys.push((key.clone(), assignment));
-        if let Some(topic) = self.topics.iter_mut().find(|topic| *topic.topic == *key.0) {
+        if let Some(topic) = self.entry(|topic| *topic.topic == *key.0) {
             topic.partitions.push(partition);
         } else {
             let topic_id = id.unwrap_or(TopicId::ZERO);

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use types::{ErrorCode, Monotonic};
+use types::{CollectMap, ErrorCode, Monotonic, TopicId};
 use wire::messages::{fetch, list_offsets};
 
 use super::fetched::{Fetched, aborted_filter};
-use super::machine::{Consumer, FetchState, length};
+use super::machine::{Consumer, FetchState, Reset, length};
 use super::options::{Isolation, OutOfRange};
 use crate::error::{BrokerError, Error, RecordsFault};
 use crate::metadata::Metadata;
@@ -44,6 +44,17 @@ impl Consumer {
                     },
                     from => FetchState::Fetch { from },
                 };
+                if let FetchState::Fetch { from: to } = assigned.state
+                    && let Some(from) = assigned.out_of_range.take().filter(|&it| it != to)
+                {
+                    let reset = Reset {
+                        topic: key.0.clone(),
+                        partition: key.1,
+                        from,
+                        to,
+                    };
+                    self.resets.insert(key, reset);
+                }
             }
         }
     }
@@ -56,21 +67,24 @@ impl Consumer {
         metadata: &Metadata,
     ) {
         let top_level_error = BrokerError::of(response.error_code, None);
+        let keys = self.complete(id);
+        let names = keys
+            .iter()
+            .filter_map(|(name, _)| Some((metadata.topics.get(&**name)?.id, &**name)));
+        let names: BTreeMap<TopicId, &str> = names.collect_map();
         let mut by_partition = BTreeMap::new();
         for topic in response.responses {
             let name = if topic.topic_id.is_zero() {
                 topic.topic
             } else {
-                metadata
-                    .name_of(topic.topic_id)
-                    .unwrap_or_default()
-                    .to_owned()
+                let name = names.get(&topic.topic_id).copied();
+                name.unwrap_or_default().to_owned()
             };
             for partition in topic.partitions {
                 by_partition.insert((name.clone(), partition.partition_index), partition);
             }
         }
-        for key in self.complete(id) {
+        for key in keys {
             let owned_key = (key.0.to_string(), key.1);
             match (&top_level_error, by_partition.remove(&owned_key)) {
                 (Some(refusal), _) => self.handle_error(now, &key, refusal.clone()),
@@ -184,8 +198,9 @@ impl Consumer {
         self.fail_partition(key, error);
     }
 
-    fn handle_error(&mut self, now: Monotonic, key: &SharedPartitionKey, refusal: BrokerError) {
+    fn handle_error(&mut self, now: Monotonic, key: &SharedPartitionKey, mut refusal: BrokerError) {
         let out_of_range = refusal.known() == Some(ErrorCode::OffsetOutOfRange);
+        let offset = self.fetch_offset(&key.0, key.1).filter(|_| out_of_range);
         let reset_to = match self.options.out_of_range {
             OutOfRange::Beginning => Some(list_offsets::EARLIEST),
             OutOfRange::End => Some(list_offsets::LATEST),
@@ -196,8 +211,14 @@ impl Consumer {
         } else if let (true, Some(timestamp), Some(partition)) =
             (out_of_range, reset_to, self.partitions.get_mut(key))
         {
+            partition.out_of_range = partition.out_of_range.or(offset);
             partition.state = FetchState::ListOffset { timestamp };
         } else {
+            if let Some(offset) = offset {
+                refusal.message = Some(format!(
+                    "offset {offset} has been deleted, or is beyond the end of the log"
+                ));
+            }
             let subject = format!("{} partition {}", key.0, key.1);
             self.fail_partition(key, Error::refused(subject, refusal));
         }

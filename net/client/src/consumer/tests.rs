@@ -358,6 +358,14 @@ fn an_out_of_range_offset_follows_the_reset_policy() {
         assert_eq!(fixture.taken.remove(&0).unwrap_or_default(), expected);
         let failed = out_of_range == OutOfRange::Fail;
         assert_eq!(fixture.errors.len(), usize::from(failed));
+        let reset = fixture.consumer.take_reset().map(|it| (it.from, it.to));
+        let want = match out_of_range {
+            OutOfRange::Beginning => Some((0, 4)),
+            OutOfRange::End => Some((0, 8)),
+            OutOfRange::Fail => None,
+        };
+        assert_eq!(reset, want);
+        assert_eq!(fixture.consumer.take_reset(), None);
     }
 }
 

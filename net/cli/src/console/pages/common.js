@@ -147,6 +147,12 @@ export const groupLink = (name) => el("a", { href: `#/group/${encodeURIComponent
 
 export const lagNote = () => el("p", { class: "quiet" }, "Partitions in which a group has no offset are not counted.");
 
+/** Returns a column that appears only if a row has a number above 0, which it then highlights. */
+export const faultColumn = (name, rows, number) =>
+  rows.some((it) => number(it) > 0)
+    ? [{ name, kind: "number", value: (it) => el("span", { class: number(it) > 0 && "bad" }, count(number(it))) }]
+    : [];
+
 export const plural = (number, word) => `${count(number)} ${word}${number === 1 ? "" : "s"}`;
 
 /** Renders a section that the user can open and close. That choice survives redraws. */

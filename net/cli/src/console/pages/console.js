@@ -7,6 +7,7 @@ import {
   bytes,
   count,
   el,
+  faultColumn,
   getJson,
   groupLink,
   lagNote,
@@ -18,7 +19,7 @@ import {
   table,
   topicLink,
 } from "/common.js";
-import { transactionName } from "/incidents.js";
+import { BEYOND_CAUSE, BEYOND_REMEDY, LOST_CAUSE, LOST_REMEDY, transactionName } from "/incidents.js";
 import { apis, shards } from "/load.js";
 import { overview, watch } from "/overview.js";
 import { ifRestricted, loadSession, missing, needs, session } from "/permissions.js";
@@ -69,6 +70,23 @@ function omittedPartitions(omitted) {
     `The lag omits ${plural(omitted.partitions, "partition")}${size}, in which the group has no offset. `,
     "Whether it will read those records depends on its policy for resetting offsets.",
   );
+}
+
+/** Returns the columns for offsets outside the log, of groups or of partitions. */
+const outsideColumns = (rows) => [
+  ...faultColumn("Lost", rows, (it) => it.lost_records),
+  ...faultColumn("Beyond the end", rows, (it) => it.beyond_end_records),
+];
+
+/** Explains the offsets of a group that are not in their logs. */
+function outsideWarnings({ lost_records: lost, beyond_end_records: beyond }) {
+  const warn = (title, text) => el("div", { class: "banner warning" }, el("strong", {}, title), text);
+  return [
+    lost > 0 ? warn(`${plural(lost, "record")} lost`, `${LOST_CAUSE} ${LOST_REMEDY}.`) : null,
+    beyond > 0
+      ? warn(`${plural(beyond, "record")} beyond the end of the log`, `${BEYOND_CAUSE} ${BEYOND_REMEDY}.`)
+      : null,
+  ];
 }
 
 /** Warns of the records that a share group has not processed and never will. */
@@ -136,9 +154,11 @@ const pages = {
         { name: "State", value: (it) => it.state },
         { name: "Type", kind: "wide", value: (it) => it.type || null },
         { name: "Records to read", kind: "number", value: (it) => count(it.lag) },
+        ...outsideColumns(view.data),
         { name: "Topics", kind: "name wide", value: (it) => it.topics?.join(", ") || null },
       ];
-      const rows = [...view.data].sort((one, other) => (other.lag ?? 0) - (one.lag ?? 0));
+      const harm = (it) => it.lost_records + it.beyond_end_records;
+      const rows = [...view.data].sort((one, other) => harm(other) - harm(one) || (other.lag ?? 0) - (one.lag ?? 0));
       return [
         el("h1", {}, "Groups"),
         ifRestricted(
@@ -163,18 +183,21 @@ const pages = {
         { name: data.lost ? "Start" : "Committed", kind: "number wide", value: (it) => count(it.committed) },
         { name: "Next offset", kind: "number wide", value: (it) => count(it.next_offset) },
         { name: "To read", kind: "number", value: (it) => count(it.lag) },
+        ...outsideColumns(data.partitions),
         { name: "Oldest", kind: "number", value: (it) => (it.lag === 0 ? UNKNOWN : seconds(it.lag_seconds)) },
         { name: "Client", kind: "name wide", value: (it) => it.client_id },
       ];
       const oldest = data.lag_seconds === null ? "" : `, the oldest is ${seconds(data.lag_seconds)} old`;
       let lag = data.lag === 0 ? "has read everything" : `has ${count(data.lag)} records to read${oldest}`;
       if (data.lag === 0 && data.omitted?.partitions) lag = "has no lag in the partitions below";
+      if (data.lag === 0 && data.lost_records + data.beyond_end_records > 0) lag = "has nothing to read";
       if (data.lag === null) lag = "its lag is unknown";
       const number = data.members?.length;
       const members = data.members ? ` ${count(number)} ${number === 1 ? "member" : "members"}.` : "";
       return [
         el("h1", {}, view.name),
         el("p", {}, `${groupKind(data)}. ${data.state}; ${lag}.${members}`),
+        outsideWarnings(data),
         omittedPartitions(data.omitted),
         lostRecords(data.lost),
         ifRestricted(LAG_SCOPE),

@@ -56,6 +56,44 @@ export function transactionName({ transactional_id: id, producer_id: producer })
 const withName = (run, command, name) =>
   name.startsWith("-") ? `${run(command)} -- ${quoted(name)}` : run(`${command} ${quoted(name)}`);
 
+export const LOST_CAUSE = "Retention or a trim deleted records before the group had read them.";
+export const LOST_REMEDY = "To lose no more, start or add consumers, or raise the topic's retention";
+export const BEYOND_CAUSE =
+  "The log was truncated, or a client committed a wrong offset. The group can miss the next records.";
+export const BEYOND_REMEDY = "Stop the group's consumers, and reset its offsets";
+
+/** Returns the incidents of a group whose offsets are not in their logs. */
+function offsetIncidents({ group, partitions, lost_records: lost, beyond_end_records: beyond }, run) {
+  const topics = (field) => [...new Set(partitions.filter((it) => it[field] > 0).map((it) => it.topic))];
+  const option = (topic) => `--topic${topic.startsWith("-") ? "=" : " "}${quoted(topic)}`;
+  const find = ["Find the partitions", withName(run, "group lag", group)];
+  const found = [];
+  if (lost > 0) {
+    const names = topics("lost_records");
+    found.push({
+      id: `lost ${group}`,
+      title: `Group ${group} has lost ${plural(lost, "record")} of ${list(names)}`,
+      risk: `${LOST_CAUSE} This notice ends when the group commits an offset after them.`,
+      steps: [
+        find,
+        [LOST_REMEDY, run(`config set ${option(names[0])} retention.ms=DURATION retention.bytes=SIZE`)],
+        ["If the group is no longer used", withName(run, "group delete", group)],
+      ],
+    });
+  }
+  if (beyond > 0) {
+    const names = topics("beyond_end_records");
+    found.push({
+      id: `beyond ${group}`,
+      isWarning: true,
+      title: `Group ${group} is ${plural(beyond, "record")} beyond the end of ${list(names)}`,
+      risk: BEYOND_CAUSE,
+      steps: [find, [BEYOND_REMEDY, withName(run, `group reset ${option(names[0])} --to-datetime TIME`, group)]],
+    });
+  }
+  return found;
+}
+
 /** Returns the incident of a group, or nothing if it keeps up. */
 function groupIncident(group, run, isRestricted) {
   // Young transactions come and go. One of unknown age counts only if the group has reached it.
@@ -350,6 +388,7 @@ export function incidents({ live, problems, nodes, groups, broker, session }) {
     });
   }
   found.push(...rejectionIncidents(nodes, run, manager));
+  found.push(...groups.flatMap((it) => offsetIncidents(it, run)));
   found.push(...groups.flatMap((it) => groupIncident(it, run, session.restricted)));
   return found.sort((one, other) => Boolean(one.isWarning) - Boolean(other.isWarning));
 }

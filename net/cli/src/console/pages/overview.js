@@ -128,15 +128,17 @@ async function loadNodes(signal) {
   return nodes;
 }
 
-/** Returns the details of the groups with the most records to read. */
+/** Returns the details of the groups with the most records to read, and of those that have lost the most. */
 async function loadGroups(signal) {
   const all = await getJson(partial("groups"), signal);
   // A transaction can hold back a running group before its first commit.
   const mayLag = (it) =>
     it.lag > 0 || (it.state === "Stable" && it.protocol_type === "consumer" && it.topics?.length === 0);
   const behind = all.filter(mayLag).sort((one, other) => other.lag - one.lag);
+  const harm = (it) => it.lost_records + it.beyond_end_records;
+  const harmed = all.filter((it) => harm(it) > 0).sort((one, other) => harm(other) - harm(one));
   const groups = [];
-  for (const { group } of behind.slice(0, LAGGING_GROUPS_MAX)) {
+  for (const { group } of new Set([harmed, behind].flatMap((it) => it.slice(0, LAGGING_GROUPS_MAX)))) {
     groups.push(await getJson(partial("group", { name: group }), signal));
   }
   return groups;

@@ -6,6 +6,7 @@ import {
   bytes,
   count,
   el,
+  faultColumn,
   getJson,
   groupLink,
   lagNote,
@@ -201,6 +202,9 @@ function groups(view) {
     { name: "State", value: (it) => it.state },
     { name: "Type", kind: "wide", value: (it) => it.type || null },
     { name: "Records to read", kind: "number", value: (it) => count(lag(it)) },
+    ...faultColumn("Lost", rows, (it) =>
+      Object.hasOwn(it.lost_by_topic, view.name) ? it.lost_by_topic[view.name] : 0,
+    ),
   ];
   const heading = {
     id: "groups",
