@@ -24,7 +24,7 @@ SUITE_SOURCES = """tests/launcher tests/clients/install tests/clients/requiremen
     .ci/kafka-tools.xml .ci/python-requirements.txt"""
 SUITE_VERSIONS = "python3 --version; java -version; node --version; go version; cc --version; dpkg-query --show " + (
     "kcat librdkafka1 libc6 openssl iproute2 util-linux e2fsprogs xfsprogs systemd libseccomp2 chromium prometheus "
-    "valgrind buildah runc runsc qemu-user lintian"
+    "valgrind buildah runc runsc qemu-user lintian haproxy"
 )
 CLIENTS = "tests/clients !*.md"
 # The packages contain the manual, and the licences of the dependencies.
@@ -156,6 +156,7 @@ class Tier:
             self.suite("console", ".ci/console", console),
             self.suite("migration", "tests/migration/run", f"tests/migration bench/nodes {CLIENTS}"),
             self.suite("tiered", "tests/tiered/run", "tests/tiered"),
+            self.suite("networks", "tests/networks/run", "tests/networks"),
             self.suite("fixtures", "tests/fixtures/run", "tests/fixtures"),
             self.suite("formats", "tests/formats/run", "tests/formats", paths=(bencher_schemas(),)),
             self.suite("parts", as_root("bench/parts 1 2"), "bench/parts bench/workloads"),

@@ -151,7 +151,7 @@ impl Connection {
 
     /// Returns whether the connection was opened to this address.
     pub(crate) fn is_to(&self, host: &str, port: i32) -> bool {
-        self.address == format!("{host}:{port}")
+        self.address == types::name::host_and_port(host, port)
     }
 
     pub(crate) fn socket(&mut self) -> &mut Socket {

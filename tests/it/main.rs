@@ -44,6 +44,7 @@ mod offsets_topic;
 mod operating;
 mod process;
 mod produce_fetch;
+mod proxy_protocol;
 mod queues;
 mod quotas;
 mod salvage;

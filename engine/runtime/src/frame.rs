@@ -110,6 +110,17 @@ impl FrameReader {
         Ok(&self.buffer)
     }
 
+    /// Like [`Self::peek_bytes`], but waits for at least `count` bytes. There are fewer on EOF.
+    pub async fn peek_at_least(&mut self, count: usize) -> io::Result<&[u8]> {
+        while self.buffer.len() < count && self.fill(None).await? > 0 {}
+        Ok(&self.buffer)
+    }
+
+    /// Consumes bytes that have been peeked. Panics if there are fewer than `count`.
+    pub fn skip(&mut self, count: usize) {
+        self.buffer.advance(count);
+    }
+
     /// Removes the unconsumed bytes.
     pub(crate) fn take_buffered(&mut self) -> BytesMut {
         std::mem::take(&mut self.buffer)

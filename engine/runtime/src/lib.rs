@@ -51,6 +51,7 @@ mod combinators;
 mod contract;
 mod descriptors;
 mod dir;
+mod families;
 mod file;
 mod frame;
 mod gather;
@@ -109,6 +110,7 @@ pub use dir::{
     find_denied, isolate_directory, list_dir, lock_file, offload_disk_operations, pending_read_age,
     read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
 };
+pub use families::bind_blocking;
 pub use file::{File, FileReader};
 pub use frame::{FrameReader, InvalidLength};
 pub use gather::{Gather, WriteBuffer};

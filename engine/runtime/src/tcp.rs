@@ -17,6 +17,7 @@ use types::ByteCount;
 use crate::chunk::{Chunk, SendQueue};
 use crate::cipher::{BATCH_SIZE, Encrypted, SharedCipher};
 use crate::contract::Transferred;
+use crate::families::Families;
 use crate::frame::{FrameReader, ReadBackend};
 
 /// The longest wait for the kernel to accept the record that ends an encrypted stream.
@@ -28,12 +29,18 @@ backend_enum! { ListenerBackend of Listener }
 pub struct Listener(ListenerBackend);
 
 impl Listener {
-    /// Listens on an address. With port 0, the system chooses a port.
+    /// Listens on an address. With port 0, the system chooses a port. A wildcard address accepts
+    /// both address families, and IPv4 peers have IPv4 addresses.
     ///
     /// Ports are never shared, so this fails with `AddrInUse` if another socket is listening there.
     /// See [`bind_retrying`].
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
-        Ok(Self(dispatch!(ListenerBackend => Listener::bind(address)?)))
+        Self::bind_for(address, Families::Both)
+    }
+
+    fn bind_for(address: SocketAddr, families: Families) -> io::Result<Self> {
+        let backend = dispatch!(ListenerBackend => Listener::bind(address, families)?);
+        Ok(Self(backend))
     }
 
     /// Returns the bound address, including the port that the system chose.
@@ -63,12 +70,15 @@ impl fmt::Debug for Listener {
 
 /// Like [`Listener::bind`], but retries for one second while the address is in use. The kernel
 /// takes a moment to release the port of a killed process.
-pub async fn bind_retrying(address: SocketAddr) -> io::Result<Listener> {
+///
+/// If one of `neighbours` has the same port in the other address family, a wildcard address accepts
+/// only its own.
+pub async fn bind_retrying(address: SocketAddr, neighbours: &[SocketAddr]) -> io::Result<Listener> {
     const TIMEOUT: Duration = Duration::from_secs(1);
     const RETRY_INTERVAL: Duration = Duration::from_millis(20);
     let deadline = crate::now().after(TIMEOUT);
     loop {
-        match Listener::bind(address) {
+        match Listener::bind_for(address, Families::beside(address, neighbours)) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && crate::now() < deadline => {
                 crate::sleep(RETRY_INTERVAL).await;
             }

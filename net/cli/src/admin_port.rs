@@ -11,6 +11,7 @@ use client::blocking::{Cluster, Peer, Retries, Socket};
 use client::security::Security;
 use sasl::Credentials;
 use types::Secret;
+use types::name::host_and_port;
 use wire::messages::api_versions;
 
 use crate::failure::Failure;
@@ -77,7 +78,7 @@ impl AdminPort {
 
 impl fmt::Display for AdminPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.own.host, self.own.port)
+        f.write_str(&host_and_port(&self.own.host, self.own.port))
     }
 }
 

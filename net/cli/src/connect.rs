@@ -1,7 +1,7 @@
 //! Connects to a cluster and to partition leaders, and turns failures into helpful messages.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 use std::{io, thread};
@@ -64,13 +64,17 @@ pub(crate) fn connect_to(target: &Target, config_flag: &str) -> Result<Cluster, 
     })
 }
 
-/// Replaces a wildcard listen address with the loopback address.
+/// Replaces a wildcard listen address with a loopback address that this machine has, in the same
+/// family if possible.
 pub(crate) fn reachable(address: SocketAddr) -> SocketAddr {
-    let ip = match address.ip() {
-        ip if !ip.to_canonical().is_unspecified() => ip,
-        IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
-    };
+    let mut loopbacks: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+    match address.ip().to_canonical() {
+        ip if !ip.is_unspecified() => return SocketAddr::new(ip, address.port()),
+        IpAddr::V4(_) => {}
+        IpAddr::V6(_) => loopbacks.reverse(),
+    }
+    let exists = |&ip: &IpAddr| UdpSocket::bind((ip, 0)).is_ok();
+    let ip = loopbacks.into_iter().find(exists).unwrap_or(loopbacks[0]);
     SocketAddr::new(ip, address.port())
 }
 

@@ -73,6 +73,10 @@ const RULES: &[(&str, Rule)] = &[
     ("message.timestamp.after.max.ms", Harmless),
     ("file.delete.delay.ms", Harmless),
     ("preallocate", Harmless),
+    ("max.decompressed.message.bytes", Harmless),
+    ("errors.deadletterqueue.group.enable", Harmless),
+    ("remote.copy.lag.ms", Harmless),
+    ("remote.copy.lag.bytes", Harmless),
     ("leader.replication.throttled.replicas", Harmless),
     ("follower.replication.throttled.replicas", Harmless),
     // Any change promotes a mirror, whose own retention then begins. No value is a number.

@@ -88,6 +88,13 @@ impl Address {
         self.port
     }
 
+    /// Returns whether one host is an IPv4 address and the other an IPv6 address. The family of a
+    /// name is not known.
+    pub(super) fn is_other_family(&self, other: &Self) -> bool {
+        let is_ipv4 = |it: &Self| Some(it.host.parse::<IpAddr>().ok()?.to_canonical().is_ipv4());
+        (is_ipv4(self).zip(is_ipv4(other))).is_some_and(|(own, other)| own != other)
+    }
+
     /// Returns whether the host is a wildcard address, such as `0.0.0.0`.
     pub(super) fn is_wildcard(&self) -> bool {
         is_wildcard(&self.host)

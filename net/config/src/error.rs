@@ -6,6 +6,7 @@ use controller::ConfigRefusal;
 
 use super::key::UnknownKey;
 use super::kind::{InvalidValue, Unit};
+use super::proxies::InvalidProxies;
 
 /// The location at which a key was set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,6 +106,8 @@ pub enum NodeConfigError {
         /// The names of the configured listeners.
         known: String,
     },
+    #[error("proxy.protocol.sources: {0}")]
+    Proxies(InvalidProxies),
     /// A listener would be plaintext, although its name or other settings suggest otherwise.
     #[error(
         "listen: the listener {name} has no security protocol; call it PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL, or add it to listener.security.protocol.map"

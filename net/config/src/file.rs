@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::net::Ipv6Addr;
 use std::ops::{Deref, DerefMut, Range};
 
 use sasl::providers;
@@ -18,6 +19,7 @@ pub(super) use super::key::{normalized, unquoted};
 use super::kind::Kind;
 use super::node::{self, NodeConfig};
 use super::placeholders::{RawSetting, Resolver};
+use super::proxies;
 use super::secrets::shown_name;
 use super::security::{self, GivenSecurity, is_security_name};
 
@@ -132,6 +134,7 @@ impl NodeConfig {
                 known: known.join(", "),
             });
         }
+        proxies::check(&config.proxy_sources, &config.listen).map_err(NodeConfigError::Proxies)?;
         config.check_remote_store()?;
         Ok(config)
     }
@@ -350,7 +353,7 @@ fn text<'a>(
 ) -> Result<Cow<'a, str>, NodeConfigError> {
     let is_list = matches!(
         key.kind,
-        Kind::List(_) | Kind::Listeners(_) | Kind::Paths { .. } | Kind::Voters
+        Kind::List(_) | Kind::Listeners(_) | Kind::Paths { .. } | Kind::Voters | Kind::Proxies
     );
     let one = match value {
         DeValue::Array(items) if is_list => {
@@ -400,12 +403,23 @@ fn quoted(toml: &str, position: usize) -> Option<String> {
     let (key, rest) = line.split_once('=')?;
     // A comment must follow a space, because an address may contain `#`.
     let value = rest.split(" #").next().unwrap_or(rest).trim();
-    if value.is_empty() || key.contains('#') || !value.chars().all(is_bare) {
+    if value.is_empty() || key.contains('#') || !is_bare_value(value) {
         return None;
     }
     let after = toml.get(start + line.len()..)?;
     let before = toml.get(..start)?;
     Some(format!("{before}{key}= '{value}'{after}"))
+}
+
+/// Returns whether a value may lack its quotes. Brackets must be those of `[IPv6 address]:port`.
+fn is_bare_value(value: &str) -> bool {
+    let is_plain = |text: &str| text.chars().all(is_bare);
+    let is_address = |text: &str| {
+        let parts = text.split_once("]:");
+        parts.is_some_and(|(host, rest)| host.parse::<Ipv6Addr>().is_ok() && is_plain(rest))
+    };
+    let mut pieces = value.split('[');
+    pieces.next().is_some_and(is_plain) && pieces.all(is_address)
 }
 
 /// Returns whether a character is allowed in an unquoted value. Quotes and the characters that
@@ -459,6 +473,16 @@ mod tests {
             assert_eq!(quoted(toml, position).as_deref(), Some(want), "{position}");
         }
         assert_eq!(quoted("a=b", 3).as_deref(), Some("a= 'b'"));
+    }
+
+    #[test]
+    fn a_printed_ipv6_address_needs_no_quotes() {
+        let toml =
+            "listen = [::1]:1\nadvertised = [fd00::1]:2 # a\nquorum.voters = 1@[::1]:3,2@[::2]:3";
+        let config = NodeConfig::parse(toml, &[""; 0]).unwrap();
+        assert_eq!(config.given("listen"), Some("[::1]:1"));
+        assert_eq!(config.given("advertised"), Some("[fd00::1]:2"));
+        assert_eq!(config.given("quorum.voters"), Some("1@[::1]:3,2@[::2]:3"));
     }
 
     #[test]

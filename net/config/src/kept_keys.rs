@@ -2,7 +2,8 @@
 //! explain why. Tools and applications set them and read them back, so they are validated, stored
 //! and reported as in Kafka.
 //!
-//! Names, types, ranges and defaults match those that a Kafka 4.3 broker reports.
+//! Names, types, ranges and defaults match those that a Kafka 4.3 broker reports. The last four
+//! rows are new in Kafka 4.4.
 
 use super::key::{INT_MAX, Key, TopicKey};
 use super::kind::{Kind, Unit};
@@ -23,6 +24,11 @@ const FLUSH_MESSAGES: &str = "With `durability=os`, a partition may leave fewer 
 const FLUSH_MS: &str = "With `durability=os`, a record may stay unsynced for this long instead of 50 ms, whatever \
                         its partition holds. It applies only if the topic sets this config or `flush.messages`.";
 const LEVELS: &str = "No effect: the broker recompresses at the default level of the codec.";
+const UPLOAD_LAG: Kind = Kind::Integer {
+    min: -1,
+    max: i64::MAX,
+};
+const NO_UPLOAD_LAG: &str = "No effect: tiered storage does not delay its uploads.";
 
 /// In each row, `key.name` is the name of Kafka's broker-level default, which cannot be set here.
 pub(super) const KEPT_KEYS: &[TopicKey] = &[
@@ -116,11 +122,45 @@ pub(super) const KEPT_KEYS: &[TopicKey] = &[
         "",
         FOLLOWERS_THROTTLED,
     ),
+    kept(
+        ["remote.copy.lag.ms", "log.remote.copy.lag.ms"],
+        UPLOAD_LAG,
+        Unit::Milliseconds,
+        "0",
+        NO_UPLOAD_LAG,
+    ),
+    kept(
+        ["remote.copy.lag.bytes", "log.remote.copy.lag.bytes"],
+        UPLOAD_LAG,
+        Unit::Bytes,
+        "-1",
+        NO_UPLOAD_LAG,
+    ),
+    kept(
+        ["max.decompressed.message.bytes"; 2],
+        Kind::Integer {
+            min: 1,
+            max: INT_MAX,
+        },
+        Unit::Bytes,
+        "2147483639",
+        "No effect: a decompressed batch has a fixed limit of 100 MiB.",
+    ),
+    kept(
+        ["errors.deadletterqueue.group.enable"; 2],
+        Kind::Boolean,
+        Unit::None,
+        "false",
+        "No effect: share groups have no dead-letter topics.",
+    ),
 ];
 
 /// Returns whether Kafka reports no broker-level synonym for a topic config.
 pub(super) fn is_topic_only(name: &str) -> bool {
-    name.starts_with("remote.") || name.ends_with(".throttled.replicas") || name == "flush.ms"
+    name.starts_with("remote.")
+        || name.starts_with("errors.")
+        || name.ends_with(".throttled.replicas")
+        || name == "flush.ms"
 }
 
 /// Builds a row from the names of a topic config and of its broker-level default.

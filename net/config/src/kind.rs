@@ -9,6 +9,7 @@ use types::mirror::Source;
 use super::address::{Address, AddressUse, InvalidAddress};
 use super::listeners::{self, InvalidListeners, ListenerAddress};
 use super::paths::{self, InvalidPaths};
+use super::proxies::{self, InvalidProxies, ProxySource};
 use super::voters::{self, InvalidVoters, Voter};
 
 /// The unit of a numeric config.
@@ -58,6 +59,8 @@ pub enum Kind {
     Paths { count_max: usize },
     /// A non-empty, comma-separated list of `id@host:port` with distinct IDs.
     Voters,
+    /// A comma-separated list of `name://range`, possibly empty.
+    Proxies,
     /// A cluster ID and a topic ID, or empty.
     MirrorSource,
     /// Any non-empty string.
@@ -78,6 +81,8 @@ pub enum InvalidValue {
     Paths(#[from] InvalidPaths),
     #[error(transparent)]
     Voters(#[from] InvalidVoters),
+    #[error(transparent)]
+    Proxies(#[from] InvalidProxies),
 }
 
 /// A parsed and validated value. Lists keep the order in which they were written.
@@ -93,6 +98,7 @@ pub enum Value {
     Listeners(Vec<ListenerAddress>),
     Paths(Vec<PathBuf>),
     Voters(Vec<Voter>),
+    Proxies(Vec<ProxySource>),
     /// A value of [`Kind::Text`], [`Kind::Replicas`] or [`Kind::MirrorSource`].
     Text(String),
 }
@@ -114,6 +120,7 @@ impl fmt::Display for Value {
                 f.write_str(&paths.join(","))
             }
             Self::Voters(voters) => f.write_str(&with_commas(voters)),
+            Self::Proxies(sources) => f.write_str(&with_commas(sources)),
             Self::Text(text) => f.write_str(text),
         }
     }
@@ -149,6 +156,7 @@ impl Kind {
             Self::Listeners(purpose) => Ok(Value::Listeners(listeners::parse(text, purpose)?)),
             Self::Paths { count_max } => Ok(Value::Paths(paths::parse(text, count_max)?)),
             Self::Voters => Ok(Value::Voters(voters::parse(text)?)),
+            Self::Proxies => Ok(Value::Proxies(proxies::parse(text)?)),
             Self::MirrorSource if text.is_empty() => Ok(Value::Text(String::new())),
             Self::MirrorSource => {
                 let source: Source = text.parse().map_err(ConfigRefusal::from)?;
@@ -200,6 +208,9 @@ impl Kind {
                 format!("1 to {count_max} paths, separated by commas")
             }
             Self::Voters => "id@host:port, separated by commas".to_owned(),
+            Self::Proxies => {
+                "name://address or name://network/bits, separated by commas; or empty".to_owned()
+            }
             Self::MirrorSource => "cluster ID/topic ID; or empty".to_owned(),
             Self::Text => "any text".to_owned(),
         }

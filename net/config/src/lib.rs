@@ -30,6 +30,7 @@ pub mod mutants;
 mod node;
 mod paths;
 mod placeholders;
+mod proxies;
 mod reachable;
 #[cfg(test)]
 mod reference_doc;
@@ -73,6 +74,7 @@ pub use memory::Pool;
 pub use misplaced::missing_safeguards;
 pub use node::{ConsoleAccess, LogFormat, NodeConfig};
 pub use paths::InvalidPaths;
+pub use proxies::{InvalidProxies, ProxySource};
 pub use remote_keys::RemoteConfig;
 pub use remote_store::{DEFAULT_REMOTE_DIRECTORY, RemoteRates, remote_rates};
 pub use runtime_keys::{RuntimeSettings, other_broker_config_name};

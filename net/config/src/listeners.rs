@@ -41,7 +41,7 @@ pub enum InvalidListeners {
         "two listeners are called {name}; use a name for each: inside://host:port,outside://host:port"
     )]
     Repeated { name: String },
-    #[error("two listeners have port {port}; each needs its own port")]
+    #[error("two listeners have port {port}; only an IPv4 and an IPv6 address can share a port")]
     SamePort { port: u16 },
     #[error("there are {count} listeners; the maximum is {BROKER_ENDPOINTS_MAX}")]
     TooMany { count: usize },
@@ -61,7 +61,9 @@ pub(super) fn parse(
                 let name = listener.name;
                 return Err(InvalidListeners::Repeated { name });
             }
-            if purpose == AddressUse::Listen && port != 0 && known.address.port() == port {
+            let clashes =
+                known.address.port() == port && !known.address.is_other_family(&listener.address);
+            if purpose == AddressUse::Listen && port != 0 && clashes {
                 return Err(InvalidListeners::SamePort { port });
             }
         }
@@ -108,6 +110,7 @@ mod tests {
                 "0.0.0.0:1, outside://0.0.0.0:2",
                 "0.0.0.0:1,OUTSIDE://0.0.0.0:2",
             ),
+            ("a://0.0.0.0:1,b://[::]:1", "A://0.0.0.0:1,B://[::]:1"),
             ("in://[::1]:1,out-2://h:0", "IN://[::1]:1,OUT-2://h:0"),
         ] {
             assert_eq!(shown(text, AddressUse::Listen).as_deref(), Ok(want));
@@ -130,6 +133,9 @@ mod tests {
             ("h:1,h:2", "two listeners are called PLAINTEXT"),
             ("a://h:1,A://h:2", "two listeners are called A"),
             ("a://h:1,b://g:1", "two listeners have port 1"),
+            ("a://h:1,b://[::1]:1", "two listeners have port 1"),
+            ("a://0.0.0.0:1,b://[::ffff:10.0.0.1]:1", "have port 1"),
+            ("a://0.0.0.0:1,b://[::1]:1,c://[::2]:1", "have port 1"),
             (&many.join(","), "there are 17 listeners"),
         ] {
             let refused = shown(text, AddressUse::Listen).unwrap_err();

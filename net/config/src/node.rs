@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use runtime::IoBackend;
+use server::IpRange;
 use types::limits::{
     BROKERS_MAX, DATA_DIRS_MAX, FRAME_SIZE_MAX, REQUEST_PARTITIONS_MAX, SHARDS_MAX,
 };
@@ -14,6 +15,7 @@ use super::address::{Address, AddressUse};
 use super::key::Key;
 use super::kind::{Kind, Unit, Value};
 use super::listeners::ListenerAddress;
+use super::proxies::ProxySource;
 use super::remote_keys::{RATE_KEYS, REMOTE_KEYS, RemoteConfig};
 use super::security::Security;
 use super::setting::Setting;
@@ -136,14 +138,18 @@ node_keys! {
     roles: Vec<&'static str> = "process.roles", Kind::List(ROLES), None, Some("broker,controller");
     /// The rack of this broker, reported to clients in Metadata responses.
     rack: Option<String> = "rack", Kind::Text, None, None;
-    /// The address on which the broker accepts client connections. Port 0 selects a free port. To
-    /// listen on several addresses, give each a name:
+    /// The address on which the broker accepts client connections. Port 0 selects a free port. The
+    /// hosts `0.0.0.0` and `[::]` both accept IPv4 and IPv6. To listen on several addresses, give each a name:
     /// `inside://0.0.0.0:9092,outside://0.0.0.0:9094`.
     listen: Vec<ListenerAddress> = "listen", Kind::Listeners(AddressUse::Listen), None, Some("127.0.0.1:9092");
     /// The address that the broker advertises to clients. If not set, each client gets the address
     /// that it connected to. With several listeners, each client gets the advertised address with
     /// the same name as its listener.
     advertised: Vec<ListenerAddress> = "advertised", Kind::Listeners(AddressUse::Advertise), None, None;
+    /// The load balancers in front of a listener, as in `outside://10.0.0.5,outside://10.1.0.0/24`. That
+    /// listener then requires the PROXY protocol, version 1 or 2, and refuses all other addresses.
+    /// A node with one listener may omit its name.
+    proxy_sources: Vec<ProxySource> = "proxy.protocol.sources", Kind::Proxies, None, None;
     /// The address of the HTTP admin port, which serves metrics, health checks and the web console.
     /// If not set, the admin port is disabled.
     admin_listen: Option<Address> = "admin.listen", Kind::Address(AddressUse::Listen), None, None;
@@ -523,6 +529,12 @@ impl NodeConfig {
         (first, others)
     }
 
+    /// Returns the addresses from which a listener requires the PROXY protocol, if it does.
+    pub fn proxies(&self, listener: &str) -> Vec<IpRange> {
+        let sources = self.proxy_sources.iter().filter(|it| it.is_for(listener));
+        sources.map(|it| it.range).collect()
+    }
+
     /// Returns whether this node enforces ACLs.
     pub fn has_authorizer(&self) -> bool {
         !self.authorizer_class.is_empty()
@@ -615,7 +627,7 @@ mod tests {
     fn keys_are_few_and_have_unique_names() {
         let names: BTreeSet<_> = keys().map(|key| key.name).collect();
         assert_eq!(names.len(), keys().count());
-        assert!(NODE_KEYS.len() <= 96, "{}", NODE_KEYS.len());
+        assert!(NODE_KEYS.len() <= 100, "{}", NODE_KEYS.len());
         assert!(TOPIC_KEYS.len() <= 20, "{}", TOPIC_KEYS.len());
     }
 

@@ -86,6 +86,8 @@ listen = \"inside://0.0.0.0:9092, outside://0.0.0.0:9094\"
 advertised = \"inside://node-1:9092, outside://broker.example.com:9094\"
 ```
 
+[Networks and load balancers](networks.md) covers IPv6, health checks and the PROXY protocol.
+
 ## Node keys
 
 `riverrun config explain KEY` prints the same descriptions. A key that needs no restart can also be

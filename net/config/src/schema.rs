@@ -14,7 +14,7 @@ use super::node::{self, NodeConfig};
 use super::security::is_security_name;
 use super::topic::TopicConfig;
 use super::topic_keys::{self, TOPIC_KEYS};
-use super::{broker_keys, group_keys, kafka_names, remote_keys, runtime_keys};
+use super::{advice, broker_keys, group_keys, kafka_names, remote_keys, runtime_keys};
 
 /// The controller's view of the tables of keys.
 #[derive(Clone, Debug)]
@@ -57,7 +57,8 @@ impl ConfigSchema for Schema {
                 InvalidValue::Address(_)
                 | InvalidValue::Listeners(_)
                 | InvalidValue::Paths(_)
-                | InvalidValue::Voters(_),
+                | InvalidValue::Voters(_)
+                | InvalidValue::Proxies(_),
             ) => Err(ConfigRefusal::ReadOnly),
         }
     }
@@ -142,12 +143,17 @@ fn find(kind: ResourceKind, name: &str) -> Option<&'static Key> {
 }
 
 fn refusal(kind: ResourceKind, name: &str) -> ConfigRefusal {
+    // By its spelling, `log.retention.hours` is closer to `log.retention.bytes` than to its own key.
+    let in_unit = advice::in_another_unit(name);
+    let in_unit = in_unit.or_else(|| advice::in_another_unit(&format!("log.{name}")));
+    let meant = in_unit.map(|(key, _)| key.name);
     let nearest = match kind {
-        ResourceKind::Topic => match topic_keys::find_by_key(name) {
+        ResourceKind::Topic => match topic_keys::find_by_key(meant.unwrap_or(name)) {
             Some(row) => Some(row.name),
             None => nearest(name, topic_keys::rows().map(|row| row.name)),
         },
         ResourceKind::Broker if is_fixed(name) => return ConfigRefusal::ReadOnly,
+        ResourceKind::Broker if meant.is_some() => meant,
         ResourceKind::Broker => nearest(name, TOPIC_KEYS.iter().map(|row| row.key.name)),
         ResourceKind::Group => nearest(name, group_keys::NAMES.into_iter()),
     };
@@ -188,6 +194,26 @@ mod tests {
         for fixed in ["num.partitions", "advertised.listeners", "num.io.threads"] {
             let checked = check(ResourceKind::Broker, fixed);
             assert_eq!(checked, Err(ConfigRefusal::ReadOnly), "{fixed}");
+        }
+    }
+
+    #[test]
+    fn a_name_in_another_unit_leads_to_the_key_for_the_same_thing() {
+        use ResourceKind::{Broker, Topic};
+        for (kind, name, want) in [
+            (Broker, "log.retention.hours", "log.retention.ms"),
+            (Broker, "log.retention.minutes", "log.retention.ms"),
+            (Broker, "log.retention.gb", "log.retention.bytes"),
+            (Broker, "log.roll.hours", "log.roll.ms"),
+            (Broker, "log.roll.jitter.hours", "log.roll.jitter.ms"),
+            (Broker, "retention.hours", "log.retention.ms"),
+            (Topic, "retention.hours", "retention.ms"),
+            (Topic, "log.retention.hours", "retention.ms"),
+            (Topic, "log.roll.hours", "segment.ms"),
+        ] {
+            let nearest = Some(want);
+            let checked = schema().check(kind, name, "48");
+            assert_eq!(checked, Err(ConfigRefusal::Unknown { nearest }), "{name}");
         }
     }
 

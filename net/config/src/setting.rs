@@ -8,6 +8,7 @@ use types::{ByteCount, NodeId};
 use super::address::Address;
 use super::kind::Value;
 use super::listeners::ListenerAddress;
+use super::proxies::ProxySource;
 use super::voters::Voter;
 
 /// Converts a key's value to the type of its field.
@@ -119,6 +120,15 @@ impl Setting for Vec<Voter> {
     fn from_value(value: Option<Value>) -> Self {
         match value {
             Some(Value::Voters(voters)) => voters,
+            _ => Self::new(),
+        }
+    }
+}
+
+impl Setting for Vec<ProxySource> {
+    fn from_value(value: Option<Value>) -> Self {
+        match value {
+            Some(Value::Proxies(sources)) => sources,
             _ => Self::new(),
         }
     }

@@ -21,6 +21,8 @@ pub enum Error {
     /// The peer does not speak this protocol, or it closed the connection.
     #[error("the peer is not a riverrun node, or it closed the connection")]
     NotAPeer,
+    #[error("the peer sent a PROXY protocol header, but nodes must connect without one")]
+    ProxyHeader,
     #[error("the handshake timed out")]
     TimedOut,
     #[error("the shared secrets differ (cluster.secret.file)")]
@@ -292,6 +294,12 @@ pub async fn admit(
     with_timeout(async {
         let connection = accepted.into_connection()?;
         let mut handshake = Handshake::new(connection, secret, Side::Listener)?;
+        match handshake.reader.peek_bytes().await? {
+            // A health check closes without sending anything, with or without a reset.
+            [] => return Err(Error::Io(io::ErrorKind::ConnectionReset.into())),
+            first if wire::proxy::begins_header(first) => return Err(Error::ProxyHeader),
+            _ => {}
+        }
         let (hello, peer_asks) = handshake.receive_greeting::<Hello>().await?;
         let peer = Identity {
             known_peer: (hello.known_peer >= 0).then_some(NodeId(hello.known_peer)),

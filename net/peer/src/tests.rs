@@ -182,6 +182,23 @@ runtime::both_backends!(other_protocols_are_rejected, |_| async {
     }
 });
 
+runtime::both_backends!(health_checks_and_proxies_are_recognized, |_| async {
+    for sent in [&b""[..], b"PROXY UNKNOWN\r\n"] {
+        let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let connection = runtime::connect(listener.local_addr()).await;
+        let (_reader, mut writer) = connection.unwrap().split();
+        writer.queue(Chunk::Memory(Bytes::from_static(sent)));
+        writer.close().await.unwrap();
+        let accepted = listener.accept().await.unwrap();
+        match admit(accepted, &node(1, 0), &Secret::new("secret")).await {
+            Err(Error::Io(error)) if sent.is_empty() => {
+                assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
+            }
+            other => assert!(matches!(other, Err(Error::ProxyHeader)), "{other:?}"),
+        }
+    }
+});
+
 type Halves = (FrameReader, ChunkWriter);
 type Ends = (Result<Connected, Error>, Result<Admitted, Error>);
 

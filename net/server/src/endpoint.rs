@@ -6,6 +6,8 @@ use std::{fmt, io};
 use runtime::Cipher;
 use types::Principal;
 
+use crate::ip_range::IpRange;
+
 /// One listener, as its connections see it. The default is a plaintext listener.
 #[derive(Clone, Debug, Default)]
 pub struct Endpoint {
@@ -15,6 +17,8 @@ pub struct Endpoint {
     pub tls: Option<Arc<dyn Encryption>>,
     /// Whether clients must authenticate with SASL.
     pub needs_login: bool,
+    /// Unless this is empty, only these addresses may connect, and they must use the PROXY protocol.
+    pub proxies: Vec<IpRange>,
 }
 
 impl Endpoint {

@@ -8,6 +8,7 @@ use types::ErrorCode;
 use wire::Malformed;
 use wire::api::ApiKey;
 use wire::header::HeaderError;
+use wire::proxy::InvalidHeader;
 
 use crate::unauthenticated::Ended;
 
@@ -100,6 +101,31 @@ pub enum LoginError {
     RenewalTimedOut,
 }
 
+/// The reason that the PROXY protocol ends a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProxyError {
+    #[error(
+        "the client sent a PROXY protocol header that this listener does not expect; turn it off in \
+         the load balancer, or set proxy.protocol.sources"
+    )]
+    Unexpected,
+    #[error(
+        "the client sent a PROXY protocol header, but its address is not in proxy.protocol.sources"
+    )]
+    Untrusted,
+    #[error(
+        "this listener requires the PROXY protocol, and the client's address is not in \
+         proxy.protocol.sources; connect through the load balancer, or to another listener"
+    )]
+    Stranger,
+    #[error("{0}; this listener requires version 1 or 2 because of proxy.protocol.sources")]
+    Invalid(InvalidHeader),
+    #[error("the connection ended within its PROXY protocol header")]
+    Truncated,
+    #[error("the PROXY protocol header did not arrive in time")]
+    TimedOut,
+}
+
 /// The reason a connection ended other than by a clean close from the client.
 ///
 /// The caller does not need to act on it. The connection has already been closed, counted and
@@ -156,6 +182,8 @@ pub enum Error {
     Unauthenticated(Ended),
     #[error(transparent)]
     Login(#[from] LoginError),
+    #[error(transparent)]
+    Proxy(#[from] ProxyError),
     #[error("the connection failed")]
     Io(#[from] io::Error),
     /// The server shut down before this connection's responses had been sent.
@@ -166,8 +194,11 @@ pub enum Error {
 impl Error {
     /// Converts an error from reading a frame.
     pub(crate) fn of_frame(error: io::Error) -> Self {
-        let invalid = error.get_ref().and_then(|cause| cause.downcast_ref());
+        let invalid: Option<&InvalidLength> = error.get_ref().and_then(|it| it.downcast_ref());
         match invalid {
+            Some(it) if wire::proxy::begins_header(&it.length.to_be_bytes()) => {
+                ProxyError::Unexpected.into()
+            }
             Some(&invalid) => Self::FrameLength(invalid),
             None => Self::Io(error),
         }
@@ -197,6 +228,8 @@ impl Error {
             Self::Unauthenticated(Ended::Evicted) => "evicted",
             Self::Login(LoginError::TooManyAttempts) => "authentication_throttled",
             Self::Login(_) => "authentication_failed",
+            Self::Proxy(ProxyError::Untrusted | ProxyError::Stranger) => "proxy_source",
+            Self::Proxy(_) => "proxy_header",
             Self::Io(_) => "io",
             Self::Shutdown => "shutdown",
         }
@@ -223,6 +256,7 @@ impl Error {
             | Self::Tls(_)
             | Self::TlsAbandoned
             | Self::Unauthenticated(_)
+            | Self::Proxy(_)
             | Self::Refused { .. } => true,
             Self::Login(error) => !matches!(error, LoginError::Failed | LoginError::Closed),
             Self::Idle | Self::HalfClosed | Self::Io(_) | Self::Shutdown => false,

@@ -7,7 +7,7 @@ use runtime::{Chunk, ChunkWriter, FrameReader, Pacer, Pacing};
 use types::{ByteCount, Principal};
 
 use crate::endpoint::Encryption;
-use crate::error::Error;
+use crate::error::{Error, ProxyError};
 use crate::unauthenticated::Ticket;
 
 /// An estimate of the memory of a handshake, apart from what the client has sent.
@@ -31,10 +31,11 @@ pub async fn handshake(
     pacer: &Pacer,
 ) -> Result<Option<Principal>, Error> {
     // A silent connection gets no TLS state.
-    let first = reader.peek_bytes().await?.first().copied();
-    match first {
+    let bytes = reader.peek_bytes().await?;
+    match bytes.first().copied() {
         None => return Err(Error::Io(UnexpectedEof.into())),
         Some(HANDSHAKE_RECORD) => {}
+        Some(_) if wire::proxy::begins_header(bytes) => return Err(ProxyError::Unexpected.into()),
         Some(_) => {
             writer.queue(Chunk::Memory(Bytes::from_static(ALERT)));
             let reason = "the client does not use TLS, but this listener requires it";

@@ -45,6 +45,8 @@
 //!    (`handshake.rs`).
 //! 8. On a SASL listener, the service sees only ApiVersions before the client has authenticated,
 //!    and nothing after its session has expired (`login.rs`).
+//! 9. A listener with [`Endpoint::proxies`] serves only those addresses, and only after their PROXY
+//!    protocol header. Everything else sees the client that the header names (`proxy.rs`).
 
 mod account;
 mod admission;
@@ -55,12 +57,14 @@ mod endpoint;
 mod error;
 mod first_batches;
 mod handshake;
+mod ip_range;
 mod listener;
 mod liveness;
 mod login;
 mod memory;
 mod metrics;
 mod options;
+mod proxy;
 pub mod quota;
 mod reading;
 mod receiving;
@@ -81,12 +85,14 @@ pub use admission::{ConnectionBounds, ConnectionPermit};
 pub use authenticator::{Authenticator, CERTIFICATE_LOGIN, LoginFuture, LoginPolicy};
 pub use clients::{ClientKey, ClientLoad, Clients, Grouping, Rates};
 pub use endpoint::{Encryption, Endpoint};
-pub use error::{Error, LoginError, Refusal, RequestSummary};
+pub use error::{Error, LoginError, ProxyError, Refusal, RequestSummary};
 pub use first_batches::FirstBatches;
 pub use handshake::handshake;
+pub use ip_range::{InvalidIpRange, IpRange};
 pub use listener::{Acceptor, AcceptorMetrics};
 pub use metrics::{ApiMetrics, Metrics};
 pub use options::ServerOptions;
+pub use proxy::{ProxyGate, ProxyPlace};
 pub use rejected_batches::RejectedBatches;
 pub use reservation::{Reservation, ResponseBudget};
 pub use runtime::Pacer;

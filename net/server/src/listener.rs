@@ -83,50 +83,49 @@ impl Acceptor {
     /// The permit names the connection's shard, and must be returned to [`Self::closed`] when the
     /// connection ends. After an error, the listener is unusable.
     pub async fn accept(&self, listener: &Listener) -> io::Result<(Accepted, ConnectionPermit)> {
-        self.accept_evicting(listener, async || false).await
-    }
-
-    /// Like [`Self::accept`], but at the total limit first calls `evict`, which returns whether it
-    /// has told a connection to close.
-    pub async fn accept_evicting(
-        &self,
-        listener: &Listener,
-        evict: impl AsyncFn() -> bool,
-    ) -> io::Result<(Accepted, ConnectionPermit)> {
         loop {
             let accepted = listener.accept().await?;
-            let admit = || self.admission.borrow_mut().admit(accepted.peer_addr().ip());
-            let mut admitted = admit();
-            // Other listeners may take the free place first.
-            for _ in &self.addresses {
-                let before = self.releases.get();
-                if !matches!(admitted, Err(Refused::TotalLimit)) || !evict().await {
-                    break;
-                }
-                let released = self.releases.wait_until(|&count| count > before);
-                let _timed_out = runtime::timeout(EVICTION_TIMEOUT, released).await;
-                admitted = admit();
+            if let Some(permit) = self.admit(accepted.peer_addr(), async || false).await {
+                return Ok((accepted, permit));
             }
-            let (refusals, reason) = match admitted {
-                Ok(permit) => return Ok((accepted, permit)),
-                Err(Refused::TotalLimit) => (
-                    &self.refused_total,
-                    "the number of connections has reached connections.max or the limit on open files",
-                ),
-                Err(Refused::AddressLimit) => (
-                    &self.refused_address,
-                    "an address has reached connections.per.address.max or its own limit",
-                ),
-            };
-            refusals.note(
-                self.admission.borrow().total(),
-                accepted.peer_addr(),
-                reason,
-            );
             drop(accepted);
             // Yield, so that a flood of refused connections cannot monopolize the shard.
             runtime::yield_if_due().await;
         }
+    }
+
+    /// Returns the permit for a connection of `client`, or counts and logs its refusal. At the total
+    /// limit, it first calls `evict`, which returns whether it has told a connection to close.
+    pub async fn admit(
+        &self,
+        client: SocketAddr,
+        evict: impl AsyncFn() -> bool,
+    ) -> Option<ConnectionPermit> {
+        let admit = || self.admission.borrow_mut().admit(client.ip());
+        let mut admitted = admit();
+        // Other listeners may take the free place first.
+        for _ in &self.addresses {
+            let before = self.releases.get();
+            if !matches!(admitted, Err(Refused::TotalLimit)) || !evict().await {
+                break;
+            }
+            let released = self.releases.wait_until(|&count| count > before);
+            let _timed_out = runtime::timeout(EVICTION_TIMEOUT, released).await;
+            admitted = admit();
+        }
+        let (refusals, reason) = match admitted {
+            Ok(permit) => return Some(permit),
+            Err(Refused::TotalLimit) => (
+                &self.refused_total,
+                "the number of connections has reached connections.max or the limit on open files",
+            ),
+            Err(Refused::AddressLimit) => (
+                &self.refused_address,
+                "an address has reached connections.per.address.max or its own limit",
+            ),
+        };
+        refusals.note(self.admission.borrow().total(), client, reason);
+        None
     }
 
     /// Releases the permit of a closed connection.

@@ -88,9 +88,10 @@ impl Reports {
         }
         let (client_id, software) = (session.client_id(), session.software());
         let endpoint = session.endpoint();
+        let names_listener = endpoint.is_secured() || matches!(error, Error::Proxy(_));
         tracing::warn!(
             %client,
-            listener = endpoint.is_secured().then_some(endpoint.name.as_str()),
+            listener = names_listener.then_some(endpoint.name.as_str()),
             client_id = client_id.as_str(),
             software = software.map(|it| format!("{} {}", it.name, it.version)),
             request = error.request().map(tracing::field::display),

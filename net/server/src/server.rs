@@ -14,6 +14,7 @@ use runtime::{
     Watch,
 };
 use types::{Monotonic, ShardId};
+use wire::proxy::Addresses;
 
 use crate::authenticator::CERTIFICATE_LOGIN;
 use crate::clients::Clients;
@@ -25,6 +26,7 @@ use crate::liveness::{ConnectionStatus, Liveness, Reading};
 use crate::memory::Budget;
 use crate::metrics::Metrics;
 use crate::options::ServerOptions;
+use crate::proxy::ProxyPlace;
 use crate::reading::{ReadEnd, read_requests};
 use crate::report::Reports;
 use crate::reservation::ResponseBudget;
@@ -40,6 +42,8 @@ use crate::writing::write_responses;
 #[derive(Debug)]
 pub struct IncomingConnection {
     accepted: Accepted,
+    /// The ends of the client's connection. Behind a proxy, they are not those of the socket.
+    addresses: Addresses,
     /// `None` for a new connection.
     session: Option<Session>,
     /// The listener of a new connection, unless it is the default one.
@@ -50,6 +54,10 @@ impl IncomingConnection {
     /// Wraps a newly accepted connection. The result is boxed to keep the serving task small.
     pub fn new(accepted: Accepted) -> Box<Self> {
         Box::new(Self {
+            addresses: Addresses {
+                source: accepted.peer_addr(),
+                destination: accepted.local_addr(),
+            },
             accepted,
             session: None,
             endpoint: None,
@@ -63,8 +71,9 @@ impl IncomingConnection {
         incoming
     }
 
+    /// Returns the client's address, as [`Session::peer`] does.
     pub fn peer_addr(&self) -> SocketAddr {
-        self.accepted.peer_addr()
+        self.addresses.source
     }
 
     /// Detaches a connection from its shard. Every request read so far must have been completed.
@@ -75,6 +84,10 @@ impl IncomingConnection {
     ) -> Result<Self, Error> {
         Ok(Self {
             accepted: Accepted::reunite(reader, writer).await?,
+            addresses: Addresses {
+                source: session.peer(),
+                destination: session.local(),
+            },
             session: Some(session.moved()),
             endpoint: None,
         })
@@ -156,6 +169,32 @@ impl<S: Service> Server<S> {
         }
     }
 
+    /// Reads the header of a new connection on a listener that requires the PROXY protocol. Returns
+    /// `None` if the connection was closed, which has been counted and logged.
+    pub async fn read_proxy_header(
+        &self,
+        accepted: Accepted,
+        endpoint: Arc<Endpoint>,
+        place: &ProxyPlace,
+    ) -> Option<Box<IncomingConnection>> {
+        let (peer, local) = (accepted.peer_addr(), accepted.local_addr());
+        match place.read_header(accepted).await {
+            Ok((accepted, addresses)) => {
+                let mut incoming = IncomingConnection::on(accepted, endpoint);
+                incoming.addresses = addresses.unwrap_or(incoming.addresses);
+                Some(incoming)
+            }
+            Err(error) => {
+                let session = Session::new(peer, local, runtime::now()).on(endpoint);
+                self.shared.reports.note(&session, &error);
+                let mut metrics = self.shared.metrics.borrow_mut();
+                metrics.opened += 1;
+                *metrics.broken.entry(error.label()).or_default() += 1;
+                None
+            }
+        }
+    }
+
     /// Serves a connection until it ends or moves to another shard.
     ///
     /// Run this in its own task. Dropping the future aborts the connection.
@@ -209,14 +248,14 @@ impl<S: Service> Server<S> {
     ) -> Result<(Rc<Connection<S>>, FrameReader, ChunkWriter), Error> {
         let IncomingConnection {
             accepted,
+            addresses,
             session,
             endpoint,
         } = incoming;
         let is_secured = endpoint.as_ref().is_some_and(|it| it.is_secured());
         let session = session.unwrap_or_else(|| {
-            let (peer, local) = (accepted.peer_addr(), accepted.local_addr());
             self.shared.metrics.borrow_mut().opened += 1;
-            let session = Session::new(peer, local, runtime::now());
+            let session = Session::new(addresses.source, addresses.destination, runtime::now());
             match endpoint {
                 Some(endpoint) => session.on(endpoint),
                 None => session,

@@ -123,6 +123,7 @@ impl Session {
             name: String::new(),
             tls: None,
             needs_login: false,
+            proxies: Vec::new(),
         };
         self.endpoint.as_deref().unwrap_or(&DEFAULT)
     }

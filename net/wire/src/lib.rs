@@ -29,6 +29,7 @@ pub mod frame;
 pub mod header;
 pub mod messages;
 pub mod primitive;
+pub mod proxy;
 pub mod schema;
 
 pub use error::Unencodable;

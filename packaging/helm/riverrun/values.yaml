@@ -124,7 +124,7 @@ update:
   minReadySeconds: 30
 
 clusterDomain: cluster.local
-# Use "[::]" if pods have IPv6 addresses.
+# This address accepts both IPv4 and IPv6.
 bindAddress: 0.0.0.0
 
 # An existing ServiceAccount for the pods. The default is the namespace's.

@@ -28,6 +28,11 @@ impl Caller {
         Some(Self { raw, name })
     }
 
+    /// Sends bytes that are not a request, such as a PROXY protocol header.
+    pub(crate) fn send_raw(&mut self, bytes: &[u8]) {
+        self.raw.send(bytes);
+    }
+
     /// Sends a request and returns its size.
     pub(crate) fn send<C: Call>(&mut self, request: &C, version: i16) -> usize {
         let name = Text::new(Bytes::from_static(self.name.as_bytes())).unwrap();

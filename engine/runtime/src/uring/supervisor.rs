@@ -81,12 +81,10 @@ impl Ports for ProcessPorts {
 
     fn refuse(&self, listener: SocketAddr, response: &[u8], cipher: Option<NewCipher<'_>>) {
         let is_listener = |it: &Socket| it.is_listener().unwrap_or(false);
-        let Some(listener) = sockets_at(listener).find(is_listener) else {
-            return;
-        };
-        // The listener does not block.
-        let pending = std::iter::from_fn(|| Some(listener.accept().ok()?.0));
-        let pending = pending.take(REFUSALS_MAX);
+        // Each address family may have its own listener on the port. They do not block.
+        let listeners: Vec<_> = sockets_at(listener).filter(is_listener).collect();
+        let accept = || listeners.iter().find_map(|it| Some(it.accept().ok()?.0));
+        let pending = std::iter::from_fn(accept).take(REFUSALS_MAX);
         if response.is_empty() {
             pending.for_each(drop);
             return;

@@ -21,10 +21,8 @@ use super::task::{sleep_until, yield_if_due};
 use super::{clock, context};
 use crate::chunk::{Chunk, SendQueue};
 use crate::contract::Transferred;
+use crate::families::{BACKLOG, Families, bound_socket, canonical};
 use crate::log_rate_limiter::LogRateLimiter;
-
-/// The length of the kernel's accept queue.
-const BACKLOG: i32 = 1024;
 
 /// The initial backoff when accept runs out of descriptors or memory. It doubles up to the maximum.
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
@@ -46,9 +44,9 @@ pub(crate) struct Listener {
 impl Listener {
     /// Binds and listens. glommio's bind sets `SO_REUSEPORT`, which would let a second broker on
     /// the same port silently take half of the connections.
-    pub(crate) fn bind(address: SocketAddr) -> io::Result<Self> {
-        let socket = new_socket(address)?;
-        socket.set_reuse_address(true)?;
+    pub(crate) fn bind(address: SocketAddr, families: Families) -> io::Result<Self> {
+        let (socket, local) = bound_socket(address, families)?;
+        socket.set_nonblocking(true)?;
         // Accepted sockets inherit both options. An unknown congestion control algorithm fails
         // here.
         socket.set_tcp_nodelay(true)?;
@@ -56,10 +54,9 @@ impl Listener {
             Some(name) => socket.set_tcp_congestion(name.as_bytes()),
             None => Ok(()),
         })?;
-        socket.bind(&address.into())?;
         socket.listen(BACKLOG)?;
         Ok(Self {
-            local: to_socket_addr(&socket.local_addr()?)?,
+            local,
             registration: context::with(|context| Registration::new(&context.poller, &socket))?,
             socket,
             warning: LogRateLimiter::default(),
@@ -235,6 +232,7 @@ fn new_socket(address: SocketAddr) -> io::Result<Socket> {
 fn to_socket_addr(address: &socket2::SockAddr) -> io::Result<SocketAddr> {
     address
         .as_socket()
+        .map(canonical)
         .ok_or_else(|| io::Error::from(io::ErrorKind::AddrNotAvailable))
 }
 

@@ -316,7 +316,7 @@ both_backends!(
             drop(listener);
         });
         // On a stalled machine, the retries may run out before the other listener is closed.
-        let again = bind_retrying(address).await;
+        let again = bind_retrying(address, &[]).await;
         closing.await;
         let listener = again.or_else(|_| Listener::bind(address)).unwrap();
         drop(listener);

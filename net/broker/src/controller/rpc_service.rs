@@ -8,6 +8,7 @@ use bytes::Bytes;
 use controller::Image;
 use peer::Identity;
 use runtime::Chunk;
+use types::name::host_and_port;
 use types::{BrokerEpoch, LeaderEpoch, NodeId, TopicPartition, VoterId};
 use wire::Malformed;
 use wire::cluster::calls::{
@@ -334,7 +335,9 @@ fn duplicate_node_id(image: &Image, member: VoterId) -> Option<String> {
         return None;
     }
     let address = existing.endpoints.first();
-    let address = address.map_or_else(String::new, |it| format!(" at {}:{}", it.host, it.port));
+    let address = address.map_or_else(String::new, |it| {
+        format!(" at {}", host_and_port(&it.host, it.port))
+    });
     Some(format!(
         "node.id {node} is taken: a broker with other data runs{address}"
     ))

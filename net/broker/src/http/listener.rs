@@ -1,10 +1,10 @@
 //! Accepts and serves connections on the admin port.
 
-use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::BytesMut;
 use runtime::{
@@ -43,6 +43,9 @@ const BUILDS_MAX: u64 = 2;
 /// The memory limit for large response bodies that clients have not read yet.
 const BODIES_SIZE_MAX: ByteCount = ByteCount::mib(8);
 
+const NO_PROXY_PROTOCOL: &str =
+    "the admin port takes no PROXY protocol header; turn it off for this port in the load balancer";
+
 /// The pages, with limits on those whose size grows with the number of partitions.
 struct Site {
     pages: Rc<Pages>,
@@ -50,7 +53,7 @@ struct Site {
     health: Semaphore,
     bodies: Semaphore,
     tls: Option<Arc<dyn Encryption>>,
-    tls_warnings: LogRateLimiter,
+    warnings: LogRateLimiter,
     pacer: Pacer,
     unauthenticated: Unauthenticated,
 }
@@ -60,6 +63,12 @@ struct Site {
 type Held = (Option<Permit>, Option<Written>);
 
 impl Site {
+    fn warn(&self, client: SocketAddr, reason: &dyn fmt::Display) {
+        if self.warnings.is_due() {
+            tracing::warn!(%client, %reason, "an admin connection was closed");
+        }
+    }
+
     async fn respond(
         &self,
         request: &HttpRequest,
@@ -120,7 +129,7 @@ impl Admin {
         address: SocketAddr,
         tls: Option<Arc<dyn Encryption>>,
     ) -> io::Result<Self> {
-        let listener = runtime::bind_retrying(address).await?;
+        let listener = runtime::bind_retrying(address, &[]).await?;
         let address = listener.local_addr();
         let site = Site {
             pages,
@@ -128,7 +137,7 @@ impl Admin {
             health: Semaphore::new(BUILDS_MAX),
             bodies: Semaphore::new(BODIES_SIZE_MAX.0),
             tls,
-            tls_warnings: LogRateLimiter::default(),
+            warnings: LogRateLimiter::default(),
             pacer: Pacer::new(),
             unauthenticated: Unauthenticated::new(HANDSHAKES_SIZE_MAX, STEP_TIMEOUT),
         };
@@ -174,6 +183,14 @@ async fn serve(site: Rc<Site>, listener: Listener) {
 async fn serve_connection(site: &Site, accepted: Accepted, ticket: &Ticket) -> io::Result<()> {
     let address = accepted.peer_addr();
     let (mut reader, mut writer) = accepted.into_connection()?.split();
+    if wire::proxy::begins_header(reader.peek_bytes().await?) {
+        site.warn(address, &NO_PROXY_PROTOCOL);
+        let refusal = Response::text("400 Bad Request", format!("{NO_PROXY_PROTOCOL}\n"));
+        for piece in refusal.into_pieces(Part::Whole) {
+            writer.queue(Chunk::Memory(piece));
+        }
+        return close(reader, writer, ()).await;
+    }
     let mut peer = Peer {
         address,
         is_encrypted: site.tls.is_some(),
@@ -185,9 +202,7 @@ async fn serve_connection(site: &Site, accepted: Accepted, ticket: &Ticket) -> i
             Ok(certificate) => peer.certificate = certificate,
             Err(server::Error::Io(error)) => return Err(error),
             Err(reason) => {
-                if site.tls_warnings.is_due() {
-                    tracing::warn!(client = %address, %reason, "an admin connection was closed");
-                }
+                site.warn(address, &reason);
                 return close(reader, writer, ()).await;
             }
         }

@@ -72,6 +72,8 @@ doubling and omits the empty ones, and `riverrun_replica_bytes_total` has the sh
 | `frame_length`, `header` | the client sent an invalid frame length or request header |
 | `unknown_key`, `unknown_version` | the client used an API or version that riverrun does not support |
 | `refused` | the client sent an invalid request |
+| `proxy_header` | a [PROXY protocol](networks.md#the-proxy-protocol) header was unexpected, missing, invalid or late |
+| `proxy_source` | the listener requires the PROXY protocol, and the address is not in `proxy.protocol.sources` |
 | `tls` | the TLS handshake failed, or no mapping rule matched the certificate |
 | `authentication_timeout` | the client had not finished its handshake and login after 10 seconds |
 | `authentication_failed` | the client's login failed, or it did not follow the SASL protocol |

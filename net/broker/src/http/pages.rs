@@ -221,7 +221,9 @@ impl Pages {
     ) -> Option<(Response, Written)> {
         let config = &self.shard.config;
         let first = config.security.listeners().first();
-        let is_relayed = is_login_required(config) || first.is_some_and(|it| it.protocol.has_tls());
+        let is_relayed = is_login_required(config)
+            || first
+                .is_some_and(|it| it.protocol.has_tls() || !config.proxies(&it.name).is_empty());
         let (running, relay, reply) = Query::new(caller);
         (self.console.submit)(ConsoleRequest {
             query,

@@ -1,5 +1,5 @@
 //! The subset of HTTP/1.1 that scrapers and load balancers need: one GET or HEAD request per
-//! connection.
+//! connection, or OPTIONS for a health check.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -30,7 +30,7 @@ pub(super) enum Parsed {
     /// The request is not complete yet.
     Partial,
     Complete(HttpRequest),
-    /// The method is neither GET nor HEAD.
+    /// The path does not have this method.
     MethodNotAllowed,
     /// The head has too many bytes or too many fields.
     TooLarge,
@@ -69,13 +69,17 @@ pub(super) fn parse(bytes: &[u8]) -> Parsed {
         Ok(httparse::Status::Partial) if bytes.len() < REQUEST_SIZE_MAX => Parsed::Partial,
         Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => Parsed::TooLarge,
         Ok(httparse::Status::Complete(_)) => {
-            let part = match request.method {
-                Some("GET") => Part::Whole,
-                Some("HEAD") => Part::Head,
-                _ => return Parsed::MethodNotAllowed,
-            };
             let path = path_of(request.path.unwrap_or_default());
             let (path, query) = path.split_once('?').unwrap_or((path, ""));
+            let (part, path) = match (request.method, path) {
+                (Some("GET"), _) | (Some("OPTIONS"), "/livez" | "/readyz" | "/healthz") => {
+                    (Part::Whole, path)
+                }
+                (Some("HEAD"), _) => (Part::Head, path),
+                // HAProxy checks a server with `OPTIONS /` unless it is given a path.
+                (Some("OPTIONS"), "/" | "*") => (Part::Whole, "/readyz"),
+                _ => return Parsed::MethodNotAllowed,
+            };
             let (path, query) = (path.to_owned(), query.to_owned());
             let header = |name| {
                 let mut headers = request.headers.iter();
@@ -216,6 +220,20 @@ mod tests {
         assert_eq!(head, complete("/readyz", Part::Head));
         assert_eq!(parse(b"POST / HTTP/1.1\r\n\r\n"), Parsed::MethodNotAllowed);
         assert_eq!(parse(b"\0\0\0\x10nonsense\r\n\r\n"), Parsed::Malformed);
+    }
+
+    #[test]
+    fn options_is_a_health_check_and_reads_nothing_else() {
+        let options = |path| parse(format!("OPTIONS {path} HTTP/1.0\r\n\r\n").as_bytes());
+        for path in ["/livez", "/readyz", "/healthz?a"] {
+            assert_eq!(options(path), complete(path, Part::Whole));
+        }
+        for path in ["/", "*"] {
+            assert_eq!(options(path), complete("/readyz", Part::Whole));
+        }
+        for path in ["/metrics", "/api/topics"] {
+            assert_eq!(options(path), Parsed::MethodNotAllowed);
+        }
     }
 
     #[test]

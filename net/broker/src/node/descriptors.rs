@@ -3,6 +3,7 @@
 //! | user | limited by |
 //! |---|---|
 //! | the node: standard streams, locks, listeners, the metadata log, the admin port | the connection limit in `http` |
+//! | connections that wait for their PROXY protocol header | `server` |
 //! | each shard: rings, timers, files read directly for consumers | `runtime` |
 //! | each store: journal, indexes, snapshots, spare segment files | `storage` |
 //! | connections between nodes, up to a quarter of the spare descriptors | the size of the cluster |
@@ -87,7 +88,8 @@ impl DescriptorBudget {
         };
         let remote = u64::from(config.remote.is_enabled) * REMOTE_DESCRIPTORS;
         let per_shard = SHARD_DESCRIPTORS + remote + directories * per_store.descriptors_max();
-        let fixed = NODE_DESCRIPTORS + http::CONNECTIONS_MAX + shard_count * per_shard;
+        let gate = u64::from(!config.proxy_sources.is_empty()) * server::ProxyGate::DESCRIPTORS_MAX;
+        let fixed = NODE_DESCRIPTORS + http::CONNECTIONS_MAX + gate + shard_count * per_shard;
 
         let per_file = shard_count * FILE_DESCRIPTORS;
         let files_wanted = number(config.segment_files_max);

@@ -1,4 +1,4 @@
-//! Prepares the TLS and SASL requirements of the listeners, and makes room for new connections.
+//! Prepares the requirements of the listeners, and makes room for new connections.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -40,6 +40,7 @@ pub(super) async fn open(
             name: listener.name.clone(),
             tls: certificates.listener(&listener.name),
             needs_login: security.protocol(&listener.name).has_sasl(),
+            proxies: shard.config.proxies(&listener.name),
         })
     };
     let endpoints: Vec<_> = shard

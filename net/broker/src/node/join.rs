@@ -330,7 +330,7 @@ async fn bind(settings: &ClusterSettings) -> Result<Listener, StartError> {
             None => runtime::sleep(OwnName::RETRY_INTERVAL).await,
         }
     };
-    let bound = runtime::bind_retrying(address).await;
+    let bound = runtime::bind_retrying(address, &[]).await;
     bound.map_err(|source| StartError::ListenForNodes { address, source })
 }
 

@@ -1,5 +1,6 @@
 //! Starts and stops a node, dispatches requests, serves the mesh, and applies metadata.
 
+mod accept;
 mod apply;
 mod config_warnings;
 pub mod descriptors;

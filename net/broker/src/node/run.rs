@@ -27,11 +27,12 @@ use config::{ListenerAddress, NodeConfig};
 use controller::Image;
 use controller::image::{Endpoint, Partition, Run, Topic};
 use controller::request::Registration;
-use runtime::{Either, Listener, Queue, Signal, Task, TaskGroup, Watch, race};
-use server::{Acceptor, ConnectionBounds, IncomingConnection};
+use runtime::{Either, Listener, Queue, Signal, TaskGroup, Watch, race};
+use server::{Acceptor, ConnectionBounds};
 use storage::{DataDir, DataDirs, KnownLogs, LogId, MetadataLog};
 use types::{BrokerEpoch, Incarnation, NodeId, PartitionIndex, ShardId, TopicPartition, VoterId};
 
+use super::accept::accept_all;
 use super::apply::Applier;
 use super::join::{Addresses, BrokerStart, Joined, MESSAGES_MAX, admin_endpoint, join};
 use super::peer_handler::PeerHandler;
@@ -255,7 +256,7 @@ async fn next_stop_signal() {
 async fn listen(shard: &Shard, plan: &Plan) -> Result<(Vec<Listener>, Acceptor), StartError> {
     let mut listeners = Vec::with_capacity(plan.listen.len());
     for &address in &plan.listen {
-        let listener = runtime::bind_retrying(address).await;
+        let listener = runtime::bind_retrying(address, &plan.listen).await;
         listeners.push(listener.map_err(|source| StartError::Listen { address, source })?);
     }
     let bounds = ConnectionBounds {
@@ -307,63 +308,6 @@ async fn listen_admin(
     match Admin::listen(pages, address, node.services.certificates().admin()).await {
         Ok(admin) => Ok(Some(admin)),
         Err(source) => Err(StartError::Listen { address, source }),
-    }
-}
-
-/// Accepts connections on all listeners. Dropping the returned tasks closes the listeners.
-fn accept_all(
-    node: &Rc<Worker>,
-    acceptor: &Rc<Acceptor>,
-    listeners: Vec<Listener>,
-    endpoints: &[Arc<server::Endpoint>],
-    connections: &Rc<TaskGroup>,
-) -> Vec<Task<()>> {
-    let can_evict = endpoints.iter().any(|it| it.is_secured());
-    let accepting = listeners
-        .into_iter()
-        .zip(endpoints)
-        .map(|(listener, endpoint)| {
-            let (node, acceptor) = (Rc::clone(node), Rc::clone(acceptor));
-            let (endpoint, connections) = (Arc::clone(endpoint), Rc::clone(connections));
-            let accepting = accept(node, acceptor, listener, endpoint, can_evict, connections);
-            runtime::spawn(Queue::Latency, accepting)
-        });
-    accepting.collect()
-}
-
-/// Accepts connections on one listener and distributes them to the shards.
-async fn accept(
-    node: Rc<Worker>,
-    acceptor: Rc<Acceptor>,
-    listener: Listener,
-    endpoint: Arc<server::Endpoint>,
-    can_evict: bool,
-    connections: Rc<TaskGroup>,
-) {
-    loop {
-        let evict = async || can_evict && endpoints::evict_oldest(&node.services.sharded).await;
-        let (accepted, permit) = match acceptor.accept_evicting(&listener, evict).await {
-            Ok(admitted) => admitted,
-            Err(error) => {
-                tracing::error!(%error, "the listener failed: no new connections are accepted");
-                return;
-            }
-        };
-        if node.shard.is_clustered() && node.shard.health().hung_shard().is_some() {
-            // The supervisor would close the connection in a moment.
-            acceptor.closed(permit);
-            continue;
-        }
-        let (node, acceptor) = (Rc::clone(&node), Rc::clone(&acceptor));
-        let incoming = IncomingConnection::on(accepted, Arc::clone(&endpoint));
-        connections.spawn(Queue::Latency, async move {
-            if permit.shard() == node.shard.id() {
-                node.serve_connection(incoming).await;
-            } else {
-                node.hand_over(permit.shard(), incoming).await;
-            }
-            acceptor.closed(permit);
-        });
     }
 }
 

@@ -43,7 +43,7 @@ pub(super) struct Worker {
     pub(super) services: Rc<Services>,
     pub(super) handlers: Rc<Handlers>,
     pub(super) shard: Rc<Shard>,
-    server: Server<Handlers>,
+    pub(super) server: Server<Handlers>,
     /// The number of requests received from other shards.
     pub(super) mesh_requests: Cell<u64>,
     /// Limits the warnings about nodes with other authorization settings.

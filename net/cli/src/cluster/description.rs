@@ -8,6 +8,7 @@ use client::admin::{DescribedBroker, Feature, LogDirectory, Quorum};
 use client::blocking::{Admin, Cluster};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
+use types::name::host_and_port;
 use types::{ByteCount, CollectMap, NodeId};
 
 use crate::admin_port::ADMIN_LISTENER;
@@ -90,7 +91,7 @@ const CLUSTER_LISTENER: &str = "CLUSTER";
 fn address(quorum: &Quorum, node: NodeId, listener: &str) -> Option<String> {
     let mut listeners = quorum.listeners.get(&node)?.iter();
     let found = listeners.find(|it| it.name == listener)?;
-    Some(format!("{}:{}", found.host, found.port))
+    Some(host_and_port(&found.host, found.port))
 }
 
 fn brokers(brokers: &[DescribedBroker], quorum: &Quorum, drained: &Drained) -> Table<6> {
@@ -110,7 +111,7 @@ fn brokers(brokers: &[DescribedBroker], quorum: &Quorum, drained: &Drained) -> T
         };
         table.row([
             broker.node.to_string(),
-            format!("{}:{}", broker.host, broker.port),
+            host_and_port(&broker.host, broker.port),
             or_dash(address(quorum, broker.node, CLUSTER_LISTENER)),
             or_dash(address(quorum, broker.node, ADMIN_LISTENER)),
             or_dash(broker.rack.as_ref()),

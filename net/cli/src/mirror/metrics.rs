@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write as _};
 use std::io::{self, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::{TcpListener, TcpStream, ToSocketAddrs as _};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(super) struct Metrics(Arc<Mutex<Arc<Progress>>>);
 
 impl Metrics {
     pub(super) fn serve(address: &str) -> Result<Self, Failure> {
-        let listener = TcpListener::bind(address);
+        let listener = listen(address);
         let listener = listener.map_err(|error| format!("cannot listen on {address}: {error}"))?;
         let latest = Arc::new(Mutex::new(Arc::default()));
         let metrics = Self(Arc::clone(&latest));
@@ -41,6 +41,13 @@ impl Metrics {
 
     pub(super) fn publish(&self, progress: Progress) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(progress);
+    }
+}
+
+fn listen(address: &str) -> io::Result<TcpListener> {
+    match address.to_socket_addrs()?.next() {
+        Some(first) if first.ip().is_unspecified() => runtime::bind_blocking(first),
+        _ => TcpListener::bind(address),
     }
 }
 

@@ -146,11 +146,14 @@ impl Readiness {
         let mut listeners = self.config.listen.iter().enumerate();
         let found = listeners.find(|(_, it)| {
             let protocol = self.config.security.protocol(&it.name);
-            protocol.has_tls() == client.has_tls() && protocol.has_sasl() == client.has_sasl()
+            protocol.has_tls() == client.has_tls()
+                && protocol.has_sasl() == client.has_sasl()
+                && self.config.proxies(&it.name).is_empty()
         });
         let (index, listener) = found.ok_or(
             "no listener has the protocol with which the node would connect to itself; \
-             set RIVERRUN_APPLY_COMMAND_CONFIG to a file of client properties",
+             set RIVERRUN_APPLY_COMMAND_CONFIG to a file of client properties, or add a listener \
+             that needs no PROXY protocol",
         )?;
         let host = listener.address.host();
         let port = if index == 0 {

@@ -101,7 +101,30 @@ fn configs_are_described_as_in_kafka() {
     let known: BTreeSet<_> = rows.iter().map(|row| row.name).collect();
     let own = entries.iter().map(|entry| &*entry.name);
     let own: Vec<_> = own.filter(|name| !known.contains(name)).collect();
-    assert_eq!(own, ["durability"]);
+    assert_eq!(own[0], "durability");
+    assert_eq!(own[1..], NEW_IN_4_4.map(|it| it.0));
+}
+
+/// The topic configs that Kafka 4.4 has added, each with its default and another value.
+const NEW_IN_4_4: [(&str, &str, &str); 4] = [
+    ("remote.copy.lag.ms", "0", "60000"),
+    ("remote.copy.lag.bytes", "-1", "1024"),
+    ("max.decompressed.message.bytes", "2147483639", "1024"),
+    ("errors.deadletterqueue.group.enable", "false", "true"),
+];
+
+#[test]
+fn the_configs_of_kafka_4_4_are_accepted_with_a_warning() {
+    for (name, default, other) in NEW_IN_4_4 {
+        let check = |value| schema().check(ResourceKind::Topic, name, value);
+        let warning =
+            |value: &str| crate::topic_config_warning("t", name, &|_| Some(value.to_owned()));
+        assert_eq!(check(default).as_deref(), Ok(default));
+        assert_eq!(check(other).as_deref(), Ok(other));
+        assert!(check("-2").is_err(), "{name}");
+        assert_eq!(warning(default), None);
+        assert!(warning(other).unwrap().contains("has no effect"), "{name}");
+    }
 }
 
 #[test]

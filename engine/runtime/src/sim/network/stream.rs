@@ -16,6 +16,7 @@ use super::registry::Backlog;
 use super::socket::Socket;
 use crate::chunk::{Chunk, SendQueue};
 use crate::contract::Transferred;
+use crate::families::Families;
 use crate::sim::clock::sleep_until;
 use crate::sim::context::{Context, on_hardware};
 use crate::sim::executor::{Event, HostId};
@@ -35,7 +36,8 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    pub(crate) fn bind(mut address: SocketAddr) -> io::Result<Self> {
+    /// A simulated host has only IPv4.
+    pub(crate) fn bind(mut address: SocketAddr, _: Families) -> io::Result<Self> {
         let Context { world, host, .. } = Context::current();
         let own = address.ip().is_loopback() || address.ip().is_unspecified();
         if !own && address.ip() != host.address {

@@ -39,7 +39,7 @@ fn a_port_in_time_wait_can_be_bound_again() {
         let accepted = listener.accept().await.unwrap();
         // This side closes first, so the port is left in TIME_WAIT.
         drop((accepted, listener, client));
-        let again = crate::bind_retrying(address).await.unwrap();
+        let again = crate::bind_retrying(address, &[]).await.unwrap();
         assert_eq!(again.local_addr(), address);
     });
 }

@@ -153,6 +153,9 @@ export const faultColumn = (name, rows, number) =>
     ? [{ name, kind: "number", value: (it) => el("span", { class: number(it) > 0 && "bad" }, count(number(it))) }]
     : [];
 
+/** Formats `host:port`, with brackets around an IPv6 address. */
+export const hostAndPort = ({ host, port }) => (host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`);
+
 export const plural = (number, word) => `${count(number)} ${word}${number === 1 ? "" : "s"}`;
 
 /** Renders a section that the user can open and close. That choice survives redraws. */

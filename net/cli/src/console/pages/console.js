@@ -10,6 +10,7 @@ import {
   faultColumn,
   getJson,
   groupLink,
+  hostAndPort,
   lagNote,
   partial,
   plural,
@@ -260,7 +261,7 @@ const pages = {
       const brokers = [
         { name: "Node", kind: "number", value: (it) => String(it.id) },
         { name: "State", value: state },
-        { name: "Address", kind: "mono name", value: (it) => `${it.host}:${it.port}` },
+        { name: "Address", kind: "mono name", value: hostAndPort },
         { name: "Rack", kind: "wide", value: (it) => it.rack },
         { name: "Quorum", value: role },
         ...(data.brokers.some(backend) ? [{ name: "I/O backend", value: backend }] : []),

@@ -3,7 +3,7 @@
 // Its sources are polled independently. `/api/live` needs no other node, so the page works while the others time out.
 
 import { chart } from "/chart.js";
-import { UNKNOWN, ago, bytes, count, el, getJson, partial, rate, seconds, sleep, table, topicLink } from "/common.js";
+import { UNKNOWN, ago, bytes, count, el, getJson, hostAndPort, partial, rate, seconds, sleep, table, topicLink } from "/common.js";
 import { incidents, liveOf, rejections, service } from "/incidents.js";
 import { caveat, latency, percentile, since } from "/percentiles.js";
 import { ifRestricted, loadSession, missing, needs, session } from "/permissions.js";
@@ -213,7 +213,7 @@ function summary() {
           ...it,
           lag_seconds: it.lag_seconds && it.lag_seconds + (heardAt - groups.at) / 1000,
         })),
-        broker: own && `${own.host}:${own.port}`,
+        broker: own && hostAndPort(own),
       })
     : [];
   if (silence) {
