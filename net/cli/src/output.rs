@@ -41,7 +41,8 @@ impl Stdout {
     }
 
     pub(crate) fn json(&mut self, value: &impl serde::Serialize) -> Result<(), OutputError> {
-        Ok(serde_json::to_writer(&mut self.0, value).map_err(io::Error::from)?)
+        let mut serializer = serde_json::Serializer::with_formatter(&mut self.0, HarmlessJson);
+        Ok(value.serialize(&mut serializer).map_err(io::Error::from)?)
     }
 
     /// Fails with a broken pipe if the reader is gone. Otherwise this would be noticed only at the
@@ -52,6 +53,21 @@ impl Stdout {
 
     pub(crate) fn flush(&mut self) -> Result<(), OutputError> {
         Ok(self.0.flush()?)
+    }
+}
+
+/// Also escapes the characters that JSON allows in a string, but that control a terminal.
+struct HarmlessJson;
+
+impl serde_json::ser::Formatter for HarmlessJson {
+    fn write_string_fragment<W>(&mut self, writer: &mut W, fragment: &str) -> io::Result<()>
+    where
+        W: ?Sized + io::Write,
+    {
+        if fragment.is_ascii() && !fragment.contains('\x7f') {
+            return writer.write_all(fragment.as_bytes());
+        }
+        writer.write_all(harmless(fragment).as_bytes())
     }
 }
 

@@ -101,18 +101,25 @@ impl HttpClient {
 
     /// Returns the body of a response with status 200.
     pub fn get(&self) -> io::Result<Vec<u8>> {
+        self.get_as(None, BODY_SIZE_MAX)
+    }
+
+    /// Like [`Self::get`], for a body of up to `size_max` bytes. `login` is `USER:PASSWORD`, and
+    /// applies unless the URL has one.
+    pub fn get_as(&self, login: Option<&Secret>, size_max: u64) -> io::Result<Vec<u8>> {
         let mut request = self.agent.get(&*self.url);
-        if let Some(login) = basic_login(&self.url) {
+        let given = || Some(format!("Basic {}", BASE64_STANDARD.encode(login?.expose())));
+        if let Some(login) = basic_login(&self.url).or_else(given) {
             request = request.header("authorization", login);
         }
-        body(request.call())
+        body(request.call(), size_max)
     }
 
     /// Posts a form with an `Authorization` header, and returns the body like [`Self::get`].
     pub fn post_form(&self, authorization: &Secret, form: &[(&str, &str)]) -> io::Result<Vec<u8>> {
         let request = self.agent.post(&*self.url);
         let request = request.header("authorization", authorization.expose());
-        body(request.send_form(form.iter().copied()))
+        body(request.send_form(form.iter().copied()), BODY_SIZE_MAX)
     }
 }
 
@@ -144,13 +151,13 @@ pub fn explain_http(error: ureq::Error) -> io::Error {
     }
 }
 
-fn body(response: Result<Response<Body>, ureq::Error>) -> io::Result<Vec<u8>> {
+fn body(response: Result<Response<Body>, ureq::Error>, size_max: u64) -> io::Result<Vec<u8>> {
     let mut response = response.map_err(explain_http)?;
     if response.status() != 200 {
         let reason = format!("the server responded with status {}", response.status());
         return Err(io::Error::other(reason));
     }
-    let body = response.body_mut().with_config().limit(BODY_SIZE_MAX);
+    let body = response.body_mut().with_config().limit(size_max);
     body.read_to_vec().map_err(explain_http)
 }
 

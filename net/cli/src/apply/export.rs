@@ -9,7 +9,7 @@ use controller::acl::{Acl, Operation, PatternType, Permission, WILDCARD};
 use super::internal::belongs_to_brokers;
 use super::manifest::{RESOURCE_KEYS, Scope};
 use super::observed::{self, Observed};
-use super::scope::{ScopeArgs, acl_name, quota_name};
+use super::scope::{ScopeArgs, quota_name};
 use crate::acl::NoAuthorizer;
 use crate::args::Bootstrap;
 use crate::connect::connect;
@@ -59,7 +59,7 @@ pub(crate) fn export(command: &Export) -> Result<(), Failure> {
     if wants(Kind::Acls) {
         observed.acls = observed::acls(&mut cluster)?;
         if let Some(acls) = &mut observed.acls {
-            acls.retain(|it| scope.includes(acl_name(it)));
+            acls.retain(|it| scope.contains(it));
         } else if !command.only.is_empty() {
             return Err(NoAuthorizer.into());
         }

@@ -3,8 +3,17 @@
 use std::collections::BTreeMap;
 
 use toml::de::{DeTable, DeValue};
+use toml_parser::lexer::TokenKind;
 
 use super::manifest::{Line, Located, Mistake};
+
+/// The limits of a file, which keep the parser within 512 MiB. It takes about 100 bytes for a token,
+/// and over 2 KiB for a table.
+const TOKENS_MAX: usize = 1_500_000;
+const TABLES_MAX: usize = 120_000;
+
+/// The longest key, together with the names of the tables that it is in.
+const KEY_LENGTH_MAX: usize = 255;
 
 /// The keys of a table that have not been taken yet. Those of nested tables are joined with dots,
 /// so that a config's name needs no quotes.
@@ -26,6 +35,7 @@ enum Value {
 
 impl Fields {
     pub(super) fn parse(text: &str, file: usize) -> Result<Self, Mistake> {
+        check_size(text).map_err(|reason| Line { file, number: 1 }.mistake(reason))?;
         let line_ends = text.match_indices('\n').map(|it| it.0).collect();
         let source = Source {
             text,
@@ -122,6 +132,24 @@ impl Fields {
     }
 }
 
+/// Counts what the parser would allocate for, without allocating.
+fn check_size(text: &str) -> Result<(), String> {
+    let (mut tables, mut previous) = (0, TokenKind::Newline);
+    for (tokens, token) in toml_parser::Source::new(text).lex().enumerate() {
+        let kind = token.kind();
+        let opens = matches!(kind, TokenKind::LeftSquareBracket if previous != kind);
+        tables +=
+            usize::from(opens || matches!(kind, TokenKind::Dot | TokenKind::LeftCurlyBracket));
+        previous = kind;
+        if tokens >= TOKENS_MAX || tables > TABLES_MAX {
+            return Err(format!(
+                "the file has more than {TOKENS_MAX} tokens, or more than {TABLES_MAX} tables, lists and dots in keys; split it into a folder of files"
+            ));
+        }
+    }
+    Ok(())
+}
+
 fn scalar(key: &str, found: Located<Value>) -> Result<Located<String>, Mistake> {
     match found.value {
         Value::Text(text) => Ok(found.line.with(text)),
@@ -157,6 +185,14 @@ impl Source<'_> {
         for (key, value) in table {
             let key = key.get_ref();
             let found = self.value(value)?;
+            let longest = match &found.value {
+                Value::Table(nested) => nested.left.keys().map(|it| it.len() + 1).max(),
+                _ => None,
+            };
+            if key.len() + longest.unwrap_or(0) > KEY_LENGTH_MAX {
+                let reason = format!("a key is longer than {KEY_LENGTH_MAX} bytes");
+                return Err(found.line.mistake(reason));
+            }
             let entries = match found.value {
                 Value::Table(nested) if !nested.left.is_empty() => (nested.left.into_iter())
                     .map(|(name, it)| (format!("{key}.{name}"), it))

@@ -13,7 +13,7 @@ use super::manifest::{
     File, Kind, Line, Located, Manifest, Mistake, RESOURCE_KEYS, Scope, Topic, UNMANAGED_CONFIGS,
 };
 use super::refusal::Refusal;
-use super::scope::{acl_name, check_prefix, quota_name};
+use super::scope::{check_prefix, quota_name};
 use crate::acl;
 
 /// The longest name or value, which is the limit of a string in Kafka's protocol.
@@ -185,7 +185,7 @@ impl Parser {
                     permission,
                 };
                 acl.check().map_err(|error| line.mistake(error))?;
-                self.manifest.check_scope(line, acl_name(&acl))?;
+                self.manifest.check_acl(line, &acl)?;
                 self.manifest.acls.get_or_insert_default().insert(acl, line);
             }
         }

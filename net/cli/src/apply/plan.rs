@@ -9,7 +9,7 @@ use types::{CollectMap, TopicId, TopicName};
 
 use super::manifest::{Kind, Line, Located, Manifest, Mistake, Topic};
 use super::observed::{self, Observed};
-use super::scope::{acl_name, quota_name};
+use super::scope::quota_name;
 use super::{internal, judge};
 use crate::acl::{self, NoAuthorizer};
 use crate::harm::{self, Harm};
@@ -457,10 +457,10 @@ impl Plan {
                     Permission::Allow => self.warnings.push(mistake),
                 }
             }
+            self.warnings.extend(manifest.acl_warning(*line, acl));
             self.acls_added.push(acl.clone());
         }
-        let is_extra =
-            |it: &&Acl| !wanted.contains_key(it) && manifest.owns(Kind::Acls, acl_name(it));
+        let is_extra = |it: &&Acl| !wanted.contains_key(it) && manifest.owns_acl(it);
         let extra = actual.iter().filter(is_extra);
         if allowed.prune {
             self.acls_removed.extend(extra.cloned());

@@ -2,7 +2,7 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use client::admin::QuotaEntity;
-use controller::acl::{Acl, ResourceType};
+use controller::acl::{Acl, PatternType, ResourceType, WILDCARD};
 
 use super::manifest::{Kind, Line, Manifest, Mistake, Scope};
 
@@ -52,9 +52,43 @@ impl Scope {
     pub(super) fn includes(&self, name: &str) -> bool {
         (self.prefixes.is_empty() || starts(name, &self.prefixes)) && !starts(name, &self.excluded)
     }
+
+    /// Returns an excluded prefix whose names are among those that an ACL's pattern matches.
+    pub(super) fn exclusion_covered_by(&self, acl: &Acl) -> Option<&str> {
+        let start = match acl.pattern_type {
+            _ if acl.resource_type == ResourceType::Cluster => return None,
+            PatternType::Prefixed => acl.name.as_str(),
+            PatternType::Literal if acl.name == WILDCARD => "",
+            PatternType::Literal => return None,
+        };
+        let mut excluded = self.excluded.iter().map(String::as_str);
+        excluded.find(|it| it.starts_with(start))
+    }
+
+    /// Returns whether everything that an ACL matches is in this scope.
+    pub(super) fn contains(&self, acl: &Acl) -> bool {
+        self.includes(acl_name(acl)) && self.exclusion_covered_by(acl).is_none()
+    }
 }
 
 impl Manifest {
+    /// Fails unless the file may list this ACL. Only the command line's scope is someone else's limit
+    /// on the file, so the plan merely warns about the file's own exclusions.
+    pub(super) fn check_acl(&self, line: Line, acl: &Acl) -> Result<(), Mistake> {
+        self.check_scope(line, acl_name(acl))?;
+        let covered = self.limit.exclusion_covered_by(acl);
+        covered.map_or(Ok(()), |it| Err(covers(line, acl, it)))
+    }
+
+    pub(super) fn acl_warning(&self, line: Line, acl: &Acl) -> Option<Mistake> {
+        let excluded = self.files.get(line.file)?.scope.exclusion_covered_by(acl)?;
+        Some(covers(line, acl, excluded))
+    }
+
+    pub(super) fn owns_acl(&self, acl: &Acl) -> bool {
+        self.owns(Kind::Acls, acl_name(acl)) && self.limit.contains(acl)
+    }
+
     /// Returns whether an entry that no file lists is this manifest's to remove. Once any file has
     /// a prefix, a file without one claims nothing but its own entries.
     pub(super) fn owns(&self, kind: Kind, name: &str) -> bool {
@@ -83,8 +117,15 @@ impl Manifest {
     }
 }
 
+fn covers(line: Line, acl: &Acl, excluded: &str) -> Mistake {
+    let name = &acl.name;
+    line.mistake(format!(
+        "the ACL on {name} also covers the excluded prefix {excluded}"
+    ))
+}
+
 /// Returns the name that prefixes apply to. It is empty for the cluster, which is nobody's.
-pub(super) fn acl_name(acl: &Acl) -> &str {
+fn acl_name(acl: &Acl) -> &str {
     match acl.resource_type {
         ResourceType::Cluster => "",
         _ => &acl.name,

@@ -41,6 +41,53 @@ fn plan(file: &str, observed: &Observed) -> Plan {
 }
 
 #[test]
+fn an_acl_is_in_a_scope_only_if_all_that_it_matches_is() {
+    let file =
+        |pattern: &str| format!("[[acls]]\nprincipal = 'User:a'\noperations = 'Read'\n{pattern}");
+    let observed = Observed {
+        acls: Some([].into()),
+        ..Observed::default()
+    };
+    for (pattern, is_covering) in [
+        ("topic = 'a.'\nprefixed = true", true),
+        ("group = '*'", true),
+        ("topic = 'a.'", false),
+        ("topic = 'a.c'\nprefixed = true", false),
+    ] {
+        let limit = Scope {
+            excluded: vec!["a.b.".to_owned()],
+            ..Scope::default()
+        };
+        let mut parser = Parser::new(String::new(), limit.clone());
+        parser.add(String::new(), file(pattern).as_bytes());
+        assert_eq!(parser.finish().is_err(), is_covering, "{pattern}");
+        let own = plan(&format!("exclude = 'a.b.'\n{}", file(pattern)), &observed);
+        assert_eq!(own.warnings.len(), usize::from(is_covering), "{pattern}");
+        let limited = Manifest {
+            limit,
+            ..Manifest::default()
+        };
+        assert_eq!(
+            limited.owns_acl(&own.acls_added[0]),
+            !is_covering,
+            "{pattern}"
+        );
+    }
+}
+
+#[test]
+fn a_file_beyond_a_limit_is_refused_with_that_limit() {
+    for (file, want) in [
+        (format!("[{}]\na = 1", "n".repeat(254)), "255 bytes"),
+        (format!("a = [{}]", "{},".repeat(120_000)), "120000 tables"),
+        ("\n".repeat(1_500_001), "1500000 tokens"),
+    ] {
+        let error = parse(file.as_bytes()).unwrap_err();
+        assert!(error.contains(want), "{error}");
+    }
+}
+
+#[test]
 fn a_mistake_names_its_line() {
     for (file, want) in [
         ("prefix = []\ntopics = []", "line 1: the list of prefixes"),

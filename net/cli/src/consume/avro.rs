@@ -4,7 +4,7 @@ use apache_avro::error::Details;
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::schema::ResolvedSchema;
 use apache_avro::util::{max_allocation_bytes, max_decode_recursion_depth};
-use serde_json::Value;
+use ouroboros::self_referencing;
 
 use super::avro_json::Json;
 use super::avro_schema::{Translated, translate};
@@ -14,8 +14,17 @@ use crate::failure::Failure;
 /// Allows a value within 63 levels of nesting, even if the translation has wrapped each of them.
 const DEPTH_MAX: usize = 128;
 
+/// Building a reader takes time in proportion to the schema, so one serves all records.
+#[self_referencing]
+struct Writer {
+    translated: Translated,
+    #[borrows(translated)]
+    #[covariant]
+    reader: GenericDatumReader<'this>,
+}
+
 pub(super) struct AvroSchema {
-    writer: Translated,
+    writer: Writer,
     /// Confluent's serializers omit Avro's length if the whole datum has the type `bytes`.
     lacks_length: bool,
 }
@@ -26,11 +35,16 @@ impl AvroSchema {
         // The library's limits apply to the whole process.
         max_allocation_bytes(JSON_SIZE_MAX.0.try_into()?);
         max_decode_recursion_depth(DEPTH_MAX);
-        let writer = translate(schemas)?;
-        let own: Value = serde_json::from_str(schemas.first().ok_or("there is no schema")?)?;
+        let translated = translate(schemas)?;
+        let lacks_length = translated.is_bytes;
+        let writer = Writer::try_new(translated, |it| {
+            let names = ResolvedSchema::new_with_schemata(it.reused.iter().collect())?;
+            let reader = GenericDatumReader::builder(&it.schema);
+            reader.resolved_writer_schemata(names).build()
+        })?;
         Ok(Self {
             writer,
-            lacks_length: own == "bytes" || own["type"] == "bytes",
+            lacks_length,
         })
     }
 
@@ -47,10 +61,8 @@ impl AvroSchema {
             with_length.extend_from_slice(datum);
             rest = &with_length;
         }
-        let Translated { schema, reused } = &self.writer;
-        let names = ResolvedSchema::new_with_schemata(reused.iter().collect())?;
-        let reader = GenericDatumReader::builder(schema).resolved_writer_schemata(names);
-        let json: Json<SIZE_MAX> = reader.build()?.read_deser(&mut rest).map_err(explain)?;
+        let reader = self.writer.borrow_reader();
+        let json: Json<SIZE_MAX> = reader.read_deser(&mut rest).map_err(explain)?;
         if !rest.is_empty() {
             return Err("there are more bytes than the schema describes".into());
         }
@@ -65,7 +77,9 @@ fn explain(error: apache_avro::Error) -> Failure {
             "there are fewer bytes than the schema describes".into()
         }
         Details::MemoryAllocation { .. } => format!("a length exceeds {JSON_SIZE_MAX}").into(),
-        Details::DecodeRecursionLimit { .. } => "the data is too deeply nested".into(),
+        Details::DecodeRecursionLimit { .. } => {
+            "the data has more than 63 levels of nesting".into()
+        }
         Details::DeserializeValue(message) => message.into(),
         other => other.to_string().into(),
     }
@@ -74,7 +88,7 @@ fn explain(error: apache_avro::Error) -> Failure {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -109,7 +123,7 @@ mod tests {
         let deep = |records| [&[0], &b"\0\0\x02".repeat(records)[..], &[0; 3]].concat();
         assert!(decode(&deep(62)).is_ok());
         let error = decode(&deep(63)).unwrap_err().to_string();
-        assert_eq!(error, "the data is too deeply nested");
+        assert_eq!(error, "the data has more than 63 levels of nesting");
         let error = decode(b"\0\xfe\xff\xff\x7f").unwrap_err().to_string();
         assert_eq!(error, "a length exceeds 64 MiB");
         // A block of -2^63 items, whose count has no positive counterpart.
@@ -138,6 +152,23 @@ mod tests {
             let longest = chain(250, |it| json!({ "type": "map", "values": it })).unwrap();
             assert_eq!(longest.to_json(&[0, 0]).unwrap(), br#"{"a":{},"b":{}}"#);
             assert!(chain(3000, |it| json!(["null", it])).is_err());
+            let inline = |levels: usize| {
+                let open = |it| {
+                    format!(
+                        r#"{{"type":"record","name":"r{it}","fields":[{{"name":"a","type":["null","#
+                    )
+                };
+                let text = (0..levels).map(open).collect::<String>() + r#""int""#;
+                AvroSchema::parse(&[text + &"]}]}".repeat(levels)])
+            };
+            assert_eq!(
+                inline(250).unwrap().to_json(&[0]).unwrap(),
+                br#"{"a":null}"#
+            );
+            for error in [inline(251), AvroSchema::parse(&["[".repeat(1 << 20)])] {
+                let error = error.err().unwrap().to_string();
+                assert!(error.contains("500 levels"), "{error}");
+            }
             let name = json!({ "type": "fixed", "size": 1, "name": "n".repeat(500) });
             assert!(AvroSchema::parse(&[name.to_string()]).is_err());
         };
@@ -149,7 +180,7 @@ mod tests {
     #[test]
     fn each_type_has_its_json() {
         let logical = |kind, name| json!({ "type": kind, "logicalType": name, "name": "a-b.F", "size": 12, "scale": 2 });
-        let cases: [(Value, &[u8], &str); 10] = [
+        let cases: [(Value, &[u8], &str); 11] = [
             (json!("float"), &0.1_f32.to_le_bytes(), "0.1"),
             (json!("double"), &f64::NAN.to_le_bytes(), "null"),
             (json!({ "type": "array", "items": "int" }), &[0], "[]"),
@@ -163,6 +194,7 @@ mod tests {
             (logical("bytes", "decimal"), &[2, 0xfb], r#""-0.05""#),
             (logical("bytes", "decimal"), &[0], r#""0.00""#),
             (logical("bytes", "big-decimal"), &[6, 2, 15, 2], r#""1.5""#),
+            (logical("bytes", "big-decimal"), &[6, 2, 1, 5], r#""1000""#),
             (
                 logical("fixed", "duration"),
                 &[1, 0, 0, 0, 2, 0, 0, 0, 0, 1, 0, 0],
@@ -185,6 +217,14 @@ mod tests {
             r#"{"type":"fixed","name":"D","size":1,"logicalType":"decimal","precision":2}"#;
         let schema = AvroSchema::parse(&[r#"{"type":"D"}"#.into(), decimal.into()]).unwrap();
         assert_eq!(schema.to_json(&[7]).unwrap(), br#""7""#);
+    }
+
+    #[test]
+    fn a_short_name_can_refer_to_a_type_without_a_namespace() {
+        let own = r#"{"type":"record","name":"shop.Order","fields":[{"name":"a","type":"E"}]}"#;
+        let other = r#"{"type":"enum","name":"E","symbols":["X"]}"#;
+        let schema = AvroSchema::parse(&[own.into(), other.into()]).unwrap();
+        assert_eq!(schema.to_json(&[0]).unwrap(), br#"{"a":"X"}"#);
     }
 
     #[test]

@@ -137,7 +137,9 @@ impl<'de> Visitor<'de> for Printer<'_> {
 
     fn visit_bytes<E: Error>(mut self, bytes: &[u8]) -> Result<(), E> {
         let text = match (self.form, bytes.as_chunks::<4>().0) {
-            (Form::Decimal(scale), _) => decimal(bytes, scale),
+            (Form::Decimal(scale), _) => {
+                i64::try_from(scale).ok().and_then(|it| decimal(bytes, it))
+            }
             (Form::BigDecimal, _) => big_decimal(bytes),
             (Form::Duration, &[months, days, ms]) => {
                 let [months, days, ms] = [months, days, ms].map(u32::from_le_bytes);
@@ -147,7 +149,11 @@ impl<'de> Visitor<'de> for Printer<'_> {
             }
             _ => return self.print(bytes),
         };
-        let invalid = || E::custom("a decimal is not valid, or has too many digits");
+        let invalid = || {
+            E::custom(format!(
+                "a decimal is not valid, or its bytes or its scale exceed {DECIMAL_SIZE_MAX}"
+            ))
+        };
         self.write(&text.ok_or_else(invalid)?)
     }
 
@@ -211,16 +217,20 @@ fn big_decimal(mut bytes: &[u8]) -> Option<String> {
     let size: i64 = long.read_deser(&mut bytes).ok()?;
     let (unscaled, mut rest) = bytes.split_at_checked(size.try_into().ok()?)?;
     let scale: i64 = long.read_deser(&mut rest).ok()?;
-    decimal(unscaled, scale.try_into().ok()?).filter(|_| rest.is_empty())
+    decimal(unscaled, scale).filter(|_| rest.is_empty())
 }
 
-/// Returns a JSON string such as `"2.56"`.
-fn decimal(unscaled: &[u8], scale: u64) -> Option<String> {
-    let scale = usize::try_from(scale).ok()?;
-    if scale.max(unscaled.len()) > DECIMAL_SIZE_MAX {
+/// Returns a JSON string such as `"2.56"`. A negative scale appends zeros.
+fn decimal(unscaled: &[u8], scale: i64) -> Option<String> {
+    let places = usize::try_from(scale.unsigned_abs()).ok()?;
+    if places.max(unscaled.len()) > DECIMAL_SIZE_MAX {
         return None;
     }
-    let number = BigInt::from_signed_bytes_be(unscaled);
+    let mut number = BigInt::from_signed_bytes_be(unscaled);
+    if scale < 0 {
+        number *= BigInt::from(10).pow(places.try_into().ok()?);
+    }
+    let scale = if scale < 0 { 0 } else { places };
     let mut digits = format!("{:0width$}", number.magnitude(), width = scale + 1);
     if scale > 0 {
         digits.insert(digits.len() - scale, '.');

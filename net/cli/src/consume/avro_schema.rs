@@ -9,13 +9,11 @@ use apache_avro::Schema;
 use apache_avro::schema::{
     EnumSchema, FixedSchema, Name, RecordField, RecordSchema, SchemaKind, UnionSchema,
 };
+use serde::Deserialize as _;
 use serde_json::Value;
-use types::ByteCount;
 
 use super::avro_json::{FIELD_PREFIX, Form};
 use crate::failure::Failure;
-
-const TEXT_SIZE_MAX: ByteCount = ByteCount::mib(2);
 
 /// A namespace is copied into each name within it.
 const NAME_SIZE_MAX: usize = 500;
@@ -23,30 +21,58 @@ const NAME_SIZE_MAX: usize = 500;
 /// The most levels of types, when each named type is defined at its first use.
 const DEPTH_MAX: usize = 500;
 
-const TOO_COMPLEX: &str = "the schema is too large or too deeply nested";
+/// A record takes three levels of JSON: itself, its list of fields and a field.
+const JSON_DEPTH_MAX: usize = 3 * DEPTH_MAX + 16;
 
 pub(super) struct Translated {
     pub(super) schema: Schema,
-    /// The definitions of the types that are used more than once. The library searches them for
-    /// each datum, which is faster than searching the whole schema.
+    /// The definitions of the types that are used more than once.
     pub(super) reused: Vec<Schema>,
+    /// Whether the whole datum has the type `bytes`.
+    pub(super) is_bytes: bool,
 }
 
 /// Translates the first schema. The others define the types to which it refers.
 pub(super) fn translate(texts: &[String]) -> Result<Translated, Failure> {
-    if ByteCount::from(texts.iter().map(String::len).sum::<usize>()) > TEXT_SIZE_MAX {
-        return Err(TOO_COMPLEX.into());
-    }
-    let schemas = texts.iter().map(|it| serde_json::from_str(it));
-    let schemas: Vec<Value> = schemas.collect::<Result<_, _>>()?;
+    let schemas: Vec<Value> = texts.iter().map(|it| parse(it)).collect::<Result<_, _>>()?;
     let mut translator = Translator::default();
     for schema in &schemas {
         translator.find_definitions(schema, "")?;
     }
-    let schema = translator.any(schemas.first().ok_or("there is no schema")?, "", 0)?;
+    let own = schemas.first().ok_or("there is no schema")?;
+    let schema = translator.any(own, "", 0)?;
     let mut reused = Vec::new();
     translator.collect_reused(&schema, &mut reused);
-    Ok(Translated { schema, reused })
+    Ok(Translated {
+        schema,
+        reused,
+        is_bytes: own == "bytes" || own["type"] == "bytes",
+    })
+}
+
+/// Parses JSON with a limit on its depth in place of the parser's own, which is too low.
+fn parse(text: &str) -> Result<Value, Failure> {
+    let (mut depth, mut is_in_string) = (0_usize, false);
+    let mut bytes = text.bytes();
+    while let Some(byte) = bytes.next() {
+        match (is_in_string, byte) {
+            (_, b'"') => is_in_string = !is_in_string,
+            (true, b'\\') => _ = bytes.next(),
+            (false, b'[' | b'{') if depth == JSON_DEPTH_MAX => return Err(too_deep()),
+            (false, b'[' | b'{') => depth += 1,
+            (false, b']' | b'}') => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    let mut parser = serde_json::Deserializer::from_str(text);
+    parser.disable_recursion_limit();
+    let value = Value::deserialize(&mut parser)?;
+    parser.end()?;
+    Ok(value)
+}
+
+fn too_deep() -> Failure {
+    format!("the schema has more than {DEPTH_MAX} levels of types").into()
 }
 
 #[derive(Default)]
@@ -60,7 +86,7 @@ struct Translator<'a> {
 }
 
 impl<'a> Translator<'a> {
-    /// The JSON parser has limited the depth of `node`.
+    /// [`parse`] has limited the depth of `node`.
     fn find_definitions(&mut self, node: &'a Value, enclosing: &str) -> Result<(), Failure> {
         for branch in node.as_array().into_iter().flatten() {
             self.find_definitions(branch, enclosing)?;
@@ -82,7 +108,7 @@ impl<'a> Translator<'a> {
 
     fn any(&mut self, node: &Value, enclosing: &str, depth: usize) -> Result<Schema, Failure> {
         if depth > DEPTH_MAX {
-            return Err(TOO_COMPLEX.into());
+            return Err(too_deep());
         }
         let depth = depth + 1;
         if let Value::Array(branches) = node {
@@ -107,7 +133,11 @@ impl<'a> Translator<'a> {
                 self.named(node, &defined_name(node, enclosing)?, depth)
             }
             other => {
-                let name = full_name(other, enclosing)?;
+                let mut name = full_name(other, enclosing)?;
+                // Java also prints a type without a namespace by its short name.
+                if !self.definitions.contains_key(&name) {
+                    name = full_name(other, "")?;
+                }
                 let found = self.definitions.get(&name).copied();
                 let found = found.ok_or_else(|| format!("the type {other} is not defined"))?;
                 self.named(found, &name, depth)

@@ -13,6 +13,7 @@ mod plan;
 mod position;
 mod printer;
 mod protobuf;
+mod protobuf_size;
 mod registry;
 mod share;
 mod topics;

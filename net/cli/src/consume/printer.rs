@@ -41,7 +41,8 @@ impl<'a> Printer<'a> {
         Self {
             args,
             stdout,
-            registry: (args.schema_registry.as_deref()).map(|url| Registry::new(url, &args.decode)),
+            registry: (args.schema_registry.as_deref())
+                .map(|url| Registry::new(url, &args.decode, &args.bootstrap)),
             rendered: Vec::new(),
             count: 0,
             progress,

@@ -4,9 +4,10 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use prost_reflect::prost::Message as _;
 use prost_reflect::prost_types::field_descriptor_proto::Type;
 use prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
-use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, SerializeOptions};
+use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, Kind, SerializeOptions};
 
 use super::json::{JSON_SIZE_MAX, serializer};
+use super::protobuf_size::check_size;
 use crate::failure::Failure;
 
 /// A file with one message type, whose fields are numbered from 1.
@@ -15,6 +16,8 @@ struct BuiltIn {
     message: &'static str,
     fields: &'static [(&'static str, Type)],
 }
+
+const ANY: &str = "google.protobuf.Any";
 
 /// Stands in for `Any`. The library would fail on a type that the schema does not import, and would
 /// follow nested values until the stack overflows.
@@ -77,8 +80,9 @@ impl ProtobufSchema {
     /// Parses descriptors in Base64, each with the name by which others import it. The first is the
     /// writer's, and a name refers to its first descriptor.
     pub(super) fn parse(descriptors: &[(String, String)]) -> Result<Self, Failure> {
-        let mut pool = DescriptorPool::global();
-        let mut files: Vec<FileDescriptorProto> = Vec::new();
+        // The well-known types have fields of the type `Any` too, so they are changed like the rest.
+        let mut pool = DescriptorPool::new();
+        let mut files = Vec::from_iter(DescriptorPool::global().file_descriptor_protos().cloned());
         for (name, text) in descriptors {
             let bytes = BASE64_STANDARD.decode(text).map_err(
                 |_| "the registry does not serve PROTOBUF schemas with format=serialized",
@@ -90,7 +94,7 @@ impl ProtobufSchema {
             }
         }
         for file in &mut files {
-            file.message_type.iter_mut().for_each(replace_any);
+            replace_any(&mut file.message_type, &mut file.extension);
             file.dependency.push(OPAQUE.file.to_owned());
         }
         let imports: Vec<String> = files.iter().flat_map(|it| it.dependency.clone()).collect();
@@ -100,6 +104,17 @@ impl ProtobufSchema {
             }
         }
         pool.add_file_descriptor_protos(files)?;
+        let fields = pool
+            .all_messages()
+            .flat_map(|it| it.fields().collect::<Vec<_>>());
+        let kinds = fields.map(|it| it.kind());
+        let is_any = |kind: Kind| kind.as_message().is_some_and(|it| it.full_name() == ANY);
+        if kinds
+            .chain(pool.all_extensions().map(|it| it.kind()))
+            .any(is_any)
+        {
+            return Err(format!("a field must name {ANY} by its full name").into());
+        }
         let own = descriptors
             .first()
             .and_then(|it| pool.get_file_by_name(&it.0));
@@ -114,6 +129,7 @@ impl ProtobufSchema {
                 .try_fold(outer, |it, &index| it.child_messages().nth(index))
         });
         let kind = kind.ok_or_else(|| format!("it has no message type at {indexes:?}"))?;
+        check_size(&kind, data)?;
         let mut json = serializer(JSON_SIZE_MAX);
         let options = SerializeOptions::new().skip_default_fields(false);
         DynamicMessage::decode(kind, data)?.serialize_with_options(&mut json, &options)?;
@@ -121,10 +137,13 @@ impl ProtobufSchema {
     }
 }
 
-fn replace_any(message: &mut DescriptorProto) {
-    message.nested_type.iter_mut().for_each(replace_any);
-    for field in &mut message.field {
-        if field.type_name().trim_start_matches('.') == "google.protobuf.Any" {
+fn replace_any(messages: &mut [DescriptorProto], fields: &mut [FieldDescriptorProto]) {
+    for message in messages {
+        replace_any(&mut message.nested_type, &mut message.field);
+        replace_any(&mut [], &mut message.extension);
+    }
+    for field in fields {
+        if field.type_name().trim_start_matches('.') == ANY {
             field.type_name = Some(format!(".{}", OPAQUE.message));
         }
     }
@@ -160,6 +179,72 @@ fn built_in(name: String) -> FileDescriptorProto {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Returns a schema whose message has one repeated field of this type.
+    fn list_of(kind: Type, type_name: Option<&str>) -> ProtobufSchema {
+        let field = FieldDescriptorProto {
+            name: Some("items".to_owned()),
+            number: Some(1),
+            label: Some(3),
+            r#type: Some(kind.into()),
+            type_name: type_name.map(str::to_owned),
+            ..Default::default()
+        };
+        let mut file = built_in("own".to_owned());
+        file.dependency
+            .push("google/protobuf/type.proto".to_owned());
+        file.message_type.push(DescriptorProto {
+            name: Some("List".to_owned()),
+            field: vec![field],
+            ..Default::default()
+        });
+        let text = BASE64_STANDARD.encode(file.encode_to_vec());
+        ProtobufSchema::parse(&[("own".to_owned(), text)]).unwrap()
+    }
+
+    #[test]
+    fn an_any_inside_a_well_known_type_is_not_followed() {
+        let schema = list_of(Type::Message, Some(".google.protobuf.Option"));
+        let json = schema
+            .to_json(&[0], b"\x0a\x08\x12\x06\x0a\x01t\x12\x01v")
+            .unwrap();
+        let want = r#"{"items":[{"name":"","value":{"typeUrl":"t","value":"dg=="}}]}"#;
+        assert_eq!(String::from_utf8(json).unwrap(), want);
+    }
+
+    #[test]
+    fn a_message_with_too_many_values_is_refused_before_it_is_built() {
+        let delimited = |content: &[u8]| {
+            let mut data = vec![0x0a];
+            prost_reflect::prost::encode_length_delimiter(content.len(), &mut data).unwrap();
+            [&data[..], content].concat()
+        };
+        let (numbers, lists) = (
+            list_of(Type::Int32, None),
+            list_of(Type::Message, Some(".List")),
+        );
+        assert!(numbers.to_json(&[0], &delimited(&vec![1; 1000])).is_ok());
+        assert!(lists.to_json(&[0], &b"\x0a\0".repeat(1000)).is_ok());
+        for (schema, data) in [
+            (&numbers, delimited(&vec![1; 1_000_001])),
+            (&lists, delimited(&b"\x0a\0".repeat(200_000))),
+            // Groups of a field that the schema lacks.
+            (&lists, b"\x13\x14".repeat(200_001)),
+        ] {
+            let error = schema.to_json(&[0], &data).unwrap_err().to_string();
+            assert!(error.contains("1000000 values"), "{error}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn any_bytes_give_json_or_an_error(data in proptest::collection::vec(0..24_u8, 0..24)) {
+            thread_local!(static SCHEMA: ProtobufSchema = list_of(Type::Message, Some(".List")));
+            if let Ok(json) = SCHEMA.with(|it| it.to_json(&[0], &data)) {
+                proptest::prop_assert!(serde_json::from_slice::<serde_json::Value>(&json).is_ok());
+            }
+        }
+    }
 
     #[test]
     fn a_message_is_decoded_with_the_type_at_its_indexes() {

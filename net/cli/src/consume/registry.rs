@@ -1,21 +1,39 @@
 //! Decodes records with the schemas of a registry that has Confluent's API.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use client::consumer::ConsumedRecord;
+use client::properties::Properties;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tls::{HttpClient, Settings};
+use types::{ByteCount, Secret};
 
 use super::args::Decoded;
 use super::avro::AvroSchema;
 use super::frame::{Frame, SchemaId};
 use super::protobuf::ProtobufSchema;
+use crate::args::Bootstrap;
 use crate::failure::Failure;
 
-/// The cache is emptied when it has this many schemas.
+/// The cache is emptied when it has this many schemas, or this much of their text.
 const SCHEMAS_MAX: usize = 1000;
+const CACHED_SIZE_MAX: ByteCount = ByteCount::mib(4);
+
+/// The most text of a schema together with its references.
+const TEXT_SIZE_MAX: ByteCount = ByteCount::mib(2);
+
+/// A response has the text as a JSON string, in which escapes make it longer.
+const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(8);
+
+/// The sources of `USER:PASSWORD` that keep it off the command line. The properties are Confluent's.
+const LOGIN_PROPERTIES: [&str; 2] = [
+    "basic.auth.user.info",
+    "schema.registry.basic.auth.user.info",
+];
+const LOGIN_VARIABLE: &str = "RIVERRUN_REGISTRY_LOGIN";
 
 /// The most schemas to which one may refer, directly or not.
 const REFERENCES_MAX: usize = 200;
@@ -24,7 +42,10 @@ pub(super) struct Registry<'a> {
     /// It may contain a password, so no message quotes it.
     url: &'a str,
     parts: &'a [Decoded],
+    bootstrap: &'a Bootstrap,
     schemas: BTreeMap<SchemaId, Schema>,
+    /// The size of the texts that were downloaded for `schemas`.
+    cached_size: Cell<usize>,
 }
 
 enum Schema {
@@ -65,11 +86,13 @@ enum Winner {
 }
 
 impl<'a> Registry<'a> {
-    pub(super) fn new(url: &'a str, parts: &'a [Decoded]) -> Self {
+    pub(super) fn new(url: &'a str, parts: &'a [Decoded], bootstrap: &'a Bootstrap) -> Self {
         Self {
             url: url.trim_end_matches('/'),
             parts,
+            bootstrap,
             schemas: BTreeMap::new(),
+            cached_size: Cell::new(0),
         }
     }
 
@@ -127,8 +150,10 @@ impl<'a> Registry<'a> {
     fn convert(&mut self, mut frame: Frame<'_>) -> Result<Bytes, Failure> {
         let Frame { id, data, .. } = frame;
         if !self.schemas.contains_key(&id) {
-            if self.schemas.len() >= SCHEMAS_MAX {
+            let size = ByteCount::from(self.cached_size.get());
+            if self.schemas.len() >= SCHEMAS_MAX || size >= CACHED_SIZE_MAX {
                 self.schemas.clear();
+                self.cached_size.set(0);
             }
             self.schemas.insert(id, self.schema(id)?);
         }
@@ -207,6 +232,18 @@ impl<'a> Registry<'a> {
         let mut schemas = vec![("the schema".to_owned(), own.schema.clone())];
         let mut wanted = as_stack(own.references.clone());
         let mut seen = BTreeSet::new();
+        let mut size = 0;
+        let mut admit = |text: &str| {
+            size += text.len();
+            self.cached_size.update(|it| it + text.len());
+            if ByteCount::from(size) > TEXT_SIZE_MAX {
+                return Err(format!(
+                    "with its references, it is larger than {TEXT_SIZE_MAX}"
+                ));
+            }
+            Ok(())
+        };
+        admit(&own.schema)?;
         while let Some(Reference {
             name,
             subject,
@@ -226,15 +263,29 @@ impl<'a> Registry<'a> {
             }
             // Old records may need a version that has been deleted since.
             let found = self.get(&format!("{path}?deleted=true{query}"))?;
+            admit(&found.schema)?;
             schemas.push((name, found.schema));
             wanted.extend(as_stack(found.references));
+            if wanted.len() > REFERENCES_MAX * REFERENCES_MAX {
+                return Err(format!("it has more than {REFERENCES_MAX} references").into());
+            }
         }
         Ok(schemas)
     }
 
+    fn login(&self) -> Result<Option<Secret>, Failure> {
+        let file = self.bootstrap.target()?.command_config;
+        let properties = file.as_deref().map(Properties::read).transpose()?;
+        let find = |name| Some(properties.as_ref()?.get(name)?.to_owned());
+        let login = LOGIN_PROPERTIES.into_iter().find_map(find);
+        let login = login.or_else(|| std::env::var(LOGIN_VARIABLE).ok());
+        Ok(login.filter(|it| !it.is_empty()).map(Secret::new))
+    }
+
     fn get(&self, path: &str) -> Result<Registered, Failure> {
         let settings = Settings::from_properties(|_| None)?;
-        let body = HttpClient::new(&format!("{}/{path}", self.url), &settings)?.get();
+        let client = HttpClient::new(&format!("{}/{path}", self.url), &settings)?;
+        let body = client.get_as(self.login()?.as_ref(), RESPONSE_SIZE_MAX.0);
         let body =
             body.map_err(|error| format!("cannot get /{path} from the registry: {error}"))?;
         let found = serde_json::from_slice(&body);

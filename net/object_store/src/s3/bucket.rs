@@ -14,7 +14,7 @@ use super::checksums::{CRC_HEADER, Checksums, header_value};
 use super::connections::{Connections, DOCUMENT_SIZE_MAX};
 use super::cursor::Cursor;
 use super::redirect;
-use super::responses::{self, Entry, HttpResponse, Outcome, header, invalid};
+use super::responses::{self, Entry, HttpResponse, Outcome, SentToken, header, invalid};
 use super::signer::Signer;
 use super::versions::Versions;
 use crate::error::{Cause, Error, quoted};
@@ -312,13 +312,21 @@ impl Bucket {
         }
         let (mut head, ()) = head.body(()).map_err(|error| failed(&error))?.into_parts();
         self.signer.sign(&mut head)?;
+        let token = head.headers.get("x-amz-security-token");
+        let token = token
+            .and_then(|it| it.to_str().ok())
+            .map(|it| SentToken(it.into()));
         let sent = if call.method == Method::PUT {
             self.upload(head, call.payload)
         } else {
             let request = http::Request::from_parts(head, ());
             self.connections.send(request, size_max, buffer)
         };
-        sent.map_err(|error| failed(&error))
+        let mut response = sent.map_err(|error| failed(&error))?;
+        if let Some(token) = token {
+            response.extensions_mut().insert(token);
+        }
+        Ok(response)
     }
 
     /// A server that refuses or redirects an upload may close the connection before the end of the

@@ -4,6 +4,8 @@
 //! and to errors for consumers. A gateway may send a page of its own with any status, so none of
 //! these is concluded from the status alone.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -176,6 +178,28 @@ pub(super) fn listing(prefix: &str, response: &HttpResponse) -> Result<ListBucke
     Ok(result)
 }
 
+/// The session token of a request, as an extension of its response.
+#[derive(Clone)]
+pub(super) struct SentToken(pub(super) String);
+
+/// Replaces each word that has a part of the token, because a server may shorten or encode it.
+fn without_token(text: &str, response: &HttpResponse) -> String {
+    const PART_LENGTH: usize = 12;
+    let Some(SentToken(token)) = response.extensions().get() else {
+        return text.to_owned();
+    };
+    let parts: BTreeSet<_> = token.as_bytes().windows(PART_LENGTH).collect();
+    let has_part = |word: &str| {
+        let mut windows = word.as_bytes().windows(PART_LENGTH);
+        word.contains(token) || windows.any(|it| parts.contains(it))
+    };
+    let words = text.split_whitespace();
+    let words: Vec<_> = words
+        .map(|it| if has_part(it) { "[hidden]" } else { it })
+        .collect();
+    words.join(" ")
+}
+
 pub(super) fn error(response: &HttpResponse) -> Error {
     let ErrorDocument { code, message } = error_document(response.body());
     let status = response.status().as_u16();
@@ -212,7 +236,7 @@ pub(super) fn error(response: &HttpResponse) -> Error {
         .map(|it| format!("(the bucket is in {it})"))
         .unwrap_or_default();
     let text = format!("the server responded with status {status} {code} {region} {message}");
-    Error::failed(cause, quoted(&text))
+    Error::failed(cause, quoted(&without_token(&text, response)))
 }
 
 pub(super) fn invalid(text: impl Into<String>) -> Error {
@@ -231,4 +255,27 @@ fn error_document(body: &[u8]) -> ErrorDocument {
 
 pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
     quick_xml::de::from_str(str::from_utf8(body).ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_quotes_no_part_of_the_session_token() {
+        let token = "IQoJb3JpZ2luX2VjEJr/wEaCXVzLWVhc3Qt+MSJHMEUCIQ==";
+        let message = format!(
+            "{token} or '{}...' or {} is bad",
+            &token[..16],
+            token.replace('/', "%2F")
+        );
+        let body = format!("<Error><Code>InvalidToken</Code><Message>{message}</Message></Error>");
+        let response = http::Response::builder().status(400);
+        let response = response.extension(SentToken(token.to_owned()));
+        let text = error(&response.body(body.into()).unwrap()).to_string();
+        assert!(
+            text.contains("InvalidToken [hidden] or [hidden] or [hidden] is bad"),
+            "{text}"
+        );
+    }
 }
