@@ -121,6 +121,13 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"
+      # A counter that begins with its first error has no rate yet, so this reads the time since the last error.
+      - alert: RiverrunRequestsRejected
+        expr: min by (topic, api, error) (riverrun_rejected_requests_age_seconds) < 120
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.api }} requests for topic '{{ $labels.topic }}' keep being rejected with {{ $labels.error }}"
       - alert: RiverrunGroupNearRetention
         expr: >-
           max by (group, topic) (riverrun_group_lag_seconds

@@ -1,7 +1,7 @@
 """Tests the dashboard and the alerts against a real Prometheus that scrapes three nodes under load.
 
-Every panel must have data and no alert may fire. Then groups fall out of their logs and a node is killed, and the
-matching alerts must fire.
+Every panel must have data and no alert may fire. Then groups fall out of their logs, a batch is rejected and a node
+is killed, and the matching alerts must fire.
 
 usage: check.py RIVERRUN
 """
@@ -104,6 +104,7 @@ def main():
         wait_for("alerts of a healthy cluster", lambda: prometheus.alerts() - expected)
 
         check_groups(cluster, prometheus)
+        check_rejections(cluster, prometheus)
 
         os.kill(int((folder / "cluster/2/pid").read_text()), signal.SIGKILL)
         wanted = {"RiverrunNodeDown", "RiverrunUnderReplicated"}
@@ -139,6 +140,14 @@ def check_groups(cluster, prometheus):
     cluster.run_ok("consume", "trimmed", "--group", "trimmed", "--exit")
     wait_for("the loss ends with a commit", lambda: prometheus.has_data("riverrun_group_lost_records"))
     assert prometheus.has_data('ALERTS{alertname="RiverrunGroupLostRecords"}') and not differences(lost)
+
+
+def check_rejections(cluster, prometheus):
+    cluster.run_ok("topic", "create", "keyed", "--config", "cleanup.policy=compact")
+    refused = subprocess.run(cluster.command("produce", "keyed"), input=b"no key\n", capture_output=True, check=False)
+    assert refused.returncode == 1, refused
+    alert = 'ALERTS{alertname="RiverrunRequestsRejected",topic="keyed",api="Produce",error="INVALID_RECORD"}'
+    wait_for("the alert of rejected requests", lambda: not prometheus.has_data(alert))
 
 
 def is_up(prometheus):

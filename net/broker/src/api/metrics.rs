@@ -1,6 +1,7 @@
 //! Metrics of client connections, requests and quotas.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use controller::quota::QuotaKind;
 use runtime::Phase;
@@ -39,6 +40,8 @@ families! {
     /// or if a shard already has 1,000 series.
     REJECTED_REQUESTS = "riverrun_rejected_requests_total", Counter, ["topic", "api", "error"],
         "increases";
+    /// Time since `riverrun_rejected_requests_total` last increased.
+    REJECTED_AGE = "riverrun_rejected_requests_age_seconds", Gauge, ["topic", "api", "error"], "";
     /// Time from receiving the last byte of a request until its response is passed to the
     /// connection. For Fetch and JoinGroup, this includes the wait that the client requested.
     REQUEST_TIME = "riverrun_request_seconds", Histogram, ["api"], "";
@@ -122,17 +125,23 @@ pub(crate) async fn write_request_metrics(page: &mut Exposition, reports: &[Shar
 }
 
 async fn write_rejections(page: &mut Exposition, reports: &[ShardReport]) {
-    let mut counts: BTreeMap<[&str; 3], u64> = BTreeMap::new();
+    let mut counts: BTreeMap<[&str; 3], (u64, Duration)> = BTreeMap::new();
     for report in reports {
         for it in &report.rejections {
             let labels = [&it.topic, it.api.api().name, it.error.name()];
-            *counts.entry(labels).or_default() += it.count;
+            let (count, age) = counts.entry(labels).or_insert((0, it.age));
+            (*count, *age) = (*count + it.count, it.age.min(*age));
         }
         runtime::yield_after_slice().await;
     }
     let mut samples = page.family(&REJECTED_REQUESTS);
-    for (labels, count) in counts {
-        samples.add(&labels, count);
+    for (labels, (count, _)) in &counts {
+        samples.add(labels, *count);
+        runtime::yield_after_slice().await;
+    }
+    let mut samples = page.family(&REJECTED_AGE);
+    for (labels, (_, age)) in &counts {
+        samples.add(labels, age.as_secs());
         runtime::yield_after_slice().await;
     }
 }

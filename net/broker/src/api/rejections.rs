@@ -109,7 +109,9 @@ impl<'a> Rejections<'a> {
         let Self { shard, api, .. } = self;
         let (client, group) = (logged_client(session), self.group.map(loggable));
         for ((id, error), it) in self.found {
-            shard.rejections.add(id, api, error, it.count);
+            shard
+                .rejections
+                .add(runtime::now(), (id, api, error), it.count);
             macro_rules! log {
                 ($message:literal) => {
                     log_event!(info, shard.events.requests, Some(&client), (group, &it.topic, error), $message, {

@@ -105,6 +105,8 @@ pub(crate) struct RejectionReport {
     pub(crate) api: ApiKey,
     pub(crate) error: ErrorCode,
     pub(crate) count: u64,
+    /// The time since the latest one.
+    pub(crate) age: Duration,
 }
 
 /// The share groups of one shard.

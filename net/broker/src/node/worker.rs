@@ -353,7 +353,10 @@ impl Worker {
             ready,
             memory: self.memory(&server, &stores),
             server,
-            rejections: self.shard.rejections.report(&self.shard.image()),
+            rejections: self
+                .shard
+                .rejections
+                .report(runtime::now(), &self.shard.image()),
             stores,
             quota_waits: self.services.usage.waits(),
             stalls: runtime::stalls(),
