@@ -77,6 +77,7 @@ pub(crate) fn run(options: &args::Compare) -> Result<(), Error> {
     };
     let judged = Judged {
         verdict: verdict(&findings),
+        verdict_text: verdict(&findings),
         failure: findings.failure(),
         result: &comparison,
         findings,

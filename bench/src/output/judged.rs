@@ -18,7 +18,7 @@ pub(crate) struct Judged<'a, R> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) verdict: Option<String>,
     #[serde(skip)]
-    verdict_text: Option<String>,
+    pub(crate) verdict_text: Option<String>,
     #[serde(flatten)]
     pub(crate) result: &'a R,
     pub(crate) findings: Findings,

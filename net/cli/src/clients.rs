@@ -9,7 +9,8 @@ use client::blocking::{Cluster, Peer, Retries};
 use indicatif::HumanBytes;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use types::{NodeId, host_and_port};
+use types::NodeId;
+use types::name::host_and_port;
 
 use crate::args::Common;
 use crate::connect::{connect, refusal_code};

@@ -107,7 +107,7 @@ pub enum NodeConfigError {
         known: String,
     },
     #[error("proxy.protocol.sources: {0}")]
-    Proxies(InvalidProxies),
+    Proxies(Box<InvalidProxies>),
     /// A listener would be plaintext, although its name or other settings suggest otherwise.
     #[error(
         "listen: the listener {name} has no security protocol; call it PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL, or add it to listener.security.protocol.map"

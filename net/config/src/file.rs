@@ -134,7 +134,8 @@ impl NodeConfig {
                 known: known.join(", "),
             });
         }
-        proxies::check(&config.proxy_sources, &config.listen).map_err(NodeConfigError::Proxies)?;
+        proxies::check(&config.proxy_sources, &config.listen)
+            .map_err(|it| NodeConfigError::Proxies(Box::new(it)))?;
         config.check_remote_store()?;
         Ok(config)
     }

@@ -82,7 +82,7 @@ pub enum InvalidValue {
     #[error(transparent)]
     Voters(#[from] InvalidVoters),
     #[error(transparent)]
-    Proxies(#[from] InvalidProxies),
+    Proxies(Box<InvalidProxies>),
 }
 
 /// A parsed and validated value. Lists keep the order in which they were written.
@@ -156,7 +156,9 @@ impl Kind {
             Self::Listeners(purpose) => Ok(Value::Listeners(listeners::parse(text, purpose)?)),
             Self::Paths { count_max } => Ok(Value::Paths(paths::parse(text, count_max)?)),
             Self::Voters => Ok(Value::Voters(voters::parse(text)?)),
-            Self::Proxies => Ok(Value::Proxies(proxies::parse(text)?)),
+            Self::Proxies => proxies::parse(text)
+                .map(Value::Proxies)
+                .map_err(|it| InvalidValue::Proxies(Box::new(it))),
             Self::MirrorSource if text.is_empty() => Ok(Value::Text(String::new())),
             Self::MirrorSource => {
                 let source: Source = text.parse().map_err(ConfigRefusal::from)?;

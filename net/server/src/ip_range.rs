@@ -39,7 +39,7 @@ impl FromStr for IpRange {
         let written = bare.unwrap_or(host).parse::<IpAddr>();
         let written = written.map_err(|_| InvalidIpRange::Malformed)?;
         let address = written.to_canonical();
-        let prefix = prefix.map_or(Some(bits(written)), |it| it.parse().ok());
+        let prefix = prefix.map_or_else(|| Some(bits(written)), |it| it.parse().ok());
         let prefix = prefix
             .filter(|&it| it <= bits(written))
             .and_then(|it| it.checked_sub(bits(written) - bits(address)))

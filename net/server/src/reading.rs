@@ -147,6 +147,11 @@ async fn unmuted(session: &Session) {
     }
 }
 
+fn count_received<S: Service>(connection: &Connection<S>, api: ApiKey, size: ByteCount) {
+    connection.shared.metrics.borrow_mut().read(api, size);
+    connection.session.usage().total.received += size.0;
+}
+
 /// Calls the service for one frame and queues the reply in the window.
 async fn dispatch<S: Service>(
     connection: &Rc<Connection<S>>,
@@ -167,9 +172,7 @@ async fn dispatch<S: Service>(
     }
     session.note_request(header.client_id.as_deref());
     let api = header.key.api();
-    let frame_size = ByteCount::of(&frame);
-    shared.metrics.borrow_mut().read(api.key, frame_size);
-    session.usage().total.received += frame_size.0;
+    count_received(connection, api.key, ByteCount::of(&frame));
     let header_size = frame.len() - body.len();
     drop(frame); // `body` keeps the buffer alive.
     let request = Request {

@@ -321,7 +321,7 @@ mod tests {
         std::thread::scope(|scope| {
             scope.spawn(serve);
             for _ in 0..3 {
-                assert_eq!(body(agent.get(url.as_str()).call()).unwrap(), b"x");
+                assert_eq!(body(agent.get(url.as_str()).call(), 2).unwrap(), b"x");
             }
         });
         assert_eq!(*lookups.0.lock().unwrap(), [false]);

@@ -73,7 +73,8 @@ fn parse_text(bytes: &[u8]) -> Result<Option<Header>, InvalidHeader> {
         Some(line) if !line.ends_with(b"\n") && line.len() < V1_SIZE_MAX => return Ok(None),
         _ => return Err(InvalidHeader::Field("line ending")),
     };
-    let text = String::from_utf8_lossy(&line[V1_SIGNATURE.len()..line.len() - 2]);
+    let fields = line.get(V1_SIGNATURE.len()..line.len() - 2);
+    let text = String::from_utf8_lossy(fields.unwrap_or_default());
     let words: Vec<&str> = text.split(' ').collect();
     let addresses = match words[..] {
         ["UNKNOWN", ..] => None,

@@ -195,10 +195,11 @@ impl<'a> Scrubber<'a> {
             age: self.age(),
         };
         let rates = &self.store.shared().rates;
+        let mut options = self.options;
         if let Some(rates) = rates.get() {
-            self.options.bytes_per_second_max = rates.scrubber;
+            options.bytes_per_second_max = rates.scrubber;
         }
-        runtime::race(runtime::sleep(self.options.rest(step)), rates.changed()).await;
+        runtime::race(runtime::sleep(options.rest(step)), rates.changed()).await;
     }
 
     /// Returns the time since the start of the latest pass.

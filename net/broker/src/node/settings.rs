@@ -4,12 +4,12 @@ use config::RuntimeSettings;
 use server::ConnectionBounds;
 
 use super::services::Services;
-use crate::shard::Shard;
+use crate::shard::{Shard, Stores};
 
 /// Called whenever the configs of this broker or of all brokers may have changed.
 pub(super) fn apply(shard: &Shard, services: &Services) {
     let settings = RuntimeSettings::new(&shard.config, &shard.image(), shard.mesh.shards());
-    for store in shard.stores().into_iter().flat_map(|it| it.each()) {
+    for store in shard.stores().into_iter().flat_map(Stores::each) {
         store.set_rates(settings.rates);
     }
     if let Some(timeout) = services.idle_timeout.get() {

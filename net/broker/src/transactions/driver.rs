@@ -243,7 +243,7 @@ impl Driver<TransactionalIds> {
             )),
             EventKind::Superseded => aborted("a producer has initialized its ID again"),
             EventKind::AbortRequested => {
-                aborted("the leader of one of its partitions asked for it")
+                aborted("the leader of one of its partitions asked for it");
             }
             EventKind::Expired => deleted("it has expired after transactional.id.expiration.ms"),
             EventKind::Evicted => deleted("it was idle, and its coordinator is full"),

@@ -1,5 +1,10 @@
 //! Converts Avro's binary encoding to JSON.
 
+#![expect(
+    clippy::mem_forget,
+    reason = "the code that `self_referencing` generates has it"
+)]
+
 use apache_avro::error::Details;
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::schema::ResolvedSchema;

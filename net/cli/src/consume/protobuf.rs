@@ -82,7 +82,8 @@ impl ProtobufSchema {
     pub(super) fn parse(descriptors: &[(String, String)]) -> Result<Self, Failure> {
         // The well-known types have fields of the type `Any` too, so they are changed like the rest.
         let mut pool = DescriptorPool::new();
-        let mut files = Vec::from_iter(DescriptorPool::global().file_descriptor_protos().cloned());
+        let global = DescriptorPool::global();
+        let mut files: Vec<_> = global.file_descriptor_protos().cloned().collect();
         for (name, text) in descriptors {
             let bytes = BASE64_STANDARD.decode(text).map_err(
                 |_| "the registry does not serve PROTOBUF schemas with format=serialized",

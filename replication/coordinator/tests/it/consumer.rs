@@ -35,7 +35,7 @@ pub(crate) fn beat(id: &str, epoch: i32) -> ConsumerHeartbeat {
         is_interval_timeout: false,
         is_share: false,
         awaits_starts: false,
-        user: types::Principal::user("alice"),
+        user: Principal::user("alice"),
     }
 }
 
