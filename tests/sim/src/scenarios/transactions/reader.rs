@@ -208,7 +208,7 @@ fn decode(
             compared.log_start = offsets.log_start.max(bucket.census.tiered_end(partition));
         }
         let mut stable = shared.stable.borrow_mut();
-        stable.entry(partition).or_default().check(compared)?;
+        (stable.entry(partition).or_default()).check(compared, partition.0 == COMPACTED)?;
     }
     let mut read = Read {
         visible: Vec::new(),
