@@ -53,7 +53,10 @@ impl Disks {
     /// Asserts that the stopped node logged `count` errors. The first must name the second
     /// directory, and the last must count at least as many offline partitions as `partitions` has.
     fn assert_logged(&self, log: &str, count: usize, partitions: &[i32]) {
-        let errors: Vec<&str> = log.lines().filter(|line| line.contains("ERROR")).collect();
+        let errors: Vec<&str> = log
+            .lines()
+            .filter(|line| line.contains(" ERROR "))
+            .collect();
         assert_eq!(errors.len(), count, "{log}");
         let directory = format!("directory={} ", self.second.display());
         assert!(errors[0].contains(&directory), "{log}");

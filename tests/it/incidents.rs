@@ -211,7 +211,10 @@ fn the_clients_are_listed_with_the_busiest_first() {
         );
     }
 
-    let listing = fixture.json("clients -o json");
+    let listing = wait_for("the rate ends with the connections", || {
+        let listing = fixture.json("clients -o json");
+        such_that(listing, |it| row(it, "loop?")["connects_per_second"] == 0.0)
+    });
     let looping = row(&listing, "loop?");
     for (key, want) in [
         ("connects", connects),
@@ -221,7 +224,6 @@ fn the_clients_are_listed_with_the_busiest_first() {
     ] {
         assert_eq!(looping[key], want, "{key} of {looping}");
     }
-    assert_eq!(looping["connects_per_second"], 0.0);
     assert_eq!(looping["last_error"], "MESSAGE_TOO_LARGE");
     assert_eq!(
         (&looping["user"], &looping["address"]),

@@ -57,8 +57,8 @@ const EXCEPTIONS: &[(&str, usize, &str)] = &[
     ),
     (
         "produce/handler.rs",
-        1,
-        "the partition has passed the check",
+        2,
+        "the partition has passed the check, or it is only logged",
     ),
     ("produce/handover.rs", 1, "every topic has passed the check"),
     (
@@ -66,6 +66,7 @@ const EXCEPTIONS: &[(&str, usize, &str)] = &[
         1,
         "it follows ClusterAction on the cluster",
     ),
+    ("share/acknowledge.rs", 1, "the name is only logged"),
     ("share/heartbeat.rs", 1, "the name is only logged"),
     (
         "share/offsets.rs",

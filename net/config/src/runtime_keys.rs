@@ -174,6 +174,7 @@ mod tests {
             scope: ConfigScope::AllBrokers,
             changes: changes.into(),
         };
+        image.apply(&Record::LevelRaised { level: 9 }).unwrap();
         image.apply(&Record::ConfigsChanged(changed)).unwrap();
         let want = RuntimeSettings {
             connections_per_address_max: Some(7),

@@ -294,7 +294,7 @@ pub async fn admit(
     with_timeout(async {
         let connection = accepted.into_connection()?;
         let mut handshake = Handshake::new(connection, secret, Side::Listener)?;
-        match handshake.reader.peek_bytes().await? {
+        match handshake.reader.peek_at_least(4).await? {
             // A health check closes without sending anything, with or without a reset.
             [] => return Err(Error::Io(io::ErrorKind::ConnectionReset.into())),
             first if wire::proxy::begins_header(first) => return Err(Error::ProxyHeader),

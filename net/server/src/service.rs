@@ -121,6 +121,15 @@ pub enum Outcome {
     Refused,
 }
 
+impl Outcome {
+    pub(crate) fn error_code(self) -> Option<i16> {
+        match self {
+            Self::Failed(code) => Some(code),
+            Self::Served | Self::Refused => None,
+        }
+    }
+}
+
 /// Most responses are a single chunk, which needs no `Vec`.
 #[derive(Debug)]
 enum Body {

@@ -4,8 +4,6 @@ use std::ops::AddAssign;
 
 use types::{ByteCount, ErrorCode};
 
-use crate::service::Outcome;
-
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// The number of connections that were opened.
@@ -47,10 +45,9 @@ impl Usage {
         usage
     }
 
-    pub(crate) fn note_response(&mut self, size: ByteCount, outcome: Outcome) {
+    pub(crate) fn note_response(&mut self, size: ByteCount, error_code: Option<i16>) {
         self.total.sent += size.0;
-        // A refusal counts when it ends the connection.
-        if let Outcome::Failed(code) = outcome {
+        if let Some(code) = error_code {
             self.note_error(ErrorCode::from_wire(code).map_or("OTHER", ErrorCode::name));
         }
     }
@@ -98,9 +95,9 @@ mod tests {
     #[test]
     fn closing_a_connection_does_not_make_its_old_traffic_recent() {
         let (mut open, mut closed) = (Usage::of_new_connection(), Usage::default());
-        open.note_response(ByteCount(1000), Outcome::Served);
+        open.note_response(ByteCount(1000), None);
         open.mark();
-        open.note_response(ByteCount(7), Outcome::Failed(87));
+        open.note_response(ByteCount(7), Some(87));
         closed.absorb(&open);
         closed.absorb(&Usage::of_new_connection());
         closed.mark();

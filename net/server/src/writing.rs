@@ -109,7 +109,7 @@ impl<S> WritingHalf<S> {
                 .metrics
                 .borrow_mut()
                 .completed(key, size, outcome, took);
-            self.connection.session.usage().note_response(size, outcome);
+            (self.connection.session.usage()).note_response(size, outcome.error_code());
             if let DeferredReply::Response(response) = &reply {
                 match Account::of_response(key) {
                     Account::FetchResponses => self.fetch_responses.add(response.memory()),

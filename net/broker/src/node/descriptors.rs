@@ -220,6 +220,8 @@ mod tests {
         }
         let plenty = DescriptorBudget::new(&config, 8, 1 << 20).unwrap();
         plenty.apply(&mut config);
+        assert!(config.connections_possible > 500_000);
+        config.connections_possible = NodeConfig::default().connections_possible;
         assert_eq!(config, NodeConfig::default());
         let few = DescriptorBudget::new(&config, 2, 4_096).unwrap();
         few.apply(&mut config);

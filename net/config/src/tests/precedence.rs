@@ -400,7 +400,7 @@ fn kafka_aliases_report_the_equivalent_values() {
             .into_iter()
             .find(|entry| entry.name == name)
             .unwrap();
-        assert!(entry.read_only, "{name}");
+        assert_eq!(entry.read_only, name != "max.connections", "{name}");
         (entry.value.unwrap_or_default(), entry.source, entry.kind)
     };
     let settings = [
