@@ -3,7 +3,21 @@
 // Its sources are polled independently. `/api/live` needs no other node, so the page works while the others time out.
 
 import { chart } from "/chart.js";
-import { UNKNOWN, ago, bytes, count, el, getJson, hostAndPort, partial, rate, seconds, sleep, table, topicLink } from "/common.js";
+import {
+  UNKNOWN,
+  ago,
+  bytes,
+  count,
+  el,
+  getJson,
+  hostAndPort,
+  partial,
+  rate,
+  seconds,
+  sleep,
+  table,
+  topicLink,
+} from "/common.js";
 import { incidents, liveOf, rejections, service } from "/incidents.js";
 import { caveat, latency, percentile, since } from "/percentiles.js";
 import { ifRestricted, loadSession, missing, needs, session } from "/permissions.js";
@@ -335,7 +349,10 @@ function rejectedRequests() {
     { name: "Requests", kind: "number", value: (it) => count(it.count) },
     { name: "Last", kind: "number", value: (it) => `${seconds(Math.max(1, Math.round(it.age_seconds)))} ago` },
   ];
-  return [el("h2", {}, "Rejected requests, since the nodes started"), table(columns, rows, { name: "Rejected requests" })];
+  return [
+    el("h2", {}, "Rejected requests, since the nodes started"),
+    table(columns, rows, { name: "Rejected requests" }),
+  ];
 }
 
 function figures() {
