@@ -8,7 +8,7 @@ use super::file::Parser;
 use super::manifest::{Manifest, Scope};
 use crate::failure::Failure;
 
-const FILE_SIZE_MAX: u64 = 64 << 20;
+const FILE_SIZE_MAX: u64 = 16 << 20;
 
 /// This also ends a loop of symbolic links.
 const FOLDER_DEPTH_MAX: usize = 16;
