@@ -167,6 +167,19 @@ fn a_logger_and_the_level_of_the_node_change_at_once() {
 }
 
 #[test]
+fn the_command_line_can_undo_a_limit_of_one_connection() {
+    let fixture = Fixture::new("incident-one-connection");
+    fixture.run_ok("config set --brokers max.connections.per.ip=1");
+    // The node may not have noticed yet that the previous command has closed its connection.
+    for command in ["clients", "config unset --brokers max.connections.per.ip"] {
+        let run = || fixture.command(command).output().unwrap();
+        wait_for(command, || such_that(run(), |it| it.status.success()));
+    }
+    let _first = served(&fixture.broker).unwrap();
+    assert!(served(&fixture.broker).is_some());
+}
+
+#[test]
 fn the_clients_are_listed_with_the_busiest_first() {
     let fixture = Fixture::new("incident-clients");
     let address = fixture.broker.address();

@@ -47,7 +47,7 @@ impl Refusals {
     fn note(&self, open: usize, from: SocketAddr, reason: &str) {
         self.count.update(|count| count + 1);
         if self.warning.is_due() {
-            tracing::warn!(open, %from, "{reason}: refusing further connections");
+            tracing::warn!(open_on_node = open, %from, "{reason}: refusing further connections");
         }
     }
 }

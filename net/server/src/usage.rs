@@ -47,7 +47,8 @@ impl Usage {
 
     pub(crate) fn note_response(&mut self, size: ByteCount, error_code: Option<i16>) {
         self.total.sent += size.0;
-        if let Some(code) = error_code {
+        // Every consumer gets this code when it first joins a group.
+        if let Some(code) = error_code.filter(|&it| it != ErrorCode::MemberIdRequired.code()) {
             self.note_error(ErrorCode::from_wire(code).map_or("OTHER", ErrorCode::name));
         }
     }

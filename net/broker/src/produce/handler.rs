@@ -436,7 +436,9 @@ fn report_rejections(
             }
             let reason = || {
                 let message = outcome.error_message.as_ref()?;
-                let first = outcome.record_errors.first();
+                // The message about a timestamp already has the details.
+                let lacks_detail = outcome.error_code != ErrorCode::InvalidTimestamp.code();
+                let first = outcome.record_errors.first().filter(|_| lacks_detail);
                 let detail = first.and_then(|it| it.batch_index_error_message.as_ref());
                 Some(detail.map_or_else(|| message.clone(), |it| format!("{message}: {it}")))
             };

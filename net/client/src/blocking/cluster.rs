@@ -34,6 +34,8 @@ pub struct Cluster {
     is_in_attempt: bool,
     /// The number of calls that have lost their request, by the key of the API.
     lost_requests: BTreeMap<i16, u64>,
+    /// Whether a node has accepted a connection only after the bootstrap link was closed.
+    is_short_of_connections: bool,
 }
 
 /// Where the next attempt of a call goes.
@@ -63,6 +65,7 @@ impl Cluster {
             retries: Retries::default(),
             is_in_attempt: false,
             lost_requests: BTreeMap::new(),
+            is_short_of_connections: false,
         };
         cluster.refresh(Some(&[]), false)?;
         Ok(cluster)
@@ -324,6 +327,12 @@ impl Cluster {
         if self.exchange.is_linked(node) {
             return Ok(node);
         }
+        if node.is_none()
+            && self.is_short_of_connections
+            && let Some(link) = self.exchange.idle_link()
+        {
+            return Ok(link);
+        }
         let addresses = match node {
             None => {
                 let known = self.metadata.brokers.values();
@@ -344,12 +353,28 @@ impl Cluster {
                 failure = Error::InvalidAddress { address };
                 continue;
             }
-            match self.exchange.open(node, &address) {
+            match self.open(node, &address) {
                 Ok(()) => return Ok(node),
                 Err(error) => failure = error,
             }
         }
         Err(failure)
+    }
+
+    /// If a node closes a new connection, it may allow only one from this address. An operator must
+    /// still be able to raise that limit, so the bootstrap link makes room.
+    fn open(&mut self, key: LinkKey, address: &str) -> Result<(), Error> {
+        let opened = self.exchange.open(key, address);
+        if opened.as_ref().is_err_and(Error::is_connection_lost)
+            && self.options().relay.is_none()
+            && self.exchange.close_idle_bootstrap()
+        {
+            self.pause();
+            self.exchange.open(key, address)?;
+            self.is_short_of_connections = true;
+            return Ok(());
+        }
+        opened
     }
 }
 

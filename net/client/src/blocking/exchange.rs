@@ -309,6 +309,23 @@ impl Exchange {
         }
     }
 
+    /// Returns an open link that has no request in flight, and prefers the bootstrap link.
+    pub(super) fn idle_link(&mut self) -> Option<LinkKey> {
+        self.poll_inbox(Duration::ZERO);
+        let is_idle = |link: &Link| self.in_flight.keys().all(|it| it.link != link.id);
+        let found = self.links.iter().find(|(_, link)| is_idle(link));
+        found.map(|(&key, _)| key)
+    }
+
+    /// Closes the bootstrap link if it is open and idle. Returns whether it was.
+    pub(super) fn close_idle_bootstrap(&mut self) -> bool {
+        let is_idle = self.idle_link() == Some(None);
+        if is_idle {
+            self.close(None, Error::NotConnected);
+        }
+        is_idle
+    }
+
     /// Closes all links and fails their requests in flight.
     pub(super) fn close_all(&mut self) {
         while let Some(&key) = self.links.keys().next() {

@@ -160,7 +160,8 @@ const REJECTED_INCIDENTS_MAX = 5;
 
 /** What the most common errors mean. */
 const REJECTIONS = {
-  INVALID_TIMESTAMP: "The records' timestamps are too far from the broker's clock, so check the producer's clock.",
+  INVALID_TIMESTAMP:
+    "The records' timestamps are too far from the broker's clock. Fix the producer's clock, or set message.timestamp.type=LogAppendTime on the topic.",
   INVALID_RECORD: "The records are not valid for the topic. For example, a compacted topic needs keys.",
   MESSAGE_TOO_LARGE: "The batches exceed the topic's max.message.bytes.",
   NOT_ENOUGH_REPLICAS: "The topic has fewer in-sync replicas than min.insync.replicas.",
