@@ -150,6 +150,8 @@ fn doctor_runs_checks_and_measurements() {
     for wanted in [
         "io_uring",
         "write and sync 4 KiB",
+        "fallocate",
+        "file operations",
         "sync time",
         "sync rate",
         "NUMA nodes",

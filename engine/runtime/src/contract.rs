@@ -23,7 +23,7 @@
 //! | `Pool` | `fn new(size: usize) -> Option<Self>`, `fn lease(&mut self, len: usize, resident_max: usize) -> Option<Lease>`, `fn lease_absent(&mut self, resident_max: usize) -> Option<Lease>`, `fn discard(&mut self, which: Discard) -> bool`, `fn pages(&mut self) -> &mut Pages` |
 //! | `Lease` | `Send + Sync`, `as_slice(&self)`, `as_mut_slice(&mut self)`. The content is stale. |
 //! | `ReadBuffer` | `Clone`, `fn as_slice(&self) -> &[u8]` |
-//! | `File` | Like [`crate::File`], with the backend's own read buffer and reader types. It also has `trusted` like its reader, `async fn cache(&self, range: Range<u64>) -> io::Result<bool>`, which returns whether the range is in the page cache, `fn read_ahead(&self, range: Range<u64>)`, and `async fn read_cold(&self, position: u64, len: usize) -> io::Result<Bytes>`. The only write method is `async fn write(&self, WriteBuffer, from: usize, position: u64, Synced) -> (WriteBuffer, io::Result<usize>)`, which may be short. It keeps the buffer's memory until the write completes, even if it is cancelled. A failed `allocate` may leave a partial allocation. The caller has checked alignment. |
+//! | `File` | Like [`crate::File`], with the backend's own read buffer and reader types. It also has `trusted` like its reader, `async fn cache(&self, range: Range<u64>) -> io::Result<bool>`, which returns whether the range is in the page cache, `fn read_ahead(&self, range: Range<u64>)`, and `async fn read_cold(&self, position: u64, len: usize) -> io::Result<Bytes>`. The only write method is `async fn write(&self, WriteBuffer, from: usize, position: u64, Synced) -> (WriteBuffer, io::Result<usize>)`, which may be short. It keeps the buffer's memory until the write completes, even if it is cancelled. `allocate` is only `fallocate`, and may leave a partial allocation if it fails. `fn is_sparse(&self) -> io::Result<bool>` returns whether the file takes less space than its size, and `fn duplicate(&self) -> Self` shares the open file. The caller has checked alignment. |
 //! | `FileReader` | `Clone + Send + Sync`, `async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes>`, `fn allow_read_ahead(&self, end: u64)`, `fn is_cached(&self, position: u64, length: u64) -> bool`, and `fn trusted(&self) -> &Trusted` |
 //! | `isolate_directory`, `offload_disk_operations`, `pending_read_age`, `create_dir`, `create_dir_all`, `sync_dir`, `list_dir`, `exists`, `remove_file`, `remove_dir_all`, `rename`, `device_id`, `disk_space`, `read_file`, `write_file_durably` | Like the public functions. |
 //! | `lock_file` | Returns the backend's `DirLock`, which has `fn path(&self) -> &Path` and unlocks on drop. |
@@ -36,7 +36,7 @@
 //! | `Mesh<Q, R>`, `Reply<R>`, `Responder<R>` | Like the public types. |
 //! | `boot_id`, `io_backend`, `next_signal`, `stalls`, `turns`, `denied`, `find_denied` | Like the public functions. |
 //! | `shortages` | `fn() -> Rc<Shortages>` returns this shard's descriptor shortage state. Every open goes through `descriptors::retry_on_shortage`. |
-//! | `launch`, `affinity`, `allowed_cpus`, `preflight`, `check_data_dir`, `raise_limits`, `denied_below`, `block_signals`, `register_memory_barrier` | Like the public functions. Only `uring` has them. |
+//! | `launch`, `affinity`, `allowed_cpus`, `preflight`, `check_data_dir`, `check_file_calls`, `raise_limits`, `denied_below`, `block_signals`, `register_memory_barrier` | Like the public functions. Only `uring` has them. |
 
 use std::collections::BTreeMap;
 use std::io;
@@ -115,8 +115,6 @@ pub struct LaunchOptions {
     /// With `None`, the shards use io_uring if the kernel permits it. Otherwise they use threads,
     /// and the reason is logged.
     pub io_backend: Option<IoBackend>,
-    /// The memory for direct I/O that each shard registers with io_uring.
-    pub io_memory: ByteCount,
     /// The TCP congestion control algorithm for accepted connections, or `None` for the system
     /// default.
     pub tcp_congestion: Option<String>,
@@ -171,14 +169,13 @@ impl Pinning {
 }
 
 impl Default for LaunchOptions {
-    /// One unpinned shard with little memory, which is enough for a test.
+    /// One unpinned shard, which is enough for a test.
     fn default() -> Self {
         Self {
             cpus: vec![0],
             pinning: Pinning::Unpinned,
             poll_time: Duration::ZERO,
             io_backend: None,
-            io_memory: ByteCount::mib(10),
             tcp_congestion: None,
         }
     }
@@ -198,8 +195,8 @@ pub enum LaunchError {
     Panicked { shard: ShardId, message: String },
 }
 
-/// The name prefix of the file that the direct I/O check writes. The process ID follows. A process
-/// that is killed during the check may leave the file behind.
+/// The name prefix of what the checks of a data directory create in it. A process that is killed
+/// during a check may leave that behind.
 pub const PROBE_FILE_PREFIX: &str = ".preflight-";
 
 /// The result of one preflight check.
@@ -362,6 +359,21 @@ pub fn is_disk_full(error: &io::Error) -> bool {
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
     )
+}
+
+/// Returns whether `fallocate` has failed because the file system, the kernel or a seccomp filter
+/// does not offer it.
+pub(crate) fn lacks_fallocate(error: &io::Error) -> bool {
+    matches!(
+        error.raw_os_error(),
+        Some(libc::EOPNOTSUPP | libc::ENOSYS | libc::EPERM)
+    )
+}
+
+/// Returns the error for a new directory that could be neither synced nor removed. It is not one
+/// that callers retry, because they would find the directory and take it for durable.
+pub(crate) fn unsynced_directory(error: &io::Error) -> io::Error {
+    io::Error::other(format!("a new directory cannot be synced: {error}"))
 }
 
 /// Returns whether a read has failed because the disk cannot return the data. Direct reads report a

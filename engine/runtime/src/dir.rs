@@ -37,6 +37,8 @@ pub async fn create_dir(path: &Path) -> io::Result<()> {
 }
 
 /// Creates a directory and its missing parents, and syncs every directory that changed.
+///
+/// If a sync fails, the new directory is removed again, so that a retry does not skip that sync.
 pub async fn create_dir_all(path: &Path) -> io::Result<()> {
     dispatch!(create_dir_all(path).await)
 }

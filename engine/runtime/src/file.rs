@@ -1,21 +1,28 @@
 //! Shard-local direct I/O files, and readers that can be shared between shards.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use types::ByteCount;
-use types::size::BLOCK_SIZE;
+use types::size::{BLOCK_SIZE, block_ceil, block_floor};
 
 use crate::bad_blocks::BadBlocks;
-use crate::buffer::{ReadBuffer, ReadBufferBackend};
+use crate::buffer::{AlignedBuffer, ReadBuffer, ReadBufferBackend};
 use crate::checked::{Caching, Checksums, Digest, Reread, Trusted, Unchecked};
-use crate::contract::{OpenMode, Synced, is_disk_full};
+use crate::contract::{OpenMode, Queue, Synced, is_disk_full, lacks_fallocate};
 use crate::gather::WriteBuffer;
+use crate::oneshot::oneshot;
+use crate::semaphore::{Permit, Semaphore};
+use crate::task::spawn;
+
+/// The size of one write of zeros, in bytes.
+const ZEROS_SIZE: u64 = 1024 * 1024;
 
 backend_enum! { FileBackend of File }
 
@@ -40,6 +47,8 @@ struct Known {
     bad_blocks: BadBlocks,
     /// They cover every trusted range.
     checksums: RefCell<Option<Arc<Checksums>>>,
+    /// A mutex for writing zeros, which exists once the file system has refused `fallocate`.
+    zeroing: OnceCell<Semaphore>,
 }
 
 impl File {
@@ -221,18 +230,107 @@ impl File {
     ///
     /// If the disk is full (see [`is_disk_full`]), the file keeps its previous size and space
     /// usage.
+    ///
+    /// On a file system without `fallocate`, this writes zeros to the blocks that the range lacks.
+    /// The caller must therefore not write to the range until an allocation of it has returned.
     pub async fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
+        if self.try_allocate(position, len).await? {
+            return Ok(());
+        }
+        Box::pin(self.allocate_by_writing(position..position + len)).await
+    }
+
+    /// Like [`File::allocate`], but does nothing and returns `false` if it would have to write.
+    pub async fn try_allocate(&self, position: u64, len: u64) -> io::Result<bool> {
+        if self.1.zeroing.get().is_some() {
+            return Ok(false);
+        }
         let size = self.size().await?;
-        let allocated =
-            on_backend!(&self.0, FileBackend, file => file.allocate(position, len).await);
-        if allocated.as_ref().is_err_and(is_disk_full) {
-            // The kernel keeps a partial allocation, so release it.
-            match self.set_len(size).await {
-                Err(error) if !is_disk_full(&error) => return Err(error),
-                Ok(()) | Err(_) => {}
+        match on_backend!(&self.0, FileBackend, file => file.allocate(position, len).await) {
+            Ok(()) => Ok(true),
+            Err(error) if lacks_fallocate(&error) => {
+                self.zeroing();
+                Ok(false)
+            }
+            Err(error) => Err(self.undo_allocation(size, error).await),
+        }
+    }
+
+    fn zeroing(&self) -> &Semaphore {
+        self.1.zeroing.get_or_init(|| Semaphore::new(1))
+    }
+
+    /// Releases a partial allocation, which the kernel keeps. Returns the error to report.
+    async fn undo_allocation(&self, size: u64, error: io::Error) -> io::Error {
+        if !is_disk_full(&error) {
+            return error;
+        }
+        let undone = self.set_len(size).await;
+        undone.err().filter(|it| !is_disk_full(it)).unwrap_or(error)
+    }
+
+    /// The file grows only by these writes, so that its size tells what it holds even after a
+    /// crash.
+    async fn allocate_by_writing(&self, range: Range<u64>) -> io::Result<()> {
+        let permit = Rc::new(self.zeroing().acquire(1).await);
+        let size = self.size().await?;
+        let blocks = block_floor(range.start)..block_ceil(range.end);
+        let allocated = async {
+            let existing = blocks.start..blocks.end.min(block_floor(size));
+            self.fill_holes(existing, &permit).await?;
+            let added = blocks.start.max(block_ceil(size))..blocks.end;
+            if added.is_empty() && size < range.end {
+                return self.set_len(range.end).await;
+            }
+            self.write_zeros(added, &permit).await
+        };
+        match allocated.await {
+            Ok(()) => Ok(()),
+            Err(error) => Err(self.undo_allocation(size, error).await),
+        }
+    }
+
+    /// Writes those blocks of a sparse file that read as zeros. Such a file system usually cannot
+    /// tell which of them are holes.
+    async fn fill_holes(&self, blocks: Range<u64>, permit: &Rc<Permit>) -> io::Result<()> {
+        if blocks.is_empty() || !on_backend!(&self.0, FileBackend, file => file.is_sparse())? {
+            return Ok(());
+        }
+        for piece in pieces(blocks) {
+            let len = ByteCount(piece.end - piece.start).as_usize();
+            let bytes = self.read_at(piece.start, len).await?;
+            let each = bytes.chunks_exact(ByteCount(BLOCK_SIZE).as_usize());
+            let are_zeros: Vec<bool> = each.map(|it| it.iter().all(|&byte| byte == 0)).collect();
+            let mut start = piece.start;
+            for run in are_zeros.chunk_by(PartialEq::eq) {
+                let end = start + ByteCount::from(run.len()).0 * BLOCK_SIZE;
+                if run.contains(&true) {
+                    self.write_zeros(start..end, permit).await?;
+                }
+                start = end;
             }
         }
-        allocated
+        Ok(())
+    }
+
+    /// A write cannot be cancelled, so it keeps the permit if the caller gives up. Otherwise its
+    /// zeros could overwrite what the caller writes after the next allocation.
+    async fn write_zeros(&self, blocks: Range<u64>, permit: &Rc<Permit>) -> io::Result<()> {
+        for piece in pieces(blocks) {
+            let same = on_backend!(&self.0, FileBackend as FileBackend, file => file.duplicate());
+            let file = Self(same, Box::default());
+            let permit = Rc::clone(permit);
+            let zeros = AlignedBuffer::zeroed(ByteCount(piece.end - piece.start).as_usize());
+            let (done, result) = oneshot();
+            let writing = async move {
+                let _permit = permit;
+                done.send(file.write_at(zeros, piece.start).await).ok();
+            };
+            spawn(Queue::Latency, writing).detach();
+            result.await.expect("a detached task runs to its end")?;
+            self.bad_blocks().written(&piece);
+        }
+        Ok(())
     }
 
     /// Truncates the file, or extends it with a sparse range of zeros.
@@ -276,6 +374,13 @@ impl fmt::Debug for File {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("File")
     }
+}
+
+/// Splits a range into the pieces in which zeros are written.
+fn pieces(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let end = range.end;
+    let starts = range.step_by(ByteCount(ZEROS_SIZE).as_usize());
+    starts.map(move |start| start..end.min(start + ZEROS_SIZE))
 }
 
 fn assert_aligned(position: u64) {

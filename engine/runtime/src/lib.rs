@@ -74,6 +74,7 @@ mod resolver;
 mod semaphore;
 mod shard;
 mod shared_lock;
+mod short_reads;
 mod stopwatch;
 mod supervisor;
 mod task;
@@ -133,8 +134,8 @@ pub use queue::{Closed, LocalQueue, TryPushError};
 pub use resolver::Resolver;
 pub use semaphore::{Permit, Semaphore};
 pub use shard::{
-    affinity, allowed_cpus, check_data_dir, io_backend, launch, preflight, register_memory_barrier,
-    stalls, turns,
+    affinity, allowed_cpus, check_data_dir, check_file_calls, io_backend, launch, preflight,
+    register_memory_barrier, stalls, turns,
 };
 pub use shared_lock::lock_shared;
 pub use stopwatch::{Stopwatch, Waits};

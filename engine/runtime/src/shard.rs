@@ -52,10 +52,15 @@ pub fn preflight(io_backend: Option<IoBackend>) -> Vec<Check> {
     crate::uring::preflight(io_backend)
 }
 
-/// Checks that direct I/O and fdatasync work in an existing data directory. Never panics, and can
-/// be called outside a shard.
-pub fn check_data_dir(path: &Path) -> Check {
-    Check::new("direct I/O", crate::uring::direct_io(path))
+/// Checks direct I/O, fdatasync and fallocate in an existing data directory, which is quick enough
+/// for every start. Never panics, and can be called outside a shard.
+pub fn check_data_dir(path: &Path) -> Vec<Check> {
+    crate::uring::check_data_dir(path)
+}
+
+/// Like [`check_data_dir`], for all other calls that a node makes on its files.
+pub fn check_file_calls(path: &Path) -> Check {
+    crate::uring::check_file_calls(path)
 }
 
 /// Returns the backend on which the current shard runs, or `None` in the simulator.

@@ -112,18 +112,19 @@ pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
     let mut scratch_dirs = Vec::new();
     let mut usable = Vec::new();
     for path in &config.data_dirs {
-        let check = match ScratchDirectory::create(path) {
+        let mut found = match ScratchDirectory::create(path) {
             Ok(scratch) => {
                 scratch_dirs.push(scratch);
                 runtime::check_data_dir(path)
             }
-            Err(error) => create_failed(path, &error),
+            Err(error) => vec![create_failed(path, &error)],
         };
-        if check.is_ok() {
+        if found.iter().all(Check::is_ok) {
+            found.push(runtime::check_file_calls(path));
             usable.push(path.clone());
             checks.push(check_ownership(path));
         }
-        checks.push(check);
+        checks.extend(found);
         checks.extend(check_discard(path));
         let notice = unknown_logs_notice(path).map(Outcome::ok);
         checks.extend(notice.map(|it| Check::new("unknown logs", it)));

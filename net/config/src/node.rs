@@ -278,7 +278,7 @@ node_keys! {
     /// calls on a pool of threads. Both have the same guarantees and files. `auto` uses io_uring if
     /// the kernel permits it, whereas with `uring` a refusal stops the start.
     io_backend: Option<IoBackend> = "io.backend", Kind::Choice(IO_BACKENDS), None, Some("auto");
-    /// The size of the direct I/O buffers that each shard registers with io_uring.
+    /// No effect: a node registers no buffers with io_uring.
     io_memory: ByteCount = "io.memory.bytes",
         Kind::Integer { min: MIB, max: BYTES_MAX }, Bytes, Some("2097152");
     /// The maximum size of each shard's journal in each data directory. This limits how much data

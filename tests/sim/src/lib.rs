@@ -17,6 +17,7 @@ mod arguments;
 mod campaign;
 mod checkers;
 mod command;
+mod file_system;
 mod harness;
 mod history;
 mod model;

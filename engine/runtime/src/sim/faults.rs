@@ -77,6 +77,15 @@ pub enum SpaceLimit {
     Quota,
 }
 
+/// The lasting traits of a node's file system.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FileSystem {
+    /// Whether `fallocate` fails with `EOPNOTSUPP`.
+    pub lacks_fallocate: bool,
+    /// The share of direct reads, per mille, that return only some of their sectors.
+    pub short_reads_permille: u16,
+}
+
 /// The capacity, latency and faults of a node's disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskPlan {

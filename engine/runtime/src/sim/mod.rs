@@ -38,7 +38,7 @@ mod world;
 
 pub use cipher::SimulatedCipher;
 pub use disk::DiskImage;
-pub use faults::{DiskError, DiskFault, DiskPlan, NetworkPlan, Operation, SpaceLimit};
+pub use faults::{DiskError, DiskFault, DiskPlan, FileSystem, NetworkPlan, Operation, SpaceLimit};
 pub use hardware::{Caller, DiskIo, Hardware, Work};
 pub use node::{Crash, NodeHandle, this_node};
 pub use simulation::{NotReached, Simulation};

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use super::context::Context;
 use super::disk::DiskImage;
 use super::executor::HostId;
-use super::faults::{DiskPlan, Operation};
+use super::faults::{DiskPlan, FileSystem, Operation};
 use super::world::Host;
 use crate::contract::{IoBackend, Signal, Stalls, Turns};
 use crate::descriptors::Shortages;
@@ -56,6 +56,11 @@ impl NodeHandle {
     /// Replaces the disk's plan. The new faults count operations from this point.
     pub fn set_disk(&self, plan: DiskPlan) {
         self.host.disk.set_plan(plan);
+    }
+
+    /// Sets the traits of the file system, which outlast crashes and new plans.
+    pub fn set_file_system(&self, file_system: FileSystem) {
+        self.host.disk.file_system.set(file_system);
     }
 
     /// Keeps every operation below a directory from completing, including those in flight. Other

@@ -1,5 +1,5 @@
 //! Aligned buffers. Write buffers come from the shard's arena, falling back to the heap. Read buffers
-//! always come from the heap, which is glommio's pool if the shard has rings.
+//! always come from the heap.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -7,7 +7,6 @@ use std::rc::Rc;
 use glommio::io::DmaBuffer;
 
 use super::arena::{Arena, Block};
-use crate::contract::IoBackend;
 
 /// An exclusively owned, block-aligned buffer.
 pub(crate) enum AlignedBuffer {
@@ -17,22 +16,17 @@ pub(crate) enum AlignedBuffer {
 
 impl AlignedBuffer {
     /// Allocates a buffer with stale content, from the arena if possible.
-    pub(super) fn take(arena: &Rc<Arena>, len: usize, backend: IoBackend) -> Self {
+    pub(super) fn take(arena: &Rc<Arena>, len: usize) -> Self {
         let block = arena.take(len);
-        block.map_or_else(|| Self::from_heap(len, backend), Self::Arena)
+        block.map_or_else(|| Self::from_heap(len), Self::Arena)
     }
 
     /// Allocates a buffer outside the arena.
-    pub(super) fn from_heap(len: usize, backend: IoBackend) -> Self {
-        Self::Heap(match backend {
-            IoBackend::Uring => glommio::allocate_dma_buffer(len),
-            IoBackend::Threads => {
-                // This function needs no executor, but panics for an empty buffer.
-                let mut buffer = glommio::allocate_dma_buffer_global(len.max(1));
-                buffer.trim_to_size(len);
-                buffer
-            }
-        })
+    pub(super) fn from_heap(len: usize) -> Self {
+        // This function needs no executor, but panics for an empty buffer.
+        let mut buffer = glommio::allocate_dma_buffer_global(len.max(1));
+        buffer.trim_to_size(len);
+        Self::Heap(buffer)
     }
 
     pub(crate) fn as_slice(&self) -> &[u8] {

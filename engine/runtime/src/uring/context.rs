@@ -187,7 +187,7 @@ pub(crate) fn with_wall_clock<T>(f: impl FnOnce(&WallClock) -> T) -> T {
 
 /// Allocates a write buffer with stale content.
 pub(crate) fn take_buffer(len: usize) -> AlignedBuffer {
-    with(|context| AlignedBuffer::take(&context.arena, len, context.backend))
+    with(|context| AlignedBuffer::take(&context.arena, len))
 }
 
 /// Waits for the next signal. Never completes on shards other than 0.

@@ -16,6 +16,7 @@ use super::reclaim::Reclaimer;
 use super::{context, sys};
 use crate::contract::{
     Denied, DirEntry, DiskSpace, EntryKind, LockError, is_disk_full, is_unreadable,
+    unsynced_directory,
 };
 use crate::descriptors;
 
@@ -52,16 +53,27 @@ pub(crate) async fn create_dir_all(path: &Path) -> io::Result<()> {
             }
         }
         for directory in missing.into_iter().rev() {
-            match fs::create_dir(directory) {
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                result => result?,
-            }
-            sync(parent_of(directory))?;
+            create_synced(directory)?;
         }
         // This fails if the path exists but is not a directory.
         fs::create_dir_all(path)
     })
     .await
+}
+
+fn create_synced(directory: &Path) -> io::Result<()> {
+    // A shortage of descriptors must show first, because its retry skips a directory that exists.
+    let parent = fs::File::open(parent_of(directory))?;
+    match fs::create_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+        result => result?,
+    }
+    parent
+        .sync_all()
+        .map_err(|error| match fs::remove_dir(directory) {
+            Ok(()) => non_retryable(error),
+            Err(_) => unsynced_directory(&error),
+        })
 }
 
 pub(crate) async fn sync_dir(path: &Path) -> io::Result<()> {

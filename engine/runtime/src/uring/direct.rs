@@ -12,14 +12,17 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use types::ByteCount;
 use types::size::{block_ceil, block_floor};
 
 use super::buffer::{AlignedBuffer, ReadBuffer};
 use super::context;
 use super::descriptor::Descriptor;
 use super::disk::Disk;
+use super::file_system::{self, DirectIo};
 use super::sys;
 use crate::gather::WriteBuffer;
+use crate::short_reads::ReadProgress;
 
 /// An `O_DIRECT` descriptor, or a buffered one if the file system has no direct I/O. Clones share
 /// it.
@@ -33,8 +36,8 @@ impl DirectFile {
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
         let mut options = fs::OpenOptions::new();
         options.read(true).write(writable);
-        let (opened, is_direct) = open_direct(&mut options, flags, Path::new(&path))?;
-        if !is_direct {
+        let (opened, direct_io) = open_direct(&mut options, flags, Path::new(&path))?;
+        if direct_io != DirectIo::Usable {
             // `sendfile` would block the shard on pages that are still being read ahead.
             sys::disable_readahead(opened.as_fd())?;
         }
@@ -52,19 +55,43 @@ impl DirectFile {
             .map(block_ceil)
             .ok_or(io::ErrorKind::InvalidInput)?;
         let size = usize::try_from(end).map_err(io::Error::other)?;
-        let buffer = context::with(|context| AlignedBuffer::from_heap(size, context.backend));
-        let (blocks, filled) = shard_disk().read(&self.0, buffer, start).await?;
-        Ok(ReadBuffer::trimmed(blocks, filled, skip, len))
+        let mut blocks = AlignedBuffer::from_heap(size);
+        let mut progress = ReadProgress::new(start, size);
+        loop {
+            let read = shard_disk().read(&self.0, blocks, progress.done(), start);
+            let (returned, count) = read.await?;
+            blocks = returned;
+            if let Some(filled) = progress.advance(count, || self.size())? {
+                return Ok(ReadBuffer::trimmed(blocks, filled, skip, len));
+            }
+        }
     }
 
-    /// Appends whole blocks to a buffer, whose end must be block-aligned.
+    /// Appends whole blocks to a buffer, whose end must be block-aligned. It appends fewer than
+    /// `len` bytes only at the end of the file.
     pub(super) async fn read_more(
         &self,
-        buffer: Vec<u8>,
+        mut buffer: Vec<u8>,
         position: u64,
         len: usize,
     ) -> io::Result<Vec<u8>> {
-        shard_disk().read_more(&self.0, buffer, position, len).await
+        let before = buffer.len();
+        let mut progress = ReadProgress::new(position, len);
+        loop {
+            let done = progress.done();
+            buffer.truncate(before + done);
+            let next = position + ByteCount::from(done).0;
+            let read = shard_disk().read_more(&self.0, buffer, next, len - done);
+            buffer = read.await?;
+            let count = buffer.len() - before - done;
+            if progress.advance(count, || self.size())?.is_some() {
+                return Ok(buffer);
+            }
+        }
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.len())
     }
 
     /// Writes `buffer[from..]` at `position + from`. Returns the buffer and the number of bytes
@@ -102,18 +129,23 @@ impl DirectFile {
     }
 }
 
-/// Opens a file with `O_DIRECT` if its file system accepts that, and returns whether it did.
+/// Opens a file with `O_DIRECT` if its file system has direct I/O for single blocks.
 pub(super) fn open_direct(
     options: &mut fs::OpenOptions,
     flags: libc::c_int,
     path: &Path,
-) -> io::Result<(fs::File, bool)> {
-    match options.custom_flags(flags | libc::O_DIRECT).open(path) {
+) -> io::Result<(fs::File, DirectIo)> {
+    let direct_io = match options.custom_flags(flags | libc::O_DIRECT).open(path) {
+        Ok(file) => match file_system::direct_io(file.as_fd()) {
+            DirectIo::Usable => return Ok((file, DirectIo::Usable)),
+            unusable => unusable,
+        },
         Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EOPNOTSUPP)) => {
-            Ok((options.custom_flags(flags).open(path)?, false))
+            DirectIo::Refused
         }
-        opened => Ok((opened?, true)),
-    }
+        Err(error) => return Err(error),
+    };
+    Ok((options.custom_flags(flags).open(path)?, direct_io))
 }
 
 pub(super) fn shard_disk() -> Rc<Disk> {

@@ -116,18 +116,20 @@ impl Disk {
         }
     }
 
-    /// Reads into a buffer. Returns the buffer and the number of bytes read.
+    /// Fills `buffer[from..]` from `position + from`. Returns the buffer and the number of bytes
+    /// read.
     pub(super) async fn read(
         self: Rc<Self>,
         file: &Arc<Descriptor>,
         mut buffer: AlignedBuffer,
+        from: usize,
         position: u64,
     ) -> io::Result<(AlignedBuffer, usize)> {
-        let bytes = buffer.as_mut_slice();
+        let (_, bytes) = buffer.as_mut_slice().split_at_mut(from);
         let call = Call::Read {
             len: u32::try_from(bytes.len()).map_err(io::Error::other)?,
             buffer: bytes.as_mut_ptr(),
-            position,
+            position: position + ByteCount::from(from).0,
         };
         match self.run(file, Some(Buffer::Read(buffer)), call).await {
             (count, Some(Buffer::Read(buffer))) => Ok((buffer, count?)),

@@ -160,13 +160,16 @@ impl DiskRing {
     }
 }
 
-/// Raises the kernel's worker limit for this thread's rings.
+/// Raises the kernel's worker limit for this thread's rings, and unpins the buffers that glommio
+/// has registered with them. Only its `DmaFile` would need those.
 ///
 /// glommio does not expose its ring descriptors, so this updates every ring in the process. That is
-/// harmless, because all shards use the same value. Without `/proc`, the default limit stays and
-/// syncs are slower.
-pub(super) fn raise_ring_workers() {
+/// harmless, because all shards want the same. Without `/proc`, the default limit stays and syncs
+/// are slower.
+pub(super) fn adjust_glommio_rings() {
     for ring in ring_descriptors() {
+        // This fails for the rings that have no buffers.
+        sys::unregister_buffers(ring).ok();
         if let Err(error) = sys::ring_workers_max(ring, RING_WORKERS_MAX) {
             tracing::debug!(ring, %error, "the kernel's io_uring worker limit could not be set");
         }

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
 use std::pin::{Pin, pin};
+use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -16,9 +17,8 @@ use glommio::{
     CpuSet, Latency, LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement, Shares,
     TaskQueueHandle,
 };
-use types::ByteCount;
 
-use super::sys;
+use super::{disk_ring, sys};
 
 /// The period of glommio's preemption timer, which must never fire. If it expires between two
 /// executor steps, a wake-up is lost and the shard sleeps with runnable tasks. This was observed
@@ -30,6 +30,11 @@ pub(super) const OFFLOAD_THREADS: usize = 2;
 
 /// The number of queues: one for each [`crate::Queue`], and a last one for the shard's main task.
 pub(super) const QUEUES: usize = 4;
+
+/// Held from the creation of glommio's rings until their buffers are unpinned. Several shards'
+/// buffers could use up the locked memory that a ring needs, and glommio panics if they vanish too
+/// early.
+static CREATING_RINGS: Mutex<()> = Mutex::new(());
 
 thread_local! {
     /// The runnable tasks in each queue of the plain executor.
@@ -44,7 +49,7 @@ pub(super) enum Executor {
 
 impl Executor {
     /// Creates glommio's executor with its rings, and pins the thread if a core is given.
-    pub(super) fn glommio(core: Option<usize>, io_memory: ByteCount) -> io::Result<Self> {
+    pub(super) fn glommio(core: Option<usize>) -> io::Result<Self> {
         let placement = match core {
             None => Placement::Unbound,
             Some(core) => {
@@ -56,14 +61,19 @@ impl Executor {
                 Placement::Fenced(cpus)
             }
         };
+        let _creating = CREATING_RINGS
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let executor = LocalExecutorBuilder::new(placement)
             .name("shard")
-            .io_memory(io_memory.as_usize())
+            // No disk operation uses these rings. glommio raises this to 64 KiB.
+            .io_memory(0)
             .preempt_timer(PREEMPT_NEVER)
             // Helper threads may run on any of the process's cores, so that they do not compete
             // with a pinned shard.
             .blocking_thread_pool_placement(PoolPlacement::Unbound(OFFLOAD_THREADS))
             .make()?;
+        disk_ring::adjust_glommio_rings();
         Ok(Self::Glommio(executor))
     }
 

@@ -53,15 +53,20 @@ impl File {
                 mode.set(OpenMode::Existing);
             }
             let is_writable = mode.get() != OpenMode::ReadOnly;
-            Ok(Self {
-                direct: DirectFile::open(reader.file(), is_writable, 0)?,
-                synced: OnceCell::new(),
-                cached: OnceCell::new(),
-                reader,
-                filler: OnceCell::new(),
-            })
+            let direct = DirectFile::open(reader.file(), is_writable, 0)?;
+            Ok(Self::of(direct, reader))
         })
         .await
+    }
+
+    fn of(direct: DirectFile, reader: FileReader) -> Self {
+        Self {
+            direct,
+            synced: OnceCell::new(),
+            cached: OnceCell::new(),
+            reader,
+            filler: OnceCell::new(),
+        }
     }
 
     /// Writes the buffer from the block-aligned index `from`. Returns the buffer and the number of
@@ -174,6 +179,16 @@ impl File {
 
     pub(crate) async fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
         self.direct.allocate(position, len).await
+    }
+
+    pub(crate) fn is_sparse(&self) -> io::Result<bool> {
+        let metadata = self.reader.file().metadata()?;
+        // The unit of `st_blocks` is the same on every file system.
+        Ok(metadata.blocks().saturating_mul(512) < metadata.len())
+    }
+
+    pub(crate) fn duplicate(&self) -> Self {
+        Self::of(self.direct.clone(), self.reader.clone())
     }
 
     pub(crate) async fn set_len(&self, len: u64) -> io::Result<()> {

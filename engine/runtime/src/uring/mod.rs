@@ -17,7 +17,9 @@
 //! | A commit round's writes queue behind reads in the disk, so cold reads are small and few. | `send_file`, `cold_limits` |
 //! | glommio panics without io_uring or enough locked memory, so both are probed first. | `ring_probe` |
 //! | A panic in the blocking pool hangs the future and breaks the pool, so it is forwarded to the caller. | `task` |
-//! | Alignment is always 4,096 bytes regardless of the device, buffers are zeroed, and sizes come from fstat. | `buffer`, `file` |
+//! | Alignment is always 4,096 bytes, buffers are zeroed, and sizes come from fstat. | `buffer`, `file` |
+//! | A file system may ignore `O_DIRECT` or need a larger alignment, so it is asked for each file. | `file_system` |
+//! | glommio pins buffers that no operation uses, so they are small and are unpinned at once. | `executor` |
 //! | `DmaFile` panics on device 259:0 and allocates from byte 0, so it is not used. | `direct` |
 //! | One hung disk would block the whole blocking pool, so files have a pool for each directory. | `file_threads` |
 //! | Freeing a large file at once stalls the disk's syncs, so it is truncated in steps. | `reclaim` |
@@ -45,6 +47,7 @@ mod context;
 mod cpus;
 mod descriptor;
 mod dir;
+mod dir_checks;
 mod direct;
 mod disk;
 mod disk_call;
@@ -53,6 +56,7 @@ mod disk_threads;
 mod executor;
 mod file;
 mod file_reader;
+mod file_system;
 mod file_threads;
 mod filler;
 mod filling;
@@ -105,12 +109,13 @@ pub(crate) use dir::{
     find_denied, isolate_directory, list_dir, lock_file, offload_disk_operations, pending_read_age,
     read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
 };
+pub(crate) use dir_checks::{check_data_dir, check_file_calls};
 pub(crate) use executor::Task;
 pub(crate) use file::File;
 pub(crate) use file_reader::FileReader;
 pub(crate) use mesh::{Mesh, Reply, Responder};
 pub(crate) use pool::{Lease, Pool};
-pub(crate) use preflight::{direct_io, preflight, raise_limits};
+pub(crate) use preflight::{preflight, raise_limits};
 #[cfg(any(test, feature = "sim"))]
 pub(crate) use seccomp::deny_syscall;
 pub(crate) use shard::launch;

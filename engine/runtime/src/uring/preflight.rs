@@ -1,17 +1,10 @@
 //! Raises resource limits and probes the system requirements. Each failure comes with a one-line
 //! fix.
 
-use std::fs;
-use std::io;
-use std::os::unix::fs::FileExt;
-use std::path::Path;
-
 use types::ByteCount;
-use types::size::BLOCK_SIZE;
 
-use super::direct::open_direct;
 use super::{ring_probe, sys};
-use crate::contract::{Check, IoBackend, Outcome, PROBE_FILE_PREFIX, is_disk_full};
+use crate::contract::{Check, IoBackend, Outcome};
 
 /// Runs every check that does not need a data directory.
 pub(crate) fn preflight(wanted: Option<IoBackend>) -> Vec<Check> {
@@ -65,66 +58,6 @@ fn processors() -> Outcome {
     }
 }
 
-/// Writes a block with direct I/O, syncs it and reads it back.
-pub(crate) fn direct_io(data_dir: &Path) -> Outcome {
-    let path = data_dir.join(format!("{PROBE_FILE_PREFIX}{}", std::process::id()));
-    match try_direct_io(&path) {
-        Ok(true) => Outcome::ok(format!("and fdatasync work in {}", data_dir.display())),
-        Ok(false) => Outcome::warning(format!(
-            "the file system of {} has no direct I/O, so writes go through the page cache before \
-             they are synced; ext4 and XFS are faster",
-            data_dir.display()
-        )),
-        Err((step, error)) if is_disk_full(&error) => Outcome::Full {
-            what: format!("{step} in {} failed: {error}", data_dir.display()),
-            fix: "free some space on that disk".to_owned(),
-        },
-        Err((step, error)) => {
-            let fix = match error.raw_os_error() {
-                Some(libc::EINVAL | libc::EOPNOTSUPP) => {
-                    "put the data directory on ext4 or xfs: this file system does not support that"
-                }
-                Some(libc::EACCES | libc::EPERM | libc::EROFS) => {
-                    "give this user write permission, or choose another data directory"
-                }
-                Some(libc::ENOENT | libc::ENOTDIR) => "create the data directory",
-                _ => "check dmesg for errors of that disk, or choose another data directory",
-            };
-            let dir = data_dir.display();
-            Outcome::failed(format!("{step} in {dir} failed: {error}"), fix)
-        }
-    }
-}
-
-/// A block aligned for direct I/O.
-#[repr(align(4096))]
-struct Block([u8; BLOCK_LEN]);
-
-const BLOCK_LEN: usize = 4096;
-const _: () = assert!(BLOCK_LEN as u64 == BLOCK_SIZE);
-
-/// Returns whether the file system has direct I/O.
-fn try_direct_io(path: &Path) -> Result<bool, (&'static str, io::Error)> {
-    let mut block = Box::new(Block([0xa5; BLOCK_LEN]));
-    let mut options = fs::OpenOptions::new();
-    options.read(true).write(true).create(true).truncate(true);
-    let (file, is_direct) = open_direct(&mut options, 0, path)
-        .map_err(|error| ("opening a file for direct I/O", error))?;
-    // Unlink the file right away, so that a kill from here on leaves nothing behind.
-    fs::remove_file(path).map_err(|error| ("removing a file", error))?;
-    file.write_all_at(&block.0, 0)
-        .map_err(|error| ("a direct write", error))?;
-    file.sync_data().map_err(|error| ("fdatasync", error))?;
-    block.0.fill(0);
-    file.read_exact_at(&mut block.0, 0)
-        .map_err(|error| ("a direct read", error))?;
-    if block.0.iter().any(|&byte| byte != 0xa5) {
-        let error = io::Error::other("the data read differs from the data written");
-        return Err(("a direct read", error));
-    }
-    Ok(is_direct)
-}
-
 /// Raises the soft limits to the hard limits, and returns the limit on open files.
 ///
 /// The soft limit on open files is 1,024 almost everywhere, for the sake of programs that use
@@ -150,20 +83,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_data_directory_fails_with_a_fix() {
-        let Outcome::Failed { what, fix } = direct_io(Path::new("/nonexistent/data")) else {
-            panic!("there is no such directory");
-        };
-        assert!(what.contains("/nonexistent/data"));
-        assert_eq!(fix, "create the data directory");
-    }
-
-    #[test]
-    fn this_machine_passes_and_nothing_is_left_behind() {
-        let dir = tempfile::tempdir().unwrap();
+    fn this_machine_passes() {
         let checks = preflight(crate::testing::launch_options().io_backend);
         assert!(checks.iter().all(Check::is_ok), "{checks:#?}");
-        assert!(matches!(direct_io(dir.path()), Outcome::Ok { .. }));
-        assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
     }
 }

@@ -29,7 +29,7 @@ use super::arena::Arena;
 use super::cold_limits::ColdLimits;
 use super::context::{self, ShardContext, Signals};
 use super::disk::{Disk, Driver};
-use super::disk_ring::{DiskRing, raise_ring_workers};
+use super::disk_ring::DiskRing;
 use super::disk_threads::DiskThreads;
 use super::executor::{Executor, OFFLOAD_THREADS, TaskQueue};
 use super::file_threads::{FileThreads, Pool};
@@ -281,8 +281,7 @@ fn prepare(
     match backend {
         IoBackend::Uring => {
             // The probe's one ring may have fitted into a limit that these exceed.
-            let executor = Executor::glommio(core, options.io_memory).map_err(Event::Refused)?;
-            raise_ring_workers();
+            let executor = Executor::glommio(core).map_err(Event::Refused)?;
             let ring = DiskRing::new().map_err(Event::Refused)?;
             Ok((executor, Driver::Ring(Box::new(ring))))
         }

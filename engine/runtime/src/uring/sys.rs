@@ -20,6 +20,7 @@ use glommio::io::BufferedFile;
 use glommio::net::TcpStream;
 use types::ByteCount;
 
+use super::file_system::has_exact_leases;
 use crate::contract::{DiskSpace, Transferred};
 
 /// Converts a result of -1 to the error in `errno`.
@@ -242,22 +243,6 @@ pub(super) fn is_only_opener(fd: BorrowedFd<'_>) -> bool {
         && set(libc::F_SETLEASE, libc::F_UNLCK)
 }
 
-/// Returns whether a lease sees every user of a file. On overlayfs, for one, it misses mappings and
-/// those who open the upper layer.
-fn has_exact_leases(fd: BorrowedFd<'_>) -> bool {
-    let mut stat = MaybeUninit::<libc::statfs>::zeroed();
-    // SAFETY: `stat` is valid for writes.
-    let result = unsafe { libc::fstatfs(fd.as_raw_fd(), stat.as_mut_ptr()) };
-    // SAFETY: the struct was zeroed, and every bit pattern is valid.
-    let kind = unsafe { stat.assume_init() }.f_type;
-    let known = [
-        libc::EXT4_SUPER_MAGIC,
-        libc::XFS_SUPER_MAGIC,
-        libc::TMPFS_MAGIC,
-    ];
-    result == 0 && known.contains(&kind)
-}
-
 /// Returns the size of a huge page, which no folio of the page cache exceeds.
 pub(super) fn folio_size_max() -> u64 {
     // One page of 8-byte entries maps it.
@@ -281,6 +266,14 @@ pub(super) fn ring_workers_max(ring: RawFd, limits: [u32; 2]) -> io::Result<[u32
         )
     };
     check(result).map(|_| limits)
+}
+
+/// Unpins the buffers that are registered with a ring. Fails with `ENXIO` if it has none.
+pub(super) fn unregister_buffers(ring: RawFd) -> io::Result<()> {
+    const UNREGISTER_BUFFERS: libc::c_int = 1;
+    let (call, none) = (libc::SYS_io_uring_register, std::ptr::null::<u8>());
+    // SAFETY: no memory is passed. A descriptor that is not a ring only causes an error.
+    check(unsafe { libc::syscall(call, ring, UNREGISTER_BUFFERS, none, 0) }).map(drop)
 }
 
 /// `struct cachestat` from cachestat(2). All counts are in pages.

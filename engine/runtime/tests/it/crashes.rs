@@ -4,7 +4,9 @@ use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use runtime::sim::{Crash, NodeHandle, Simulation};
+use runtime::sim::{
+    Crash, DiskError, DiskFault, DiskPlan, NodeHandle, Operation, Simulation, this_node,
+};
 use runtime::{
     AlignedBuffer, File, LockError, Mesh, OpenMode, create_dir_all, exists, list_dir, lock_file,
     read_file, remove_file, rename, sync_dir, write_file_durably,
@@ -277,6 +279,25 @@ fn a_name_is_durable_when_its_directory_was_synced() {
         back += u32::from(names.contains(&"removed"));
     }
     assert!(kept > 10 && lost > 10 && back > 10, "{kept} {lost} {back}");
+}
+
+#[test]
+fn a_directory_is_durable_after_a_retry_on_a_full_disk() {
+    for seed in 0..60 {
+        let before = move || async move {
+            let fault = DiskFault::once(Operation::SyncDir, seed % 2, DiskError::Full);
+            this_node().set_disk(DiskPlan {
+                faults: vec![fault],
+                ..DiskPlan::default()
+            });
+            let full = create_dir_all(Path::new("/a/b")).await.unwrap_err();
+            assert!(runtime::is_disk_full(&full));
+            create_dir_all(Path::new("/a/b")).await.unwrap();
+        };
+        let after = || async { exists(Path::new("/a/b")).await.unwrap() };
+        let is_there = run_across_crash(seed, Crash::Power, before, after);
+        assert!(is_there, "seed {seed}");
+    }
 }
 
 #[test]

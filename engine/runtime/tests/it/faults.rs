@@ -4,7 +4,9 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-use runtime::sim::{DiskError, DiskFault, DiskPlan, Operation, Simulation, SpaceLimit, this_node};
+use runtime::sim::{
+    DiskError, DiskFault, DiskPlan, FileSystem, Operation, Simulation, SpaceLimit, this_node,
+};
 use runtime::{
     AlignedBuffer, File, Mesh, OpenMode, Synced, disk_space, is_disk_full, now, remove_file,
 };
@@ -237,6 +239,64 @@ fn a_full_disk_refuses_writes_until_something_is_removed() {
         file.write_at(filled(1), 4096).await.unwrap();
         file.set_len(0).await.unwrap();
         assert_eq!(space().await.free, ByteCount(4 * 4096));
+    });
+}
+
+fn remove_fallocate() {
+    this_node().set_file_system(FileSystem {
+        lacks_fallocate: true,
+        ..FileSystem::default()
+    });
+}
+
+#[test]
+fn without_fallocate_an_allocation_holds_its_space_or_is_undone() {
+    on_nodes(|file| async move {
+        remove_fallocate();
+        this_node().set_disk(DiskPlan {
+            capacity: ByteCount(6 * 4096),
+            ..DiskPlan::default()
+        });
+        file.write_at(filled(1), 4096).await.unwrap();
+        file.write_at(filled(2), 3 * 4096).await.unwrap();
+        file.allocate(0, 5 * 4096).await.unwrap();
+        assert_eq!(this_node().disk_used(), ByteCount(5 * 4096));
+        let full = file.allocate(5 * 4096, 2 * 4096).await.unwrap_err();
+        assert_eq!(full.kind(), ErrorKind::StorageFull);
+        assert_eq!(this_node().disk_used(), ByteCount(5 * 4096));
+        let expected = [0, 1, 0, 2, 0].map(|byte| [byte; 4096]).concat();
+        assert_eq!(this_node().content(Path::new("/f")), expected);
+    });
+}
+
+#[test]
+fn the_zeros_of_an_abandoned_allocation_never_overwrite_later_data() {
+    on_nodes(|file| async move {
+        remove_fallocate();
+        let second = Duration::from_secs(1);
+        fail(Operation::Write, 0, DiskError::Delay(2 * second));
+        let abandoned = runtime::timeout(second, file.allocate(0, 4096)).await;
+        assert!(abandoned.is_err());
+        file.allocate(0, 4096).await.unwrap();
+        file.write_at_synced(filled(1), 0).await.unwrap();
+        runtime::sleep(2 * second).await;
+        assert_eq!(file.read_at(0, 4096).await.unwrap()[..], [1; 4096]);
+    });
+}
+
+#[test]
+fn a_short_read_is_continued() {
+    on_nodes(|file| async move {
+        for block in 0..8 {
+            let position = u64::from(block) * 4096;
+            file.write_at(filled(block), position).await.unwrap();
+        }
+        this_node().set_file_system(FileSystem {
+            short_reads_permille: 1_000,
+            ..FileSystem::default()
+        });
+        let read = file.read_at(100, 40_000).await.unwrap();
+        assert_eq!(read[..], this_node().content(Path::new("/f"))[100..]);
     });
 }
 

@@ -10,7 +10,7 @@ use std::io;
 use runtime::{Either, File, OpenMode};
 use types::BLOCK_SIZE;
 use types::limits::SHARDS_MAX;
-use types::size::block_ceil;
+use types::size::{block_ceil, block_floor};
 
 use super::files::find_files;
 use super::kept;
@@ -45,6 +45,10 @@ pub(crate) async fn open_ring(shared: &Shared, is_space_short: bool) -> Result<J
         find_files(layout, shared.shard).await
     };
     let mut found = with_reserves(layout.path(), find).await?;
+    for file in &mut found {
+        // Without `fallocate`, a crash can leave a new file with any size.
+        file.size = block_floor(file.size);
+    }
     let overhead = head_size(shared.logs.count()) + BLOCK_SIZE;
     let fits = |file: &JournalFile, room: u64| file.size >= overhead + room;
     let mut room = chunk_size_max(shared.options.journal_file_size);

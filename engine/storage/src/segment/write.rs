@@ -414,16 +414,35 @@ async fn allocate(shared: &Shared, core: &LogCore, file: &SegmentFile, end: u64)
     let largest = block_ceil(core.state.borrow().config.segment_size_max.0);
     let step = from.clamp(ALLOCATION_MIN, ALLOCATION_STEP_MAX);
     // On a full disk, use no more of the released reserve than necessary.
-    let to = if shared.space.is_full() {
+    let mut to = if shared.space.is_full() {
         needed
     } else {
         (from + step).min(largest).max(needed)
     };
     if to > from {
-        let allocated = file.file.allocate(from, to - from);
-        shared.writes.in_background(allocated).await?;
+        let allocated = file.file.try_allocate(from, to - from);
+        if !shared.writes.in_background(allocated).await? {
+            // A whole step of zeros would hold up the journal's writes.
+            to = needed;
+            Box::pin(allocate_by_writing(shared, file, from, to - from)).await?;
+        }
     }
     file.allocated.set(to);
+    Ok(())
+}
+
+/// Allocates space without `fallocate`. Leaving that to the write of the batches would save the
+/// zeros, but on a full disk that write waits with the log's `io` permit, which a deletion needs.
+async fn allocate_by_writing(
+    shared: &Shared,
+    file: &SegmentFile,
+    position: u64,
+    size: u64,
+) -> io::Result<()> {
+    shared.admit(size).await;
+    let allocated = file.file.allocate(position, size);
+    shared.writes.in_background(allocated).await?;
+    shared.count(|counters| counters.other_written_bytes += size);
     Ok(())
 }
 

@@ -373,7 +373,6 @@ pub(crate) fn launch_options(config: &NodeConfig) -> Result<LaunchOptions, Failu
             None => Pinning::IfAllCores,
         },
         io_backend: config.io_backend,
-        io_memory: config.io_memory,
         poll_time: Duration::from_micros(config.shards_poll_us.into()),
         tcp_congestion: config.tcp_congestion.clone(),
     })
@@ -409,7 +408,7 @@ fn warn_if_cores_are_shared(launch: &LaunchOptions) -> Result<(), Failure> {
 /// not using io_uring.
 fn check_machine(config: &NodeConfig, first: &Path) -> Result<(), PreflightFailed> {
     let checks = runtime::preflight(config.io_backend);
-    for check in checks.into_iter().chain([check_data_dir(first)]) {
+    for check in checks.into_iter().chain(check_data_dir(first)) {
         if let runtime::Outcome::Failed { what, fix } = check.outcome {
             return Err(PreflightFailed { what, fix });
         }
@@ -417,22 +416,27 @@ fn check_machine(config: &NodeConfig, first: &Path) -> Result<(), PreflightFaile
     Ok(())
 }
 
-/// Checks a data directory, and logs a warning if it has no direct I/O.
-fn check_data_dir(path: &Path) -> runtime::Check {
-    let check = runtime::check_data_dir(path);
-    if let runtime::Outcome::Warning { detail } = &check.outcome {
-        tracing::warn!("{detail}");
+/// Checks a data directory, and logs a warning for what its file system lacks.
+fn check_data_dir(path: &Path) -> Vec<runtime::Check> {
+    let checks = runtime::check_data_dir(path);
+    for check in &checks {
+        if let runtime::Outcome::Warning { detail } = &check.outcome {
+            tracing::warn!("{detail}");
+        }
     }
-    check
+    checks
 }
 
 /// Warns if an additional data directory is unusable. The node can run without it. A missing
 /// directory is skipped, because it is created later, once it is known to be new.
 fn warn_if_unusable(path: &Path) {
-    if path.is_dir()
-        && let runtime::Outcome::Failed { what, fix } = check_data_dir(path).outcome
-    {
-        tracing::warn!(directory = %path.display(), what, fix, "a data directory cannot be used");
+    if !path.is_dir() {
+        return;
+    }
+    for check in check_data_dir(path) {
+        if let runtime::Outcome::Failed { what, fix } = check.outcome {
+            tracing::warn!(directory = %path.display(), what, fix, "a data directory cannot be used");
+        }
     }
 }
 

@@ -18,6 +18,7 @@ use super::context::ClientContext;
 use super::damage::{StoredBatch, garble};
 use super::settings::{METADATA_LOG, METADATA_TAIL};
 use crate::checkers::Checked;
+use crate::file_system::choose_file_system;
 use crate::history::{Event, History, Shutdown};
 use crate::outcome::{Outcome, Verbosity};
 use crate::rng::Rng;
@@ -58,6 +59,7 @@ impl Cluster {
         let spawn = |id: i32| simulation.spawn_node(&format!("broker {id}"), 1, idle);
         let hosts: Vec<NodeHandle> = (1..=count).map(spawn).collect();
         for host in &hosts {
+            choose_file_system(host, simulation.seed());
             simulation.join(host);
         }
         let cluster = Self {

@@ -18,6 +18,7 @@ use super::journal_damage::JournalDamage;
 use super::script;
 use super::stores::{self, Stores};
 use crate::checkers::Violation;
+use crate::file_system::choose_file_system;
 use crate::outcome::{Outcome, Tally, Verbosity};
 use crate::rng::Rng;
 
@@ -51,6 +52,7 @@ pub(super) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let mut rng = Rng::new(seed).fork();
     let plan = Plan::draw(&mut rng);
     let node = simulation.spawn_node("stores", 1, |_: Mesh<(), ()>| async {});
+    choose_file_system(&node, seed);
     simulation.join(&node);
     let checked = run_process(&simulation, &node, plan, rng.fork()).and_then(|durable| {
         let shard = ShardId(rng.pick(&[0, plan.stores - 1]));

@@ -14,6 +14,7 @@ use super::stores::{self, Stores};
 use super::worker::Ledger;
 use super::{backlog, compacted, full_disk, sharing, unsynced, upkeep, workload};
 use crate::checkers::Violation;
+use crate::file_system::{choose_file_system, seed_with_poor_file_system};
 use crate::outcome::Verbosity;
 use crate::outcome::{Outcome, Tally};
 use crate::rng::Rng;
@@ -45,7 +46,9 @@ pub(crate) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let shared = (seed % 4 == 2).then(|| sharing::run(seed, verbosity));
     let hung = (seed % 4 == 3).then(|| backlog::run(seed, verbosity));
     let mixed = (seed.is_multiple_of(4)).then(|| unsynced::run(seed, verbosity));
-    for more in [compacted, full, shared, hung, mixed].into_iter().flatten() {
+    let poor = seed_with_poor_file_system(seed).map(|it| run(it, verbosity));
+    let others = [compacted, full, shared, hung, mixed, poor];
+    for more in others.into_iter().flatten() {
         outcome.violations.extend(more.violations);
         outcome.hash ^= more.hash;
         outcome.tally.virtual_ms += more.tally.virtual_ms;
@@ -156,6 +159,7 @@ impl Driver<'_> {
             }
             None => self.simulation.spawn_node("stores", 1, main),
         };
+        choose_file_system(&node, self.simulation.seed());
         self.node = Some(node.clone());
         (node, signals)
     }

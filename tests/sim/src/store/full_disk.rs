@@ -17,6 +17,7 @@ use types::{ByteCount, Offset};
 use super::script;
 use super::stores::{self, Stores};
 use crate::checkers::Violation;
+use crate::file_system::choose_file_system;
 use crate::outcome::{Outcome, Tally, Verbosity};
 use crate::rng::Rng;
 
@@ -55,6 +56,7 @@ pub(super) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let mut rng = Rng::new(seed).fork();
     let run = Rc::new(Run::draw(&mut rng));
     let node = simulation.spawn_node("stores", 1, |_: Mesh<(), ()>| async {});
+    choose_file_system(&node, seed);
     simulation.join(&node);
     let last = rng.between(2, 5);
     for number in 0..=last {

@@ -24,6 +24,7 @@ use super::journal_damage::JournalDamage;
 use super::script;
 use super::stores::{self, OFFER_GUARD, log_id};
 use crate::checkers::Violation;
+use crate::file_system::choose_file_system;
 use crate::outcome::{Outcome, Tally, Verbosity};
 use crate::rng::Rng;
 
@@ -90,6 +91,7 @@ pub(super) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let mut rng = Rng::new(seed).fork();
     let ledger = Rc::new(Ledger::default());
     let node = simulation.spawn_node("stores", 1, |_: Mesh<(), ()>| async {});
+    choose_file_system(&node, seed);
     simulation.join(&node);
     let failures = rng.between(6, 10);
     for number in 0..=failures {

@@ -16,6 +16,7 @@ use types::{ByteCount, Monotonic, Offset};
 use super::script;
 use super::stores::{self, Stores};
 use crate::checkers::Violation;
+use crate::file_system::choose_file_system;
 use crate::outcome::{Outcome, Tally, Verbosity};
 use crate::rng::Rng;
 
@@ -95,6 +96,7 @@ pub(super) fn run(seed: u64, verbosity: Verbosity) -> Outcome {
     let mut rng = Rng::new(seed).fork();
     let models: Rc<Vec<_>> = Rc::new((0..LOGS).map(|_| RefCell::default()).collect());
     let node = simulation.spawn_node("stores", 1, |_: Mesh<(), ()>| async {});
+    choose_file_system(&node, seed);
     simulation.join(&node);
     let failures = rng.between(4, 7);
     let checked = (0..=failures).try_for_each(|_| {

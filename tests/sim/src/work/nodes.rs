@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use config::NodeConfig;
-use runtime::sim::{DiskPlan, NetworkPlan};
+use runtime::sim::{DiskPlan, FileSystem, NetworkPlan};
 
 use super::pipeline::Failed;
 use crate::harness::broker::Broker;
@@ -21,6 +21,9 @@ pub(crate) fn start(seed: u64, shards: &[u16], settings: &[String]) -> Result<Cl
     let count = i32::try_from(shards.len()).expect("there are few nodes");
     let cluster = Cluster::with_seed(seed, count, &Rng::new(seed));
     cluster.use_latest_version();
+    for (_, node) in cluster.nodes() {
+        node.host.set_file_system(FileSystem::default());
+    }
     cluster.simulation.set_network(NetworkPlan {
         latency: (NETWORK_LATENCY, NETWORK_LATENCY),
         ..NetworkPlan::default()

@@ -13,6 +13,7 @@ use super::file::{File, execute};
 use super::namespace::NodeId;
 use crate::contract::{
     Denied, DirEntry, DiskSpace, EntryKind, LockError, OpenMode, is_disk_full, is_unreadable,
+    unsynced_directory,
 };
 use crate::sim::context::Context;
 use crate::sim::faults::Operation;
@@ -42,13 +43,28 @@ pub(crate) async fn create_dir_all(path: &Path) -> io::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             result => result?,
         }
-        sync_dir(directory.parent().unwrap_or_else(|| Path::new("/"))).await?;
+        if let Err(error) = sync_dir(directory.parent().unwrap_or_else(|| Path::new("/"))).await {
+            return Err(match remove_empty_dir(directory).await {
+                Ok(()) => error,
+                Err(_) => unsynced_directory(&error),
+            });
+        }
     }
     if is_directory(path) {
         Ok(())
     } else {
         Err(io::ErrorKind::NotADirectory.into())
     }
+}
+
+async fn remove_empty_dir(path: &Path) -> io::Result<()> {
+    let owned = path.to_owned();
+    let work = move |disk: &Disk| {
+        let mut names = disk.names.borrow_mut();
+        let dentry = names.dentry(&owned)?;
+        names.remove(&dentry)
+    };
+    execute(Operation::Name, path, work).await
 }
 
 /// Access is never denied, because a simulated host has only one user.

@@ -21,6 +21,7 @@ use crate::descriptors;
 use crate::gather::WriteBuffer;
 use crate::oneshot::oneshot;
 use crate::pool::Blocks;
+use crate::short_reads::ReadProgress;
 use crate::sim::buffer::ReadBuffer;
 use crate::sim::context::{Context, on_hardware};
 use crate::sim::executor::Event;
@@ -268,9 +269,33 @@ impl File {
     }
 
     pub(crate) async fn read_at(&self, position: u64, len: usize) -> io::Result<ReadBuffer> {
+        let mut progress = ReadProgress::new(position, len);
+        let mut bytes = Bytes::new();
+        loop {
+            let done = progress.done();
+            let next = position + ByteCount::from(done).0;
+            let more = self.read_some(next, len - done).await?;
+            let size = || Ok(self.handle.inode.lock().content.size());
+            let is_complete = progress.advance(more.len(), size)?.is_some();
+            bytes = if done == 0 {
+                more
+            } else {
+                [&bytes[..done], &more[..]].concat().into()
+            };
+            if is_complete {
+                return Ok(ReadBuffer(bytes));
+            }
+        }
+    }
+
+    async fn read_some(&self, position: u64, mut len: usize) -> io::Result<Bytes> {
         let submitted = self.submit(Operation::Read)?;
-        let bytes = read(submitted, &self.handle, position, len).await?;
-        Ok(ReadBuffer(bytes))
+        let permille = submitted.disk.file_system.get().short_reads_permille;
+        let executor = &submitted.world.executor;
+        if permille > 0 && len > SECTOR && executor.draw(|rng| rng.chance(permille)) {
+            len = SECTOR * (1 + executor.draw(|rng| rng.index(len / SECTOR)));
+        }
+        read(submitted, &self.handle, position, len).await
     }
 
     pub(crate) async fn read_cold(&self, position: u64, len: usize) -> io::Result<Bytes> {
@@ -304,6 +329,9 @@ impl File {
         self.check_writable()?;
         let handle = Arc::clone(&self.handle);
         self.resize(move |disk| {
+            if disk.file_system.get().lacks_fallocate {
+                return Err(io::Error::from_raw_os_error(libc::EOPNOTSUPP));
+            }
             let reserved = handle.inode.reserve(position, len);
             if reserved > 0 {
                 handle.inode.lock().content.extend(position + reserved);
@@ -314,6 +342,21 @@ impl File {
             Ok(())
         })
         .await
+    }
+
+    #[expect(
+        clippy::unnecessary_wraps,
+        reason = "matches the signature of the uring backend"
+    )]
+    pub(crate) fn is_sparse(&self) -> io::Result<bool> {
+        Ok(self.handle.inode.is_sparse())
+    }
+
+    pub(crate) fn duplicate(&self) -> Self {
+        Self {
+            handle: Arc::clone(&self.handle),
+            ..*self
+        }
     }
 
     pub(crate) async fn set_len(&self, len: u64) -> io::Result<()> {

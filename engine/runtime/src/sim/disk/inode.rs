@@ -122,6 +122,13 @@ impl Inode {
         (until * PAGE_SIZE).saturating_sub(position).min(len)
     }
 
+    /// Returns whether the file lacks a block below its size.
+    pub(crate) fn is_sparse(&self) -> bool {
+        let state = self.lock();
+        let blocks = state.content.size().div_ceil(PAGE_SIZE);
+        state.extents.missing(0, blocks) > 0
+    }
+
     /// Frees the blocks beyond the first `len` bytes.
     pub(crate) fn release_beyond(&self, len: u64) {
         let removed = self.lock().extents.truncate(len.div_ceil(PAGE_SIZE));

@@ -13,7 +13,7 @@ use super::content::Survival;
 use super::inode::{Inode, Space};
 use super::namespace::{Namespace, NodeId};
 use crate::pending::Pending;
-use crate::sim::faults::{DiskError, DiskPlan, Operation, SpaceLimit};
+use crate::sim::faults::{DiskError, DiskPlan, FileSystem, Operation, SpaceLimit};
 use crate::sim::rng::Rng;
 
 /// Linux error numbers, from errno(3).
@@ -32,6 +32,7 @@ pub(crate) struct Disk {
     pub(crate) names: RefCell<Namespace>,
     pub(crate) space: Arc<Mutex<Space>>,
     plan: RefCell<DiskPlan>,
+    pub(crate) file_system: Cell<FileSystem>,
     /// The lock files that are currently held.
     pub(crate) locks: RefCell<BTreeSet<NodeId>>,
     /// The number of operations submitted so far.
@@ -55,6 +56,7 @@ impl Disk {
             names: RefCell::default(),
             space: Arc::new(Mutex::new(Space::new(plan.capacity.0))),
             plan: RefCell::new(plan),
+            file_system: Cell::default(),
             locks: RefCell::default(),
             generation: Cell::new(0),
             operations: Cell::new(0),

@@ -8,9 +8,12 @@ use std::time::Duration;
 use super::super::direct::open_direct;
 use super::super::disk::Driver;
 use super::super::disk_threads::Pools;
+use super::super::file_system::DirectIo;
 use super::super::file_threads::Pool;
-use super::super::{context, deny_syscall, disk_threads, sys};
-use super::support::{any_port, in_child, is_child, on_backend, on_shard, pattern, write_pattern};
+use super::super::{context, deny_syscall, disk_ring, disk_threads, sys};
+use super::support::{
+    alone, any_port, in_child, is_child, on_backend, on_shard, pattern, write_pattern,
+};
 use crate::testing::{DEADLINE, has_io_uring};
 use crate::{
     AlignedBuffer, Chunk, Either, IoBackend, LaunchError, LaunchOptions, Mesh, Outcome, Transferred,
@@ -236,7 +239,44 @@ fn without_the_kernels_byte_counters_a_connection_still_shows_progress() {
 fn a_file_system_without_direct_io_is_opened_buffered() {
     let mut options = std::fs::OpenOptions::new();
     let opened = open_direct(options.read(true), 0, Path::new("/proc/self/stat"));
-    let (file, is_direct) = opened.unwrap();
-    assert!(!is_direct);
+    let (file, direct_io) = opened.unwrap();
+    assert_eq!(direct_io, DirectIo::Refused);
     assert_eq!(sys::read(file.as_fd(), &mut [0]).unwrap(), 1);
+}
+
+#[test]
+fn without_fallocate_an_allocation_takes_its_space_and_keeps_the_content() {
+    with_denied(libc::SYS_fallocate, || {
+        on_backend(IoBackend::Threads, |dir| async move {
+            let path = dir.join("file");
+            let file = write_pattern(&path, 8192).await;
+            file.set_len(1 << 20).await.unwrap();
+            assert!(!file.try_allocate(0, 3 << 20).await.unwrap());
+            file.allocate(0, 3 << 20).await.unwrap();
+            file.sync_data().await.unwrap();
+            let blocks = std::os::unix::fs::MetadataExt::blocks(&path.metadata().unwrap());
+            assert!(blocks * 512 >= 3 << 20, "{blocks}");
+            let mut expected = pattern(0, 8192);
+            expected.resize(3 << 20, 0);
+            assert!(*file.read_at(0, 4 << 20).await.unwrap() == *expected);
+        });
+    });
+}
+
+#[test]
+fn no_ring_has_pinned_buffers() {
+    if !has_io_uring() {
+        return;
+    }
+
+    alone(|| {
+        on_backend(IoBackend::Uring, |_| async {
+            let rings = disk_ring::ring_descriptors();
+            assert_eq!(rings.len(), 4);
+            for ring in rings {
+                let error = sys::unregister_buffers(ring).unwrap_err();
+                assert_eq!(error.raw_os_error(), Some(libc::ENXIO));
+            }
+        });
+    });
 }

@@ -61,7 +61,6 @@ fn shards_are_only_pinned_if_they_use_all_cores() {
         let options = LaunchOptions {
             cpus: all[..count].to_vec(),
             pinning: Pinning::IfAllCores,
-            io_memory: types::ByteCount::mib(1),
             ..crate::testing::launch_options()
         };
         let all = all.clone();
