@@ -16,6 +16,7 @@ use crate::error::Error;
 use crate::findings::Findings;
 use crate::incidents::{INCIDENTS, Incidents};
 use crate::latency::Percentiles;
+use crate::measured::Measured;
 use crate::observed::Observed;
 use crate::pacer::Slip;
 use crate::presets::Load;
@@ -107,7 +108,7 @@ fn attempt(options: &args::Capacity, topic: &Topic, rate: NonZeroU32) -> Result<
         incidents: INCIDENTS.take(),
         observed: round.observed,
     };
-    attempt.held &= Findings::of(&serde_json::to_value(&attempt)?).is_sustained();
+    attempt.held &= Findings::of(&Measured::from_result(&attempt)).is_sustained();
     Ok(attempt)
 }
 

@@ -19,7 +19,7 @@ use crate::connection::Connection;
 use crate::error::Error;
 use crate::latency::{Latencies, Percentiles};
 use crate::load::Reader;
-use crate::observations::Threshold;
+use crate::measured::Threshold;
 use crate::observed::Observed;
 use crate::pacer::Slip;
 use crate::presets::{self, Load};

@@ -9,8 +9,9 @@ use serde_json::Value;
 use crate::args;
 use crate::error::Error;
 use crate::findings::Findings;
+use crate::measured::Measured;
 use crate::observations::Effect;
-use crate::output::Judged;
+use crate::output::{Judged, Verdict};
 use crate::report;
 use crate::saved;
 use crate::statistics::{Ratio, Spread};
@@ -51,13 +52,12 @@ pub(crate) fn run(options: &args::Compare) -> Result<(), Error> {
     let (Some(a_spread), Some(b_spread)) = (Spread::of(&a_values), Spread::of(&b_values)) else {
         return Err(unpaired);
     };
-    let sum = |field: &str| {
-        let both = a.iter().chain(&b);
-        let found = both.filter_map(|it| it.pointer(field)?.as_f64());
+    let [a, b] = [a, b].map(|it| Measured::all(&it));
+    let sum = |field: fn(&Measured) -> Option<f64>| {
+        let found = a.iter().chain(&b).filter_map(field);
         found.fold(0.0, |sum, value| sum + value)
     };
-    let of_side =
-        |runs: &[Value], name| Findings::of_runs(&runs.iter().collect::<Vec<_>>()).about(name);
+    let of_side = |runs: &[Measured], name| Findings::of_runs(&Vec::from_iter(runs)).about(name);
     let findings: Findings = [of_side(&a, "a"), of_side(&b, "b")].into_iter().collect();
     let ratio = findings
         .is_comparable()
@@ -71,13 +71,12 @@ pub(crate) fn run(options: &args::Compare) -> Result<(), Error> {
         a: a_spread,
         b: b_spread,
         ratio: ratio.transpose()?,
-        steal_s: sum("/machine/steal_s"),
-        other_cpu_s: sum("/machine/other_cpu_s"),
-        seconds: sum("/seconds"),
+        steal_s: sum(|it| it.machine.steal_s),
+        other_cpu_s: sum(|it| it.machine.other_cpu_s),
+        seconds: sum(|it| it.seconds),
     };
     let judged = Judged {
         verdict: verdict(&findings),
-        verdict_text: verdict(&findings),
         failure: findings.failure(),
         result: &comparison,
         findings,
@@ -86,16 +85,17 @@ pub(crate) fn run(options: &args::Compare) -> Result<(), Error> {
     verification::check(judged.failure)
 }
 
-fn verdict(findings: &Findings) -> Option<String> {
-    let mut sentences = Vec::new();
+fn verdict(findings: &Findings) -> Option<Verdict> {
+    let mut verdict = Verdict::of_comparison();
     if !findings.is_complete() {
-        sentences.push("The broker fell behind, so the figures cannot be compared");
+        verdict.claim("The broker fell behind, so the figures cannot be compared.".to_owned());
     } else if findings.has(Effect::Doubtful) {
-        sentences.push("Doubtful, because the generator was late");
+        verdict.claim("Doubtful, because the generator was late.".to_owned());
     }
-    let others = findings.iter().filter(|it| it.effect != Effect::Failed);
-    sentences.extend(others.map(|it| it.text.as_str()));
-    (!sentences.is_empty()).then(|| sentences.join(". ") + ".")
+    for it in findings.iter().filter(|it| it.effect != Effect::Failed) {
+        verdict.reason(it);
+    }
+    verdict.unless_empty()
 }
 
 fn figures(file: &Path, results: &[Value], field: &str) -> Result<Vec<f64>, Error> {
@@ -136,6 +136,10 @@ mod tests {
 
     use super::*;
 
+    fn verdict(findings: &Findings) -> Option<String> {
+        super::verdict(findings).map(|it| it.short())
+    }
+
     #[test]
     fn fields_are_found_by_json_pointer() {
         let results = [json!({"broker": {"cpu_s": 2}}), json!({"broker": {}})];
@@ -155,14 +159,17 @@ mod tests {
             json!({"unread_records": 1}),
             json!({"verification": {"dropped": 1}}),
         ];
-        let is_refused =
-            |it| verdict(&Findings::of(&it)).is_some_and(|it| it.contains("cannot be compared"));
+        let is_refused = |it| {
+            verdict(&Findings::of(&Measured::of(&it)))
+                .is_some_and(|it| it.contains("cannot be compared"))
+        };
         assert_eq!(results.map(is_refused), [false, true, true, true]);
     }
 
     #[test]
     fn invalid_runs_make_the_ratio_doubtful() {
         let results = [json!({"valid": true}), json!({"slip": {"valid": false}})];
+        let results = results.each_ref().map(Measured::of);
         assert_eq!(verdict(&Findings::of(&results[0])), None);
         let sentence = verdict(&Findings::of_runs(&results.each_ref())).unwrap();
         assert!(sentence.starts_with("Doubtful") && sentence.contains("1 of 2 runs"));

@@ -100,7 +100,7 @@ pub(crate) fn run(options: &args::ConsumerPerf) -> Result<(), Error> {
         origin: Origin::now(Some(software)),
         hides_header: options.hide_header,
     };
-    let judged = Judged::new(&result)?;
+    let judged = Judged::new(&result);
     if options.json {
         judged.conclude(true)
     } else {
@@ -121,7 +121,7 @@ fn connect(options: &args::ConsumerPerf, properties: &Properties) -> Result<Grou
         ));
     }
     for note in &workload.notes {
-        eprintln!("riverrun-bench: {note}");
+        perf::log!("riverrun-bench: {note}");
     }
     let is = |name, value: &str| {
         properties

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use perf::terminal::one_line;
 use serde::Serialize;
 
 use crate::connection::Connection;
@@ -107,7 +108,7 @@ impl fmt::Display for Description {
             self.partitions, self.replication_factor
         )?;
         let mut configs = self.configs.iter();
-        configs.try_for_each(|(name, value)| write!(f, ", {name}={value}"))
+        configs.try_for_each(|(name, value)| write!(f, ", {name}={}", one_line(value)))
     }
 }
 

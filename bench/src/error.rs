@@ -190,7 +190,7 @@ impl Error {
         }
     }
 
-    /// Formats the error and its causes on one line.
+    /// Formats the error and its causes on one line, without secrets. Results quote this line too.
     pub(crate) fn line(&self) -> String {
         let mut line = self.to_string();
         let mut cause = self.source();
@@ -199,7 +199,7 @@ impl Error {
             line.push_str(&error.to_string());
             cause = error.source();
         }
-        line
+        perf::terminal::one_line(&perf::secrets::hide(&line))
     }
 }
 

@@ -159,7 +159,7 @@ fn is_readable(batch: &Batch<'_>) -> bool {
 /// Only the producer of a missing record knows whether a later one has replaced it.
 pub(crate) fn warn_of_gaps(verification: &Verification) {
     if verification.unchecked > 0 && verification.error.is_none() {
-        eprintln!(
+        perf::log!(
             "riverrun-bench: {} offsets have no record, and a reader cannot tell compaction from loss; `run` can",
             verification.unchecked
         );

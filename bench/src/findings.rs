@@ -1,13 +1,11 @@
 //! The findings of a whole result, from which every command and format takes its verdict.
 
 use serde::Serialize;
-use serde_json::Value;
 
 use crate::error::Error;
+use crate::measured::{Measured, Work, recorded_failures};
 use crate::observations::{self, Effect, Finding};
 use crate::pacer::REMEDY;
-use crate::saved::{self, items};
-use crate::verification;
 
 /// Sorted with the most serious first.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -15,10 +13,10 @@ pub(crate) struct Findings(Vec<Finding>);
 
 impl Findings {
     /// Judges a result together with the runs that it contains.
-    pub(crate) fn of(result: &Value) -> Self {
+    pub(crate) fn of(result: &Measured) -> Self {
         let mut all = observations::judge(result);
-        let workload = result.get("workload").map(|_| saved::name(result));
-        if let Some(name) = result["name"].as_str().or(workload) {
+        let workload = result.workload.as_ref().map(|_| result.title());
+        if let Some(name) = result.name.as_deref().or(workload) {
             for it in all.iter_mut().filter(|it| it.effect == Effect::Failed) {
                 it.text = format!("{} in {name}", it.text);
             }
@@ -28,12 +26,11 @@ impl Findings {
         nested.retain(|it| all.iter().all(|own| own.kind != it.kind));
         all.extend(nested);
         // The sides of a comparison replace its total, because they say which cluster it was.
-        let sides = ["a", "b"].iter().filter_map(|it| result.get(it));
-        let named = |it| Self::of(it).about(it["name"].as_str().unwrap_or_default());
-        let sides: Self = sides.map(named).collect();
+        let named = |it: &Measured| Self::of(it).about(it.name.as_deref().unwrap_or_default());
+        let sides: Self = result.sides().map(named).collect();
         all.retain(|own| sides.iter().all(|it| it.kind != own.kind));
         all.extend(sides.0);
-        if let Some(text) = verification::recorded_failures([result]) {
+        if let Some(text) = recorded_failures([result]) {
             all.retain(|it| it.effect != Effect::Failed);
             all.push(Finding {
                 kind: "verification",
@@ -44,44 +41,32 @@ impl Findings {
         [Self(all)].into_iter().collect()
     }
 
-    fn of_nested(result: &Value) -> Self {
-        let lists = ["points", "attempts", "rounds", "runs", "pairs"].map(|it| items(&result[it]));
-        let neighbours = result["neighbours"].as_object();
-        let mut runs: Vec<_> = lists.into_iter().flatten().collect();
-        runs.extend(neighbours.into_iter().flat_map(|it| it.values()));
-        runs.extend(
-            ["warm_up_run", "alone", "beside"]
-                .iter()
-                .filter_map(|it| result.get(it)),
-        );
-        let Some(rate) = result["rate_per_second"].as_u64() else {
+    fn of_nested(result: &Measured) -> Self {
+        let mut runs = result.nested();
+        let Some(rate) = result.observations.rate_per_second else {
             return Self::of_runs(&runs);
         };
         // A search tries rates that fail, which matters only if none held.
         let mut others = Vec::new();
         if rate > 0 {
-            let rate_of = |it: &Value| {
-                it.pointer("/workload/rate")
-                    .or_else(|| it.get("rate_per_second"))?
-                    .as_u64()
-            };
+            let rate_of = |it: &Measured| it.rate().or(it.observations.rate_per_second);
             others = std::mem::take(&mut runs);
             others.retain(|it| rate_of(it) <= Some(rate));
             let reported = others.iter().rposition(|it| rate_of(it) == Some(rate));
             runs.extend(reported.map(|it| others.remove(it)));
         }
         let mut found = Self::of_runs(&runs);
-        let faults = Self::of_runs(&others).faults("another attempt at this rate or a lower one");
-        found.0.extend(observations::judge(
-            &serde_json::json!({"other_runs": faults}),
-        ));
+        let mut beside = Measured::default();
+        beside.observations.other_runs =
+            Self::of_runs(&others).faults("another attempt at this rate or a lower one");
+        found.0.extend(observations::judge(&beside));
         // A rate that held in spite of a late generator has held.
         found.0.retain(|it| it.effect != Effect::Doubtful);
         found
     }
 
     /// Keeps the first finding of each kind and effect, and says how many runs have one.
-    pub(crate) fn of_runs(runs: &[&Value]) -> Self {
+    pub(crate) fn of_runs(runs: &[&Measured]) -> Self {
         let each: Vec<_> = runs.iter().map(|it| Self::of(it)).collect();
         let mut all = Vec::new();
         for finding in each.iter().flat_map(Self::iter) {
@@ -182,7 +167,7 @@ pub(crate) enum Source {
 }
 
 /// Fails for the most serious finding that has an exit code.
-pub(crate) fn check(results: &[Value], source: Source) -> Result<(), Error> {
+pub(crate) fn check(results: &[Measured], source: Source) -> Result<(), Error> {
     let all = results.iter().flat_map(|result| {
         let findings = Findings::of(result).0.into_iter();
         findings.filter_map(move |it| Some((exit_code(it.effect, result, source)?, it, result)))
@@ -194,28 +179,29 @@ pub(crate) fn check(results: &[Value], source: Source) -> Result<(), Error> {
     if worst.effect == Effect::Doubtful {
         text = format!("the result is invalid: {text}");
         // The remedy names an option that only workloads have.
-        if result["workload"].is_object() {
+        if result.workload.is_some() {
             text = format!("{text}; {REMEDY}");
         }
     }
     Err(Error::Verdict { text, code })
 }
 
-fn exit_code(effect: Effect, result: &Value, source: Source) -> Option<u8> {
+fn exit_code(effect: Effect, result: &Measured, source: Source) -> Option<u8> {
     let must_be_valid = match source {
-        Source::Measured => result["workload"].is_object() || result["work"] == "neighbours",
+        Source::Measured => result.workload.is_some() || result.is(Work::Neighbours),
         // Otherwise `report` only converts a result, and decides nothing.
         Source::Saved => {
-            let has_no_rate = result["work"] == "max-rate" && result["rate_per_second"] == 0;
-            let is_gate = result["requirements"].is_array() || has_no_rate;
-            result["parts"].is_array() || (is_gate && result["peer"] != true)
+            let has_no_rate =
+                result.is(Work::MaxRate) && result.observations.rate_per_second == Some(0);
+            let is_gate = !result.observations.requirements.is_empty() || has_no_rate;
+            result.parts.is_some() || (is_gate && !result.peer)
         }
     };
     match effect {
         // Overload and failovers are among the things that users set out to measure.
         Effect::Note | Effect::Disturbed | Effect::Overloaded | Effect::Incomplete => None,
         Effect::Doubtful => must_be_valid.then_some(3),
-        Effect::Missed if result["work"] != "cold" => Some(4),
+        Effect::Missed if !result.is(Work::Cold) => Some(4),
         Effect::Interrupted if source == Source::Measured => Some(130),
         Effect::Missed | Effect::Stalled | Effect::Interrupted | Effect::Failed => Some(1),
     }
@@ -273,7 +259,7 @@ mod tests {
             (json!({"unsent_records": 1}), [1, 1]),
         ] {
             let found = [Source::Measured, Source::Saved].map(|source| {
-                let outcome = check(std::slice::from_ref(&result), source);
+                let outcome = check(&[Measured::of(&result)], source);
                 outcome.map_or_else(|it| it.exit_code(), |()| 0)
             });
             assert_eq!(found, codes, "{result}");
@@ -293,7 +279,10 @@ mod tests {
             (json!({"warm_up_run": run(9, 1)}), Some(Effect::Disturbed)),
             (probed, Some(Effect::Disturbed)),
         ] {
-            let found = Findings::of(&result).iter().next().map(|it| it.effect);
+            let found = Findings::of(&Measured::of(&result))
+                .iter()
+                .next()
+                .map(|it| it.effect);
             assert_eq!(found, wanted, "{result}");
         }
     }

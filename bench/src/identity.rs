@@ -9,6 +9,7 @@ use time::UtcDateTime;
 use wire::api::ApiKey;
 use wire::messages::{api_versions, describe_configs, metadata};
 
+use crate::args::Arguments;
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
@@ -177,22 +178,16 @@ pub(crate) struct Origin {
     pub(crate) cluster: Option<Software>,
     /// The end of the run, in UTC.
     date: String,
-    /// The command line, quoted for a shell.
+    /// The command line, quoted for a shell and without secrets.
     command: String,
 }
 
 impl Origin {
     pub(crate) fn now(cluster: Option<Software>) -> Self {
-        let arguments = std::env::args_os()
-            .skip(1)
-            .map(|it| quoted(&it.to_string_lossy()));
-        let words: Vec<_> = std::iter::once("riverrun-bench".to_owned())
-            .chain(arguments)
-            .collect();
         Self {
             cluster,
             date: date(clock::wall().0 / 1000),
-            command: words.join(" "),
+            command: joined(&Arguments::recorded()),
         }
     }
 }
@@ -208,6 +203,40 @@ impl fmt::Display for Origin {
             self.date, self.command
         )
     }
+}
+
+/// Removes the secrets from a saved command line, in which earlier releases recorded them.
+pub(crate) fn without_secrets(command: &str) -> String {
+    let words = unquoted(command);
+    let hidden = Arguments::without_secrets(&words);
+    if hidden == words {
+        command.to_owned()
+    } else {
+        joined(&hidden)
+    }
+}
+
+fn joined(words: &[String]) -> String {
+    let words: Vec<_> = words.iter().map(|it| quoted(it)).collect();
+    words.join(" ")
+}
+
+/// The inverse of [`joined`].
+fn unquoted(command: &str) -> Vec<String> {
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut is_quoted = false;
+    let mut characters = command.chars();
+    while let Some(it) = characters.next() {
+        match it {
+            '\'' => is_quoted = !is_quoted,
+            '\\' if !is_quoted => word.extend(characters.next()),
+            ' ' if !is_quoted => words.push(std::mem::take(&mut word)),
+            _ => word.push(it),
+        }
+    }
+    words.push(word);
+    words
 }
 
 fn quoted(word: &str) -> String {
@@ -241,6 +270,17 @@ mod tests {
         assert_eq!(
             ["a=1,b", "", "it's $x"].map(quoted),
             ["a=1,b", "''", "'it'\\''s $x'"]
+        );
+    }
+
+    #[test]
+    fn a_saved_command_loses_only_its_secrets() {
+        let start = "riverrun-bench producer-perf --topic 'it'\\''s' --producer-props";
+        assert_eq!(
+            without_secrets(&format!(
+                "{start} 'sasl.jaas.config=M password='\\''a b'\\'';' acks=1"
+            )),
+            format!("{start} 'sasl.jaas.config=[hidden]' acks=1")
         );
     }
 

@@ -8,6 +8,8 @@
 //! The subcommands in `lab` run workload files on the engine in `load`, and those in `presets` run
 //! fixed loads on it. Each of the others has a module of the same name.
 
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
 mod args;
 mod cache;
 mod capacity;
@@ -30,6 +32,7 @@ mod interrupt;
 mod lab;
 mod latency;
 mod load;
+mod measured;
 mod neighbours;
 mod observations;
 mod observed;
@@ -57,17 +60,15 @@ mod workload;
 
 use std::process::ExitCode;
 
-use clap::Parser;
-
 use crate::args::{Arguments, Command, Groups};
 
 fn main() -> ExitCode {
     // If this fails, late wakeups show up in the reported slip.
     clock::minimize_timer_slack();
-    match dispatch(&Arguments::parse()) {
+    match dispatch(&Arguments::parse_or_exit()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("riverrun-bench: {}", error.line());
+            perf::log!("riverrun-bench: {}", error.line());
             ExitCode::from(error.exit_code())
         }
     }

@@ -1,16 +1,13 @@
 //! Everything that a run observes, and the effect of each observation on its verdict.
 //!
-//! Observations are read from a result's JSON, so that saved results are judged like new ones. Each
-//! struct is taken apart without `..`, so a new field does not compile until it is judged here.
+//! Each struct is taken apart without `..`, so a new field does not compile until it is judged here.
 
 #![deny(unused_variables)]
 
-use std::collections::BTreeMap;
-
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::Serialize;
 
 use crate::incidents::{self, Incidents};
+use crate::measured::{Measured, Observations, Slip, Threshold, WarmUp, Work};
 use crate::observed::{Observed, Outage};
 use crate::overload::Overload;
 use crate::verification::Verification;
@@ -50,66 +47,17 @@ pub(crate) struct Finding {
     pub(crate) text: String,
 }
 
-/// The fields have the names that they have in a result.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Observations {
-    verification: Verification,
-    incidents: Option<Incidents>,
-    #[serde(flatten)]
-    observed: Observed,
-    /// Records that `consumer-perf` was asked for and did not get.
-    missing_records: u64,
-    valid: Option<bool>,
-    slip: Slip,
-    interrupted: bool,
-    requirements: Vec<Threshold>,
-    /// The result of a search.
-    rate_per_second: Option<f64>,
-    discarded_runs: u64,
-    /// The reason for each neighbour that has no figures.
-    not_measured: BTreeMap<String, String>,
-    warm_up: Option<WarmUp>,
-    connection_limit: Option<String>,
-    /// The faults in runs that only prepare or explain the measurement.
-    other_runs: Vec<String>,
-}
-
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-#[serde(default)]
-struct Slip {
-    valid: Option<bool>,
-    late_percent: f64,
-}
-
-/// A limit for a figure, and whether the run met it.
-#[derive(Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
-pub(crate) struct Threshold {
-    pub(crate) requirement: String,
-    pub(crate) met: bool,
-    pub(crate) measured: String,
-}
-
-/// The runs that preceded the measurement of one side of a comparison.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub(crate) struct WarmUp {
-    /// The brokers' cost in each run in which it could be measured.
-    pub(crate) cpu_us_per_record: Vec<f64>,
-    pub(crate) flat: bool,
-}
-
 /// Judges what a result has observed itself, apart from the runs that it contains.
-pub(crate) fn judge(result: &Value) -> Vec<Finding> {
+pub(crate) fn judge(result: &Measured) -> Vec<Finding> {
     let mut judge = Judge {
         result,
-        is_peer: result["peer"] == true,
-        is_max_rate: result["work"] == "max-rate",
+        is_peer: result.peer,
+        is_max_rate: result.is(Work::MaxRate),
         findings: Vec::new(),
     };
-    match Observations::deserialize(result) {
-        Ok(it) => judge.all(it),
-        Err(error) => {
+    match &result.damage {
+        None => judge.all(result.observations.clone()),
+        Some(error) => {
             let text = format!("NOT VERIFIED: the result is damaged: {error}");
             judge.add("verification", Effect::Failed, &text);
         }
@@ -118,7 +66,7 @@ pub(crate) fn judge(result: &Value) -> Vec<Finding> {
 }
 
 struct Judge<'a> {
-    result: &'a Value,
+    result: &'a Measured,
     /// A peer is only a reference, so its speed does not fail a command.
     is_peer: bool,
     is_max_rate: bool,
@@ -146,7 +94,7 @@ impl Judge<'_> {
         self.verification(&verification);
         match incidents {
             Some(it) => self.incidents(it),
-            None if self.result["work"] == "run" && self.result["version"].is_string() => {
+            None if self.result.is(Work::Run) && self.result.version.is_some() => {
                 let text = "The version that saved this run did not record errors or throttling";
                 self.add("not_observed", Effect::Note, text);
             }
@@ -171,7 +119,7 @@ impl Judge<'_> {
                 "The run was interrupted",
             );
         }
-        if rate_per_second == Some(0.0) {
+        if rate_per_second == Some(0) {
             let is_missed = self.is_max_rate && !self.is_peer && valid != Some(false);
             let effect = if is_missed {
                 Effect::Missed
@@ -208,10 +156,7 @@ impl Judge<'_> {
         }
         let unchecked = unchecked.saturating_add(removed);
         // These commands never know the producers, and judge the order by offsets.
-        let only_reads = matches!(
-            self.result["work"].as_str(),
-            Some("fetch" | "consumer-perf")
-        );
+        let only_reads = self.result.is(Work::Read);
         let unnumbered = if only_reads { 0 } else { unnumbered };
         #[rustfmt::skip]
         self.counts(&[
@@ -386,9 +331,13 @@ impl Judge<'_> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+
+    fn judge(result: &Value) -> Vec<Finding> {
+        super::judge(&Measured::of(result))
+    }
 
     #[test]
     fn every_observation_has_its_documented_effect() {

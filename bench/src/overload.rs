@@ -2,9 +2,8 @@
 //! `load::queues` finds those that are gone by then.
 
 use record::BATCH_HEADER_SIZE;
-use serde_json::Value;
 
-use crate::saved::items;
+use crate::measured::{Latency, Measured, Tick};
 use crate::units::{as_f64, count};
 
 /// A broker keeps up if it acknowledges and delivers at least this fraction of the rate.
@@ -21,55 +20,53 @@ pub(crate) struct Overload {
 }
 
 impl Overload {
-    pub(crate) fn of(run: &Value, schedule_s: Option<f64>, catch_up_s: Option<f64>) -> Self {
-        let number = |pointer| {
-            run.pointer(pointer)
-                .and_then(Value::as_f64)
-                .unwrap_or_default()
+    pub(crate) fn of(run: &Measured, schedule_s: Option<f64>, catch_up_s: Option<f64>) -> Self {
+        let load = run.workload.clone().unwrap_or_default();
+        let first_s = |latency: fn(&Tick) -> Option<Latency>| {
+            let mut rows = run.series.iter().flatten();
+            rows.find_map(|it| Some(latency(it)?.p50_us? / 1e6))
         };
-        let first_s = |kind: &str| {
-            let mut rows = items(&run["series"]).iter();
-            rows.find_map(|it| Some(it[kind]["p50_us"].as_f64()? / 1e6))
-        };
-        let duration = schedule_s.unwrap_or_else(|| number("/workload/duration"));
-        let grown = |kind: &str, length_s: f64, growth_s: f64| {
+        let first_acked_s = first_s(|it| it.latency);
+        let duration = schedule_s.or(load.duration).unwrap_or_default();
+        let grown = |latency: Option<Latency>, length_s: f64, growth_s: f64| {
             // A queue delays many records, whereas a pause at the very end delays only a few.
-            let mean_us = [kind, "end_to_end"]
-                .iter()
-                .find_map(|it| run[it]["mean_us"].as_f64());
+            let mean_us = [latency, run.end_to_end]
+                .into_iter()
+                .find_map(|it| it?.mean_us);
             let is_pause = mean_us.is_some_and(|it| it / 1e6 < JITTER_S / 2.0);
             !is_pause && (length_s + growth_s - JITTER_S) * THROUGHPUT_FRACTION_MIN > length_s
         };
-        let mut offered = number("/workload/rate");
+        // A closed loop offers no rate that a broker could miss.
+        let mut offered = run.rate().map_or(0.0, as_f64);
         if schedule_s.is_some() {
-            offered = (number("/records") + number("/unanswered_records")) / duration;
-        } else if number("/workload/ramp_from") > 0.0 {
-            offered = offered.midpoint(number("/workload/ramp_from"));
+            let counts = [run.records, run.unanswered_records].into_iter().flatten();
+            offered = counts.map(as_f64).sum::<f64>() / duration;
+        } else if load.ramp_from > 0 {
+            offered = offered.midpoint(as_f64(load.ramp_from));
         }
-        let is_slow = number("/records_per_second") < THROUGHPUT_FRACTION_MIN * offered;
-        let linger_s = number("/workload/linger_ms") / 1e3;
-        let fetch_wait_s =
-            if number("/workload/consumer/fetch_min") > as_f64(count(BATCH_HEADER_SIZE)) {
-                number("/workload/consumer/wait_ms") / 1e3
-            } else {
-                0.0
-            };
-        let seconds = number("/seconds").max(duration);
+        let is_slow =
+            run.records_per_second.unwrap_or_default() < THROUGHPUT_FRACTION_MIN * offered;
+        let linger_s = as_f64(load.linger_ms) / 1e3;
+        let fetch_wait_s = if load.consumer.fetch_min > count(BATCH_HEADER_SIZE) {
+            as_f64(load.consumer.wait_ms) / 1e3
+        } else {
+            0.0
+        };
+        let seconds = run.seconds.map_or(duration, |it| it.max(duration));
         let has_queue = |behind_s: &f64| {
             // With acks=0, there is no latency that could excuse a late end.
-            let unacknowledged = run["latency"].is_null().then_some(0.0);
-            let usual_s = first_s("latency")
-                .or(unacknowledged)
-                .map(|it| it + linger_s);
-            is_slow && usual_s.is_some_and(|it| grown("latency", duration, behind_s - it))
+            let unacknowledged = run.latency.is_none().then_some(0.0);
+            let usual_s = first_acked_s.or(unacknowledged).map(|it| it + linger_s);
+            is_slow && usual_s.is_some_and(|it| grown(run.latency, duration, behind_s - it))
         };
         let has_backlog = |behind_s: &f64| {
             // The consumers' delay starts at the acknowledgement, whereas their latency includes it.
-            let acked_s = first_s("latency").unwrap_or_default();
-            let usual_s = first_s("end_to_end").map(|it| (it - acked_s).max(0.0) + fetch_wait_s);
+            let acked_s = first_acked_s.unwrap_or_default();
+            let usual_s =
+                first_s(|it| it.end_to_end).map(|it| (it - acked_s).max(0.0) + fetch_wait_s);
             // A workload with a backlog pauses its consumers on purpose.
-            run["backlog"].is_null()
-                && usual_s.is_some_and(|it| grown("end_to_end", seconds, behind_s - it))
+            run.backlog.is_none()
+                && usual_s.is_some_and(|it| grown(run.end_to_end, seconds, behind_s - it))
         };
         Self {
             producers_behind_s: Some(seconds - duration).filter(has_queue),
@@ -87,11 +84,11 @@ mod tests {
     #[test]
     fn consumers_are_not_blamed_for_the_queue_of_the_producers() {
         let found = Overload::of(
-            &json!({
+            &Measured::of(&json!({
                 "workload": {"duration": 2, "rate": 200},
                 "seconds": 12,
                 "series": [{"latency": {"p50_us": 9e5}, "end_to_end": {"p50_us": 2e5}}],
-            }),
+            })),
             None,
             Some(0.3),
         );
@@ -116,7 +113,7 @@ mod tests {
                 "series": [{"end_to_end": {"p50_us": first_us}}],
             });
             assert_eq!(
-                Overload::of(&run, None, Some(0.6)).consumers_behind_s,
+                Overload::of(&Measured::of(&run), None, Some(0.6)).consumers_behind_s,
                 wanted,
                 "{run}"
             );
@@ -129,7 +126,7 @@ mod tests {
             "workload": {"duration": 2, "rate": 100},
             "records": 125, "records_per_second": 62.5, "seconds": 2,
         });
-        let found = Overload::of(&run, Some(1.25), None);
+        let found = Overload::of(&Measured::of(&run), Some(1.25), None);
         assert_eq!(found.producers_behind_s, Some(0.75));
     }
 }

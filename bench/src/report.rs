@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::fs;
-use std::io::{self, Write as _};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -26,14 +25,10 @@ pub(crate) fn print<R: Serialize + fmt::Display>(result: &R, json: bool) -> Resu
     } else {
         result.to_string()
     };
-    match writeln!(io::stdout(), "{text}") {
-        // A reader such as `head` has seen enough, and the result files must still be written.
-        Err(source) if source.kind() != io::ErrorKind::BrokenPipe => Err(Error::System {
-            action: "cannot print the result".to_owned(),
-            source,
-        }),
-        _ => Ok(()),
-    }
+    perf::terminal::print(&format!("{text}\n")).map_err(|source| Error::System {
+        action: "cannot print the result".to_owned(),
+        source,
+    })
 }
 
 /// The machine that a result was measured on.

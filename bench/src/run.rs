@@ -62,7 +62,7 @@ impl Target {
             origin,
             interrupted: interrupt::is_set(),
         };
-        Judged::new(&result)?.conclude(self.json)
+        Judged::new(&result).conclude(self.json)
     }
 
     /// Returns a probe for the broker's process.
@@ -116,7 +116,7 @@ pub(crate) fn with_topic<T>(
         let deleted =
             Connection::open(&target.broker).and_then(|mut it| topic::delete(&mut it, &fresh));
         if let (Ok(_), Err(error)) = (&result, deleted) {
-            eprintln!(
+            perf::log!(
                 "riverrun-bench: cannot delete the topic {fresh}: {}",
                 error.line()
             );

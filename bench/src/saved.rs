@@ -6,14 +6,17 @@ use std::path::Path;
 use serde_json::{Deserializer, Value};
 
 use crate::error::Error;
+use crate::identity;
 
 /// Reads any number of results, or arrays of results, in any layout. Each must satisfy `is_result`.
 pub(crate) fn read(path: &Path, is_result: fn(&Value) -> bool) -> Result<Vec<Value>, Error> {
     let text = fs::read_to_string(path).map_err(Error::file("read", path))?;
-    parse(&text, is_result).map_err(|line| Error::InvalidResult {
+    let mut results = parse(&text, is_result).map_err(|line| Error::InvalidResult {
         file: path.display().to_string(),
         line,
-    })
+    })?;
+    results.iter_mut().for_each(hide_secrets);
+    Ok(results)
 }
 
 /// Fails with the line on which the first invalid value starts.
@@ -36,16 +39,18 @@ pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-pub(crate) fn name(result: &Value) -> &str {
-    let names = [
-        &result["label"],
-        &result["workload"]["name"],
-        &result["work"],
-    ];
-    names
-        .into_iter()
-        .find_map(Value::as_str)
-        .unwrap_or_default()
+/// Removes the secrets from the command lines of a result and its runs.
+fn hide_secrets(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            if let Some(Value::String(command)) = fields.get_mut("command") {
+                *command = identity::without_secrets(command);
+            }
+            fields.values_mut().for_each(hide_secrets);
+        }
+        Value::Array(all) => all.iter_mut().for_each(hide_secrets),
+        _ => {}
+    }
 }
 
 #[cfg(test)]

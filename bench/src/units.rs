@@ -52,7 +52,7 @@ fn size_ambiguity(text: &str) -> Option<Ambiguity> {
 
 fn warn(ambiguity: Option<Ambiguity>) {
     if let Some(ambiguity) = ambiguity {
-        eprintln!("riverrun-bench: warning: {}", ambiguity.warning());
+        perf::log!("riverrun-bench: warning: {}", ambiguity.warning());
     }
 }
 

@@ -3,7 +3,6 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::error::Error;
 
@@ -120,17 +119,6 @@ fn listed(counts: &[(u64, &str)]) -> String {
     let counts = counts.iter().filter(|it| it.0 > 0);
     let counts = counts.map(|(count, what)| format!("{count} {what}"));
     counts.collect::<Vec<_>>().join(", ")
-}
-
-/// Joins the failures that results in JSON start with.
-pub(crate) fn recorded_failures<'a>(
-    results: impl IntoIterator<Item = &'a Value>,
-) -> Option<String> {
-    let failures = results.into_iter().filter_map(|it| it["failure"].as_str());
-    let failures: Vec<_> = failures
-        .map(|it| it.replace(char::is_control, " "))
-        .collect();
-    (!failures.is_empty()).then(|| failures.join("; "))
 }
 
 /// Fails the command if there is a failure.

@@ -70,7 +70,7 @@ pub(crate) fn bisect(
             });
         };
         let middle = comparator.revision(&middle)?;
-        eprintln!("testing {}", middle.short());
+        perf::log!("testing {}", middle.short());
         match locate(comparator, &first, &middle, &figure, total)? {
             (Position::Before, _) => good.extend(middle.commit),
             (Position::After, Some(measured)) => {
@@ -126,7 +126,7 @@ fn locate(
         };
         let report = Report::new(&comparison, Allowance::default());
         if report.outcome == Outcome::Wrong {
-            eprintln!("{}", report.summary);
+            perf::log!("{}", report.summary);
             break;
         }
         let costs = comparison.scenarios.iter().flat_map(|it| &it.decided);

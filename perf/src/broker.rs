@@ -202,12 +202,14 @@ impl Node {
             let path = self.home.path().join(name);
             fs::write(&path, self.fill(text)).map_err(Error::file(&path))?;
         }
-        for words in &load.setup {
+        for (number, words) in (1_usize..).zip(&load.setup) {
             let mut command = self.command(load, words);
             let finished = run(&mut command, self.home.path(), START_TIMEOUT, interrupt)?;
             if !finished.status.success() {
-                let (words, status, output) = (words.join(" "), finished.status, finished.tail());
-                let problem = format!("the setup command `{words}` failed with {status}\n{output}");
+                // Any argument may be a password.
+                let (program, status, output) = (&words[0], finished.status, finished.tail());
+                let problem =
+                    format!("setup command {number} (`{program}`) failed with {status}\n{output}");
                 return Ok(Err(BrokerFailure(problem.trim_end().to_owned())));
             }
         }

@@ -104,10 +104,10 @@ impl<'a> Builds<'a> {
         };
         let cached = (!recipe.inputs.is_empty()).then(|| self.cache.builds().join(entry));
         if let Some(dir) = cached.as_ref().filter(|it| it.exists()) {
-            eprintln!("reusing {name} of {}", revision.short());
+            perf::log!("reusing {name} of {}", revision.short());
             return Ok(Ok(dir.clone()));
         }
-        eprintln!("building {name} of {}", revision.short());
+        perf::log!("building {name} of {}", revision.short());
         let finished = self.run(&recipe.command, recipe, source)?;
         if !finished.status.success() {
             return Ok(Err(BuildFailure(finished.tail())));
@@ -147,7 +147,7 @@ impl<'a> Builds<'a> {
         for words in &recipe.inputs {
             let finished = self.run(words, recipe, source)?;
             if !finished.status.success() {
-                let problem = format!("{words:?} in `inputs` failed\n{}", finished.tail());
+                let problem = format!("`{}` in `inputs` failed\n{}", words[0], finished.tail());
                 return Ok(Err(BuildFailure(problem)));
             }
             (finished.stdout, finished.stderr).hash(&mut hasher);

@@ -112,7 +112,7 @@ impl TempDir {
 impl Drop for TempDir {
     fn drop(&mut self) {
         if let Err(source) = fs::remove_dir_all(&self.0) {
-            eprintln!(
+            perf::log!(
                 "riverrun-perf: cannot remove {}: {source}",
                 self.0.display()
             );

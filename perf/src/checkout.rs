@@ -39,7 +39,7 @@ impl Checkout {
 impl Drop for Checkout {
     fn drop(&mut self) {
         if let Err(error) = remove(&self.0) {
-            eprintln!("riverrun-perf: cannot remove {}: {error}", self.0.display());
+            perf::log!("riverrun-perf: cannot remove {}: {error}", self.0.display());
         }
     }
 }

@@ -1,8 +1,10 @@
 //! The subcommands. Each returns the outcome that its exit code reports.
 
-use std::fs::{self, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+
+use perf::terminal::{self, one_line};
 
 use crate::args::{Bisect, Calibrate, Command, Compare, Format, History, Init, Setup};
 use crate::bisect::bisect;
@@ -10,7 +12,7 @@ use crate::cache::Cache;
 use crate::comparator::{Comparator, Revisions};
 use crate::config::Config;
 use crate::error::Error;
-use crate::history;
+use crate::history::{self, Origin};
 use crate::init::init;
 use crate::process::Interrupt;
 use crate::report::{
@@ -36,11 +38,11 @@ fn start(options: &Init) -> Result<Outcome, Error> {
     // A new file must not hide one in the other location.
     let file = default_config(&repository).unwrap_or_else(|| repository.top().join(CONFIGS[0]));
     init(repository.top(), &file)?;
-    println!(
+    print(&format!(
         "Wrote {}. Edit its build and its [count.work] scenario, and then run:\n\n    \
-         riverrun-perf compare --base HEAD --kind count",
+         riverrun-perf compare --base HEAD --kind count\n",
         file.display()
-    );
+    ))?;
     Ok(Outcome::Passed)
 }
 
@@ -62,23 +64,23 @@ fn compare(options: &Compare) -> Result<Outcome, Error> {
     let line = serde_json::to_string(&report)?;
     // Bencher's format has no place for the sentence.
     let export = |version| {
-        eprintln!("{}", report.summary);
-        println!("{}", bencher(&comparison, version));
+        perf::log!("{}", report.summary);
+        format!("{}\n", bencher(&comparison, version))
     };
-    match options.format {
-        Format::Text => print!("{}", text(&report)),
-        Format::Markdown => print!("{}", markdown(&report)),
-        Format::Json => println!("{line}"),
+    print(&match options.format {
+        Format::Text => text(&report),
+        Format::Markdown => markdown(&report),
+        Format::Json => format!("{line}\n"),
         Format::Bencher => export(Version::Zero),
         Format::BencherV1 => export(Version::One),
-    }
+    })?;
     // The other formats go to a file, and the reader of a job's log needs the remedy too.
     if let Some(remedy) = report
         .remedy
         .as_ref()
         .filter(|_| options.format != Format::Text)
     {
-        eprintln!("{remedy}");
+        terminal::log_lines(remedy);
     }
     if let Some(file) = &options.append {
         append(file, &line)?;
@@ -96,7 +98,7 @@ fn calibrate(options: &Calibrate) -> Result<Outcome, Error> {
         comparator.compare(revisions, 1)
     })?;
     let report = Report::new(&comparison, Allowance::default());
-    print!("{}", text(&report));
+    print(&text(&report))?;
     // Any pair of runs is a sample of the noise, and a false alarm is what calibration prevents.
     let has_samples = comparison.scenarios.iter().all(|it| it.cost.is_some());
     Ok(match report.outcome {
@@ -111,37 +113,54 @@ fn find(options: &Bisect) -> Result<Outcome, Error> {
         bisect(comparator, &options.good, &options.bad)
     })?;
     let commit = found.comparison.head.commit.as_deref().unwrap_or_default();
-    println!("the first commit with the change is {commit}");
+    print_line(&format!("the first commit with the change is {commit}"))?;
     for revision in &found.skipped {
-        println!(
-            "or possibly {}, which could not be classified",
-            revision.short()
-        );
+        let revision = revision.short();
+        print_line(&format!(
+            "or possibly {revision}, which could not be classified"
+        ))?;
     }
-    print!("\n{}", table(&found.comparison));
+    print(&format!("\n{}", table(&found.comparison)))?;
     Ok(Outcome::Passed)
 }
 
 fn show(options: &History) -> Result<Outcome, Error> {
     let history = history::read(&options.file)?;
     for violation in &history.violations {
-        println!("{violation}");
+        print_line(violation)?;
     }
     for series in &history.series {
-        println!("{}: {} results", series.name(), series.points.len());
+        print_line(&format!(
+            "{}: {} results",
+            series.name(),
+            series.points.len()
+        ))?;
         for change in &series.changes {
-            let point = &series.points[change.at];
-            let size = percent(change.ratio);
-            println!("  {size} with {} {}", point.revision, point.subject);
+            let place = match &change.origin {
+                Origin::Commit => {
+                    let point = &series.points[change.at];
+                    format!("with {} {}", point.revision, point.subject)
+                }
+                Origin::Between(first, last) => format!("between {first} and {last}"),
+            };
+            print_line(&format!("  {} {place}", percent(change.ratio)))?;
         }
     }
     if let Some(file) = &options.html {
-        fs::write(file, history::page(&history)).map_err(Error::file(file))?;
+        terminal::write_file(file, &history::page(&history)).map_err(Error::file(file))?;
     }
     if let Some(dir) = &options.otava {
         history::otava(&history.series, dir)?;
     }
     Ok(Outcome::Passed)
+}
+
+fn print(text: &str) -> Result<(), Error> {
+    terminal::print(text).map_err(Error::file(Path::new("standard output")))
+}
+
+fn print_line(text: &str) -> Result<(), Error> {
+    print(&format!("{}\n", one_line(text)))
 }
 
 /// Opens the repository, the scenario file and the cache, and passes a [`Comparator`] to `work`.
@@ -150,6 +169,10 @@ fn with_comparator<T>(
     work: impl FnOnce(&mut Comparator<'_>) -> Result<T, Error>,
 ) -> Result<T, Error> {
     let interrupt = Interrupt::listen().map_err(Error::file(Path::new("signals")))?;
+    // Builds and brokers inherit the environment, and their output may quote it.
+    for (name, value) in std::env::vars_os() {
+        perf::secrets::remember(&name.to_string_lossy(), &value.to_string_lossy());
+    }
     let repository = Repository::find(&setup.repo)?;
     let config = Config::read(&config_file(setup, &repository)?)?;
     let cache = Cache::open(&cache_dir(setup, &repository))?;
@@ -191,6 +214,6 @@ fn cache_dir(setup: &Setup, repository: &Repository) -> PathBuf {
 
 fn append(file: &Path, line: &str) -> Result<(), Error> {
     let opened = OpenOptions::new().create(true).append(true).open(file);
-    let written = opened.and_then(|mut opened| writeln!(opened, "{line}"));
+    let written = opened.and_then(|mut opened| writeln!(opened, "{}", one_line(line)));
     written.map_err(Error::file(file))
 }

@@ -92,7 +92,7 @@ impl<'a> Comparator<'a> {
         let subjects = self.subjects()?;
         let mut scenarios = Vec::new();
         for &(name, subject) in &subjects {
-            eprintln!("measuring {name}");
+            perf::log!("measuring {name}");
             scenarios.push(self.compare_scenario(revisions, name, subject, subjects.len())?);
         }
         let has_load = scenarios.iter().any(|it| it.kind == Kind::Load);

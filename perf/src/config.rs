@@ -6,6 +6,7 @@ use std::num::NonZeroU8;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use perf::secrets;
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -166,17 +167,23 @@ impl Config {
     /// Fails with [`Error::Config`], which includes the line number where possible.
     pub(crate) fn read(file: &Path) -> Result<Self, Error> {
         let text = fs::read_to_string(file).map_err(Error::file(file))?;
+        secrets::remember_within(&text);
         let config = Self::parse(&text).map_err(|problem| Error::Config {
             file: file.to_owned(),
             problem,
         })?;
+        let of_builds = config.build.values().flat_map(|it| &it.environment);
+        let of_loads = config.load.values().flat_map(|it| &it.environment);
+        for (name, value) in of_builds.chain(of_loads) {
+            secrets::remember(name, value);
+        }
         // A pipe has no canonical path, and is in no revision.
         let file = file.canonicalize().unwrap_or_default();
         Ok(Self { file, ..config })
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let config: Self = toml::from_str(text).map_err(|error| error.to_string())?;
+        let config: Self = toml::from_str(text).map_err(|error| describe(&error, text))?;
         let loads = config.load.values().map(|load| &load.build);
         let counts = config.count.values().map(|count| &count.build);
         let generator = config.generator.iter().map(|generator| &generator.build);
@@ -245,6 +252,17 @@ pub(crate) fn definition(text: &str, name: &str) -> Option<[toml::Value; 2]> {
     Some([scenario.clone(), build?.clone()])
 }
 
+/// Describes an error without the line and the value that it is about, which may be a password.
+fn describe(error: &toml::de::Error, text: &str) -> String {
+    let message = error.message();
+    let message = match message.rsplit_once(", expected ") {
+        Some((found, wanted)) if found.starts_with("invalid ") => format!("expected {wanted}"),
+        _ => message.to_owned(),
+    };
+    let line = line_of(text, error.span().unwrap_or_default());
+    format!("line {line}: {message}")
+}
+
 fn line_of(text: &str, span: Range<usize>) -> usize {
     let before = text.get(..span.start).unwrap_or_default();
     before.matches('\n').count() + 1
@@ -258,6 +276,20 @@ mod tests {
 
     fn problem(scenario: &str) -> String {
         Config::parse(&format!("{BUILD}{scenario}")).unwrap_err()
+    }
+
+    #[test]
+    fn an_error_quotes_neither_its_line_nor_its_value() {
+        for line in [
+            "start = \"login hunter2\"",
+            "start = [\"login\", \"hunter2]",
+        ] {
+            let message = Config::parse(&format!("[load.a]\n{line}")).unwrap_err();
+            assert!(
+                message.starts_with("line 2: ") && !message.contains("hunter2"),
+                "{message}"
+            );
+        }
     }
 
     #[test]

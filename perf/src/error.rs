@@ -62,7 +62,7 @@ impl Error {
         move |source| Self::File { path, source }
     }
 
-    /// Formats the error and its chain of causes as one line.
+    /// Formats the error and its chain of causes as one line, without secrets.
     pub(crate) fn line(&self) -> String {
         let mut line = self.to_string();
         let mut cause = self.source();
@@ -71,6 +71,6 @@ impl Error {
             line.push_str(&error.to_string());
             cause = error.source();
         }
-        line
+        perf::secrets::hide(&line)
     }
 }

@@ -239,7 +239,7 @@ impl LoadRunner<'_> {
         // The generator parses the durations and sizes of a scenario.
         let messages = finished.stderr.lines();
         for warning in messages.filter(|it| it.contains(" is ambiguous ")) {
-            eprintln!("{warning}");
+            perf::log!("{warning}");
         }
         let program = self.generator.display();
         let lines = finished.stdout.lines();

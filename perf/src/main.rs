@@ -15,6 +15,8 @@
 //! The load generator is in `bench`, and the workloads for instruction counts are in
 //! `tests/sim/src/work`.
 
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
 mod args;
 mod bisect;
 mod broker;
@@ -68,7 +70,7 @@ fn main() -> ExitCode {
         Ok(Outcome::Unmeasured) => UNMEASURED.into(),
         Ok(Outcome::Wrong) => WRONG.into(),
         Err(error) => {
-            eprintln!("riverrun-perf: {}", error.line());
+            perf::terminal::log_lines(&format!("riverrun-perf: {}", error.line()));
             match error {
                 Error::Interrupted { signal } => SIGNAL.saturating_add(signal).into(),
                 Error::Wrong(_) => WRONG.into(),

@@ -94,7 +94,7 @@ impl Measurements {
             if pair - all.dropped >= total {
                 break;
             }
-            eprintln!("  pair {} of {total}", pair - all.dropped + 1);
+            perf::log!("  pair {} of {total}", pair - all.dropped + 1);
             let mut both = BTreeMap::new();
             for side in order(pair) {
                 // Without a base there is nothing to compare, but the head's records still count.
@@ -121,7 +121,7 @@ impl Measurements {
                 _ if all.is_without_base() => {}
                 (base, head) => {
                     all.dropped += 1;
-                    eprintln!(
+                    perf::log!(
                         "    dropped the pair ({} of at most {DROPPED_MAX})",
                         all.dropped
                     );
@@ -160,7 +160,7 @@ impl Measurements {
                 return Ok(Ok(Some(Run::Load(loaded))));
             };
             *self.repeated.entry(disturbance).or_insert(0) += 1;
-            eprintln!(
+            perf::log!(
                 "    discarded a run of the {}: {}",
                 side.word(),
                 disturbance.reason()

@@ -58,8 +58,9 @@ impl Finished {
     }
 }
 
-/// Returns the last lines of a text.
+/// Returns the last lines of a program's output without secrets, because reports quote them.
 pub(crate) fn tail(text: &str) -> String {
+    let text = perf::secrets::hide(text);
     let lines: Vec<&str> = text.trim_end().lines().collect();
     let from = lines.len().saturating_sub(TAIL_LINES);
     lines[from..].join("\n")
@@ -159,7 +160,7 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         if let Err(error) = self.stop() {
-            eprintln!("riverrun-perf: {}", error.line());
+            perf::log!("riverrun-perf: {}", error.line());
         }
     }
 }

@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 
 use super::groups::{Groups, Queue};
 use super::lab::{Floor, MaxRate, Report, RunWorkload, Sweep, Versus};
 use super::neighbours::Neighbours;
 use super::perf::{ConsumerPerf, ProducerPerf};
 use super::records::{Capacity, Cold, Fetch, Idle, OpenLoop, Produce, Transactions, Unbatched};
+use super::secrets;
 
 /// Generates load on a Kafka-compatible broker and measures the results.
 ///
@@ -22,6 +23,37 @@ pub(crate) struct Arguments {
     /// A file of Kafka client properties, for TLS and SASL
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) command_config: Option<PathBuf>,
+}
+
+impl Arguments {
+    /// Like `parse`, but an error quotes no secret.
+    pub(crate) fn parse_or_exit() -> Self {
+        let words = Self::words();
+        for word in &words {
+            perf::secrets::remember_within(word);
+        }
+        Self::try_parse().unwrap_or_else(|error| {
+            let hidden = Self::try_parse_from(Self::without_secrets(&words));
+            hidden.err().unwrap_or(error).exit()
+        })
+    }
+
+    /// Returns the command line of this process, without secrets.
+    pub(crate) fn recorded() -> Vec<String> {
+        Self::without_secrets(&Self::words())
+    }
+
+    pub(crate) fn without_secrets(words: &[String]) -> Vec<String> {
+        secrets::hidden(&Self::command(), words)
+    }
+
+    fn words() -> Vec<String> {
+        let arguments = std::env::args_os().skip(1);
+        let arguments = arguments.map(|it| it.to_string_lossy().into_owned());
+        std::iter::once("riverrun-bench".to_owned())
+            .chain(arguments)
+            .collect()
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -89,13 +121,28 @@ pub(crate) struct Compare {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]
     fn the_command_line_is_consistent() {
         Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn the_type_of_an_option_or_the_name_of_a_property_hides_a_value() {
+        for line in [
+            "producer-perf --producer-props acks=1 sasl.jaas.config=# ssl.key.password=# # --topic t",
+            "consumer-perf --command-property=sasl.password=# --command-property sasl.mechanism=PLAIN",
+            "neighbours --metrics # --restart-command=# --scrub-command # --label a",
+            "run --misspelled ssl.keystore.key=# --keys=5 --require records>=1",
+        ] {
+            let words: Vec<_> = line
+                .split(' ')
+                .map(|it| it.replace('#', "hunter2"))
+                .collect();
+            let hidden = Arguments::without_secrets(&words).join(" ");
+            assert_eq!(hidden, line.replace('#', "[hidden]"));
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use clap::Args;
 
 use super::overrides::Overrides;
 use crate::units::Time;
-use crate::workload::Part;
+use crate::workload::{Part, built_in_names};
 
 /// The cluster to run a workload against, and overrides for the workload.
 #[derive(Clone, Debug, Default, Args)]
@@ -155,9 +155,10 @@ impl Outputs {
 /// Options of `run`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RunWorkload {
-    /// Built-in workloads (batches, fan-out, keyed, latency, replicated, steady), TOML files, or
-    /// OpenMessaging Benchmark YAML files
-    #[arg(value_name = "WORKLOAD", required = true)]
+    #[arg(value_name = "WORKLOAD", required = true, help = format!(
+        "Built-in workloads ({}), TOML files, or OpenMessaging Benchmark YAML files",
+        built_in_names()
+    ))]
     pub(crate) workloads: Vec<PathBuf>,
     #[command(flatten)]
     pub(crate) peer: PeerOptions,

@@ -7,6 +7,7 @@ mod neighbours;
 mod overrides;
 mod perf;
 mod records;
+mod secrets;
 mod shared;
 
 pub(crate) use command::{Arguments, Command, Compare};
@@ -17,4 +18,5 @@ pub(crate) use perf::{ConsumerPerf, ProducerPerf};
 pub(crate) use records::{
     Capacity, Cold, Fetch, Idle, OpenLoop, Pace, Produce, Reads, Transactions, Unbatched,
 };
+pub(crate) use secrets::ClientProperty;
 pub(crate) use shared::{Run, Target, TopicOptions};

@@ -6,7 +6,9 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use serde::Serialize;
+use types::Secret;
 
+use super::secrets::secret;
 use super::shared::Target;
 use crate::units::{self, Time};
 
@@ -34,9 +36,10 @@ pub(crate) struct Neighbours {
     #[arg(long, value_name = "TIME")]
     pub(crate) slip_max: Option<Time>,
     /// The broker's Prometheus metrics over HTTP, for `scrape` and for riverrun's longest turn
-    #[arg(long, value_name = "URL")]
+    /// [default: the variable BENCH_METRICS_URL]
+    #[arg(long, value_name = "URL", value_parser = secret)]
     #[serde(skip)]
-    pub(crate) metrics: Option<String>,
+    metrics: Option<Secret>,
     /// The broker's data directory, which `catch-up` evicts from the page cache
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) data: Option<PathBuf>,
@@ -47,17 +50,23 @@ pub(crate) struct Neighbours {
     #[arg(long, value_name = "FILE")]
     pub(crate) login_config: Option<PathBuf>,
     /// A shell command that restarts the node with the ID $1, and waits until it is in sync
-    #[arg(long, value_name = "COMMAND")]
+    #[arg(long, value_name = "COMMAND", value_parser = secret)]
     #[serde(skip)]
-    pub(crate) restart_command: Option<String>,
+    pub(crate) restart_command: Option<Secret>,
     /// A shell command for the broker's scrubber; $1 is `start`, `stop`, or `bytes` to print the
     /// bytes that it has checked
-    #[arg(long, value_name = "COMMAND")]
+    #[arg(long, value_name = "COMMAND", value_parser = secret)]
     #[serde(skip)]
-    pub(crate) scrub_command: Option<String>,
+    pub(crate) scrub_command: Option<Secret>,
 }
 
 impl Neighbours {
+    /// Returns the URL of the metrics, which may contain a password.
+    pub(crate) fn metrics(&self) -> Option<Secret> {
+        let variable = || std::env::var("BENCH_METRICS_URL").ok().map(Secret::new);
+        self.metrics.clone().or_else(variable)
+    }
+
     /// Multiplies a size by `--scale`. The result is at least 1.
     #[expect(
         clippy::cast_possible_truncation,

@@ -84,7 +84,8 @@ pub(crate) struct Overrides {
     /// none, gzip, snappy, lz4 or zstd
     #[arg(long, value_name = "CODEC")]
     compression: Option<Compression>,
-    /// A file with the value of every record, which also sets the record size
+    /// A file with one value for all records, whose start is replaced to tell them apart; it also
+    /// sets the record size
     #[arg(long, value_name = "FILE")]
     payload_file: Option<PathBuf>,
     /// The share of each value that is random

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::secrets::ClientProperty;
 use crate::units::{Size, Time};
 use crate::workload::Style;
 
@@ -23,7 +24,7 @@ pub(crate) struct ProducerPerf {
     /// Record size in bytes, at least 8
     #[arg(long, value_name = "RECORD-SIZE")]
     pub(crate) record_size: Option<u32>,
-    /// A file whose lines are the values, instead of --record-size
+    /// A file whose lines are sent unchanged as the values, instead of --record-size
     #[arg(long, value_name = "FILE", conflicts_with = "record_size")]
     pub(crate) payload_file: Option<PathBuf>,
     /// The text that separates the values in that file
@@ -42,7 +43,7 @@ pub(crate) struct ProducerPerf {
         value_name = "NAME=VALUE",
         num_args = 1..
     )]
-    pub(crate) producer_props: Vec<String>,
+    pub(crate) producer_props: Vec<ClientProperty>,
     /// A file of producer properties
     #[arg(long = "producer.config", value_name = "FILE")]
     pub(crate) producer_config: Option<PathBuf>,
@@ -123,7 +124,7 @@ pub(crate) struct ConsumerPerf {
     pub(crate) timeout: u64,
     /// Consumer properties, such as fetch.max.bytes and isolation.level
     #[arg(long, value_name = "NAME=VALUE", num_args = 1..)]
-    pub(crate) command_property: Vec<String>,
+    pub(crate) command_property: Vec<ClientProperty>,
     /// A file of consumer properties
     #[arg(long = "consumer.config", value_name = "FILE")]
     pub(crate) consumer_config: Option<PathBuf>,

@@ -99,9 +99,9 @@ pub(crate) fn run(options: &args::Floor) -> Result<(), Error> {
     };
     let line = serde_json::to_string(&floor)?;
     if options.json.as_deref() == Some(Path::new("-")) {
-        println!("{line}");
+        crate::report::print(&line, false)?;
     } else {
-        println!("{floor}");
+        crate::report::print(&floor, false)?;
     }
     let cached = cache_path();
     let given = options.json.clone().filter(|path| path != Path::new("-"));

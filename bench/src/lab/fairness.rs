@@ -2,9 +2,8 @@
 
 use std::num::NonZeroU16;
 
-use serde_json::Value;
-
 use crate::findings::Findings;
+use crate::measured::Measured;
 use crate::output::{FIGURES, Figure, THROUGHPUT};
 use crate::statistics::Spread;
 use crate::workload::Workload;
@@ -69,8 +68,8 @@ pub(super) fn with_more_connections(workload: &Workload) -> Option<Workload> {
 /// Describes the figure in which a `trial` with more connections clearly beat all `runs`, if any.
 pub(super) fn connection_limit(
     workload: &Workload,
-    runs: &[Value],
-    trial: &Value,
+    runs: &[Measured],
+    trial: &Measured,
 ) -> Option<String> {
     let gain = |figure: &Figure| {
         let (_, runs_min) = LIMITED.iter().find(|it| it.0 == figure.key)?;
@@ -79,7 +78,7 @@ pub(super) fn connection_limit(
         let many = figure.of(trial)?;
         let gain = if figure.key == THROUGHPUT.key {
             many / few.max
-        } else if trial["latency_since"] == "due" {
+        } else if trial.latency_since.as_deref() == Some("due") {
             few.min / many
         } else {
             return None;
@@ -109,9 +108,13 @@ pub(super) fn connection_limit(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+
+    fn connection_limit(workload: &Workload, runs: &[Value], trial: &Value) -> Option<String> {
+        super::connection_limit(workload, &Measured::all(runs), &Measured::of(trial))
+    }
 
     #[test]
     fn a_cost_is_flat_once_it_has_stopped_falling() {

@@ -31,7 +31,7 @@ pub(super) fn run(whole: &Plan, part: Part, run_id: &str, outputs: &Outputs) -> 
     let barrier = Barrier::open(&plan.connect()?.0, run_id, part, &whole.workload)?;
     let barrier = RefCell::new(barrier);
     let mut testbed = Testbed::create(&plan)?;
-    eprintln!("riverrun-bench: part {part} is waiting for the others");
+    perf::log!("riverrun-bench: part {part} is waiting for the others");
     // This wait may outlast the session of a group's member. The run waits again once it is ready.
     barrier.borrow_mut().wait()?;
     let mut seconds = Vec::new();

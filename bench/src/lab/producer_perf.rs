@@ -16,10 +16,10 @@ use crate::args::{self, LoadOptions};
 use crate::error::Error;
 use crate::load::Second;
 use crate::output::Judged;
-use crate::report::Throughput;
+use crate::report::{self, Throughput};
 use crate::tally::Counts;
 use crate::units::{self, Size, as_f64, mib};
-use crate::workload::{self, Acks, Rate, Workload};
+use crate::workload::{self, Acks, Lines, Rate, Workload};
 use crate::{interrupt, security};
 
 pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
@@ -33,7 +33,7 @@ pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
         let mut result = testbed.run(&plan.workload, Some(records), &mut |second| {
             counts.add(&second.acked);
             if !options.json {
-                progress.add(second);
+                progress.add(second)?;
             }
             Ok(())
         })?;
@@ -73,7 +73,7 @@ pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
         .heading
         .notes
         .retain(|it| !it.starts_with("the topic "));
-    let judged = Judged::new(&result)?;
+    let judged = Judged::new(&result);
     if options.json {
         return judged.conclude(true);
     }
@@ -95,13 +95,9 @@ fn plan(options: &args::ProducerPerf) -> Result<Plan, Error> {
             "--warmup-records must be less than --num-records",
         ));
     }
-    let values = values(options)?;
+    let lines = lines(options)?;
     // The mean only describes the workload, which needs at least 8 bytes.
-    let mean = values
-        .iter()
-        .map(Vec::len)
-        .sum::<usize>()
-        .checked_div(values.len());
+    let mean = lines.as_deref().map(Lines::mean_size);
     let size = options
         .record_size
         .map(u64::from)
@@ -112,7 +108,7 @@ fn plan(options: &args::ProducerPerf) -> Result<Plan, Error> {
     let mut workload = Workload {
         name: "producer-perf".to_owned(),
         record_size: Size(ByteCount(size)),
-        values,
+        lines,
         warm_up: 0,
         rate: rate(options.throughput)?,
         fractional_rate: Some(options.throughput).filter(|it| it.fract() > 0.0),
@@ -132,7 +128,7 @@ fn plan(options: &args::ProducerPerf) -> Result<Plan, Error> {
         workload.notes.push(note.to_owned());
     }
     for note in &workload.notes {
-        eprintln!("riverrun-bench: {note}");
+        perf::log!("riverrun-bench: {note}");
     }
     let load = LoadOptions {
         broker: options.bootstrap_server.clone(),
@@ -159,20 +155,19 @@ fn rate(throughput: f64) -> Result<Rate, Error> {
 }
 
 /// Reads the values of `--payload-file`. There are none without that option.
-fn values(options: &args::ProducerPerf) -> Result<Arc<[Vec<u8>]>, Error> {
+fn lines(options: &args::ProducerPerf) -> Result<Option<Arc<Lines>>, Error> {
     let Some(path) = &options.payload_file else {
-        return Ok(Arc::default());
+        return Ok(None);
     };
     let text = fs::read_to_string(path).map_err(Error::file("read the --payload-file", path))?;
     let delimiter = options.payload_delimiter.replace("\\n", "\n");
     let values = text.split(&delimiter).filter(|it| !it.is_empty());
-    let values: Arc<[_]> = values.map(Vec::from).collect();
-    if values.is_empty() || delimiter.is_empty() {
-        return Err(Error::Usage(
+    match Lines::new(values.map(Vec::from).collect()) {
+        Some(lines) if !delimiter.is_empty() => Ok(Some(Arc::new(lines))),
+        _ => Err(Error::Usage(
             "--payload-file and --payload-delimiter must not be empty",
-        ));
+        )),
     }
-    Ok(values)
 }
 
 /// Accumulates the seconds since the last progress line.
@@ -192,13 +187,14 @@ impl Progress {
         }
     }
 
-    fn add(&mut self, second: &Second) {
+    fn add(&mut self, second: &Second) -> Result<(), Error> {
         self.counts.add(&second.acked);
         self.seconds += 1;
         if self.seconds == self.length {
-            println!("{}", self.line());
+            report::print(&self.line(), false)?;
             *self = Self::new(self.length);
         }
+        Ok(())
     }
 
     fn line(&self) -> String {

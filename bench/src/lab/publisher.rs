@@ -1,7 +1,6 @@
 //! Prints the results of a command and writes them to the files that it names.
 
 use std::fmt;
-use std::fs;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
@@ -11,6 +10,7 @@ use serde_json::Value;
 use crate::args::Outputs;
 use crate::error::Error;
 use crate::findings::{self, Findings, Source};
+use crate::measured::{Measured, recorded_failures};
 use crate::output::{self, Judged};
 use crate::{interrupt, report, verification};
 
@@ -20,8 +20,10 @@ pub(super) struct Publisher<'a> {
     outputs: &'a Outputs,
     /// The number of results that the command makes if it succeeds.
     count: usize,
+    results: Vec<Measured>,
+    /// Their whole JSON.
     values: Vec<Value>,
-    /// The same as JSON, in which the fields keep their order.
+    /// The same as text, in which the fields keep their order.
     lines: Vec<String>,
     /// Text for a file or a pipe waits for the last result, so that it can start with any failure.
     held: Vec<String>,
@@ -55,6 +57,7 @@ impl<'a> Publisher<'a> {
         Ok(Self {
             outputs,
             count,
+            results: Vec::new(),
             values: Vec::new(),
             lines: Vec::new(),
             held: Vec::new(),
@@ -62,7 +65,7 @@ impl<'a> Publisher<'a> {
     }
 
     pub(super) fn add<R: Serialize + fmt::Display>(&mut self, result: &R) -> Result<(), Error> {
-        let judged = Judged::new(result)?;
+        let judged = Judged::new(result);
         let is_json = is_stdout(self.outputs.json.as_ref());
         if is_json || (self.is_text() && (self.count == 1 || io::stdout().is_terminal())) {
             report::print(&judged, is_json)?;
@@ -75,15 +78,17 @@ impl<'a> Publisher<'a> {
 
     fn keep(&mut self, judged: &impl Serialize) -> Result<(), Error> {
         self.lines.push(serde_json::to_string(judged)?);
-        self.values.push(serde_json::to_value(judged)?);
+        let value = serde_json::to_value(judged)?;
+        self.results.push(Measured::of(&value));
+        self.values.push(value);
         Ok(())
     }
 
     /// Publishes the results of earlier commands, whose text is only their verdicts.
     pub(super) fn republish(mut self, results: Vec<Value>) -> Result<(), Error> {
         for mut result in results {
-            let original = result.clone();
-            remove_conclusions(&mut result);
+            let original = Measured::of(&result);
+            remove_conclusions(&mut result, &original);
             self.keep(&Judged::by(&result, &original))?;
         }
         self.write_files()?;
@@ -109,7 +114,7 @@ impl<'a> Publisher<'a> {
     }
 
     fn check(&self, source: Source) -> Result<(), Error> {
-        let verdict = findings::check(&self.values, source);
+        let verdict = findings::check(&self.results, source);
         let Outputs {
             bencher,
             bencher_v1,
@@ -120,20 +125,20 @@ impl<'a> Publisher<'a> {
             return verdict;
         }
         // This names the runs that were left out, also if the verdict decides the exit code.
-        let tracked = output::check_tracked(&self.values);
+        let tracked = output::check_tracked(&self.results);
         verdict.and(tracked)
     }
 
     pub(super) fn failure(&self) -> Option<String> {
-        verification::recorded_failures(&self.values)
+        recorded_failures(&self.results)
     }
 
     fn conclude(&self) -> Result<(), Error> {
-        if is_stdout(self.outputs.markdown.as_ref()) && !self.values.is_empty() {
-            report::print(&output::markdown(&self.values).trim_end(), false)?;
+        if is_stdout(self.outputs.markdown.as_ref()) && !self.results.is_empty() {
+            report::print(&output::markdown(&self.results).trim_end(), false)?;
         }
         if let Some(path) = &self.outputs.otava {
-            output::add_to_otava(path, &self.values, self.outputs.commit.as_deref())?;
+            output::add_to_otava(path, &self.results, self.outputs.commit.as_deref())?;
         }
         verification::check(self.failure())
     }
@@ -143,18 +148,18 @@ impl<'a> Publisher<'a> {
     }
 
     fn print_summary(&self) -> Result<(), Error> {
-        let verdicts = output::verdict_lines(&self.values);
-        let verdicts = verdicts.iter().map(|it| output::verdict_text(it));
+        let verdicts = output::verdicts(&self.results);
+        let verdicts = verdicts.iter().map(ToString::to_string);
         let first = self.failure().into_iter().chain(verdicts);
         let mut texts = first.chain(self.held.iter().cloned());
         texts.try_for_each(|it| report::print(&it, false))
     }
 
     fn write_files(&self) -> Result<(), Error> {
-        let values = &self.values[..];
+        let results = &self.results[..];
         let write = |path: Option<&PathBuf>, text: &dyn Fn() -> String| {
             path.map_or(Ok(()), |path| {
-                fs::write(path, text()).map_err(Error::file("write", path))
+                perf::terminal::write_file(path, &text()).map_err(Error::file("write", path))
             })
         };
         let json = self.outputs.json.as_ref().filter(|it| !is_stdout(Some(it)));
@@ -164,22 +169,24 @@ impl<'a> Publisher<'a> {
             .markdown
             .as_ref()
             .filter(|it| !is_stdout(Some(it)));
-        write(markdown, &|| output::markdown(values))?;
-        write(self.outputs.csv.as_ref(), &|| match values {
-            [only] if self.count == 1 && only["series"].is_array() => output::csv_of_seconds(only),
+        write(markdown, &|| output::markdown(results))?;
+        write(self.outputs.csv.as_ref(), &|| match results {
+            [only] if self.count == 1 && only.series.is_some() => output::csv_of_seconds(only),
             all => output::csv_of_runs(all),
         })?;
-        write(self.outputs.bencher.as_ref(), &|| output::bencher(values))?;
+        write(self.outputs.bencher.as_ref(), &|| output::bencher(results))?;
         write(self.outputs.bencher_v1.as_ref(), &|| {
-            output::bencher_v1(values)
+            output::bencher_v1(results)
         })?;
-        write(self.outputs.html.as_ref(), &|| output::page(values))
+        write(self.outputs.html.as_ref(), &|| {
+            output::page(results, &self.values)
+        })
     }
 }
 
 /// Leaves only the observations of a saved result, which another version may have judged.
-fn remove_conclusions(result: &mut Value) {
-    let is_comparable = Findings::of(result).is_comparable();
+fn remove_conclusions(result: &mut Value, measured: &Measured) {
+    let is_comparable = Findings::of(measured).is_comparable();
     let Some(fields) = result.as_object_mut() else {
         return;
     };

@@ -90,7 +90,7 @@ fn sweep(
         let findings = point.findings();
         // A broker that collapses can make the generator late, which must not hide the collapse.
         if until_behind && !point.valid && findings.is_sustained() && !points.is_empty() {
-            eprintln!("riverrun-bench: stopping the sweep: the generator was late at {rate}/s");
+            perf::log!("riverrun-bench: stopping the sweep: the generator was late at {rate}/s");
             return Ok(1);
         }
         points.push(point);

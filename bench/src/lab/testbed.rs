@@ -15,6 +15,7 @@ use crate::floor::{self, Floor};
 use crate::identity::Software;
 use crate::incidents::INCIDENTS;
 use crate::load::{Barrier, Cluster, Job, Payload, Second};
+use crate::measured::Measured;
 use crate::output::{Heading, Probed, ProgressLine, Row, RunResult};
 use crate::pacer::SLIP_MAX;
 use crate::topic::{self, Topic};
@@ -340,7 +341,7 @@ impl<'a> Testbed<'a> {
             };
             let held = is_sustained(&self.run(&probe, None, &mut |_| Ok(()))?);
             interrupt::check()?;
-            eprintln!(
+            perf::log!(
                 "riverrun-bench: {rate} records/s {}",
                 if held { "held" } else { "failed" }
             );
@@ -435,8 +436,12 @@ impl<'a> Testbed<'a> {
             .as_ref()
             .map(|floor| floor.distance(p50_us, cpu_s_per_gib));
         if !workload.require.is_empty() {
-            let json = serde_json::to_value(&result)?;
-            result.requirements = workload.require.iter().map(|it| it.assess(&json)).collect();
+            let measured = Measured::from_result(&result);
+            result.requirements = workload
+                .require
+                .iter()
+                .map(|it| it.assess(&measured))
+                .collect();
         }
         Ok(result)
     }
@@ -459,7 +464,7 @@ impl Drop for Testbed<'_> {
             Ok(())
         });
         if let (Err(error), Some(name)) = (deleted, self.temporary.last()) {
-            eprintln!(
+            perf::log!(
                 "riverrun-bench: cannot delete the topic {name}: {}",
                 error.line()
             );

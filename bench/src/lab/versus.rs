@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
-use serde_json::{Value, json};
 
 use super::fairness;
 use super::publisher::Publisher;
@@ -18,7 +17,7 @@ use crate::error::Error;
 use crate::findings::Findings;
 use crate::identity::Software;
 use crate::interrupt;
-use crate::observations::WarmUp;
+use crate::measured::{Measured, WarmUp};
 use crate::output::{FIGURES, Heading, RunResult};
 use crate::statistics::{Ratio, Spread};
 use crate::units::{self, as_f64};
@@ -107,7 +106,7 @@ pub(crate) fn run(options: &args::Versus) -> Result<(), Error> {
         a,
         b,
     };
-    if Findings::of(&json!(versus)).is_comparable() {
+    if Findings::of(&Measured::from_result(&versus)).is_comparable() {
         versus.compare();
     }
     publisher.add(&versus)?;
@@ -163,12 +162,12 @@ impl Side {
         let mut runs = Vec::new();
         for _ in 0..runs_max {
             let run = self.run(plan, &plan.workload)?;
-            runs.push(json!(run));
+            runs.push(Measured::from_result(&run));
             self.other_runs = Findings::of_runs(&Vec::from_iter(&runs)).faults("the warm-up");
             let Some(cost) = cpu_us_per_record(&run) else {
                 break;
             };
-            eprintln!(
+            perf::log!(
                 "riverrun-bench: warming up {}: {cost:.2} us of CPU time per record",
                 self.name
             );
@@ -188,12 +187,12 @@ impl Side {
         let Some(workload) = fairness::with_more_connections(&plan.workload) else {
             return Ok(());
         };
-        let runs: Vec<_> = self.runs.iter().map(|it| json!(it)).collect();
+        let runs: Vec<_> = self.runs.iter().map(Measured::from_result).collect();
         self.connection_limit = match self.run(plan, &workload) {
             Ok(trial) => {
                 let faults = trial.findings().faults("the run with more connections");
                 self.other_runs.extend(faults);
-                fairness::connection_limit(&plan.workload, &runs, &json!(trial))
+                fairness::connection_limit(&plan.workload, &runs, &Measured::from_result(&trial))
             }
             Err(error @ (Error::Interrupted | Error::Verification(_))) => return Err(error),
             // The user did not ask for this load, and a broker may limit its connections.
@@ -214,10 +213,12 @@ fn cpu_us_per_record(run: &RunResult) -> Option<f64> {
 impl Versus {
     fn compare(&mut self) {
         let pairs = self.a.runs.iter().zip(&self.b.runs);
-        let mut pairs: Vec<_> = pairs.map(|(a, b)| [json!(a), json!(b)]).collect();
+        let mut pairs: Vec<_> = pairs
+            .map(|(a, b)| [a, b].map(Measured::from_result))
+            .collect();
         let of_all = ratios(&pairs);
         let count = pairs.len();
-        pairs.retain(|pair| pair.iter().all(|it| it["valid"] == true));
+        pairs.retain(|pair| pair.iter().all(Measured::is_valid));
         self.ratios = ratios(&pairs);
         if pairs.len() < count.min(Ratio::pairs_min()) {
             self.doubtful_ratios = Some(of_all);
@@ -227,7 +228,7 @@ impl Versus {
     }
 }
 
-fn ratios(pairs: &[[Value; 2]]) -> Ratios {
+fn ratios(pairs: &[[Measured; 2]]) -> Ratios {
     let comparisons = FIGURES.iter().filter_map(|figure| {
         let both = pairs.iter().map(|[a, b]| figure.of(a).zip(figure.of(b)));
         let both: Vec<(f64, f64)> = both.collect::<Option<_>>()?;

@@ -109,7 +109,7 @@ impl Audit<'_> {
             _ if interrupt::is_set() => verification.error = None,
             // Released versions needed no permission to read, and their exit code must stay.
             Err(error) if is_rejected(&error, ErrorCode::TopicAuthorizationFailed) => {
-                eprintln!("riverrun-bench: the records are not checked: {error}");
+                perf::log!("riverrun-bench: the records are not checked: {error}");
             }
             // Only the end offsets show that the records which consumers have read are still there.
             Err(error) => {

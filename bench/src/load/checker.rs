@@ -14,7 +14,8 @@ use super::cluster::PartitionKey;
 use super::compaction::{LastBatches, Survivors};
 use super::marks::MarkChecker;
 use super::ranges::Ranges;
-use super::stamp::{Decoded, Layout, Stamps, may_replace_times};
+use super::shape::RecordShape;
+use super::stamp::{BatchId, Decoded, Layout, Stamps, may_replace_times};
 use super::template::BatchTemplate;
 use crate::topic_configs::{Removal, UNPROVEN};
 use crate::units;
@@ -35,6 +36,22 @@ pub(crate) struct FlowLog {
     pub(crate) timestamps: Digest,
     /// The timestamps in the acknowledgements, if the broker assigns them.
     pub(crate) append_times: Digest,
+    /// The line of a payload file that each acknowledged offset has.
+    pub(crate) lines: Digest,
+}
+
+impl FlowLog {
+    /// Enters the offset in a batch's acknowledgement. A negative one is unknown.
+    pub(crate) fn place(&mut self, shape: &RecordShape, id: BatchId, records: u64, offset: i64) {
+        self.placement.add(id.batch, offset);
+        if offset >= 0 {
+            let lines = (0..records).map_while(|it| Some((it, shape.line(id.number(), it)?)));
+            for (index, line) in lines {
+                self.lines
+                    .add(units::count(line), offset.saturating_add_unsigned(index));
+            }
+        }
+    }
 }
 
 /// A checksum of the offsets or timestamps of a flow's batches, which does not depend on their order.
@@ -50,6 +67,13 @@ impl Digest {
         if let Ok(value) = u64::try_from(value) {
             self.batches += 1;
             self.sum ^= Random(Random(batch).bits() ^ value).bits();
+        }
+    }
+
+    fn merged(self, other: Self) -> Self {
+        Self {
+            batches: self.batches + other.batches,
+            sum: self.sum ^ other.sum,
         }
     }
 
@@ -94,6 +118,8 @@ pub(crate) struct Checker {
     /// Absent until an offset has no record, so that a log without gaps costs nothing.
     survivors: Option<Survivors>,
     flows: BTreeMap<usize, Seen>,
+    /// The line of a payload file that each offset has.
+    lines: Digest,
     /// The last stamp and its offset. The rest of its batch may follow in another fetched batch,
     /// because a broker need not keep the boundaries.
     last_stamp: Option<(Decoded, i64)>,
@@ -162,6 +188,7 @@ impl Checker {
             kept_bytes: 0,
             survivors: None,
             flows: BTreeMap::new(),
+            lines: Digest::default(),
             last_stamp: None,
             create_time: None,
             append_time: None,
@@ -311,6 +338,16 @@ impl Checker {
             stamp,
             records: index..index + 1,
         };
+        if let Some(lines) = expected.template.shape().lines() {
+            let is_plain = record.key.is_none() && record.headers.clone().next().is_none();
+            let line = lines.find(record.value.filter(|_| is_plain)?)?;
+            if offset >= self.read_end {
+                self.lines.add(units::count(line), offset);
+            }
+            let stamp = expected.stamps.decode(&[], self.partition)?;
+            self.last_stamp = Some((stamp, offset));
+            return Some((span(stamp, 0), true));
+        }
         let following = self.last_stamp.map(|it| (it.0, distance(it.1, offset)));
         let following = following.filter(|it| it.1 > 0 && it.1 < expected.template.records());
         let is_in_same_batch = self.last_stamp.is_some_and(|it| it.1 >= base);
@@ -421,7 +458,16 @@ impl Checker {
         } else {
             let acked: u64 = logs.iter().map(|it| it.1.acked.count()).sum();
             missing = acked.saturating_sub(self.checked);
-            it.unnumbered = self.checked;
+            let lines = logs
+                .iter()
+                .map(|it| it.1.lines)
+                .fold(Digest::default(), Digest::merged);
+            // Only a log with exactly the acknowledged records has the same checksum.
+            let is_exact = [acked, self.checked] == [lines.batches; 2]
+                && !self.has_holes()
+                && self.next >= facts.end;
+            it.unnumbered = if is_exact { 0 } else { self.checked };
+            it.reordered = u64::from(is_exact && lines.contradicts(self.lines));
         }
         if !may_replace_times(facts.timestamp_type, self.append_timed, self.checked) {
             it.changed = it.changed.max(self.append_timed);
@@ -514,6 +560,9 @@ impl Expected<'_> {
         body: &[u8],
         at: PartitionKey,
     ) -> Option<(Decoded, TimestampMs)> {
+        if self.template.shape().lines().is_some() {
+            return None;
+        }
         let first = Records::new(batch.header(), body).next()?.ok()?;
         let stamp = self.stamps.decode(first.value?, at)?;
         let is_same = self.template.matches(self.stamps, &stamp, batch, body);

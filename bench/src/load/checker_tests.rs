@@ -13,6 +13,7 @@ use super::stamp::{BatchId, Layout, Stamps, Stream};
 use super::template::{BatchTemplate, Contents, Sequenced};
 use crate::topic_configs::Removal;
 use crate::verification::Verification;
+use crate::workload::Lines;
 
 type Pair = (Option<Vec<u8>>, Vec<u8>);
 
@@ -26,17 +27,21 @@ struct Sent {
 
 impl Sent {
     fn new(layout: Layout, value_size: usize, keyed: bool) -> Self {
-        let keys = (0..if keyed { 5 } else { 0 }).map(|it| [it; _]).collect();
+        let payload = Payload::Random {
+            ratio: 1.0,
+            pool: 0,
+        };
+        let mut shape = RecordShape::plain(payload, value_size);
+        shape.keyed = keyed;
+        Self::of(layout, shape)
+    }
+
+    fn of(layout: Layout, shape: RecordShape) -> Self {
+        let keys = (0..if shape.keyed { 5 } else { 0 })
+            .map(|it| [it; _])
+            .collect();
         let mut stamps = Stamps::new(layout, vec![Stream::new((0, 0), keys)], 4);
         stamps.timestamp = Some(TimestampMs(1));
-        let mut shape = RecordShape::plain(
-            Payload::Random {
-                ratio: 1.0,
-                pool: 0,
-            },
-            value_size,
-        );
-        shape.keyed = keyed;
         let mut template = BatchTemplate::new(Arc::new(shape), 4, 4, Compression::None);
         let mut records = Vec::new();
         for batch in 0..3 {
@@ -306,4 +311,37 @@ fn a_wrong_offset_is_found_although_it_made_the_consumer_reset_its_position() {
         sent.log.placement.add(batch, offset);
     }
     assert_eq!(sent.counts(&[(5, A), (4, B), (8, C)])[3], 1);
+}
+
+#[test]
+fn the_lines_of_a_payload_file_are_checked_without_a_stamp() {
+    let values = ["b", "a long line", "b", "c", "d", "e"].map(Vec::from);
+    let lines = Arc::new(Lines::new(values.to_vec()).unwrap());
+    let mut shape = RecordShape::plain(Payload::Chosen(lines), 8);
+    shape.varies = true;
+    let mut sent = Sent::of(Layout::Empty, shape);
+    for (batch, offset) in (0..).zip([0, 4, 8]) {
+        let id = BatchId { flow: 0, batch };
+        sent.log.place(sent.template.shape(), id, 4, offset);
+    }
+    assert!(sent.records.iter().all(|it| values.contains(&it.1)));
+    let log = [(0, A), (4, B), (8, C)];
+    let intact = Verification {
+        checked: 12,
+        ..Verification::default()
+    };
+    assert_eq!(sent.judge(&log, Circumstances::default()), intact);
+    assert_eq!(sent.counts(&[(0, A), (4, C)]), [8, 4, 0, 0, 0]);
+    assert_eq!(sent.counts(&[(0, C), (4, B), (8, A)]), [12, 0, 0, 1, 0]);
+
+    // Another producer may send the same lines.
+    let shared = Circumstances {
+        may_have_lookalikes: true,
+        ..Circumstances::default()
+    };
+    let it = sent.judge(&[(0, A), (4, B), (8, C), (12, A)], shared);
+    assert_eq!((it.failure(), it.unnumbered), (None, 16));
+
+    sent.records[5].1[0] = b'x';
+    assert_eq!(sent.counts(&log), [11, 1, 0, 0, 0]);
 }

@@ -13,19 +13,15 @@ use super::numbers::{ceiling, position};
 use super::stamp::WORD_SIZE;
 use crate::error::Error;
 use crate::units::{as_f64, count};
-use crate::workload::Workload;
+use crate::workload::{Lines, Workload};
 
 /// A source of values.
 #[derive(Clone, Debug)]
 pub(crate) enum Payload {
     /// Every value has these bytes after its first word.
     Fixed(Vec<u8>),
-    /// Each record has one of these values, chosen at random.
-    Chosen {
-        values: Arc<[Vec<u8>]>,
-        /// The indexes of the values that have room for a stamp.
-        stampable: Vec<usize>,
-    },
+    /// Each record has one of these values, chosen at random and without a stamp.
+    Chosen(Arc<Lines>),
     /// Random letters from A to Z.
     Letters,
     /// Values start with a share of random bytes and end with zeros. After their first word, there
@@ -36,12 +32,8 @@ pub(crate) enum Payload {
 impl Payload {
     /// Fails if the workload's payload file is unreadable or does not have the size of a value.
     pub(crate) fn of(workload: &Workload) -> Result<Self, Error> {
-        if !workload.values.is_empty() {
-            let values = Arc::clone(&workload.values);
-            let stampable = (0..values.len())
-                .filter(|&it| values[it].len() >= WORD_SIZE)
-                .collect();
-            return Ok(Self::Chosen { values, stampable });
+        if let Some(lines) = &workload.lines {
+            return Ok(Self::Chosen(Arc::clone(lines)));
         }
         if workload.letters {
             return Ok(Self::Letters);
@@ -64,14 +56,11 @@ impl Payload {
         Ok(Self::Fixed(bytes))
     }
 
-    /// Returns the given bytes of the `index`-th value of a batch, unless values are generated.
-    pub(super) fn constant(&self, random: &mut Random, index: u64) -> Option<&[u8]> {
+    /// Returns the given bytes of a value, unless values are generated.
+    pub(super) fn constant(&self, random: &mut Random) -> Option<&[u8]> {
         match self {
             Self::Fixed(bytes) => Some(bytes),
-            Self::Chosen { values, stampable } if index == 0 && !stampable.is_empty() => {
-                Some(&values[stampable[random.below(stampable.len())]])
-            }
-            Self::Chosen { values, .. } => Some(&values[random.below(values.len())]),
+            Self::Chosen(lines) => Some(lines.get(lines.choose(random))),
             Self::Letters | Self::Random { .. } => None,
         }
     }
@@ -80,7 +69,7 @@ impl Payload {
     pub(super) fn random_size(&self, size: usize) -> usize {
         match self {
             Self::Fixed(_) if size >= WORD_SIZE => WORD_SIZE,
-            Self::Fixed(_) | Self::Chosen { .. } => 0,
+            Self::Fixed(_) | Self::Chosen(_) => 0,
             Self::Letters => size,
             Self::Random { ratio, .. } => {
                 let share = position(ceiling(as_f64(count(size)) * ratio));

@@ -75,7 +75,8 @@ impl<'a> LoadPlan<'a> {
         let mut shape = RecordShape::of(workload, payload);
         let layout = layout(workload, shape.stamp_room());
         // Without the number of a batch, a consumer could not derive the sizes of its records.
-        shape.varies &= layout.is_numbered();
+        // It looks lines up instead.
+        shape.varies &= layout.is_numbered() || (shape.lines().is_some() && workload.distinct);
         let sample = (0..SAMPLE_RECORDS).map(|it| shape.record_size(it.into(), 1));
         let record_size = sample.sum::<usize>() / usize::from(SAMPLE_RECORDS);
         let full = match preset {

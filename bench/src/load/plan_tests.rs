@@ -1,6 +1,7 @@
 //! Sends whole workloads to a simulated broker, and inspects the requests.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use record::{Batch, Compression, DECOMPRESSED_SIZE_MAX, Records};
@@ -10,7 +11,7 @@ use super::plan::LoadPlan;
 use super::stamp::BatchId;
 use super::template::{Contents, Sequenced};
 use crate::topic::Topic;
-use crate::workload::Workload;
+use crate::workload::{Lines, Workload};
 
 const RECORDS: u64 = 600;
 
@@ -159,12 +160,20 @@ fn a_repeated_batch_is_compressed_again_for_another_record_count() {
 
 #[test]
 fn each_record_has_its_own_choice_of_a_files_lines() {
-    let workload = Workload {
-        values: (1..=20).map(|it| vec![b'x'; it]).collect(),
-        ..workload("linger-ms=2")
-    };
-    let sizes: BTreeSet<_> = send(&workload, 0).values.iter().map(Vec::len).collect();
-    assert!(sizes.into_iter().eq(1..=20));
+    let lines: Vec<_> = (1..=20).map(|it| vec![b'x'; it]).collect();
+    for keys in [
+        "linger-ms=0",
+        "linger-ms=2",
+        "linger-ms=2 compression='lz4'",
+        "rate='max'",
+    ] {
+        let workload = Workload {
+            lines: Lines::new(lines.clone()).map(Arc::new),
+            ..workload(keys)
+        };
+        let sent = BTreeSet::from_iter(send(&workload, 0).values);
+        assert_eq!(Vec::from_iter(sent), lines, "{keys}");
+    }
 }
 
 #[test]

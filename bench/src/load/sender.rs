@@ -536,7 +536,12 @@ impl<'a> Sender<'a> {
         flow.log
             .last
             .push(batch, self.context.stamps.streams[flow.id].key_count());
-        flow.log.placement.add(item.batch, ack.offset);
+        let id = BatchId {
+            flow: flow.id,
+            batch: item.batch,
+        };
+        flow.log
+            .place(self.template.shape(), id, item.records, ack.offset);
     }
 
     /// Returns whether a batch is in the log, or must be resent. Fails if resending cannot help.

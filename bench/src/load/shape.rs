@@ -11,8 +11,8 @@ use record::BATCH_HEADER_SIZE;
 use super::marks::{self, Promise};
 use super::numbers::position;
 use super::payload::Payload;
-use super::stamp::{KEY_SIZE, WORD_SIZE};
-use crate::workload::{RecordSizes, Workload};
+use super::stamp::KEY_SIZE;
+use crate::workload::{Lines, RecordSizes, Workload};
 
 /// The layout of the records of a run.
 #[derive(Clone, Debug)]
@@ -76,7 +76,7 @@ impl RecordShape {
             put_header(marks::NAME.to_owned(), marks::SIZE);
         }
         Self {
-            varies: workload.record_sizes.is_some() || matches!(payload, Payload::Chosen { .. }),
+            varies: workload.record_sizes.is_some() || matches!(payload, Payload::Chosen(_)),
             payload,
             value_size: workload.record_size.as_usize(),
             sizes: workload.record_sizes.clone(),
@@ -87,14 +87,25 @@ impl RecordShape {
         }
     }
 
-    /// Returns a size that the first value of every batch reaches.
+    /// Returns the number of bytes that a stamp may take in the first value of every batch.
     pub(crate) fn stamp_room(&self) -> usize {
         match (&self.payload, &self.sizes) {
-            (Payload::Chosen { stampable, .. }, _) if stampable.is_empty() => 0,
-            (Payload::Chosen { .. }, _) => WORD_SIZE,
+            (Payload::Chosen(_), _) => 0,
             (_, Some(sizes)) => sizes.smallest(),
             (_, None) => self.value_size,
         }
+    }
+
+    pub(crate) fn lines(&self) -> Option<&Lines> {
+        match &self.payload {
+            Payload::Chosen(lines) => Some(lines),
+            Payload::Fixed(_) | Payload::Letters | Payload::Random { .. } => None,
+        }
+    }
+
+    /// Returns the number of the line in a record, if values are lines.
+    pub(crate) fn line(&self, origin: u64, index: u64) -> Option<usize> {
+        Some(self.lines()?.choose(&mut self.random(origin, index)))
     }
 
     /// Returns the size of the largest generated value or header.
@@ -108,7 +119,7 @@ impl RecordShape {
 
     pub(crate) fn value_size(&self, origin: u64, index: u64) -> usize {
         let mut random = self.random(origin, index);
-        match (self.payload.constant(&mut random, index), &self.sizes) {
+        match (self.payload.constant(&mut random), &self.sizes) {
             (Some(bytes), _) => bytes.len(),
             (None, Some(sizes)) => sizes.draw(&mut random),
             (None, None) => self.value_size,
@@ -146,10 +157,7 @@ impl RecordShape {
             0..0
         };
         let value = put_zeros(bytes, value_size);
-        if let Some(constant) = self
-            .payload
-            .constant(&mut self.random(origin, index), index)
-        {
+        if let Some(constant) = self.payload.constant(&mut self.random(origin, index)) {
             bytes[value.clone()].copy_from_slice(constant);
         }
         bytes.extend_from_slice(&self.trailer);

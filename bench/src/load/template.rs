@@ -150,6 +150,10 @@ impl BatchTemplate {
         self.shape.keyed
     }
 
+    pub(crate) fn shape(&self) -> &RecordShape {
+        &self.shape
+    }
+
     /// Returns the uncompressed sizes of a batch.
     pub(crate) fn volume(&self, id: BatchId, records: u64) -> Volume {
         let (bytes, payload_bytes) = if self.shape.varies {
@@ -179,7 +183,8 @@ impl BatchTemplate {
             let size = self.write(stamps, &stamp, records);
             &mut self.bytes[..size]
         } else {
-            if self.shape.keyed || self.compressed_for != (records, stamp.stamp) {
+            let is_distinct = self.shape.keyed || self.shape.varies;
+            if is_distinct || self.compressed_for != (records, stamp.stamp) {
                 let size = self.write(stamps, &stamp, records);
                 self.compressed = compress(&self.bytes[..size], self.compression)?;
                 self.compressed_for = (records, stamp.stamp);

@@ -49,9 +49,9 @@ pub(super) fn full_metadata(site: &Site<'_>) -> Result<Run, Error> {
 }
 
 pub(super) fn scrape(site: &Site<'_>) -> Result<Run, Error> {
-    let url = site.options.metrics.as_deref().unwrap_or_default();
+    let url = site.options.metrics().unwrap_or_default();
     let _topics = many_partitions(site)?;
-    let scrape = || Ok((!turns::scrape(url)?.is_empty()).into());
+    let scrape = || Ok((!turns::scrape(&url)?.is_empty()).into());
     probe::beside(site, |window| probe::paced(window, SECOND, scrape))
 }
 

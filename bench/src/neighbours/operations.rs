@@ -124,7 +124,7 @@ pub(super) fn rolling_restart(site: &Site<'_>) -> Result<Run, Error> {
 }
 
 pub(super) fn scrubber(site: &Site<'_>) -> Result<Run, Error> {
-    let command = site.options.scrub_command.as_deref().unwrap_or_default();
+    let command = &site.options.scrub_command.clone().unwrap_or_default();
     let checked = || {
         let bytes = shell(command, "bytes")?.trim().parse::<u64>();
         bytes.map_err(|_| Error::Usage("--scrub-command did not print a number of bytes"))
@@ -143,7 +143,7 @@ pub(super) fn scrubber(site: &Site<'_>) -> Result<Run, Error> {
 fn restart(site: &Site<'_>, node: i32) -> Result<(), Error> {
     interrupt::check()?;
     let mut witness = site.connection_to(node)?;
-    let command = site.options.restart_command.as_deref().unwrap_or_default();
+    let command = &site.options.restart_command.clone().unwrap_or_default();
     shell(command, &node.to_string())?;
     match witness.call(&client::admin::describe_features()) {
         Ok(_) => Err(Error::Invalid(format!(
@@ -154,10 +154,10 @@ fn restart(site: &Site<'_>, node: i32) -> Result<(), Error> {
 }
 
 /// Runs the user's command, and returns its output.
-fn shell(command: &str, argument: &str) -> Result<String, Error> {
+fn shell(command: &types::Secret, argument: &str) -> Result<String, Error> {
     let mut shell = Command::new("sh");
     shell
-        .args(["-c", command, "sh", argument])
+        .args(["-c", command.expose(), "sh", argument])
         .stderr(Stdio::inherit());
     // A broker that the command starts would inherit a pipe and keep it open.
     if argument != "bytes" {

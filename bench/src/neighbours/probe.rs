@@ -64,8 +64,8 @@ pub(super) fn beside(
     let connection = site.connection()?;
     let snapshot = || {
         site.options
-            .metrics
-            .as_deref()
+            .metrics()
+            .as_ref()
             .map(Snapshot::take)
             .transpose()
     };

@@ -1,6 +1,7 @@
 //! The neighbours that write or read many records. Their work is in megabytes.
 
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::error::Error;
 use crate::load::Reader;
 use crate::topic::{OffsetRange, Topic};
 use crate::units::{Size, as_f64};
-use crate::workload::{Consumer, Rate, Workload};
+use crate::workload::{Consumer, Lines, Rate, Workload};
 use crate::{clock, interrupt, threads};
 
 const CATCH_UP_MB_PER_SECOND: u32 = 100;
@@ -43,7 +44,7 @@ pub(super) fn gzip_producer(site: &Site<'_>) -> Result<Run, Error> {
     };
     let workload = Workload {
         rate: Rate::PerSecond(site.options.scaled(100_000)),
-        values: (0..20_000).map(line).collect(),
+        lines: Lines::new((0..20_000).map(line).collect()).map(Arc::new),
         record_size: Size(ByteCount(99)),
         batch_size: Size(ByteCount(2_190_000)),
         compression: Compression::Gzip,

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::probe::Run;
 use crate::args::Neighbour;
 use crate::latency::{Micros, Percentiles};
-use crate::observations::Threshold;
+use crate::measured::Threshold;
 use crate::report::Header;
 use crate::verification::Verification;
 

@@ -232,7 +232,7 @@ impl Deletion<'_> {
 impl Drop for Deletion<'_> {
     fn drop(&mut self) {
         if let (Err(error), Some(name)) = (self.run(), &self.name) {
-            eprintln!(
+            perf::log!(
                 "riverrun-bench: cannot delete the topic {name}: {}",
                 error.line()
             );

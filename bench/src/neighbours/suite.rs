@@ -18,7 +18,7 @@ type Load = fn(&Site<'_>) -> Result<Run, Error>;
 /// generator was late.
 pub(crate) fn run(options: &Neighbours) -> Result<(), Error> {
     let site = Site::connect(options)?;
-    options.metrics.as_deref().map(turns::scrape).transpose()?;
+    options.metrics().as_ref().map(turns::scrape).transpose()?;
     interrupt::listen()?;
     let mut neighbours = BTreeMap::new();
     let mut not_measured = BTreeMap::new();
@@ -91,7 +91,7 @@ fn check_needs(site: &Site<'_>, name: Neighbour) -> Result<(), Error> {
     let options = site.options;
     let is_secure = || clients::login_security(site).map(|it| it.has_tls() && it.has_sasl());
     Err(Error::Usage(match name {
-        Neighbour::Scrape if options.metrics.is_none() => "it needs --metrics",
+        Neighbour::Scrape if options.metrics().is_none() => "it needs --metrics",
         Neighbour::Logins if !is_secure()? => "it needs --login-config with SASL_SSL",
         Neighbour::ReplicaRebuild if site.nodes.len() < 2 => "it needs two brokers",
         Neighbour::CoordinatorLoad | Neighbour::RollingRestart

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use types::Secret;
 
 use crate::connection::RESPONSE_TIMEOUT;
 use crate::error::Error;
@@ -31,7 +32,7 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    pub(super) fn take(url: &str) -> Result<Self, Error> {
+    pub(super) fn take(url: &Secret) -> Result<Self, Error> {
         Ok(Self::parse(&scrape(url)?))
     }
 
@@ -93,7 +94,10 @@ fn increases(now: &BTreeMap<String, f64>, before: &BTreeMap<String, f64>) -> BTr
     changes.filter(|it| it.1 > 0.0).collect()
 }
 
-pub(super) fn scrape(url: &str) -> Result<String, Error> {
+pub(super) fn scrape(url: &Secret) -> Result<String, Error> {
+    let url = url.expose();
+    // An error may quote the URL.
+    perf::secrets::remember_within(url);
     if !url.starts_with("http://") {
         return Err(Error::Usage("--metrics must start with http://"));
     }

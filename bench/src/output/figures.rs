@@ -1,9 +1,7 @@
-//! The figures that summaries and comparisons show, and the parts of a result in JSON.
-
-use serde_json::Value;
+//! The figures that summaries and comparisons show, and the parts of a result.
 
 use crate::latency::Micros;
-pub(super) use crate::saved::{items, name};
+use crate::measured::{Latency, Measured, Offered, Ratios, Stage};
 
 /// One number of a run.
 #[derive(Clone, Copy, Debug)]
@@ -11,10 +9,15 @@ pub(crate) struct Figure {
     /// Its name in the JSON of a comparison.
     pub(crate) key: &'static str,
     pub(crate) label: &'static str,
-    pointer: &'static str,
     pub(crate) unit: Unit,
-    /// With fewer records, a percentile would only be the maximum.
-    samples_min: u64,
+    source: Source,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Source {
+    Total(fn(&Measured) -> Option<f64>),
+    /// It needs this number of records, because with fewer it would only be the maximum.
+    Percentile(Stage, fn(Latency) -> Option<f64>, u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,9 +31,8 @@ pub(crate) enum Unit {
 pub(crate) const THROUGHPUT: Figure = Figure {
     key: "records_per_second",
     label: "throughput",
-    pointer: "/records_per_second",
     unit: Unit::PerSecond,
-    samples_min: 0,
+    source: Source::Total(|it| it.records_per_second),
 };
 
 pub(crate) const FIGURES: [Figure; 9] = [
@@ -38,51 +40,43 @@ pub(crate) const FIGURES: [Figure; 9] = [
     micros(
         "latency_p50_us",
         "median acknowledgement latency",
-        "/latency/p50_us",
-        1,
+        Source::Percentile(Stage::Acknowledged, |it| it.p50_us, 1),
     ),
     micros(
         "latency_p99_us",
         "p99 acknowledgement latency",
-        "/latency/p99_us",
-        100,
+        Source::Percentile(Stage::Acknowledged, |it| it.p99_us, 100),
     ),
     micros(
         "latency_p999_us",
         "p99.9 acknowledgement latency",
-        "/latency/p999_us",
-        1000,
+        Source::Percentile(Stage::Acknowledged, |it| it.p999_us, 1000),
     ),
     micros(
         "end_to_end_p50_us",
         "median end-to-end latency",
-        "/end_to_end/p50_us",
-        1,
+        Source::Percentile(Stage::Consumed, |it| it.p50_us, 1),
     ),
     micros(
         "end_to_end_p99_us",
         "p99 end-to-end latency",
-        "/end_to_end/p99_us",
-        100,
+        Source::Percentile(Stage::Consumed, |it| it.p99_us, 100),
     ),
     micros(
         "end_to_end_p999_us",
         "p99.9 end-to-end latency",
-        "/end_to_end/p999_us",
-        1000,
+        Source::Percentile(Stage::Consumed, |it| it.p999_us, 1000),
     ),
     Figure {
         key: "cpu_s_per_gib",
         label: "broker CPU time per GiB",
-        pointer: "/broker/cpu_s_per_gib",
         unit: Unit::Seconds,
-        samples_min: 0,
+        source: Source::Total(|it| it.broker.cpu_s_per_gib),
     },
     micros(
         "cpu_us_per_request",
         "broker CPU time per request",
-        "/broker/cpu_us_per_request",
-        0,
+        Source::Total(|it| it.broker.cpu_us_per_request),
     ),
 ];
 
@@ -94,33 +88,28 @@ const DECISIVE: [&str; 4] = [
     "latency_p50_us",
 ];
 
-const fn micros(
-    key: &'static str,
-    label: &'static str,
-    pointer: &'static str,
-    samples_min: u64,
-) -> Figure {
+const fn micros(key: &'static str, label: &'static str, source: Source) -> Figure {
     Figure {
         key,
         label,
-        pointer,
         unit: Unit::Micros,
-        samples_min,
+        source,
     }
 }
 
 impl Figure {
     /// Returns the value in a run, unless the run does not support it.
-    pub(crate) fn of(&self, run: &Value) -> Option<f64> {
-        let (parent, _) = self.pointer.rsplit_once('/')?;
-        let samples = run.pointer(parent)?["count"].as_u64().unwrap_or_default();
+    pub(crate) fn of(&self, run: &Measured) -> Option<f64> {
+        let (stage, percentile, samples_min) = match self.source {
+            Source::Total(total) => return total(run),
+            Source::Percentile(stage, percentile, samples_min) => (stage, percentile, samples_min),
+        };
+        let observed = run.observations.observed;
         // The slowest records are missing from the consumers' latency if they never arrived.
-        let is_partial = parent == "/end_to_end"
-            && ["unread_records", "unanswered_records"]
-                .iter()
-                .any(|it| run[it].as_u64() > Some(0));
-        let value = run.pointer(self.pointer)?.as_f64();
-        value.filter(|_| samples >= self.samples_min && !is_partial)
+        let is_partial = stage == Stage::Consumed
+            && (observed.unread_records > 0 || observed.unanswered_records > 0);
+        let latency = run.latency_until(stage);
+        percentile(latency.filter(|it| it.count >= samples_min && !is_partial)?)
     }
 
     pub(crate) fn format(&self, value: f64) -> String {
@@ -132,12 +121,12 @@ impl Figure {
     }
 
     /// Returns the figure that says which side is faster. The latency of a closed loop does not.
-    pub(crate) fn decisive(result: &Value, is_known: impl Fn(&Self) -> bool) -> Option<Self> {
-        if result["workload"]["rate"] == "max" {
+    pub(crate) fn decisive(result: &Measured, is_known: impl Fn(&Self) -> bool) -> Option<Self> {
+        if result.offered() == Some(Offered::Max) {
             return Some(THROUGHPUT).filter(is_known);
         }
         // After a search, each side has its own rate, and the slower one may have the lower latency.
-        if result["workload"]["search"] == true && is_known(&THROUGHPUT) {
+        if result.is_search() && is_known(&THROUGHPUT) {
             return Some(THROUGHPUT);
         }
         let mut all = DECISIVE
@@ -148,23 +137,16 @@ impl Figure {
 }
 
 /// Returns the runs of a result, which may be a run itself.
-pub(super) fn runs(result: &Value) -> Vec<&Value> {
-    if result.get("records_per_second").is_some() {
+pub(super) fn runs(result: &Measured) -> Vec<&Measured> {
+    if result.records_per_second.is_some() {
         return vec![result];
     }
-    let nested = [
-        &result["points"],
-        &result["a"]["runs"],
-        &result["b"]["runs"],
-    ];
-    nested.into_iter().flat_map(items).collect()
+    let of_sides = result.sides().flat_map(|it| &it.runs);
+    result.points.iter().chain(of_sides).collect()
 }
 
 /// Returns the ratios to show for a comparison, and whether they include invalid runs.
-pub(super) fn ratios(versus: &Value) -> (&Value, bool) {
-    let doubtful = versus.get("doubtful_ratios");
-    (
-        doubtful.unwrap_or_else(|| &versus["ratios"]),
-        doubtful.is_some(),
-    )
+pub(super) fn ratios(versus: &Measured) -> (&Ratios, bool) {
+    let doubtful = versus.doubtful_ratios.as_ref();
+    (doubtful.unwrap_or(&versus.ratios), doubtful.is_some())
 }

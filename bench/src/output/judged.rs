@@ -3,11 +3,12 @@
 use std::fmt;
 
 use serde::Serialize;
-use serde_json::Value;
 
-use super::verdict::{verdict_lines, verdict_text};
+use super::sentences::Verdict;
+use super::verdict::verdicts;
 use crate::error::Error;
 use crate::findings::{self, Findings, Source};
+use crate::measured::Measured;
 use crate::{interrupt, report};
 
 /// Its text and JSON start with the failure and the verdict, if it has them.
@@ -16,27 +17,23 @@ pub(crate) struct Judged<'a, R> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) verdict: Option<String>,
-    #[serde(skip)]
-    pub(crate) verdict_text: Option<String>,
+    pub(crate) verdict: Option<Verdict>,
     #[serde(flatten)]
     pub(crate) result: &'a R,
     pub(crate) findings: Findings,
 }
 
 impl<'a, R: Serialize + fmt::Display> Judged<'a, R> {
-    pub(crate) fn new(result: &'a R) -> Result<Self, Error> {
-        Ok(Self::by(result, &serde_json::to_value(result)?))
+    pub(crate) fn new(result: &'a R) -> Self {
+        Self::by(result, &Measured::from_result(result))
     }
 
-    /// Gives `result` the verdict of `json`.
-    pub(crate) fn by(result: &'a R, json: &Value) -> Self {
-        let findings = Findings::of(json);
-        let lines = verdict_lines(std::slice::from_ref(json)).pop();
+    /// Gives `result` the verdict of `measured`.
+    pub(crate) fn by(result: &'a R, measured: &Measured) -> Self {
+        let findings = Findings::of(measured);
         Self {
             failure: findings.failure(),
-            verdict: lines.as_ref().map(|it| it.join(" ")),
-            verdict_text: lines.as_deref().map(verdict_text),
+            verdict: verdicts(std::slice::from_ref(measured)).pop(),
             result,
             findings,
         }
@@ -53,7 +50,7 @@ impl<'a, R: Serialize + fmt::Display> Judged<'a, R> {
         let outcome = self.check();
         let shown = outcome.as_ref().err().map(Error::line).unwrap_or_default();
         for it in self.findings.iter().filter(|it| !shown.contains(&it.text)) {
-            eprintln!("riverrun-bench: {}", it.text);
+            perf::log!("riverrun-bench: {}", it.text);
         }
         let mut lines = self.failure.as_deref().into_iter().chain([text]);
         lines.try_for_each(|it| report::print(&it, false))?;
@@ -64,13 +61,14 @@ impl<'a, R: Serialize + fmt::Display> Judged<'a, R> {
         if self.failure.is_none() {
             interrupt::check()?;
         }
-        findings::check(&[serde_json::to_value(self.result)?], Source::Measured)
+        findings::check(&[Measured::from_result(self.result)], Source::Measured)
     }
 }
 
 impl<R: fmt::Display> fmt::Display for Judged<'_, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for line in self.failure.iter().chain(&self.verdict_text) {
+        let verdict = self.verdict.as_ref().map(Verdict::to_string);
+        for line in self.failure.iter().chain(&verdict) {
             writeln!(f, "{line}")?;
         }
         self.result.fmt(f)

@@ -102,7 +102,7 @@ impl HistogramLog {
             return Ok(());
         };
         let log = fs::read_to_string(&self.path).map_err(failed)?;
-        fs::write(&self.path, format!("#[{failure}]\n{log}")).map_err(failed)
+        perf::terminal::write_file(&self.path, &format!("#[{failure}]\n{log}")).map_err(failed)
     }
 
     fn write(&mut self, text: &str) -> Result<(), Error> {

@@ -1,19 +1,19 @@
 //! Results as Markdown, for a pull request or the summary of a CI job.
 
-use serde_json::Value;
-
-use super::figures::{self, FIGURES, Figure, items};
-use super::verdict::verdict_lines;
+use super::figures::{self, FIGURES, Figure};
+use super::sentences::Verdict;
+use super::verdict::verdicts;
 use crate::findings::Findings;
-use crate::{statistics, verification};
+use crate::measured::{Measured, Work, recorded_failures};
+use crate::statistics;
 
-pub(crate) fn markdown(results: &[Value]) -> String {
-    let failure = verification::recorded_failures(results);
+pub(crate) fn markdown(results: &[Measured]) -> String {
+    let failure = recorded_failures(results);
     let mut blocks = Vec::new();
     for lines in failure
         .map(|it| vec![it])
         .into_iter()
-        .chain(verdict_lines(results))
+        .chain(verdicts(results).iter().map(Verdict::lines))
     {
         let mut lines = lines.iter().map(|it| escaped(it));
         blocks.extend(lines.next().map(|it| format!("**{it}**")));
@@ -22,7 +22,7 @@ pub(crate) fn markdown(results: &[Value]) -> String {
     }
     let (comparisons, others): (Vec<_>, Vec<_>) = results
         .iter()
-        .partition(|it| it["work"] == "versus" && Findings::of(it).is_comparable());
+        .partition(|it| it.is(Work::Versus) && Findings::of(it).is_comparable());
     blocks.extend(comparisons.into_iter().map(comparison));
     let runs: Vec<_> = others.into_iter().flat_map(figures::runs).collect();
     if !runs.is_empty() {
@@ -39,9 +39,12 @@ pub(crate) fn markdown(results: &[Value]) -> String {
     blocks.join("\n\n") + "\n"
 }
 
-fn comparison(versus: &Value) -> String {
+fn comparison(versus: &Measured) -> String {
     let (ratios, is_doubtful) = figures::ratios(versus);
-    let [a, b] = ["a", "b"].map(|it| versus[it]["name"].as_str().unwrap_or_default());
+    let [a, b] = [&versus.a, &versus.b].map(|side| {
+        let name = side.as_ref().and_then(|it| it.name.as_deref());
+        name.unwrap_or_default()
+    });
     let ratio = if is_doubtful {
         "ratio (doubtful)"
     } else {
@@ -50,15 +53,13 @@ fn comparison(versus: &Value) -> String {
     let header = ["figure", a, b, ratio, "95 % interval"].map(str::to_owned);
     let row = |figure: &Figure| {
         let row = ratios.get(figure.key)?;
-        let median = row["ratio"]["median"].as_f64()?;
+        let median = row.ratio.median;
         let digits = statistics::decimals(median);
-        let interval = row["ratio"]["low"]
-            .as_f64()
-            .zip(row["ratio"]["high"].as_f64());
+        let interval = row.ratio.low.zip(row.ratio.high);
         Some(vec![
             figure.label.to_owned(),
-            figure.format(row["a"]["median"].as_f64()?),
-            figure.format(row["b"]["median"].as_f64()?),
+            figure.format(row.a.median),
+            figure.format(row.b.median),
             format!("{median:.digits$}"),
             interval.map_or_else(
                 || "too few runs".to_owned(),
@@ -69,7 +70,7 @@ fn comparison(versus: &Value) -> String {
     table(&header, FIGURES.iter().filter_map(row))
 }
 
-fn run_table(runs: &[&Value]) -> String {
+fn run_table(runs: &[&Measured]) -> String {
     let is_shown = |figure: &&Figure| runs.iter().any(|it| figure.of(it).is_some());
     let columns: Vec<_> = FIGURES.iter().filter(is_shown).collect();
     let labels = columns.iter().map(|it| it.label);
@@ -78,12 +79,12 @@ fn run_table(runs: &[&Value]) -> String {
         .chain(labels)
         .map(str::to_owned)
         .collect();
-    let row = |run: &&Value| {
+    let row = |run: &&Measured| {
         let cell = |it: &&Figure| {
             it.of(run)
                 .map_or_else(|| "–".to_owned(), |value| it.format(value))
         };
-        let name = format!("{}{}", figures::name(run), Findings::of(run).suffix());
+        let name = format!("{}{}", run.title(), Findings::of(run).suffix());
         [name].into_iter().chain(columns.iter().map(cell)).collect()
     };
     table(&header, runs.iter().map(row))
@@ -103,38 +104,28 @@ fn table(header: &[String], rows: impl Iterator<Item = Vec<String>>) -> String {
 }
 
 /// Returns what a reader needs to know about the circumstances of a result.
-fn facts(result: &Value) -> Vec<String> {
-    let text = |it: &Value| it.as_str().map_or_else(|| it.to_string(), str::to_owned);
-    let sides = [result, &result["a"], &result["b"]].into_iter();
-    let sides = sides.filter(|it| it["topic"].is_object() && it["cluster"].is_object());
-    let sides = sides.map(|it| {
-        let name = it["name"].as_str().unwrap_or_else(|| figures::name(it));
-        let topic = &it["topic"];
-        format!(
-            "{name}: {} {}; partitions {}, replicas {}, durability {}; {} records checked",
-            text(&it["cluster"]["name"]),
-            text(&it["cluster"]["version"]),
-            topic["partitions"],
-            topic["replication_factor"],
-            text(&topic["durability"]),
-            it["verification"]["checked"].as_u64().unwrap_or_default(),
-        )
+fn facts(result: &Measured) -> Vec<String> {
+    let count = |it: Option<u64>| it.map_or_else(|| "unknown".to_owned(), |it| it.to_string());
+    let sides = [result].into_iter().chain(result.sides()).filter_map(|it| {
+        let (topic, cluster) = it.topic.as_ref().zip(it.cluster.as_ref())?;
+        Some(format!(
+            "{}: {} {}; partitions {}, replicas {}, durability {}; {} records checked",
+            it.name.as_deref().unwrap_or_else(|| it.title()),
+            cluster.name,
+            cluster.version,
+            count(topic.partitions),
+            count(topic.replication_factor),
+            it.durability().unwrap_or("unknown"),
+            it.observations.verification.checked,
+        ))
     });
-    let requirements = items(&result["requirements"]).iter().map(|it| {
-        let verdict = if it["met"] == true { "met" } else { "MISSED" };
-        format!(
-            "{} {verdict} ({})",
-            text(&it["requirement"]),
-            text(&it["measured"])
-        )
+    let requirements = result.observations.requirements.iter().map(|it| {
+        let verdict = if it.met { "met" } else { "MISSED" };
+        format!("{} {verdict} ({})", it.requirement, it.measured)
     });
-    let notes = items(&result["notes"])
-        .iter()
-        .map(|it| format!("Note: {}", text(it)));
-    let command = result["command"]
-        .as_str()
-        .map(|it| format!("Command: {it}"));
-    let style = result["workload"]["style"].as_str();
+    let notes = result.notes.iter().map(|it| format!("Note: {it}"));
+    let command = result.command.as_ref().map(|it| format!("Command: {it}"));
+    let style = result.style();
     sides
         .chain(style.map(|it| format!("Client style: {it}")))
         .chain(requirements)
@@ -174,6 +165,6 @@ mod tests {
         let wanted = "**a\\|b handled 50 records/s with a median acknowledgement latency of 700 us.**\n\n\
             | run | throughput | median acknowledgement latency |\n|---|--:|--:|\n\
             | a\\|b | 50 records/s | 700 us |\n\n- Command: riverrun-bench run\n";
-        assert_eq!(markdown(&[run]), wanted);
+        assert_eq!(markdown(&[Measured::of(&run)]), wanted);
     }
 }

@@ -1,5 +1,5 @@
 //! The output of a workload run. `result` is the result itself, and `log` writes histograms during
-//! the run. The other formats are made from a result's JSON, so `report` can make them later.
+//! the run. The other formats are made from its `Measured` form, so `report` can make them later.
 
 mod csv;
 mod figures;
@@ -10,6 +10,7 @@ mod otava;
 mod page;
 mod parts;
 mod result;
+mod sentences;
 mod trackers;
 mod verdict;
 
@@ -22,5 +23,6 @@ pub(crate) use otava::{add_to_otava, otava_history};
 pub(crate) use page::page;
 pub(crate) use parts::{PartData, SavedSecond, merge_parts};
 pub(crate) use result::{Heading, Probed, ProgressLine, Row, RunResult};
+pub(crate) use sentences::Verdict;
 pub(crate) use trackers::{bencher, bencher_v1, check_tracked};
-pub(crate) use verdict::{verdict_lines, verdict_text};
+pub(crate) use verdict::verdicts;

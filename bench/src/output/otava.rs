@@ -9,10 +9,11 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::figures::{self, FIGURES, Unit, items};
+use super::figures::{self, FIGURES, Unit};
 use super::trackers;
 use crate::error::Error;
-use crate::{saved, verification};
+use crate::measured::{Measured, recorded_failures};
+use crate::saved::{self, items};
 
 /// Reads a history. A missing file has no entries.
 pub(crate) fn otava_history(path: &Path) -> Result<Vec<Value>, Error> {
@@ -31,11 +32,11 @@ pub(crate) fn otava_history(path: &Path) -> Result<Vec<Value>, Error> {
 /// Adds results to a history. The file is replaced in one step, so a full disk does not destroy it.
 pub(crate) fn add_to_otava(
     path: &Path,
-    results: &[Value],
+    results: &[Measured],
     commit: Option<&str>,
 ) -> Result<(), Error> {
     let Some(entry) = entry(results, commit) else {
-        eprintln!(
+        perf::log!(
             "riverrun-bench: no valid result to add to {}",
             path.display()
         );
@@ -45,27 +46,28 @@ pub(crate) fn add_to_otava(
     entries.push(entry);
     align(&mut entries);
     let new = path.with_added_extension("new");
-    let written = fs::write(&new, serde_json::to_string_pretty(&entries)? + "\n");
+    let written =
+        perf::terminal::write_file(&new, &(serde_json::to_string_pretty(&entries)? + "\n"));
     written
         .and_then(|()| fs::rename(&new, path))
         .map_err(Error::file("write", path))
 }
 
 /// Returns `None` if there is a failure or no valid run.
-fn entry(results: &[Value], commit: Option<&str>) -> Option<Value> {
+fn entry(results: &[Measured], commit: Option<&str>) -> Option<Value> {
     let metrics = trackers::metrics(results).into_iter().map(
         |it| json!({"name": format!("{}: {}", it.name, it.figure.key), "value": it.spread.median}),
     );
     let metrics: Vec<_> = metrics.collect();
-    if metrics.is_empty() || verification::recorded_failures(results).is_some() {
+    if metrics.is_empty() || recorded_failures(results).is_some() {
         return None;
     }
-    let cluster = &figures::runs(&results[0]).first()?["cluster"];
-    let mut attributes = json!({"version": cluster["version"].as_str().unwrap_or_default()});
+    let cluster = figures::runs(&results[0]).first()?.cluster.clone();
+    let mut attributes = json!({"version": cluster.unwrap_or_default().version});
     if let Some(commit) = commit {
         attributes["commit"] = commit.into();
     }
-    let timestamp = results[0]["at_ms"].as_i64()? / 1000;
+    let timestamp = results[0].at_ms? / 1000;
     Some(json!({"timestamp": timestamp, "metrics": metrics, "attributes": attributes}))
 }
 
@@ -118,7 +120,7 @@ mod tests {
         let latency = json!({"count": 50, "p50_us": 400});
         let mut run =
             [json!({"label": "A", "at_ms": 7000, "records_per_second": 50, "latency": latency})];
-        let mut entries = [old, entry(&run, Some("abc")).unwrap()];
+        let mut entries = [old, entry(&Measured::all(&run), Some("abc")).unwrap()];
         let [time, rate] = ["A: latency_p50_us (inverse)", "A: records_per_second"];
         let wanted = json!([
             {
@@ -137,6 +139,6 @@ mod tests {
             assert_eq!(json!(entries), wanted);
         }
         run[0]["failure"] = json!("VIOLATION");
-        assert_eq!(entry(&run, None), None);
+        assert_eq!(entry(&Measured::all(&run), None), None);
     }
 }

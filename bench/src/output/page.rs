@@ -3,9 +3,10 @@
 use serde_json::{Value, json};
 
 use super::figures::{self, FIGURES};
+use super::sentences::Verdict;
 use super::verdict::verdicts;
 use crate::findings::Findings;
-use crate::verification;
+use crate::measured::{Measured, recorded_failures};
 
 const PAGE: &str = include_str!("page.html");
 
@@ -13,7 +14,8 @@ const PAGE: &str = include_str!("page.html");
 const DATA_MARKER: &str = "__DATA__";
 const WORDS_MARKER: &str = "__WORDS__";
 
-pub(crate) fn page(results: &[Value]) -> String {
+/// The charts need the whole `json` of the results.
+pub(crate) fn page(results: &[Measured], json: &[Value]) -> String {
     let of_runs = |it| {
         figures::runs(it)
             .into_iter()
@@ -22,16 +24,16 @@ pub(crate) fn page(results: &[Value]) -> String {
     };
     let words = json!({
         "findings": results.iter().map(of_runs).collect::<Vec<_>>(),
-        "verdicts": verdicts(results),
+        "verdicts": verdicts(results).iter().map(Verdict::whole).collect::<Vec<_>>(),
         "figures": FIGURES.map(|it| [it.key, it.label]),
     });
     // Escape `<`, so that a name or label cannot close the script element that holds the data.
-    let [data, words] = [json!(results), words].map(|it| it.to_string().replace('<', "\\u003c"));
+    let [data, words] = [json!(json), words].map(|it| it.to_string().replace('<', "\\u003c"));
     // The later marker goes first, because a label may look like a marker.
     let page = PAGE
         .replacen(WORDS_MARKER, &words, 1)
         .replacen(DATA_MARKER, &data, 1);
-    match verification::recorded_failures(results) {
+    match recorded_failures(results) {
         Some(failure) => format!("<!-- {} -->\n{page}", failure.replace(['<', '>'], " ")),
         None => page,
     }
@@ -44,7 +46,7 @@ mod tests {
     #[test]
     fn labels_are_escaped_and_the_data_round_trips() {
         let results = [json!({"label": "</script><script>alert(1)</script>__DATA____WORDS__"})];
-        let page = page(&results);
+        let page = page(&Measured::all(&results), &results);
         let (_, rest) = page.split_once("id=\"data\">").unwrap();
         let (data, _) = rest.split_once("</script>").unwrap();
         assert_eq!(serde_json::from_str::<Vec<Value>>(data).unwrap(), results);

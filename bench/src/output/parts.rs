@@ -6,15 +6,17 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::figures::items;
 use super::result::Row;
 use crate::error::Error;
 use crate::incidents::Incidents;
 use crate::latency::Latencies;
 use crate::load::Second;
+use crate::measured::{Measured, recorded_failures};
+use crate::observed::Outage;
 use crate::report::Throughput;
 use crate::tally::{Counts, Volume};
-use crate::verification::{self, Verification};
+use crate::units::as_f64;
+use crate::verification::Verification;
 use crate::workload::{Part, Requirement};
 
 /// With a longer delay at the barrier, the parts have not loaded the cluster together.
@@ -126,78 +128,64 @@ pub(crate) fn merge_parts(results: Vec<Value>) -> Result<Vec<Value>, Error> {
     }
     for (place, mut run) in runs.into_values() {
         run.sort_by_key(|it| it.0.number);
-        let (data, results): (Vec<_>, Vec<_>) = run.into_iter().unzip();
+        let (data, json): (Vec<_>, Vec<_>) = run.into_iter().unzip();
+        let results = Measured::all(&json);
         if let Some(problem) = incompleteness(&data, &results) {
             let problem = format!("the run {:?} {problem}", data[0].run_id);
-            let lines: Vec<_> = verification::recorded_failures(&results)
+            let lines: Vec<_> = recorded_failures(&results)
                 .into_iter()
                 .chain([problem])
                 .collect();
             return Err(Error::Invalid(lines.join("; ")));
         }
-        merged.insert(place, assess(merge(&data, &results)?)?);
+        merged.insert(place, assess(merge(&data, &results, &json)?)?);
     }
     Ok(merged.into_values().collect())
 }
 
-fn incompleteness(data: &[PartData], results: &[Value]) -> Option<String> {
+fn incompleteness(data: &[PartData], results: &[Measured]) -> Option<String> {
     let first = data[0].number;
     if let Some(missing) = first.missing(data.iter().map(|it| it.number)) {
         Some(format!("lacks these parts: {missing}"))
     } else if data.len() > first.count.into() {
         Some("has a part twice".to_owned())
+    } else if let Some(damage) = results.iter().find_map(|it| it.damage.as_ref()) {
+        Some(format!("has a damaged part: {damage}"))
     } else {
-        let at = results.iter().position(|it| it["interrupted"] != false)?;
+        let at = results.iter().position(|it| it.observations.interrupted)?;
         Some(format!("was interrupted in part {}", data[at].number))
     }
 }
 
-fn merge(data: &[PartData], results: &[Value]) -> Result<Value, Error> {
-    let number = |it: &Value, pointer: &str| {
-        it.pointer(pointer)
-            .and_then(Value::as_f64)
-            .unwrap_or_default()
-    };
-    let worst = |pointer| {
-        let worst = results
-            .iter()
-            .max_by(|a, b| number(a, pointer).total_cmp(&number(b, pointer)));
+/// Decides by the parts' `results`, and copies fields from their `json`.
+fn merge(data: &[PartData], results: &[Measured], json: &[Value]) -> Result<Value, Error> {
+    let worst = |figure: fn(&Measured) -> Option<f64>| {
+        let figure = |at: &usize| figure(&results[*at]).unwrap_or_default();
+        let worst = (0..results.len()).max_by(|a, b| figure(a).total_cmp(&figure(b)));
         worst.expect("a run has a part")
     };
-    let sum = |pointer: &str| {
-        results.iter().try_fold(0_u64, |sum, it| {
-            Some(sum.saturating_add(it.pointer(pointer)?.as_u64()?))
-        })
-    };
-    let elapsed = Duration::try_from_secs_f64(number(worst("/seconds"), "/seconds"));
+    let elapsed = results[worst(|it| it.seconds)].seconds;
     let elapsed = elapsed
-        .ok()
+        .and_then(|it| Duration::try_from_secs_f64(it).ok())
         .filter(|it| !it.is_zero())
         .ok_or(Error::NothingMeasured)?;
     let mut it = measurements(data, elapsed, rate_time(results).unwrap_or(elapsed))?;
     for field in SHARED {
-        it[field] = results[0][field].clone();
+        it[field] = json[0][field].clone();
     }
     for field in SUMS {
-        it[field] = json!(sum(&format!("/{field}")));
+        let add = |sum: u64, it: &Value| Some(sum.saturating_add(it[field].as_u64()?));
+        it[field] = json!(json.iter().try_fold(0, add));
     }
-    it["incidents"] = json!(incidents(results)?);
-    it["catch_up_s"] = worst("/catch_up_s")["catch_up_s"].clone();
-    it["slip"] = worst("/slip/late_percent")["slip"].clone();
-    if let Some(changes) = sum("/outage/leader_changes") {
-        it["outage"] = worst("/outage/longest_ms")["outage"].clone();
-        it["outage"]["leader_changes"] = json!(changes);
-    }
-    let checks = results
-        .iter()
-        .map(|it| Verification::deserialize(&it["verification"]));
-    it["verification"] = json!(Verification::sum(&checks.collect::<Result<Vec<_>, _>>()?));
-    it["generator_cpu_s"] = json!(
-        results
-            .iter()
-            .map(|it| number(it, "/generator_cpu_s"))
-            .sum::<f64>()
-    );
+    it["incidents"] = json!(incidents(results));
+    let slowest = &results[worst(|it| it.observations.observed.catch_up_s)];
+    it["catch_up_s"] = json!(slowest.observations.observed.catch_up_s);
+    it["slip"] = json[worst(|it| Some(it.observations.slip.late_percent))]["slip"].clone();
+    it["outage"] = json!(outage(results));
+    let checks = results.iter().map(|it| &it.observations.verification);
+    it["verification"] = json!(Verification::sum(checks));
+    let costs = results.iter().filter_map(|it| it.generator_cpu_s);
+    it["generator_cpu_s"] = json!(costs.sum::<f64>());
     it["workload"] = data[0].workload.clone();
     if let Some(topic) = it["topic"].as_object_mut() {
         // The parts' topics stand for one topic of the workload.
@@ -211,45 +199,58 @@ fn merge(data: &[PartData], results: &[Value]) -> Result<Value, Error> {
     let late = data
         .iter()
         .find(|it| it.start_delay_ms > START_DELAY_MS_MAX);
-    it["valid"] = json!(late.is_none() && results.iter().all(|it| it["valid"] == true));
+    it["valid"] = json!(late.is_none() && results.iter().all(Measured::is_valid));
     it["notes"] = json!(notes(results, late));
     it["parts"] = data
         .iter()
-        .zip(results)
+        .zip(json)
         .map(|(data, result)| summary(data, result))
         .collect();
     Ok(it)
 }
 
 /// Returns the longest of the times that the parts' rates refer to.
-fn rate_time(results: &[Value]) -> Option<Duration> {
-    let of_part = |it: &Value| {
-        let seconds = it["records"].as_f64()? / it["records_per_second"].as_f64()?;
+fn rate_time(results: &[Measured]) -> Option<Duration> {
+    let of_part = |it: &Measured| {
+        let seconds = as_f64(it.records?) / it.records_per_second?;
         Duration::try_from_secs_f64(seconds).ok()
     };
     results.iter().filter_map(of_part).max()
 }
 
-fn incidents(results: &[Value]) -> Result<Incidents, Error> {
-    let mut sum = Incidents::default();
-    for part in results.iter().filter_map(|it| it.get("incidents")) {
-        sum.add(Incidents::deserialize(part)?);
-    }
-    Ok(sum)
+/// Returns the longest outage, with the leader changes of all parts.
+fn outage(results: &[Measured]) -> Option<Outage> {
+    let all = results.iter().map(|it| it.observations.observed.outage);
+    let all: Vec<_> = all.collect::<Option<_>>()?;
+    let changes = all.iter().map(|it| it.leader_changes);
+    Some(Outage {
+        leader_changes: changes.fold(0, u64::saturating_add),
+        ..*all
+            .iter()
+            .max_by(|a, b| a.longest_ms.total_cmp(&b.longest_ms))?
+    })
 }
 
-fn notes(results: &[Value], late: Option<&PartData>) -> Vec<Value> {
-    let mut notes = vec![json!(format!(
+fn incidents(results: &[Measured]) -> Incidents {
+    let mut sum = Incidents::default();
+    for part in results {
+        sum.add(part.observations.incidents.clone().unwrap_or_default());
+    }
+    sum
+}
+
+fn notes(results: &[Measured], late: Option<&PartData>) -> Vec<String> {
+    let mut notes = vec![format!(
         "the load came from {} parts, each with its share in topics of its own",
         results.len()
-    ))];
+    )];
     notes.extend(late.map(|it| {
-        json!(format!(
+        format!(
             "part {} started up to {:.0} ms after the others",
             it.number, it.start_delay_ms
-        ))
+        )
     }));
-    for note in results.iter().flat_map(|it| items(&it["notes"])) {
+    for note in results.iter().flat_map(|it| &it.notes) {
         if !notes.contains(note) {
             notes.push(note.clone());
         }
@@ -300,14 +301,19 @@ fn summary(data: &PartData, result: &Value) -> Value {
 }
 
 /// Adds the thresholds, and removes the fields without a value.
-fn assess(mut it: Value) -> Result<Value, Error> {
+fn assess(it: Value) -> Result<Value, Error> {
     let required = Vec::<Requirement>::deserialize(&it["workload"]["require"])?;
-    if !required.is_empty() {
-        it["requirements"] = required.iter().map(|one| json!(one.assess(&it))).collect();
-    }
     let mut fields: Map<_, _> = serde_json::from_value(it)?;
     fields.retain(|_, value| !value.is_null());
-    Ok(Value::Object(fields))
+    let mut it = Value::Object(fields);
+    if !required.is_empty() {
+        let measured = Measured::of(&it);
+        it["requirements"] = required
+            .iter()
+            .map(|one| json!(one.assess(&measured)))
+            .collect();
+    }
+    Ok(it)
 }
 
 #[cfg(test)]

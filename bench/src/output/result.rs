@@ -17,6 +17,7 @@ use crate::incidents::{INCIDENTS, Incidents};
 use crate::interrupt;
 use crate::latency::{Distribution, Micros, Percentiles};
 use crate::load::{Drained, INTERVAL, Outcome, Second};
+use crate::measured::Measured;
 use crate::observed::Observed;
 use crate::pacer::{REMEDY, Slip};
 use crate::report::{Environment, Since, Throughput};
@@ -255,7 +256,7 @@ impl RunResult {
     }
 
     pub(crate) fn findings(&self) -> Findings {
-        Findings::of(&serde_json::json!(self))
+        Findings::of(&Measured::from_result(self))
     }
 
     pub(crate) fn name(&self) -> &str {

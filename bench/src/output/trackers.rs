@@ -7,9 +7,10 @@ use serde_json::{Map, Value, json};
 use super::figures::{self, FIGURES, Figure, THROUGHPUT, Unit};
 use crate::error::Error;
 use crate::findings::Findings;
+use crate::measured::{Measured, Work, recorded_failures};
 use crate::observations::{Effect, Finding};
 use crate::statistics::Spread;
-use crate::verification;
+use crate::units::as_f64;
 
 /// Bencher refuses a report with a longer name of a benchmark.
 const NAME_SIZE_MAX: usize = 1024;
@@ -29,18 +30,18 @@ struct Run {
 }
 
 impl Run {
-    fn all_of(result: &Value) -> Vec<Self> {
-        if result["work"] == "max-rate" {
+    fn all_of(result: &Measured) -> Vec<Self> {
+        if result.is(Work::MaxRate) {
             return vec![Self {
                 name: format!("{}, highest rate", series_name(result)),
-                values: vec![(THROUGHPUT, result["rate_per_second"].as_f64())],
+                values: vec![(THROUGHPUT, result.observations.rate_per_second.map(as_f64))],
                 findings: Findings::of(result),
             }];
         }
-        let of_run = |run: &Value| {
+        let of_run = |run: &Measured| {
             let mut name = series_name(run);
-            if result["work"] == "sweep" {
-                name = format!("{name} at {}/s", run["workload"]["rate"]);
+            if let Some(rate) = run.offered().filter(|_| result.is(Work::Sweep)) {
+                name = format!("{name} at {rate}/s");
             }
             Self {
                 name,
@@ -53,15 +54,15 @@ impl Run {
     }
 
     /// A sweep that ends earlier than before only lacks figures, so its end is a figure too.
-    fn end_of_sweep(result: &Value) -> Option<Self> {
-        if !is_open_ended(result) || result["discarded_runs"].as_u64() > Some(0) {
+    fn end_of_sweep(result: &Measured) -> Option<Self> {
+        if !is_open_ended(result) || result.observations.discarded_runs > 0 {
             return None;
         }
         let mut runs = figures::runs(result).into_iter();
-        let highest = runs.rfind(|it| Findings::of(it).keeps_up() && it["valid"] == true)?;
+        let highest = runs.rfind(|it| Findings::of(it).keeps_up() && it.is_valid())?;
         Some(Self {
             name: format!("{}, highest step", series_name(result)),
-            values: vec![(THROUGHPUT, highest["workload"]["rate"].as_f64())],
+            values: vec![(THROUGHPUT, highest.rate().map(as_f64))],
             findings: Findings::default(),
         })
     }
@@ -81,20 +82,20 @@ impl Run {
 }
 
 /// Returns whether a result is meant to end at a rate that the broker cannot sustain.
-fn is_open_ended(result: &Value) -> bool {
-    result["work"] == "sweep" && result["fixed_rates"] != true
+fn is_open_ended(result: &Measured) -> bool {
+    result.is(Work::Sweep) && !result.fixed_rates
 }
 
 /// Client styles have different costs, so each has its own series.
-fn series_name(result: &Value) -> String {
-    let name = figures::name(result);
-    match result["workload"]["style"].as_str() {
+fn series_name(result: &Measured) -> String {
+    let name = result.title();
+    match result.style() {
         None | Some("simple") => name.to_owned(),
         Some(style) => format!("{name} ({style})"),
     }
 }
 
-pub(super) fn metrics(results: &[Value]) -> Vec<Metric> {
+pub(super) fn metrics(results: &[Measured]) -> Vec<Metric> {
     let mut all: BTreeMap<_, (Figure, Vec<f64>)> = BTreeMap::new();
     let finished = results
         .iter()
@@ -123,13 +124,13 @@ pub(super) fn metrics(results: &[Value]) -> Vec<Metric> {
 
 /// Names the runs that trackers do not get. Fails if the broker is the reason or nothing is left,
 /// because a tracker raises no alert for a missing figure.
-pub(crate) fn check_tracked(results: &[Value]) -> Result<(), Error> {
+pub(crate) fn check_tracked(results: &[Measured]) -> Result<(), Error> {
     let mut has_collapsed = false;
     for result in results {
         for run in Run::all_of(result) {
             if let Some(flaw) = run.flaw() {
                 let name = run.name.escape_debug();
-                eprintln!(
+                perf::log!(
                     "riverrun-bench: a run of {name} is not tracked: {}",
                     flaw.text
                 );
@@ -145,21 +146,21 @@ pub(crate) fn check_tracked(results: &[Value]) -> Result<(), Error> {
 }
 
 /// Formats results in version 0 of the Bencher Metric Format.
-pub(crate) fn bencher(results: &[Value]) -> String {
+pub(crate) fn bencher(results: &[Measured]) -> String {
     format!("{}\n", Value::Object(benchmarks(results)))
 }
 
 /// Formats results in version 1, in which a benchmark is a list of variants.
-pub(crate) fn bencher_v1(results: &[Value]) -> String {
+pub(crate) fn bencher_v1(results: &[Measured]) -> String {
     let all = benchmarks(results).into_iter();
     let all = all.map(|(name, measures)| (name, json!([{"measures": measures}])));
     format!("{}\n", all.collect::<Value>())
 }
 
 /// Returns the measures of each benchmark. After a failure, that is the only benchmark.
-fn benchmarks(results: &[Value]) -> Map<String, Value> {
+fn benchmarks(results: &[Measured]) -> Map<String, Value> {
     let failed = |name| (name, json!({"failures": {"value": 1}}));
-    if let Some(mut failure) = verification::recorded_failures(results) {
+    if let Some(mut failure) = recorded_failures(results) {
         failure.truncate(failure.floor_char_boundary(NAME_SIZE_MAX));
         return Map::from_iter([failed(failure)]);
     }
@@ -213,15 +214,15 @@ mod tests {
             "A: median acknowledgement latency": {"latency": {"value": 2000.0, "lower_value": 1000.0, "upper_value": 3000.0}},
             "A: throughput": {"throughput": {"value": 50.0}},
         });
-        assert_eq!(bencher(&results), format!("{wanted}\n"));
-        check_tracked(&results).unwrap();
+        assert_eq!(bencher(&Measured::all(&results)), format!("{wanted}\n"));
+        check_tracked(&Measured::all(&results)).unwrap();
         results[0]["failure"] = json!("VIOLATION");
         assert_eq!(
-            bencher(&results),
+            bencher(&Measured::all(&results)),
             "{\"VIOLATION\":{\"failures\":{\"value\":1}}}\n"
         );
         let wanted = json!({"VIOLATION": [{"measures": {"failures": {"value": 1}}}]});
-        assert_eq!(bencher_v1(&results), format!("{wanted}\n"));
+        assert_eq!(bencher_v1(&Measured::all(&results)), format!("{wanted}\n"));
     }
 
     #[test]
@@ -233,8 +234,8 @@ mod tests {
             let mut results = [run(1.0, true)];
             results[0][field] = value;
             let wanted = json!({format!("A: {field}"): {"failures": {"value": 1}}});
-            assert_eq!(bencher(&results), format!("{wanted}\n"));
-            assert!(check_tracked(&results).is_err());
+            assert_eq!(bencher(&Measured::all(&results)), format!("{wanted}\n"));
+            assert!(check_tracked(&Measured::all(&results)).is_err());
         }
     }
 
@@ -242,13 +243,13 @@ mod tests {
     fn a_good_run_excuses_a_collapsed_one_only_in_a_sweep_that_tracks_its_end() {
         let mut runs = [run(1.0, true), run(1.0, true)];
         runs[1]["unread_records"] = json!(1);
-        assert!(check_tracked(&runs).is_err());
+        assert!(check_tracked(&Measured::all(&runs)).is_err());
         runs[0]["workload"] = json!({"rate": 20});
         let mut sweep = [json!({"work": "sweep", "workload": {"style": "java"}, "points": runs})];
-        check_tracked(&sweep).unwrap();
-        let end = &benchmarks(&sweep)["sweep (java), highest step: throughput"];
+        check_tracked(&Measured::all(&sweep)).unwrap();
+        let end = &benchmarks(&Measured::all(&sweep))["sweep (java), highest step: throughput"];
         assert_eq!(end["throughput"]["value"], json!(20.0));
         sweep[0]["fixed_rates"] = json!(true);
-        assert!(check_tracked(&sweep).is_err());
+        assert!(check_tracked(&Measured::all(&sweep)).is_err());
     }
 }

@@ -1,35 +1,23 @@
 //! The sentence that a report starts with.
 
-use serde_json::Value;
-
-use super::figures::{self, Figure, THROUGHPUT, Unit, items};
+use super::figures::{self, Figure, THROUGHPUT, Unit};
+use super::sentences::Verdict;
 use crate::findings::Findings;
 use crate::latency::Micros;
+use crate::measured::{Measured, Work};
 use crate::observations::Effect;
+use crate::units::as_f64;
 
 const DOUBT: &str = "Doubtful, because the generator was late: ";
 
 /// Returns one verdict for each result, or for each pair of a cluster's result and its peer's.
-pub(crate) fn verdicts(results: &[Value]) -> Vec<String> {
-    let all = verdict_lines(results).into_iter();
-    all.map(|it| it.join(" ")).collect()
-}
-
-/// Like [`verdicts`], with a line for the claim and for each reason.
-pub(crate) fn verdict_lines(results: &[Value]) -> Vec<Vec<String>> {
-    let groups = results.chunk_by(|own, next| {
-        own["peer"] != true && next["peer"] == true && own["work"] == next["work"]
-    });
+pub(crate) fn verdicts(results: &[Measured]) -> Vec<Verdict> {
+    let groups = results.chunk_by(|own, next| !own.peer && next.peer && own.work() == next.work());
     groups.filter_map(verdict).collect()
 }
 
-/// Formats the lines of a verdict for a terminal.
-pub(crate) fn verdict_text(lines: &[String]) -> String {
-    lines.join("\n  - ")
-}
-
 /// States every finding, around the claim that the figures support.
-fn verdict(group: &[Value]) -> Option<Vec<String>> {
+fn verdict(group: &[Measured]) -> Option<Verdict> {
     let findings = match group {
         [it] => Findings::of(it),
         _ => group
@@ -37,63 +25,70 @@ fn verdict(group: &[Value]) -> Option<Vec<String>> {
             .map(|it| Findings::of(it).about(subject(it)))
             .collect(),
     };
-    let (claim, sides) = match (group[0]["work"].as_str()?, group) {
-        ("versus", [it]) => (versus(it), Some([&it["a"], &it["b"]])),
-        ("max-rate", [a, b]) => (max_rates(a, b), Some([a, b])),
-        ("max-rate", [it]) => (max_rate(it), None),
-        ("sweep", [a, b]) => (sweeps(a, b), Some([a, b])),
-        ("sweep", [it]) => (items(&it["points"]).last().and_then(run), None),
-        ("run", [a, b]) => (two_runs(a, b), Some([a, b])),
-        ("run", [it]) => (run(it), None),
+    let (claim, sides) = match (group[0].work()?, group) {
+        (Work::Versus, [it]) => (versus(it), both_sides(it)),
+        (Work::MaxRate, [a, b]) => (max_rates(a, b), Some([a, b])),
+        (Work::MaxRate, [it]) => (max_rate(it), None),
+        (Work::Sweep, [a, b]) => (sweeps(a, b), Some([a, b])),
+        (Work::Sweep, [it]) => (it.points.last().and_then(run), None),
+        (Work::Run, [a, b]) => (two_runs(a, b), Some([a, b])),
+        (Work::Run, [it]) => (run(it), None),
         _ => (None, None),
     };
-    let mut before = Vec::new();
+    let mut verdict = sides.map_or_else(Verdict::default, |_| Verdict::of_comparison());
     let mut after = Vec::new();
     for it in findings.iter() {
-        let place = match it.effect {
+        match it.effect {
             Effect::Failed => {
-                let text = "There is no verdict, because the records failed their check.";
-                return Some(vec![text.to_owned()]);
+                let mut none = Verdict::default();
+                none.claim(
+                    "There is no verdict, because the records failed their check.".to_owned(),
+                );
+                return Some(none);
             }
-            Effect::Doubtful if claim.as_ref().is_some_and(|it| it.contains(DOUBT)) => continue,
-            Effect::Interrupted | Effect::Stalled | Effect::Missed => &mut before,
+            Effect::Doubtful if claim.as_ref().is_some_and(|it| it.contains(DOUBT)) => {}
+            Effect::Interrupted | Effect::Stalled | Effect::Missed => verdict.reason(it),
             Effect::Incomplete
             | Effect::Overloaded
             | Effect::Disturbed
             | Effect::Doubtful
-            | Effect::Note => &mut after,
-        };
-        place.push(format!("{}.", it.text));
+            | Effect::Note => after.push(it),
+        }
     }
-    before.extend([claim, sides.and_then(durability)].into_iter().flatten());
-    before.extend(after.into_iter().chain(part(&group[0])));
-    (!before.is_empty()).then_some(before)
+    for it in claim.into_iter().chain(sides.and_then(durability)) {
+        verdict.claim(it);
+    }
+    for it in after {
+        verdict.reason(it);
+    }
+    if let Some(it) = part(&group[0]) {
+        verdict.claim(it);
+    }
+    verdict.unless_empty()
+}
+
+fn both_sides(versus: &Measured) -> Option<[&Measured; 2]> {
+    Some([versus.a.as_deref()?, versus.b.as_deref()?])
 }
 
 /// Returns the name of the cluster in a result, or in a side of a comparison.
-fn subject(result: &Value) -> &str {
-    let names = [
-        &result["name"],
-        &result["label"],
-        &result["cluster"]["name"],
-    ];
-    let name = names
-        .into_iter()
-        .find_map(Value::as_str)
-        .unwrap_or("The cluster");
+fn subject(result: &Measured) -> &str {
+    let cluster = result.cluster.as_ref().map(|it| &it.name);
+    let name = result.name.as_ref().or(result.label.as_ref()).or(cluster);
+    let name = name.map_or("The cluster", String::as_str);
     // The label of one of several runs ends with its workload.
-    let workload = result["workload"]["name"].as_str().unwrap_or_default();
+    let workload = result.workload_name().unwrap_or_default();
     name.strip_suffix(&format!(", {workload}")).unwrap_or(name)
 }
 
-fn part(result: &Value) -> Option<String> {
-    let number = result["part"]["number"].as_str()?;
+fn part(result: &Measured) -> Option<String> {
+    let number = &result.part.as_ref()?.number;
     Some(format!(
         "This is only part {number}: `report` merges the parts and checks the thresholds."
     ))
 }
 
-fn doubt(results: &[&Value]) -> &'static str {
+fn doubt(results: &[&Measured]) -> &'static str {
     if results
         .iter()
         .any(|it| Findings::of(it).has(Effect::Doubtful))
@@ -104,7 +99,7 @@ fn doubt(results: &[&Value]) -> &'static str {
     }
 }
 
-fn run(it: &Value) -> Option<String> {
+fn run(it: &Measured) -> Option<String> {
     let rate = THROUGHPUT.format(THROUGHPUT.of(it)?);
     let latency = Figure::decisive(it, |figure| {
         figure.unit == Unit::Micros && figure.of(it).is_some()
@@ -130,7 +125,7 @@ fn run(it: &Value) -> Option<String> {
 }
 
 /// The figures of a side that fell behind leave out its worst records, so they must not win.
-fn incomparable(sides: [&Value; 2]) -> Option<String> {
+fn incomparable(sides: [&Measured; 2]) -> Option<String> {
     let behind = sides
         .into_iter()
         .filter(|it| !Findings::of(it).is_complete());
@@ -143,7 +138,7 @@ fn incomparable(sides: [&Value; 2]) -> Option<String> {
     })
 }
 
-fn keeps_up(run: &Value) -> bool {
+fn keeps_up(run: &Measured) -> bool {
     Findings::of(run).keeps_up()
 }
 
@@ -197,19 +192,16 @@ fn times(factor: f64) -> String {
     format!("{factor:.digits$}")
 }
 
-fn two_runs(a: &Value, b: &Value) -> Option<String> {
+fn two_runs(a: &Measured, b: &Measured) -> Option<String> {
     if let Some(sentence) = incomparable([a, b]) {
         return Some(sentence);
     }
     let figure = Figure::decisive(a, |it| it.of(a).is_some() && it.of(b).is_some())?;
     let values = [figure.of(a)?, figure.of(b)?];
     let contest = Contest::new(figure, [a, b].map(subject), values, values[0] / values[1])?;
-    let load = match a["workload"]["rate"]
-        .as_u64()
-        .filter(|_| a["workload"]["search"] != true)
-    {
-        Some(rate) => format!("{} at {rate} records/s", a["workload"]["name"].as_str()?),
-        None => a["workload"]["name"].as_str()?.to_owned(),
+    let load = match a.rate().filter(|_| !a.is_search()) {
+        Some(rate) => format!("{} at {rate} records/s", a.workload_name()?),
+        None => a.workload_name()?.to_owned(),
     };
     Some(format!(
         "{}{}, in one run of {load}.",
@@ -219,16 +211,15 @@ fn two_runs(a: &Value, b: &Value) -> Option<String> {
 }
 
 /// Compares the highest rate at which both sides kept up, and says where each fell behind.
-fn sweeps(a: &Value, b: &Value) -> Option<String> {
-    let rate = |it: &Value| it["workload"]["rate"].as_u64();
-    let pairs = items(&a["points"]).iter().zip(items(&b["points"]));
+fn sweeps(a: &Measured, b: &Measured) -> Option<String> {
+    let pairs = a.points.iter().zip(&b.points);
     let complete = pairs.filter(|it| keeps_up(it.0) && keeps_up(it.1));
     let comparison = complete
-        .max_by_key(|it| rate(it.0))
+        .max_by_key(|it| it.0.rate())
         .and_then(|it| two_runs(it.0, it.1));
-    let limit = |side: &Value| {
-        let behind = items(&side["points"]).iter().filter(|it| !keeps_up(it));
-        let lowest = behind.filter_map(rate).min()?;
+    let limit = |side: &Measured| {
+        let behind = side.points.iter().filter(|it| !keeps_up(it));
+        let lowest = behind.filter_map(Measured::rate).min()?;
         Some(format!(
             "{} fell behind at {lowest} records/s.",
             subject(side)
@@ -241,20 +232,20 @@ fn sweeps(a: &Value, b: &Value) -> Option<String> {
     (!sentences.is_empty()).then(|| sentences.join(" "))
 }
 
-fn max_rate(it: &Value) -> Option<String> {
+fn max_rate(it: &Measured) -> Option<String> {
     Some(format!(
         "{}{} sustains {} records/s with a p99 latency of at most {}.",
         doubt(&[it]),
         subject(it),
-        it["rate_per_second"].as_u64()?,
-        Micros(it["p99_us_max"].as_f64()?)
+        it.observations.rate_per_second?,
+        Micros(it.p99_us_max?)
     ))
 }
 
-fn max_rates(a: &Value, b: &Value) -> Option<String> {
+fn max_rates(a: &Measured, b: &Measured) -> Option<String> {
     let values = [
-        a["rate_per_second"].as_f64()?,
-        b["rate_per_second"].as_f64()?,
+        as_f64(a.observations.rate_per_second?),
+        as_f64(b.observations.rate_per_second?),
     ];
     let Some(contest) = Contest::new(
         THROUGHPUT,
@@ -264,7 +255,7 @@ fn max_rates(a: &Value, b: &Value) -> Option<String> {
     ) else {
         return Some(format!("{} {}", max_rate(a)?, max_rate(b)?));
     };
-    let bound = Micros(a["p99_us_max"].as_f64()?);
+    let bound = Micros(a.p99_us_max?);
     Some(format!(
         "{}{}, with a p99 latency of at most {bound}.",
         doubt(&[a, b]),
@@ -272,18 +263,17 @@ fn max_rates(a: &Value, b: &Value) -> Option<String> {
     ))
 }
 
-fn versus(it: &Value) -> Option<String> {
-    if let Some(sentence) = incomparable([&it["a"], &it["b"]]) {
+fn versus(it: &Measured) -> Option<String> {
+    let sides = both_sides(it)?;
+    if let Some(sentence) = incomparable(sides) {
         return Some(sentence);
     }
     let (ratios, is_doubtful) = figures::ratios(it);
-    let figure = Figure::decisive(it, |figure| ratios.get(figure.key).is_some())?;
-    let row = &ratios[figure.key];
-    let values = [row["a"]["median"].as_f64()?, row["b"]["median"].as_f64()?];
-    let ratio = &row["ratio"];
-    let names = [&it["a"], &it["b"]].map(subject);
-    let contest = Contest::new(figure, names, values, ratio["median"].as_f64()?)?;
-    let sentence = match ratio["low"].as_f64().zip(ratio["high"].as_f64()) {
+    let figure = Figure::decisive(it, |figure| ratios.contains_key(figure.key))?;
+    let row = ratios.get(figure.key)?;
+    let values = [row.a.median, row.b.median];
+    let contest = Contest::new(figure, sides.map(subject), values, row.ratio.median)?;
+    let sentence = match row.ratio.low.zip(row.ratio.high) {
         None => format!(
             "{}, but in too few runs to rule out noise.",
             contest.claim("was")
@@ -315,12 +305,8 @@ fn versus(it: &Value) -> Option<String> {
 }
 
 /// Warns that the sides may not have done the same work.
-fn durability(sides: [&Value; 2]) -> Option<String> {
-    let with = |kind: &str| {
-        sides
-            .into_iter()
-            .find(|it| it["topic"]["durability"] == kind)
-    };
+fn durability(sides: [&Measured; 2]) -> Option<String> {
+    let with = |kind: &str| sides.into_iter().find(|it| it.durability() == Some(kind));
     if let Some(unknown) = with("unknown") {
         with("synced").or_else(|| with("unsynced"))?;
         return Some(format!(
@@ -337,9 +323,14 @@ fn durability(sides: [&Value; 2]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+
+    fn verdicts(results: &[Value]) -> Vec<String> {
+        let all = super::verdicts(&Measured::all(results));
+        all.iter().map(Verdict::whole).collect()
+    }
 
     fn comparison(field: &str, ratio: &Value) -> Value {
         json!({
@@ -440,7 +431,7 @@ mod tests {
                     .starts_with("B fell behind, so the figures cannot be compared. B: 1 records")
             );
             assert!(verdict.ends_with(". 5 records were not checked."));
-            let text = verdict_text(&verdict_lines(&[result])[0]);
+            let text = super::verdicts(&[Measured::of(&result)])[0].to_string();
             let lines: Vec<_> = text.lines().collect();
             assert_eq!(
                 lines[0],

@@ -18,6 +18,9 @@ const AUTO_COMMIT_INTERVAL_MS: u32 = 5000;
 /// A broker remembers this many batches of an idempotent producer.
 const IDEMPOTENT_IN_FLIGHT_MAX: usize = 5;
 
+/// No client has a property with a longer name.
+const NAME_LENGTH_MAX: usize = 64;
+
 /// Properties that are read elsewhere, or whose value makes no difference to any client's load.
 const SILENT: &str = "bootstrap.servers security.protocol client.id key.serializer value.serializer \
     key.deserializer value.deserializer";
@@ -43,12 +46,23 @@ impl Property<'_> {
     fn parse<T: FromStr>(self) -> Result<T, Error> {
         let Self { role, name, value } = self;
         let parsed = value.to_ascii_lowercase().parse();
-        parsed.map_err(|_| {
-            Error::Invalid(format!(
-                "invalid {role} property: {name}={}",
-                value.escape_debug()
-            ))
-        })
+        // After a stray backslash, the value includes the next line, which may have a password.
+        parsed
+            .map_err(|_| Error::Invalid(format!("the {role} property {name} has an invalid value")))
+    }
+
+    /// Without a backslash, a line of a password or key looks like a name.
+    fn shown_name(&self) -> &str {
+        let name = self.name;
+        let is_part = |it: char| it.is_ascii_alphanumeric() || matches!(it, '.' | '_' | '-');
+        // A token has dots too, but is longer.
+        let is_plausible =
+            name.len() <= NAME_LENGTH_MAX && name.contains('.') && !self.value.is_empty();
+        if (is_plausible && name.chars().all(is_part)) || name.eq_ignore_ascii_case("acks") {
+            name
+        } else {
+            "(a name that may be a part of a secret)"
+        }
     }
 
     fn is(self, value: &str) -> bool {
@@ -71,7 +85,7 @@ impl Property<'_> {
             return Err(Error::Unsupported(format!(
                 "the {} property {}",
                 self.role,
-                self.name.escape_debug()
+                self.shown_name()
             )));
         }
         Ok(())
@@ -182,6 +196,17 @@ mod tests {
             [true, false, false, false]
         );
         assert!(producer("acks=1\nenable.idempotence=true").is_err());
+    }
+
+    #[test]
+    fn errors_quote_no_part_of_a_broken_secret() {
+        for text in [
+            "acks=1\\\nsasl.password=hunter2",
+            "ssl.keystore.key=A\nhunter2==",
+        ] {
+            let message = producer(text).unwrap_err().line();
+            assert!(!message.contains("hunter2"), "{message}");
+        }
     }
 
     #[test]

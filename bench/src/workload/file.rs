@@ -33,7 +33,7 @@ pub(crate) fn load(path: &Path) -> Result<Workload, Error> {
             return Err(Error::Invalid(format!(
                 "{} is neither a file nor a built-in workload: {}",
                 path.display(),
-                BUILT_IN.map(|it| it.0).join(", ")
+                built_in_names()
             )));
         }
         _ => yaml::read_text(path)?,
@@ -51,6 +51,11 @@ pub(crate) fn load(path: &Path) -> Result<Workload, Error> {
     }
     workload.name.retain(|it| !it.is_control());
     Ok(workload)
+}
+
+/// Lists the built-in workloads, for help and error messages.
+pub(crate) fn built_in_names() -> String {
+    BUILT_IN.map(|it| it.0).join(", ")
 }
 
 fn parse_toml(text: &str, path: &Path) -> Result<Workload, ParseError> {

@@ -6,6 +6,7 @@
 mod acks;
 mod client_properties;
 mod file;
+mod lines;
 mod model;
 mod open_messaging;
 mod part;
@@ -15,7 +16,8 @@ mod yaml;
 
 pub(crate) use acks::Acks;
 pub(crate) use client_properties::{apply_consumer, apply_producer};
-pub(crate) use file::load;
+pub(crate) use file::{built_in_names, load};
+pub(crate) use lines::Lines;
 pub(crate) use model::{Consumer, Rate, Role, Style, Workload};
 pub(crate) use open_messaging::Driver;
 pub(crate) use part::Part;

@@ -15,6 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use types::ByteCount;
 
 use super::acks::Acks;
+use super::lines::Lines;
 use super::requirement::Requirement;
 use super::sizes::RecordSizes;
 use crate::error::Error;
@@ -224,7 +225,7 @@ pub(crate) struct Workload {
     pub(crate) payload_file: Option<PathBuf>,
     /// The values to choose from, in place of all other settings for values.
     #[serde(skip)]
-    pub(crate) values: Arc<[Vec<u8>]>,
+    pub(crate) lines: Option<Arc<Lines>>,
     /// Otherwise, whether values consist of random capital letters.
     #[serde(skip)]
     pub(crate) letters: bool,
@@ -295,7 +296,7 @@ impl Default for Workload {
             idempotent: false,
             compression: Compression::None,
             payload_file: None,
-            values: Arc::default(),
+            lines: None,
             random_ratio: 1.0,
             payload_pool: 0,
             letters: false,

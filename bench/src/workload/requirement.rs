@@ -5,43 +5,66 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::latency::Micros;
+use crate::measured::{Latency, Measured, Stage};
 use crate::units::{Size, Time, as_f64};
 
+type Read<T> = fn(&T) -> Option<f64>;
+
 /// The statistics of a latency, each with its JSON field and the number of samples that it needs.
-const STATISTICS: [(&str, &str, u64); 10] = [
-    ("mean", "mean_us", 1),
-    ("p50", "p50_us", 2),
-    ("p90", "p90_us", 10),
-    ("p95", "p95_us", 20),
-    ("p99", "p99_us", 100),
-    ("p99.9", "p999_us", 1000),
-    ("p999", "p999_us", 1000),
-    ("p99.99", "p9999_us", 10_000),
-    ("p9999", "p9999_us", 10_000),
-    ("max", "max_us", 1),
+const STATISTICS: [(&str, &str, u64, Read<Latency>); 10] = [
+    ("mean", "mean_us", 1, |it| it.mean_us),
+    ("p50", "p50_us", 2, |it| it.p50_us),
+    ("p90", "p90_us", 10, |it| it.p90_us),
+    ("p95", "p95_us", 20, |it| it.p95_us),
+    ("p99", "p99_us", 100, |it| it.p99_us),
+    ("p99.9", "p999_us", 1000, |it| it.p999_us),
+    ("p999", "p999_us", 1000, |it| it.p999_us),
+    ("p99.99", "p9999_us", 10_000, |it| it.p9999_us),
+    ("p9999", "p9999_us", 10_000, |it| it.p9999_us),
+    ("max", "max_us", 1, |it| it.max_us),
 ];
 
-/// The other figures, by their JSON fields.
-const FIGURES: [(&str, Unit); 15] = [
-    ("records", Unit::Number),
-    ("records_per_second", Unit::Number),
-    ("mib_per_second", Unit::Number),
-    ("wire_mib_per_second", Unit::Number),
-    ("resent_batches", Unit::Number),
-    ("duplicated_records", Unit::Number),
-    ("unanswered_records", Unit::Number),
-    ("unread_records", Unit::Number),
-    ("outage.longest_ms", Unit::Time(1e3)),
-    ("backlog.drain_s", Unit::Time(1.0)),
-    ("broker.cores_busy", Unit::Number),
-    ("broker.cpu_s_per_gib", Unit::Number),
-    ("broker.cpu_s_per_payload_gib", Unit::Number),
-    ("broker.cpu_us_per_request", Unit::Number),
-    ("broker.resident_bytes_peak", Unit::Bytes),
+/// The other figures, by their JSON fields. A count is absent if nothing could have raised it.
+#[rustfmt::skip]
+const FIGURES: [(&str, Unit, Needs, Read<Measured>); 15] = [
+    ("records", Unit::Number, Needs::AllRecords, |it| it.records.map(as_f64)),
+    ("records_per_second", Unit::Number, Needs::AllRecords, |it| it.records_per_second),
+    ("mib_per_second", Unit::Number, Needs::AllRecords, |it| it.mib_per_second),
+    ("wire_mib_per_second", Unit::Number, Needs::AllRecords, |it| it.wire_mib_per_second),
+    ("resent_batches", Unit::Number, Needs::Nothing, |it| Some(as_f64(it.observations.observed.resent_batches))),
+    ("duplicated_records", Unit::Number, Needs::Nothing, |it| {
+        let count = it.observations.observed.duplicated_records.map(as_f64);
+        count.filter(|_| it.observations.verification.unchecked == 0)
+    }),
+    ("unanswered_records", Unit::Number, Needs::Nothing, |it| it.latency.and(it.unanswered_records).map(as_f64)),
+    ("unread_records", Unit::Number, Needs::Nothing, |it| {
+        let subscriptions = it.workload.as_ref().and_then(|it| it.subscriptions);
+        (subscriptions != Some(0)).then(|| as_f64(it.observations.observed.unread_records))
+    }),
+    ("outage.longest_ms", Unit::Time(1e3), Needs::Nothing, |it| Some(it.observations.observed.outage?.longest_ms)),
+    ("backlog.drain_s", Unit::Time(1.0), Needs::Nothing, |it| it.backlog?.drain_s),
+    ("broker.cores_busy", Unit::Number, Needs::AllRecords, |it| it.broker.cores_busy),
+    ("broker.cpu_s_per_gib", Unit::Number, Needs::AllRecords, |it| it.broker.cpu_s_per_gib),
+    ("broker.cpu_s_per_payload_gib", Unit::Number, Needs::AllRecords, |it| it.broker.cpu_s_per_payload_gib),
+    ("broker.cpu_us_per_request", Unit::Number, Needs::AllRecords, |it| it.broker.cpu_us_per_request),
+    ("broker.resident_bytes_peak", Unit::Bytes, Needs::AllRecords, |it| it.broker.resident_bytes_peak),
 ];
+
+/// Whether a figure holds if records were not acknowledged or stored.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Needs {
+    AllRecords,
+    Nothing,
+}
+
+/// A figure, by its position in [`STATISTICS`] or [`FIGURES`].
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Field {
+    Latency(Stage, usize),
+    Other(usize),
+}
 
 /// Each operator, with the orderings of figure and limit that satisfy it. Longer ones come first.
 const OPERATORS: [(&str, &[Ordering]); 5] = [
@@ -65,11 +88,8 @@ enum Unit {
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct Requirement {
     text: String,
-    /// The path of the JSON field, with dots.
-    field: String,
+    field: Field,
     unit: Unit,
-    /// Only a latency has samples.
-    samples_min: Option<u64>,
     operator: usize,
     limit: f64,
 }
@@ -96,19 +116,19 @@ impl FromStr for Requirement {
             split.ok_or("expected a figure, an operator and a limit, as in latency.p99 < 10ms")?;
         let (name, limit) = (name.trim(), limit.trim());
         let latency = name.split_once('.').and_then(|(kind, statistic)| {
+            let stage = match kind {
+                "latency" => Stage::Acknowledged,
+                "end_to_end" => Stage::Consumed,
+                _ => return None,
+            };
             let found = STATISTICS
                 .iter()
-                .find(|it| [it.0, it.1].contains(&statistic))?;
-            let field = format!("{kind}.{}", found.1);
-            ["latency", "end_to_end"].contains(&kind).then_some((
-                field,
-                Unit::Time(1e6),
-                Some(found.2),
-            ))
+                .position(|it| [it.0, it.1].contains(&statistic))?;
+            Some((Field::Latency(stage, found), Unit::Time(1e6)))
         });
-        let other = FIGURES.iter().find(|it| it.0 == name);
-        let other = other.map(|it| (it.0.to_owned(), it.1, None));
-        let (field, unit, samples_min) = latency.or(other).ok_or_else(|| {
+        let other = FIGURES.iter().position(|it| it.0 == name);
+        let other = other.map(|it| (Field::Other(it), FIGURES[it].1));
+        let (field, unit) = latency.or(other).ok_or_else(|| {
             format!(
                 "unknown figure {name:?}: expected latency or end_to_end with mean, max or a percentile, as in \
                  latency.p99.9, or one of {}",
@@ -119,7 +139,6 @@ impl FromStr for Requirement {
             text: format!("{name} {} {limit}", OPERATORS[operator].0),
             field,
             unit,
-            samples_min,
             operator,
             limit: unit.parse(limit)?,
         })
@@ -141,8 +160,8 @@ impl From<Requirement> for String {
 }
 
 impl Requirement {
-    /// Assesses the JSON of a run. A figure that it does not support meets no requirement.
-    pub(crate) fn assess(&self, result: &Value) -> Assessment {
+    /// Assesses a run. A figure that it does not support meets no requirement.
+    pub(crate) fn assess(&self, result: &Measured) -> Assessment {
         let value = self.value(result);
         let ordering = value
             .as_ref()
@@ -156,40 +175,39 @@ impl Requirement {
         }
     }
 
-    fn value(&self, result: &Value) -> Result<f64, String> {
-        let value = self.field.split('.').fold(result, |it, name| &it[name]);
-        // A count is also zero if nothing could have raised it.
-        let is_blind = match self.field.as_str() {
-            "unread_records" => result["workload"]["subscriptions"] == 0,
-            "unanswered_records" => result["latency"].is_null(),
-            "duplicated_records" => result["verification"]["unchecked"].as_u64() > Some(0),
-            _ => false,
+    fn value(&self, result: &Measured) -> Result<f64, String> {
+        let (value, needs) = match self.field {
+            Field::Latency(stage, at) => {
+                let latency = result.latency_until(stage);
+                (
+                    latency.as_ref().and_then(STATISTICS[at].3),
+                    Needs::AllRecords,
+                )
+            }
+            Field::Other(at) => (FIGURES[at].3(result), FIGURES[at].2),
         };
-        let value = value.as_f64().filter(|_| !is_blind).ok_or("not measured")?;
-        let needs_all = self.field == "records"
-            || self.field.ends_with("per_second")
-            || self.field.starts_with("broker.");
+        let value = value.ok_or("not measured")?;
+        let observed = result.observations.observed;
         // A rate ends at the last acknowledgement, and these records have no final latency or cost.
-        if self.samples_min.is_some() || needs_all {
-            for (count, fate) in [
-                (&result["unanswered_records"], "acknowledged"),
-                (&result["verification"]["dropped"], "stored"),
-            ] {
-                if count.as_u64() > Some(0) {
-                    return Err(format!("not measured: {count} records were not {fate}"));
-                }
+        for (count, fate) in [
+            (observed.unanswered_records, "acknowledged"),
+            (result.observations.verification.dropped, "stored"),
+        ] {
+            if count > 0 && needs == Needs::AllRecords {
+                return Err(format!("not measured: {count} records were not {fate}"));
             }
         }
-        let Some((needed, (kind, _))) = self.samples_min.zip(self.field.split_once('.')) else {
+        let Field::Latency(stage, at) = self.field else {
             return Ok(value);
         };
-        let samples = result[kind]["count"].as_u64().unwrap_or_default();
-        let unread = result["unread_records"].as_u64().unwrap_or_default();
+        let needed = STATISTICS[at].2;
+        let samples = result.latency_until(stage).map_or(0, |it| it.count);
+        let unread = observed.unread_records;
         if samples < needed {
             Err(format!(
                 "not measured: it needs {needed} records, not {samples}"
             ))
-        } else if kind == "end_to_end" && unread > 0 {
+        } else if stage == Stage::Consumed && unread > 0 {
             Err(format!(
                 "not measured: {unread} records did not reach the consumers"
             ))
@@ -234,14 +252,14 @@ impl fmt::Display for Assessment {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
     fn assess(text: &str, result: &Value) -> String {
         text.parse::<Requirement>()
             .unwrap()
-            .assess(result)
+            .assess(&Measured::of(result))
             .to_string()
     }
 

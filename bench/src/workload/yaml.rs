@@ -29,6 +29,8 @@ pub(super) fn read_text(path: &Path) -> Result<String, Error> {
         return Err(invalid("is encoded in UTF-16: save it as UTF-8"));
     }
     let text = String::from_utf8(bytes).map_err(|_| invalid("is not encoded in UTF-8"))?;
+    // A driver file may have passwords, and a wrong indentation makes them a part of other values.
+    perf::secrets::remember_within(&text);
     Ok(text
         .trim_start_matches('\u{feff}')
         .replace("\r\n", "\n")

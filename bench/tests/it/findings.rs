@@ -111,10 +111,10 @@ fn a_comparison_reports_the_faults_of_its_warm_up() {
         cluster.address(0)
     );
     let [result] = run("warm-up", &cluster, [&command]);
-    let verdict = result["verdict"].to_string();
+    let findings = result["findings"].to_string();
     assert!(
-        verdict.contains("In the warm-up: 1 connections were closed"),
-        "{verdict}"
+        findings.contains("In the warm-up: 1 connections were closed"),
+        "{findings}"
     );
 }
 

@@ -15,6 +15,7 @@ mod faults;
 mod findings;
 mod loads;
 mod neighbours;
+mod outputs;
 mod parts;
 mod presets;
 mod proxy;

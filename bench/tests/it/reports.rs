@@ -132,12 +132,13 @@ fn producer_perf_sends_the_lines_of_a_payload_file() {
     let (output, printed) = cluster.serve(|| results(&dir, &command));
     assert!(output.status.success(), "{output:?}");
     assert_eq!(number(&printed[0], "/verification/checked"), 5000);
+    assert_eq!(number(&printed[0], "/verification/unnumbered"), 0);
     let mean = number(&printed[0], "/payload_bytes") / 5000;
     assert!((12..15).contains(&mean), "{mean}");
     let batch = cluster.first_batch("t");
     assert!(batch.len() <= 16_384, "{}", batch.len());
     let batch = record::Batch::parse(&batch).unwrap();
-    let values = record::Records::new(batch.header(), batch.body()).skip(1);
+    let values = record::Records::new(batch.header(), batch.body());
     let values: BTreeSet<_> = values.map(|it| it.unwrap().value.unwrap()).collect();
     assert_eq!(
         values,

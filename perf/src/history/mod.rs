@@ -7,4 +7,4 @@ mod series;
 
 pub(crate) use otava::otava;
 pub(crate) use page::page;
-pub(crate) use series::read;
+pub(crate) use series::{Origin, read};

@@ -5,9 +5,10 @@
 use std::fs;
 use std::path::Path;
 
+use perf::terminal::write_file;
 use serde_json::{Map, json};
 
-use super::series::{Point, Series};
+use super::series::{Origin, Point, Series};
 use crate::error::Error;
 use crate::figures::is_rate;
 use crate::report::slug;
@@ -28,8 +29,8 @@ pub(crate) fn otava(all: &[Series], dir: &Path) -> Result<(), Error> {
             }
         }
         let file = dir.join(format!("{name}.csv"));
-        let rows: String = series.points.iter().map(row).collect();
-        fs::write(&file, format!("time,commit,{metric}\n{rows}")).map_err(Error::file(&file))?;
+        let rows = rows(series);
+        write_file(&file, &format!("time,commit,{metric}\n{rows}")).map_err(Error::file(&file))?;
         let direction = if is_rate(&series.figure) { 1 } else { -1 };
         let test = json!({
             "type": "csv",
@@ -44,11 +45,25 @@ pub(crate) fn otava(all: &[Series], dir: &Path) -> Result<(), Error> {
     // JSON is valid YAML.
     let config = json!({"tests": tests, "test_groups": groups});
     let file = dir.join("otava.yaml");
-    fs::write(&file, format!("{config:#}\n")).map_err(Error::file(&file))
+    write_file(&file, &format!("{config:#}\n")).map_err(Error::file(&file))
 }
 
-fn row(point: &Point) -> String {
+/// Otava names the first commit after a step, so a base that already had the step gets a row too.
+fn rows(series: &Series) -> String {
+    let mut rows = String::new();
+    for (index, point) in series.points.iter().enumerate() {
+        let (base, cost) = &point.base;
+        let mut changes = series.changes.iter().filter(|it| it.at == index);
+        if changes.any(|it| matches!(&it.origin, Origin::Between(_, last) if last == base)) {
+            rows.push_str(&row(point, base, *cost));
+        }
+        rows.push_str(&row(point, &point.revision, point.cost));
+    }
+    rows
+}
+
+fn row(point: &Point, commit: &str, cost: f64) -> String {
     let (hour, minute, second) = point.time.as_hms();
-    let (date, commit, cost) = (point.time.date(), &point.revision, point.cost);
+    let date = point.time.date();
     format!("{date}T{hour:02}:{minute:02}:{second:02}Z,{commit},{cost}\n")
 }

@@ -2,7 +2,7 @@
 
 use perf::statistics::real;
 
-use super::series::{Change, History, Point, Series};
+use super::series::{Change, History, Origin, Point, Series};
 use crate::figures::is_rate;
 use crate::report::{amount, percent, title};
 
@@ -84,12 +84,13 @@ fn list_item(series: &Series, change: &Change) -> String {
     } else {
         "better"
     };
-    format!(
-        "<li><b class=\"{class}\">{}</b> with <code>{}</code> {}</li>\n",
-        percent(change.ratio),
-        escaped(&point.revision),
-        escaped(&point.subject)
-    )
+    let code = |revision: &str| format!("<code>{}</code>", escaped(revision));
+    let place = match &change.origin {
+        Origin::Commit => format!("with {} {}", code(&point.revision), escaped(&point.subject)),
+        Origin::Between(first, last) => format!("between {} and {}", code(first), code(last)),
+    };
+    let size = percent(change.ratio);
+    format!("<li><b class=\"{class}\">{size}</b> {place}</li>\n")
 }
 
 fn chart(series: &Series, min: f64, max: f64) -> String {

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
 
 use perf::statistics::{median, real};
@@ -12,6 +13,7 @@ use super::changes::changes;
 use crate::error::Error;
 use crate::report::{Allowance, Comparison, Cost, Kind, Outcome, Report, Scenario, title};
 use crate::repository::Revision;
+use crate::verdict::Verdict;
 
 /// The minimum number of results that establish a new level in a load scenario.
 const LEVEL_MIN: usize = 3;
@@ -58,7 +60,12 @@ pub(crate) struct Point {
     /// The smallest detectable change in this result, as a log-ratio.
     visible: f64,
     /// The revision and cost of the base that was measured beside it.
-    base: (String, f64),
+    pub(super) base: (String, f64),
+    /// Tells the states of the working copy apart.
+    tree: String,
+    /// The result of the comparison with that base, with the change as a log-ratio.
+    verdict: Verdict,
+    own: f64,
 }
 
 /// A lasting change in cost.
@@ -68,6 +75,16 @@ pub(crate) struct Change {
     pub(crate) at: usize,
     /// The median after the change divided by the median before it.
     pub(crate) ratio: f64,
+    pub(crate) origin: Origin,
+}
+
+/// The revisions that made a change.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Origin {
+    /// The first point after the change, whose own comparison shows it too.
+    Commit,
+    /// The first revision lacks the change and the second has it, but no comparison shows it.
+    Between(String, String),
 }
 
 /// Reads a history file, which has one JSON result per line.
@@ -119,18 +136,28 @@ fn series(comparisons: &[Comparison]) -> Vec<Series> {
                 );
                 let (_, points) = all.entry(key).or_insert((scenario.kind, Vec::new()));
                 let base = (comparison.base.short().to_owned(), cost.compared.base);
-                let point = |revision: &Revision, cost| Point {
+                let verdict = verdict(scenario, cost);
+                let point = |revision: &Revision, cost, verdict, own| Point {
                     time: time.unwrap_or(UtcDateTime::MAX),
                     revision: revision.short().to_owned(),
                     subject: revision.subject.clone().unwrap_or_default(),
                     cost,
                     visible: visible.ln(),
                     base: base.clone(),
+                    tree: revision.tree.clone(),
+                    verdict,
+                    own,
                 };
                 if points.is_empty() {
-                    points.push(point(&comparison.base, cost.compared.base));
+                    points.push(point(
+                        &comparison.base,
+                        cost.compared.base,
+                        Verdict::Same,
+                        0.0,
+                    ));
                 }
-                points.push(point(&comparison.head, cost.compared.head));
+                let own = cost.compared.ratio.ln();
+                points.push(point(&comparison.head, cost.compared.head, verdict, own));
             }
         }
     }
@@ -160,6 +187,13 @@ fn is_cost(scenario: &Scenario, figure: &Cost) -> bool {
     cost.is_some_and(|it| it.compared.figure == figure.compared.figure)
 }
 
+/// Returns the verdict on one figure. Earlier releases have only that of the scenario.
+fn verdict(scenario: &Scenario, figure: &Cost) -> Verdict {
+    let mut all = scenario.decided.iter();
+    let own = all.find(|it| it.cost.compared.figure == figure.compared.figure);
+    own.map_or(scenario.verdict, |it| it.verdict)
+}
+
 /// Finds the changes that exceed the average detection threshold of the points.
 fn significant_changes(kind: Kind, points: &[Point]) -> Vec<Change> {
     let costs: Vec<f64> = points.iter().map(|point| point.cost.ln()).collect();
@@ -173,15 +207,72 @@ fn significant_changes(kind: Kind, points: &[Point]) -> Vec<Change> {
     let ends = starts.iter().skip(1).copied().chain([costs.len()]);
     let befores = [0].into_iter().chain(starts.iter().copied());
     let levels = befores.zip(starts.iter().copied()).zip(ends);
-    let change = |((before, at), end): ((usize, usize), usize)| {
-        let step = median(&costs[at..end])? - median(&costs[before..at])?;
-        let is_drift = is_drift(&points[at - 1], &points[at], step);
-        (step.abs() > visible && !is_drift).then(|| Change {
-            at,
-            ratio: step.exp(),
-        })
+    let mut found = Vec::new();
+    for ((before, start), end) in levels {
+        let medians = median(&costs[start..end]).zip(median(&costs[before..start]));
+        let step = medians.map_or(0.0, |(after, before)| after - before);
+        // Noise and the minimum length of a level can move its start past the commit that made it.
+        let near = (start + 1).saturating_sub(length).max(before + 1)..end.min(start + length);
+        let shown =
+            near.filter(|&it| own_change(points, it, step).is_some_and(|it| it / step > 0.5));
+        let at = shown.min_by_key(|it| it.abs_diff(start)).unwrap_or(start);
+        if step.abs() > visible && !is_drift(&points[at - 1], &points[at], step) {
+            found.extend(attribute(points, at, before..end, step, visible));
+        }
+    }
+    found
+}
+
+/// Returns the change that a point's own comparison found. One that was inconclusive counts if it
+/// has most of the `step`. None counts if any comparison of the same revisions found them the same.
+fn own_change(points: &[Point], at: usize, step: f64) -> Option<f64> {
+    let point = &points[at];
+    let is_cleared = points.iter().any(|it| {
+        it.verdict == Verdict::Same
+            && (&it.revision, &it.tree, &it.base.0) == (&point.revision, &point.tree, &point.base.0)
+    });
+    let is_decided = matches!(point.verdict, Verdict::Worse | Verdict::Better);
+    (!is_cleared && (is_decided || point.own / step > 0.5)).then_some(point.own)
+}
+
+/// Divides the `step` before the point `at` among its origins. A commit gets only what its own
+/// comparison found. `levels` are the points on both sides of the step.
+fn attribute(
+    points: &[Point],
+    at: usize,
+    levels: Range<usize>,
+    step: f64,
+    visible: f64,
+) -> Vec<Change> {
+    let (previous, point) = (&points[at - 1], &points[at]);
+    let change = |size: f64, origin| Change {
+        at,
+        ratio: size.exp(),
+        origin,
     };
-    levels.filter_map(change).collect()
+    let between = |size, first: &str, last: &str| {
+        change(size, Origin::Between(first.to_owned(), last.to_owned()))
+    };
+    let base = &point.base.0;
+    match own_change(points, at, step) {
+        Some(own) if (step - own).abs() <= visible => vec![change(step, Origin::Commit)],
+        // The rest of the step is the machine's, or belongs to the commits around this one.
+        Some(own) if *base == previous.revision && own / step > 0.5 => {
+            vec![change(own, Origin::Commit)]
+        }
+        _ if *base == previous.revision => {
+            let (first, last) = (&points[levels.start], &points[levels.end - 1]);
+            vec![between(step, &first.revision, &last.revision)]
+        }
+        // Both were compared with a third revision, and not with each other.
+        _ if *base == previous.base.0 => vec![between(step, &previous.revision, &point.revision)],
+        // The commits up to the base were not measured.
+        Some(own) => vec![
+            between(step - own, &previous.revision, base),
+            change(own, Origin::Commit),
+        ],
+        None => vec![between(step, &previous.revision, base)],
+    }
 }
 
 /// Returns whether a step was the machine's: the base of `next` had been measured before, and it
@@ -210,8 +301,76 @@ mod tests {
             cost,
             visible: 0.002,
             base: ("base".to_owned(), 100.0),
+            tree: String::new(),
+            verdict: Verdict::Inconclusive,
+            own: (cost / 100.0).ln(),
         };
         costs.iter().map(point).collect()
+    }
+
+    /// Takes the base, its cost, the head and its cost of each comparison.
+    fn origins(kind: Kind, comparisons: &[(char, f64, char, f64)]) -> Vec<String> {
+        let point = |&(base, base_cost, head, cost): &(char, f64, char, f64)| {
+            let own = (cost / base_cost).ln();
+            Point {
+                revision: head.to_string(),
+                base: (base.to_string(), base_cost),
+                verdict: match own {
+                    0.02.. => Verdict::Worse,
+                    ..-0.02 => Verdict::Better,
+                    _ => Verdict::Same,
+                },
+                own,
+                ..points(&[cost]).remove(0)
+            }
+        };
+        let points: Vec<_> = comparisons.iter().map(point).collect();
+        let describe = |it: Change| match it.origin {
+            Origin::Commit => format!("{:.2} {}", it.ratio, points[it.at].revision),
+            Origin::Between(first, last) => format!("{:.2} {first}..{last}", it.ratio),
+        };
+        significant_changes(kind, &points)
+            .into_iter()
+            .map(describe)
+            .collect()
+    }
+
+    #[test]
+    fn a_commit_gets_only_the_change_that_its_own_comparison_found() {
+        for (base, base_cost, cost, wanted) in [
+            ('c', 100.0, 200.0, &["2.00 e"][..]),
+            ('d', 100.0, 200.0, &["2.00 e"]),
+            ('d', 200.0, 200.0, &["2.00 c..d"]),
+            ('d', 200.0, 220.0, &["2.00 c..d", "1.10 e"]),
+            ('d', 200.0, 150.0, &["2.00 c..d", "0.75 e"]),
+            ('c', 110.0, 220.0, &["2.00 e"]),
+            ('c', 100.0, 101.0, &["1.01 b..f"]),
+        ] {
+            let all = [
+                ('a', 100.0, 'b', 100.0),
+                ('b', 100.0, 'c', 100.0),
+                (base, base_cost, 'e', cost),
+                ('e', cost, 'f', cost),
+            ];
+            assert_eq!(origins(Kind::Count, &all), wanted);
+        }
+    }
+
+    #[test]
+    fn a_branch_is_not_credited_with_lacking_the_regression_of_another() {
+        let cost = |head| if head == 'c' { 130.0 } else { 100.0 };
+        let all: Vec<_> = ('b'..'h').map(|it| ('a', 100.0, it, cost(it))).collect();
+        assert_eq!(origins(Kind::Count, &all), ["1.30 c", "0.77 c..d"]);
+    }
+
+    #[test]
+    fn a_level_that_is_still_too_short_starts_at_the_commit_that_made_it() {
+        let mut all: Vec<_> = ('a'..'h')
+            .zip('b'..)
+            .map(|it| (it.0, 100.0, it.1, 100.0))
+            .collect();
+        all.extend([('h', 100.0, 'i', 130.0), ('i', 130.0, 'j', 130.0)]);
+        assert_eq!(origins(Kind::Load, &all), ["1.30 i"]);
     }
 
     #[test]

@@ -67,3 +67,33 @@ fn bisect_has_the_exit_code_for_wrong_records() {
     command.args(["--good", "HEAD~1", "--scenarios", "produce"]);
     assert_eq!(command.output().unwrap().status.code(), Some(4));
 }
+
+#[test]
+fn history_does_not_blame_a_commit_that_was_measured_as_the_same() {
+    let fixture = Fixture::new("history gap");
+    let file = fixture.dir.join("history.jsonl");
+    let append = ["--scenarios", "work", "--append", file.to_str().unwrap()];
+    for push in [&["100"][..], &["200", "200"], &["200"]] {
+        for cost in push {
+            fixture.commit(cost);
+        }
+        assert_eq!(fixture.compare("HEAD~1", "HEAD", &append).code, Some(0));
+    }
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_riverrun-perf"));
+    command
+        .arg("history")
+        .arg(&file)
+        .arg("--otava")
+        .arg(&fixture.dir);
+    let outcome = Outcome::of(&command.output().unwrap());
+    let [good, bad] = ["HEAD~3", "HEAD~2"].map(|it| fixture.git(["rev-parse", "--short=12", it]));
+    let [good, bad] = [good.trim(), bad.trim()];
+    let change = outcome.stdout.lines().nth(1).unwrap();
+    assert!(
+        change.ends_with(&format!(" % between {good} and {bad}")),
+        "{outcome:?}"
+    );
+    let rows = std::fs::read_to_string(fixture.dir.join("work.instructions.csv")).unwrap();
+    let first = rows.lines().find(|it| it.ends_with(",200")).unwrap();
+    assert!(first.contains(bad), "{rows}");
+}

@@ -63,3 +63,22 @@ fn find(dir: &std::path::Path, name: &str) -> Vec<std::path::PathBuf> {
     }
     found
 }
+
+#[test]
+fn the_output_of_a_failed_program_is_quoted_without_secrets_and_escapes() {
+    let fixture = Fixture::new("secret");
+    let failing = r#"setup = [["sh", "-c", "printf 'no login with %s \\033[2J' $DB_PASSWORD; exit 1", "hunter3"]]
+environment = { DB_PASSWORD = "hunter2","#;
+    fixture.write(
+        "perf.toml",
+        &Fixture::config().replace("environment = {", failing),
+    );
+    fixture.commit("100");
+    let outcome = fixture.gate(&[]);
+    let text = format!("{}{}", outcome.stdout, outcome.stderr);
+    assert!(text.contains("no login with [hidden] \\u001b[2J"), "{text}");
+    assert!(
+        !text.contains("hunter") && !text.contains('\u{1b}'),
+        "{text}"
+    );
+}
