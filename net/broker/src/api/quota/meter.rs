@@ -19,6 +19,10 @@ use crate::shard::{Charge, Shard, ShardRequest, ShardResponse, Terms};
 /// A fetch returns at most this much of its quota, which is how far it can exceed the burst.
 const FETCH_SECONDS_MAX: f64 = 2.0;
 
+/// A muted connection notices neither that its client has gone nor that its quota has changed, so a
+/// mute ends after this long. The rest of the debt holds back the next request.
+const MUTE_MAX: Duration = Duration::from_secs(30);
+
 /// A connection that got records stays muted for up to this much longer than its throttle time, so
 /// that those of its user that got none come first.
 const HEAD_START_MAX: Duration = Duration::from_millis(50);
@@ -125,7 +129,7 @@ impl Meter {
     pub(crate) fn throttle(&self, wait: Duration) {
         if let Some(metered) = self.0.as_ref().filter(|_| !wait.is_zero()) {
             metered.throttle.update(|it| it.max(wait));
-            metered.session.throttle(runtime::now(), wait);
+            metered.session.throttle(runtime::now(), wait.min(MUTE_MAX));
         }
     }
 
@@ -139,7 +143,7 @@ impl Meter {
         let (Ok(wait) | Err(wait)) = charged;
         self.throttle(wait);
         if charged.is_ok() && !wait.is_zero() {
-            let muted = wait.saturating_add(HEAD_START_MAX.min(wait / 8));
+            let muted = wait.min(MUTE_MAX) + HEAD_START_MAX.min(wait / 8);
             metered.session.mute(runtime::now().after(muted));
         }
         charged.is_ok()

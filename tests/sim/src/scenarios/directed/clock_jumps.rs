@@ -70,7 +70,11 @@ impl Run {
         let running = self.cluster.nodes().filter(|it| it.1.is_ready());
         let nodes: Vec<i32> = running.map(|it| it.0.0).collect();
         let mut attempts = nodes.iter().cycle().take(300);
-        match attempts.find_map(|&node| accept(self.call(node, request))) {
+        let attempt = |&node| {
+            self.simulation().run_for(Duration::from_millis(20));
+            accept(self.call(node, request))
+        };
+        match attempts.find_map(attempt) {
             Some(result) => Ok(result),
             None => fail(PROGRESS, format!("no node accepts {}", C::KEY)),
         }
@@ -96,13 +100,14 @@ impl Run {
                 (it.coordinators[0].error_code == 0).then_some(())
             })?;
         }
+        let image = self.cluster.shards()[0].image();
         let commit = offset_commit::Request {
             group_id: name.to_owned(),
             generation_id_or_member_epoch: -1,
             topics: vec![offset_commit::Topic {
                 name: name.to_owned(),
+                topic_id: image.topic_named(name).unwrap().id,
                 partitions: vec![offset_commit::Partition::default()],
-                ..Default::default()
             }],
             ..Default::default()
         };
