@@ -18,6 +18,8 @@ use crate::verification::Verification;
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(remote = "Self", default)]
 pub(crate) struct Measured {
+    /// The subcommand. In a run of `neighbours`, a field with this name is an amount instead.
+    #[serde(skip)]
     work: Option<String>,
     pub(crate) version: Option<String>,
     /// Only a side of a comparison has this.
@@ -265,18 +267,15 @@ pub(crate) struct WarmUp {
 impl Measured {
     /// Reads the JSON of a result. A field of the wrong type becomes its `damage`.
     pub(crate) fn of(json: &Value) -> Self {
-        let damaged = |error: serde_json::Error| {
-            // These two say what has failed.
-            let text = |name| json.get(name)?.as_str().map(str::to_owned);
-            Self {
-                work: text("work"),
-                failure: text("failure"),
-                damage: Some(error.to_string()),
-                ..Self::default()
-            }
+        let text = |name: &str| json[name].as_str().map(str::to_owned);
+        let damaged = |error: serde_json::Error| Self {
+            failure: text("failure"),
+            damage: Some(error.to_string()),
+            ..Self::default()
         };
         // This is the derived function, and not that of the trait.
         let mut it = Self::deserialize(json).unwrap_or_else(damaged);
+        it.work = text("work");
         match Observations::deserialize(json) {
             Ok(observations) => it.observations = observations,
             Err(error) => it.damage = Some(error.to_string()),

@@ -58,7 +58,10 @@ impl Property<'_> {
         // A token has dots too, but is longer.
         let is_plausible =
             name.len() <= NAME_LENGTH_MAX && name.contains('.') && !self.value.is_empty();
-        if (is_plausible && name.chars().all(is_part)) || name.eq_ignore_ascii_case("acks") {
+        let is_known = ["acks", "retries"]
+            .iter()
+            .any(|it| name.eq_ignore_ascii_case(it));
+        if (is_plausible && name.chars().all(is_part)) || is_known {
             name
         } else {
             "(a name that may be a part of a secret)"
