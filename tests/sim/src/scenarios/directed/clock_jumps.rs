@@ -100,13 +100,17 @@ impl Run {
                 (it.coordinators[0].error_code == 0).then_some(())
             })?;
         }
-        let image = self.cluster.shards()[0].image();
+        let topic_id = self.cluster.shards()[0]
+            .image()
+            .topic_named(name)
+            .unwrap()
+            .id;
         let commit = offset_commit::Request {
             group_id: name.to_owned(),
             generation_id_or_member_epoch: -1,
             topics: vec![offset_commit::Topic {
                 name: name.to_owned(),
-                topic_id: image.topic_named(name).unwrap().id,
+                topic_id,
                 partitions: vec![offset_commit::Partition::default()],
             }],
             ..Default::default()
