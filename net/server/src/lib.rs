@@ -71,7 +71,6 @@ mod receiving;
 mod rejected_batches;
 mod report;
 mod reservation;
-mod seats;
 mod server;
 mod service;
 mod session;

@@ -105,10 +105,8 @@ impl Session {
 
     /// Marks this as the session of a single request that did not arrive on its client's connection.
     #[must_use]
-    pub fn forwarded(mut self, principal: Principal, client_id: &str) -> Self {
+    pub fn forwarded(mut self) -> Self {
         self.is_forwarded = true;
-        self.set_principal(principal);
-        self.note_request(Some(client_id));
         self
     }
 
@@ -315,7 +313,7 @@ impl Session {
     }
 
     /// Returns the end of the latest mute, or [`Monotonic::ZERO`] if there has been none.
-    pub fn muted_until(&self) -> Monotonic {
+    pub(crate) fn muted_until(&self) -> Monotonic {
         self.muted_until.get()
     }
 

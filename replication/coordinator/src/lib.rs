@@ -52,7 +52,6 @@ mod event;
 mod group;
 mod lease;
 pub mod mutants;
-mod owners;
 mod pattern;
 mod pending;
 mod persistent;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use types::{EpochOffset, LeaderEpoch, Marker, Monotonic, Offset, Principal, ProducerId};
+use types::{EpochOffset, LeaderEpoch, Marker, Monotonic, Offset, ProducerId};
 
 use crate::connections::Connections;
 use crate::identity::Partitions;
@@ -22,8 +22,6 @@ pub(crate) const UNKNOWN_LOCATION: EpochOffset = EpochOffset {
 /// 2. No record is written while `unmarked` has partitions.
 #[derive(Debug)]
 pub(crate) struct Entry {
-    /// The user toward whose share the ID counts. It is not stored.
-    pub(crate) owner: Principal,
     /// `None` until the first record is committed, and after the tombstone.
     pub(crate) committed: Option<Transaction>,
     /// The location of the last committed record.
@@ -70,9 +68,8 @@ pub(crate) enum InitStage {
 }
 
 impl Entry {
-    pub(crate) fn new(owner: Principal) -> Self {
+    pub(crate) fn new() -> Self {
         Self {
-            owner,
             committed: None,
             at: UNKNOWN_LOCATION,
             inherited: None,

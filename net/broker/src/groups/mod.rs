@@ -27,7 +27,6 @@ mod offset_commit;
 mod offset_fetch;
 mod retention;
 mod routing;
-mod selection;
 mod txn_offset_commit;
 
 pub(crate) use admin::{delete_groups, describe_groups, list_groups};

@@ -6,7 +6,6 @@ mod files;
 mod groups;
 mod nodes;
 mod outcomes;
-mod queue;
 mod records;
 mod search;
 mod security;

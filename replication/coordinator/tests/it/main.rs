@@ -18,7 +18,6 @@ mod lease;
 mod log;
 mod membership;
 mod offsets;
-mod owners;
 mod pending;
 mod records;
 mod scale;
