@@ -6,7 +6,10 @@ use std::path::{Path, PathBuf};
 
 use runtime::{File, OpenMode, is_disk_full};
 use types::size::{block_ceil, block_floor};
-use types::{BLOCK_SIZE, ByteCount};
+use types::{BLOCK_SIZE, ByteCount, Monotonic};
+
+/// Without `fallocate`, this many zeros count as progress of the disk.
+const ZEROS_STEP: ByteCount = ByteCount::mib(1);
 
 /// A reserve file. Its owner must not resize it from two tasks at once.
 #[derive(Debug)]
@@ -16,6 +19,7 @@ pub(crate) struct Reserve {
     /// The file has at least this many allocated bytes at every moment.
     held: Cell<u64>,
     releases: Cell<u64>,
+    zeroed_at: Cell<Monotonic>,
 }
 
 impl Reserve {
@@ -26,6 +30,7 @@ impl Reserve {
             size: block_ceil(size.0),
             held: Cell::new(0),
             releases: Cell::new(0),
+            zeroed_at: Cell::new(Monotonic::ZERO),
         }
     }
 
@@ -35,6 +40,11 @@ impl Reserve {
 
     pub(super) fn held(&self) -> u64 {
         self.held.get()
+    }
+
+    /// Returns the time at which zeros were last written.
+    pub(super) fn zeroed_at(&self) -> Monotonic {
+        self.zeroed_at.get()
     }
 
     /// Returns how often the file has shrunk.
@@ -119,8 +129,17 @@ impl Reserve {
         let found = block_floor(file.size().await?);
         self.held.update(|held| held.min(found));
         // Only an allocation proves that the headroom is free while other shards allocate too.
-        file.allocate(self.held(), block_ceil(size + headroom) - self.held())
-            .await?;
+        let (from, to) = (self.held(), block_ceil(size + headroom));
+        if !file.try_allocate(from, to - from).await? {
+            for start in (from..to).step_by(ZEROS_STEP.as_usize()) {
+                let written = file.allocate(start, ZEROS_STEP.0.min(to - start)).await;
+                if written.as_ref().is_err_and(is_disk_full) {
+                    file.set_len(found).await?;
+                }
+                written?;
+                self.zeroed_at.set(runtime::now());
+            }
+        }
         self.held.set(size);
         if headroom > 0 {
             file.set_len(size).await?;

@@ -204,12 +204,12 @@ impl Space {
         self.wanted.get().map_or(0, |it| it.size)
     }
 
-    /// Returns the time since which an append has been waiting for the reserve to grow.
+    /// Returns the time since which an append has been waiting for the reserve, without any progress.
     pub(crate) fn growing_since(&self) -> Option<Monotonic> {
         self.wanted
             .get()
             .filter(|_| !self.is_full())
-            .map(|it| it.since)
+            .map(|it| it.since.max(self.reserve.zeroed_at()))
     }
 
     /// Returns the limit on one write to a segment. On a full disk, it must fit into the released space.
@@ -266,12 +266,16 @@ impl Space {
             } else {
                 self.mark_full();
             }
-        } else if self.waiting.get() == 0
-            && runtime::now() >= self.resume_at.get()
-            && self.grow(true).await?
-        {
-            tracing::info!("the disk has free space again: accepting writes");
-            self.is_full.set(false);
+        } else if self.waiting.get() == 0 && runtime::now() >= self.resume_at.get() {
+            let began = runtime::now();
+            if self.grow(true).await? {
+                tracing::info!("the disk has free space again: accepting writes");
+                self.is_full.set(false);
+            } else if self.reserve.zeroed_at() > began {
+                // The attempt has filled the disk with zeros, which must not happen most of the time.
+                let pause = (runtime::now().since(began) * 20).min(SHRINK_INTERVAL);
+                self.resume_at.set(runtime::now().after(pause));
+            }
         }
         if self.is_full() {
             self.release_spare().await?;

@@ -212,7 +212,9 @@ impl Log {
                 rewind.record(written);
             }
             let has_expired = |batch: ProducerBatch| {
-                let age = |newest: TimestampMs| batch.timestamp.0.saturating_sub(newest.0);
+                // The batch may have its time from a clock that had jumped ahead.
+                let latest = batch.timestamp.min(runtime::expiry_time());
+                let age = |newest: TimestampMs| latest.0.saturating_sub(newest.0);
                 window.newest.is_some_and(|newest| age(newest) > expiry)
             };
             if rewind.open_ends().all(has_expired) {

@@ -83,7 +83,7 @@ impl Proposal {
         group: &GroupId,
         id: TopicPartition,
     ) -> Result<Option<Offset>, Refusal> {
-        self.begin(shard, group, id, runtime::wall_clock()).await;
+        self.begin(shard, group, id, runtime::expiry_time()).await;
         // The coordinator may run a release that does not know the call.
         if self.offset.is_none() || shard.image().level() < LEVEL_SHARE_GROUPS {
             return Err(Refusal::Unavailable);

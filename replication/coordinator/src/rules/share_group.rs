@@ -220,7 +220,7 @@ impl<'a> Scope<'a> {
                 let count = self.partition_count(id.topic);
                 let topic = StoredTopic {
                     first_count: count.ok_or(GroupError::NotAvailable)?,
-                    subscribed_at: Some(self.now.wall),
+                    subscribed_at: Some(self.now.expiry),
                 };
                 topics.insert(id.topic, topic);
             }

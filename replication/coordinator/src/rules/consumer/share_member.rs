@@ -57,7 +57,7 @@ impl Draft<'_, '_> {
         let all = target.into_iter().flat_map(|it| it.iter().copied());
         let with_time = |it: TopicPartition| {
             let stored = shares.topics.get(&it.topic).and_then(|it| it.subscribed_at);
-            (it, stored.unwrap_or(self.scope.now.wall))
+            (it, stored.unwrap_or(self.scope.now.expiry))
         };
         let missing = all.filter(|it| !shares.has_start(*it));
         missing.map(with_time).collect()

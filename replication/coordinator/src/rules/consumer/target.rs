@@ -155,7 +155,7 @@ impl Draft<'_, '_> {
                 let is_new = self.group.unwritten.is_for_topics;
                 let stored = StoredTopic {
                     first_count: if is_new { 0 } else { count },
-                    subscribed_at: Some(self.scope.now.wall),
+                    subscribed_at: Some(self.scope.now.expiry),
                 };
                 let record = ShareRecord::Topic(topic, Some(stored));
                 self.records.push(self.scope.of_share(record));

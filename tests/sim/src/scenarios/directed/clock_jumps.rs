@@ -253,6 +253,26 @@ fn a_brief_jump_of_the_clock_deletes_nothing() -> Checked {
 }
 
 #[test]
+fn a_jump_while_a_node_waits_for_the_quorum_deletes_nothing() -> Checked {
+    let run = Run::with_quick_expiry(1, 3)?;
+    run.store_state(TOPIC)?;
+    for id in 1..=3 {
+        run.cluster.crash(NodeId(id), Crash::Process);
+    }
+    let first = run.cluster.node(NodeId(1));
+    first.start(2);
+    run.simulation().run_for(Duration::from_secs(3));
+    first.host.step_wall_clock(30 * DAY_MS);
+    for id in 2..=3 {
+        run.cluster.node(NodeId(id)).start(2);
+    }
+    run.heal()?;
+    run.simulation().run_for(Duration::from_secs(20));
+    first.host.step_wall_clock(-30 * DAY_MS);
+    check("after a jump during a start", &run.losses(TOPIC)?, &[])
+}
+
+#[test]
 fn a_lasting_jump_of_the_clock_is_followed_after_an_hour() -> Checked {
     lasting_jump()
 }
