@@ -211,6 +211,8 @@ fn brief_jump(seed: u64) -> Checked {
     run.store_state(LATE)?;
     // A producer expires at the append of another.
     run.write_as(TOPIC, 2)?;
+    // A restart or another leader can bring a producer back, so look before each kill too.
+    let mut lost = run.losses(TOPIC)?;
     let killed = run.kill_coordinator()?;
     let seconds = run.rng.pick(&[0, 20, 300]);
     run.simulation().run_for(Duration::from_secs(seconds));
@@ -218,10 +220,11 @@ fn brief_jump(seed: u64) -> Checked {
     run.cluster.node(killed).start(2);
     run.heal()?;
     run.write_as(LATE, 2)?;
+    lost.extend(run.losses(LATE)?);
     let killed = run.kill_coordinator()?;
     run.cluster.node(killed).start(2);
     run.heal()?;
-    let lost = [run.losses(TOPIC)?, run.losses(LATE)?].concat();
+    lost.extend([run.losses(TOPIC)?, run.losses(LATE)?].concat());
     check("after a brief jump", &lost, &[])
 }
 
