@@ -1,4 +1,4 @@
-//! What `riverrun-perf` shares with `riverrun-bench`: statistics, and the guards of all output.
+//! The statistics and output filters that `riverrun-perf` shares with `riverrun-bench`.
 
 pub mod secrets;
 pub mod statistics;

@@ -10,7 +10,7 @@ use crate::observations::Finding;
 /// A verdict on one line has at most this many sentences, besides the count of those left out.
 const SENTENCES_MAX: usize = 3;
 
-/// What the figures support, and the findings around that, with the most serious first.
+/// The conclusion of a run and its findings, with the most serious first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Verdict {
     sentences: Vec<Sentence>,

@@ -1,4 +1,4 @@
-//! What no output may contain, and the results that earlier releases have saved.
+//! Tests that output has no secrets or control characters, and that saved results can be read.
 
 use serde_json::json;
 

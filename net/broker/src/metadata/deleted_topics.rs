@@ -1,7 +1,7 @@
 //! Keeps a topic that has just been deleted out of the Metadata response that creates it again.
 //!
-//! Kafka creates a topic in the background, and answers that it is unknown. Some clients cannot
-//! turn automatic creation off, and take that answer as the proof of a deletion. Any other new topic
+//! Kafka creates a topic in the background, and responds that it is unknown. Some clients cannot
+//! turn automatic creation off, and take that response as proof of a deletion. Any other new topic
 //! is returned at once, which spares its producer a retry.
 
 use std::cell::RefCell;

@@ -9,7 +9,7 @@ use server::{Acceptor, ConnectionPermit, Endpoint, IncomingConnection, ProxyGate
 use super::endpoints::evict_oldest;
 use super::worker::Worker;
 
-/// What the listeners of a node share.
+/// The state that the listeners of a node share.
 struct Entrance {
     node: Rc<Worker>,
     acceptor: Rc<Acceptor>,
