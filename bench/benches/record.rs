@@ -25,6 +25,7 @@ const SHAPES: [(usize, usize); 4] = [
 fn rules() -> Rules {
     Rules {
         batch_size_max: ByteCount::mib(2),
+        record_size_max: Rules::ANY_RECORD_SIZE,
         timestamp_type: TimestampType::CreateTime,
         timestamp_window: TimestampWindow::around(NOW, u64::MAX, 3_600_000),
         keys: Keys::Optional,

@@ -15,7 +15,7 @@ use crate::connection::Connection;
 use crate::error::Error;
 
 /// The lowest level of the feature `metadata.version` in each release of Kafka.
-const KAFKA_LEVELS: [(i16, &str); 11] = [
+const KAFKA_LEVELS: [(i16, &str); 12] = [
     (4, "3.3"),
     (8, "3.4"),
     (9, "3.5"),
@@ -27,6 +27,7 @@ const KAFKA_LEVELS: [(i16, &str); 11] = [
     (26, "4.1"),
     (28, "4.2"),
     (30, "4.3"),
+    (31, "4.4"),
 ];
 
 /// The read-only broker config in which riverrun states its version.
@@ -137,6 +138,7 @@ fn of_protocol(
     let features = connection.call(&api_versions::Request {
         client_software_name: "riverrun-bench".to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..Default::default()
     });
     let features = features.unwrap_or_default().supported_features;
     let level = features.iter().find(|it| it.name == "metadata.version");

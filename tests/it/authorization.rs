@@ -304,6 +304,24 @@ fn a_share_session_needs_read_on_each_topic() {
 }
 
 #[test]
+fn a_transactional_commit_by_topic_id_needs_read_on_the_topic() {
+    let scratch = Scratch::new("acl-txn-topic-id");
+    let permissions = [(ID, WRITE), (GROUP, READ), (TOPIC, DESCRIBE)];
+    let (_broker, mut caller) = restricted(scratch.path(), &permissions);
+    let topic_id = caller.call(&metadata(TOPIC.2, false), 12).topics[0].topic_id;
+    let commit = msg!(txn_offset_commit::Request {
+        transactional_id: ID.2.to_owned(),
+        group_id: group(),
+        topics: vec![msg!(txn_offset_commit::Topic {
+            topic_id,
+            partitions: one()
+        })]
+    });
+    let committed = &caller.call(&commit, 6).topics[0].partitions[0];
+    assert_eq!(committed.error_code, TOPIC.1.code());
+}
+
+#[test]
 fn a_refused_reset_creates_no_share_group_and_shows_only_describable_ids() {
     let scratch = Scratch::new("acl-reset");
     let workers = (GROUP.0, GROUP.1, "workers");

@@ -174,10 +174,10 @@ fn transaction_rules() -> Vec<Rule> {
             msg!(txn_offset_commit::Request {
                 transactional_id: id(),
                 group_id: group(),
-                topics: vec![m::txn_offset_commit::Topic {
+                topics: vec![msg!(txn_offset_commit::Topic {
                     name: topic(),
                     partitions: one()
-                }]
+                })]
             }),
         ),
         rule(

@@ -189,11 +189,12 @@ fn feature_updates(updates: &[(&str, i16, i8)]) -> update_features::Request {
 }
 
 #[test]
-fn feature_levels_are_reported_and_cannot_be_changed() {
+fn feature_levels_are_reported() {
     let (_scratch, broker) = broker("features");
     let software = |_| api_versions::Request {
         client_software_name: "test".to_owned(),
         client_software_version: "1".to_owned(),
+        ..Default::default()
     };
     for (version, response) in call_all_versions(&broker, software) {
         if version < 3 {
@@ -225,6 +226,11 @@ fn feature_levels_are_reported_and_cannot_be_changed() {
         assert_eq!(finalized.max_version_level, supported.max_version);
         assert!(response.finalized_features_epoch > 0);
     }
+}
+
+#[test]
+fn feature_levels_cannot_be_changed() {
+    let (_scratch, broker) = broker("features-fixed");
     let set = |feature: &str, level, upgrade_type| {
         let request = feature_updates(&[(feature, level, upgrade_type)]);
         let old = call(&broker, 1, &request);
@@ -233,14 +239,18 @@ fn feature_levels_are_reported_and_cannot_be_changed() {
         assert_eq!(old.results.len(), usize::from(response.error_code == 0));
         (response.error_code, response.error_message)
     };
-    assert_eq!(set("metadata.version", 30, 1), (0, None));
+    assert_eq!(set("metadata.version", 33, 1), (0, None));
     let refusals = [
         (
             ("metadata.version", 29, 2),
-            "Local controller 1 only supports versions 30-30",
+            "Local controller 1 only supports versions 33-33",
         ),
         (
             ("streams.version", 1, 1),
+            "Streams groups are not supported.",
+        ),
+        (
+            ("no.such.version", 1, 1),
             "Local controller 1 does not support this feature.",
         ),
         (
@@ -267,7 +277,7 @@ fn feature_levels_are_reported_and_cannot_be_changed() {
 fn the_last_update_of_a_repeated_feature_wins() {
     let (_scratch, broker) = broker("features-twice");
     let refused = ErrorCode::InvalidUpdateVersion.code();
-    for (last, want) in [(30, 0), (28, refused)] {
+    for (last, want) in [(33, 0), (28, refused)] {
         let name = "metadata.version";
         let request = feature_updates(&[(name, 29, 1), (name, last, 1)]);
         assert_eq!(call_latest(&broker, &request).error_code, want);
@@ -529,7 +539,7 @@ fn other_resource_types_describe_their_defaults() {
     assert_eq!(describe(RESOURCE_CLIENT_METRICS, "any"), (0, vec![]));
     let (code, defaults) = describe(RESOURCE_GROUP, "any");
     let timeout = ("consumer.session.timeout.ms".to_owned(), "45000".to_owned());
-    assert_eq!((code, defaults.len()), (0, 12));
+    assert_eq!((code, defaults.len()), (0, 25));
     assert!(defaults.contains(&timeout), "{defaults:?}");
     for kind in [RESOURCE_GROUP, RESOURCE_CLIENT_METRICS] {
         assert_ne!(describe(kind, "").0, 0, "{kind}");

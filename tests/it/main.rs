@@ -27,6 +27,7 @@ mod groups;
 mod hostile;
 mod incidents;
 mod io_backends;
+mod kafka_4_4;
 mod kubernetes;
 mod lag;
 mod large_batches;

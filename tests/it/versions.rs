@@ -28,10 +28,7 @@ fn every_advertised_version_gets_a_response() {
     producer.send("known", 0, 0, b"x");
     producer.flush();
 
-    call_all_versions(&broker, |_| api_versions::Request {
-        client_software_name: "test".to_owned(),
-        client_software_version: "1".to_owned(),
-    });
+    call_all_versions(&broker, |_| introduction());
     // To request all topics, version 0 sends an empty list and later versions send null.
     let every = |version| metadata::Request {
         topics: (version == 0).then(Vec::new),
@@ -213,4 +210,12 @@ fn call_group_apis(broker: &Node) {
     call_all_versions(broker, |_| consumer_group_describe::Request::default());
     call_all_versions(broker, |_| list_groups::Request::default());
     call_all_versions(broker, |_| delete_groups::Request::default());
+}
+
+fn introduction() -> api_versions::Request {
+    api_versions::Request {
+        client_software_name: "test".to_owned(),
+        client_software_version: "1".to_owned(),
+        ..Default::default()
+    }
 }

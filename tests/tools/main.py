@@ -115,7 +115,7 @@ def main():
             outcomes["broker, SIGTERM"] = f"FAILED: exit code {code}"
     failures = {name: outcome for name, outcome in outcomes.items() if outcome != "yes"}
     rows = [[name, outcomes[name].split(":")[0]] for name in sorted(checks)]
-    table = page.table(["tool of Kafka 4.3.0", "runs"], rows)
+    table = page.table(["tool of Kafka 4.4.0", "runs"], rows)
     print(table)
     if not (options.bootstrap or options.nodes > 1 or options.only or options.quick or options.registry or failures):
         page.write(ROOT / "docs/compatibility.md", "tools", table)

@@ -69,6 +69,9 @@ pub enum RecordFault {
     /// A length is less than -1, or is -1 for a field that is not nullable.
     #[error("length {length} is negative")]
     NegativeLength { length: i32 },
+    /// The record declares more bytes than its reader allows.
+    #[error("record of {size} bytes is larger than {max} bytes")]
+    TooLarge { size: u32, max: u32 },
     #[error("header count {count} is negative")]
     NegativeHeaderCount { count: i32 },
     /// The record's fields are shorter than its declared length.

@@ -60,6 +60,15 @@ pub enum Invalid {
         /// Normally [`DECOMPRESSED_SIZE_MAX`](crate::DECOMPRESSED_SIZE_MAX).
         max: ByteCount,
     },
+    /// A record of a compressed batch exceeds the topic's limit. Maps to `INVALID_RECORD`.
+    #[error(
+        "record {batch_index} of the batch decompresses to {size} bytes, but max.decompressed.message.bytes is {max}"
+    )]
+    RecordTooLarge {
+        batch_index: u32,
+        size: u32,
+        max: u32,
+    },
     /// A record is malformed. Maps to `INVALID_RECORD`.
     #[error("record {batch_index} of the batch is malformed")]
     Record {

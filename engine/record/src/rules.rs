@@ -9,10 +9,18 @@ use crate::header::TimestampType;
 pub struct Rules {
     /// The maximum batch size, including the header (`max.message.bytes`).
     pub batch_size_max: ByteCount,
+    /// The maximum size of a record in a compressed batch, without its length field
+    /// (`max.decompressed.message.bytes`).
+    pub record_size_max: ByteCount,
     /// The topic's timestamp type. With log append time, `timestamp_window` is ignored.
     pub timestamp_type: TimestampType,
     pub timestamp_window: TimestampWindow,
     pub keys: Keys,
+}
+
+impl Rules {
+    /// The `record_size_max` that accepts every record.
+    pub const ANY_RECORD_SIZE: ByteCount = ByteCount(u64::MAX);
 }
 
 /// Whether records must have a key.

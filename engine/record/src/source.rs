@@ -198,6 +198,8 @@ pub(crate) struct StreamSource<'a> {
     budget: u64,
     /// The unread bytes of the current record, or `usize::MAX` while its length is being read.
     record_remaining: usize,
+    /// The largest length that a record may declare. It is at most `i32::MAX`.
+    record_size_max: u32,
 }
 
 impl<'a> StreamSource<'a> {
@@ -210,7 +212,14 @@ impl<'a> StreamSource<'a> {
             end: 0,
             budget: max.0,
             record_remaining: 0,
+            record_size_max: i32::MAX.cast_unsigned(),
         }
+    }
+
+    /// Makes a record that declares more than `max` bytes fail before it is decompressed.
+    pub(crate) fn limit_records(&mut self, max: ByteCount) {
+        let max = i32::try_from(max.0).unwrap_or(i32::MAX);
+        self.record_size_max = max.cast_unsigned();
     }
 
     /// Refills the empty window. Returns `false` at the end of the stream.
@@ -247,8 +256,17 @@ impl Source for StreamSource<'_> {
     fn open_record(&mut self) -> Result<(), StreamFault> {
         self.record_remaining = usize::MAX;
         let length = self.varint()?;
-        self.record_remaining =
-            usize::try_from(length).map_err(|_| RecordFault::NegativeLength { length })?;
+        // One comparison finds both a negative length and an excessive one.
+        let size = length.cast_unsigned();
+        let max = self.record_size_max;
+        if size > max {
+            return Err(match length {
+                ..0 => RecordFault::NegativeLength { length },
+                _ => RecordFault::TooLarge { size, max },
+            }
+            .into());
+        }
+        self.record_remaining = usize::try_from(size).unwrap_or(usize::MAX);
         Ok(())
     }
 

@@ -5,8 +5,8 @@
 //! 1. There is exactly one complete v2 batch.
 //! 2. Base offset 0, size and CRC.
 //! 3. Counts, control flag, producer fields, codec and timestamp type.
-//! 4. For every record: syntax, offset deltas 0, 1, 2, ..., a key if the topic is compacted, and
-//!    the timestamp.
+//! 4. For every record: its size if it is compressed, syntax, offset deltas 0, 1, 2, ..., a key if
+//!    the topic is compacted, and the timestamp.
 //!
 //! A small compressed body is decompressed into a buffer that the thread reuses, and any other is
 //! streamed through a fixed buffer. Every record is checked, with no allocation per record.
@@ -132,7 +132,9 @@ fn check_one_block(
     compression: Compression,
     decompressed_max: ByteCount,
 ) -> Option<LargestTimestamp> {
-    with_one_block(compression, batch.body(), decompressed_max, |body| {
+    // No record is larger than its body, so these need no check of their size.
+    let body_max = decompressed_max.min(rules.record_size_max);
+    with_one_block(compression, batch.body(), body_max, |body| {
         let mut validator = RecordValidator::new(batch.header(), rules);
         validator
             .run(record_count, &mut SliceSource::new(body))
@@ -154,6 +156,7 @@ fn check_streamed(
         Ok(None) => validator.run(record_count, &mut SliceSource::new(batch.body()))?,
         Ok(Some(decoder)) => {
             let mut source = StreamSource::new(decoder, decompressed_max);
+            source.limit_records(rules.record_size_max);
             validator.run(record_count, &mut source)?;
         }
         Err(DecompressError::Corrupt(cause)) => return Err(Invalid::Decompression(cause)),
@@ -306,40 +309,41 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            cases: 2_000,
-            ..ProptestConfig::default()
-        })]
+            #![proptest_config(ProptestConfig {
+                cases: 2_000,
+                ..ProptestConfig::default()
+            })]
 
-        #[test]
-        fn one_block_is_accepted_exactly_if_it_is_accepted_when_streamed(
-            records in vec((0..20_000_i64, 0..200_usize, any::<bool>(), any::<bool>()), 1..6),
-            codec in select(&[Compression::Lz4, Compression::Zstd]),
-            keys in select(&[Keys::Optional, Keys::Optional, Keys::Required]),
-            damage in vec((any::<Index>(), any::<u8>()), 0..3),
-            max in (0..4_000_u64).prop_map(ByteCount),
-        ) {
-            let plain = build(&records);
-            let plain = Batch::parse(&plain).unwrap();
-            let mut body = plain.body().to_vec();
-            for (index, byte) in damage {
-                *index.get_mut(&mut body) = byte;
+            #[test]
+            fn one_block_is_accepted_exactly_if_it_is_accepted_when_streamed(
+                records in vec((0..20_000_i64, 0..200_usize, any::<bool>(), any::<bool>()), 1..6),
+                codec in select(&[Compression::Lz4, Compression::Zstd]),
+                keys in select(&[Keys::Optional, Keys::Optional, Keys::Required]),
+                damage in vec((any::<Index>(), any::<u8>()), 0..3),
+                max in (0..4_000_u64).prop_map(ByteCount),
+            ) {
+                let plain = build(&records);
+                let plain = Batch::parse(&plain).unwrap();
+                let mut body = plain.body().to_vec();
+                for (index, byte) in damage {
+                    *index.get_mut(&mut body) = byte;
+                }
+                let mut bytes = vec![0; BATCH_HEADER_SIZE];
+                compress(codec, &body, &mut bytes).unwrap();
+                let bytes = seal(bytes, *plain.header()).unwrap();
+                let batch = Batch::parse(&bytes).unwrap();
+                let rules = Rules {
+                    batch_size_max: ByteCount::mib(1),
+    record_size_max: Rules::ANY_RECORD_SIZE,
+                    timestamp_type: TimestampType::CreateTime,
+                    timestamp_window: TimestampWindow::around(TimestampMs(0), 0, 19_000),
+                    keys,
+                };
+                let count = check_header(batch.header()).unwrap();
+                prop_assert_eq!(
+                    check_one_block(&batch, count, &rules, codec, max),
+                    check_streamed(&batch, count, &rules, codec, max).ok()
+                );
             }
-            let mut bytes = vec![0; BATCH_HEADER_SIZE];
-            compress(codec, &body, &mut bytes).unwrap();
-            let bytes = seal(bytes, *plain.header()).unwrap();
-            let batch = Batch::parse(&bytes).unwrap();
-            let rules = Rules {
-                batch_size_max: ByteCount::mib(1),
-                timestamp_type: TimestampType::CreateTime,
-                timestamp_window: TimestampWindow::around(TimestampMs(0), 0, 19_000),
-                keys,
-            };
-            let count = check_header(batch.header()).unwrap();
-            prop_assert_eq!(
-                check_one_block(&batch, count, &rules, codec, max),
-                check_streamed(&batch, count, &rules, codec, max).ok()
-            );
         }
-    }
 }

@@ -128,6 +128,11 @@ impl ReadFault {
     #[cold]
     fn at(self, batch_index: u32) -> Invalid {
         match self.0 {
+            StreamFault::Record(RecordFault::TooLarge { size, max }) => Invalid::RecordTooLarge {
+                batch_index,
+                size,
+                max,
+            },
             StreamFault::Record(fault) => Invalid::Record { batch_index, fault },
             StreamFault::Codec(cause) => Invalid::Decompression(cause),
             StreamFault::TooLarge => Invalid::DecompressedTooLarge {

@@ -18,6 +18,7 @@ use types::{ByteCount, TimestampMs};
 
 const RULES: Rules = Rules {
     batch_size_max: ByteCount::mib(8),
+    record_size_max: Rules::ANY_RECORD_SIZE,
     timestamp_type: TimestampType::CreateTime,
     timestamp_window: TimestampWindow::UNBOUNDED,
     keys: Keys::Optional,

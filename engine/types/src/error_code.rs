@@ -1,6 +1,6 @@
 //! The Kafka error codes that this broker returns or its client handles.
 //!
-//! Names and retriability follow the `Errors` class of Kafka 4.3.
+//! Names and retriability follow the `Errors` class of Kafka 4.4.
 
 use std::fmt;
 
@@ -253,6 +253,8 @@ error_codes! {
     VoterNotFound = 127, "VOTER_NOT_FOUND", false;
     /// The regular expression is invalid.
     InvalidRegularExpression = 128, "INVALID_REGULAR_EXPRESSION", false;
+    /// The client has reached another cluster or node than it expected.
+    RebootstrapRequired = 129, "REBOOTSTRAP_REQUIRED", false;
     /// The broker has no room for another share session.
     ShareSessionLimitReached = 133, "SHARE_SESSION_LIMIT_REACHED", true;
 }

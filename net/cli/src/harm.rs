@@ -49,6 +49,7 @@ const RULES: &[(&str, Rule)] = &[
     ("remote.storage.enable", Deletes(Away("true"))),
     ("remote.log.delete.on.disable", Deletes(Away("false"))),
     ("segment.bytes", Hastens(Lower)),
+    ("internal.segment.bytes", Hastens(Lower)),
     ("segment.ms", Hastens(Lower)),
     ("segment.jitter.ms", Hastens(Higher)),
     // Kafka closes a segment when its index is full.

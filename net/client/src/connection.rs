@@ -22,6 +22,10 @@ use wire::{Call, Message, frame};
 
 use crate::error::{BrokerError, Error};
 
+/// Version 5 of ApiVersions only adds fields that this client does not set, and would cost a round
+/// trip with older brokers.
+const NEGOTIATION_VERSION: i16 = 4;
+
 /// The client software name sent in ApiVersions requests.
 const SOFTWARE_NAME: &str = "riverrun";
 const SOFTWARE_VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -105,16 +109,17 @@ impl Connection {
         self.in_flight.len()
     }
 
-    /// Encodes an ApiVersions request in the newest version that this client supports. Fails if the
+    /// Encodes an ApiVersions request in the newest version that this client uses. Fails if the
     /// client ID is longer than 32,767 bytes.
     pub fn start_negotiation(&mut self) -> Result<Outgoing, Error> {
-        self.negotiate_in(ApiKey::ApiVersions.api().served.max)
+        self.negotiate_in(NEGOTIATION_VERSION)
     }
 
     fn negotiate_in(&mut self, version: i16) -> Result<Outgoing, Error> {
         let request = api_versions::Request {
             client_software_name: SOFTWARE_NAME.to_owned(),
             client_software_version: SOFTWARE_VERSION.to_owned(),
+            ..Default::default()
         };
         self.send(&request, version, ExpectResponse::Yes)
     }

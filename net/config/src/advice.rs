@@ -5,7 +5,7 @@ use super::error::{Location, NodeConfigError};
 use super::kafka_names::{self, Equivalent, PROTOCOLS_DOC};
 use super::key::{Key, nearest};
 use super::kind::{Kind, Unit};
-use super::{node, topic_keys};
+use super::{node, topic_keys, unused_keys};
 
 /// Unit suffixes of key names, each with the matching suffix for a value.
 const UNITS: &[(&str, &str)] = &[
@@ -23,6 +23,13 @@ const UNITS: &[(&str, &str)] = &[
     ("mib", "MiB"),
     ("gib", "GiB"),
 ];
+
+const FIXED_TIMING: &str = "this timing cannot be configured";
+const METADATA_LOG: &str = "the metadata log needs no such setting";
+const NO_CLASSES: &str = "riverrun cannot load Java classes";
+const NO_MOVES: &str = "partitions are not moved between data directories";
+const NO_PURGATORY: &str = "waiting requests need no purging";
+const NO_WINDOWS: &str = "quotas and throttles have no windows to configure";
 
 /// Prefixes of Kafka keys that have no equivalent, each with the reason.
 const UNSUPPORTED_PREFIXES: &[(&str, &str)] = &[
@@ -125,7 +132,73 @@ const UNSUPPORTED_PREFIXES: &[(&str, &str)] = &[
         "rlmm.config.",
         "the controller keeps the metadata of tiered storage",
     ),
-    ("group.streams.", "there are no streams groups"),
+    ("group.streams.", "there are no Streams groups"),
+    (
+        "group.coordinator.",
+        "each shard runs its own coordinators, which need no such setting",
+    ),
+    (
+        "offsets.topic.segment.bytes",
+        "set `segment.bytes` on the topic `__consumer_offsets`",
+    ),
+    (
+        "offsets.topic.compression.codec",
+        "set `compression.type` on the topic `__consumer_offsets`",
+    ),
+    (
+        "offsets.load.",
+        "the coordinator reads its log in small steps",
+    ),
+    ("offsets.commit.timeout.ms", FIXED_TIMING),
+    ("add.partitions.to.txn.", FIXED_TIMING),
+    ("broker.heartbeat.interval.ms", FIXED_TIMING),
+    ("initial.broker.registration.", FIXED_TIMING),
+    ("log.dir.failure.timeout.ms", FIXED_TIMING),
+    ("log.initial.task.delay.ms", FIXED_TIMING),
+    ("producer.id.expiration.check.", FIXED_TIMING),
+    ("request.timeout.ms", FIXED_TIMING),
+    ("server.max.startup.time.ms", FIXED_TIMING),
+    ("socket.connection.setup.", FIXED_TIMING),
+    ("alter.config.policy.", NO_CLASSES),
+    ("client.quota.callback.", NO_CLASSES),
+    ("create.topic.policy.", NO_CLASSES),
+    ("alter.log.dirs.", NO_MOVES),
+    ("num.replica.alter.log.dirs.", NO_MOVES),
+    ("delete.records.purgatory.", NO_PURGATORY),
+    ("fetch.purgatory.", NO_PURGATORY),
+    ("producer.purgatory.", NO_PURGATORY),
+    ("share.fetch.purgatory.", NO_PURGATORY),
+    ("quota.window.", NO_WINDOWS),
+    ("replication.quota.window.", NO_WINDOWS),
+    ("metadata.max.", METADATA_LOG),
+    ("internal.metadata.", METADATA_LOG),
+    (
+        "controlled.shutdown.",
+        "a stopping node always hands its partitions over",
+    ),
+    ("early.start.listeners", "all listeners start together"),
+    (
+        "fetch.max.bytes",
+        "the client's limit and `request.memory.max.bytes` bound a fetch",
+    ),
+    (
+        "max.request.partition.size.limit",
+        "requests have fixed limits",
+    ),
+    (
+        "max.connections.per.ip.overrides",
+        "it can only be set at runtime",
+    ),
+    (
+        "socket.listen.backlog.size",
+        "listeners have a fixed backlog",
+    ),
+    ("telemetry.", "there are no client metrics"),
+    (
+        "unclean.leader.election.",
+        "there are no automatic unclean elections",
+    ),
+    ("unstable.", "there are no unstable APIs or features"),
     (
         "share.coordinator.",
         "the group coordinator stores the state of share groups",
@@ -171,7 +244,11 @@ pub(super) fn no_effect(name: &str) -> Option<String> {
             .find(|(start, _)| name.starts_with(start));
         row.map(|&(_, why)| why)
     };
-    let why = of_kafka().or_else(of_topics).or_else(by_prefix)?;
+    let of_brokers = || unused_keys::find_of_broker(name)?.key.no_effect();
+    let why = of_kafka()
+        .or_else(of_topics)
+        .or_else(of_brokers)
+        .or_else(by_prefix)?;
     let why = why.trim_end_matches('.');
     let (first, rest) = why.split_at(why.chars().next().map_or(0, char::len_utf8));
     Some(format!("{}{rest}", first.to_lowercase()))

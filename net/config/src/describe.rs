@@ -9,7 +9,7 @@ use types::mirror::SOURCE_KEY;
 
 use super::broker_keys;
 use super::kafka_names::{Equivalent, KAFKA_NAMES, KafkaName, PROTOCOLS_DOC, listeners};
-use super::kept_keys::is_topic_only;
+use super::kept_keys::{INTERNAL_SEGMENT_BYTES, is_topic_only};
 use super::key::{ConfigType, Key, TopicKey};
 use super::layers::{ConfigSource, Layer, layers};
 use super::node::{self, NodeConfig};
@@ -17,6 +17,7 @@ use super::remote_keys::{RATE_KEYS, find_rate};
 use super::runtime_keys;
 use super::security::{self, SecurityKey};
 use super::topic_keys::{self, TOPIC_KEYS};
+use super::unused_keys;
 
 /// One config of a resource. One of type [`ConfigType::Password`] has no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +68,7 @@ pub fn describe_topic_keys(
     };
     let is_mirror = set.get(SOURCE_KEY).is_some_and(|it| !it.is_empty());
     let rows = topic_keys::rows().filter(|row| row.name != SOURCE_KEY || is_mirror);
+    let rows = rows.filter(|row| row.name != INTERNAL_SEGMENT_BYTES || set.contains_key(row.name));
     let rows = rows.filter(|row| is_wanted(row.name));
     rows.map(describe).collect()
 }
@@ -84,8 +86,11 @@ pub fn describe_broker(node: &NodeConfig, image: &Image, shards: u16) -> Vec<Con
     let aliases = KAFKA_NAMES
         .iter()
         .map(|row| kafka_alias(row, node, image, shards));
+    let unused = unused_keys::of_brokers()
+        .map(|row| dynamic_entry(row.key.name, &row.key, &layers(row, None, node, image)))
+        .filter(|entry| entry.source != ConfigSource::Default);
     let own = node::keys().map(describe);
-    let entries = own.chain(at_runtime).chain(aliases);
+    let entries = own.chain(at_runtime).chain(unused).chain(aliases);
     entries.chain(security_entries(node)).collect()
 }
 
@@ -159,7 +164,8 @@ pub fn describe_all_brokers(image: &Image) -> Vec<ConfigEntry> {
     let rows = TOPIC_KEYS
         .iter()
         .chain(RATE_KEYS)
-        .chain(broker_keys::rows());
+        .chain(broker_keys::rows())
+        .chain(unused_keys::of_brokers());
     let others = runtime_keys::names().filter_map(|name| Some((name, runtime_keys::find(name)?)));
     let keys = rows.map(|row| (row.key.name, &row.key)).chain(others);
     keys.filter_map(describe).collect()

@@ -12,6 +12,7 @@ use super::key::Key;
 use super::layers::{ConfigSource, Layer};
 use super::node::{self, NodeConfig};
 use super::share_keys::{self, GROUP_ONLY_KEYS};
+use super::unused_keys::UNUSED_GROUP_KEYS;
 
 const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
 const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
@@ -35,7 +36,8 @@ pub(super) const NAMES: [&str; 12] = [
 /// Returns the key that holds the default of a group config.
 pub(super) fn find(name: &str) -> Option<&'static Key> {
     let of_node = node::find(&format!("group.{name}")).filter(|_| NAMES.contains(&name));
-    of_node.or_else(|| GROUP_ONLY_KEYS.iter().find(|key| key.name == name))
+    let mut others = GROUP_ONLY_KEYS.iter().chain(UNUSED_GROUP_KEYS);
+    of_node.or_else(|| others.find(|key| key.name == name))
 }
 
 pub fn consumer_settings(node: &NodeConfig) -> ConsumerSettings {
@@ -130,5 +132,6 @@ pub fn describe_group(node: &NodeConfig, configs: Option<&Configs>) -> Vec<Confi
         });
         Some(dynamic_entry(name, key, &layers.collect::<Vec<_>>()))
     };
-    NAMES.into_iter().filter_map(entry).collect()
+    let unused = UNUSED_GROUP_KEYS.iter().map(|key| key.name);
+    NAMES.into_iter().chain(unused).filter_map(entry).collect()
 }

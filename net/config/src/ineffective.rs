@@ -10,7 +10,7 @@ use types::mirror::SOURCE_KEY;
 use super::key::Key;
 use super::node::{self, NodeConfig};
 use super::topic::{OFFSETS_TOPIC, is_internal};
-use super::{broker_keys, topic_keys};
+use super::{advice, broker_keys, group_keys, topic_keys, unused_keys};
 
 const ALWAYS_COMPACTED: &str = "an internal topic is always compacted, and has no retention";
 const ONLY_LONGER: &str =
@@ -99,8 +99,17 @@ fn segment_warning(name: &str, effective: &dyn Fn(&str) -> Option<String>) -> Op
 
 /// Returns a warning about a config that is set at runtime for one broker or for all.
 pub fn broker_config_warning(name: &str, value: &str) -> Option<String> {
+    if let Some(row) = unused_keys::find_of_broker(name) {
+        let why = advice::no_effect(name).filter(|_| !is_default(&row.key, value))?;
+        return Some(format!("{name} has no effect: {why}"));
+    }
     let row = topic_keys::find_by_key(name).or_else(|| broker_keys::find(name))?;
     warning(name, &row.key, value)
+}
+
+/// Returns a warning about a config that is set on a group.
+pub fn group_config_warning(name: &str, value: &str) -> Option<String> {
+    warning(name, group_keys::find(name)?, value)
 }
 
 fn warning(name: &str, key: &Key, value: &str) -> Option<String> {

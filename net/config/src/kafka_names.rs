@@ -61,7 +61,7 @@ pub(super) fn listeners(addresses: &str) -> String {
 /// The broker configs that kafka-configs, Connect, MirrorMaker 2, Debezium, Cruise Control and web
 /// consoles request. Kafka's other configs have no meaningful value here.
 ///
-/// Names and types match those that a Kafka 4.3 broker reports.
+/// Names and types match those that a Kafka 4.4 broker reports.
 pub(super) const KAFKA_NAMES: &[KafkaName] = &[
     row("broker.id", Equivalent::Key("node.id")),
     row("broker.rack", Equivalent::Key("rack")),

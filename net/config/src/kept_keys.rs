@@ -2,11 +2,13 @@
 //! explain why. Tools and applications set them and read them back, so they are validated, stored
 //! and reported as in Kafka.
 //!
-//! Names, types, ranges and defaults match those that a Kafka 4.3 broker reports. The last four
-//! rows are new in Kafka 4.4.
+//! Names, types, ranges and defaults match those that a Kafka 4.4 broker reports.
 
 use super::key::{INT_MAX, Key, TopicKey};
 use super::kind::{Kind, Unit};
+
+/// The only topic config without a default. As in Kafka, it is described only where it is set.
+pub(super) const INTERNAL_SEGMENT_BYTES: &str = "internal.segment.bytes";
 
 const ANY_TIME: Kind = Kind::Integer {
     min: 0,
@@ -30,7 +32,7 @@ const UPLOAD_LAG: Kind = Kind::Integer {
 };
 const NO_UPLOAD_LAG: &str = "No effect: tiered storage does not delay its uploads.";
 
-/// In each row, `key.name` is the name of Kafka's broker-level default, which cannot be set here.
+/// In each row, `key.name` is the name of Kafka's broker-level default, which has no effect here.
 pub(super) const KEPT_KEYS: &[TopicKey] = &[
     kept(
         ["flush.messages", "log.flush.interval.messages"],
@@ -136,16 +138,19 @@ pub(super) const KEPT_KEYS: &[TopicKey] = &[
         "-1",
         NO_UPLOAD_LAG,
     ),
-    kept(
-        ["max.decompressed.message.bytes"; 2],
-        Kind::Integer {
-            min: 1,
-            max: INT_MAX,
+    TopicKey {
+        name: INTERNAL_SEGMENT_BYTES,
+        key: Key {
+            name: INTERNAL_SEGMENT_BYTES,
+            kind: Kind::Integer {
+                min: -INT_MAX - 1,
+                max: INT_MAX,
+            },
+            unit: Unit::Bytes,
+            default: None,
+            doc: "No effect: Kafka has it for its own tests; use `segment.bytes`.",
         },
-        Unit::Bytes,
-        "2147483639",
-        "No effect: a decompressed batch has a fixed limit of 100 MiB.",
-    ),
+    },
     kept(
         ["errors.deadletterqueue.group.enable"; 2],
         Kind::Boolean,
@@ -157,7 +162,7 @@ pub(super) const KEPT_KEYS: &[TopicKey] = &[
 
 /// Returns whether Kafka reports no broker-level synonym for a topic config.
 pub(super) fn is_topic_only(name: &str) -> bool {
-    name.starts_with("remote.")
+    (name.starts_with("remote.") && !name.starts_with("remote.copy.lag."))
         || name.starts_with("errors.")
         || name.ends_with(".throttled.replicas")
         || name == "flush.ms"

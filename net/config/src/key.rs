@@ -123,9 +123,12 @@ impl ConfigType {
             Kind::Integer { .. } | Kind::IntegerOr { .. } => Self::Int,
             Kind::Fraction => Self::Double,
             Kind::Boolean => Self::Boolean,
-            Kind::List(_) | Kind::Replicas | Kind::Paths { .. } | Kind::Voters | Kind::Proxies => {
-                Self::List
-            }
+            Kind::List(_)
+            | Kind::Words
+            | Kind::Replicas
+            | Kind::Paths { .. }
+            | Kind::Voters
+            | Kind::Proxies => Self::List,
             Kind::Choice(_)
             | Kind::Address(_)
             | Kind::Listeners(_)

@@ -49,6 +49,8 @@ pub enum Kind {
     Choice(&'static [&'static str]),
     /// A comma-separated list of these words, possibly empty. Duplicates are dropped.
     List(&'static [&'static str]),
+    /// A comma-separated list of any words, possibly empty.
+    Words,
     /// A comma-separated list of `partition:broker` pairs, possibly empty, or `*` for all replicas.
     Replicas,
     /// `host:port`.
@@ -99,7 +101,7 @@ pub enum Value {
     Paths(Vec<PathBuf>),
     Voters(Vec<Voter>),
     Proxies(Vec<ProxySource>),
-    /// A value of [`Kind::Text`], [`Kind::Replicas`] or [`Kind::MirrorSource`].
+    /// A value of [`Kind::Text`], [`Kind::Words`], [`Kind::Replicas`] or [`Kind::MirrorSource`].
     Text(String),
 }
 
@@ -165,7 +167,7 @@ impl Kind {
                 Ok(Value::Text(source.to_string()))
             }
             Self::Text if text.is_empty() => Err(ConfigRefusal::Empty.into()),
-            Self::Text => Ok(Value::Text(text.to_owned())),
+            Self::Text | Self::Words => Ok(Value::Text(text.to_owned())),
         }
     }
 
@@ -200,6 +202,7 @@ impl Kind {
             Self::Choice([word, ""]) => format!("{word}, or empty"),
             Self::Choice(allowed) => allowed.join(", "),
             Self::List(allowed) => format!("a list of: {}; or empty", allowed.join(", ")),
+            Self::Words => "a list; or empty".to_owned(),
             Self::Replicas => "a list of partition:broker; or *; or empty".to_owned(),
             Self::Address(_) => "host:port".to_owned(),
             Self::Listeners(_) => {

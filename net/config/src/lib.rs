@@ -49,6 +49,7 @@ mod tests;
 mod topic;
 mod topic_keys;
 mod typed;
+mod unused_keys;
 mod voters;
 
 use types::properties;
@@ -63,7 +64,7 @@ pub use describe::{
 pub use document::{explain, explain_all};
 pub use file::{EncodingError, Ignored, Location, NodeConfigError};
 pub use group_keys::{consumer_settings, describe_group, group_timing};
-pub use ineffective::{broker_config_warning, topic_config_warning};
+pub use ineffective::{broker_config_warning, group_config_warning, topic_config_warning};
 pub use kafka_names::is_kafka_alias;
 pub use kafka_sources::{KafkaSetting, read_properties};
 pub use key::{ConfigType, UnknownKey};

@@ -47,6 +47,21 @@ fn markdown() -> String {
         };
         text += &["| `", row.name, "` | ", &equivalent, " |\n"].concat();
     }
+    text += UNUSED;
+    for row in crate::unused_keys::of_brokers() {
+        let why = crate::advice::no_effect(row.key.name).unwrap();
+        text += &["| `", row.key.name, "` | broker | ", &why, " |\n"].concat();
+    }
+    for key in crate::unused_keys::UNUSED_GROUP_KEYS {
+        text += &[
+            "| `",
+            key.name,
+            "` | group | ",
+            key.no_effect().unwrap(),
+            " |\n",
+        ]
+        .concat();
+    }
     text += OTHERS;
     text
 }
@@ -111,7 +126,7 @@ the admin port. Passwords, keys and JAAS entries are read verbatim and never sho
 const TOPICS: &str = "
 ## Topic configs
 
-riverrun accepts the topic configs of Kafka 4.3, validated as in Kafka, and adds `durability` and `mirror.source`. Set
+riverrun accepts the topic configs of Kafka 4.4, validated as in Kafka, and adds `durability` and `mirror.source`. Set
 them when you create a topic, or later with AlterConfigs or IncrementalAlterConfigs. Changes take effect immediately. If a
 topic does not set a config, the node key in the second column applies. These node keys can also be changed at runtime,
 for one broker or for all brokers. Any other topic config is rejected with INVALID_CONFIG.
@@ -124,10 +139,20 @@ const BROKERS: &str = "
 ## Kafka broker configs
 
 For a broker, DescribeConfigs returns every node key, and also the following configs, most of which Kafka tools look for.
-Kafka's other broker configs have no equivalent and are not returned.
+Kafka's other broker configs have no equivalent, and are returned only if they were set at runtime.
 
 | config | meaning in riverrun |
 |---|---|
+";
+
+const UNUSED: &str = "
+## Configs without an effect
+
+These configs of Kafka can be set at runtime, and are stored and reported. Any value but the default causes a warning.
+Kafka's remaining broker configs are read-only: a request that changes one fails with INVALID_CONFIG.
+
+| config | resource | why it has no effect |
+|---|---|---|
 ";
 
 const OTHERS: &str = "

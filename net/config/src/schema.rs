@@ -14,7 +14,7 @@ use super::node::{self, NodeConfig};
 use super::security::is_security_name;
 use super::topic::TopicConfig;
 use super::topic_keys::{self, TOPIC_KEYS};
-use super::{advice, broker_keys, group_keys, kafka_names, remote_keys, runtime_keys};
+use super::{advice, broker_keys, group_keys, kafka_names, remote_keys, runtime_keys, unused_keys};
 
 /// The controller's view of the tables of keys.
 #[derive(Clone, Debug)]
@@ -107,7 +107,7 @@ impl ConfigSchema for Schema {
 
     fn list_default(&self, kind: ResourceKind, name: &str) -> Option<&str> {
         let key = find(kind, name)?;
-        let is_list = matches!(key.kind, Kind::List(_) | Kind::Replicas);
+        let is_list = matches!(key.kind, Kind::List(_) | Kind::Words | Kind::Replicas);
         let default = self.node.given(key.name).or(key.default);
         default.filter(|_| is_list)
     }
@@ -136,7 +136,8 @@ fn find(kind: ResourceKind, name: &str) -> Option<&'static Key> {
         ResourceKind::Topic => topic_keys::find(name),
         ResourceKind::Broker => topic_keys::find_by_key(name)
             .or_else(|| broker_keys::find(name))
-            .or_else(|| remote_keys::find_rate(name)),
+            .or_else(|| remote_keys::find_rate(name))
+            .or_else(|| unused_keys::find_of_broker(name)),
         ResourceKind::Group => return group_keys::find(name),
     };
     row.map(|row| &row.key)
@@ -154,6 +155,9 @@ fn refusal(kind: ResourceKind, name: &str) -> ConfigRefusal {
         },
         ResourceKind::Broker if is_fixed(name) => return ConfigRefusal::ReadOnly,
         ResourceKind::Broker if meant.is_some() => meant,
+        ResourceKind::Broker if unused_keys::is_kafka_broker_key(name) => {
+            return ConfigRefusal::ReadOnly;
+        }
         ResourceKind::Broker => nearest(name, TOPIC_KEYS.iter().map(|row| row.key.name)),
         ResourceKind::Group => nearest(name, group_keys::NAMES.into_iter()),
     };

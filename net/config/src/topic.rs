@@ -38,6 +38,7 @@ pub struct TopicConfig {
     segment_jitter_max: Duration,
     index_interval: ByteCount,
     batch_size_max: ByteCount,
+    record_size_max: ByteCount,
     compression: Option<Compression>,
     timestamp_type: TimestampType,
     timestamp_before_max_ms: u64,
@@ -85,6 +86,7 @@ impl TopicConfig {
             segment_jitter_max: sources.duration("segment.jitter.ms"),
             index_interval: sources.bytes("index.interval.bytes"),
             batch_size_max: sources.bytes("max.message.bytes").min(BATCH_SIZE_MAX),
+            record_size_max: sources.bytes("max.decompressed.message.bytes"),
             compression: match sources.word("compression.type") {
                 "uncompressed" => Some(Compression::None),
                 "gzip" => Some(Compression::Gzip),
@@ -161,6 +163,11 @@ impl TopicConfig {
 
     pub fn batch_size_max(&self) -> ByteCount {
         self.batch_size_max
+    }
+
+    /// Returns the maximum size of a record in a compressed batch.
+    pub fn record_size_max(&self) -> ByteCount {
+        self.record_size_max
     }
 
     /// Returns the codec for stored batches, or `None` to keep the producer's.
@@ -278,9 +285,17 @@ impl Sources<'_> {
     /// Kafka's defaults mean "never", so they count only once a topic sets one of the two configs.
     fn window(&self) -> Option<Window> {
         let is_set = |name| self.topic.configs.contains_key(name);
+        // A broker's defaults for them have no effect.
+        let own = |name| {
+            if is_set(name) {
+                self.milliseconds(name)
+            } else {
+                i64::MAX.unsigned_abs()
+            }
+        };
         (is_set("flush.ms") || is_set("flush.messages")).then(|| Window {
-            age: self.duration("flush.ms"),
-            records: self.milliseconds("flush.messages"),
+            age: Duration::from_millis(own("flush.ms")),
+            records: own("flush.messages"),
         })
     }
 

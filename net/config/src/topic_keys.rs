@@ -1,7 +1,7 @@
 //! Node keys that supply topic defaults. Each can be changed at runtime and overridden by a topic
 //! config.
 //!
-//! Names, types, ranges and defaults match those that a Kafka 4.3 broker reports. Only `durability`
+//! Names, types, ranges and defaults match those that a Kafka 4.4 broker reports. Only `durability`
 //! and `mirror.source` are specific to riverrun.
 
 use types::mirror::SOURCE_KEY;
@@ -176,6 +176,20 @@ pub(super) const TOPIC_KEYS: &[TopicKey] = &[
         },
     },
     TopicKey {
+        name: "max.decompressed.message.bytes",
+        key: Key {
+            name: "max.decompressed.message.bytes",
+            kind: Kind::Integer {
+                min: 1,
+                max: INT_MAX - 8,
+            },
+            unit: Unit::Bytes,
+            default: Some("2147483639"),
+            doc: "The maximum size of one record in a batch that its producer has compressed. The \
+                  whole batch may never decompress to more than 100 MiB.",
+        },
+    },
+    TopicKey {
         name: "compression.type",
         key: Key {
             name: "compression.type",
@@ -324,7 +338,13 @@ mod tests {
     #[test]
     fn every_default_is_valid() {
         for row in rows() {
-            assert!(row.key.default_value().is_some(), "{}", row.name);
+            let has_default = row.name != crate::kept_keys::INTERNAL_SEGMENT_BYTES;
+            assert_eq!(
+                row.key.default_value().is_some(),
+                has_default,
+                "{}",
+                row.name
+            );
         }
     }
 

@@ -145,6 +145,7 @@ pub fn topic_config_for(name: &str, typed: &str) -> Option<(&'static str, String
 
 fn find(name: &str) -> Option<&'static Key> {
     let row = topic_keys::find(name).or_else(|| broker_keys::find(name));
+    let row = row.or_else(|| crate::unused_keys::find_of_broker(name));
     row.map(|row| &row.key)
         .or_else(|| node::find(name))
         .or_else(|| group_keys::find(name))

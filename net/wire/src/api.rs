@@ -1,7 +1,7 @@
 //! The table of supported APIs, with their version ranges and first flexible versions.
 //!
 //! The ApiVersions response and `docs/protocol.md` are both generated from this table. The ranges
-//! match those that Kafka 4.3 advertises.
+//! match those that Kafka 4.4 advertises.
 
 use std::fmt;
 
@@ -142,7 +142,7 @@ apis! {
     DescribeGroups = 15, 0 - 6, flexible 5, Control;
     ListGroups = 16, 0 - 5, flexible 3, Control;
     SaslHandshake = 17, 0 - 1, flexible never, Control;
-    ApiVersions = 18, 0 - 4, flexible 3, Control;
+    ApiVersions = 18, 0 - 5, flexible 3, Control;
     CreateTopics = 19, 2 - 7, flexible 5, Control;
     DeleteTopics = 20, 1 - 6, flexible 4, Control;
     DeleteRecords = 21, 0 - 2, flexible 2, Control;
@@ -153,7 +153,7 @@ apis! {
     AddOffsetsToTxn = 25, 0 - 4, flexible 3, Control;
     EndTxn = 26, 0 - 5, flexible 3, Control;
     WriteTxnMarkers = 27, 1 - 2, flexible 1, Control;
-    TxnOffsetCommit = 28, 0 - 5, flexible 3, Control;
+    TxnOffsetCommit = 28, 0 - 6, flexible 3, Control;
     DescribeAcls = 29, 1 - 3, flexible 2, Control;
     CreateAcls = 30, 1 - 3, flexible 2, Control;
     DeleteAcls = 31, 1 - 3, flexible 2, Control;
@@ -163,7 +163,7 @@ apis! {
     DescribeLogDirs = 35, 1 - 5, flexible 2, Control;
     SaslAuthenticate = 36, 0 - 2, flexible 2, Control;
     CreatePartitions = 37, 0 - 3, flexible 2, Control;
-    DeleteGroups = 42, 0 - 2, flexible 2, Control;
+    DeleteGroups = 42, 0 - 3, flexible 2, Control;
     ElectLeaders = 43, 0 - 2, flexible 2, Control;
     IncrementalAlterConfigs = 44, 0 - 1, flexible 1, Control;
     AlterPartitionReassignments = 45, 0 - 1, flexible 0, Control;

@@ -40,7 +40,7 @@ pub enum HeaderError {
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// The API is not supported. The connection should be closed.
-    #[error("API key {key} is not supported")]
+    #[error("API key {key} is not supported{}", missing_feature(*.key))]
     UnknownKey { key: i16 },
     /// The version is not supported. ApiVersions gets a version 0 response with
     /// `UNSUPPORTED_VERSION`. For any other API, the connection should be closed.
@@ -50,6 +50,16 @@ pub enum HeaderError {
         version: i16,
         correlation_id: i32,
     },
+}
+
+/// Names the feature of Kafka to which an unsupported API belongs.
+fn missing_feature(key: i16) -> &'static str {
+    match key {
+        71 | 72 => ": there are no client metrics",
+        88 | 89 | 93 => ": there are no Streams groups; use group.protocol=classic",
+        94 => ": use `riverrun cluster remove` in place of UnregisterController",
+        _ => "",
+    }
 }
 
 impl RequestHeader {

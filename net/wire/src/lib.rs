@@ -15,7 +15,7 @@
 //!    one byte too few for a tagged field.
 //! 5. Decoding never copies byte strings such as records. They are shared slices of the frame.
 //!
-//! The message definitions follow `org.apache.kafka:kafka-clients:4.3.0`. A test compares every
+//! The message definitions follow `org.apache.kafka:kafka-clients:4.4.0`. A test compares every
 //! field with the extract of those definitions in `tests/golden/schema.txt`.
 
 #![deny(clippy::indexing_slicing)]

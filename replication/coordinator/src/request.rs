@@ -237,10 +237,11 @@ pub struct OffsetCommit {
     pub offsets: Vec<NewOffset>,
 }
 
-/// The error for a member's commit to a group that does not exist.
+/// The error for a member's commit to a group that does not exist. The request versions that know
+/// `GROUP_ID_NOT_FOUND` also know `STALE_MEMBER_EPOCH`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MissingGroup {
-    /// `GROUP_ID_NOT_FOUND`, in version 9 and later.
+    /// `GROUP_ID_NOT_FOUND`, from version 9 of OffsetCommit and version 6 of TxnOffsetCommit.
     NotFound,
     /// `ILLEGAL_GENERATION`, in earlier versions.
     IllegalGeneration,

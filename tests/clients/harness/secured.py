@@ -175,11 +175,11 @@ def use_tools(tools, files, cluster, mode):
     if mode.startswith("SCRAM"):
         # The second call authenticates with the credential that the tool has computed.
         change = ["--alter", "--add-config", f"{mode}=[iterations=8192,password=other]"]
-        tool("kafka.admin.ConfigCommand", "--entity-type", "users", "--entity-name", "other", *change)
+        tool("org.apache.kafka.tools.ConfigCommand", "--entity-type", "users", "--entity-name", "other", *change)
         settings = files.security(mode)["java"]
         settings["sasl.jaas.config"] = f'{MODULES["SCRAM"]} required username="other" password="other";'
         files.write("client.properties", properties(settings))
-        described = tool("kafka.admin.ConfigCommand", "--entity-type", "users", "--entity-name", "other", "--describe")
+        described = tool("org.apache.kafka.tools.ConfigCommand", "--entity-type", "users", "--entity-name", "other", "--describe")
         expect(f"{mode}=iterations=8192" in described, described)
 
 

@@ -150,7 +150,7 @@ allowed! {
     AlterClientQuotas "entries" AnyOrder "Kafka's order is that of a hash map";
     AlterClientQuotas "entries.entity" AnyOrder "Kafka's order is that of a hash map";
     ApiVersions "supported_features" Shared "riverrun does not support all of Kafka's features";
-    ApiVersions "supported_features.min_version" Instead(Number(7), Number(30)) "riverrun does not support older metadata versions";
+    ApiVersions "supported_features.min_version" Instead(Number(7), Number(33)) "riverrun does not support older metadata versions";
     ApiVersions "finalized_features" Shared "riverrun does not support all of Kafka's features";
     ListTransactions "transaction_states" Ours "other transactional IDs may exist";
     DescribeTransactions "transaction_states.transaction_start_time_ms" Clock "from the broker's clock";

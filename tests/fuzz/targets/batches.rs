@@ -16,6 +16,7 @@ const DECOMPRESSED_MAX: ByteCount = ByteCount::mib(1);
 
 const RULES: Rules = Rules {
     batch_size_max: ByteCount::mib(1),
+record_size_max: Rules::ANY_RECORD_SIZE,
     timestamp_type: TimestampType::CreateTime,
     timestamp_window: TimestampWindow::UNBOUNDED,
     keys: Keys::Optional,

@@ -253,6 +253,7 @@ fn a_node_that_is_cut_off_sends_librdkafka_elsewhere_even_on_a_new_connection() 
         let request = api_versions::Request {
             client_software_name: software.to_owned(),
             client_software_version: "2".to_owned(),
+            ..Default::default()
         };
         caller.try_call(&request, 3)?;
         let response = caller.try_call(&metadata::Request::default(), 4)?;

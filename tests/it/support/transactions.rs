@@ -165,6 +165,7 @@ impl Producer {
                     committed_offset,
                     ..Default::default()
                 }],
+                ..Default::default()
             }],
             ..Default::default()
         };

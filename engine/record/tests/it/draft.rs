@@ -9,6 +9,7 @@ use types::{ByteCount, TimestampMs};
 /// Rules that accept any well-formed batch.
 pub(crate) const OPEN: Rules = Rules {
     batch_size_max: ByteCount::mib(1),
+    record_size_max: Rules::ANY_RECORD_SIZE,
     timestamp_type: TimestampType::CreateTime,
     timestamp_window: TimestampWindow::UNBOUNDED,
     keys: Keys::Optional,

@@ -379,6 +379,41 @@ fn batch_size_limit_is_inclusive() {
     ));
 }
 
+#[test]
+fn record_size_limit_is_inclusive_and_applies_to_each_compressed_record() {
+    let rules = |max| Rules {
+        record_size_max: ByteCount(max),
+        ..OPEN
+    };
+    for compression in Compression::ALL {
+        let mut builder = BatchBuilder::new(compression);
+        for length in [500, 1000, 1000] {
+            let record = NewRecord {
+                timestamp: TimestampMs(0),
+                key: None,
+                value: Some(&[7; 1000][..length]),
+                headers: &[],
+            };
+            builder.push(&record).unwrap();
+        }
+        let bytes = builder.build().unwrap();
+        // The fields around a value take 7 bytes.
+        assert!(
+            validate_produced(&bytes, &rules(1007)).is_ok(),
+            "{compression}"
+        );
+        match validate_produced(&bytes, &rules(1006)) {
+            Ok(_) => assert_eq!(compression, Compression::None),
+            Err(Invalid::RecordTooLarge {
+                batch_index: 1,
+                size: 1007,
+                max: 1006,
+            }) => assert_ne!(compression, Compression::None),
+            Err(other) => unreachable!("{compression}: {other:?}"),
+        }
+    }
+}
+
 fn batch_of(records: &[(i64, Option<&[u8]>)]) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Compression::None);
     for &(timestamp, key) in records {

@@ -474,6 +474,10 @@ pub(super) fn parse_resource(
             "a broker's loggers can only be read from that broker, and changed by an IncrementalAlterConfigs request to it that names nothing else"
                 .to_owned(),
         )),
+        RESOURCE_CLIENT_METRICS => Err((
+            ErrorCode::InvalidRequest,
+            "client metrics (KIP-714) are not supported".to_owned(),
+        )),
         other => Err(unknown_type(other)),
     }
 }

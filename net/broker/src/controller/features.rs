@@ -32,13 +32,13 @@ struct Feature {
 
 /// The Kafka features that this broker advertises.
 ///
-/// Tools use `metadata.version` to identify the release. Level 30 is Kafka 4.3, whose APIs this
+/// Tools use `metadata.version` to identify the release. Level 33 is Kafka 4.4, whose APIs this
 /// broker serves. The feature for streams groups is omitted, because it implies APIs that are not
 /// implemented.
 const FEATURES: &[Feature] = &[
     Feature {
         name: "metadata.version",
-        level: 30,
+        level: 33,
     },
     Feature {
         name: "group.version",
@@ -234,6 +234,7 @@ fn check(shard: &Shard, update: &update::Update) -> Result<(), String> {
             "Local controller {node} only supports versions {level}-{level}"
         )),
         None if level == 0 => Err(format!("Feature {name} not found.")),
+        None if name == "streams.version" => Err("Streams groups are not supported.".to_owned()),
         None => Err(format!(
             "Local controller {node} does not support this feature."
         )),

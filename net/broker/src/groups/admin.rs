@@ -18,7 +18,7 @@ use super::error::code;
 use super::routing::{PendingResponse, allowed_group, list, submit};
 use crate::api::{
     HandlerResult, Op, PendingChange, RequestContext, decode, limit_repeats, logged_sender, on, op,
-    outcome, respond, respond_later,
+    outcome, refusal_text, respond, respond_later,
 };
 use crate::controller::default_deadline;
 use crate::shard::log_event;
@@ -199,16 +199,21 @@ pub(crate) async fn delete_groups(
     Ok(Reply::later(async move {
         let mut results = Vec::with_capacity(submitted.len());
         for (group_id, submission) in submitted {
-            let error_code = match submission {
-                Err(code) => code.code(),
+            let (error_code, error_message) = match submission {
+                Err(code @ ErrorCode::GroupAuthorizationFailed) => {
+                    (code.code(), Some(refusal_text(code)))
+                }
+                Err(code) => (code.code(), None),
                 Ok((pending, change)) => {
-                    let error_code = match pending.response().await {
-                        Ok(GroupResponse::DeleteGroup(Ok(()))) => 0,
-                        Ok(GroupResponse::DeleteGroup(Err(error))) | Err(error) => code(error),
-                        Ok(_) => ErrorCode::UnknownServerError.code(),
+                    let result = match pending.response().await {
+                        Ok(GroupResponse::DeleteGroup(Ok(()))) => (0, None),
+                        Ok(GroupResponse::DeleteGroup(Err(error))) | Err(error) => {
+                            (code(error), Some(error.to_string()))
+                        }
+                        Ok(_) => (ErrorCode::UnknownServerError.code(), None),
                     };
-                    change.finish(error_code);
-                    error_code
+                    change.finish(result.0);
+                    result
                 }
             };
             if error_code == 0 {
@@ -223,6 +228,7 @@ pub(crate) async fn delete_groups(
             results.push(delete_groups::GroupResult {
                 group_id,
                 error_code,
+                error_message,
             });
         }
         let codes = outcome(results.iter().map(|result| result.error_code));

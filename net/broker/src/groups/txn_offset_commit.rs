@@ -22,9 +22,9 @@ use crate::transactions::{allowed_id, confirm, unconfirmed_code};
 /// The first version that adds the group's partition to the transaction (KIP-890).
 const ADDING_VERSION: i16 = 5;
 
-/// The version of OffsetCommit whose rules apply: topics have names, and a member of an unknown
-/// group gets `ILLEGAL_GENERATION`.
-const PLAIN_VERSION: i16 = 8;
+/// The first version that identifies topics by ID, and has the errors of the consumer protocol
+/// (KIP-1319).
+const TOPIC_ID_VERSION: i16 = 6;
 
 type Committed = Result<Vec<Result<(), GroupError>>, GroupError>;
 
@@ -39,7 +39,7 @@ pub(crate) async fn txn_offset_commit(
         Err(code) => vec![code.code(); body.topics.iter().map(|it| it.partitions.len()).sum()],
     };
     if codes.iter().any(|&code| code != 0) {
-        report_rejections(context, &body, &codes);
+        report_rejections(context, &body, request.version, &codes);
     }
     let mut rest = codes.iter();
     let result = |(partition, &error_code): (&message::Partition, _)| message::PartitionResult {
@@ -49,6 +49,7 @@ pub(crate) async fn txn_offset_commit(
     let topics = body.topics.into_iter().map(|topic| message::TopicResult {
         partitions: topic.partitions.iter().zip(&mut rest).map(result).collect(),
         name: topic.name,
+        topic_id: topic.topic_id,
     });
     let response = message::Response {
         topics: topics.collect(),
@@ -58,12 +59,21 @@ pub(crate) async fn txn_offset_commit(
 }
 
 #[cold]
-fn report_rejections(context: &RequestContext<'_>, body: &message::Request, codes: &[i16]) {
+fn report_rejections(
+    context: &RequestContext<'_>,
+    body: &message::Request,
+    version: i16,
+    codes: &[i16],
+) {
     let group = Some(body.group_id.as_str());
     let mut rejections = Rejections::new(context.shard, ApiKey::TxnOffsetCommit, group);
     let mut codes = codes.iter();
     for topic in &body.topics {
-        let named = TopicRef::Name(topic.name.as_str().into());
+        let named = if version >= TOPIC_ID_VERSION {
+            TopicRef::Id(topic.topic_id)
+        } else {
+            TopicRef::Name(topic.name.as_str().into())
+        };
         for (partition, &code) in topic.partitions.iter().zip(&mut codes) {
             rejections.add(&named, partition.partition_index, code, || None);
         }
@@ -91,7 +101,8 @@ async fn execute(
     };
     let group = allowed_group(context, op::Read, &body.group_id)?;
     let plain = as_plain(body);
-    let (validations, offsets) = validate_commit(context, &shard.image(), &plain, PLAIN_VERSION);
+    let plain_version = plain_version(version);
+    let (validations, offsets) = validate_commit(context, &shard.image(), &plain, plain_version);
     if offsets.is_empty() {
         return Ok(codes(validations, Ok(Vec::new())));
     }
@@ -100,7 +111,7 @@ async fn execute(
             id: claim.producer,
             epoch: claim.epoch,
         }),
-        ..commit(&plain, offsets, PLAIN_VERSION)?
+        ..commit(&plain, offsets, plain_version)?
     };
     let partition = partition_of(&shard.image(), &group);
     let committed = async {
@@ -122,6 +133,12 @@ async fn execute(
     })
 }
 
+/// Returns the version of OffsetCommit whose rules apply. In version 8, topics have names, and a
+/// member gets `ILLEGAL_GENERATION` for an unknown group or a stale epoch.
+fn plain_version(version: i16) -> i16 {
+    if version >= TOPIC_ID_VERSION { 10 } else { 8 }
+}
+
 /// Converts the request to an OffsetCommit, so that both are validated alike.
 fn as_plain(body: &message::Request) -> plain::Request {
     let partition = |it: &message::Partition| plain::Partition {
@@ -132,12 +149,12 @@ fn as_plain(body: &message::Request) -> plain::Request {
     };
     let topic = |it: &message::Topic| plain::Topic {
         name: it.name.clone(),
+        topic_id: it.topic_id,
         partitions: it.partitions.iter().map(partition).collect(),
-        ..Default::default()
     };
     plain::Request {
         group_id: body.group_id.clone(),
-        generation_id_or_member_epoch: body.generation_id,
+        generation_id_or_member_epoch: body.generation_id_or_member_epoch,
         member_id: body.member_id.clone(),
         group_instance_id: body.group_instance_id.clone(),
         retention_time_ms: plain::RETENTION_DEFAULT,

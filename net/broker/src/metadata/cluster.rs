@@ -30,24 +30,34 @@ const NO_NODE: i32 = -1;
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Handles ApiVersions.
-pub(crate) fn api_versions(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+pub(crate) async fn api_versions(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
     let RequestContext { shard, session, .. } = *context;
     let version = request.version;
     let body: api_versions::Request = decode(request)?;
+    let refuse = |code: ErrorCode| {
+        let response = api_versions::Response {
+            error_code: code.code(),
+            ..Default::default()
+        };
+        respond(&response, version, Outcome::Failed(code.code()))
+    };
+    if body.cluster_id.is_some() != (body.node_id != NO_NODE) {
+        return refuse(ErrorCode::InvalidRequest);
+    }
     if version >= SOFTWARE_VERSION {
         let (name, software) = (body.client_software_name, body.client_software_version);
         if !is_valid_software(&name) || !is_valid_software(&software) {
-            let error_code = ErrorCode::InvalidRequest.code();
-            let response = api_versions::Response {
-                error_code,
-                ..Default::default()
-            };
-            return respond(&response, version, Outcome::Failed(error_code));
+            return refuse(ErrorCode::InvalidRequest);
         }
         session.set_software(ClientSoftware {
             name,
             version: software,
         });
+    }
+    if let Some(cluster) = &body.cluster_id
+        && !is_this_node(shard, cluster, NodeId(body.node_id)).await
+    {
+        return refuse(ErrorCode::RebootstrapRequired);
     }
     let mut response = api_versions::Response::advertising(version, features::supported(shard));
     // Finalized features are part of the metadata, so they are unknown until it is loaded.
@@ -57,6 +67,18 @@ pub(crate) fn api_versions(context: &RequestContext<'_>, request: &Request) -> H
         response.finalized_features = features::finalized(shard);
     }
     respond(&response, version, Outcome::Served)
+}
+
+/// Returns whether a client has reached the node that it means to reach (KIP-1242).
+async fn is_this_node(shard: &Shard, cluster: &str, node: NodeId) -> bool {
+    if node != shard.node() {
+        return false;
+    }
+    // A starting node does not know its cluster yet, and the client asks only once.
+    if shard.cluster_id().is_empty() {
+        shard.ready().await;
+    }
+    shard.cluster_id() == cluster
 }
 
 /// Validates a client's software name or version. KIP-511 allows letters, digits, dots and dashes,

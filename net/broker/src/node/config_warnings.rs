@@ -1,6 +1,8 @@
 //! Logs the configs that a client has set in vain. Kafka's responses have no field for a warning.
 
-use config::{broker_config_warning, describe_topic_keys, topic_config_warning};
+use config::{
+    broker_config_warning, describe_topic_keys, group_config_warning, topic_config_warning,
+};
 use controller::Record;
 use controller::record::ConfigScope;
 use types::{ShardId, TopicId};
@@ -23,6 +25,10 @@ pub(super) fn log(shard: &Shard, records: &[Record]) {
                 .filter_map(|(name, value)| broker_config_warning(name, value.as_ref()?))
                 .collect(),
         },
+        Record::GroupConfigsChanged(changed) => (changed.changes.iter())
+            .filter_map(|(name, value)| group_config_warning(name, value.as_ref()?))
+            .map(|warning| format!("group {}: {warning}", runtime::loggable(&changed.group)))
+            .collect(),
         _ => Vec::new(),
     });
     for warning in warnings.take(WARNINGS_MAX) {

@@ -183,7 +183,7 @@ async fn execute(
     let (controller, fenced) = (&*services.controller, &services.fenced_brokers);
     let (shares, deleted) = (&services.shares, &services.deleted_topics);
     match request.key {
-        ApiKey::ApiVersions => metadata::api_versions(context, request),
+        ApiKey::ApiVersions => metadata::api_versions(context, request).await,
         ApiKey::Metadata => metadata::metadata(context, controller, fenced, deleted, request).await,
         ApiKey::DescribeCluster => metadata::describe_cluster(context, request),
         ApiKey::DescribeTopicPartitions => metadata::describe_topic_partitions(context, request),

@@ -428,6 +428,7 @@ impl Partition {
         }
         let rules = Rules {
             batch_size_max: config.batch_size_max(),
+            record_size_max: config.record_size_max(),
             timestamp_type: config.timestamp_type(),
             timestamp_window: TimestampWindow::around(
                 now,

@@ -122,7 +122,14 @@ impl BatchValidator {
         };
         match recompressed {
             // Recompression may push the batch over the topic's size limit.
-            Some(bytes) => Ok(validate_owned(&bytes, &self.rules, DECOMPRESSED_SIZE_MAX)?),
+            Some(bytes) => {
+                // As in Kafka, the limit for records applies only if the producer compressed them.
+                let rules = Rules {
+                    record_size_max: Rules::ANY_RECORD_SIZE,
+                    ..self.rules
+                };
+                Ok(validate_owned(&bytes, &rules, DECOMPRESSED_SIZE_MAX)?)
+            }
             None => Ok(batch),
         }
     }
@@ -164,6 +171,7 @@ mod tests {
         BatchValidator {
             rules: Rules {
                 batch_size_max: ByteCount::mib(2),
+                record_size_max: Rules::ANY_RECORD_SIZE,
                 timestamp_type: TimestampType::CreateTime,
                 timestamp_window: TimestampWindow::UNBOUNDED,
                 keys: Keys::Optional,

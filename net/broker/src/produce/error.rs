@@ -57,6 +57,7 @@ fn invalid_code(invalid: &Invalid) -> ErrorCode {
         | Invalid::ProducerFields { .. }
         | Invalid::Decompression(_)
         | Invalid::Record { .. }
+        | Invalid::RecordTooLarge { .. }
         | Invalid::OffsetDelta { .. }
         | Invalid::KeysMissing(_) => ErrorCode::InvalidRecord,
     }

@@ -1,8 +1,8 @@
-//! Tells the user which of the configs on a topic or broker have no effect.
+//! Tells the user which of the configs on a topic, group or broker have no effect.
 
 use client::admin::{Config, ConfigResource};
 use client::blocking::{Admin, Cluster};
-use config::{broker_config_warning, topic_config_warning};
+use config::{broker_config_warning, group_config_warning, topic_config_warning};
 
 use crate::failure::print_stderr;
 
@@ -18,6 +18,7 @@ pub(super) fn warn_about(cluster: &mut Cluster, resource: &ConfigResource, confi
     let value = |name: &str| configs.iter().find(|it| it.name == name)?.value.clone();
     let warning = |config: &Config| match resource {
         ConfigResource::Topic(topic) => topic_config_warning(topic, &config.name, &value),
+        ConfigResource::Group(_) => group_config_warning(&config.name, config.value.as_ref()?),
         _ => broker_config_warning(&config.name, config.value.as_ref()?),
     };
     let own = configs.iter().filter(|it| it.is_own);
@@ -33,8 +34,8 @@ pub(super) fn warn_about(cluster: &mut Cluster, resource: &ConfigResource, confi
 fn is_riverrun(cluster: &mut Cluster, resource: &ConfigResource, configs: &[Config]) -> bool {
     let has_durability = |all: &[Config]| all.iter().any(|it| it.name == "durability");
     match (resource, cluster.metadata().brokers.keys().next().copied()) {
-        // The cluster-wide resource lists only the keys that are set.
-        (ConfigResource::Brokers, Some(node)) => {
+        // The cluster-wide resource lists only the keys that are set, and a group has no such config.
+        (ConfigResource::Brokers | ConfigResource::Group(_), Some(node)) => {
             let all = Admin::new(cluster).configs(&ConfigResource::Broker(node));
             all.is_ok_and(|it| has_durability(&it))
         }

@@ -8,6 +8,7 @@ use wire::messages::describe_configs::RESOURCE_GROUP;
 use wire::messages::list_config_resources;
 
 use super::pair::Pair;
+use crate::config::warn_if_ineffective;
 use crate::connect::describe_error;
 use crate::failure::{Failure, print_stderr};
 
@@ -95,6 +96,7 @@ pub(super) fn copy(target: &mut Cluster, missing: &[GroupConfigs]) -> Result<(),
     for it in missing {
         let resource = ConfigResource::Group(it.group.clone());
         let altered = Admin::new(target).alter_configs(&resource, &it.changes);
+        warn_if_ineffective(target, &resource);
         result = result.and(altered);
     }
     Ok(result?)

@@ -89,6 +89,7 @@ pub fn describe_features() -> api_versions::Request {
     api_versions::Request {
         client_software_name: env!("CARGO_PKG_NAME").to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..Default::default()
     }
 }
 

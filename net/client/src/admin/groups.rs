@@ -255,7 +255,8 @@ pub fn delete_group(group: &str) -> delete_groups::Request {
 
 /// Parses a DeleteGroups response for a single group.
 pub fn group_deleted(response: delete_groups::Response) -> Result<(), BrokerError> {
-    BrokerError::check(only(response.results)?.error_code, None)
+    let result = only(response.results)?;
+    BrokerError::check(result.error_code, result.error_message)
 }
 
 /// Builds a LeaveGroup request that removes members from a group. It requires version 3 or later.

@@ -27,7 +27,8 @@ impl TransactionProtocol {
     pub fn end_version_max(self) -> i16 {
         match self {
             Self::V1 => 4,
-            Self::V2 => i16::MAX,
+            // Later versions of TxnOffsetCommit identify topics by ID.
+            Self::V2 => 5,
         }
     }
 }

@@ -25,6 +25,8 @@ const FAMILIES: &[&str] = &[
 
 const BETWEEN_NODES: &str =
     "nodes encrypt their own connections and authenticate with cluster.secret.file";
+const NO_KERBEROS: &str = "Kerberos is not supported";
+const NO_TOKENS: &str = "delegation tokens are not supported";
 const FOR_CLIENTS: &str = "it is a setting of clients";
 
 /// Settings that are accepted, although they have no effect.
@@ -34,6 +36,15 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("sasl.mechanism.controller.protocol", BETWEEN_NODES),
     ("security.protocol", FOR_CLIENTS),
     ("sasl.mechanism", FOR_CLIENTS),
+    // These only tune a feature. The settings that turn it on are refused.
+    ("sasl.kerberos.kinit.cmd", NO_KERBEROS),
+    ("sasl.kerberos.min.time.before.relogin", NO_KERBEROS),
+    ("sasl.kerberos.principal.to.local.rules", NO_KERBEROS),
+    ("sasl.kerberos.ticket.renew.jitter", NO_KERBEROS),
+    ("sasl.kerberos.ticket.renew.window.factor", NO_KERBEROS),
+    ("delegation.token.expiry.check.interval.ms", NO_TOKENS),
+    ("delegation.token.expiry.time.ms", NO_TOKENS),
+    ("delegation.token.max.lifetime.ms", NO_TOKENS),
 ];
 
 /// The beginnings of the settings by which Kafka's brokers log in to each other. They may have the
@@ -62,9 +73,9 @@ const PROTECTIONS: &[&str] = &[
 
 /// The reasons why some families of Kafka's settings are not supported.
 const UNSUPPORTED: &[(&str, &str)] = &[
-    ("kerberos", "Kerberos is not supported"),
-    ("gssapi", "Kerberos is not supported"),
-    ("delegation.token.", "delegation tokens are not supported"),
+    ("kerberos", NO_KERBEROS),
+    ("gssapi", NO_KERBEROS),
+    ("delegation.token.", NO_TOKENS),
     (".class", "riverrun cannot load Java classes"),
     ("provider", "riverrun cannot load Java classes"),
 ];

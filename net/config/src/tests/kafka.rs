@@ -1,4 +1,4 @@
-//! Compares the topic configs with those of a Kafka 4.3 broker.
+//! Compares the configs with those of a Kafka 4.4 broker.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use crate::key::ConfigType;
 use crate::layers::ConfigSource;
 use crate::node::NodeConfig;
 use crate::schema::Schema;
+use crate::unused_keys::{self, KAFKA_CONFIGS, UNUSED_GROUP_KEYS};
 
 /// The recorded behavior of one config on a Kafka broker.
 struct Row {
@@ -101,29 +102,85 @@ fn configs_are_described_as_in_kafka() {
     let known: BTreeSet<_> = rows.iter().map(|row| row.name).collect();
     let own = entries.iter().map(|entry| &*entry.name);
     let own: Vec<_> = own.filter(|name| !known.contains(name)).collect();
-    assert_eq!(own[0], "durability");
-    assert_eq!(own[1..], NEW_IN_4_4.map(|it| it.0));
+    assert_eq!(own, ["durability"]);
 }
 
-/// The topic configs that Kafka 4.4 has added, each with its default and another value.
-const NEW_IN_4_4: [(&str, &str, &str); 4] = [
-    ("remote.copy.lag.ms", "0", "60000"),
-    ("remote.copy.lag.bytes", "-1", "1024"),
-    ("max.decompressed.message.bytes", "2147483639", "1024"),
-    ("errors.deadletterqueue.group.enable", "false", "true"),
-];
+/// Returns the name and default of each of Kafka's configs for these resources.
+fn kafka_configs(resources: &[&str]) -> Vec<(&'static str, Option<&'static str>)> {
+    let rows = KAFKA_CONFIGS.lines().filter_map(|it| it.split_once(' '));
+    let rows = rows.filter(|(resource, _)| resources.contains(resource));
+    let split = |(_, setting): (_, &'static str)| match setting.split_once('=') {
+        Some((name, default)) => (name, Some(default)),
+        None => (setting, None),
+    };
+    rows.map(split).collect()
+}
 
 #[test]
-fn the_configs_of_kafka_4_4_are_accepted_with_a_warning() {
-    for (name, default, other) in NEW_IN_4_4 {
-        let check = |value| schema().check(ResourceKind::Topic, name, value);
-        let warning =
-            |value: &str| crate::topic_config_warning("t", name, &|_| Some(value.to_owned()));
-        assert_eq!(check(default).as_deref(), Ok(default));
-        assert_eq!(check(other).as_deref(), Ok(other));
-        assert!(check("-2").is_err(), "{name}");
-        assert_eq!(warning(default), None);
-        assert!(warning(other).unwrap().contains("has no effect"), "{name}");
+fn every_topic_and_group_config_of_kafka_is_accepted() {
+    for (kind, resource, count) in [
+        (ResourceKind::Topic, "topic", 38),
+        (ResourceKind::Group, "group", 27),
+    ] {
+        let configs = kafka_configs(&[resource]);
+        assert_eq!(configs.len(), count);
+        for (name, default) in configs {
+            let value = default.unwrap_or("1");
+            assert_eq!(
+                schema().check(kind, name, value).as_deref(),
+                Ok(value),
+                "{name}"
+            );
+        }
+    }
+}
+
+#[test]
+fn every_broker_config_of_kafka_is_known_in_a_file_and_at_runtime() {
+    let unknown = NodeConfig::read(b"log.dirs=/data\nmy.own=5\n", &[""; 0]);
+    assert!(format!("{:?}", unknown.unwrap()).contains("no such key"));
+    let configs = kafka_configs(&["static", "dynamic"]);
+    assert_eq!(configs.len(), 379);
+    for (name, default) in configs {
+        let value = default.unwrap_or_default();
+        let file = format!("log.dirs=/data\n{name}={value}\n");
+        match NodeConfig::read(file.as_bytes(), &[""; 0]) {
+            Ok(config) => assert!(!format!("{config:?}").contains("no such key"), "{name}"),
+            // Its default turns Kerberos on.
+            Err(error) => assert_eq!(name, "sasl.enabled.mechanisms", "{error}"),
+        }
+        let checked = schema().check(ResourceKind::Broker, name, value);
+        let is_unknown = matches!(checked, Err(ConfigRefusal::Unknown { .. }));
+        // The refusal of a key such as `log.retention.hours` names the one to use.
+        assert!(
+            !is_unknown || crate::advice::in_another_unit(name).is_some(),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn configs_without_an_effect_have_kafkas_defaults_and_warn_of_other_values() {
+    let kafka = kafka_configs(&["group", "dynamic"]);
+    let brokers = unused_keys::of_brokers().map(|row| (ResourceKind::Broker, &row.key));
+    let groups = UNUSED_GROUP_KEYS
+        .iter()
+        .map(|key| (ResourceKind::Group, key));
+    for (kind, key) in brokers.chain(groups) {
+        let name = key.name;
+        let warning = |value| match kind {
+            ResourceKind::Group => crate::group_config_warning(name, value),
+            _ => crate::broker_config_warning(name, value),
+        };
+        if let Some(default) = kafka.iter().find(|it| it.0 == name).unwrap().1 {
+            assert_eq!(key.default, Some(default), "{name}");
+            assert_eq!(warning(default), None);
+        }
+        let mut others = ["true", "false", "7", "0.5", "600000"].into_iter();
+        let is_other =
+            |it: &&str| key.default != Some(it) && schema().check(kind, name, it).is_ok();
+        let warning = warning(others.find(is_other).unwrap());
+        assert!(warning.unwrap().contains("has no effect"), "{name}");
     }
 }
 

@@ -75,12 +75,12 @@ runtime::both_backends!(
     |_dir| async move {
         let host = Host::start(ServerOptions::default());
         let mut client = host.client().await;
-        for version in [5, i16::MAX, -1] {
+        for version in [6, i16::MAX, -1] {
             // The server must not parse a future header version beyond the correlation ID.
             client
                 .send(&[framed(&header(18, version, 8)[..8], b"whatever")])
                 .await;
-            let body = Bytes::from_static(&[0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4]);
+            let body = Bytes::from_static(&[0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5]);
             assert_eq!(client.response().await, (8, body));
         }
         client.send(&[request(9, b"nagain")]).await;

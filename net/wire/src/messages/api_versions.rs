@@ -3,7 +3,7 @@
 //! The response always uses the non-flexible header, and an unsupported request version gets a
 //! version 0 response with `UNSUPPORTED_VERSION`. This lets any client negotiate with any broker.
 //!
-//! See KIP-35, KIP-511 and KIP-584.
+//! See KIP-35, KIP-511, KIP-584 and KIP-1242.
 
 use types::error_code::ErrorCode;
 
@@ -18,13 +18,18 @@ message! {
         pub client_software_name: String [3+ ignorable],
         /// May contain only letters, digits, dots and dashes.
         pub client_software_version: String [3+ ignorable],
+        /// The cluster that the client means to reach, or null if it does not know.
+        pub cluster_id: Option<String> [5+ ignorable] null [5+],
+        /// The node that the client means to reach. It is -1 exactly if `cluster_id` is null.
+        pub node_id: i32 [5+ ignorable] default (-1),
     }
 }
 
 message! {
     pub struct Response {
-        /// The error is `UNSUPPORTED_VERSION` for an unsupported request version, or
-        /// `INVALID_REQUEST` for an invalid client software name.
+        /// The error is `UNSUPPORTED_VERSION` for an unsupported request version,
+        /// `INVALID_REQUEST` for an invalid field, or `REBOOTSTRAP_REQUIRED` if the client means to
+        /// reach another cluster or node.
         pub error_code: i16 [0+],
         pub api_keys: Vec<ApiVersion> [0+],
         pub throttle_time_ms: i32 [1+ ignorable],
@@ -106,7 +111,7 @@ mod tests {
     #[test]
     fn the_unsupported_version_response_is_encoded_as_version_0() {
         let body = Response::unsupported_version().encode(0).unwrap();
-        let want = [0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4];
+        let want = [0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5];
         assert_eq!(body.into_bytes(), &want[..]);
     }
 

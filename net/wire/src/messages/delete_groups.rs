@@ -23,5 +23,6 @@ message! {
         /// Possible errors include `INVALID_GROUP_ID`, `NON_EMPTY_GROUP`, `GROUP_ID_NOT_FOUND` and
         /// the coordinator errors.
         pub error_code: i16 [0+],
+        pub error_message: Option<String> [3+ ignorable] null [3+],
     }
 }

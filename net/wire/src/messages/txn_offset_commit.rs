@@ -1,6 +1,9 @@
 //! TxnOffsetCommit (28) stores a group's offsets as part of a transaction.
 //!
-//! From version 5 it also adds the group's partition to the transaction (KIP-890).
+//! From version 5 it also adds the group's partition to the transaction (KIP-890). From version 6
+//! it identifies topics by ID (KIP-1319).
+
+use types::ids::TopicId;
 
 pub use crate::messages::offset_commit::PartitionResult;
 use crate::schema::{call, message};
@@ -14,7 +17,7 @@ message! {
         pub producer_id: i64 [0+],
         pub producer_epoch: i16 [0+],
         /// The consumer's generation ID or member epoch, or -1 if it is not a member of the group.
-        pub generation_id: i32 [3+] default (-1),
+        pub generation_id_or_member_epoch: i32 [3+] default (-1),
         /// Empty if the consumer is not a member of the group.
         pub member_id: String [3+],
         /// The `group.instance.id` of a static member, or null for a dynamic member.
@@ -25,7 +28,8 @@ message! {
 
 message! {
     pub struct Topic {
-        pub name: String [0+],
+        pub name: String [0-5 ignorable],
+        pub topic_id: TopicId [6+ ignorable] default (TopicId::ZERO),
         pub partitions: Vec<Partition> [0+],
     }
 }
@@ -51,7 +55,8 @@ message! {
 
 message! {
     pub struct TopicResult {
-        pub name: String [0+],
+        pub name: String [0-5 ignorable],
+        pub topic_id: TopicId [6+ ignorable] default (TopicId::ZERO),
         pub partitions: Vec<PartitionResult> [0+],
     }
 }

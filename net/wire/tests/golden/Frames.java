@@ -1,7 +1,7 @@
 // Writes `frames.txt`: message bodies as Kafka's own client library encodes them.
 //
 // Usage: java -cp "LIBS/*" Frames.java [--check]
-//   LIBS holds org.apache.kafka:kafka-clients:4.3.0 and com.fasterxml.jackson.core:jackson-databind.
+//   LIBS holds org.apache.kafka:kafka-clients:4.4.0 and com.fasterxml.jackson.core:jackson-databind.
 //   Without --check the file beside this program is written; with it, a difference is exit code 1.
 //
 // For every message and version that `schema.txt` lists there are two bodies: "full", in which every

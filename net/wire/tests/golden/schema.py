@@ -2,7 +2,7 @@
 """Derives `schema.txt`, the facts of Kafka's message definitions that our tables are tested against.
 
 Usage: schema.py DIRECTORY|JAR [--check]
-  DIRECTORY or JAR holds `common/message/*.json`: the jar org.apache.kafka:kafka-clients:4.3.0 does.
+  DIRECTORY or JAR holds `common/message/*.json`: the jar org.apache.kafka:kafka-clients:4.4.0 does.
   Without --check the file beside this script is written; with it, a difference is exit code 1.
 
 One line a message:

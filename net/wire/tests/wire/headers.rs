@@ -84,11 +84,22 @@ fn unknown_keys_and_unknown_versions_are_distinct_errors() {
     let parsed = RequestHeader::parse(&unknown).unwrap_err();
     assert_eq!(parsed, HeaderError::UnknownKey { key: 4 });
 
-    // The Java 4.3 client starts with version 5.
-    let newer = Bytes::from_static(&[0, 18, 0, 5, 0, 0, 0, 7, 0xff, 0xff, 0]);
+    for (key, feature) in [
+        (71, "client metrics"),
+        (88, "Streams groups"),
+        (93, "Streams groups"),
+        (94, "UnregisterController"),
+    ] {
+        let frame = Bytes::from(vec![0, key, 0, 0, 0, 0, 0, 7, 0xff, 0xff]);
+        let text = RequestHeader::parse(&frame).unwrap_err().to_string();
+        assert!(text.contains(feature), "{text}");
+    }
+
+    // A client starts with the newest version that it knows.
+    let newer = Bytes::from_static(&[0, 18, 0, 6, 0, 0, 0, 7, 0xff, 0xff, 0]);
     let want = HeaderError::UnknownVersion {
         key: ApiKey::ApiVersions,
-        version: 5,
+        version: 6,
         correlation_id: 7,
     };
     assert_eq!(RequestHeader::parse(&newer).unwrap_err(), want);

@@ -144,7 +144,10 @@ fn compare(fields: &[Field], version: i16, ours: &Tree, theirs: &Tree, path: &st
     for field in fields.iter().filter(present) {
         let name = field.name.replace('_', "");
         let path = format!("{path}.{}", field.name);
-        let theirs = their_fields.get(&name);
+        // Kafka 4.4 has renamed this field of TxnOffsetCommit.
+        let former = their_fields.get("generationid");
+        let former = former.filter(|_| name == "generationidormemberepoch");
+        let theirs = their_fields.get(&name).or(former);
         let theirs = theirs.unwrap_or_else(|| panic!("{path} is not a field of theirs"));
         compare_values(field.kind, version, &our_fields[&name], theirs, &path);
     }
@@ -192,10 +195,16 @@ fn the_oracle_supports_all_but_a_few_of_our_versions() {
         "ListOffsetsResponse v11",
         "OffsetCommitRequest v10",
         "OffsetFetchRequest v10",
+        "ApiVersionsRequest v5",
+        "ApiVersionsResponse v5",
         "WriteTxnMarkersRequest v2",
         "WriteTxnMarkersResponse v2",
+        "TxnOffsetCommitRequest v6",
+        "TxnOffsetCommitResponse v6",
         "DescribeLogDirsRequest v5",
         "DescribeLogDirsResponse v5",
+        "DeleteGroupsRequest v3",
+        "DeleteGroupsResponse v3",
         "ShareFetchRequest v2",
         "ShareFetchResponse v2",
         "ShareAcknowledgeRequest v2",

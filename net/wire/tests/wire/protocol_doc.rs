@@ -12,7 +12,7 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from net/wire/src/api.rs: RIVERRUN_WRITE_DOCS=1 cargo test -p riverrun-wire protocol -->
 
-riverrun supports these APIs of the Kafka protocol, in the same versions as Kafka 4.3. ApiVersions
+riverrun supports these APIs of the Kafka protocol, in the same versions as Kafka 4.4. ApiVersions
 returns the *advertised* versions. A request for any other API, except for the
 [extensions](#extensions), closes the connection.
 
@@ -33,6 +33,12 @@ const NOTES: &str = "
   (KAFKA-19444).
 - Tagged fields with their default value are omitted. librdkafka before 2.2.0 skips one byte too few
   for a tagged field.
+
+## The wrong cluster or node
+
+From version 5, an ApiVersions request can name the cluster and the node that the client means to
+reach (KIP-1242). Any other node responds with `REBOOTSTRAP_REQUIRED`, and the client starts again
+from its bootstrap servers. A node that is still starting responds once it knows its cluster.
 
 ## Extensions
 

@@ -6,8 +6,8 @@ use wire::api::ApiKey;
 
 use super::state::Generator;
 use super::transactions::UNKNOWN_PRODUCER;
-use crate::script::{Nodes, RUN};
-use crate::tree::{Tree, body};
+use crate::script::{ADMIN_CONNECTION, Nodes, RUN};
+use crate::tree::{ResponseRef, Tree, body};
 
 impl Generator {
     /// Adds a random cluster request.
@@ -33,8 +33,26 @@ impl Generator {
                 let version = self.rng.choose(&["1.0", "1.0", "1.0", "", "-"]);
                 let body = body! { client_software_name: name, client_software_version: version };
                 self.send_admin(ApiKey::ApiVersions, body);
+                self.check_destination();
             }
         }
+    }
+
+    /// Asks whether the broker is a certain node of a certain cluster.
+    fn check_destination(&mut self) {
+        let body = body! { endpoint_type: 1_i8 };
+        let step = self.send_within(ADMIN_CONNECTION, ApiKey::DescribeCluster, (1, 2), body);
+        let path = "cluster_id".to_owned();
+        let own = Tree::from(ResponseRef { step, path });
+        let cluster = self
+            .rng
+            .choose(&[own.clone(), own, "another".into(), Tree::Null]);
+        let node = self.rng.choose(&[1, 1, 99, -1]);
+        let body = body! {
+            client_software_name: "client", client_software_version: "1.0",
+            cluster_id: cluster, node_id: node,
+        };
+        self.send_within(ADMIN_CONNECTION, ApiKey::ApiVersions, (5, 5), body);
     }
 
     fn describe_quorum(&mut self) {
@@ -162,7 +180,7 @@ impl Generator {
                 generator
                     .rng
                     .choose(&["no.such.feature", "", "another", "metadata.version"]);
-            let level = generator.rng.choose(&[1_i16, 0, -1, 99, 30]);
+            let level = generator.rng.choose(&[1_i16, 0, -1, 99, 33]);
             let kind = generator.rng.choose(&[1_i8, 1, 2, 3, 0, 9]);
             let downgrade = generator.rng.once_in(2);
             body! { feature: name, max_version_level: level, allow_downgrade: downgrade, upgrade_type: kind }

@@ -47,6 +47,12 @@ const CONFIGS: &[(&str, &[&str])] = &[
     ("local.retention.bytes", &["-2", "-3"]),
     ("leader.replication.throttled.replicas", &["", "one"]),
     ("follower.replication.throttled.replicas", &["", "one"]),
+    (
+        "max.decompressed.message.bytes",
+        &["2147483639", "100000", "0", "2147483640"],
+    ),
+    ("remote.copy.lag.ms", &["0", "-1", "-2"]),
+    ("remote.copy.lag.bytes", &["0", "-1", "-2"]),
     ("no.such.config", &["1"]),
     ("", &["1"]),
 ];
@@ -61,6 +67,8 @@ const BROKER_CONFIGS: &[(&str, &[&str])] = &[
     ("compression.type", &["producer", "zstd", "bzip2"]),
     ("log.message.timestamp.type", &["CreateTime", "Never"]),
     ("min.insync.replicas", &["1", "0", "2"]),
+    ("max.decompressed.message.bytes", &["2000000", "0"]),
+    ("log.remote.copy.lag.ms", &["0", "-2"]),
     (READ_ONLY, &["2"]),
 ];
 

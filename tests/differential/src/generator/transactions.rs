@@ -16,6 +16,7 @@ pub(super) const UNKNOWN_PRODUCER: i64 = 6_000_000_000;
 struct Producer {
     name: String,
     is_version_2: bool,
+    topic_id: Tree,
     /// The step whose response has the current producer ID and epoch.
     named_by: usize,
     sequence: u32,
@@ -55,7 +56,9 @@ impl Generator {
     /// Adds the life of a new transactional ID, with invalid requests in between.
     pub(super) fn transaction_step(&mut self) {
         let name = format!("{RUN}-transactions-{}", self.fresh());
-        self.create_by_ids(body! { name: name.clone(), num_partitions: 1, replication_factor: 1 });
+        let step = self
+            .create_by_ids(body! { name: name.clone(), num_partitions: 1, replication_factor: 1 });
+        let path = "topics.0.topic_id".to_owned();
         self.others.push(name.clone());
         let timeout_ms = self.rng.choose(&[0, -1, i32::MAX]);
         self.init_transactions(&name, timeout_ms);
@@ -63,6 +66,7 @@ impl Generator {
             named_by: self.init_transactions(&name, 600_000),
             name,
             is_version_2: self.rng.once_in(2),
+            topic_id: ResponseRef { step, path }.into(),
             sequence: 0,
         };
         self.end_transaction(&producer, producer.current(), true);
@@ -109,12 +113,19 @@ impl Generator {
             let offset = i64::try_from(self.fresh()).unwrap_or(0);
             let partition = |index| body! { partition_index: index, committed_offset: offset };
             let partitions = vec![partition(0), partition(7)];
+            let topic = body! {
+                name: producer.name.clone(), topic_id: producer.topic_id.clone(),
+                partitions: partitions,
+            };
             let body = body! {
                 transactional_id: producer.name.clone(), group_id: producer.name.clone(),
-                producer_id: id, producer_epoch: epoch,
-                topics: vec![body! { name: producer.name.clone(), partitions: partitions }],
+                producer_id: id, producer_epoch: epoch, topics: vec![topic],
             };
-            let versions = producer.versions((0, 4));
+            let versions = if producer.is_version_2 {
+                (5, 6)
+            } else {
+                (0, 4)
+            };
             self.send_within(ADMIN_CONNECTION, ApiKey::TxnOffsetCommit, versions, body);
         }
     }

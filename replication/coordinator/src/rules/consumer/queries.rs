@@ -39,7 +39,8 @@ pub(crate) fn check_commit(state: &ConsumerState, commit: &OffsetCommit) -> Resu
     }
     let member = state.members.get(&claim.member);
     let is_classic = member.ok_or(GroupError::UnknownMember)?.classic.is_some();
-    if !is_classic && !is_transactional && commit.missing_group != MissingGroup::NotFound {
+    let is_old_version = commit.missing_group != MissingGroup::NotFound;
+    if !is_classic && !is_transactional && is_old_version {
         return Err(GroupError::UnsupportedVersion);
     }
     let current = state.current(&claim.member);
@@ -57,7 +58,7 @@ pub(crate) fn check_commit(state: &ConsumerState, commit: &OffsetCommit) -> Resu
         || (claim.generation < current.epoch && commit.offsets.iter().all(has_owned_since))
     {
         Ok(())
-    } else if is_classic || is_transactional {
+    } else if is_classic || is_old_version {
         Err(GroupError::IllegalGeneration)
     } else {
         Err(GroupError::StaleMemberEpoch)

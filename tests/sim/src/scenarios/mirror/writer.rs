@@ -259,7 +259,7 @@ impl Writer {
             group_id: group.to_owned(),
             producer_id,
             producer_epoch,
-            generation_id: -1,
+            generation_id_or_member_epoch: -1,
             member_id: String::new(),
             group_instance_id: None,
             topics: vec![txn_offset_commit::Topic {
@@ -270,6 +270,7 @@ impl Writer {
                     committed_leader_epoch: committed.leader_epoch.map_or(-1, LeaderEpoch::get),
                     committed_metadata: Some(committed.metadata),
                 }],
+                ..Default::default()
             }],
         };
         let call = (&request, self.protocol().end_version_max());

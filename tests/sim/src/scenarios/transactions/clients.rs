@@ -73,6 +73,7 @@ impl Client {
         match (self, api) {
             // Later versions identify topics by ID.
             (Self::Java4, Api::Produce) => 12,
+            (Self::Java4, Api::TxnOffsetCommit) => 5,
             (Self::Java4, _) => i16::MAX,
             (Self::Java3, Api::Produce) => 11,
             (Self::Java3, _) | (Self::Librdkafka, Api::InitProducerId | Api::BumpEpoch) => 4,

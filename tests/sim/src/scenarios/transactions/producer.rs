@@ -179,7 +179,7 @@ impl Producer {
             group_id: name(source.group),
             producer_id: self.identity.0,
             producer_epoch: self.identity.1,
-            generation_id,
+            generation_id_or_member_epoch: generation_id,
             member_id,
             group_instance_id: None,
             topics: vec![txn_offset_commit::Topic {
@@ -189,6 +189,7 @@ impl Producer {
                     committed_offset: position.into(),
                     ..Default::default()
                 }],
+                ..Default::default()
             }],
         };
         let code_of = |it: &txn_offset_commit::Response| it.topics[0].partitions[0].error_code;
