@@ -201,7 +201,7 @@ fn a_large_batch_is_served_while_another_partition_has_a_backlog() {
 }
 
 #[test]
-fn a_client_that_is_over_its_quota_is_throttled_once_without_records() {
+fn a_client_that_is_over_its_quota_gets_no_records_on_any_connection() {
     let (port, scratch) = (Port::reserve(), Scratch::new("queue-quota"));
     let (_broker, addresses) = queue(&port, &scratch, 0);
     let entry = m::alter_client_quotas::Entry {
@@ -231,8 +231,15 @@ fn a_client_that_is_over_its_quota_is_throttled_once_without_records() {
     assert_eq!(second.receive_fetch(), Ok(Records::new()));
     // A response with records has not muted its connection.
     assert_eq!(first.acknowledge(&[(2, ACCEPT)]), ErrorCode::None);
-    // The debt lasts, as if other consumers kept it up. A new connection stands in for the wait.
+    // A new connection is not muted, but its client is still in debt.
     let _opener = std::mem::replace(&mut second.caller, Caller::new(addresses[0], "worker"));
+    second.send_fetch(10);
+    assert_eq!(second.receive_fetch(), Ok(Records::new()));
+    let mut quota = quota;
+    quota.entries[0].ops[0].remove = true;
+    let response = Caller::new(addresses[0], "test").call(&quota, 1);
+    assert_eq!(response.entries[0].error_code, 0);
+    let _muted = std::mem::replace(&mut second.caller, Caller::new(addresses[0], "worker"));
     assert_eq!(second.take(1), [(3, 1)]);
 }
 

@@ -1,16 +1,20 @@
 //! A client that exceeds its quota gets an immediate response with a throttle time, and its
-//! connection is muted for that time.
+//! connection is muted for that time. Its other connections get nothing meanwhile.
 //!
 //! The tests only wait for responses, and only check lower bounds on time: a response may be late,
 //! but must not arrive while the connection is muted.
 
 use std::time::{Duration, Instant};
 
-use wire::messages::{alter_client_quotas, api_versions, describe_client_quotas, produce};
+use types::ErrorCode;
+use wire::messages::{
+    alter_client_quotas, api_versions, create_partitions, delete_topics, describe_client_quotas,
+    produce,
+};
 use wire::primitive::Float64;
 
 use crate::support::admin::{get, sample};
-use crate::support::requests::{create_topic, fetch_request, produce_request};
+use crate::support::requests::{create_topic, creation, fetch_request, produce_request};
 use crate::support::{Caller, Node, Scratch};
 
 const TOPIC: &str = "limited";
@@ -50,10 +54,11 @@ impl QuotaClient for Caller {
 
     /// Sets or removes a quota for a client ID, or the default quota if `client_id` is `None`.
     fn set(&mut self, client_id: Option<&str>, quota: &str, value: Option<f64>) {
+        let is_address = quota == "connection_creation_rate";
         let request = alter_client_quotas::Request {
             entries: vec![alter_client_quotas::Entry {
                 entity: vec![alter_client_quotas::EntityPart {
-                    entity_type: "client-id".to_owned(),
+                    entity_type: if is_address { "ip" } else { "client-id" }.to_owned(),
                     entity_name: client_id.map(str::to_owned),
                 }],
                 ops: vec![alter_client_quotas::Change {
@@ -224,6 +229,107 @@ fn request_percentage_limits_processing_time() {
         Caller::new(broker.address(), "busy").produce().1,
         Duration::ZERO
     );
+}
+
+#[test]
+fn a_client_in_debt_gets_nothing_from_a_new_connection() {
+    let scratch = Scratch::new("quota-debt");
+    let (broker, mut admin) = start(&scratch);
+    admin.set(Some("eager"), "producer_byte_rate", Some(100.0));
+    admin.set(Some("eager"), "consumer_byte_rate", Some(100.0));
+    let connect = || Caller::new(broker.address(), "eager");
+    assert!(connect().produce().1 > Duration::from_hours(1));
+    assert!(connect().fetch().0 > BATCH_SIZE);
+    let mut held = connect();
+    held.send(&produce_request(TOPIC, b"late"), 9);
+    for _ in 0..4 {
+        let (found, wait) = connect().fetch();
+        assert!(
+            found == 0 && wait > Duration::from_hours(1),
+            "{found} {wait:?}"
+        );
+    }
+    let append = |caller: &mut Caller| {
+        let response = caller.call(&produce_request(TOPIC, b"other"), 9);
+        response.responses[0].partition_responses[0].base_offset
+    };
+    assert_eq!(append(&mut admin), 1, "the request is still waiting");
+    admin.set(Some("eager"), "producer_byte_rate", None);
+    let response = held.receive::<produce::Request>(9);
+    assert_eq!(response.responses[0].partition_responses[0].base_offset, 2);
+}
+
+#[test]
+fn controller_mutation_rate_limits_the_partitions_that_are_created_and_deleted() {
+    let scratch = Scratch::new("quota-mutations");
+    let (broker, mut admin) = start(&scratch);
+    admin.set(Some("eager"), "controller_mutation_rate", Some(0.01));
+    let connect = || Caller::new(broker.address(), "eager");
+    let create = |name: &str, replication_factor, validate_only, version| {
+        let mut request = creation(name);
+        request.topics[0].num_partitions = 3;
+        request.topics[0].replication_factor = replication_factor;
+        request.validate_only = validate_only;
+        request.timeout_ms = 10_000;
+        let response = connect().call(&request, version);
+        let code = ErrorCode::from_wire(response.topics[0].error_code).unwrap();
+        (code, wait(response.throttle_time_ms))
+    };
+    // Neither a refusal nor a validation is charged, and the burst lets one topic through.
+    assert_eq!(
+        create("a", 9, false, 7).0,
+        ErrorCode::InvalidReplicationFactor
+    );
+    assert_eq!(create("a", 1, true, 7), (ErrorCode::None, Duration::ZERO));
+    let begun = Instant::now();
+    assert_eq!(create("a", 1, false, 7), (ErrorCode::None, Duration::ZERO));
+    let (code, wait) = create("b", 1, false, 7);
+    assert_eq!(code, ErrorCode::ThrottlingQuotaExceeded);
+    let debt = Duration::from_secs(300 - 11);
+    assert!(wait <= debt && wait + begun.elapsed() >= debt, "{wait:?}");
+    assert_eq!(create("b", 1, false, 5).0, ErrorCode::RequestTimedOut);
+    let growth = create_partitions::Request {
+        topics: vec![create_partitions::Topic {
+            name: "a".to_owned(),
+            count: 4,
+            assignments: None,
+        }],
+        ..Default::default()
+    };
+    assert_eq!(
+        connect().call(&growth, 3).results[0].error_code,
+        code.code()
+    );
+    let deletion = delete_topics::Request {
+        topic_names: vec!["a".to_owned()],
+        ..Default::default()
+    };
+    assert_eq!(
+        connect().call(&deletion, 5).responses[0].error_code,
+        code.code()
+    );
+    assert_eq!(admin.call(&deletion, 5).responses[0].error_code, 0);
+}
+
+#[test]
+fn connection_creation_rate_delays_or_closes_connections_above_the_burst() {
+    let scratch = Scratch::new("quota-connections");
+    let (broker, mut admin) = start(&scratch);
+    admin.set(Some("127.0.0.1"), "connection_creation_rate", Some(1.0));
+    let (begun, request) = (Instant::now(), api_versions::Request::default());
+    let callers: Vec<_> = (0..30)
+        .map(|_| Caller::new(broker.address(), "eager"))
+        .collect();
+    let served = callers
+        .into_iter()
+        .filter_map(|mut it| it.try_call(&request, 0));
+    let served = u64::try_from(served.count()).unwrap();
+    assert!(
+        (11..=11 + begun.elapsed().as_secs()).contains(&served),
+        "{served}"
+    );
+    admin.set(Some("127.0.0.1"), "connection_creation_rate", None);
+    Caller::new(broker.address(), "eager").ping();
 }
 
 #[test]

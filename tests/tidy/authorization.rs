@@ -26,9 +26,14 @@ const EXCEPTIONS: &[(&str, usize, &str)] = &[
         "the permission is on the cluster",
     ),
     (
-        "admin/topics.rs",
+        "admin/mutations.rs",
         2,
-        "the name of an ID is needed for the check itself",
+        "they only count the partitions of an authorized change, or those of the client",
+    ),
+    (
+        "admin/topics.rs",
+        5,
+        "two find the name of an ID for the check, and three count partitions after it",
     ),
     (
         "fetch/offsets.rs",

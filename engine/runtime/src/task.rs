@@ -99,7 +99,7 @@ pub fn allow_naps_until(until: Monotonic) {
 /// Runs blocking work on one of the shard's helper threads and returns its result.
 ///
 /// The work does not run on a shard, so it must not use this crate. The simulator runs it on its
-/// own thread after a short virtual delay.
+/// own thread after a short virtual delay. Its CPU time is added to the current [`crate::Payer`].
 pub async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     dispatch!(offload(work).await)
 }

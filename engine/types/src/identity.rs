@@ -20,6 +20,10 @@ impl Principal {
         Self((name != Self::ANONYMOUS_NAME).then(|| name.into()))
     }
 
+    pub fn is_anonymous(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// Returns the name without the `User:` prefix.
     pub fn name(&self) -> &str {
         self.0.as_deref().unwrap_or(Self::ANONYMOUS_NAME)

@@ -21,6 +21,7 @@ pub mod primitive;
 pub mod properties;
 pub mod quantity;
 pub mod quorum;
+pub mod shares;
 pub mod size;
 pub mod time;
 
@@ -36,5 +37,6 @@ pub use marker::{EpochOffset, Marker, TransactionResult};
 pub use name::{ClientId, InvalidTopicName, TopicName};
 pub use offset::{LeaderEpoch, Offset, OffsetRange};
 pub use quorum::VoterId;
+pub use shares::Shares;
 pub use size::{BLOCK_SIZE, ByteCount};
 pub use time::{Monotonic, TimestampMs};

@@ -199,7 +199,6 @@ pub(crate) fn entity_name(entity: &QuotaEntity) -> String {
         IP addresses (--ip, --default-ip) have only one quota:\n  \
         connection_creation_rate\n                       \
         new connections per second\n\n\
-        riverrun stores the last two but does not enforce them.\n\n\
         Examples:\n  \
         riverrun quota set --client-id loader producer_byte_rate=1MB\n  \
         riverrun quota set --default-client-id request_percentage=50"

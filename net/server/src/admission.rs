@@ -7,7 +7,7 @@
 //! 3. An address with no connections has no entry, so memory use is bounded by the total limit.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use types::ShardId;
 
@@ -30,6 +30,8 @@ pub struct ConnectionBounds {
 pub struct ConnectionPermit {
     shard: ShardId,
     address: IpAddr,
+    /// The connection's address and port, once the acceptor has counted it for its user.
+    pub(crate) peer: Option<SocketAddr>,
 }
 
 impl ConnectionPermit {
@@ -109,6 +111,7 @@ impl Admission {
         Ok(ConnectionPermit {
             shard: ShardId(shard),
             address,
+            peer: None,
         })
     }
 
@@ -123,6 +126,10 @@ impl Admission {
         if *from_address == 0 {
             self.per_address.remove(&permit.address); // Invariant 3.
         }
+    }
+
+    pub(crate) fn total_max(&self) -> usize {
+        self.bounds.total_max
     }
 
     /// Returns the number of outstanding permits.

@@ -29,6 +29,9 @@ pub enum Refusal {
     /// The request was still queued behind others when the client's SASL session ended.
     #[error("the client's SASL session expired while the request was queued")]
     SessionExpired,
+    /// The request has waited too long for its quota, or others need its memory. It had no effect.
+    #[error("the client is over its quota, and the request cannot wait any longer")]
+    OverQuota,
 }
 
 impl Refusal {
@@ -39,7 +42,7 @@ impl Refusal {
                 at_bytes: header_size + malformed.at_bytes,
                 ..malformed
             }),
-            Self::NoResponse(_) | Self::Superseded | Self::SessionExpired => self,
+            Self::NoResponse(_) | Self::Superseded | Self::SessionExpired | Self::OverQuota => self,
         }
     }
 }
@@ -99,6 +102,8 @@ pub enum LoginError {
     Expired,
     #[error("the client did not finish its re-authentication in time")]
     RenewalTimedOut,
+    #[error("the client's user has its share of connections.max")]
+    TooManyConnections,
 }
 
 /// The reason that the PROXY protocol ends a connection.
@@ -222,7 +227,7 @@ impl Error {
                 refusal: Refusal::SessionExpired,
                 ..
             } => "session_expired",
-            Self::Refused { .. } => "refused",
+            Self::Refused { .. } | Self::Login(LoginError::TooManyConnections) => "refused",
             Self::Tls(_) | Self::TlsAbandoned => "tls",
             Self::Unauthenticated(Ended::TimedOut) => "authentication_timeout",
             Self::Unauthenticated(Ended::Evicted) => "evicted",

@@ -71,6 +71,7 @@ mod receiving;
 mod rejected_batches;
 mod report;
 mod reservation;
+mod seats;
 mod server;
 mod service;
 mod session;

@@ -7,8 +7,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use runtime::{Accepted, Listener, LogRateLimiter, Watch};
+use types::Principal;
 
 use crate::admission::{Admission, ConnectionBounds, ConnectionPermit, Refused};
+use crate::seats::Seats;
 
 /// The longest wait for an evicted connection to close.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,6 +32,7 @@ pub struct AcceptorMetrics {
 pub struct Acceptor {
     addresses: Vec<SocketAddr>,
     admission: RefCell<Admission>,
+    seats: RefCell<Seats>,
     /// Counts the connections that have closed.
     releases: Watch<u64>,
     refused_total: Refusals,
@@ -61,6 +64,7 @@ impl Acceptor {
         Self {
             addresses: listeners.iter().map(Listener::local_addr).collect(),
             admission: RefCell::new(Admission::new(bounds, shards)),
+            seats: RefCell::default(),
             releases: Watch::new(0),
             refused_total: Refusals::default(),
             refused_address: Refusals::default(),
@@ -114,7 +118,11 @@ impl Acceptor {
             admitted = admit();
         }
         let (refusals, reason) = match admitted {
-            Ok(permit) => return Some(permit),
+            Ok(mut permit) => {
+                permit.peer = Some(client);
+                self.seats.borrow_mut().open(client);
+                return Some(permit);
+            }
             Err(Refused::TotalLimit) => (
                 &self.refused_total,
                 "the number of connections has reached connections.max or the limit on open files",
@@ -128,6 +136,18 @@ impl Acceptor {
         None
     }
 
+    /// Returns whether a user that has logged in may keep the connection from `peer`.
+    /// `has_neighbours` says whether the cluster has other users, even if none is connected.
+    pub fn admit_user(
+        &self,
+        peer: SocketAddr,
+        user: &Principal,
+        has_neighbours: impl FnOnce() -> bool,
+    ) -> bool {
+        let limit = self.admission.borrow().total_max();
+        (self.seats.borrow_mut()).take(peer, user, limit, has_neighbours)
+    }
+
     /// Releases the permit of a closed connection.
     #[expect(
         clippy::needless_pass_by_value,
@@ -135,6 +155,9 @@ impl Acceptor {
     )]
     pub fn closed(&self, permit: ConnectionPermit) {
         self.admission.borrow_mut().release(&permit);
+        if let Some(peer) = permit.peer {
+            self.seats.borrow_mut().close(peer);
+        }
         self.releases.update(|count| *count += 1);
     }
 

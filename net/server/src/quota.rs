@@ -13,7 +13,9 @@
 //! ```
 //!
 //! Over any period `t`, a client can therefore use at most `rate x (WINDOW + t)` plus one request.
-//! Kafka measures over the same window and computes the same throttle time.
+//! Kafka measures over the same window and computes the same throttle time. A bucket that has not
+//! been empty for a while shrinks, so a client that never pauses pays part of its burst back, and
+//! stays within 1.3 times its rate over 30 seconds.
 //!
 //! This module has no clock and knows nothing about connections. Invariants:
 //! 1. There are at most `count_max` buckets. An empty bucket is equivalent to no bucket and is
@@ -31,14 +33,20 @@ use types::Monotonic;
 /// filled, and `quota.window.size.seconds` is 1.
 pub const WINDOW: Duration = Duration::from_secs(10);
 
+/// The capacity of a bucket that has not been empty for [`SUSTAINED_AFTER`].
+const SUSTAINED_WINDOW: Duration = Duration::from_secs(7);
+const SUSTAINED_AFTER: Duration = Duration::from_secs(15);
+
 /// If no bucket is empty, one in this many is evicted.
 const EVICTION_DIVISOR: usize = 10;
 
 /// A bounded set of buckets, keyed by quota entity.
 #[derive(Debug)]
 pub struct Buckets<K> {
-    buckets: BTreeMap<K, Bucket>,
+    by_key: BTreeMap<K, Bucket>,
     count_max: usize,
+    /// Replaces [`WINDOW`], and never shrinks.
+    fixed_window: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +56,8 @@ struct Bucket {
     rate: f64,
     /// The time at which `level` was last updated.
     at: Monotonic,
+    /// The last time at which the bucket was empty.
+    emptied: Monotonic,
 }
 
 impl<K: Ord + Clone> Buckets<K> {
@@ -55,48 +65,84 @@ impl<K: Ord + Clone> Buckets<K> {
     pub fn new(count_max: usize) -> Self {
         assert!(count_max > 0, "count_max must be positive");
         Self {
-            buckets: BTreeMap::new(),
+            by_key: BTreeMap::new(),
             count_max,
+            fixed_window: None,
         }
+    }
+
+    /// Gives every bucket a capacity of `window` times its rate, however long it is in use.
+    #[must_use]
+    pub fn with_fixed_window(mut self, window: Duration) -> Self {
+        self.fixed_window = Some(window);
+        self
     }
 
     /// Adds `amount` to the usage of `key` and returns its throttle time.
     ///
-    /// `rate` is in units of `amount` per second and must be positive. `amount` must not be
-    /// negative. A changed rate applies from `now` on.
+    /// `rate` is in units of `amount` per second and must be positive. A negative `amount` is a
+    /// refund. A changed rate applies from `now` on.
     pub fn charge(&mut self, now: Monotonic, key: K, rate: f64, amount: f64) -> Duration {
-        if self.buckets.len() >= self.count_max && !self.buckets.contains_key(&key) {
+        if self.by_key.len() >= self.count_max && !self.by_key.contains_key(&key) {
             self.evict(now);
         }
         let fresh = Bucket {
             level: 0.0,
             rate,
             at: now,
+            emptied: now,
         };
-        let bucket = self.buckets.entry(key).or_insert(fresh);
-        bucket.level = bucket.level_at(now) + amount;
+        let bucket = self.by_key.entry(key).or_insert(fresh);
+        let level = bucket.level_at(now);
+        if level <= 0.0 {
+            bucket.emptied = now;
+        }
+        bucket.level = (level + amount).max(0.0);
         bucket.rate = rate;
         bucket.at = now;
-        bucket.wait()
+        let is_sustained = now.since(bucket.emptied) >= SUSTAINED_AFTER;
+        let window = if is_sustained {
+            SUSTAINED_WINDOW
+        } else {
+            WINDOW
+        };
+        bucket.wait(self.fixed_window.unwrap_or(window))
+    }
+
+    /// Like [`Self::charge`], unless the key is throttled already. It then fails with the throttle
+    /// time, and adds nothing.
+    pub fn try_charge(
+        &mut self,
+        now: Monotonic,
+        key: K,
+        rate: f64,
+        amount: f64,
+    ) -> Result<Duration, Duration> {
+        let debt = self.charge(now, key.clone(), rate, 0.0);
+        if debt.is_zero() {
+            Ok(self.charge(now, key, rate, amount))
+        } else {
+            Err(debt)
+        }
     }
 
     pub fn count(&self) -> usize {
-        self.buckets.len()
+        self.by_key.len()
     }
 
     fn evict(&mut self, now: Monotonic) {
-        self.buckets.retain(|_, bucket| bucket.level_at(now) > 0.0);
-        if self.buckets.len() < self.count_max {
+        self.by_key.retain(|_, bucket| bucket.level_at(now) > 0.0);
+        if self.by_key.len() < self.count_max {
             return;
         }
         let drains_in = |(key, bucket): (&K, &Bucket)| {
             let seconds = bucket.level_at(now) / bucket.rate;
             (seconds, key.clone())
         };
-        let mut soonest: Vec<(f64, K)> = self.buckets.iter().map(drains_in).collect();
+        let mut soonest: Vec<(f64, K)> = self.by_key.iter().map(drains_in).collect();
         soonest.sort_by(|(left, _), (right, _)| left.total_cmp(right));
         for (_, key) in soonest.drain(..self.count_max.div_ceil(EVICTION_DIVISOR)) {
-            self.buckets.remove(&key); // Invariant 1.
+            self.by_key.remove(&key); // Invariant 1.
         }
     }
 }
@@ -108,8 +154,8 @@ impl Bucket {
         (self.level - drained).max(0.0)
     }
 
-    fn wait(&self) -> Duration {
-        let excess = self.level - self.rate * WINDOW.as_secs_f64();
+    fn wait(&self, window: Duration) -> Duration {
+        let excess = self.level - self.rate * window.as_secs_f64();
         let seconds = (excess / self.rate).max(0.0);
         Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
     }
@@ -157,6 +203,24 @@ mod tests {
         }
         let most = 100.0 * (1000.0 + WINDOW.as_secs_f64()) + 730.0;
         assert!(used <= most && used > most - 2.0 * 730.0, "{used}");
+    }
+
+    #[test]
+    fn a_client_that_never_waits_gets_at_most_1_3_times_its_rate_in_30_seconds() {
+        let mut buckets = Buckets::new(10);
+        let times = (0..30_000).map(|ms| Monotonic::from_start(Duration::from_millis(ms)));
+        let accepted = times.filter(|&now| buckets.try_charge(now, 1, 100.0, 200.0).is_ok());
+        assert_eq!(accepted.count() * 200, 3_800);
+    }
+
+    #[test]
+    fn a_fixed_window_does_not_shrink_and_a_refund_ends_a_debt() {
+        let mut buckets = Buckets::new(10).with_fixed_window(Duration::from_secs(11));
+        assert_eq!(charge(&mut buckets, 0, 1, 4000.0), Duration::from_secs(29));
+        let refused = buckets.try_charge(second(20), 1, 100.0, 1.0);
+        assert_eq!(refused, Err(Duration::from_secs(9)));
+        assert_eq!(charge(&mut buckets, 20, 1, -4000.0), Duration::ZERO);
+        assert_eq!(charge(&mut buckets, 20, 1, 1200.0), Duration::from_secs(1));
     }
 
     #[test]

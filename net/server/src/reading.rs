@@ -67,6 +67,10 @@ pub(crate) async fn read_requests<S: Service>(
     {
         return Ok(ReadEnd::Stopped);
     }
+    let is_new_user = session.moves() == 0 && !session.principal().is_anonymous();
+    if is_new_user && !Box::pin(connection.shared.service.admit_user(session)).await {
+        return Err(LoginError::TooManyConnections.into());
+    }
     loop {
         let next = {
             let frame = pin!(next_frame(connection, reader));

@@ -46,6 +46,11 @@ pub trait Service: 'static {
     /// state that is not on the hot path.
     fn call(&self, session: &Rc<Session>, request: Request) -> impl Future<Output = Reply>;
 
+    /// Returns whether the user that has just logged in may have this connection too.
+    fn admit_user(&self, _session: &Session) -> impl Future<Output = bool> {
+        std::future::ready(true)
+    }
+
     /// Called once when a connection whose handler has called [`Session::report_end`] sends no more
     /// requests. Its deferred replies may still be running.
     fn connection_ended(&self, _session: &Session) {}

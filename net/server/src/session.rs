@@ -105,8 +105,10 @@ impl Session {
 
     /// Marks this as the session of a single request that did not arrive on its client's connection.
     #[must_use]
-    pub fn forwarded(mut self) -> Self {
+    pub fn forwarded(mut self, principal: Principal, client_id: &str) -> Self {
         self.is_forwarded = true;
+        self.set_principal(principal);
+        self.note_request(Some(client_id));
         self
     }
 
@@ -313,7 +315,7 @@ impl Session {
     }
 
     /// Returns the end of the latest mute, or [`Monotonic::ZERO`] if there has been none.
-    pub(crate) fn muted_until(&self) -> Monotonic {
+    pub fn muted_until(&self) -> Monotonic {
         self.muted_until.get()
     }
 

@@ -59,6 +59,11 @@ pub trait Catalog {
         true
     }
 
+    /// Returns the user toward whose share a group counts if its creator is not known.
+    fn owner(&self, _group: &GroupId) -> Principal {
+        Principal::ANONYMOUS
+    }
+
     /// Returns `defaults` with the group's own configs applied.
     fn timing(&self, _group: &GroupId, _kind: GroupType, defaults: Timing) -> Timing {
         defaults

@@ -2,13 +2,14 @@
 //! their writes in order once they are durable.
 
 mod background;
+mod capacity;
 mod immediate;
 mod timeout;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use types::{Latencies, Monotonic, Offset, ProducerId, TransactionResult};
+use types::{Latencies, Monotonic, Offset, Principal, ProducerId, TransactionResult};
 
 use crate::catalog::{Catalog, CatalogChange};
 use crate::consumer::Job;
@@ -17,12 +18,13 @@ use crate::error::{AppendFailure, GroupError};
 use crate::event::Event;
 use crate::group::Group;
 use crate::mutants::{self, Mutant};
+use crate::owners::{Owners, Usage};
 use crate::persistent::PersistentState;
 use crate::queues::{GroupQueues, Task};
 use crate::record::Record;
 use crate::request::{OffsetFetch, Request, RequestId};
 use crate::response::{Action, AppendId, Now, Response};
-use crate::rules::{Capacity, Effect, Outbox, Reservation, Scope, UnknownGroup, Write};
+use crate::rules::{Effect, Outbox, Reservation, Scope, UnknownGroup, Write};
 use crate::settings::Settings;
 use crate::snapshot::{self, SnapshotError};
 use crate::text::{GroupId, MemberId};
@@ -51,6 +53,7 @@ pub struct Coordinator<C = ()> {
     groups: BTreeMap<GroupId, Group>,
     members_bytes: usize,
     reserved: Reservation,
+    owners: Owners,
     timers: Timers,
     queues: GroupQueues,
     writes: VecDeque<InFlight>,
@@ -116,6 +119,7 @@ impl Coordinator {
             groups: BTreeMap::new(),
             members_bytes: 0,
             reserved: Reservation::default(),
+            owners: Owners::default(),
             timers: Timers::default(),
             queues: GroupQueues::default(),
             writes: VecDeque::new(),
@@ -136,6 +140,7 @@ impl<C: Catalog> Coordinator<C> {
             groups: self.groups,
             members_bytes: self.members_bytes,
             reserved: self.reserved,
+            owners: self.owners,
             timers: self.timers,
             queues: self.queues,
             writes: self.writes,
@@ -175,6 +180,7 @@ impl<C: Catalog> Coordinator<C> {
         for group in &groups {
             if self.groups.contains_key(group) {
                 self.reconcile_group(group);
+                self.recount(group);
             }
             let range = (group.clone(), RequestId(0))..=(group.clone(), RequestId(u64::MAX));
             let waiting = self
@@ -250,6 +256,20 @@ impl<C: Catalog> Coordinator<C> {
         Some(actions)
     }
 
+    /// Like [`Self::request`]. A group that the request creates counts toward the share of `user`.
+    pub fn request_as(
+        &mut self,
+        now: Now,
+        user: Principal,
+        request_id: RequestId,
+        request: Request,
+    ) -> Vec<Action> {
+        self.owners.sender = user;
+        let actions = self.request(now, request_id, request);
+        self.owners.sender = Principal::ANONYMOUS;
+        actions
+    }
+
     /// Handles a request. Its response is an [`Action::Reply`] with the same `request_id`, returned
     /// by this call or a later one.
     ///
@@ -299,12 +319,18 @@ impl<C: Catalog> Coordinator<C> {
     pub fn committed(&mut self, now: Now, append_id: AppendId) -> Vec<Action> {
         let (group, write) = self.take_write(now, append_id);
         let mut actions = Vec::new();
+        let before = self.persistent.weight();
         for record in write.records {
             if let Some(producer) = write.producer {
                 self.persistent.apply_pending(producer.id, record);
             } else if !self.mutant_skips(&record) {
                 self.persistent.apply(record);
             }
+        }
+        let after = self.persistent.weight();
+        if after != before {
+            let add = |it: &mut Usage| it.weight = (it.weight + after).saturating_sub(before);
+            self.owners.update(&group, add);
         }
         self.events.extend(write.events);
         self.convert_group(now, &group, &mut actions);
@@ -335,6 +361,7 @@ impl<C: Catalog> Coordinator<C> {
     /// Panics if appends are not reported in the order in which they were issued (invariant 2).
     pub fn failed(&mut self, now: Now, append_id: AppendId, failure: AppendFailure) -> Vec<Action> {
         let (group, mut write) = self.take_write(now, append_id);
+        self.forget_owner(&group);
         let error = GroupError::from(failure);
         let mut outbox = Outbox::default();
         write.fail_requests(error, &mut outbox);
@@ -483,10 +510,13 @@ impl<C: Catalog> Coordinator<C> {
                 let mut unknown = UnknownGroup {
                     now,
                     settings: &self.settings,
-                    capacity: self.capacity(),
+                    capacity: self.capacity(group),
                     outbox: &mut outbox,
                 };
                 unknown.request(request_id, request);
+                if outbox.write.is_some() {
+                    self.owners.assign(group, self.owner(group));
+                }
                 self.flush_outbox(now, group, outbox, actions);
             }
             Task::Request(request_id, request) => {
@@ -506,28 +536,6 @@ impl<C: Catalog> Coordinator<C> {
         }
     }
 
-    fn capacity(&self) -> Capacity {
-        /// The reserve for start offsets is this fraction of the limit.
-        const RESERVE_PARTS: usize = 10;
-        let remaining = usize::saturating_sub;
-        let offsets_max = self.settings.offsets_max;
-        let starts_max = offsets_max.saturating_add(offsets_max.div_ceil(RESERVE_PARTS));
-        let weight = self.persistent.weight() + self.reserved.offsets;
-        Capacity {
-            groups: remaining(
-                self.settings.groups_max,
-                self.persistent.group_count() + self.reserved.groups,
-            ),
-            offsets: remaining(offsets_max, weight),
-            starts: remaining(starts_max, weight),
-            is_reserve_used: weight > offsets_max,
-            members_bytes: remaining(
-                self.settings.members_bytes_max.as_usize(),
-                self.members_bytes,
-            ),
-        }
-    }
-
     /// Runs a rule on a group and turns its outbox into actions. Does nothing if the group no
     /// longer exists.
     fn in_scope(
@@ -537,7 +545,7 @@ impl<C: Catalog> Coordinator<C> {
         actions: &mut Vec<Action>,
         rule: impl FnOnce(&mut Scope<'_>),
     ) {
-        let mut capacity = self.capacity();
+        let mut capacity = self.capacity(id);
         let Some(group) = self.groups.get_mut(id) else {
             return;
         };
@@ -559,9 +567,11 @@ impl<C: Catalog> Coordinator<C> {
             timers: &mut self.timers,
             outbox: &mut outbox,
         });
-        // invariant 4
-        self.members_bytes =
-            self.members_bytes - size_before + charged_bytes(group, &self.settings);
+        let size = charged_bytes(group, &self.settings);
+        if size != size_before {
+            self.members_bytes = self.members_bytes - size_before + size; // invariant 4
+            self.owners.update(id, |it| it.members_bytes = size);
+        }
         self.flush_outbox(now, id, outbox, actions);
     }
 
@@ -589,7 +599,10 @@ impl<C: Catalog> Coordinator<C> {
             });
             self.queues.lock(group, write.lock_scope);
             self.reserved.groups += write.reservation.groups;
-            self.reserved.offsets += write.reservation.offsets;
+            if let offsets @ 1.. = write.reservation.offsets {
+                self.reserved.offsets += offsets;
+                self.owners.update(group, |it| it.reserved += offsets);
+            }
             self.writes.push_back(InFlight {
                 append_id,
                 group: group.clone(),
@@ -606,7 +619,12 @@ impl<C: Catalog> Coordinator<C> {
         self.make_up_for_delay(now, &first);
         let InFlight { group, write, .. } = first;
         self.reserved.groups -= write.reservation.groups;
-        self.reserved.offsets -= write.reservation.offsets;
+        if let offsets @ 1.. = write.reservation.offsets {
+            self.reserved.offsets -= offsets;
+            (self.owners).update(&group, |it| {
+                it.reserved = it.reserved.saturating_sub(offsets);
+            });
+        }
         (group, write)
     }
 
@@ -625,6 +643,7 @@ impl<C: Catalog> Coordinator<C> {
         self.members_bytes -= charged_bytes(group, &self.settings);
         *group = Group::from_persistent(persistent);
         self.members_bytes += charged_bytes(group, &self.settings);
+        self.recount(id);
         self.timers.cancel_group(id);
         self.in_scope(now, id, actions, activate);
     }
@@ -635,11 +654,24 @@ impl<C: Catalog> Coordinator<C> {
             if !self.groups.contains_key(id) {
                 let group = Group::from_persistent(persistent);
                 self.members_bytes += charged_bytes(&group, &self.settings);
+                self.owners.assign(id, self.owner(id));
                 self.groups.insert(id.clone(), group);
+                self.recount(id);
             }
-        } else if let Some(group) = self.groups.remove(id) {
+            return;
+        }
+        if let Some(group) = self.groups.remove(id) {
             self.members_bytes -= charged_bytes(&group, &self.settings);
             self.timers.cancel_group(id);
+            self.recount(id);
+        }
+        self.forget_owner(id);
+    }
+
+    /// Forgets the owner of a group that neither exists nor is about to.
+    fn forget_owner(&mut self, id: &GroupId) {
+        if !self.groups.contains_key(id) && self.writes.iter().all(|it| it.group != *id) {
+            self.owners.remove(id);
         }
     }
 

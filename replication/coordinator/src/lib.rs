@@ -52,6 +52,7 @@ mod event;
 mod group;
 mod lease;
 pub mod mutants;
+mod owners;
 mod pattern;
 mod pending;
 mod persistent;

@@ -63,6 +63,11 @@ impl PersistentGroup {
         partitions.map(CommittedOffset::weight).sum()
     }
 
+    /// Returns the group's part of [`PersistentState::weight`].
+    pub(crate) fn total_weight(&self) -> usize {
+        self.weight() + self.pending.weight() + self.share.as_ref().map_or(0, |it| it.weight())
+    }
+
     pub fn offset(&self, topic: &TopicName, partition: PartitionIndex) -> Option<&CommittedOffset> {
         self.offsets.get(topic)?.get(&partition)
     }

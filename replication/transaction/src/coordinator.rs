@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-use types::{ByteCount, EpochOffset, Marker, Monotonic, ProducerId, TimestampMs};
+use types::{ByteCount, EpochOffset, Marker, Monotonic, Principal, ProducerId, TimestampMs};
 
 use crate::entry::{Entry, InitStage, Waiting, Write};
 use crate::event::{Event, EventKind};
 use crate::identity::{PartitionName, Partitions, TransactionalId};
-use crate::memory::{Memory, id_size, partitions_size};
+use crate::memory::{Ledger, id_size};
 use crate::mutants::{Mutant, is_on};
 use crate::record::Record;
 use crate::request::{
@@ -76,12 +76,12 @@ pub struct Coordinator {
     settings: Settings,
     /// Boxed, because the nodes of a B-tree can be half empty.
     entries: BTreeMap<TransactionalId, Box<Entry>>,
-    memory: Memory,
+    ledger: Ledger,
     /// The IDs by the producer IDs of their current epoch and of their latest decision.
     by_producer: BTreeMap<ProducerId, TransactionalId>,
     timers: BTreeSet<(Monotonic, TransactionalId)>,
-    /// The idle IDs by the time at which they expire.
-    idle: BTreeSet<(Monotonic, TransactionalId)>,
+    /// The idle IDs of each user, by the time at which they expire. No set is empty.
+    idle: BTreeMap<Principal, BTreeSet<(Monotonic, TransactionalId)>>,
     /// The ongoing transactions by their start.
     ongoing: BTreeSet<(Option<TimestampMs>, TransactionalId)>,
     /// The IDs that wait for a producer ID.
@@ -101,10 +101,10 @@ impl Coordinator {
         Self {
             settings,
             entries: BTreeMap::new(),
-            memory: Memory::default(),
+            ledger: Ledger::default(),
             by_producer: BTreeMap::new(),
             timers: BTreeSet::new(),
-            idle: BTreeSet::new(),
+            idle: BTreeMap::new(),
             ongoing: BTreeSet::new(),
             starved: BTreeSet::new(),
             spare: None,
@@ -130,9 +130,22 @@ impl Coordinator {
 
     /// Starts the timer and the markers of the next replayed ID. Returns `None` if none is left.
     pub fn activate(&mut self, now: Now) -> Option<Vec<Action>> {
+        self.activate_as(now, |_| Principal::ANONYMOUS)
+    }
+
+    /// Like [`Self::activate`]. The ID counts toward the share of the user that `owner` names.
+    pub fn activate_as(
+        &mut self,
+        now: Now,
+        owner: impl FnOnce(&TransactionalId) -> Principal,
+    ) -> Option<Vec<Action>> {
         let rest = (self.activated.clone(), Bound::Unbounded);
         let (id, entry) = self.entries.range_mut(rest).next()?;
         let id = id.clone();
+        let units = Ledger::units(&id, entry.committed.as_ref());
+        self.ledger.change(&entry.owner, units, [0; 3]);
+        entry.owner = owner(&id);
+        self.ledger.change(&entry.owner, [0; 3], units);
         entry.inherit(now, &self.settings);
         self.actions.extend(markers(&id, entry));
         self.advance(now, &id);
@@ -142,9 +155,20 @@ impl Coordinator {
 
     /// Submits a request. Its response is an [`Action::Reply`] of this call or a later one.
     pub fn request(&mut self, now: Now, request_id: RequestId, request: Request) -> Vec<Action> {
-        match self.admit(now, &request) {
+        self.request_as(now, &Principal::ANONYMOUS, request_id, request)
+    }
+
+    /// Like [`Self::request`]. An ID that the request creates counts toward the share of `user`.
+    pub fn request_as(
+        &mut self,
+        now: Now,
+        user: &Principal,
+        request_id: RequestId,
+        request: Request,
+    ) -> Vec<Action> {
+        match self.admit(now, user, &request) {
             Ok(id) => {
-                self.insert(&id);
+                self.insert(&id, user);
                 self.entry(&id).waiting.push_back(Waiting {
                     request_id,
                     request,
@@ -167,6 +191,7 @@ impl Coordinator {
     fn admit(
         &mut self,
         now: Now,
+        user: &Principal,
         request: &Request,
     ) -> Result<TransactionalId, Box<Result<Response, TransactionError>>> {
         let fail = |error| Err(Box::new(Err(error)));
@@ -176,7 +201,7 @@ impl Coordinator {
                 if !timeout.is_ok_and(|it| !it.is_zero() && it <= self.settings.timeout_max) {
                     return fail(TransactionError::InvalidTimeout);
                 }
-                if !self.entries.contains_key(id) && !self.make_room(now, id) {
+                if !self.entries.contains_key(id) && !self.make_room(now, user, id) {
                     return fail(TransactionError::Full);
                 }
                 id
@@ -200,31 +225,39 @@ impl Coordinator {
         Ok(id.clone())
     }
 
-    /// Returns whether another ID fits, expiring the longest idle ones early if necessary.
-    fn make_room(&mut self, now: Now, new: &TransactionalId) -> bool {
-        let limit = self.settings.memory_max;
-        if self.entries.len() < self.settings.ids_max && self.memory.admits_id(new, limit) {
+    /// Returns whether another ID of a user fits, expiring the longest idle ones early if necessary.
+    /// Those belong to the user that has the most, or else are the user's own.
+    fn make_room(&mut self, now: Now, user: &Principal, new: &TransactionalId) -> bool {
+        let (count, memory) = self.ledger.load(user);
+        let has_memory = memory.admits_id(new, self.settings.memory_max);
+        if count < self.settings.ids_max && has_memory {
             return true;
         }
-        let mut freed = 0;
+        let (largest, mut freed) = (self.ledger.largest(), 0);
         while freed < id_size(new) {
-            let Some((expiry, id)) = self.idle.first().cloned() else {
+            let Some(id) = [&largest, user]
+                .into_iter()
+                .find_map(|it| self.evictable(now, it))
+            else {
                 return false;
             };
-            let left = expiry.since(now.monotonic);
-            // A producer may still repeat the commit of a more recent transaction.
-            if self.settings.id_expiration.saturating_sub(left) < self.settings.timeout_max {
-                return false;
-            }
             self.entry(&id).due = Some(now.monotonic);
             self.evicted.insert(id.clone());
             self.advance(now, &id);
             freed += id_size(&id);
-            if self.memory.admits_id(new, limit) {
+            if has_memory {
                 break;
             }
         }
         true
+    }
+
+    /// Returns the longest idle ID of a user, if it may expire early.
+    fn evictable(&self, now: Now, user: &Principal) -> Option<TransactionalId> {
+        let (expiry, id) = self.idle.get(user)?.first()?;
+        let idle = (self.settings.id_expiration).saturating_sub(expiry.since(now.monotonic));
+        // A producer may still repeat the commit of a more recent transaction.
+        (idle >= self.settings.timeout_max).then(|| id.clone())
     }
 
     /// Reports that an ID's record is committed.
@@ -357,7 +390,7 @@ impl Coordinator {
         Counts {
             ids: self.entries.len(),
             ongoing: self.ongoing.len(),
-            memory: self.memory.total(),
+            memory: self.ledger.total(),
             oldest_start: self.ongoing.first().and_then(|(started, _)| *started),
         }
     }
@@ -367,18 +400,20 @@ impl Coordinator {
     }
 
     /// Creates an ID's entry unless it has one.
-    fn insert(&mut self, id: &TransactionalId) {
+    fn insert(&mut self, id: &TransactionalId, owner: &Principal) {
         if !self.entries.contains_key(id) {
-            self.entries.insert(id.clone(), Box::new(Entry::new()));
-            self.memory.ids += id_size(id);
+            self.entries
+                .insert(id.clone(), Box::new(Entry::new(owner.clone())));
+            self.ledger.change(owner, [0; 3], Ledger::units(id, None));
         }
     }
 
     /// Removes an entry that has no state.
     fn remove(&mut self, id: &TransactionalId) {
-        self.entries.remove(id);
+        let entry = self.entries.remove(id).expect("the ID has an entry");
         self.starved.remove(id);
-        self.memory.ids -= id_size(id);
+        self.ledger
+            .change(&entry.owner, Ledger::units(id, None), [0; 3]);
     }
 
     fn take_actions(&mut self) -> Vec<Action> {
@@ -391,7 +426,7 @@ impl Coordinator {
 
     /// Sets an ID's committed state, and updates the indexes that depend on it.
     fn store(&mut self, id: &TransactionalId, state: Option<Transaction>, at: EpochOffset) {
-        self.insert(id);
+        self.insert(id, &Principal::ANONYMOUS);
         let entry = self.entries.get_mut(id).expect("the ID has an entry");
         let producers = |state: &Transaction| {
             let decided = state.decision.as_ref().map(|it| it.producer.id);
@@ -402,17 +437,18 @@ impl Coordinator {
                 self.by_producer.remove(&producer);
             }
             self.ongoing.remove(&(old.started, id.clone()));
-            self.memory.partitions -= partitions_size(old);
         }
         if let Some(new) = &state {
-            self.memory.partitions += partitions_size(new);
             self.by_producer
                 .extend(producers(new).map(|producer| (producer, id.clone())));
             if new.phase == Phase::Ongoing {
                 self.ongoing.insert((new.started, id.clone()));
             }
         }
+        let before = Ledger::units(id, entry.committed.as_ref());
         entry.store(state, at);
+        let after = Ledger::units(id, entry.committed.as_ref());
+        self.ledger.change(&entry.owner, before, after);
     }
 
     /// Takes every step that an ID can take now.
@@ -422,10 +458,16 @@ impl Coordinator {
         };
         // The oldest transaction can always finish, and then makes room for the next.
         let is_oldest = self.ongoing.first().is_none_or(|(_, oldest)| oldest == id);
+        let has_room = || {
+            self.ledger
+                .load(&entry.owner)
+                .1
+                .admits_partitions(self.settings.memory_max)
+        };
         let mut scope = Scope {
             now,
             spare: &mut self.spare,
-            may_grow: is_oldest || self.memory.admits_partitions(self.settings.memory_max),
+            may_grow: is_oldest || has_room(),
         };
         loop {
             while entry.writing.is_none() {
@@ -451,7 +493,13 @@ impl Coordinator {
         }
         let (wake, expiry) = (entry.next_wake(now.monotonic), entry.expiry());
         move_key(&mut self.timers, id, &mut entry.wake, wake);
-        move_key(&mut self.idle, id, &mut entry.idle, expiry);
+        if entry.idle != expiry {
+            let idle = self.idle.entry(entry.owner.clone()).or_default();
+            move_key(idle, id, &mut entry.idle, expiry);
+            if idle.is_empty() {
+                self.idle.remove(&entry.owner);
+            }
+        }
         if entry.waiting.is_empty() {
             entry.waiting.shrink_to_fit();
             if entry.committed.is_none() && entry.writing.is_none() {

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use types::{EpochOffset, LeaderEpoch, Marker, Monotonic, Offset, ProducerId};
+use types::{EpochOffset, LeaderEpoch, Marker, Monotonic, Offset, Principal, ProducerId};
 
 use crate::connections::Connections;
 use crate::identity::Partitions;
@@ -22,6 +22,8 @@ pub(crate) const UNKNOWN_LOCATION: EpochOffset = EpochOffset {
 /// 2. No record is written while `unmarked` has partitions.
 #[derive(Debug)]
 pub(crate) struct Entry {
+    /// The user toward whose share the ID counts. It is not stored.
+    pub(crate) owner: Principal,
     /// `None` until the first record is committed, and after the tombstone.
     pub(crate) committed: Option<Transaction>,
     /// The location of the last committed record.
@@ -68,8 +70,9 @@ pub(crate) enum InitStage {
 }
 
 impl Entry {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(owner: Principal) -> Self {
         Self {
+            owner,
             committed: None,
             at: UNKNOWN_LOCATION,
             inherited: None,

@@ -44,6 +44,7 @@ mod clock;
 mod cold_limits;
 mod cold_read;
 mod context;
+mod cpu_meter;
 mod cpus;
 mod descriptor;
 mod dir;
@@ -103,6 +104,7 @@ pub(crate) use context::{
     allow_naps_until, busy_time, coarse_now, finish_file_operations, io_backend, next_signal,
     shortages, stalls, take_buffer, turns, with_wall_clock,
 };
+pub use cpu_meter::CpuMeter;
 pub(crate) use cpus::{affinity, allowed_cpus};
 pub(crate) use dir::{
     DirLock, create_dir, create_dir_all, denied, denied_below, device_id, disk_space, exists,

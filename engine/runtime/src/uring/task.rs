@@ -11,12 +11,14 @@ use std::task::{Context, Poll};
 
 use types::Monotonic;
 
+use super::cpu_meter::CpuMeter;
 use super::executor::Task;
 use super::priority::Priority;
 use super::slice::Next;
 use super::{clock, context};
 use crate::contract::Queue;
 use crate::job_hook;
+use crate::payer::Payer;
 
 /// Wraps a task's future to count its polls, and to leak it if the executor has already stopped.
 ///
@@ -112,8 +114,13 @@ pub(crate) async fn sleep_until(deadline: Monotonic) {
 
 /// Runs work on one of the shard's two threads for computations.
 pub(crate) async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let payer = Payer::current();
+    let metered = move || {
+        let _meter = CpuMeter::start(payer);
+        work()
+    };
     // Boxed, so that the work is not compiled into both pools' jobs.
-    offload_boxed(Box::new(work)).await
+    offload_boxed(Box::new(metered)).await
 }
 
 /// A panic in glommio's pool would break it and leave this future pending forever, so the panic is

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use runtime::testing::time_limit;
 use runtime::{
-    BlockingWork, Either, Elapsed, Queue, TaskGroup, both_backends, join_all, now, offload, race,
-    random_bytes, random_u64, sleep, sleep_until, spawn, timeout, wall_clock, yield_if_due,
+    BlockingWork, Either, Elapsed, Payer, Queue, TaskGroup, both_backends, join_all, now, offload,
+    race, random_bytes, random_u64, sleep, sleep_until, spawn, timeout, wall_clock, yield_if_due,
 };
 
 const SHORT: Duration = Duration::from_millis(5);
@@ -115,6 +115,26 @@ both_backends!(blocking_jobs_run_one_at_a_time_in_order, |_dir| async {
     join_all(jobs.map(Box::pin).collect()).await;
     assert_eq!(done.load(Ordering::SeqCst), JOBS);
 });
+
+#[test]
+fn a_users_job_neither_waits_for_that_of_another_nor_is_charged_to_it() {
+    runtime::testing::on_uring("payers", |_| async {
+        let work = BlockingWork::new();
+        let [alice, bob] = ["alice", "bob"].map(|it| Payer::timed(types::Principal::user(it)));
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let long = work.run(move || released.recv().is_ok());
+        let short = work.run(move || {
+            let sum: u64 = (0..20_000_000).map(std::hint::black_box).sum();
+            release.send(()).is_ok() && sum > 0
+        });
+        let mut long = alice.clone().scope(Box::pin(long));
+        assert_eq!(race(&mut long, async {}).await, Either::Right(()));
+        assert!(bob.clone().scope(Box::pin(short)).await);
+        assert!(long.await);
+        assert!(bob.take_time() > alice.take_time().max(Duration::from_millis(2)));
+        assert!(Payer::current().is_nobody());
+    });
+}
 
 both_backends!(
     an_abandoned_blocking_job_finishes_before_the_next_starts,

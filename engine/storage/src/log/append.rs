@@ -5,8 +5,9 @@ use record::{
     BATCH_HEADER_SIZE, Batch, CheckedBatch, Producer, Stamp, TimestampType, check_stored,
     marker_batch,
 };
+use runtime::Payer;
 use types::limits::FRAME_SIZE_MAX;
-use types::{LeaderEpoch, Marker, Offset, TimestampMs};
+use types::{LeaderEpoch, Marker, Offset, ProducerId, TimestampMs};
 
 use super::extend::NewBatch;
 use super::handle::Log;
@@ -33,6 +34,9 @@ impl Log {
         if let Some(duplicate) = self.check_duplicate(batch, context)? {
             return Ok(duplicate);
         }
+        if let Some(producer) = batch.producer() {
+            self.claim(producer.id);
+        }
         let (first, next, log_append_time) = self.store(batch, context);
         if batch.producer().is_some() {
             self.shared.logs.recount_producers(&self.core);
@@ -46,6 +50,15 @@ impl Log {
             log_append_time,
             duplicate: Duplicate::No,
         })
+    }
+
+    /// Counts a producer toward the share of the current user, if the log does not know it yet.
+    fn claim(&self, id: ProducerId) {
+        let payer = Payer::current();
+        if !payer.user().is_anonymous() && self.core.state.borrow().producers.get(id).is_none() {
+            let end = self.positions().end;
+            self.shared.logs.claim(&self.core, payer.user(), id, end);
+        }
     }
 
     /// Like [`runtime::yield_if_due`], for a request that has made `appends` appends and has more. A

@@ -257,6 +257,12 @@ impl Producers {
         }
     }
 
+    /// Returns the end of a producer's last batch, which orders evictions, unless it is pinned.
+    pub(crate) fn evictable_end(&self, id: ProducerId) -> Option<Offset> {
+        let state = self.states.get(&id).filter(|_| !self.pinned.contains(&id));
+        state.map(ProducerState::end)
+    }
+
     /// Protects a producer from eviction, or ends the protection.
     pub(crate) fn set_pinned(&mut self, id: ProducerId, is_pinned: bool) {
         let is_changed = if is_pinned && !mutants::is_on(Mutant::OpenProducerEvicted) {
@@ -374,7 +380,7 @@ impl Producers {
         self.states.get(&self.oldest()?).map(|state| state.seen)
     }
 
-    fn remove(&mut self, id: ProducerId) -> Option<ProducerState> {
+    pub(crate) fn remove(&mut self, id: ProducerId) -> Option<ProducerState> {
         let state = self.states.remove(&id)?;
         self.order_of(id).remove(&(state.end(), id));
         Some(state)

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use runtime::Semaphore;
-use types::{ByteCount, Incarnation};
+use types::{ByteCount, Incarnation, Offset, Principal, ProducerId};
 
 use super::aborted::AbortedMemory;
+use super::claims::Claims;
 use super::log_counts::LogCounts;
 use crate::config::StoreOptions;
+use crate::producers::LOG_PRODUCERS_MAX;
 use crate::state::LogCore;
 
 /// The number of logs with idempotent producers that are loaded concurrently. Each load holds two
@@ -21,6 +23,7 @@ pub(crate) struct Logs {
     by_incarnation: RefCell<BTreeMap<Incarnation, Rc<LogCore>>>,
     producers_max: usize,
     producer_counts: RefCell<LogCounts>,
+    claims: RefCell<Claims>,
     pub(crate) aborted: AbortedMemory,
     /// Limits concurrent loads of logs with idempotent producers.
     pub(crate) producer_loads: Semaphore,
@@ -34,6 +37,7 @@ impl Logs {
             by_incarnation: RefCell::default(),
             producers_max: options.producers_max,
             producer_counts: RefCell::default(),
+            claims: RefCell::default(),
             aborted: AbortedMemory::new(options.aborted_size_max),
             producer_loads: Semaphore::new(PRODUCER_LOADS_MAX),
             snapshot_budget: Semaphore::new(ByteCount::from(options.producers_max).0),
@@ -48,6 +52,7 @@ impl Logs {
 
     pub(crate) fn remove(&self, incarnation: Incarnation) -> Option<Rc<LogCore>> {
         self.producer_counts.borrow_mut().set(incarnation, 0);
+        self.claims.borrow_mut().remove_log(incarnation);
         self.aborted.set_pending(incarnation, 0);
         self.by_incarnation.borrow_mut().remove(&incarnation)
     }
@@ -84,11 +89,37 @@ impl Logs {
         self.aborted.set_pending(core.id.incarnation, count);
     }
 
-    /// Updates a log's producer count. While the store is over its limit, the log with the most
-    /// producers evicts its least recently active one.
+    /// Records the user of a producer that a log is about to add at `end`. If the log is full, the
+    /// user with the most producers in it makes room.
+    pub(crate) fn claim(&self, core: &LogCore, user: &Principal, id: ProducerId, end: Offset) {
+        let (logs, log) = (self.by_incarnation.borrow(), core.id.incarnation);
+        if !logs.contains_key(&log) {
+            return;
+        }
+        let claims = &mut *self.claims.borrow_mut();
+        // Claims outlast the producers that expire, so they need a limit of their own.
+        if claims.total() >= self.producers_max + self.producers_max.div_ceil(4)
+            && let Some((user, log)) = claims.largest(0)
+            && let Some(other) = logs.get(&log)
+        {
+            claims.pop(&user, log, &other.state.borrow().producers);
+        }
+        let state = &mut *core.state.borrow_mut();
+        while state.producers.count() >= LOG_PRODUCERS_MAX
+            && let Some(user) = claims.largest_in(log, state.producers.count())
+        {
+            if let Some(id) = claims.pop(&user, log, &state.producers) {
+                state.evict(id);
+            }
+        }
+        claims.add(user, log, (end, id));
+    }
+
+    /// Updates a log's producer count. While the store is over its limit, the user with the most
+    /// producers loses the least recently active one, in the log in which it has the most.
     ///
-    /// A client that floods a log with producer IDs therefore evicts its own, and affects other
-    /// logs only if they have at least as many (decision 0019).
+    /// A client that floods logs with producer IDs therefore evicts its own, and affects other users
+    /// or logs only if they have at least as many (decision 0019).
     pub(crate) fn recount_producers(&self, core: &LogCore) {
         let logs = self.by_incarnation.borrow();
         if !logs.contains_key(&core.id.incarnation) {
@@ -100,10 +131,24 @@ impl Logs {
         let count = core.state.borrow().evictable_producers();
         counts.set(core.id.incarnation, count);
         while counts.total() > self.producers_max {
-            let largest = counts.largest().and_then(|log| logs.get(&log));
+            let claims = &mut *self.claims.borrow_mut();
+            let (user, log) = claims.largest(counts.total()).unzip();
+            let largest = log
+                .or_else(|| counts.largest())
+                .and_then(|log| logs.get(&log));
             let largest = largest.expect("every counted log exists");
             let state = &mut *largest.state.borrow_mut();
-            state.evict_producer();
+            match user.map(|it| claims.pop(&it, largest.id.incarnation, &state.producers)) {
+                Some(Some(id)) => {
+                    state.evict(id);
+                    // The log has more markers than producers.
+                    if state.evictable_producers() > state.producers.evictable() {
+                        state.evict_producer();
+                    }
+                }
+                Some(None) => {}
+                None => state.evict_producer(),
+            }
             counts.set(largest.id.incarnation, state.evictable_producers());
         }
     }

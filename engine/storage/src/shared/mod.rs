@@ -3,6 +3,7 @@
 mod aborted;
 mod backlog;
 mod cache;
+mod claims;
 pub(crate) mod health;
 mod holding;
 mod log_counts;

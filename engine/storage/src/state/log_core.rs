@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use runtime::{Permit, Sender, Synced, Watch};
-use types::{ByteCount, LeaderEpoch, Monotonic, Offset, TimestampMs};
+use types::{ByteCount, LeaderEpoch, Monotonic, Offset, ProducerId, TimestampMs};
 
 use super::epochs::Epochs;
 use super::locks::Locks;
@@ -580,6 +580,11 @@ impl LogState {
         } else {
             self.transactions.evict_oldest();
         }
+    }
+
+    /// Evicts the batches of a certain producer.
+    pub(crate) fn evict(&mut self, id: ProducerId) {
+        self.forgotten.evicted += usize::from(self.producers.remove(id).is_some());
     }
 
     /// Fails if the producer state is not loaded, or is incomplete until a repair.

@@ -130,6 +130,33 @@ both_backends!(
 );
 
 both_backends!(
+    a_flood_of_producers_does_not_evict_those_of_another_user,
+    |dir| async move {
+        let node = Node::open_with(&dir, with_producers_max(12), 8, config())
+            .await
+            .unwrap();
+        let send = async |user: &str, log: &Log, id: i64| {
+            let payer = runtime::Payer::of(types::Principal::user(user));
+            payer.scope(Box::pin(send_first_batch(log, id))).await
+        };
+        for id in 1..=4 {
+            assert_eq!(send("bob", &node.log(0), id).await, Duplicate::No);
+        }
+        // The flood shares that log, and has fewer producers in each of the others.
+        for (id, number) in (100..300).zip((0..8).cycle()) {
+            send("alice", &node.log(number), id).await;
+            assert!(node.store.metrics().producers <= 12);
+        }
+        assert_eq!(node.store.metrics().producers, 12);
+        for id in 1..=4 {
+            assert_eq!(send("bob", &node.log(0), id).await, Duplicate::Yes);
+        }
+        assert_eq!(send("alice", &node.log(7), 299).await, Duplicate::Yes);
+        node.close().await;
+    }
+);
+
+both_backends!(
     a_flood_of_producers_does_not_evict_those_of_a_quiet_log,
     |dir| async move {
         let node = Node::open_with(&dir, with_producers_max(20), 4, config())

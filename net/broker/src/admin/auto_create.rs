@@ -11,8 +11,9 @@ use types::limits::REQUEST_PARTITIONS_MAX;
 use types::{CollectMap, ErrorCode};
 use wire::messages::create_topics;
 
+use super::mutations::Mutations;
 use super::topics;
-use crate::api::{Access, Caller, RequestContext};
+use crate::api::{Access, Caller, RequestContext, quota_client_id};
 use crate::controller::{ControllerClient, forwarding};
 use crate::shard::Shard;
 
@@ -33,7 +34,7 @@ pub(crate) async fn create(
     controller: &ControllerClient,
     names: &[&str],
 ) -> Failures {
-    create_as(shard, controller, &Caller::NODE, names).await
+    create_as(shard, controller, None, names).await
 }
 
 /// Creates the topics that a client has asked for and may create, as [`create_as`] does. The caller
@@ -51,7 +52,7 @@ pub(crate) async fn create_for(
         let failure = |&name: &&str| (name.to_owned(), (ErrorCode::LeaderNotAvailable, None));
         return names.iter().map(failure).collect_map();
     };
-    let failures = create_as(context.shard, controller, &context.caller(), names).await;
+    let failures = create_as(context.shard, controller, Some(context), names).await;
     if (failures.values()).all(|it| it.0 != ErrorCode::LeaderNotAvailable) {
         change.finish(ErrorCode::None.code());
     }
@@ -59,17 +60,19 @@ pub(crate) async fn create_for(
 }
 
 /// Creates topics with the default settings. It is not a failure if a concurrent request has
-/// already created a topic. A controller on another node checks the ACLs of `caller` again.
+/// already created a topic. A controller on another node checks the ACLs of `client` again.
 async fn create_as(
     shard: &Shard,
     controller: &ControllerClient,
-    caller: &Caller,
+    client: Option<&RequestContext<'_>>,
     names: &[&str],
 ) -> Failures {
     let deadline = runtime::now().after(Duration::from_millis(TIMEOUT_MS.into()));
     let (internal, others): (Vec<&str>, Vec<&str>) =
         names.iter().partition(|&&name| is_internal(name));
     let request_topics_max = REQUEST_PARTITIONS_MAX / shard.config.num_partitions;
+    let caller = client.map_or(Caller::NODE, RequestContext::caller);
+    let client_id = client.map_or(String::new(), |it| quota_client_id(it.session));
     let mut failures = Failures::new();
     for names in internal.chunks(1).chain(others.chunks(request_topics_max)) {
         let body = create_topics::Request {
@@ -77,10 +80,19 @@ async fn create_as(
             timeout_ms: TIMEOUT_MS.into(),
             ..Default::default()
         };
-        let sent = forwarding::create_topics(shard, controller, caller, body.clone(), deadline);
-        let response = match sent.await {
-            Some(response) => response,
-            None => topics::create(shard, controller, &Access::NODE, &body, deadline).await,
+        let sent = forwarding::create_topics(
+            shard,
+            controller,
+            &caller,
+            &client_id,
+            body.clone(),
+            deadline,
+        );
+        let response = if let Some(response) = sent.await {
+            response
+        } else {
+            let mutations = client.map(Mutations::automatic);
+            topics::create(shard, controller, &Access::NODE, mutations, &body, deadline).await
         };
         for topic in response.topics {
             let code = match ErrorCode::from_wire(topic.error_code) {

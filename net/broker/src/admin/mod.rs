@@ -6,6 +6,7 @@ mod config_changes;
 mod configs;
 mod log_dirs;
 mod loggers;
+mod mutations;
 mod quotas;
 mod reassignments;
 mod shards;

@@ -5,13 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use config::{OFFSETS_TOPIC, is_internal};
 use controller::image::{LEVEL_MIRRORS, LEVEL_TIERS, REMOTE_STORAGE_ENABLE};
 use controller::request::{CreatedTopic, NewPartitions, NewTopic, TopicReference};
-use controller::{Reply as Controlled, Request as Control};
+use controller::{Image, Reply as Controlled, Request as Control};
 use server::Request;
+use types::limits::REQUEST_PARTITIONS_MAX;
 use types::mirror::{SOURCE_KEY, Source};
 use types::{CollectMap, ErrorCode, Monotonic, NodeId, TopicId, TopicName};
 use wire::messages::topic::TopicRef;
 use wire::messages::{create_partitions, create_topics, delete_topics};
 
+use super::mutations::{Failure, Mutation, Mutations};
 use super::{config_changes, configs};
 use crate::api::{
     Access, Allowed, HandlerResult, RequestContext, decode, distinct, error_text, logged_sender,
@@ -22,9 +24,6 @@ use crate::controller::{
     decide_code, fresh_topic_id, mode, require_level,
 };
 use crate::shard::{Shard, log_event};
-
-/// The error code and message for one topic.
-type Failure = (ErrorCode, Option<String>);
 
 fn refused(error: &controller::DecideError) -> Failure {
     (decide_code(error), Some(error_text(error)))
@@ -64,16 +63,26 @@ pub(crate) async fn create_topics(
 ) -> HandlerResult {
     let body: create_topics::Request = decode(request)?;
     let deadline = deadline(request, body.timeout_ms);
-    let response = create(context.shard, controller, context, &body, deadline).await;
+    let mutations = Some(Mutations::of(context, request, deadline));
+    let response = create(
+        context.shard,
+        controller,
+        context,
+        mutations,
+        &body,
+        deadline,
+    )
+    .await;
     let codes = outcome(response.topics.iter().map(|topic| topic.error_code));
     respond(&response, request.version, codes)
 }
 
-/// Creates topics through this node's controller.
+/// Creates topics through this node's controller. The node's own requests have no `mutations`.
 pub(super) async fn create(
     shard: &Shard,
     controller: &ControllerClient,
     access: &Access,
+    mutations: Option<Mutations<'_>>,
     body: &create_topics::Request,
     deadline: Monotonic,
 ) -> create_topics::Response {
@@ -91,6 +100,12 @@ pub(super) async fn create(
     if shard.config.remote.is_enabled {
         admit_all(shard, controller, &TIERS, body.validate_only, &mut parsed).await;
     }
+    let mut mutations = mutations.filter(|_| !body.validate_only);
+    if let Some(mutations) = &mut mutations {
+        mutations
+            .admit(&mut parsed, |image, new| creation(shard, image, new))
+            .await;
+    }
     let control = Control::CreateTopics {
         topics: parsed.iter().flatten().cloned().collect(),
         mode: mode(body.validate_only),
@@ -100,6 +115,9 @@ pub(super) async fn create(
         Ok(_) => Err((ErrorCode::UnknownServerError, None)),
         Err(error) => Err(not_executed(&error)),
     };
+    if let Some(mutations) = mutations {
+        mutations.settle(&executed).await;
+    }
     let results = body.topics.iter().zip(merge(parsed, executed));
     let topics: Vec<create_topics::TopicResult> = results
         .map(|(topic, result)| {
@@ -116,6 +134,36 @@ pub(super) async fn create(
     create_topics::Response {
         topics: distinct(topics, |topic| topic.name.clone()),
         ..Default::default()
+    }
+}
+
+fn creation(shard: &Shard, image: &Image, new: &NewTopic) -> Mutation {
+    let partitions = match usize::try_from(new.partition_count) {
+        _ if !new.assignments.is_empty() => new.assignments.len(),
+        Ok(count) => count,
+        Err(_) => shard.config.num_partitions,
+    };
+    Mutation::creation(image, new.name.as_str(), partitions)
+}
+
+fn deletion(image: &Image, reference: &TopicReference) -> Mutation {
+    let topic = match reference {
+        TopicReference::Name(name) => image.topic_named(name.as_str()),
+        TopicReference::Id(id) => image.topic(*id),
+    };
+    Mutation {
+        deleted_partitions: topic.map_or(0, |it| it.partitions.len()),
+        ..Mutation::default()
+    }
+}
+
+fn growth(image: &Image, new: &NewPartitions) -> Mutation {
+    let wanted = usize::try_from(new.partition_count).unwrap_or(0);
+    let topic = image.topic_named(new.topic.as_str());
+    let added = topic.map_or(0, |it| wanted.saturating_sub(it.partitions.len()));
+    Mutation {
+        new_partitions: added.min(REQUEST_PARTITIONS_MAX),
+        ..Mutation::default()
     }
 }
 
@@ -298,13 +346,16 @@ pub(crate) async fn delete_topics(
         check_unique(&duplicates, &key(topic))?;
         deletable(context, reference)
     };
-    let parsed: Vec<Result<TopicReference, Failure>> = requested.iter().map(parse).collect();
+    let mut parsed: Vec<Result<TopicReference, Failure>> = requested.iter().map(parse).collect();
+    let mut mutations = Mutations::of(context, request, deadline);
+    mutations.admit(&mut parsed, deletion).await;
     let control = Control::DeleteTopics(parsed.iter().flatten().cloned().collect());
     let executed = match controller.execute_for(context, control, deadline).await {
         Ok(Controlled::DeleteTopics(results)) => Ok(results),
         Ok(_) => Err((ErrorCode::UnknownServerError, None)),
         Err(error) => Err(not_executed(&error)),
     };
+    mutations.settle(&executed).await;
     let results = requested.into_iter().zip(merge(parsed, executed));
     let responses: Vec<delete_topics::TopicResult> = results
         .map(|(requested, result)| {
@@ -457,17 +508,22 @@ pub(crate) async fn create_partitions(
         )?;
         new_partitions(name, topic, body.only_mirrors)
     };
-    let parsed: Vec<Result<NewPartitions, Failure>> = body.topics.iter().map(parse).collect();
+    let mut parsed: Vec<Result<NewPartitions, Failure>> = body.topics.iter().map(parse).collect();
+    let deadline = deadline(request, body.timeout_ms);
+    let mut mutations = Mutations::of(context, request, deadline);
+    if !body.validate_only {
+        mutations.admit(&mut parsed, growth).await;
+    }
     let control = Control::CreatePartitions {
         topics: parsed.iter().flatten().cloned().collect(),
         mode: mode(body.validate_only),
     };
-    let deadline = deadline(request, body.timeout_ms);
     let executed = match controller.execute_for(context, control, deadline).await {
         Ok(Controlled::CreatePartitions(results)) => Ok(results),
         Ok(_) => Err((ErrorCode::UnknownServerError, None)),
         Err(error) => Err(not_executed(&error)),
     };
+    mutations.settle(&executed).await;
     let results = body.topics.iter().zip(merge(parsed, executed));
     let results: Vec<create_partitions::TopicResult> = results
         .map(|(topic, result)| {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use server::{Refusal, Reply, Session};
 
 use super::access::{Access, Caller};
-use super::quota::{Meter, Usage};
+use super::quota::Meter;
 use crate::shard::Shard;
 
 /// A handler's reply, or the reason to close the connection.
@@ -22,23 +22,7 @@ pub(crate) struct RequestContext<'a> {
     pub(crate) access: Access,
 }
 
-impl<'a> RequestContext<'a> {
-    /// Builds the context for the latest request of a session.
-    pub(crate) fn new(
-        shard: &'a Rc<Shard>,
-        session: &'a Rc<Session>,
-        usage: &Rc<Usage>,
-        access: Access,
-    ) -> Self {
-        let meter = Meter::of(shard, session, usage);
-        Self {
-            shard,
-            session,
-            meter,
-            access,
-        }
-    }
-
+impl RequestContext<'_> {
     /// Returns the client, for checks or requests on another shard or node.
     pub(crate) fn caller(&self) -> Caller {
         Caller::of_session(&self.shard.config, self.session)

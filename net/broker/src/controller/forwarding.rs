@@ -23,7 +23,9 @@ use wire::{Call, Message as _};
 use super::client::ControllerClient;
 use super::driver::CONTROLLER_WAIT;
 use super::error::ControlError;
-use crate::api::{Caller, HandlerResult, RequestContext, error_text, outcome, respond};
+use crate::api::{
+    Caller, HandlerResult, RequestContext, error_text, outcome, quota_client_id, respond,
+};
 use crate::shard::Shard;
 
 /// The timeout for requests that do not specify one. By default, clients wait 30 seconds for a
@@ -67,14 +69,33 @@ pub(crate) async fn forward(
         return None;
     }
     let (body, deadline) = prepare(&shard.config, request)?;
-    let client_id = request.client_id.as_str();
+    let client_id = &quota_client_id(context.session);
     let forward = context
         .caller()
         .forward(request.key, request.version, client_id, body);
     match send(controller, forward, deadline).await {
-        Some(body) => Some(Ok(Reply::Now(Response::from(body)))),
+        Some(body) => {
+            context.meter.throttle(mutation_throttle(request, &body));
+            Some(Ok(Reply::Now(Response::from(body))))
+        }
         None => voter_timeout(request),
     }
+}
+
+/// Returns the throttle time in the controller's response to a change of topics. Only this node can
+/// mute the client's connection.
+fn mutation_throttle(request: &Request, response: &[u8]) -> Duration {
+    let has_throttle = match request.key {
+        ApiKey::CreateTopics => create_topics::Response::begins_with_throttle(request.version),
+        ApiKey::DeleteTopics => delete_topics::Response::begins_with_throttle(request.version),
+        ApiKey::CreatePartitions => {
+            create_partitions::Response::begins_with_throttle(request.version)
+        }
+        _ => false,
+    };
+    let field = response.first_chunk().filter(|_| has_throttle);
+    let ms = field.map_or(0, |&it| i32::from_be_bytes(it));
+    Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }
 
 /// Forwards a CreateTopics request that originates on this node. Returns `None` as [`forward`]
@@ -83,6 +104,7 @@ pub(crate) async fn create_topics(
     shard: &Shard,
     controller: &ControllerClient,
     caller: &Caller,
+    client_id: &str,
     mut body: create_topics::Request,
     deadline: Monotonic,
 ) -> Option<create_topics::Response> {
@@ -92,7 +114,7 @@ pub(crate) async fn create_topics(
     }
     fill_defaults(&shard.config, &mut body);
     let body = body.encode(VERSION).ok()?.into_bytes();
-    let forward = caller.forward(ApiKey::CreateTopics, VERSION, "", body);
+    let forward = caller.forward(ApiKey::CreateTopics, VERSION, client_id, body);
     let response = send(controller, forward, deadline).await?;
     create_topics::Response::decode(&response, VERSION).ok()
 }

@@ -231,7 +231,12 @@ async fn gather(
     let RequestContext {
         shard, ref meter, ..
     } = *context;
-    let allowed = meter.fetch_size_max().unwrap_or(RESPONSE_SIZE_MAX);
+    let allowed = match meter.fetch_size_max() {
+        // The response will have no records, so it reads as little as it can, and does not wait.
+        Some(_) if !meter.debt().await.is_zero() => ByteCount::ZERO,
+        Some(allowed) => allowed,
+        None => RESPONSE_SIZE_MAX,
+    };
     let size_max = u64::try_from(view.max_bytes())
         .unwrap_or(0)
         .min(RESPONSE_SIZE_MAX.min(allowed).0);
@@ -291,17 +296,20 @@ async fn gather(
     }
 }
 
-/// Charges the fetched bytes to the client's quota and builds the response.
+/// Charges the fetched bytes to the client's quota and builds the response. A client that is in debt
+/// gets no records.
 async fn respond(
     context: &RequestContext<'_>,
     manager: &FetchManager,
     view: &RequestView,
     plan: &Plan,
-    gathered: ReadResults,
+    mut gathered: ReadResults,
 ) -> Response {
     let meter = &context.meter;
-    let wait = meter.fetched(gathered.size).await;
-    let wait = wait.max(meter.time().await);
+    if !meter.try_fetch(gathered.size).await {
+        gathered.drop_records();
+    }
+    let wait = meter.throttle_time().await;
     if gathered.outcomes.iter().any(Result::is_err) {
         report_rejections(context, plan, &gathered);
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use controller::Image;
 use controller::image::Topic;
-use runtime::{Either, Queue, Responder, race};
+use runtime::{Either, Payer, Queue, Responder, race};
 use server::{Reservation, ResponseBudget};
 use types::limits::BATCH_SIZE_MAX_DEFAULT;
 use types::{ByteCount, ErrorCode, Monotonic, NodeId, Offset, ShardId, TopicPartition};
@@ -314,6 +314,16 @@ impl ReadPlan {
 }
 
 impl ReadResults {
+    /// Leaves only the offsets and errors.
+    pub(super) fn drop_records(&mut self) {
+        self.size = ByteCount::ZERO;
+        for data in self.outcomes.iter_mut().flatten() {
+            data.chunks.clear();
+            data.size = ByteCount::ZERO;
+            data.aborted = Box::default();
+        }
+    }
+
     /// Drops the chunks that exceed `memory_max`, because a slow client may pin the memory for a
     /// long time.
     ///
@@ -352,7 +362,11 @@ async fn read_on_owners(
         if owner == shard.id() {
             local = Some((slots, parts));
         } else {
-            let request = ShardRequest::Read { parts, budget };
+            let request = ShardRequest::Read {
+                parts,
+                budget,
+                payer: Payer::current(),
+            };
             replies.push((slots, shard.mesh.call(owner, request).await));
         }
     }

@@ -20,6 +20,9 @@ use std::sync::Arc;
 use types::{ByteCount, ErrorCode, Monotonic, Principal, TopicId};
 use wire::messages::topic::TopicRef as WireTopicRef;
 
+/// In a full cache, a user may have this many times as much as one that wants another session.
+const SHARE_RATIO: u64 = 4;
+
 /// The epoch that requests a new session.
 const EPOCH_INITIAL: i32 = 0;
 /// The epoch that closes a session, or requests a sessionless fetch.
@@ -312,7 +315,7 @@ impl Sessions {
     /// Adds the sessions of a connection from another shard. Those that do not fit count as evicted.
     pub(super) fn adopt(&mut self, sessions: Vec<(i32, Session)>, now: Monotonic) {
         for (id, session) in sessions {
-            if !self.by_id.contains_key(&id) && self.evict_to_fit(1, session.size, now) {
+            if !self.by_id.contains_key(&id) && self.make_room(&session.owner, session.size, now) {
                 self.size += session.size;
                 self.by_id.insert(id, session);
             }
@@ -367,7 +370,7 @@ impl Sessions {
             .sum();
         if id_candidate <= 0
             || self.by_id.contains_key(&id_candidate)
-            || !self.evict_to_fit(1, size, now)
+            || !self.make_room(&owner, size, now)
         {
             return NO_SESSION;
         }
@@ -393,6 +396,32 @@ impl Sessions {
 
     fn remove(&mut self, id: i32) {
         self.size -= self.by_id.remove(&id).map_or(0, |it| it.size);
+    }
+
+    /// Makes room for a new session. If too few are idle, a user that has over four times as much as
+    /// `owner` would have loses its least recently used ones.
+    fn make_room(&mut self, owner: &Principal, size: u64, now: Monotonic) -> bool {
+        while !self.evict_to_fit(1, size, now) {
+            let lacks_memory = self.size + size > self.size_max;
+            let units = |size: u64| if lacks_memory { size } else { 1 };
+            let mut others: BTreeMap<&Principal, u64> = BTreeMap::new();
+            let mut own = units(size);
+            for session in self.by_id.values() {
+                if session.owner == *owner {
+                    own += units(session.size);
+                } else {
+                    *others.entry(&session.owner).or_default() += units(session.size);
+                }
+            }
+            let largest = others.into_iter().max_by_key(|it| it.1);
+            let largest = largest.filter(|it| it.1 > SHARE_RATIO * own).map(|it| it.0);
+            let theirs = self.by_id.iter().filter(|it| Some(&it.1.owner) == largest);
+            let Some((&id, _)) = theirs.min_by_key(|it| it.1.last_used) else {
+                return false;
+            };
+            self.remove(id);
+        }
+        true
     }
 
     /// Evicts idle sessions until `count` more sessions and `size` more bytes fit. Returns whether
@@ -460,6 +489,20 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn a_user_that_fills_the_cache_leaves_a_fifth_to_another() {
+        let mut sessions = Sessions::new(100, ByteCount::mib(1));
+        let mut fill = |user: &str, ids: std::ops::Range<i32>| {
+            let create = |&id: &i32| {
+                sessions.create(&[], Principal::user(user), false, id, Monotonic::ZERO) == id
+            };
+            ids.filter(create).count()
+        };
+        assert_eq!(fill("alice", 1..200), 100);
+        assert_eq!(fill("bob", 200..400), 20);
+        assert_eq!(fill("alice", 400..600), 0);
+    }
 
     fn params_at(fetch_offset: i64) -> FetchParams {
         FetchParams {

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use config::{NodeConfig, group_timing};
 use controller::Image;
+use controller::acl::{Operation, ResourceType};
 use coordinator::{Catalog, GroupId, GroupType, Subscriber, Timing, TopicShape};
-use types::{TopicId, TopicName};
+use types::{Principal, TopicId, TopicName};
 
 use crate::api::{Caller, on, op};
 
@@ -74,6 +75,11 @@ impl<I: ImageSource> Catalog for ImageCatalog<I> {
             subscriber.address,
         );
         caller.permits(&self.image.get(), op::Describe, on::Topic(topic))
+    }
+
+    fn owner(&self, group: &GroupId) -> Principal {
+        let image = self.image.get();
+        (image.acls()).owner(Operation::Read, ResourceType::Group, group.as_str())
     }
 
     fn timing(&self, group: &GroupId, kind: GroupType, defaults: Timing) -> Timing {

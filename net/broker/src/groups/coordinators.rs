@@ -10,15 +10,15 @@ use coordinator::{
     CatalogChange, GroupError, List, Listed, Request, Response, Settings, TopicsDeleted,
 };
 use runtime::Receiver;
-use types::PartitionIndex;
+use types::{ByteCount, PartitionIndex};
 
 use super::catalog::ImageCatalog;
 use super::delivery::Deliveries;
 use super::driver::{Groups, Shared};
 use super::jobs::JobRunner;
-use super::lag::Committed;
 use super::logger::GroupLogger;
 use super::metrics::GroupReport;
+use super::selection::Selection;
 use crate::controller::ControllerClient;
 use crate::coordinators::{Driver, Drivers};
 use crate::partition::Partition;
@@ -105,8 +105,8 @@ impl Coordinators {
 
     /// Returns the committed offsets of all groups on this shard. Takes linear time and yields
     /// periodically.
-    pub(crate) async fn committed(&self) -> Vec<Committed> {
-        let mut all = Vec::new();
+    pub(crate) async fn committed(&self, size_max: ByteCount) -> Selection {
+        let mut all = Selection::new(size_max);
         for driver in self.drivers.all() {
             driver.committed(&mut all).await;
         }

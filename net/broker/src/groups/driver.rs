@@ -27,10 +27,10 @@ use coordinator::{
     TopicsDeleted,
 };
 use record::Invalid;
-use runtime::{LocalQueue, Queue, Receiver, Sender, Watch, oneshot};
+use runtime::{LocalQueue, Payer, Queue, Receiver, Sender, Watch, oneshot};
 use storage::{AppendError, FirstSequence};
 use transaction::Protocol;
-use types::{Marker, Monotonic, Offset, PartitionIndex, TopicId, TopicName};
+use types::{Marker, Monotonic, Offset, PartitionIndex, Principal, TopicId, TopicName};
 
 use super::catalog::ImageCatalog;
 use super::delivery::Deliveries;
@@ -38,6 +38,7 @@ use super::jobs::JobRunner;
 use super::lag::Committed;
 use super::load::{batch, load};
 use super::logger::GroupLogger;
+use super::selection::Selection;
 use crate::causes::with_causes;
 use crate::coordinators::{Driver, Feature, State};
 use crate::partition::{Acks, AppendRejection, AppendedBatch};
@@ -150,7 +151,8 @@ impl Feature for Groups {
             }
         }
         for job in jobs {
-            (driver.tasks).spawn(Queue::Latency, Rc::clone(driver).run_job(job));
+            let running = Box::pin(Rc::clone(driver).run_job(job));
+            (driver.tasks).spawn(Queue::Latency, Payer::current().scope(running));
         }
     }
 
@@ -187,7 +189,8 @@ impl Driver<Groups> {
             // As in Kafka, classic heartbeats succeed while the coordinator is loading.
             self.reply(request_id, Response::Heartbeat(Ok(())));
         } else {
-            self.step(|coordinator, now| coordinator.request(now, request_id, request));
+            let user = Payer::current().user().clone();
+            self.step(|coordinator, now| coordinator.request_as(now, user, request_id, request));
         }
         Ok(receiver)
     }
@@ -265,20 +268,23 @@ impl Driver<Groups> {
         (self.feature.shared.logger).unavailable(OFFSETS_TOPIC, &reason);
     }
 
-    /// Appends the committed offsets of all groups to `all`. Adds nothing until the log is loaded.
-    pub(super) async fn committed(&self, all: &mut Vec<Committed>) {
+    /// Adds the committed offsets of all groups to `all`. Adds nothing until the log is loaded.
+    pub(super) async fn committed(&self, all: &mut Selection) {
         let add = |group: &GroupId, topic: &TopicName, partitions: &Partitions| {
             // Clients can commit negative offsets, which are skipped here.
             let offsets = partitions
                 .iter()
                 .filter_map(|(&partition, it)| Some((partition, Offset::new(it.offset)?)));
-            all.extend(offsets.map(|(partition, offset)| Committed {
-                group: group.clone(),
-                topic: topic.clone(),
-                partition,
-                offset,
-                window: None,
-            }));
+            all.extend(
+                &self.owner(group),
+                offsets.map(|(partition, offset)| Committed {
+                    group: group.clone(),
+                    topic: topic.clone(),
+                    partition,
+                    offset,
+                    window: None,
+                }),
+            );
         };
         self.visit_offsets(add).await;
         for group in self.group_ids() {
@@ -287,21 +293,28 @@ impl Driver<Groups> {
         }
     }
 
-    fn add_share_offsets(&self, group: &GroupId, all: &mut Vec<Committed>) {
+    fn add_share_offsets(&self, group: &GroupId, all: &mut Selection) {
         let (coordinator, catalog) = (self.machine(), &self.feature.shared.catalog);
         let state = coordinator
             .as_deref()
             .and_then(|it| it.persistent().group(group)?.share.as_ref());
         let snapshots = state.into_iter().flat_map(|it| it.snapshots());
-        all.extend(snapshots.filter_map(|(id, snapshot)| {
-            Some(Committed {
-                group: group.clone(),
-                topic: catalog.topic_name(id.topic)?,
-                partition: id.partition,
-                offset: snapshot.start(),
-                window: Some((snapshot.end(), snapshot.unfinished())),
-            })
-        }));
+        all.extend(
+            &self.owner(group),
+            snapshots.filter_map(|(id, snapshot)| {
+                Some(Committed {
+                    group: group.clone(),
+                    topic: catalog.topic_name(id.topic)?,
+                    partition: id.partition,
+                    offset: snapshot.start(),
+                    window: Some((snapshot.end(), snapshot.unfinished())),
+                })
+            }),
+        );
+    }
+
+    fn owner(&self, group: &GroupId) -> Principal {
+        (self.machine().map(|it| it.owner(group))).unwrap_or_default()
     }
 
     fn group_ids(&self) -> Vec<GroupId> {

@@ -40,9 +40,14 @@ const LOOKUP_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// Measures lag, and caches record timestamps between scrapes.
 #[derive(Default)]
-pub(crate) struct LagMonitor(Timestamps);
+pub(crate) struct LagMonitor(Timestamps, Cell<usize>);
 
 impl LagMonitor {
+    /// Returns the number of offsets for which the last measurement had no room.
+    pub(crate) fn omitted(&self) -> usize {
+        self.1.get()
+    }
+
     /// Returns the lag of every group that this node coordinates. `broker` is `None` outside a
     /// cluster.
     pub(crate) async fn measure(
@@ -52,7 +57,9 @@ impl LagMonitor {
         broker: Option<&BrokerLifecycle>,
         reports: &[ShardReport],
     ) -> Vec<GroupLag> {
-        let committed = committed(coordinators).await;
+        let selection = committed(coordinators).await;
+        self.1.set(selection.omitted);
+        let committed = selection.into_offsets();
         // Without offsets, the partitions need no index.
         let reports = if committed.is_empty() { &[] } else { reports };
         let logs = Box::pin(remote_logs(shard, broker, &committed, reports)).await;
@@ -105,7 +112,11 @@ async fn confirm_losses(coordinators: &Coordinators, lags: &mut [GroupLag]) {
     if suspects.is_empty() {
         return;
     }
-    for rows in committed(coordinators).await.chunks(ROWS_PER_YIELD) {
+    for rows in committed(coordinators)
+        .await
+        .into_offsets()
+        .chunks(ROWS_PER_YIELD)
+    {
         for latest in rows {
             if let Some(lag) = suspects.get_mut(&key(latest)) {
                 lag.lost = latest.lost_below(lag.next.1);

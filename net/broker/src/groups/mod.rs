@@ -27,6 +27,7 @@ mod offset_commit;
 mod offset_fetch;
 mod retention;
 mod routing;
+mod selection;
 mod txn_offset_commit;
 
 pub(crate) use admin::{delete_groups, describe_groups, list_groups};

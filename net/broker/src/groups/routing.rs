@@ -7,14 +7,15 @@ use std::time::Duration;
 use config::OFFSETS_TOPIC;
 use controller::Image;
 use coordinator::{GroupError, GroupId, List, Listed, Request, Response};
-use runtime::{Queue, Receiver, Responder};
+use runtime::{Payer, Queue, Receiver, Responder};
 use types::{ErrorCode, LeaderEpoch, PartitionIndex, ShardId, TopicPartition};
 
 use super::coordinators::Coordinators;
-use super::lag::Committed;
 use super::metrics::GroupReport;
 use super::retention::Retention;
+use super::selection::Selection;
 use crate::api::{Access, Allowed, Op, on};
+use crate::metrics::page_size_max;
 use crate::replication::still_leads_eventually;
 use crate::shard::{Shard, ShardRequest, ShardResponse};
 
@@ -103,6 +104,7 @@ pub(crate) async fn submit_unchecked(
     let message = ShardRequest::Coordinate {
         partition: index,
         request: Box::new(request),
+        payer: Payer::current(),
     };
     PendingResponse::Remote(owner, shard.mesh.call(owner, message).await)
 }
@@ -190,16 +192,20 @@ pub(super) async fn list(
     Ok(all)
 }
 
-/// Returns the committed offsets of all groups on this node. Skips shards that have stopped.
-pub(super) async fn committed(coordinators: &Coordinators) -> Vec<Committed> {
-    let work = |_, it: Rc<Coordinators>| async move { it.committed().await };
-    let mut all = Vec::new();
+/// Returns the committed offsets of the groups on this node that fit on a page of metrics. Skips
+/// shards that have stopped.
+pub(super) async fn committed(coordinators: &Coordinators) -> Selection {
+    let size_max = page_size_max(coordinators.shared.catalog.config.memory_max);
+    let work = move |_, it: Rc<Coordinators>| async move { it.committed(size_max).await };
+    let mut all = Selection::new(size_max);
     for reply in coordinators
         .sharded
         .run_on_all(Queue::Background, work)
         .await
     {
-        all.extend(reply.await.unwrap_or_default());
+        if let Ok(selection) = reply.await {
+            all.merge(selection).await;
+        }
     }
     all
 }

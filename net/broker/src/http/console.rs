@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use runtime::Payer;
 use serde_json::{Map, Value, json};
 use types::{ErrorCode, Latencies};
 use wire::api::ApiKey;
@@ -17,6 +18,9 @@ use crate::api::audit::Stalled;
 use crate::api::{Access, Caller, on, op};
 use crate::metrics::{NodeReport, ShardReport};
 use crate::shard::Shard;
+
+/// The client ID of the console's requests, by which quotas can name them.
+pub const CONSOLE_CLIENT_ID: &str = "riverrun-console";
 
 /// The maximum number of records in one response.
 const RECORDS_MAX: usize = 500;
@@ -86,6 +90,8 @@ pub struct ConsoleRequest {
     pub is_partial: bool,
     /// The Kafka address of this node.
     pub broker: SocketAddr,
+    /// The user, to whom the thread must add its CPU time.
+    pub payer: Payer,
     pub relay: Relay,
     /// Whether the client must send its requests through the relay instead of connecting.
     pub is_relayed: bool,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use crate::groups::{GroupLag, by_group};
 use crate::metrics::{
     Exposition, Family, Kind, LedCounts, NodeReport, PartitionReport, ShardReport, by_partition,
-    by_topic, each_partition, traffic,
+    by_topic, each_partition, page_size_max, traffic,
 };
 
 macro_rules! aliases {
@@ -78,7 +78,7 @@ pub(super) async fn render_as_kafka(
     reports: &[ShardReport],
     lags: &[GroupLag],
 ) -> String {
-    let mut page = Exposition::default();
+    let mut page = Exposition::default().within(page_size_max(node.memory_budget));
     let count = |of: fn(LedCounts) -> usize| reports.iter().map(|it| of(it.led)).sum::<usize>();
     let cluster = node.cluster;
     let offline = if cluster.is_active_controller {

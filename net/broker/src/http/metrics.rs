@@ -9,7 +9,8 @@ use crate::groups::{
     GroupLag, GroupReport, write_coordinator_metrics, write_group_metrics, write_retention_metrics,
 };
 use crate::metrics::{
-    Exposition, NodeReport, ShardReport, write_disk_metrics, write_process_metrics,
+    Exposition, NodeReport, ShardReport, page_size_max, write_disk_metrics, write_omissions,
+    write_process_metrics,
 };
 use crate::replication::write_replication_metrics;
 use crate::security::write_security_metrics;
@@ -39,6 +40,7 @@ pub(super) async fn render(
     write_group_metrics(&mut page, lags).await;
     write_retention_metrics(&mut page, groups).await;
     write_share_metrics(&mut page, reports).await;
+    write_omissions(&mut page, node);
     page.finish()
 }
 
@@ -60,11 +62,12 @@ pub(super) async fn render_selected(
 
 /// Adds the families that have no samples for each partition or group.
 async fn totals(
-    mut page: Exposition,
+    page: Exposition,
     node: &NodeReport,
     reports: &[ShardReport],
     acceptor: AcceptorMetrics,
 ) -> Exposition {
+    let mut page = page.within(page_size_max(node.memory_budget));
     write_process_metrics(&mut page, node, reports);
     write_controller_metrics(&mut page, node);
     write_disk_metrics(&mut page, node);

@@ -71,7 +71,7 @@ doubling and omits the empty ones, and `riverrun_replica_bytes_total` has the sh
 | `slow_writer`, `slow_reader` | the client stalled in the middle of a request, or stopped reading responses |
 | `frame_length`, `header` | the client sent an invalid frame length or request header |
 | `unknown_key`, `unknown_version` | the client used an API or version that riverrun does not support |
-| `refused` | the client sent an invalid request |
+| `refused` | the client sent an invalid request, was too far over its quota, or had its share of the connections |
 | `proxy_header` | a [PROXY protocol](networks.md#the-proxy-protocol) header was unexpected, missing, invalid or late |
 | `proxy_source` | the listener requires the PROXY protocol, and the address is not in `proxy.protocol.sources` |
 | `tls` | the TLS handshake failed, or no mapping rule matched the certificate |

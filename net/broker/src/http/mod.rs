@@ -14,7 +14,7 @@ mod permission;
 mod protocol;
 mod relay;
 
-pub use console::{ConsoleFile, ConsoleQuery, ConsoleRequest, RecordSearch};
+pub use console::{CONSOLE_CLIENT_ID, ConsoleFile, ConsoleQuery, ConsoleRequest, RecordSearch};
 pub(crate) use listener::{Admin, CONNECTIONS_MAX};
 pub use pages::unknown_logs_notice;
 pub(crate) use pages::{Console, Pages, Sources};

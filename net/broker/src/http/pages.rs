@@ -13,14 +13,14 @@ use config::ConsoleAccess;
 use controller::Image;
 use controller::image::{Broker, Partition, Reassignment, ReplicaState};
 use runtime::{Either, Queue, Semaphore, Watch, race};
-use server::Acceptor;
+use server::{Acceptor, Session};
 use types::{NodeId, Principal};
 use wire::api::ApiKey;
 use wire::cluster::calls::{FoundMetrics, ReadMetrics};
 
 use super::console::{
-    ConsoleFile, ConsoleQuery, ConsoleRequest, admit_query, live_document, session_document,
-    static_file,
+    CONSOLE_CLIENT_ID, ConsoleFile, ConsoleQuery, ConsoleRequest, admit_query, live_document,
+    session_document, static_file,
 };
 use super::incidents::Incidents;
 use super::kafka_metrics::render_as_kafka;
@@ -28,7 +28,7 @@ use super::login::{Peer, RecentLogins, Visitor, identify, is_login_required};
 use super::metrics::{render, render_selected, selected_names};
 use super::protocol::{HttpRequest, Response};
 use super::relay::{Query, Written};
-use crate::api::{Access, Caller, on, op};
+use crate::api::{Access, Caller, Meter, Usage, on, op};
 use crate::controller::{LocalController, PeerBackend};
 use crate::groups::{self, Coordinators, GroupLag, LagMonitor};
 use crate::metrics::{ClusterReport, NodeReport, Reports, ShardReport};
@@ -76,6 +76,7 @@ pub(crate) struct Sources {
     pub(crate) groups: Rc<Coordinators>,
     pub(crate) transactions: Rc<Transactions>,
     pub(crate) logins: Rc<Logins>,
+    pub(crate) usage: Rc<Usage>,
 }
 
 /// The state needed to build the admin port's pages.
@@ -224,16 +225,27 @@ impl Pages {
         let is_relayed = is_login_required(config)
             || first
                 .is_some_and(|it| it.protocol.has_tls() || !config.proxies(&it.name).is_empty());
+        let broker = self.acceptor.local_addrs()[0];
+        let session = Session::new((caller.address, 0).into(), broker, runtime::now());
+        let session = Rc::new(session.forwarded(caller.principal.clone(), CONSOLE_CLIENT_ID));
+        // The query's requests have their own meters. This one is for the time of its thread.
+        let meter = Meter::of(
+            &self.shard,
+            &session,
+            &self.sources.usage,
+            ApiKey::ApiVersions,
+        );
         let (running, relay, reply) = Query::new(caller);
         (self.console.submit)(ConsoleRequest {
             query,
             is_partial,
-            broker: self.acceptor.local_addrs()[0],
+            broker,
+            payer: meter.payer(&session),
             relay,
             is_relayed,
             reply,
         });
-        (running.run(&self.shard, &*self.console.backend, caller)).await
+        (running.run(&self.shard, &*self.console.backend, caller, &meter)).await
     }
 
     /// Returns some of this node's metrics to the user of a console, if `/metrics` would.
@@ -352,6 +364,8 @@ impl Pages {
             }
         }
         NodeReport {
+            memory_budget: shard.config.memory_max,
+            omitted_offsets: self.lags.omitted(),
             memory_bytes: runtime::resident_memory().map_or(0, |memory| memory.0),
             usage: runtime::offload(runtime::process_usage).await,
             log_lines_lost: self.log_lines_lost.load(Ordering::Relaxed),

@@ -18,9 +18,10 @@ use wire::primitive::Writer;
 
 use super::permission::Permission;
 use super::protocol::Response;
-use crate::api::{Caller, is_read_only};
+use crate::api::{Caller, Meter, is_read_only};
 use crate::causes::with_causes;
 use crate::controller::PeerBackend;
+use crate::metrics::page_size_max;
 use crate::rpc::{CallError, RpcClient};
 use crate::shard::Shard;
 
@@ -29,6 +30,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time limit for a node's metrics. A node that hangs must not delay the charts of the others.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A query waits for a debt of processing time up to this, and fails if it is longer.
+const DEBT_MAX: Duration = Duration::from_secs(1);
 
 /// The bounds of the pause between two looks at the channel. A thread cannot wake a shard.
 const PAUSE_MIN: Duration = Duration::from_micros(100);
@@ -168,12 +172,14 @@ impl Query {
         shard: &Shard,
         local: &dyn PeerBackend,
         caller: &Caller,
+        meter: &Meter,
     ) -> Option<(Response, Written)> {
         // The query has its own connections, so that large fetches cannot delay heartbeats.
         let nodes = shard.dialer().cloned().map(RpcClient::new);
         let remote =
             |node: Option<NodeId>| node.filter(|&it| it != shard.node()).zip(nodes.as_ref());
         let mut pause = PAUSE_MIN;
+        let mut room = page_size_max(shard.config.memory_max).as_usize();
         loop {
             match self.0.try_recv() {
                 Ok(Message::Done(response, written)) => return Some((response, written)),
@@ -182,10 +188,17 @@ impl Query {
                     frame,
                     response,
                 }) => {
+                    if let Err(refusal) = Box::pin(await_quota(meter)).await {
+                        return Some((refusal, mpsc::channel().0));
+                    }
                     let executed = Box::pin(execute(&frame, caller, local, remote(node)));
                     let result = runtime::timeout(REQUEST_TIMEOUT, executed).await;
                     let timed_out = |_| Err(io::ErrorKind::TimedOut.into());
-                    let _stopped = response.send(result.unwrap_or_else(timed_out));
+                    let result = result.unwrap_or_else(timed_out);
+                    if let Err(refusal) = take_room(&mut room, &frame, &result) {
+                        return Some((refusal, mpsc::channel().0));
+                    }
+                    let _stopped = response.send(result);
                 }
                 Ok(Message::Permissions { wanted, response }) => {
                     let mut held = Vec::with_capacity(wanted.len());
@@ -214,6 +227,43 @@ impl Query {
             pause = PAUSE_MIN;
         }
     }
+}
+
+/// Charges the time of the query's thread, and waits for a short debt to end.
+async fn await_quota(meter: &Meter) -> Result<(), Response> {
+    let debt = meter.time_debt().await;
+    if debt > DEBT_MAX {
+        let seconds = debt.as_secs().saturating_add(1);
+        let error = format!("your user is over its request_percentage; try again in {seconds} s");
+        return Err(Response::json(
+            "429 Too Many Requests",
+            &json!({ "error": error }),
+        ));
+    }
+    if !debt.is_zero() {
+        runtime::sleep(debt).await;
+    }
+    Ok(())
+}
+
+/// Counts a response from which the page is built. Records do not count, because few are kept.
+fn take_room(
+    room: &mut usize,
+    request: &[u8],
+    response: &io::Result<Bytes>,
+) -> Result<(), Response> {
+    let is_fetch = request.starts_with(&ApiKey::Fetch.wire().to_be_bytes());
+    let size = response
+        .as_ref()
+        .ok()
+        .filter(|_| !is_fetch)
+        .map_or(0, Bytes::len);
+    *room = room.checked_sub(size).ok_or_else(|| {
+        let error =
+            "this page needs more than a sixteenth of memory.max.bytes; use the command line";
+        Response::json("502 Bad Gateway", &json!({ "error": error }))
+    })?;
+    Ok(())
 }
 
 async fn read_metrics(

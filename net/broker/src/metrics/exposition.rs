@@ -2,13 +2,27 @@
 //! per line.
 
 use std::fmt::{self, Display, Write as _};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 use std::time::Duration;
 
-use types::Latencies;
+use types::{ByteCount, Latencies};
 
 /// A large page is copied in pieces of this size, and grows once it has less room than that.
 const PIECE_SIZE: usize = 128 << 10;
+
+/// A longer name of a topic or group is shortened to this many bytes, which end with its hash.
+pub(crate) const LABEL_SIZE_MAX: usize = 255;
+
+/// The labels whose values, and so the number of samples, are chosen by clients.
+const CLIENT_LABELS: [&str; 3] = ["topic", "group", "consumergroup"];
+
+/// Returns the size limit of a page, or of what the console reads for one, under a memory budget.
+pub(crate) fn page_size_max(budget: Option<ByteCount>) -> ByteCount {
+    const BUDGET_PARTS: u64 = 16;
+    let part = budget.map(|it| ByteCount(it.0 / BUDGET_PARTS).max(ByteCount::mib(8)));
+    part.unwrap_or(ByteCount::mib(256))
+}
 
 /// Between these microseconds, where targets for latency lie, the buckets of a whole page have an
 /// additional bound halfway between the powers of two. Each bound costs Prometheus a time series.
@@ -61,6 +75,9 @@ pub(crate) struct Exposition {
     text: String,
     /// The names of the only samples to write, or `None` for a whole page.
     selected: Option<Vec<String>>,
+    /// The size from which samples with one of the [`CLIENT_LABELS`] are dropped.
+    size_max: Option<ByteCount>,
+    dropped: usize,
 }
 
 /// Writes the samples of one family.
@@ -70,6 +87,8 @@ pub(crate) struct Samples<'a> {
     family: &'a Family,
     /// The suffixes of the samples that the page leaves out.
     omitted: Vec<&'static str>,
+    /// The page size from which the family's samples are dropped.
+    size_max: usize,
 }
 
 impl Samples<'_> {
@@ -117,6 +136,10 @@ impl Samples<'_> {
         if self.omitted.contains(&suffix) {
             return;
         }
+        if self.page.text.len() >= self.size_max {
+            self.page.dropped += 1;
+            return;
+        }
         let names = self.family.labels.iter().copied();
         let labels = names.zip(labels.iter().copied());
         let labels = labels.chain(end.map(|end| ("le", end)));
@@ -128,9 +151,20 @@ impl Exposition {
     /// Starts a page that has no comments, and only the samples with these names.
     pub(crate) fn of(names: Vec<String>) -> Self {
         Self {
-            text: String::new(),
             selected: Some(names),
+            ..Self::default()
         }
+    }
+
+    /// Limits the size of the page. Only samples that no client can multiply are added beyond it.
+    pub(crate) fn within(mut self, size_max: ByteCount) -> Self {
+        self.size_max = Some(size_max);
+        self
+    }
+
+    /// Returns the number of samples that did not fit.
+    pub(crate) fn dropped(&self) -> usize {
+        self.dropped
     }
 
     /// Returns whether a name with this prefix was selected. That is false for a whole page.
@@ -154,7 +188,10 @@ impl Exposition {
             self.line(format_args!("# HELP {name} {help}"));
             self.line(format_args!("# TYPE {name} {}", family.kind));
         }
+        let is_limited = family.labels.iter().any(|it| CLIENT_LABELS.contains(it));
+        let size_max = self.size_max.filter(|_| is_limited);
         Samples {
+            size_max: size_max.map_or(usize::MAX, ByteCount::as_usize),
             page: self,
             family,
             omitted,
@@ -194,7 +231,11 @@ impl Exposition {
             self.text.push(before);
             self.text.push_str(label);
             self.text.push_str("=\"");
-            self.escaped(value);
+            if value.len() > LABEL_SIZE_MAX && CLIENT_LABELS.contains(&label) {
+                self.escaped(&shortened(value));
+            } else {
+                self.escaped(value);
+            }
             self.text.push('"');
             before = ',';
         }
@@ -226,6 +267,13 @@ impl Exposition {
     }
 }
 
+/// Returns the start of a long label and a hash of all of it, so that two labels stay distinct.
+fn shortened(value: &str) -> String {
+    let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(value);
+    let end = format!("~{hash:016x}");
+    value[..value.floor_char_boundary(LABEL_SIZE_MAX - end.len())].to_owned() + &end
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -237,6 +285,23 @@ mod tests {
         help: "Xs.",
         alert: "",
     };
+
+    #[test]
+    fn clients_choose_neither_the_length_of_a_label_nor_that_of_the_page() {
+        let mut page = Exposition::of(vec!["x".to_owned()]).within(ByteCount(500));
+        let (labels, long) = (&["group"], "g".repeat(30_000));
+        for name in ["a", "b", "c", "d"] {
+            let family = Family { labels, ..FAMILY };
+            page.family(&family).add(&[&(long.clone() + name)], 1);
+        }
+        page.family(&FAMILY).add(&["1", "2"], 3);
+        assert_eq!(page.dropped(), 2);
+        let text = page.finish();
+        let lines: Vec<&str> = text.lines().collect();
+        assert_eq!(lines[0].len(), "x{group=\"\"} 1".len() + LABEL_SIZE_MAX);
+        assert_ne!(lines[0], lines[1]);
+        assert_eq!(lines[2..], ["x{a=\"1\",b=\"2\"} 3"]);
+    }
 
     #[test]
     fn samples_have_escaped_labels() {

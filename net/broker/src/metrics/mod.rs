@@ -8,14 +8,14 @@ mod process;
 mod report;
 
 pub use exposition::FINE_BUCKETS;
-pub(crate) use exposition::{Exposition, Family, Kind};
+pub(crate) use exposition::{Exposition, Family, Kind, LABEL_SIZE_MAX, page_size_max};
 pub(crate) use families::{
     ROWS_PER_YIELD, by_partition, by_shard, by_topic, each_partition, families, traffic,
 };
 pub use parse::{Sample, samples};
 #[cfg(test)]
 pub(crate) use process::PROCESS_METRICS;
-pub(crate) use process::{write_disk_metrics, write_process_metrics};
+pub(crate) use process::{write_disk_metrics, write_omissions, write_process_metrics};
 pub use report::ShardReport;
 pub(crate) use report::{
     ClusterReport, LedCounts, MemoryReport, NodeReport, PartitionFault, PartitionReport,

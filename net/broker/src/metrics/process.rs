@@ -39,10 +39,20 @@ families! {
     /// Log lines dropped because standard error was blocked or its disk was full.
     LOG_LINES_LOST = "riverrun_log_lines_lost_total", Counter, [], "increases";
 
+    /// Samples of topics, and offsets of groups, that this page leaves out because it has reached a
+    /// sixteenth of `memory.max.bytes`.
+    OMITTED = "riverrun_metrics_omitted", Gauge, [], "is above 0";
+
     /// Size of the file system that holds a data directory.
     DISK_SIZE = "riverrun_disk_size_bytes", Gauge, ["directory"], "";
     /// Free space on the file system that holds a data directory.
     DISK_FREE = "riverrun_disk_free_bytes", Gauge, ["directory"], "will run out within days";
+}
+
+/// Ends a page with the number of samples and offsets that did not fit.
+pub(crate) fn write_omissions(page: &mut Exposition, node: &NodeReport) {
+    let omitted = page.dropped() + node.omitted_offsets;
+    page.family(&OMITTED).add(&[], omitted);
 }
 
 pub(crate) fn write_process_metrics(

@@ -161,6 +161,9 @@ pub(crate) struct PoolReport {
 /// The state of the node that is not specific to a shard.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeReport {
+    pub(crate) memory_budget: Option<ByteCount>,
+    /// The committed offsets for whose lag the page has no room.
+    pub(crate) omitted_offsets: usize,
     /// The resident memory of the process.
     pub(crate) memory_bytes: u64,
     /// CPU time and file descriptor usage, if the kernel provides them.

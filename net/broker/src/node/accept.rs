@@ -1,19 +1,31 @@
 //! Accepts client connections on shard 0, and distributes them to the shards.
 
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
-use runtime::{Accepted, Listener, Queue, Task, TaskGroup};
+use runtime::{Accepted, Listener, LogRateLimiter, Queue, Semaphore, Task, TaskGroup};
 use server::{Acceptor, ConnectionPermit, Endpoint, IncomingConnection, ProxyGate, ProxyPlace};
 
 use super::endpoints::evict_oldest;
 use super::worker::Worker;
+use crate::shard::{Charge, Terms};
+
+/// As in Kafka, a connection above `connection_creation_rate` waits for at most this time, and is
+/// closed if its address is still above the rate then.
+const RATE_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// The number of connections that wait in that way. Further ones are closed at once.
+const DELAYED_MAX: u64 = 64;
 
 /// The state that the listeners of a node share.
 struct Entrance {
     node: Rc<Worker>,
     acceptor: Rc<Acceptor>,
     gate: ProxyGate,
+    delayed: Semaphore,
+    rate_warnings: LogRateLimiter,
     /// Whether there can be connections that have not authenticated, and may have to make room.
     can_evict: bool,
 }
@@ -30,6 +42,8 @@ pub(super) fn accept_all(
         node: Rc::clone(node),
         acceptor: Rc::clone(acceptor),
         gate: ProxyGate::default(),
+        delayed: Semaphore::new(DELAYED_MAX),
+        rate_warnings: LogRateLimiter::default(),
         can_evict: endpoints.iter().any(|it| it.is_secured()),
     });
     let start = |(listener, endpoint)| {
@@ -106,8 +120,42 @@ impl Entrance {
         Some(permit)
     }
 
+    /// Charges a connection to `connection_creation_rate`. Fails with the time until there is room.
+    fn count_connection(&self, address: IpAddr) -> Result<(), Duration> {
+        let Some(quota) = self.node.shard.image().address_quota(address) else {
+            return Ok(());
+        };
+        let charge = Charge {
+            quota,
+            amount: 1.0,
+            terms: Terms::UnlessInDebt,
+        };
+        // Only this shard accepts, so it has the buckets of all addresses.
+        self.node.services.usage.charge(charge).map(drop)
+    }
+
+    /// Delays a connection above its address's rate, and returns whether it may be served then.
+    async fn await_rate(&self, address: IpAddr, debt: Duration) -> bool {
+        if let Some(_place) = self.delayed.try_acquire(1) {
+            // The millisecond covers the rounding of the debt.
+            runtime::sleep(debt.min(RATE_DELAY_MAX) + Duration::from_millis(1)).await;
+            if self.count_connection(address).is_ok() {
+                return true;
+            }
+        }
+        if self.rate_warnings.is_due() {
+            tracing::warn!(from = %address, "an address is above its connection_creation_rate: closing its new connections");
+        }
+        false
+    }
+
     async fn serve(self: Rc<Self>, incoming: Box<IncomingConnection>, permit: ConnectionPermit) {
-        if permit.shard() == self.node.shard.id() {
+        let address = incoming.peer_addr().ip();
+        if let Err(debt) = self.count_connection(address)
+            && !Box::pin(self.await_rate(address, debt)).await
+        {
+            drop(incoming);
+        } else if permit.shard() == self.node.shard.id() {
             self.node.serve_connection(incoming).await;
         } else {
             self.node.hand_over(permit.shard(), incoming).await;

@@ -1,13 +1,18 @@
 //! Dispatches a request to the handler of its API.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use server::{Authenticator, Reply, Request, Service, Session};
+use runtime::{Either, Queue, race};
+use server::{Authenticator, Refusal, Reply, Request, Service, Session};
+use types::ShardId;
 use wire::api::ApiKey;
 
 use super::services::Services;
-use crate::api::{Access, Caller, HandlerResult, RequestContext, cost, is_read_only};
+use crate::api::{
+    Access, Admitted, Caller, HandlerResult, Meter, RequestContext, admit, cost, is_read_only,
+};
 use crate::mutants::{self, Mutant};
 use crate::shard::Shard;
 use crate::{admin, controller, fetch, groups, metadata, produce, security, share, transactions};
@@ -15,6 +20,9 @@ use crate::{admin, controller, fetch, groups, metadata, produce, security, share
 /// A node that turns clients away leaves connections of this age open, so that the commands of an
 /// operator can finish and a client with no other node does not reconnect in a loop.
 const YOUNG_CONNECTION: Duration = Duration::from_millis(500);
+
+/// The longest that a request which waits for a disk or a node keeps its client's next one back.
+const TURN_MAX: Duration = Duration::from_secs(1);
 
 /// The sender of a request that did not arrive on a client's connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,17 +48,40 @@ impl Service for Handlers {
             // Until the metadata is loaded, every topic would appear to be missing.
             self.shard.ready().await;
         }
-        let access = Access::of(&self.shard, session, request.key);
-        let context = RequestContext::new(&self.shard, session, &self.services.usage, access);
-        if context.meter.is_off() {
-            return self.serve(&context, request).await;
+        if !self.shard.image().quotas().is_empty() {
+            // Boxed, like the futures in `serve`.
+            return Box::pin(self.metered(session, None, request)).await;
         }
-        // Boxed, like the futures in `serve`.
-        let metered = Box::pin(async {
-            let reply = context.meter.timed(self.serve(&context, request)).await;
-            context.meter.finish(reply).await
-        });
-        metered.await
+        let (key, context) = (
+            request.key,
+            self.context(session, None, request.key, Meter::default()),
+        );
+        let payer = context.meter.payer(session);
+        let reply = payer.scope(pin!(self.serve(&context, request))).await;
+        // The deferred part of Produce and Fetch creates nothing that belongs to a user.
+        match reply {
+            Reply::Later(deferred)
+                if !matches!(key, ApiKey::Produce | ApiKey::Fetch)
+                    && !session.principal().is_anonymous() =>
+            {
+                Reply::later(context.meter.payer(session).scope(deferred))
+            }
+            reply => reply,
+        }
+    }
+
+    async fn admit_user(&self, session: &Session) -> bool {
+        let (peer, user) = (session.peer(), session.principal().clone());
+        let admit = move |shard: Rc<Shard>, services: Rc<Services>| {
+            let has_neighbours = || shard.image().acls().has_several_users();
+            let acceptor = services.acceptor.get();
+            std::future::ready(acceptor.is_none_or(|it| it.admit_user(peer, &user, has_neighbours)))
+        };
+        let admitted = self
+            .services
+            .sharded
+            .run_on(ShardId(0), Queue::Latency, admit);
+        admitted.await.await.unwrap_or(true)
     }
 
     fn connection_ended(&self, session: &Session) {
@@ -73,6 +104,81 @@ impl Handlers {
             services,
             authenticator,
         }
+    }
+
+    fn context<'a>(
+        &'a self,
+        session: &'a Rc<Session>,
+        forwarded: Option<Caller>,
+        key: ApiKey,
+        meter: Meter,
+    ) -> RequestContext<'a> {
+        let shard = &self.shard;
+        let access = match forwarded {
+            Some(caller) => Access::of_caller(shard, caller, key),
+            None => Access::of(shard, session, key),
+        };
+        RequestContext {
+            shard,
+            session,
+            meter,
+            access,
+        }
+    }
+
+    /// Serves a request under its client's quotas, whichever way it has arrived.
+    async fn metered(
+        &self,
+        session: &Rc<Session>,
+        forwarded: Option<(Caller, Origin)>,
+        mut request: Request,
+    ) -> Reply {
+        let (caller, origin) = forwarded.unzip();
+        let admitted = if caller == Some(Caller::NODE) {
+            Ok(Admitted::default())
+        } else {
+            admit(&self.shard, session, &self.services.usage, &mut request).await
+        };
+        let Admitted {
+            meter,
+            turn,
+            is_in_debt,
+        } = match admitted {
+            Ok(admitted) => admitted,
+            Err(refusal) => return Reply::Close(refusal),
+        };
+        let context = self.context(session, caller, request.key, meter);
+        let payer = context.meter.payer(session);
+        let serving = pin!(async {
+            if is_in_debt {
+                let controller = &self.services.controller;
+                let reply = produce::forward_to_new_leader(&context, controller, &request).await;
+                return reply.unwrap_or(Reply::Close(Refusal::OverQuota));
+            }
+            match origin {
+                Some(origin) => Box::pin(self.serve_forwarded(&context, request, origin)).await,
+                None => self.serve(&context, request).await,
+            }
+        });
+        let end_turn = async {
+            if turn.is_some() {
+                runtime::sleep(TURN_MAX).await;
+            } else {
+                std::future::pending::<()>().await;
+            }
+        };
+        let mut serving = pin!(payer.clone().scope(serving));
+        let reply = match race(&mut serving, end_turn).await {
+            Either::Left(reply) => reply,
+            Either::Right(()) => {
+                drop(turn);
+                serving.await
+            }
+        };
+        if context.meter.is_off() && payer.is_nobody() {
+            return reply;
+        }
+        context.meter.finish(payer, reply).await
     }
 
     /// This future is part of its connection's task. Handlers are boxed so that an idle connection
@@ -142,19 +248,25 @@ impl Handlers {
         if is_user && is_read_only(request.key) && !is_early {
             self.shard.ready().await;
         }
-        let access = Access::of_caller(&self.shard, caller, request.key);
-        let context = RequestContext::new(&self.shard, session, &self.services.usage, access);
+        Box::pin(self.metered(session, Some((caller, origin)), request)).await
+    }
+
+    async fn serve_forwarded(
+        &self,
+        context: &RequestContext<'_>,
+        request: Request,
+        origin: Origin,
+    ) -> Reply {
         let (controller, transactions) = (&self.services.controller, &self.services.transactions);
         if origin == Origin::Console
-            && let Some(result) =
-                Box::pin(controller::forward(&context, controller, &request)).await
+            && let Some(result) = Box::pin(controller::forward(context, controller, &request)).await
         {
             return result.unwrap_or_else(Reply::Close);
         }
         let result = match request.key {
-            ApiKey::Produce => Box::pin(produce::produce(&context, transactions, request)).await,
-            ApiKey::Fetch => fetch::fetch(&context, &self.services.fetches, None, request),
-            _ => Box::pin(execute(&context, &self.services, &request)).await,
+            ApiKey::Produce => Box::pin(produce::produce(context, transactions, request)).await,
+            ApiKey::Fetch => fetch::fetch(context, &self.services.fetches, None, request),
+            _ => Box::pin(execute(context, &self.services, &request)).await,
         };
         result.unwrap_or_else(Reply::Close)
     }
@@ -248,9 +360,9 @@ async fn execute(
             transactions::list_transactions(context, transactions, request).await
         }
         // Only a forwarded request could get here with one of these.
-        ApiKey::MirrorAppend | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => Err(
-            server::Refusal::NoResponse(types::ErrorCode::UnsupportedVersion),
-        ),
+        ApiKey::MirrorAppend | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => {
+            Err(Refusal::NoResponse(types::ErrorCode::UnsupportedVersion))
+        }
         ApiKey::FindCoordinator => groups::find_coordinator(context, coordinators, request).await,
         ApiKey::JoinGroup => groups::join_group(context, coordinators, request).await,
         ApiKey::SyncGroup => groups::sync_group(context, coordinators, request).await,

@@ -24,8 +24,14 @@ pub(super) async fn serve(node: Rc<Worker>) {
             node.mesh_requests.update(|count| count + 1);
         }
         match request {
-            ShardRequest::Append { parts, ack } => appends.push(parts, ack, responder),
-            ShardRequest::Read { parts, budget } => serve_read(shard, parts, budget, responder),
+            ShardRequest::Append { parts, ack, payer } => {
+                appends.push(parts, ack, payer, responder);
+            }
+            ShardRequest::Read {
+                parts,
+                budget,
+                mut payer,
+            } => payer.enter(|| serve_read(shard, parts, budget, responder)),
             ShardRequest::Ready {
                 watchlist,
                 delivery,
@@ -33,8 +39,12 @@ pub(super) async fn serve(node: Rc<Worker>) {
                 shard.parked.wake(watchlist, delivery);
                 responder.respond(ShardResponse::Done);
             }
-            ShardRequest::Coordinate { partition, request } => {
-                serve_request(shard, coordinators, partition, *request, responder);
+            ShardRequest::Coordinate {
+                partition,
+                request,
+                mut payer,
+            } => {
+                payer.enter(|| serve_request(shard, coordinators, partition, *request, responder));
             }
             ShardRequest::Charge(charge) => {
                 responder.respond(ShardResponse::Charged(services.usage.charge(charge)));

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use runtime::Queue;
@@ -20,6 +21,10 @@ use crate::shard::{execute_on, timestamps_of_all};
 
 /// The memory budget for the response to a forwarded request.
 const RESPONSE_MEMORY: ByteCount = ByteCount::mib(64);
+
+/// There is no connection to mute, so a throttled fetch is delayed for up to this time. Its sender
+/// would otherwise ask again at once.
+const FETCH_DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// Serves RPCs with the worker of shard 0. The reference is weak because the worker indirectly owns
 /// this handler.
@@ -161,8 +166,8 @@ async fn execute_forwarded(
              not: use the same authorizer.class.name and super.users on all nodes"
         );
     }
-    let session = Rc::new(Session::new((caller.address, 0).into(), local, now).forwarded());
-    session.set_principal(caller.principal.clone());
+    let session = Session::new((caller.address, 0).into(), local, now);
+    let session = Rc::new(session.forwarded(caller.principal.clone(), &request.client_id));
     let request = Request {
         key,
         version: request.api_version,
@@ -184,6 +189,10 @@ async fn execute_forwarded(
         },
         Reply::None | Reply::Close(_) => return None,
     };
+    if key == ApiKey::Fetch && session.muted_until() > now {
+        let latest = runtime::now().after(FETCH_DELAY_MAX);
+        runtime::sleep_until(session.muted_until().min(latest)).await;
+    }
     let controller = worker.services.local_controller.driver()?;
     let revision = controller.applied_revision();
     Some(Forwarded {

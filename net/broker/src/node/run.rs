@@ -296,6 +296,7 @@ async fn listen_admin(
         groups: Rc::clone(&node.services.coordinators),
         transactions: Rc::clone(&node.services.transactions),
         logins: Rc::clone(&node.services.logins),
+        usage: Rc::clone(&node.services.usage),
     };
     let pages = Pages::new(
         Rc::clone(shard),

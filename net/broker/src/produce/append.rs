@@ -1,13 +1,13 @@
 //! Executes the appends of one request on the shard that owns the partitions.
 
-use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::{BTreeSet, VecDeque};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::ready;
 use std::pin::pin;
 use std::rc::Rc;
 
-use runtime::{Either, Queue, Receiver, Responder, Sender, Watch, oneshot, race};
-use types::{ByteCount, Monotonic, TopicPartition};
+use runtime::{Either, Payer, Queue, Receiver, Responder, Sender, Watch, oneshot, race};
+use types::{ByteCount, Monotonic, Principal, TopicPartition};
 
 use super::acknowledge::{Acknowledgers, Results, Targets, missing};
 use super::order;
@@ -22,7 +22,11 @@ const PART_SIZE: u64 = 256;
 const SMALL_SIZE_MAX: u64 = 32 * 1024;
 const SIZE_FACTOR: u64 = 4;
 
+/// The number of users above which the queues of idle ones are closed.
+const IDLE_USERS_MAX: usize = 64;
+
 struct QueuedAppend {
+    payer: Payer,
     parts: Vec<AppendPart>,
     done: Done,
 }
@@ -36,19 +40,22 @@ enum Done {
 
 /// Appends that other shards have sent to this one.
 ///
-/// Each data directory has its own queue, so an append that waits for its disk delays only later
-/// appends to that directory. Adding to a queue never waits, because that would stop the mesh.
+/// Each user has a queue for each data directory, so an append that waits for its disk or for a helper
+/// thread delays only that user's later appends to that directory. Adding to a queue never waits, because that would stop the mesh.
 pub(crate) struct AppendQueue {
     shard: Rc<Shard>,
-    /// One for each store, once they are open.
-    queues: OnceCell<Vec<Rc<DirectoryQueue>>>,
+    /// For each user, one for each store.
+    queues: RefCell<BTreeMap<Principal, Vec<Rc<DirectoryQueue>>>>,
     acknowledgers: Rc<Acknowledgers>,
 }
 
-/// The queue of one data directory.
+/// One user's queue for one data directory.
 struct DirectoryQueue {
     appends: RefCell<VecDeque<QueuedAppend>>,
-    size: Cell<u64>,
+    /// The size of the appends of all users to the directory.
+    size: Rc<Cell<u64>>,
+    /// The number of this queue's appends that wait or run.
+    unfinished: Cell<usize>,
     /// Whether the queue is closed. It is also set again after each push.
     is_closed: Watch<bool>,
 }
@@ -104,16 +111,17 @@ impl AppendQueue {
     pub(crate) fn new(shard: &Rc<Shard>) -> Self {
         Self {
             shard: Rc::clone(shard),
-            queues: OnceCell::new(),
+            queues: RefCell::default(),
             acknowledgers: Acknowledgers::new(shard),
         }
     }
 
-    /// Queues the batches of a request. Those of one partition are appended in the order of calls.
+    /// Queues the batches of a request. A user's batches for a partition are appended in call order.
     pub(crate) fn push(
         &self,
         parts: Vec<AppendPart>,
         ack: AppendAck,
+        payer: Payer,
         responder: Responder<ShardResponse>,
     ) {
         // No shard serves clients before all have opened their stores. Dropping the responder fails
@@ -121,11 +129,26 @@ impl AppendQueue {
         let Some(stores) = self.shard.stores() else {
             return;
         };
-        let start = || stores.each().map(|_| self.start_queue()).collect();
-        let queues = self.queues.get_or_init(start);
+        let mut all = self.queues.borrow_mut();
+        let queues = if let Some(queues) = all.get(payer.user()) {
+            queues
+        } else {
+            let start = |(index, _): (usize, _)| {
+                let size = all.values().next().map(|it| Rc::clone(&it[index].size));
+                self.start_queue(size.unwrap_or_default())
+            };
+            let queues = stores.each().enumerate().map(start).collect();
+            if all.len() >= IDLE_USERS_MAX {
+                let is_idle = |it: &Rc<DirectoryQueue>| it.unfinished.get() == 0;
+                let idle = all.extract_if(.., |_, queues| queues.iter().all(is_idle));
+                idle.flat_map(|it| it.1)
+                    .for_each(|it| it.is_closed.set(true));
+            }
+            all.entry(payer.user().clone()).or_insert(queues)
+        };
         if queues.len() == 1 || mutants::is_on(Mutant::DirectoriesShareAppendQueue) {
             let done = Done::Request(ack, responder);
-            return self.enqueue(&queues[0], QueuedAppend { parts, done });
+            return self.enqueue(&queues[0], QueuedAppend { payer, parts, done });
         }
         let queue_of = |part: &AppendPart| {
             let partition = self.shard.partition(part.partition)?;
@@ -135,9 +158,15 @@ impl AppendQueue {
         match first.filter(|_| parts.iter().skip(1).all(|it| queue_of(it) == first)) {
             Some(index) => {
                 let done = Done::Request(ack, responder);
-                self.enqueue(&queues[index], QueuedAppend { parts, done });
+                self.enqueue(&queues[index], QueuedAppend { payer, parts, done });
             }
-            None => self.split(queues, parts, queue_of, Done::Request(ack, responder)),
+            None => self.split(
+                queues,
+                parts,
+                &payer,
+                queue_of,
+                Done::Request(ack, responder),
+            ),
         }
     }
 
@@ -146,6 +175,7 @@ impl AppendQueue {
         &self,
         queues: &[Rc<DirectoryQueue>],
         parts: Vec<AppendPart>,
+        payer: &Payer,
         queue_of: impl Fn(&AppendPart) -> Option<usize>,
         done: Done,
     ) {
@@ -168,7 +198,14 @@ impl AppendQueue {
             if !parts.is_empty() {
                 let (sender, receiver) = oneshot();
                 let done = Done::Share(sender);
-                self.enqueue(queue, QueuedAppend { parts, done });
+                self.enqueue(
+                    queue,
+                    QueuedAppend {
+                        payer: payer.clone(),
+                        parts,
+                        done,
+                    },
+                );
                 waiting.push((slots, receiver));
             }
         }
@@ -184,11 +221,12 @@ impl AppendQueue {
         });
     }
 
-    fn start_queue(&self) -> Rc<DirectoryQueue> {
+    fn start_queue(&self, size: Rc<Cell<u64>>) -> Rc<DirectoryQueue> {
         let queue = Rc::new(DirectoryQueue {
             // `enqueue` limits the size.
             appends: RefCell::default(),
-            size: Cell::new(0),
+            size,
+            unfinished: Cell::new(0),
             is_closed: Watch::new(false),
         });
         let appending = append_in_order(
@@ -220,13 +258,14 @@ impl AppendQueue {
             .update(|size| size + size_of_parts(&queued.parts));
         // A closed queue drops the responder, which fails the request.
         if !queue.is_closed.get() {
+            queue.unfinished.update(|count| count + 1);
             queue.appends.borrow_mut().push_back(queued);
             queue.is_closed.set(false);
         }
     }
 
     pub(crate) fn close(&self) {
-        for queue in self.queues.get().into_iter().flatten() {
+        for queue in self.queues.borrow().values().flatten() {
             queue.is_closed.set(true);
         }
         self.acknowledgers.close();
@@ -263,10 +302,11 @@ impl Appender {
     /// Executes an append that has overtaken others to the `waiting` partitions. Returns whether it had to wait too.
     async fn execute(&self, queued: QueuedAppend, waiting: &BTreeSet<TopicPartition>) -> bool {
         // The records pin their frame, which must not outlast its request.
-        let QueuedAppend { parts, done } = queued;
+        let QueuedAppend { payer, parts, done } = queued;
         let size = size_of_parts(&parts);
         let mut first = pin!(async {
-            let appended = append_each(&self.shard, &parts).await;
+            let appended = payer.scope(pin!(append_each(&self.shard, &parts))).await;
+            self.queue.unfinished.update(|count| count - 1);
             self.queue.size.update(|queued| queued - size);
             done.finish(&self.acknowledgers, Targets::of(&parts), appended);
         });

@@ -80,7 +80,9 @@ pub(crate) async fn produce(
         by_owner.groups().iter().map(|group| group.owner),
     );
     let is_scarce = request.budget.is_frame_memory_scarce();
-    let dispatch = dispatch(shard, &view, request.received, is_scarce);
+    // A client's turn under a time quota must last until its batches are validated.
+    let awaits_appends = is_scarce || meter.is_timed();
+    let dispatch = dispatch(shard, &view, request.received, awaits_appends);
     let ack = dispatch.ack;
     let records = record_size(&by_owner);
     let appends = pending::start_all(shard, transactions, by_owner, dispatch).await;
@@ -100,9 +102,6 @@ pub(crate) async fn produce(
             .budget
             .release_frame(ByteCount(view.size().0 + results.0));
     }
-    // Charge the quota now rather than with the response, so that throttling applies before the
-    // next request is read.
-    let wait = meter.produced(size).await;
     let (shard, session, meter) = (Rc::clone(shard), Rc::clone(session), meter.clone());
     Ok(Reply::later(async move {
         let _work = work;
@@ -114,7 +113,7 @@ pub(crate) async fn produce(
         let has_errors = outcomes.iter().any(|it| it.error_code != 0);
         match ack {
             AppendAck::Acknowledged(_) => {
-                let wait = wait.max(meter.time().await);
+                let wait = meter.throttle_time().await;
                 if has_errors
                     || !session.rejected_batches().is_empty()
                     || !session.first_batches().is_empty()
@@ -136,7 +135,12 @@ pub(crate) async fn produce(
     }))
 }
 
-fn dispatch(shard: &Shard, view: &RequestView, received: Monotonic, is_scarce: bool) -> Dispatch {
+fn dispatch(
+    shard: &Shard,
+    view: &RequestView,
+    received: Monotonic,
+    awaits_appends: bool,
+) -> Dispatch {
     let transaction = view.transactional_id().and_then(|id| id.parse().ok());
     let acks_all = acks_all(shard, view, received);
     Dispatch {
@@ -148,7 +152,7 @@ fn dispatch(shard: &Shard, view: &RequestView, received: Monotonic, is_scarce: b
         // A commit must never follow a batch that can still be lost.
         transaction: transaction.map(|id| (id, view.version(), acks_all)),
         deadline: disk_deadline(view, received),
-        awaits_appends: is_scarce,
+        awaits_appends,
     }
 }
 

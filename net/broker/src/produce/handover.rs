@@ -17,7 +17,7 @@ use wire::messages::produce::{self, RequestView};
 use wire::messages::topic::TopicRef;
 
 use super::sequences;
-use crate::api::{LeaderHints, RequestContext, op, outcome, resolve};
+use crate::api::{LeaderHints, RequestContext, op, outcome, quota_client_id, resolve, throttle_ms};
 use crate::controller::ControllerClient;
 use crate::rpc::CallError;
 use crate::shard::Shard;
@@ -91,7 +91,8 @@ async fn forward(
             Err(_) => return None,
         };
         // Without a response, it is unknown whether the batches were appended.
-        let response = decoded.unwrap_or_else(|| error_response(&view, ErrorCode::RequestTimedOut));
+        let mut response =
+            decoded.unwrap_or_else(|| error_response(&view, ErrorCode::RequestTimedOut));
         if is_not_leader_yet(&response, leader, &epochs) && runtime::now() < deadline {
             runtime::sleep(RETRY_BACKOFF).await;
             continue;
@@ -100,8 +101,12 @@ async fn forward(
         let failed = errors(&response).enumerate().filter(|&(_, code)| code != 0);
         let slots: Vec<usize> = failed.map(|(slot, _)| slot).collect();
         sequences::note_unsent(session, &view, &slots, request.received);
-        let (shard, session) = (Rc::clone(shard), Rc::clone(session));
+        // The new leader counts the request too, but cannot mute this connection.
+        let wait = Duration::from_millis(u64::try_from(response.throttle_time_ms).unwrap_or(0));
+        context.meter.throttle(wait);
+        let (shard, session, meter) = (Rc::clone(shard), Rc::clone(session), context.meter.clone());
         return Some(Reply::later(async move {
+            response.throttle_time_ms = throttle_ms(wait.max(meter.throttle_time().await));
             respond(&shard, &session, &view, response)
         }));
     }
@@ -180,7 +185,7 @@ async fn send_to_leader(
     request: &Request,
 ) -> Result<Bytes, CallError> {
     let body = with_short_timeout(request).unwrap_or_else(|| request.body.clone());
-    let client_id = request.client_id.as_str();
+    let client_id = &quota_client_id(context.session);
     let request = context
         .caller()
         .forward(request.key, request.version, client_id, body);

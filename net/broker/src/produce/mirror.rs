@@ -107,12 +107,6 @@ pub(crate) async fn mirror_append(context: &RequestContext<'_>, request: Request
         request.budget.release_frame(kept);
     }
     let (meter, version) = (context.meter.clone(), request.version);
-    // A default quota is sized for one producer, and a copier carries the writes of all.
-    let wait = if allowed.is_err() || meter.has_own_produce_quota() {
-        meter.produced(size).await
-    } else {
-        Duration::ZERO
-    };
     Ok(Reply::later(async move {
         let _work = work;
         let mut started = Vec::new();
@@ -131,7 +125,7 @@ pub(crate) async fn mirror_append(context: &RequestContext<'_>, request: Request
             }
         }
         let codes = outcome(results.iter().map(|it| it.error_code));
-        response.throttle_time_ms = throttle_ms(wait.max(meter.time().await));
+        response.throttle_time_ms = throttle_ms(meter.throttle_time().await);
         respond_later(&response, version, codes)
     }))
 }

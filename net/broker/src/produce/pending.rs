@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::{Either, Phase, Queue, Stopwatch, Waits, race};
+use runtime::{Either, Payer, Phase, Queue, Stopwatch, Waits, race};
 use transaction::TransactionalId;
 use types::{ErrorCode, Monotonic, ShardId};
 
@@ -105,7 +105,11 @@ async fn send(
     } else {
         AppendAck::Appended
     };
-    let request = ShardRequest::Append { parts, ack };
+    let request = ShardRequest::Append {
+        parts,
+        ack,
+        payer: Payer::current(),
+    };
     Stage::Queued(shard.mesh.call(owner, request).await)
 }
 

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use controller::quota::{QuotaEntity, QuotaKind};
+use controller::quota::EffectiveQuota;
 use controller::{Image, Record};
 use coordinator::GroupError;
-use runtime::{Mesh, Waits};
+use runtime::{Mesh, Payer, Waits};
 use server::IncomingConnection;
 use storage::FirstSequence;
 use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, PartitionIndex, TopicPartition};
@@ -37,12 +37,14 @@ pub enum ShardRequest {
     Append {
         parts: Vec<AppendPart>,
         ack: AppendAck,
+        payer: Payer,
     },
     /// Subscribes to partitions and reads their available data, in order, until the budget is
     /// spent.
     Read {
         parts: Vec<ReadPart>,
         budget: ReadBudget,
+        payer: Payer,
     },
     /// Wakes the parked fetch of a watchlist. Nothing waits for the response.
     Ready {
@@ -53,6 +55,7 @@ pub enum ShardRequest {
     Coordinate {
         partition: PartitionIndex,
         request: Box<coordinator::Request>,
+        payer: Payer,
     },
     /// Adds to the usage of a quota entity.
     Charge(Charge),
@@ -77,8 +80,8 @@ pub enum ShardResponse {
     Acknowledged(Vec<Result<AppendedBatch, AppendRejection>>, Waits),
     Read(Vec<Result<PartitionData, PartitionError>>),
     Coordinated(Result<coordinator::Response, GroupError>),
-    /// The time for which the client is throttled.
-    Charged(Duration),
+    /// The time for which the client is throttled. It is an error if the usage was refused.
+    Charged(Result<Duration, Duration>),
     Report(Box<ShardReport>),
     /// The result of closing each store, in the order of the data directories.
     Stopped(Vec<Result<(), storage::Error>>),
@@ -155,12 +158,18 @@ pub struct Delivery {
 /// Usage to charge to a quota entity.
 #[derive(Debug)]
 pub struct Charge {
-    pub(crate) kind: QuotaKind,
-    pub(crate) entity: QuotaEntity,
-    /// The entity's quota per second.
-    pub(crate) rate: f64,
-    /// The amount used.
+    pub(crate) quota: EffectiveQuota,
+    /// The amount used, in bytes, seconds, partitions or connections.
     pub(crate) amount: f64,
+    pub(crate) terms: Terms,
+}
+
+/// The condition under which usage is charged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Terms {
+    Always,
+    /// The usage is refused while the entity is throttled.
+    UnlessInDebt,
 }
 
 /// The metadata changes since the last update of a shard.

@@ -28,7 +28,7 @@ pub(crate) use health::{
 pub use loggers::{LogLevels, Loggers};
 pub use messages::{
     AppendAck, AppendPart, Charge, Delivery, MetadataChange, ReadBudget, ReadPart, ShardMesh,
-    ShardRequest, ShardResponse,
+    ShardRequest, ShardResponse, Terms,
 };
 #[cfg(test)]
 pub(crate) use metrics::SHARD_METRICS;

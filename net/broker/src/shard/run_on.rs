@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use runtime::{PeerGone, Queue, Reply, Responder};
+use runtime::{Payer, PeerGone, Queue, Reply, Responder};
 use types::ShardId;
 
 use super::messages::{ShardMesh, ShardRequest, ShardResponse};
@@ -24,6 +24,7 @@ type Start = dyn FnOnce(Rc<Shard>, &dyn Any) -> JobFuture + Send;
 /// The payload of [`ShardRequest::Run`].
 struct Job {
     queue: Queue,
+    payer: Payer,
     start: Box<Start>,
 }
 
@@ -56,7 +57,8 @@ impl Shard {
     /// shard's messages is fixed.
     ///
     /// The receiver calls closures in order of arrival and spawns their futures on `queue`.
-    /// Anything that must stay ordered therefore goes before the `async` block.
+    /// Anything that must stay ordered therefore goes before the `async` block. Both run as the
+    /// caller's [`Payer`].
     pub(crate) async fn run_on<F>(
         &self,
         to: ShardId,
@@ -138,7 +140,12 @@ where
         let future = work(shard, services);
         Box::pin(async move { Box::new(future.await) as Box<dyn Any + Send> })
     });
-    let request = ShardRequest::Run(Box::new(Job { queue, start }));
+    let payer = Payer::current();
+    let request = ShardRequest::Run(Box::new(Job {
+        queue,
+        payer,
+        start,
+    }));
     Pending {
         reply: mesh.call(to, request).await,
         result: PhantomData,
@@ -159,9 +166,13 @@ pub(crate) fn spawn_job(
         }
         Err(job) => job,
     };
-    let Job { queue, start } = *job.downcast().expect("only `run_on` sends jobs");
-    let future = start(Rc::clone(shard), services);
+    let Job {
+        queue,
+        mut payer,
+        start,
+    } = *job.downcast().expect("only `run_on` sends jobs");
+    let future = payer.enter(|| start(Rc::clone(shard), services));
     shard.tasks.spawn(queue, async move {
-        responder.respond(ShardResponse::Ran(future.await));
+        responder.respond(ShardResponse::Ran(payer.scope(future).await));
     });
 }

@@ -10,7 +10,6 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use runtime::{Queue, race};
@@ -49,10 +48,15 @@ const PARTITION_WORK_SIZE: usize = 256;
 
 /// A fetch may take this fraction of what a quota allows at once, which is one second of it. Members
 /// share the quota, and a long throttle would outlast their locks (F9).
-const QUOTA_PARTS: u64 = 10;
+const QUOTA_PARTS: u64 = 2;
 
 /// The partitions that have records or an error.
 type Results = BTreeMap<WirePartition, Result<Records, ErrorCode>>;
+
+fn record_size(results: &Results) -> ByteCount {
+    let size: usize = results.values().flatten().map(|it| it.bytes.len()).sum();
+    ByteCount::from(size)
+}
 
 /// A fetch after its first stage.
 struct Fetch {
@@ -140,17 +144,11 @@ impl Fetch {
         let work = (self.session.partition_count + acks.len()) * PARTITION_WORK_SIZE;
         let _work = self.budget.for_fetch_work(ByteCount::from(work)).await;
         let (results, _memory) = self.gather().await;
-        let size: usize = results.values().flatten().map(|it| it.bytes.len()).sum();
         // Only a response without locks is throttled, or its acknowledgements would wait too (F9).
-        let (was_throttled, mut wait) = (&self.session.handle.was_throttled, Duration::ZERO);
-        if size > 0 {
-            self.meter.fetched_on_credit(ByteCount::from(size)).await;
-            was_throttled.store(false, Relaxed);
-        } else if self.records_max > 0 {
-            wait = self.meter.fetched(ByteCount::ZERO).await;
-            was_throttled.fetch_or(!wait.is_zero(), Relaxed);
+        if record_size(&results) == ByteCount::ZERO && self.records_max > 0 {
+            self.meter.throttle(self.meter.debt().await);
         }
-        let wait = wait.max(self.meter.time().await);
+        let wait = self.meter.throttle_time().await;
         if results.values().any(Result::is_err) {
             self.report_rejections(&results);
         }
@@ -177,8 +175,9 @@ impl Fetch {
         loop {
             let optional = self.size_max.max(READ_SIZE);
             let memory = self.budget.for_fetch_response(needed, optional).await;
-            let is_over_quota = !self.session.handle.was_throttled.load(Relaxed)
-                && !self.meter.fetched(ByteCount::ZERO).await.is_zero();
+            // Records cannot be dropped once they are locked, so the members of a quota take turns.
+            let turn = self.meter.turn().await;
+            let is_over_quota = !self.meter.debt().await.is_zero();
             if !self.may_acquire() {
                 return (Results::new(), None);
             }
@@ -202,6 +201,9 @@ impl Fetch {
                 should_retry: false,
             };
             let (round, results) = self.run(round, first).await;
+            if let Some(_turn) = turn {
+                self.meter.fetched_on_credit(record_size(&results)).await;
+            }
             let Some(round) = round.filter(|it| it.want.is_empty) else {
                 return (results, Some(memory));
             };

@@ -44,8 +44,6 @@ pub(super) struct Handle {
     pub(super) number: u64,
     /// The time at which its connection was opened.
     pub(super) opened: Monotonic,
-    /// Whether it has been throttled since it last got records. Others may keep the quota in debt.
-    pub(super) was_throttled: AtomicBool,
     is_ended: AtomicBool,
     /// Fetches share this, because a copy for each queued one would be charged to nobody.
     partitions: Mutex<Partitions>,
@@ -166,7 +164,6 @@ impl Sessions {
                 principal: step.principal.clone(),
                 number: self.step_count,
                 opened: step.connection.2,
-                was_throttled: AtomicBool::new(false),
                 is_ended: AtomicBool::new(false),
                 partitions: Mutex::default(),
             }),

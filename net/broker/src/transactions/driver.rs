@@ -10,7 +10,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use config::{Pool, TRANSACTIONS_TOPIC};
-use runtime::{Queue, Sender, oneshot};
+use controller::acl::{Operation, ResourceType};
+use runtime::{Payer, Queue, Sender, oneshot};
 use storage::{FirstSequence, Log};
 use transaction::{
     Action, Coordinator, Counts, Event, EventKind, Listed, Now, PartitionName, Partitions, Record,
@@ -89,7 +90,8 @@ impl Driver<TransactionalIds> {
         let (sender, receiver) = oneshot();
         let submitted = self.check_serving().map(|()| {
             let request_id = RequestId(self.add_request(Some(sender)));
-            self.step(|coordinator, now| coordinator.request(now, request_id, request));
+            let payer = Payer::current();
+            self.step(|it, now| it.request_as(now, payer.user(), request_id, request));
         });
         async move {
             submitted?;
@@ -148,7 +150,12 @@ impl Driver<TransactionalIds> {
         };
         self.load(async || load(self.partition.log(), settings).await)
             .await;
-        self.activate(Coordinator::activate).await;
+        // The log does not name the user of an ID.
+        let owner = |id: &TransactionalId| {
+            let image = self.shard.image();
+            (image.acls()).owner(Operation::Write, ResourceType::TransactionalId, id.as_str())
+        };
+        self.activate(|it, now| it.activate_as(now, owner)).await;
         self.start_timer();
         self.serve();
     }

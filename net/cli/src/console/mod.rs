@@ -6,6 +6,7 @@ mod files;
 mod groups;
 mod nodes;
 mod outcomes;
+mod queue;
 mod records;
 mod search;
 mod security;

@@ -1,19 +1,20 @@
 //! The worker threads that execute console queries.
 
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use broker::causes::with_causes;
-use broker::http::{ConsoleQuery, ConsoleRequest, Permission};
+use broker::http::{CONSOLE_CLIENT_ID, ConsoleQuery, ConsoleRequest, Permission};
 use bytes::Bytes;
 use client::admin::{ConfigResource, ConfigSource};
 use client::blocking::{Admin, Cluster, ClusterOptions, Relay};
 use config::is_kafka_alias;
+use runtime::CpuMeter;
 use serde_json::{Value, json};
 use types::NodeId;
 
+use super::queue::{Queue, THREADS, Ticket};
 use super::{groups, nodes, records, search, security, topics, transactions};
 use crate::clients::{By, Listing, PAGE_ROWS_MAX};
 use crate::cluster::{describe_within, health, quorum};
@@ -22,47 +23,90 @@ use crate::connect::{reachable, refusal_code};
 use crate::failure::Failure;
 use crate::permissions::Permissions;
 
-/// The number of queries that run concurrently. The first page has three that can wait for a
-/// failed node.
-const THREADS: usize = 4;
-
-/// The maximum number of queued queries. A browser sends a few at a time.
-const WAITING_MAX: usize = 32;
-
 /// The timeout for each step of a query.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Spawns the workers and returns a function that submits a request to them.
-pub(crate) fn start() -> std::io::Result<impl Fn(ConsoleRequest) + Send + Sync> {
-    let (sender, receiver): (SyncSender<ConsoleRequest>, _) = sync_channel(WAITING_MAX);
-    let receiver = Arc::new(Mutex::new(receiver));
-    for _ in 0..THREADS {
-        let receiver = Arc::clone(&receiver);
-        let builder = thread::Builder::new().name("console".to_owned());
-        builder.spawn(move || serve_requests(&receiver))?;
-    }
-    Ok(move |request| {
-        if let Err(TrySendError::Full(request)) = sender.try_send(request) {
-            request.reply.fail("too many concurrent queries");
-        }
-    })
+/// The queue, which is `None` once the node stops, and the signal that it has changed.
+struct Shared {
+    queue: Mutex<Option<Queue<ConsoleRequest>>>,
+    changed: Condvar,
 }
 
-fn serve_requests(requests: &Mutex<Receiver<ConsoleRequest>>) {
-    loop {
-        let next = requests
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .recv();
-        // The channel closes when the node stops.
-        let Ok(request) = next else {
-            return;
+impl Shared {
+    fn change<T>(&self, change: impl FnOnce(&mut Queue<ConsoleRequest>) -> T) -> Option<T> {
+        let result = self.lock().as_mut().map(change);
+        self.changed.notify_all();
+        result
+    }
+
+    /// Waits for a query that may run. Returns `None` once the node stops.
+    fn next(&self) -> Option<(Ticket, ConsoleRequest)> {
+        let mut queue = self.lock();
+        loop {
+            if let Some(next) = queue.as_mut()?.start() {
+                return Some(next);
+            }
+            queue = (self.changed.wait(queue)).unwrap_or_else(PoisonError::into_inner);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Queue<ConsoleRequest>>> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The node's end of the queue. Dropping it stops the workers.
+struct Submitter(Arc<Shared>);
+
+impl Submitter {
+    fn submit(&self, request: ConsoleRequest) {
+        let ticket = Ticket {
+            user: request.payer.user().clone(),
+            reads_records: matches!(
+                request.query,
+                ConsoleQuery::Records { .. } | ConsoleQuery::Search(_)
+            ),
         };
-        match connect_and_execute(&request) {
+        if let Some(refused) = self.0.change(|it| it.push(ticket, request)).flatten() {
+            refused.reply.fail("too many concurrent queries");
+        }
+    }
+}
+
+impl Drop for Submitter {
+    fn drop(&mut self) {
+        *self.0.lock() = None;
+        self.0.changed.notify_all();
+    }
+}
+
+/// Spawns the workers and returns a function that submits a request to them.
+pub(crate) fn start() -> std::io::Result<impl Fn(ConsoleRequest) + Send + Sync> {
+    let submitter = Submitter(Arc::new(Shared {
+        queue: Mutex::new(Some(Queue::new())),
+        changed: Condvar::new(),
+    }));
+    for _ in 0..THREADS {
+        let shared = Arc::clone(&submitter.0);
+        let builder = thread::Builder::new().name("console".to_owned());
+        builder.spawn(move || serve_requests(&shared))?;
+    }
+    Ok(move |request| submitter.submit(request))
+}
+
+fn serve_requests(shared: &Shared) -> Option<()> {
+    loop {
+        let (ticket, request) = shared.next()?;
+        let meter = Arc::new(CpuMeter::start(request.payer.clone()));
+        let result = connect_and_execute(&request, &meter);
+        // The browser may be slow to read the response.
+        let ticket = shared.change(|it| it.end_reading(ticket))?;
+        match result {
             Ok(document) => request.reply.send(&document),
             Err(error) if is_forbidden(&error) => request.reply.forbid(&with_causes(&*error)),
             Err(error) => request.reply.fail(&with_causes(&*error)),
         }
+        shared.change(|it| it.finish(&ticket))?;
     }
 }
 
@@ -74,19 +118,21 @@ fn is_forbidden(error: &Failure) -> bool {
 
 /// Lets the client send its requests as the console's user.
 #[derive(Debug)]
-struct UserRelay(broker::http::Relay);
+struct UserRelay(broker::http::Relay, Arc<CpuMeter>);
 
 impl Relay for UserRelay {
     fn call(&self, node: Option<NodeId>, frame: Bytes) -> std::io::Result<Bytes> {
+        // The node checks the quota before each request.
+        self.1.lap();
         self.0.call(node, frame)
     }
 }
 
 /// Connects to a broker and executes a query.
-fn connect_and_execute(request: &ConsoleRequest) -> Result<Value, Failure> {
-    let relay = || Arc::new(UserRelay(request.relay.clone())) as Arc<dyn Relay>;
+fn connect_and_execute(request: &ConsoleRequest, meter: &Arc<CpuMeter>) -> Result<Value, Failure> {
+    let relay = || Arc::new(UserRelay(request.relay.clone(), Arc::clone(meter))) as Arc<dyn Relay>;
     let options = ClusterOptions {
-        client_id: "riverrun-console".to_owned(),
+        client_id: CONSOLE_CLIENT_ID.to_owned(),
         relay: request.is_relayed.then(relay),
         connect_timeout: TIMEOUT,
         request_timeout: TIMEOUT,

@@ -6,6 +6,8 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use types::Principal;
+
 use super::binding::{Acl, Clients, WILDCARD};
 use super::filter::{AclFilter, PatternFilter};
 use super::kinds::{Operation, PatternType, Permission, ResourceType};
@@ -203,6 +205,25 @@ impl Acls {
         }
     }
 
+    /// Returns the user that the most specific ACL allows an operation on a resource. The resource
+    /// counts toward that user's share if its creator is not known.
+    pub fn owner(&self, operation: Operation, kind: ResourceType, name: &str) -> Principal {
+        let acls = self.patterns(kind).applying_to(name).flatten();
+        let mut users = acls.filter_map(|(_, acl)| {
+            allowed_user(acl).filter(|_| acl.operation.covers(acl.permission, operation))
+        });
+        users.next().map_or(Principal::ANONYMOUS, Principal::user)
+    }
+
+    /// Returns whether more than one user is allowed something by name. This may visit every ACL.
+    pub fn has_several_users(&self) -> bool {
+        let patterns = self.by_type.iter();
+        let entries = patterns.flat_map(|it| it.literal.values().chain(it.prefixed.values()));
+        let mut users = entries.flatten().filter_map(|(_, acl)| allowed_user(acl));
+        let first = users.next();
+        users.any(|user| Some(user) != first)
+    }
+
     fn patterns(&self, kind: ResourceType) -> &Patterns {
         &self.by_type[kind as usize]
     }
@@ -260,6 +281,11 @@ impl Patterns {
         let lengths = self.prefix_lengths.range(..=name.len()).rev();
         lengths.filter_map(move |(&length, _)| self.prefixed.get(name.get(..length)?))
     }
+}
+
+fn allowed_user(acl: &Acl) -> Option<&str> {
+    let user = acl.principal.strip_prefix(USER_PREFIX)?;
+    (acl.permission == Permission::Allow && user != WILDCARD).then_some(user)
 }
 
 fn hash(user: &str) -> u64 {

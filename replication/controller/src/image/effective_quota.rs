@@ -14,6 +14,8 @@
 //! The first entity with a quota of the requested kind wins, as in KIP-55 and Kafka's
 //! `ClientQuotaManager.DefaultQuotaCallback`.
 
+use std::net::IpAddr;
+
 use crate::image::Image;
 use crate::quota::{EffectiveQuota, EntityName, QuotaEntity, QuotaKind, QuotaValue};
 
@@ -74,6 +76,32 @@ impl Image {
         let mut entities = names.into_iter().map(QuotaEntity::ClientId);
         let value = entities.find_map(|key| self.quota(&key, kind))?;
         let entity = QuotaEntity::ClientId(named(client_id));
+        Some(EffectiveQuota {
+            kind,
+            entity,
+            value,
+        })
+    }
+
+    /// Returns the `connection_creation_rate` of an address, or `None` if it is unlimited.
+    pub fn address_quota(&self, address: IpAddr) -> Option<EffectiveQuota> {
+        let (kind, default) = (
+            QuotaKind::ConnectionCreationRate,
+            QuotaEntity::Ip(EntityName::Default),
+        );
+        // Addresses sort last, and the default first among them.
+        let mut all = self.quotas.range(&default..).peekable();
+        all.peek()?;
+        let address = address.to_canonical();
+        let entity = QuotaEntity::Ip(EntityName::Named(address.to_string()));
+        // An address has several spellings only in the notation of IPv6.
+        let is_spelling = |entity: &QuotaEntity| {
+            matches!(entity, QuotaEntity::Ip(EntityName::Named(name))
+                if name.contains(':') && name.parse().is_ok_and(|it: IpAddr| it.to_canonical() == address))
+        };
+        let value = (self.quota(&entity, kind))
+            .or_else(|| all.find(|it| is_spelling(it.0))?.1.get(&kind).copied())
+            .or_else(|| self.quota(&default, kind))?;
         Some(EffectiveQuota {
             kind,
             entity,

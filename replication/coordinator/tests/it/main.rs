@@ -18,6 +18,7 @@ mod lease;
 mod log;
 mod membership;
 mod offsets;
+mod owners;
 mod pending;
 mod records;
 mod scale;

@@ -9,7 +9,7 @@ use coordinator::{
     NewOffset, Now, OffsetCommit, OffsetFetch, Protocol, RecordBytes, Request, RequestId, Response,
     Settings, SkipAssignment, Stability, Sync, Synced, TopicDeleted, Wanted, WantedTopic,
 };
-use types::{Monotonic, PartitionIndex, TimestampMs, TopicId, TopicName};
+use types::{Monotonic, PartitionIndex, Principal, TimestampMs, TopicId, TopicName};
 
 use crate::consumer_simulation::Topics;
 use crate::log::{Log, finish_load};
@@ -86,9 +86,15 @@ impl Harness {
 
     /// Sends a request without waiting for its response.
     pub(crate) fn send(&mut self, request: Request) -> RequestId {
+        self.send_as(Principal::ANONYMOUS, request)
+    }
+
+    pub(crate) fn send_as(&mut self, user: Principal, request: Request) -> RequestId {
         self.request_count += 1;
         let request_id = RequestId(self.request_count);
-        let actions = self.coordinator.request(self.now(), request_id, request);
+        let actions = self
+            .coordinator
+            .request_as(self.now(), user, request_id, request);
         self.execute(actions);
         request_id
     }
@@ -366,7 +372,7 @@ pub(crate) fn legacy_join(client: &str) -> Join {
         protocols: protocols(&["range"]),
         known_member: KnownMember::Optional,
         skip_assignment: SkipAssignment::Unsupported,
-        user: types::Principal::user("alice"),
+        user: Principal::user("alice"),
         reason: None,
         random,
     }

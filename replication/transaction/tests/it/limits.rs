@@ -90,6 +90,33 @@ fn a_new_id_displaces_only_one_that_has_been_idle_for_the_maximum_timeout() {
     assert_eq!(events(&mut harness), [("b".to_owned(), EventKind::Evicted)]);
 }
 
+#[test]
+fn a_user_that_has_all_ids_neither_locks_out_another_nor_evicts_its_ids() {
+    let settings = Settings {
+        ids_max: 10,
+        ..SETTINGS
+    };
+    let mut harness = Harness::load_with(settings, Vec::new(), Duration::ZERO);
+    let fill = |harness: &mut Harness, user: &str, numbers: std::ops::Range<usize>| {
+        let is_granted = |number: &usize| {
+            let request = Request::Init {
+                id: format!("{user}{number}").parse().unwrap(),
+                timeout_ms: 1,
+                producer: None,
+            };
+            let sent = harness.submit_as(&types::Principal::user(user), request);
+            harness.commit_records();
+            harness.outcome(sent).unwrap().is_ok()
+        };
+        numbers.filter(is_granted).count()
+    };
+    assert_eq!(fill(&mut harness, "alice", 0..20), 10);
+    assert_eq!(fill(&mut harness, "bob", 0..20), 2);
+    harness.wait(SETTINGS.timeout_max);
+    assert_eq!(fill(&mut harness, "alice", 20..40), 10);
+    assert_eq!(ids(&harness)[10..], ["bob0", "bob1"]);
+}
+
 fn with_memory(memory_max: ByteCount) -> Harness {
     let settings = Settings {
         ids_max: usize::MAX,

@@ -185,9 +185,15 @@ impl Harness {
     }
 
     pub(crate) fn submit(&mut self, request: Request) -> RequestId {
+        self.submit_as(&types::Principal::ANONYMOUS, request)
+    }
+
+    pub(crate) fn submit_as(&mut self, user: &types::Principal, request: Request) -> RequestId {
         self.requests += 1;
         let request_id = RequestId(self.requests);
-        let actions = self.coordinator.request(self.now(), request_id, request);
+        let actions = self
+            .coordinator
+            .request_as(self.now(), user, request_id, request);
         self.execute(actions);
         request_id
     }

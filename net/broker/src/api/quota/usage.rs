@@ -1,0 +1,159 @@
+//! A shard's state for quotas: the buckets that it owns, and the requests that wait on it.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use controller::quota::{EffectiveQuota, QuotaEntity, QuotaKind};
+use runtime::{Payer, Semaphore};
+use server::quota::{Buckets, WINDOW};
+use types::limits::QUOTA_BUCKETS_MAX;
+use types::{Latencies, Principal, Shares};
+
+use crate::shard::{Charge, Terms};
+
+/// The burst of Kafka's token bucket, from the default of `controller.quota.window.num`.
+const MUTATION_WINDOW: Duration = Duration::from_secs(11);
+
+/// The permits of a [`Tab::line`]. A request that must be alone takes all of them.
+pub(super) const LINE_PERMITS: u64 = 1_000;
+
+/// The number of tabs below which unused ones are kept.
+const TABS_MIN: usize = 64;
+
+type Key = (QuotaKind, QuotaEntity);
+
+/// The usage of the quota entities that one shard owns.
+pub(crate) struct Usage {
+    /// Each kind has its own, so that a flood of addresses cannot evict the debt of a user.
+    buckets: RefCell<BTreeMap<QuotaKind, Buckets<QuotaEntity>>>,
+    waits: RefCell<BTreeMap<QuotaKind, Latencies>>,
+    tabs: RefCell<BTreeMap<(Key, Principal), Rc<Tab>>>,
+    /// The number of tabs at which the unused ones are dropped next.
+    tabs_max: Cell<usize>,
+    /// The bytes of the requests that wait for a debt to end, in total and by user.
+    held: RefCell<(usize, Shares<1>)>,
+}
+
+/// What the requests of one user under one quota share on a shard.
+pub(super) struct Tab {
+    /// It outlives the requests, so a client that disconnects still pays with its next one.
+    pub(super) payer: Payer,
+    /// Orders the requests that carry or read records.
+    pub(super) line: Semaphore,
+    /// Orders all other requests.
+    pub(super) control_line: Semaphore,
+}
+
+/// The memory of a request that waits for a debt to end.
+pub(super) struct Held<'a> {
+    usage: &'a Usage,
+    user: Principal,
+    size: usize,
+}
+
+impl Default for Usage {
+    fn default() -> Self {
+        Self {
+            buckets: RefCell::default(),
+            waits: RefCell::default(),
+            tabs: RefCell::default(),
+            tabs_max: Cell::new(TABS_MIN),
+            held: RefCell::default(),
+        }
+    }
+}
+
+impl Usage {
+    /// Records usage and returns the entity's throttle time. Fails with that time if the terms
+    /// refuse the usage.
+    pub(crate) fn charge(&self, charge: Charge) -> Result<Duration, Duration> {
+        let Charge {
+            quota,
+            amount,
+            terms,
+        } = charge;
+        let (now, kind, rate) = (runtime::now(), quota.kind, rate(&quota));
+        let mut buckets = self.buckets.borrow_mut();
+        let buckets = buckets.entry(kind).or_insert_with(|| new_buckets(kind));
+        let wait = match terms {
+            Terms::Always => buckets.charge(now, quota.entity, rate, amount),
+            Terms::UnlessInDebt => buckets.try_charge(now, quota.entity, rate, amount)?,
+        };
+        if wait > Duration::ZERO && amount > 0.0 {
+            let mut waits = self.waits.borrow_mut();
+            waits.entry(kind).or_default().record(wait);
+        }
+        Ok(wait)
+    }
+
+    /// Returns a histogram of throttle times for each kind of quota.
+    pub(crate) fn waits(&self) -> BTreeMap<QuotaKind, Latencies> {
+        self.waits.borrow().clone()
+    }
+
+    pub(super) fn tab(&self, quota: &EffectiveQuota, user: &Principal) -> Rc<Tab> {
+        let key = ((quota.kind, quota.entity.clone()), user.clone());
+        let mut tabs = self.tabs.borrow_mut();
+        if let Some(tab) = tabs.get(&key) {
+            return Rc::clone(tab);
+        }
+        if tabs.len() >= self.tabs_max.get() {
+            let forgives = tabs.len() >= QUOTA_BUCKETS_MAX;
+            tabs.retain(|_, it| {
+                let is_used = Rc::strong_count(it) > 1 || it.line.available() < LINE_PERMITS;
+                is_used || !(forgives || it.payer.is_settled())
+            });
+            self.tabs_max.set(TABS_MIN.max(2 * tabs.len()));
+        }
+        let tab = Rc::new(Tab {
+            payer: Payer::timed(user.clone()),
+            line: Semaphore::new(LINE_PERMITS),
+            control_line: Semaphore::new(LINE_PERMITS),
+        });
+        tabs.insert(key, Rc::clone(&tab));
+        tab
+    }
+
+    /// Counts a request that must wait, unless the waiting ones have the user's share of `size_max`.
+    pub(super) fn hold(&self, user: &Principal, size: usize, size_max: usize) -> Option<Held<'_>> {
+        let (total, shares) = &mut *self.held.borrow_mut();
+        let [load] = shares.loads(user, [*total]);
+        if load + size > size_max {
+            return None;
+        }
+        *total += size;
+        shares.change(user, [0], [size]);
+        Some(Held {
+            usage: self,
+            user: user.clone(),
+            size,
+        })
+    }
+}
+
+impl Drop for Held<'_> {
+    fn drop(&mut self) {
+        let (total, shares) = &mut *self.usage.held.borrow_mut();
+        *total -= self.size;
+        shares.change(&self.user, [self.size], [0]);
+    }
+}
+
+fn new_buckets(kind: QuotaKind) -> Buckets<QuotaEntity> {
+    let buckets = Buckets::new(QUOTA_BUCKETS_MAX);
+    match kind {
+        QuotaKind::ControllerMutationRate => buckets.with_fixed_window(MUTATION_WINDOW),
+        QuotaKind::ConnectionCreationRate => buckets.with_fixed_window(WINDOW),
+        _ => buckets,
+    }
+}
+
+/// Returns the quota per second, in its own units or in seconds of processing time.
+fn rate(quota: &EffectiveQuota) -> f64 {
+    match quota.kind {
+        QuotaKind::RequestPercentage => quota.value.get() / 100.0,
+        _ => quota.value.get(),
+    }
+}
