@@ -15,7 +15,7 @@ use wire::primitive::Float64;
 
 use crate::support::admin::{get, sample};
 use crate::support::requests::{create_topic, creation, fetch_request, produce_request};
-use crate::support::{Caller, Node, Scratch};
+use crate::support::{Caller, Node, Scratch, such_that, wait_for};
 
 const TOPIC: &str = "limited";
 
@@ -257,6 +257,31 @@ fn a_client_in_debt_gets_nothing_from_a_new_connection() {
     admin.set(Some("eager"), "producer_byte_rate", None);
     let response = held.receive::<produce::Request>(9);
     assert_eq!(response.responses[0].partition_responses[0].base_offset, 2);
+}
+
+#[test]
+fn a_waiting_request_is_dropped_with_its_connection_unless_it_has_no_response() {
+    let scratch = Scratch::new("quota-abandoned");
+    let (broker, mut admin) = start(&scratch);
+    admin.set(Some("eager"), "producer_byte_rate", Some(100.0));
+    let connect = || Caller::new(broker.address(), "eager");
+    let mut muted = connect();
+    assert!(muted.produce().1 > Duration::from_hours(1));
+    let mut unacknowledged = produce_request(TOPIC, b"kept");
+    unacknowledged.acks = 0;
+    connect().send(&unacknowledged, 9);
+    connect().send(&produce_request(TOPIC, b"repeated elsewhere"), 9);
+    muted.send(&produce_request(TOPIC, b"repeated elsewhere"), 9);
+    drop(muted);
+    wait_for("both requests to be dropped", || {
+        such_that(broker.log().text(), |it| it.matches("has given up").count() == 2)
+    });
+    admin.set(Some("eager"), "producer_byte_rate", None);
+    let end = wait_for("the request without a response", || {
+        let response = admin.call(&fetch_request(TOPIC, 1), 11);
+        such_that(response.responses[0].partitions[0].high_watermark, |&it| it > 1)
+    });
+    assert_eq!(end, 2);
 }
 
 #[test]

@@ -124,7 +124,7 @@ pub use log_rate_limiter::LogRateLimiter;
 pub use mesh::{Mesh, Reply, Responder};
 pub use oneshot::{Dropped, Receiver, Sender, oneshot};
 pub use pages::Discard;
-pub use payer::Payer;
+pub use payer::{Payer, Stint};
 pub use phase::Phase;
 pub use pool::{PagePool, Piece};
 pub use ports::{NewCipher, Ports};

@@ -3,19 +3,44 @@
 //! The payer is set while a request is polled, and follows its work to helper threads. Code that
 //! the request calls therefore needs no argument for it, and cannot forget one (decision 0081).
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use types::Principal;
+use types::{Monotonic, Principal};
 
 use crate::clock::now;
 
 thread_local! {
     static CURRENT: RefCell<Payer> = const { RefCell::new(Payer::of(Principal::ANONYMOUS)) };
+    /// The time that this shard has counted for any payer.
+    static COUNTED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// The start of some work on a shard, which does not wait.
+#[derive(Clone, Copy, Debug)]
+pub struct Stint {
+    started: Monotonic,
+    counted: Duration,
+}
+
+impl Stint {
+    pub fn start() -> Self {
+        Self {
+            started: now(),
+            counted: COUNTED.get(),
+        }
+    }
+
+    /// Adds the time since the start to a payer, except for the stints within this one.
+    pub fn end(self, payer: &Payer) {
+        let elapsed = now().since(self.started);
+        let within = COUNTED.replace(self.counted + elapsed);
+        payer.add(elapsed.saturating_sub(within.saturating_sub(self.counted)));
+    }
 }
 
 /// The user that work is done for. It is `Send`, and its clones share the unpaid time.
@@ -66,11 +91,11 @@ impl Payer {
             .is_none_or(|it| Arc::strong_count(it) == 1 && it.load(Ordering::Relaxed) == 0)
     }
 
-    /// Runs `work` on a shard as this payer. Scopes must not nest, or their time counts twice.
+    /// Runs `work` on a shard as this payer.
     pub fn enter<T>(&mut self, work: impl FnOnce() -> T) -> T {
         // One call of `work`, so that it is compiled once.
         let is_somebody = !self.is_nobody();
-        let started = self.unpaid.is_some().then(now);
+        let stint = self.is_timed().then(Stint::start);
         if is_somebody {
             self.swap();
         }
@@ -78,8 +103,8 @@ impl Payer {
         if is_somebody {
             self.swap();
         }
-        if let Some(started) = started {
-            self.add(now().since(started));
+        if let Some(stint) = stint {
+            stint.end(self);
         }
         result
     }
@@ -93,11 +118,12 @@ impl Payer {
         CURRENT.with_borrow_mut(|current| std::mem::swap(current, self));
     }
 
-    pub(crate) fn is_timed(&self) -> bool {
+    pub fn is_timed(&self) -> bool {
         self.unpaid.is_some()
     }
 
-    pub(crate) fn add(&self, time: Duration) {
+    /// Adds unpaid time, if the time of this payer is measured.
+    pub fn add(&self, time: Duration) {
         if let Some(unpaid) = &self.unpaid {
             let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
             unpaid.fetch_add(nanos, Ordering::Relaxed);

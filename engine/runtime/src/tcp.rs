@@ -307,6 +307,12 @@ impl Traffic {
     pub fn now(&self) -> Transferred {
         on_backend!(&self.0, TrafficBackend, traffic => traffic.now()).unwrap_or_default()
     }
+
+    /// Returns whether the peer has closed or reset the connection, without reading. A close is not
+    /// seen while it waits behind data for which the socket has no room.
+    pub fn has_peer_closed(&self) -> bool {
+        on_backend!(&self.0, TrafficBackend, traffic => traffic.has_peer_closed())
+    }
 }
 
 impl fmt::Debug for Traffic {

@@ -9,6 +9,7 @@ use types::Monotonic;
 use wire::api::{Api, ApiKey};
 
 use crate::clients::Clients;
+use crate::gate::Gate;
 use crate::liveness::Liveness;
 use crate::memory::{Budget, Charge};
 use crate::metrics::Metrics;
@@ -56,6 +57,7 @@ pub(crate) struct Connection<S> {
     pub(crate) budget: ResponseBudget,
     pub(crate) window: Window<Pending>,
     pub(crate) liveness: Liveness,
+    pub(crate) gate: Gate,
     pub(crate) traffic: Traffic,
     pub(crate) socket_buffer: SocketBuffer,
     /// The time until which its Produce requests use the account for stalled frames.

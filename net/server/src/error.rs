@@ -29,8 +29,8 @@ pub enum Refusal {
     /// The request was still queued behind others when the client's SASL session ended.
     #[error("the client's SASL session expired while the request was queued")]
     SessionExpired,
-    /// The request has waited too long for its quota, or others need its memory. It had no effect.
-    #[error("the client is over its quota, and the request cannot wait any longer")]
+    /// The request has waited too long for its quota, or its client has given up. It had no effect.
+    #[error("the client is over its quota, and it has given up or waited too long")]
     OverQuota,
 }
 

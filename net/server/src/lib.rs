@@ -25,8 +25,8 @@
 //! server stops reading and completes the requests it has read. It then hands over the socket, the
 //! session and any buffered bytes as an [`IncomingConnection`].
 //!
-//! A service can also mute a connection ([`Session::mute`]), which delays reading its next request.
-//! The [`quota`] module computes the throttle time.
+//! A service can also mute a connection ([`Session::mute`]), which delays reading its next request,
+//! and make each request wait for a quota (`gate.rs`). The [`quota`] module computes the throttle time.
 //!
 //! Invariants, with the module that enforces each:
 //! 1. Responses are sent in request order (`window.rs`).
@@ -56,6 +56,7 @@ mod connection;
 mod endpoint;
 mod error;
 mod first_batches;
+mod gate;
 mod handshake;
 mod ip_range;
 mod listener;
@@ -88,6 +89,7 @@ pub use clients::{ClientKey, ClientLoad, Clients, Grouping, Rates};
 pub use endpoint::{Encryption, Endpoint};
 pub use error::{Error, LoginError, ProxyError, Refusal, RequestSummary};
 pub use first_batches::FirstBatches;
+pub use gate::{Admitting, Arrival, Pass};
 pub use handshake::handshake;
 pub use ip_range::{InvalidIpRange, IpRange};
 pub use listener::{Acceptor, AcceptorMetrics};

@@ -14,8 +14,8 @@
 //!
 //! Over any period `t`, a client can therefore use at most `rate x (WINDOW + t)` plus one request.
 //! Kafka measures over the same window and computes the same throttle time. A bucket that has not
-//! been empty for a while shrinks, so a client that never pauses pays part of its burst back, and
-//! stays within 1.3 times its rate over 30 seconds.
+//! been empty for a while shrinks, so a client that never pauses pays part of its burst back
+//! within its first 30 seconds.
 //!
 //! This module has no clock and knows nothing about connections. Invariants:
 //! 1. There are at most `count_max` buckets. An empty bucket is equivalent to no bucket and is

@@ -1,12 +1,11 @@
 //! The reading half of a connection: reads frames and calls the service in request order.
 //!
-//! For each request it waits for a window slot, the frame's length, the end of any mute, memory and
+//! For each request it waits for a window slot, the frame's length, its quotas, memory and
 //! the frame, and then calls the service. When the server drains, an incomplete frame is abandoned.
 //! A call runs to completion unless the connection is aborted.
 
 use std::pin::pin;
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use runtime::{Either, FrameReader, Phase};
@@ -18,12 +17,12 @@ use wire::primitive::{Reader, Text};
 use crate::account::Account;
 use crate::connection::{Connection, Pending};
 use crate::error::{Error, LoginError, RequestSummary};
+use crate::gate::await_turn;
 use crate::liveness::Reading;
 use crate::login::{self, LoginEnd};
 use crate::memory::Charge;
 use crate::receiving::{note_appended, receive};
 use crate::service::{Outcome, Reply, Request, Service};
-use crate::session::Session;
 use crate::timing::default_phase;
 
 /// Responses up to this size are not charged while they are queued in the window.
@@ -31,9 +30,6 @@ const UNCHARGED_MAX: ByteCount = ByteCount::kib(1);
 
 /// The part of a SaslHandshake that is kept. It fits the longest client ID and mechanism name.
 const SASL_SIZE_MAX: usize = 65 * 1024;
-
-/// The longest single sleep. A mute can be unbounded, but a timer cannot.
-const SLEEP_MAX: Duration = Duration::from_hours(1);
 
 /// Whether to keep reading after a request.
 enum Next {
@@ -111,7 +107,7 @@ pub(crate) async fn read_requests<S: Service>(
 }
 
 /// Waits for a window slot, memory and the next frame. Returns `None` at end of stream.
-async fn next_frame<S>(
+async fn next_frame<S: Service>(
     connection: &Connection<S>,
     reader: &mut FrameReader,
 ) -> Result<Option<(Bytes, Charge)>, Error> {
@@ -129,26 +125,14 @@ async fn next_frame<S>(
     liveness.reading.set(Reading::Serving);
     // Check the mute only now, because a response may have muted the connection during the wait for
     // the length.
-    if connection.session.muted_until() > Monotonic::ZERO {
-        runtime::race(unmuted(&connection.session), liveness.draining()).await;
+    if connection.session.muted_until() > Monotonic::ZERO || connection.shared.service.has_quotas() {
+        Box::pin(await_turn(connection, reader, length)).await?;
     }
     let stopwatch = &connection.stopwatch;
     stopwatch.reset();
     connection.request_began.set(runtime::coarse_now());
     let frame = pin!(receive(connection, reader, length));
     stopwatch.measure(Phase::Socket.during(frame)).await
-}
-
-/// Waits until the connection is not muted.
-async fn unmuted(session: &Session) {
-    loop {
-        let now = runtime::now();
-        if now >= session.muted_until() {
-            return;
-        }
-        let wake_at = now.after(SLEEP_MAX).min(session.muted_until());
-        runtime::sleep_until(wake_at).await;
-    }
 }
 
 fn count_received<S: Service>(connection: &Connection<S>, api: ApiKey, size: ByteCount) {
@@ -163,7 +147,7 @@ async fn dispatch<S: Service>(
     charge: Charge,
 ) -> Result<Next, Error> {
     let (shared, session) = (&connection.shared, &connection.session);
-    let received = runtime::now();
+    let (received, admitted) = (runtime::now(), connection.gate.admitted.take());
     let (header, body) = match RequestHeader::parse(&frame) {
         Ok(parsed) => parsed,
         Err(cause) => return reject_header(connection, &frame, cause, charge),
@@ -187,6 +171,7 @@ async fn dispatch<S: Service>(
         received,
         is_only_in_flight: connection.window.in_flight() == 0,
         budget: connection.budget.clone(),
+        admitted,
     };
     connection.budget.replace_frame(Some(charge));
     let reply = {
@@ -246,6 +231,7 @@ fn reject_header<S>(
     cause: HeaderError,
     charge: Charge,
 ) -> Result<Next, Error> {
+    connection.session.note_request(client_id(frame).as_deref());
     if let HeaderError::UnknownVersion {
         key: ApiKey::ApiVersions,
         correlation_id,
@@ -255,7 +241,6 @@ fn reject_header<S>(
         queue_unsupported_version(connection, correlation_id, runtime::now(), charge);
         return Ok(Next::Read);
     }
-    connection.session.note_request(client_id(frame).as_deref());
     let request = RequestSummary::of(frame);
     Err(Error::Header { request, cause })
 }

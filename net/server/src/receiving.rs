@@ -193,7 +193,7 @@ async fn read_while_fast<S>(
     }
 }
 
-fn begin_frame<S>(connection: &Connection<S>, length: ByteCount) {
+pub(crate) fn begin_frame<S>(connection: &Connection<S>, length: ByteCount) {
     let since = runtime::coarse_now();
     let reading = &connection.liveness.reading;
     reading.set(Reading::Frame { since, length });

@@ -9,15 +9,17 @@ use types::{Principal, Shares};
 /// The users of a node's open connections.
 #[derive(Debug, Default)]
 pub(crate) struct Seats {
-    /// A connection is anonymous until its login.
-    users: BTreeMap<SocketAddr, Principal>,
+    /// A connection is anonymous until its login. Several can have the same address and port, if
+    /// they use different listeners or the node has yet to notice the end of one.
+    users: BTreeMap<SocketAddr, Vec<Principal>>,
     shares: Shares<1>,
     logged_in: usize,
 }
 
 impl Seats {
     pub(crate) fn open(&mut self, peer: SocketAddr) {
-        self.users.entry(peer).or_default();
+        let seats = self.users.entry(peer).or_default();
+seats.push(Principal::ANONYMOUS);
     }
 
     /// Gives an open connection to a user, unless that has its share of `limit`. A user that has all
@@ -39,7 +41,8 @@ impl Seats {
         {
             return false;
         }
-        if let Some(seat) = self.users.get_mut(&peer).filter(|it| it.is_anonymous()) {
+        let mut seats = self.users.get_mut(&peer).into_iter().flatten();
+if let Some(seat) = seats.find(|it| it.is_anonymous()) {
             *seat = user.clone();
             self.shares.change(user, [0], [1]);
             self.logged_in += usize::from(!user.is_anonymous());
@@ -48,7 +51,15 @@ impl Seats {
     }
 
     pub(crate) fn close(&mut self, peer: SocketAddr) {
-        if let Some(user) = self.users.remove(&peer).filter(|it| !it.is_anonymous()) {
+        let Some(seats) = self.users.get_mut(&peer) else {
+            return;
+        };
+        // If it is unclear which one has ended, a user keeps its count.
+        let user = seats.remove(seats.iter().position(Principal::is_anonymous).unwrap_or(0));
+        if seats.is_empty() {
+            self.users.remove(&peer);
+        }
+        if !user.is_anonymous() {
             self.shares.change(&user, [1], [0]);
             self.logged_in -= 1;
         }
@@ -70,6 +81,20 @@ mod tests {
             seats.take(peer(port), &Principal::user(user), 100, || has_neighbours)
         };
         (first..first + 100).take_while(stays).count()
+    }
+
+    #[test]
+    fn connections_from_the_same_port_count_separately() {
+        let (mut seats, alice) = (Seats::default(), Principal::user("alice"));
+        let stays = |_: &usize| {
+            seats.open(peer(1));
+            seats.take(peer(1), &alice, 100, || true)
+        };
+        assert_eq!((0..100).take_while(stays).count(), 80);
+        seats.close(peer(1));
+        assert_eq!(seats.logged_in, 80);
+        (0..80).for_each(|_| seats.close(peer(1)));
+        assert!(seats.logged_in == 0 && seats.users.is_empty());
     }
 
     #[test]

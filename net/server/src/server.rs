@@ -21,6 +21,7 @@ use crate::clients::Clients;
 use crate::connection::{Connection, Shared};
 use crate::endpoint::Endpoint;
 use crate::error::{Error, LoginError};
+use crate::gate::Gate;
 use crate::handshake::handshake;
 use crate::liveness::{ConnectionStatus, Liveness, Reading};
 use crate::memory::Budget;
@@ -267,6 +268,7 @@ impl<S: Service> Server<S> {
             traffic: socket.traffic(),
             shared: Rc::clone(&self.shared),
             liveness: Liveness::new(runtime::now()),
+            gate: Gate::new(self.shared.service.has_quotas()),
             session: Rc::new(session),
             budget: ResponseBudget::new(Rc::clone(&self.shared.budget)),
             window: Window::new(self.shared.options.requests_max),
@@ -343,13 +345,13 @@ async fn serve_secured<S: Service>(
 ) -> Result<Served, Error> {
     let ticket = connection.ticket.as_ref().expect("the listener is secured");
     let serving = pin!(async {
-        let encrypting = Box::pin(encrypt(
+        let mut encrypting = Box::pin(encrypt(
             connections,
             &connection,
             ticket,
             (&mut reader, &mut writer),
         ));
-        if let Err(error) = encrypting.await {
+        if let Err(error) = connection.gate.measure(encrypting.as_mut()).await {
             // Close gracefully, so that the client can read the alert.
             if Box::pin(writer.close()).await.is_ok() {
                 linger(&mut reader).await;
@@ -419,6 +421,7 @@ async fn serve_connection<S: Service>(
         // Pin the future here so that the race holds only a reference, which keeps an idle
         // connection small.
         let reading = pin!(read_requests(&connection, &mut reader));
+        let reading = connection.gate.measure(reading);
         match runtime::race(connection.liveness.reading_aborted(), reading).await {
             Either::Left(()) => Ok(ReadEnd::Stopped),
             Either::Right(read) => read,

@@ -22,6 +22,7 @@
 //!    [`ResponseBudget::release_frame`]. Code that keeps a slice of [`Request::body`] for longer
 //!    must account for it separately.
 
+use std::any::Any;
 use std::pin::Pin;
 use std::rc::Rc;
 
@@ -34,6 +35,7 @@ use wire::primitive::Writer;
 
 use crate::authenticator::Authenticator;
 use crate::error::Refusal;
+use crate::gate::{Admitting, Arrival};
 use crate::reservation::ResponseBudget;
 use crate::session::Session;
 
@@ -45,6 +47,21 @@ pub trait Service: 'static {
     /// The future is embedded in the task of every connection, even an idle one, so box any large
     /// state that is not on the hot path.
     fn call(&self, session: &Rc<Session>, request: Request) -> impl Future<Output = Reply>;
+
+    /// Returns whether requests must go through [`Self::admit`].
+    fn has_quotas(&self) -> bool {
+        false
+    }
+
+    /// Waits until a request may be read, or refuses it, which closes the connection. Returns `None`
+    /// if the service has no quotas. A request skips this if it began before the quota, or the server drains.
+    fn admit<'a>(
+        &'a self,
+        _session: &'a Rc<Session>,
+        _arrival: &'a Arrival<'a>,
+    ) -> Option<Admitting<'a>> {
+        None
+    }
 
     /// Returns whether the user that has just logged in may have this connection too.
     fn admit_user(&self, _session: &Session) -> impl Future<Output = bool> {
@@ -75,6 +92,8 @@ pub struct Request {
     pub is_only_in_flight: bool,
     /// The budget for the decoded request and its response.
     pub budget: ResponseBudget,
+    /// The result of [`Service::admit`], if it has seen the request.
+    pub admitted: Option<Box<dyn Any>>,
 }
 
 /// The result of [`Service::call`].

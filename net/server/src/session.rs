@@ -39,6 +39,7 @@ pub struct Session {
     software: RefCell<Option<ClientSoftware>>,
     usage: RefCell<Usage>,
     is_closed_by_client: Cell<bool>,
+    omits_acks: Cell<bool>,
     muted_until: Cell<Monotonic>,
     remote_streak: Cell<Option<RemoteStreak>>,
     has_affinity: Cell<bool>,
@@ -83,6 +84,7 @@ impl Session {
             software: RefCell::new(None),
             usage: RefCell::new(Usage::of_new_connection()),
             is_closed_by_client: Cell::new(false),
+            omits_acks: Cell::new(false),
             muted_until: Cell::new(Monotonic::ZERO),
             remote_streak: Cell::new(None),
             has_affinity: Cell::new(false),
@@ -158,6 +160,15 @@ impl Session {
 
     pub(crate) fn note_closed_by_client(&self) {
         self.is_closed_by_client.set(true);
+    }
+
+    /// Returns whether a Produce request with `acks=0` has arrived under a quota.
+    pub(crate) fn omits_acks(&self) -> bool {
+        self.omits_acks.get()
+    }
+
+    pub(crate) fn note_omitted_acks(&self) {
+        self.omits_acks.set(true);
     }
 
     /// Returns the user that the connection acts as. Do not hold the borrow across an `await`.
@@ -319,9 +330,15 @@ impl Session {
         self.muted_until.get()
     }
 
-    /// Counts a request and records its client ID. Allocates only if the ID has changed.
+    /// Counts a request and records its client ID.
     pub(crate) fn note_request(&self, client_id: Option<&str>) {
         self.usage().total.requests += 1;
+        self.note_client_id(client_id);
+    }
+
+    /// Allocates only if the ID has changed.
+    #[inline]
+    pub(crate) fn note_client_id(&self, client_id: Option<&str>) {
         let client_id = client_id.unwrap_or_default();
         let mut raw = self.client_id_raw.borrow_mut();
         if raw.as_str() != client_id {

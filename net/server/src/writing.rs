@@ -56,6 +56,7 @@ pub(crate) async fn write_responses<S>(
         unsent: None,
     };
     let running = pin!(half.run());
+    let running = pin!(connection.gate.measure(running));
     let running = connection.session.stopwatch().measure(running);
     match runtime::race(connection.liveness.writing_aborted(), running).await {
         Either::Right(Ok(writer)) => Some(writer),

@@ -226,7 +226,8 @@ impl Coordinator {
     }
 
     /// Returns whether another ID of a user fits, expiring the longest idle ones early if necessary.
-    /// Those belong to the user that has the most, or else are the user's own.
+    /// Those belong to the user that has the most, or else to the user itself, or else to any other
+    /// that has more.
     fn make_room(&mut self, now: Now, user: &Principal, new: &TransactionalId) -> bool {
         let (count, memory) = self.ledger.load(user);
         let has_memory = memory.admits_id(new, self.settings.memory_max);
@@ -235,8 +236,10 @@ impl Coordinator {
         }
         let (largest, mut freed) = (self.ledger.largest(), 0);
         while freed < id_size(new) {
+            let has_more = |it: &&Principal| self.ledger.held(it) > self.ledger.held(user);
             let Some(id) = [&largest, user]
                 .into_iter()
+                .chain(self.idle.keys().filter(has_more))
                 .find_map(|it| self.evictable(now, it))
             else {
                 return false;

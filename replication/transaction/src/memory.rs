@@ -66,6 +66,11 @@ impl Ledger {
         (count, Memory { ids, partitions })
     }
 
+    /// Returns the memory of a user's IDs.
+    pub(crate) fn held(&self, user: &Principal) -> usize {
+        self.shares.held(user, self.totals)[1]
+    }
+
     /// Returns the user whose IDs take the most memory.
     pub(crate) fn largest(&self) -> Principal {
         self.shares.largest(1, self.totals)

@@ -165,6 +165,10 @@ impl Stream {
         }
     }
 
+    pub(super) fn has_peer_closed(&self) -> bool {
+        sys::has_peer_closed(self.socket().as_fd())
+    }
+
     /// Shuts down writing.
     pub(super) fn finish(&self) -> io::Result<()> {
         self.finished.set(true);

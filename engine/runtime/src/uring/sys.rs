@@ -600,6 +600,18 @@ pub(super) fn wait_readable(fd: BorrowedFd<'_>, duration: Duration) -> io::Resul
     check(result.into()).map(drop)
 }
 
+/// Returns whether a socket's peer has closed or reset it, even if there is unread data.
+pub(super) fn has_peer_closed(socket: BorrowedFd<'_>) -> bool {
+    let mut request = libc::pollfd {
+        fd: socket.as_raw_fd(),
+        events: libc::POLLRDHUP,
+        revents: 0,
+    };
+    // SAFETY: `request` is valid for writes.
+    let ready = unsafe { libc::poll(&raw mut request, 1, 0) };
+    ready > 0 && request.revents & (libc::POLLRDHUP | libc::POLLHUP) != 0
+}
+
 fn timespec(duration: Duration) -> libc::timespec {
     libc::timespec {
         tv_sec: libc::time_t::try_from(duration.as_secs()).unwrap_or(libc::time_t::MAX),

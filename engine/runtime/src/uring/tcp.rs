@@ -280,6 +280,10 @@ impl Traffic {
     pub(crate) fn now(&self) -> Option<Transferred> {
         Some(self.0.upgrade()?.transferred())
     }
+
+    pub(crate) fn has_peer_closed(&self) -> bool {
+        self.0.upgrade().is_none_or(|it| it.has_peer_closed())
+    }
 }
 
 impl WriteHalf {

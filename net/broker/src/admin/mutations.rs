@@ -28,25 +28,31 @@ pub(super) struct Mutation {
     pub(super) new_topics: usize,
     pub(super) new_partitions: usize,
     pub(super) deleted_partitions: usize,
+    /// The partitions that it creates if it succeeds although the image says that it cannot. A
+    /// concurrent request has then created or deleted its topic.
+    pub(super) unforeseen: usize,
 }
 
 impl Mutation {
     pub(super) fn creation(image: &Image, name: &str, partitions: usize) -> Self {
-        if is_internal(name) || image.topic_named(name).is_some() {
-            return Self::default();
+        // The controller refuses more.
+        let partitions = partitions.min(REQUEST_PARTITIONS_MAX);
+        let mut mutation = Self::default();
+        if image.topic_named(name).is_some() {
+            mutation.unforeseen = partitions;
+        } else if !is_internal(name) {
+            (mutation.new_topics, mutation.new_partitions) = (1, partitions);
         }
-        Self {
-            new_topics: 1,
-            // The controller refuses more.
-            new_partitions: partitions.min(REQUEST_PARTITIONS_MAX),
-            deleted_partitions: 0,
-        }
+        mutation
     }
 
     fn amount(self) -> f64 {
-        let count = self.new_partitions + self.deleted_partitions;
-        f64::from(u32::try_from(count).unwrap_or(u32::MAX))
+        units(self.new_partitions + self.deleted_partitions)
     }
+}
+
+fn units(partitions: usize) -> f64 {
+    f64::from(u32::try_from(partitions).unwrap_or(u32::MAX))
 }
 
 /// How a client that is in debt is treated.
@@ -65,8 +71,8 @@ enum Pace {
 pub(super) struct Mutations<'a> {
     context: &'a RequestContext<'a>,
     pace: Pace,
-    /// The charge for each item that goes to the controller.
-    charged: Vec<f64>,
+    /// The items that go to the controller.
+    charged: Vec<Mutation>,
 }
 
 impl<'a> Mutations<'a> {
@@ -127,19 +133,24 @@ impl<'a> Mutations<'a> {
             match admitted {
                 Ok(()) => {
                     added = grown;
-                    self.charged.push(mutation.amount());
+                    self.charged.push(mutation);
                 }
                 Err(failure) => *item = Err(failure),
             }
         }
     }
 
-    /// Refunds the items that the controller has refused. Those with an unknown result stay charged.
+    /// Refunds the items that the controller has refused, and charges those that have succeeded
+    /// unforeseen. Those with an unknown result stay charged.
     pub(super) async fn settle<T, E, F>(self, executed: &Result<Vec<Result<T, E>>, F>) {
         let results = executed.iter().flatten().zip(self.charged);
-        let refund: f64 = results.filter(|it| it.0.is_err()).map(|it| it.1).sum();
+        let corrections = results.map(|(result, mutation)| match result {
+            Ok(_) => units(mutation.unforeseen),
+            Err(_) => -mutation.amount(),
+        });
+        let correction = corrections.sum();
         let meter = &self.context.meter;
-        let wait = meter.charge(-refund, Terms::Always).await;
+        let wait = meter.charge(correction, Terms::Always).await;
         if matches!(self.pace, Pace::Permissive(_)) {
             meter.throttle(wait.unwrap_or_default());
         }

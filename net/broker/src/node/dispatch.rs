@@ -4,14 +4,14 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::{Either, Queue, race};
-use server::{Authenticator, Refusal, Reply, Request, Service, Session};
+use runtime::Queue;
+use server::{Admitting, Arrival, Authenticator, Pass, Refusal, Reply, Request, Service, Session};
 use types::ShardId;
 use wire::api::ApiKey;
 
 use super::services::Services;
 use crate::api::{
-    Access, Admitted, Caller, HandlerResult, Meter, RequestContext, admit, cost, is_read_only,
+    Access, Admitted, Applicant, Caller, HandlerResult, Meter, RequestContext, admit, cost, is_fetch, is_read_only,
 };
 use crate::mutants::{self, Mutant};
 use crate::shard::Shard;
@@ -20,9 +20,6 @@ use crate::{admin, controller, fetch, groups, metadata, produce, security, share
 /// A node that turns clients away leaves connections of this age open, so that the commands of an
 /// operator can finish and a client with no other node does not reconnect in a loop.
 const YOUNG_CONNECTION: Duration = Duration::from_millis(500);
-
-/// The longest that a request which waits for a disk or a node keeps its client's next one back.
-const TURN_MAX: Duration = Duration::from_secs(1);
 
 /// The sender of a request that did not arrive on a client's connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,7 +45,7 @@ impl Service for Handlers {
             // Until the metadata is loaded, every topic would appear to be missing.
             self.shard.ready().await;
         }
-        if !self.shard.image().quotas().is_empty() {
+        if request.admitted.is_some() || self.has_quotas() {
             // Boxed, like the futures in `serve`.
             return Box::pin(self.metered(session, None, request)).await;
         }
@@ -68,6 +65,25 @@ impl Service for Handlers {
             }
             reply => reply,
         }
+    }
+
+    fn has_quotas(&self) -> bool {
+        !self.shard.image().quotas().is_empty()
+    }
+
+    fn admit<'a>(
+        &'a self,
+        session: &'a Rc<Session>,
+        arrival: &'a Arrival<'a>,
+    ) -> Option<Admitting<'a>> {
+        Some(Box::pin(async move {
+            let (usage, applicant) = (&self.services.usage, Applicant::Unread(arrival));
+            let admitted = admit(&self.shard, session, usage, applicant).await?;
+            Ok(Pass {
+                payer: admitted.meter.payer(session),
+                admitted: Box::new(admitted),
+            })
+        }))
     }
 
     async fn admit_user(&self, session: &Session) -> bool {
@@ -134,10 +150,18 @@ impl Handlers {
         mut request: Request,
     ) -> Reply {
         let (caller, origin) = forwarded.unzip();
-        let admitted = if caller == Some(Caller::NODE) {
-            Ok(Admitted::default())
-        } else {
-            admit(&self.shard, session, &self.services.usage, &mut request).await
+        let admitted = match request.admitted.take() {
+            Some(admitted) => Ok(*admitted.downcast().expect("it comes from `admit`")),
+            None if caller == Some(Caller::NODE) => Ok(Admitted::default()),
+            None => {
+                let (usage, applicant) = (&self.services.usage, Applicant::Read(&request));
+                let admitted = admit(&self.shard, session, usage, applicant).await;
+                if session.is_forwarded() {
+                    // The wait must not use up the request's own timeout.
+                    request.received = runtime::now();
+                }
+                admitted
+            }
         };
         let Admitted {
             meter,
@@ -147,7 +171,8 @@ impl Handlers {
             Ok(admitted) => admitted,
             Err(refusal) => return Reply::Close(refusal),
         };
-        let context = self.context(session, caller, request.key, meter);
+        let key = request.key;
+        let context = self.context(session, caller, key, meter);
         let payer = context.meter.payer(session);
         let serving = pin!(async {
             if is_in_debt {
@@ -160,25 +185,12 @@ impl Handlers {
                 None => self.serve(&context, request).await,
             }
         });
-        let end_turn = async {
-            if turn.is_some() {
-                runtime::sleep(TURN_MAX).await;
-            } else {
-                std::future::pending::<()>().await;
-            }
-        };
-        let mut serving = pin!(payer.clone().scope(serving));
-        let reply = match race(&mut serving, end_turn).await {
-            Either::Left(reply) => reply,
-            Either::Right(()) => {
-                drop(turn);
-                serving.await
-            }
-        };
+        let reply = payer.clone().scope(serving).await;
+        let turn = turn.filter(|_| is_fetch(key));
         if context.meter.is_off() && payer.is_nobody() {
             return reply;
         }
-        context.meter.finish(payer, reply).await
+        context.meter.finish(payer, reply, turn).await
     }
 
     /// This future is part of its connection's task. Handlers are boxed so that an idle connection

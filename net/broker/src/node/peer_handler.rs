@@ -176,6 +176,7 @@ async fn execute_forwarded(
         received: now,
         is_only_in_flight: true,
         budget: ResponseBudget::of(RESPONSE_MEMORY),
+admitted: None,
     };
     let response = match worker
         .handlers

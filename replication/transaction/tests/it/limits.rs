@@ -115,6 +115,9 @@ fn a_user_that_has_all_ids_neither_locks_out_another_nor_evicts_its_ids() {
     harness.wait(SETTINGS.timeout_max);
     assert_eq!(fill(&mut harness, "alice", 20..40), 10);
     assert_eq!(ids(&harness)[10..], ["bob0", "bob1"]);
+    // The user with the most has no idle ID, so another that has more gives way.
+    assert_eq!(fill(&mut harness, "carol", 0..20), 2);
+    assert_eq!(ids(&harness)[10..], ["bob1", "carol0", "carol1"]);
 }
 
 fn with_memory(memory_max: ByteCount) -> Harness {

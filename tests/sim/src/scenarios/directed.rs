@@ -32,6 +32,7 @@ use crate::rng::Rng;
 mod clock_jumps;
 mod deadlines;
 mod error_codes;
+mod quotas;
 mod rebuilds;
 mod streams;
 mod truncations;

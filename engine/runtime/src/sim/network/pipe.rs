@@ -54,6 +54,14 @@ impl State {
         due.map(|(_, piece)| piece.len()).sum()
     }
 
+    fn has_ended(&self, now: Duration) -> bool {
+        match self.end {
+            End::Open => false,
+            End::Finished(at) => at <= self.cut_at.unwrap_or(now),
+            End::Reset => self.cut_at.is_none(),
+        }
+    }
+
     /// Discards the data that was in transit when the connection was reset.
     fn drop_lost(&mut self) {
         let arrived_until = self.arrived_until;
@@ -176,12 +184,7 @@ impl Pipe {
     ) -> Poll<()> {
         let mut state = self.lock();
         let now = state.cut_at.unwrap_or(now);
-        let has_ended = match state.end {
-            End::Open => false,
-            End::Finished(at) => at <= now,
-            End::Reset => state.cut_at.is_none(),
-        };
-        if has_ended || state.arrived(now) >= count {
+        if state.has_ended(now) || state.arrived(now) >= count {
             return Poll::Ready(());
         }
         state.window = state.window.max(count.min(WINDOW_MAX));
@@ -271,6 +274,11 @@ impl Pipe {
         if let Some(writer) = writer {
             writer.wake();
         }
+    }
+
+    /// Returns whether the end of the stream has reached the reader's host.
+    pub(crate) fn has_ended(&self, now: Duration) -> bool {
+        self.lock().has_ended(now)
     }
 
     /// Returns the total numbers of bytes written and read.

@@ -211,6 +211,11 @@ impl Traffic {
             acknowledged,
         })
     }
+
+    pub(crate) fn has_peer_closed(&self) -> bool {
+        let now = Context::with(|current| current.world.executor.now());
+        self.0.upgrade().is_none_or(|it| it.incoming.has_ended(now))
+    }
 }
 
 impl WriteHalf {

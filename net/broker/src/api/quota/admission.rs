@@ -8,13 +8,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use controller::quota::{EffectiveQuota, QuotaKind};
-use runtime::{Either, Permit, Phase, race};
-use server::{Refusal, Request, Session};
+use runtime::{Either, Permit, race};
+use server::{Arrival, Refusal, Request, Session};
 use types::{ByteCount, Monotonic};
 use wire::api::ApiKey;
 
 use super::meter::{Meter, units};
-use super::usage::{Held, LINE_PERMITS, Usage};
+use super::usage::{LINE_PERMITS, Turn, Usage};
 use crate::shard::{Shard, Terms};
 
 /// The longest wait, which is the clients' default request timeout.
@@ -27,28 +27,36 @@ const FORWARDED_HOLD_MAX: Duration = Duration::from_secs(1);
 /// interval. It thus still learns its throttle time, and an operator can still change the quota.
 const CONTROL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The interval at which a waiting request looks at the quotas and the node again.
+/// The interval at which the first request in a line looks at the quotas and the node again.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Waiting requests may hold one in this many bytes of the pool for requests.
-const POOL_PARTS: usize = 8;
-
-/// A request up to this size keeps waiting even if others need memory.
-const SMALL_SIZE_MAX: usize = 16 << 10;
+/// The interval at which the other requests in a line look whether they should give up.
+const LINE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time of a request is known only afterwards. For each this many percent of its quota, a client
 /// may therefore start one more request with records at a time on a shard.
 const PERCENT_PER_TURN: f64 = 10.0;
 
+/// A client opens a connection with ApiVersions, and repeats it if the version is unsupported.
+const OPENING_REQUESTS: u64 = 2;
+
 /// A request that may be served.
 #[derive(Default)]
 pub(crate) struct Admitted {
     pub(crate) meter: Meter,
-    /// The client's next request with records starts once this is dropped.
-    pub(crate) turn: Option<Permit>,
+    pub(crate) turn: Option<Turn>,
     /// Whether the client is still in debt, but the node is handing its partitions over. The request
     /// may then only be forwarded, and the new leader applies its own quota.
     pub(crate) is_in_debt: bool,
+}
+
+/// The request that is to be admitted.
+#[derive(Clone, Copy)]
+pub(crate) enum Applicant<'a> {
+    /// It is still in its socket.
+    Unread(&'a Arrival<'a>),
+    /// It was forwarded, or began to arrive before there were quotas.
+    Read(&'a Request),
 }
 
 /// Waits until a request's client is out of debt, and charges the bytes that it produces. Fetches
@@ -57,39 +65,51 @@ pub(crate) async fn admit(
     shard: &Rc<Shard>,
     session: &Rc<Session>,
     usage: &Rc<Usage>,
-    request: &mut Request,
+    applicant: Applicant<'_>,
 ) -> Result<Admitted, Refusal> {
-    let limit = if session.is_forwarded() {
-        FORWARDED_HOLD_MAX
-    } else {
-        HOLD_MAX
+    let (key, size, arrival) = match applicant {
+        Applicant::Unread(it) => (it.key, it.size, Some(it)),
+        Applicant::Read(it) => (it.key, ByteCount::of(&it.body), None),
     };
+    let meter = Meter::of(shard, session, usage, key);
+    if meter.is_off() || (arrival.is_none() && !session.is_forwarded()) {
+        // A request that holds memory must not wait for long, and is not worth a closed connection.
+        if meter.counts(QuotaKind::ProducerByteRate) {
+            let charged = meter.charge(units(size), Terms::Always).await;
+            meter.throttle(charged.unwrap_or_default());
+        }
+        return Ok(Admitted {
+            meter,
+            ..Admitted::default()
+        });
+    }
+    if let Some(arrival) = arrival.filter(|_| meter.is_timed() && is_fetch(key)) {
+        // A fetch starts only after the earlier responses, and its turn must include that start.
+        arrival.await_earlier().await;
+    }
     let mut gate = Gate {
         shard,
         session,
         usage,
-        request,
-        meter: Meter::of(shard, session, usage, request.key),
-        deadline: request.received.after(limit),
-        held: None,
+        key,
+        arrival,
+        meter,
+        since: runtime::now(),
+        has_slept: false,
     };
-    let passed = gate.pass().await;
-    let (meter, has_waited) = (gate.meter.clone(), gate.held.is_some());
-    drop(gate);
-    if has_waited {
-        // The request's own timeout must not have run out by now.
-        request.received = runtime::now();
-    }
-    let is_in_debt = passed.is_err();
+    let passed = gate.pass(size).await;
+    let (meter, is_in_debt) = (gate.meter, passed.is_err());
     if is_in_debt {
-        if request.key != ApiKey::Produce || !shard.is_handing_over() || session.is_forwarded() {
+        if key != ApiKey::Produce || !shard.is_handing_over() || session.is_forwarded() {
             return Err(Refusal::OverQuota);
         }
         meter.throttle(meter.debt().await);
+    } else if gate.has_slept {
+        meter.note_held(runtime::now().since(gate.since));
     }
     Ok(Admitted {
         meter,
-        turn: passed.ok().flatten(),
+        turn: passed.ok().flatten().map(Turn::new),
         is_in_debt,
     })
 }
@@ -101,30 +121,32 @@ struct Gate<'a> {
     shard: &'a Rc<Shard>,
     session: &'a Rc<Session>,
     usage: &'a Rc<Usage>,
-    request: &'a Request,
+    key: ApiKey,
+    /// `None` if the request was forwarded.
+    arrival: Option<&'a Arrival<'a>>,
     meter: Meter,
-    deadline: Monotonic,
-    held: Option<Held<'a>>,
+    since: Monotonic,
+    has_slept: bool,
 }
 
 impl Gate<'_> {
-    async fn pass(&mut self) -> Result<Option<Permit>, GaveUp> {
-        let Some(metered) = self.meter.0.clone() else {
-            return Ok(None);
-        };
-        if (metered.units.as_ref()).is_some_and(|it| it.kind == QuotaKind::ProducerByteRate) {
-            self.pay_for_bytes().await?;
+    async fn pass(&mut self, size: ByteCount) -> Result<Option<Permit>, GaveUp> {
+        if self.meter.counts(QuotaKind::ProducerByteRate) {
+            self.pay_for_bytes(units(size)).await?;
         }
-        let Some((quota, tab)) = &metered.time else {
+        let metered = self.meter.0.clone();
+        let Some((quota, tab)) = metered.as_ref().and_then(|it| it.time.as_ref()) else {
             return Ok(None);
         };
-        if has_records(self.request.key) {
+        if has_records(self.key) {
             let turn = self.wait(tab.line.acquire(turn_permits(quota))).await?;
             self.await_time(None).await?;
             return Ok(Some(turn));
         }
+        let is_opening =
+            self.key == ApiKey::ApiVersions && self.session.requests() < OPENING_REQUESTS;
         // The node that forwards a request has admitted it, and has others waiting behind it.
-        let is_exempt = self.request.key == ApiKey::ApiVersions || self.session.is_forwarded();
+        let is_exempt = is_opening || self.session.is_forwarded();
         if !is_exempt && !self.meter.time_debt().await.is_zero() {
             let _turn = self.wait(tab.control_line.acquire(LINE_PERMITS)).await?;
             self.await_time(Some(runtime::now().after(CONTROL_INTERVAL)))
@@ -133,8 +155,8 @@ impl Gate<'_> {
         Ok(None)
     }
 
-    async fn pay_for_bytes(&mut self) -> Result<(), GaveUp> {
-        let (amount, meter) = (units(ByteCount::of(&self.request.body)), self.meter.clone());
+    async fn pay_for_bytes(&mut self, amount: f64) -> Result<(), GaveUp> {
+        let meter = self.meter.clone();
         let _turn = self.wait(meter.turn()).await?;
         loop {
             match self.meter.charge(amount, Terms::UnlessInDebt).await {
@@ -161,42 +183,45 @@ impl Gate<'_> {
 
     /// Sleeps for a part of a debt. The quota may change meanwhile.
     async fn sleep(&mut self, debt: Duration) -> Result<(), GaveUp> {
-        self.hold()?;
-        Phase::Delay
-            .during(pin!(runtime::sleep(debt.min(CHECK_INTERVAL))))
-            .await;
-        let renewed = Meter::of(self.shard, self.session, self.usage, self.request.key);
+        self.check()?;
+        self.has_slept = true;
+        runtime::sleep(debt.min(CHECK_INTERVAL)).await;
+        let renewed = Meter::of(self.shard, self.session, self.usage, self.key);
         let before = std::mem::replace(&mut self.meter, renewed);
         self.meter.inherit(&before);
-        Ok(())
+        self.check()
     }
 
-    /// Waits for a place in a line. A short wait is no sign of a debt, so it needs no memory.
-    async fn wait<T>(&mut self, place: impl Future<Output = T>) -> Result<T, GaveUp> {
+    /// Waits for a place in a line.
+    async fn wait<T>(&self, place: impl Future<Output = T>) -> Result<T, GaveUp> {
         let mut place = pin!(place);
         loop {
-            let pause = async { runtime::sleep(CHECK_INTERVAL).await };
+            let pause = async { runtime::sleep(LINE_CHECK_INTERVAL).await };
             match race(&mut place, pause).await {
                 Either::Left(place) => return Ok(place),
-                Either::Right(()) => self.hold()?,
+                Either::Right(()) => self.check()?,
             }
         }
     }
 
-    /// Checks that the request may keep waiting.
-    fn hold(&mut self) -> Result<(), GaveUp> {
-        let (shard, size) = (self.shard, self.request.body.len());
-        if self.held.is_none() {
-            let size_max = shard.config.request_memory_max.as_usize() / POOL_PARTS;
-            self.held = self.usage.hold(&self.session.principal(), size, size_max);
-        }
-        let must_end = self.held.is_none()
-            || (size > SMALL_SIZE_MAX && self.request.budget.is_contended())
-            || shard.is_handing_over()
-            || shard.is_stopping()
-            || runtime::now() >= self.deadline;
+    /// Checks that the request should keep waiting.
+    fn check(&self) -> Result<(), GaveUp> {
+        let limit = match self.arrival {
+            Some(arrival) if !arrival.is_refusable() => return Ok(()),
+            Some(arrival) if arrival.is_abandoned() => return Err(GaveUp),
+            Some(_) => HOLD_MAX,
+            None => FORWARDED_HOLD_MAX,
+        };
+        let must_end = self.shard.is_handing_over()
+            || self.shard.is_stopping()
+            || runtime::now().since(self.since) >= limit;
         if must_end { Err(GaveUp) } else { Ok(()) }
     }
+}
+
+/// Returns whether an API does its work in the deferred reply.
+pub(crate) fn is_fetch(key: ApiKey) -> bool {
+    matches!(key, ApiKey::Fetch | ApiKey::ShareFetch)
 }
 
 /// Returns whether an API writes, reads or decompresses records.

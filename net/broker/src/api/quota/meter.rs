@@ -12,15 +12,15 @@ use types::ByteCount;
 use types::limits::QUOTA_NAME_LENGTH_MAX;
 use wire::api::ApiKey;
 
-use super::usage::{LINE_PERMITS, Tab, Usage};
+use super::usage::{LINE_PERMITS, Tab, Turn, Usage};
 use crate::api::access::{Caller, on, op};
 use crate::shard::{Charge, Shard, ShardRequest, ShardResponse, Terms};
 
 /// A fetch returns at most this much of its quota, which is how far it can exceed the burst.
 const FETCH_SECONDS_MAX: f64 = 2.0;
 
-/// A muted connection notices neither that its client has gone nor that its quota has changed, so a
-/// mute ends after this long. The rest of the debt holds back the next request.
+/// A muted connection does not notice that its quota has changed, so a mute ends after this long. The
+/// rest of the debt holds back the next request.
 const MUTE_MAX: Duration = Duration::from_secs(30);
 
 /// A connection that got records stays muted for up to this much longer than its throttle time, so
@@ -40,6 +40,8 @@ pub(super) struct Metered {
     pub(super) time: Option<(EffectiveQuota, Rc<Tab>)>,
     /// The longest throttle time so far.
     throttle: Cell<Duration>,
+    /// The time for which the request has waited for a debt.
+    held: Cell<Duration>,
 }
 
 impl Meter {
@@ -80,11 +82,25 @@ impl Meter {
             units,
             time: time.zip(tab),
             throttle: Cell::default(),
+            held: Cell::default(),
         })))
     }
 
     pub(crate) fn is_off(&self) -> bool {
         self.0.is_none()
+    }
+
+    pub(super) fn counts(&self, kind: QuotaKind) -> bool {
+        let units = self.0.as_ref().and_then(|it| it.units.as_ref());
+        units.is_some_and(|it| it.kind == kind)
+    }
+
+    /// Adds a wait to the response's throttle time, without muting the connection for it. Clients
+    /// extend the timeouts of their other requests by that time, and leave room for their peers.
+    pub(super) fn note_held(&self, time: Duration) {
+        if let Some(metered) = &self.0 {
+            metered.held.set(time);
+        }
     }
 
     /// Returns the payer as which the request must run.
@@ -196,15 +212,16 @@ impl Meter {
             return Duration::ZERO;
         };
         self.throttle(self.time_debt().await);
-        metered.throttle.get()
+        metered.throttle.get().saturating_add(metered.held.get())
     }
 
     /// Runs a deferred reply as the request's payer, and charges the remaining processing time. Sets
-    /// the response's throttle time unless it already has one.
-    pub(crate) async fn finish(&self, payer: Payer, reply: Reply) -> Reply {
+    /// the response's throttle time unless it already has one. The `turn` ends as that reply starts.
+    pub(crate) async fn finish(&self, payer: Payer, reply: Reply, turn: Option<Turn>) -> Reply {
         let meter = self.clone();
         match reply {
             Reply::Later(deferred) => Reply::later(async move {
+                drop(turn);
                 let deferred = payer.scope(pin!(deferred)).await;
                 let wait = meter.throttle_time().await;
                 match deferred {

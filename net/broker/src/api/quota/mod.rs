@@ -18,6 +18,6 @@ mod admission;
 mod meter;
 mod usage;
 
-pub(crate) use admission::{Admitted, admit};
+pub(crate) use admission::{Admitted, Applicant, admit, is_fetch};
 pub(crate) use meter::{Meter, quota_client_id, throttle_ms};
 pub(crate) use usage::Usage;

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use controller::quota::{EffectiveQuota, QuotaEntity, QuotaKind};
-use runtime::{Payer, Semaphore};
+use runtime::{Payer, Permit, Queue, Semaphore, Task};
 use server::quota::{Buckets, WINDOW};
 use types::limits::QUOTA_BUCKETS_MAX;
-use types::{Latencies, Principal, Shares};
+use types::{Latencies, Principal};
 
 use crate::shard::{Charge, Terms};
 
@@ -22,6 +22,9 @@ pub(super) const LINE_PERMITS: u64 = 1_000;
 /// The number of tabs below which unused ones are kept.
 const TABS_MIN: usize = 64;
 
+/// The longest that a request which waits for its sender, a disk or a node keeps its turn.
+const TURN_MAX: Duration = Duration::from_secs(1);
+
 type Key = (QuotaKind, QuotaEntity);
 
 /// The usage of the quota entities that one shard owns.
@@ -32,8 +35,6 @@ pub(crate) struct Usage {
     tabs: RefCell<BTreeMap<(Key, Principal), Rc<Tab>>>,
     /// The number of tabs at which the unused ones are dropped next.
     tabs_max: Cell<usize>,
-    /// The bytes of the requests that wait for a debt to end, in total and by user.
-    held: RefCell<(usize, Shares<1>)>,
 }
 
 /// What the requests of one user under one quota share on a shard.
@@ -46,11 +47,19 @@ pub(super) struct Tab {
     pub(super) control_line: Semaphore,
 }
 
-/// The memory of a request that waits for a debt to end.
-pub(super) struct Held<'a> {
-    usage: &'a Usage,
-    user: Principal,
-    size: usize,
+/// The client's next request with records starts once this is dropped, or after [`TURN_MAX`].
+pub(crate) struct Turn {
+    _holder: Task<()>,
+}
+
+impl Turn {
+    pub(super) fn new(permit: Permit) -> Self {
+        let holder = runtime::spawn(Queue::Latency, async move {
+            runtime::sleep(TURN_MAX).await;
+            drop(permit);
+        });
+        Self { _holder: holder }
+    }
 }
 
 impl Default for Usage {
@@ -60,7 +69,6 @@ impl Default for Usage {
             waits: RefCell::default(),
             tabs: RefCell::default(),
             tabs_max: Cell::new(TABS_MIN),
-            held: RefCell::default(),
         }
     }
 }
@@ -114,30 +122,6 @@ impl Usage {
         });
         tabs.insert(key, Rc::clone(&tab));
         tab
-    }
-
-    /// Counts a request that must wait, unless the waiting ones have the user's share of `size_max`.
-    pub(super) fn hold(&self, user: &Principal, size: usize, size_max: usize) -> Option<Held<'_>> {
-        let (total, shares) = &mut *self.held.borrow_mut();
-        let [load] = shares.loads(user, [*total]);
-        if load + size > size_max {
-            return None;
-        }
-        *total += size;
-        shares.change(user, [0], [size]);
-        Some(Held {
-            usage: self,
-            user: user.clone(),
-            size,
-        })
-    }
-}
-
-impl Drop for Held<'_> {
-    fn drop(&mut self) {
-        let (total, shares) = &mut *self.usage.held.borrow_mut();
-        *total -= self.size;
-        shares.change(&self.user, [self.size], [0]);
     }
 }
 
