@@ -9,6 +9,7 @@ use wire::messages::incremental_alter_configs::{
     Change, OPERATION_DELETE, OPERATION_SET, Resource,
 };
 
+use crate::support::admin::get;
 use crate::support::cli::Fixture;
 use crate::support::raw::{Raw, api_versions};
 use crate::support::requests::{create_topic, produce_request};
@@ -107,7 +108,7 @@ fn connection_limits_change_at_once_under_either_name_and_outlast_a_restart() {
 #[test]
 fn a_logger_and_the_level_of_the_node_change_at_once() {
     let scratch = Scratch::new("incident-loggers");
-    let node = Node::dev(scratch.path()).start();
+    let node = Node::dev(scratch.path()).admin().start();
     let mut operator = Caller::new(node.address(), "operator");
     // Half a length prefix ends a connection with a line at the level DEBUG.
     let break_connection = || {
@@ -127,7 +128,12 @@ fn a_logger_and_the_level_of_the_node_change_at_once() {
         0
     );
     let unlogged = break_connection();
-    wait_for("the node to notice", || served(&node));
+    // The node counts the connection after it has decided whether to log it.
+    wait_for("the node to notice", || {
+        let (_, page) = get(node.admin(), "/metrics");
+        let is_count = |it: &&str| it.starts_with("riverrun_connections_broken_total");
+        such_that(page, |it| it.lines().filter(is_count).any(|it| it.ends_with(" 1")))
+    });
     assert_eq!(
         alter(
             &mut operator,
