@@ -96,6 +96,7 @@ impl GroupLogger {
         if matches!(
             error,
             GroupError::RecordTooLarge
+                | GroupError::InvalidGroupId
                 | GroupError::InvalidSessionTimeout
                 | GroupError::FencedInstance
                 | GroupError::InconsistentProtocol
